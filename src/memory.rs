@@ -17,7 +17,7 @@ use rivven_broker_client::scram::Verifier;
 use rivven_fsm::access::Proxy;
 use rivven_fsm::cluster::{Claim, Object, RejectedRequest};
 use rivven_fsm::connect::NewTopic;
-use rivven_fsm::later;
+use rivven_fsm::reconcile::CommonStep;
 use rivven_fsm::retention::{Holds, Risks, Schedule};
 use serde_json::Value;
 use tokio::time::Instant;
@@ -45,8 +45,8 @@ pub(crate) struct State {
     pub mutated: BTreeMap<[String; 2], Value>,
     pub backoff: Option<Box<ExponentialBackoff>>,
     pub failed_step: Option<Box<FailedStep>>,
-    /// The steps of its additions that the API server has refused.
-    pub refused_additions: Vec<(later::Step, Rejection)>,
+    /// The steps that block nothing, and that the API server has refused.
+    pub refused_steps: Vec<(CommonStep, Rejection)>,
     /// The time of the retry after a panic, and the delay before it.
     pub panic_retry: Option<(Instant, Duration)>,
 

@@ -2048,9 +2048,9 @@ spec:
                 properties:
                   autoExpand:
                     description: >-
-                      Expand the volumes automatically when one is nearly full. Needs `volumeFigures`
-                      in the operator's chart and a storage class that allows expansion. `size` is not
-                      modified.
+                      Expand the volumes automatically when one is nearly full. Needs a storage class
+                      that allows expansion, and the broker's proxy or `volumeFigures` in the
+                      operator's chart. `size` is not modified.
                     nullable: true
                     properties:
                       atPercent:
@@ -2565,6 +2565,31 @@ spec:
                 x-kubernetes-list-map-keys:
                 - type
                 x-kubernetes-list-type: map
+              confirmations:
+                description: What waits for `kubectl rivven confirm`. Older operators do not write this list.
+                items:
+                  description: A loss or a risk that is reported until a person confirms it.
+                  properties:
+                    annotation:
+                      description: The annotation of this object that confirms it.
+                      type: string
+                    id:
+                      description: The id that the annotation must name. Without an id, delete the annotation.
+                      nullable: true
+                      type: string
+                    message:
+                      description: Human-readable description of what is confirmed.
+                      type: string
+                    reason:
+                      description: Machine-readable reason of the report.
+                      type: string
+                  required:
+                  - annotation
+                  - message
+                  - reason
+                  type: object
+                nullable: true
+                type: array
               message:
                 description: Human-readable explanation of the phase.
                 nullable: true

@@ -45,7 +45,7 @@ groups:
           severity: critical
         annotations:
           summary: 'Cluster {{ $labels.namespace }}/{{ $labels.name }} refuses writes'
-          description: 'Raise storage.size or restart the broker. Delete no records before that.'
+          description: 'Its disk is full or fails. Raise storage.size, and read the cluster''s status before you delete records.'
           runbook_url: 'docs/on-call.md#a-disk-is-full'
       - alert: RivvenDiskUsageHigh
         expr: 'max by (namespace, name, broker) (rivven_broker_volume_used_bytes / rivven_broker_volume_capacity_bytes) > 0.85'

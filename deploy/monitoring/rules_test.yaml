@@ -118,7 +118,7 @@ tests:
               severity: 'critical'
             exp_annotations:
               summary: 'Cluster a/x refuses writes'
-              description: 'Raise storage.size or restart the broker. Delete no records before that.'
+              description: 'Its disk is full or fails. Raise storage.size, and read the cluster''s status before you delete records.'
               runbook_url: 'docs/on-call.md#a-disk-is-full'
   - name: RivvenWritesRefused is silent
     interval: 1m

@@ -2,12 +2,14 @@
 
 use std::time::Duration;
 
-use crate::decision::{ConditionType, Decision};
 use crate::guard::is_on;
-use crate::phase::{Kind, Phase};
 use crate::reason::{Cause, Reason};
-use crate::warning::{Warning, mention};
+use crate::status::{ConditionType, Finding};
 
+pub use crate::compat::reports::access::*;
+
+/// The pause before an object whose steps wait for its login is reconciled again.
+pub(crate) const LOGIN_POLL: Duration = Duration::from_secs(1);
 /// The shortest and the longest pause before the proxy is asked again.
 const POLL: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(30));
 /// A change waits this long for the proxy to confirm the previous one. Otherwise a stream of changes
@@ -102,28 +104,11 @@ impl Confirmation {
         }
     }
 
-    /// Holds back the steps of a backup, restore or connect until the proxy has its login and rights,
-    /// so that none of its pods is refused.
-    pub fn hold<S>(self, mut decision: Decision<S>) -> Decision<S> {
-        let obstacle = self.obstacle("the login of this object");
-        let obstacle = obstacle.filter(|it| is_on::<Self>(it.reason));
-        let Some(cause) = obstacle.filter(|_| !decision.steps.is_empty()) else {
-            return decision;
-        };
-        decision.steps.clear();
-        decision.requeue = Some(POLL.0 * 2);
-        // During a change the message describes the steps, which do not run.
-        let is_changing = matches!(
-            decision.phase,
-            Phase::Provisioning | Phase::Scaling | Phase::Upgrading
-        );
-        if is_changing && !decision.reason.needs_person() {
-            decision = decision.in_progress(cause.reason, &cause.message);
-        } else {
-            decision.message = format!("{}, but {}", decision.message, cause.message);
-        }
-        decision.blocked_by.push(cause.into());
-        decision
+    /// Returns why the steps of a backup, restore or connect wait. The proxy must have its login and rights
+    /// first, so that none of its pods is refused.
+    pub(crate) fn missing_login(self) -> Option<Finding> {
+        let obstacle = self.obstacle("the login of this object")?;
+        is_on::<Self>(obstacle.reason).then(|| obstacle.into())
     }
 }
 
@@ -155,50 +140,25 @@ impl TopicRules {
         }
     }
 
-    pub fn report<S>(&self, decision: Decision<S>) -> Decision<S> {
+    pub(crate) fn finding(&self) -> Finding {
         let Cause { reason, message } = self.cause();
-        let holds = reason == Reason::AsWanted;
-        decision.with_condition(ConditionType::AclsApplied, holds, reason, message)
+        Finding::state(
+            ConditionType::AclsApplied,
+            reason == Reason::AsWanted,
+            reason,
+            message,
+        )
     }
 }
 
 const AUDITED: &str = "auth.mode is Audit, so the proxy refuses no request";
 
 /// Reports on a cluster that its proxy refuses nothing, and what keeps its policy from the proxy.
-pub fn report_cluster<S>(
-    mut decision: Decision<S>,
-    is_audited: bool,
-    problems: &[String],
-) -> Decision<S> {
-    if is_audited {
-        let reason = Reason::AuditMode;
-        let message = format!("{AUDITED}. {}", reason.remedy());
-        mention(&mut decision, AUDITED);
-        decision =
-            decision.with_condition(ConditionType::ClientsRestricted, false, reason, message);
-    }
-    let first = problems.first().map_or("", String::as_str);
-    let summary =
-        format!("some logins or rules are not in force: {first}; see the condition AccessApplied");
-    Warning::ACCESS_NOT_APPLIED.report_as_reason(decision, &summary, problems)
-}
-
-/// Reports a topic whose name its namespace may not use. It was decided like one in a namespace that
-/// the cluster does not allow.
-pub fn report_withheld<S>(decision: Decision<S>, cause: Option<&Cause>) -> Decision<S> {
-    let Some(cause) = cause.filter(|_| decision.reason == Reason::NamespaceNotAllowed) else {
-        return decision;
-    };
-    Decision::waiting(
-        Kind::Topic,
-        Some(decision.phase),
-        decision.phase,
-        cause.clone(),
-    )
-    .with_condition(
-        ConditionType::SpecAccepted,
-        false,
-        cause.reason,
-        &cause.message,
-    )
+pub(crate) fn cluster_findings(is_audited: bool, problems: &[String]) -> Vec<Finding> {
+    let audit = Finding::warning(Reason::AuditMode, is_audited.then_some(AUDITED));
+    let not_applied = problems.first().and_then(|first| {
+        let summary = format!("some logins or rules are not in force: {first}");
+        Some(Finding::warning(Reason::AccessNotApplied, problems)?.with_summary(summary))
+    });
+    audit.into_iter().chain(not_applied).collect()
 }

@@ -1,8 +1,9 @@
 //! Whether the certificate of brokers or workers can be used, and for how much longer.
 
+use std::time::Duration;
+
 use chrono::{DateTime, TimeDelta, Utc};
 
-use crate::decision::{ConditionType, Decision};
 use crate::reason::{Cause, Reason};
 
 /// An expiry within this time is reported.
@@ -64,20 +65,10 @@ impl Validity {
             .map(|message| Cause::new(Reason::CertificateEnding, message))
     }
 
-    /// Sets `CertificateValid` to False if the certificate has a problem.
-    pub(crate) fn report<S>(&self, mut decision: Decision<S>, now: DateTime<Utc>) -> Decision<S> {
-        // No watch reports an expiry, so requeue if it is near. The periodic resync catches a later one.
-        let remaining = self.expires.map(|expires| expires - now);
-        if let Some(remaining) = remaining.filter(|left| *left < TimeDelta::minutes(5))
-            && let Ok(wait) = (remaining + TimeDelta::seconds(1)).to_std()
-        {
-            decision = decision.look_again_in(wait);
-        }
-        match self.cause(now) {
-            Some(Cause { reason, message }) => {
-                decision.with_condition(ConditionType::CertificateValid, false, reason, message)
-            }
-            None => decision,
-        }
+    /// No watch reports an expiry, so a near one needs a reconcile. The periodic resync catches a later one.
+    pub(crate) fn look_again(&self, now: DateTime<Utc>) -> Option<Duration> {
+        let remaining = self.expires? - now;
+        let wait = (remaining + TimeDelta::seconds(1)).to_std().ok();
+        wait.filter(|_| remaining < TimeDelta::minutes(5))
     }
 }

@@ -1,25 +1,9 @@
-//! A guard is a check that can block a step or refuse a spec. Its reason identifies it in conditions, in
-//! metrics and in the test that removes it.
+//! What guards share: the switch of `cargo xtask guards`, and parts of their messages.
 
-use crate::reason::{Cause, Reason};
+use crate::reason::Cause;
+use crate::status::Reason;
 
-#[doc(hidden)]
-pub use crate::compat::guard::*;
-
-/// A check of an observation `O`.
-pub struct Guard<O: ?Sized> {
-    /// Identifies the guard. No two guards in a list have the same reason.
-    pub reason: Reason,
-    /// Returns `None` to pass, or a message that states the problem and the remedy.
-    pub refuses: fn(&O) -> Option<String>,
-}
-
-impl<O: ?Sized> Guard<O> {
-    pub fn check(&self, observed: &O) -> Option<Cause> {
-        let message = (self.refuses)(observed)?;
-        is_on::<O>(self.reason).then(|| Cause::new(self.reason, message))
-    }
-}
+pub use crate::compat::guards::guard::*;
 
 #[cfg(all(feature = "guard-switch", not(debug_assertions)))]
 compile_error!("the feature guard-switch is for tests only");
@@ -31,10 +15,14 @@ thread_local! {
 }
 
 /// Whether the guard of an `O` with this reason applies: always, except in `cargo xtask guards`.
-#[allow(unused_variables, clippy::extra_unused_type_parameters)]
-pub(crate) fn is_on<O: ?Sized>(reason: Reason) -> bool {
+#[allow(
+    unused_variables,
+    clippy::extra_unused_type_parameters,
+    clippy::needless_pass_by_value
+)]
+pub(crate) fn is_on<O: ?Sized>(reason: impl Into<Reason>) -> bool {
     #[cfg(feature = "guard-switch")]
-    if OFF.get() == Some((std::any::type_name::<O>(), reason)) {
+    if OFF.get() == Some((std::any::type_name::<O>(), reason.into())) {
         return false;
     }
     true
@@ -52,14 +40,6 @@ pub fn joined(refusals: &[Cause]) -> Option<Cause> {
         .map(|refusal| refusal.message.as_str())
         .collect();
     Some(Cause::new(refusals.first()?.reason, messages.join("; ")))
-}
-
-/// Runs all guards in order, and returns the cause from each one that refuses.
-pub fn refusals<O: ?Sized>(guards: &[Guard<O>], observed: &O) -> Vec<Cause> {
-    guards
-        .iter()
-        .filter_map(|guard| guard.check(observed))
-        .collect()
 }
 
 /// Returns "1 broker" or "2 brokers".

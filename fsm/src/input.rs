@@ -2,11 +2,12 @@
 
 use chrono::{DateTime, Utc};
 
-use crate::decision::Decision;
 use crate::facts::Cluster;
-use crate::reason::Reason;
+use crate::reason::{Cause, Reason};
+use crate::reconcile::CommonStep;
+use crate::status::Finding;
 
-/// Everything that a decision depends on. Each kind has an alias of this type, with a method `decide`.
+/// Everything that a decision depends on. Each kind has an alias of this type, with a method `decision`.
 #[derive(Debug)]
 pub struct Input<'a, Observation, Findings> {
     pub(crate) subject: &'a Subject<'a>,
@@ -33,19 +34,24 @@ pub struct Subject<'a> {
     /// If the object's cluster does not exist: a message that names it.
     pub missing_cluster: Option<String>,
     pub now: DateTime<Utc>,
+    /// The steps that block nothing and that Kubernetes has refused, each with the error.
+    pub refused_steps: Vec<(CommonStep, String)>,
 }
 
 impl Subject<'_> {
-    /// Replaces the message of `Cluster::Missing`, which has no name.
-    pub(crate) fn name_cluster<S>(&self, mut decision: Decision<S>) -> Decision<S> {
-        if let (Some(named), Reason::ClusterNotFound) = (&self.missing_cluster, decision.reason) {
-            let unnamed = Cluster::Missing.standing("").message;
-            let conditions = decision.conditions.iter_mut().map(|it| &mut it.message);
-            let blocked = decision.blocked_by.iter_mut().map(|it| &mut it.message);
-            for message in conditions.chain(blocked).chain([&mut decision.message]) {
-                *message = message.replace(&unnamed, named);
-            }
+    /// Describes the state of the `cluster` that these `objects` wait for.
+    pub(crate) fn cluster_state(&self, cluster: &Cluster, objects: &str) -> Cause {
+        match (cluster, &self.missing_cluster) {
+            (Cluster::Missing, Some(named)) => Cause::new(Reason::ClusterNotFound, named),
+            _ => cluster.standing(objects),
         }
-        decision
+    }
+
+    /// Reports the first of these `steps` that Kubernetes has refused.
+    pub(crate) fn refusal_of(&self, steps: &[CommonStep]) -> Option<Finding> {
+        let mut refusals = self.refused_steps.iter();
+        let (step, error) = refusals.find(|(step, _)| steps.contains(step))?;
+        let seen = format!("{} is refused: {error}", step.name());
+        Some(Finding::note(Reason::StepFailed, seen))
     }
 }

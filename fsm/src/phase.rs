@@ -72,6 +72,11 @@ impl Phase {
         }
     }
 
+    /// Whether the operator is carrying out a change.
+    pub(crate) const fn is_change(self) -> bool {
+        matches!(self, Self::Provisioning | Self::Scaling | Self::Upgrading)
+    }
+
     /// Whether the object was serving when this phase was recorded. If so, a problem makes it `Degraded`
     /// and not `Provisioning`.
     pub const fn has_served(self) -> bool {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use kube::KubeSchema;
 use rivven_fsm::Phase as FsmPhase;
+use rivven_fsm::status::{Finding, Status};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -118,6 +119,36 @@ impl ClusterRef {
     }
 }
 
+/// A loss or a risk that is reported until a person confirms it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct Confirmation {
+    /// Machine-readable reason of the report.
+    pub reason: String,
+    /// Human-readable description of what is confirmed.
+    pub message: String,
+    /// The annotation of this object that confirms it.
+    pub annotation: String,
+    /// The id that the annotation must name. Without an id, delete the annotation.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub id: Option<String>,
+}
+
+impl Confirmation {
+    pub(crate) fn list(status: &Status) -> Vec<Self> {
+        let entry = |finding: &Finding| {
+            let confirmation = finding.confirmation()?;
+            Some(Self {
+                reason: finding.reason().as_str().to_owned(),
+                message: finding.text(),
+                annotation: confirmation.annotation.to_owned(),
+                id: confirmation.id.clone(),
+            })
+        };
+        status.unconfirmed().iter().filter_map(entry).collect()
+    }
+}
+
 /// A step that waits, and what it waits for.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
@@ -134,9 +165,14 @@ pub struct BlockedBy {
 
 impl BlockedBy {
     /// Lists each cause once, in order. Several guards can wait for the same thing.
-    pub(crate) fn list<'a>(causes: impl IntoIterator<Item = &'a rivven_fsm::Blocked>) -> Vec<Self> {
+    pub(crate) fn list<'a>(causes: impl IntoIterator<Item = &'a Finding>) -> Vec<Self> {
         let mut list = Vec::new();
-        for cause in causes.into_iter().map(Self::from) {
+        for cause in causes {
+            let cause = Self {
+                reason: cause.reason().as_str().to_owned(),
+                on: cause.on().map(str::to_owned),
+                message: cause.text(),
+            };
             if !list.contains(&cause) {
                 list.push(cause);
             }

@@ -10,7 +10,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-use super::common::{BlockedBy, ClusterRef, Phase, PullPolicy, defaults, is_false};
+use super::common::{BlockedBy, ClusterRef, Confirmation, Phase, PullPolicy, defaults, is_false};
 use super::connectors::{SinkConnector, SourceConnector};
 use super::metadata::InheritedMetadata;
 use super::pod_template::PodTemplate;
@@ -392,6 +392,9 @@ pub struct RivvenConnectStatus {
     /// What the operator waits for.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub blocked_by: Vec<BlockedBy>,
+    /// What waits for `kubectl rivven confirm`. Older operators do not write this list.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub confirmations: Option<Vec<Confirmation>>,
     /// A copy of the annotations that the operator needs, in case the object is replaced.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub remembered: BTreeMap<String, String>,

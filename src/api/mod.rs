@@ -26,7 +26,7 @@ pub use backup::{RivvenBackup, RivvenBackupSpec, RivvenBackupStatus};
 pub use cluster::{
     DeleteExpired, ExternalAccessSpec, IngressSpec, ReclaimPolicy, RivvenCluster, RivvenClusterSpec,
 };
-pub use common::{BlockedBy, ClusterRef, Phase};
+pub use common::{BlockedBy, ClusterRef, Confirmation, Phase};
 pub use connect::{RivvenConnect, RivvenConnectSpec, RivvenConnectStatus};
 pub use crd::{crd_file, crd_yaml, crds, resource};
 pub use metadata::InheritedMetadata;

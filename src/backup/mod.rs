@@ -10,8 +10,9 @@ pub(crate) mod status;
 
 use chrono::{DateTime, Utc};
 use rivven_fsm::backup::{Findings, Follower, Input, Missed, Object, Step};
-use rivven_fsm::later::Additions;
-use rivven_fsm::{Decision, Kind, Subject};
+use rivven_fsm::reconcile::Decision;
+use rivven_fsm::status::Status;
+use rivven_fsm::{Kind, Subject};
 
 use self::execute::{backup_step, record_success};
 use self::observe::{BackupView, observe_backup};
@@ -138,22 +139,18 @@ impl Reconciler for RivvenBackup {
     }
 
     fn decide(subject: &Subject<'_>, observed: &Observed) -> Decision<Step> {
-        Input::new(subject, &observed.view.observation, &observed.findings).decide()
-    }
-
-    fn additions(observed: &Observed) -> Additions {
-        observed.findings.additions(&observed.view.observation)
+        Input::new(subject, &observed.view.observation, &observed.findings).decision()
     }
 
     fn new_status(
         &self,
         observed: &Observed,
-        decision: &Decision<Step>,
+        decided: &Status,
         now: DateTime<Utc>,
     ) -> Self::Status {
         let view = &observed.view;
         let run = (view.next, view.progress);
-        let mut status = status::build(self, &view.observation, run, decision, now);
+        let mut status = status::build(self, &view.observation, run, decided, now);
         let continuous = observed.findings.recoverable_until.map(kubernetes_time);
         status.recoverable_until = status.recoverable_until.max(continuous);
         status.gaps = status.gaps.map(|lost| observed.gaps(lost));

@@ -2,28 +2,29 @@
 
 use chrono::{DateTime, Utc};
 use kube::ResourceExt;
-use rivven_fsm::{Decision, backup};
+use rivven_fsm::backup;
+use rivven_fsm::status::Status;
 
 use crate::annotations::{self, Annotations};
-use crate::api::{BlockedBy, RivvenBackup, RivvenBackupStatus};
+use crate::api::{BlockedBy, Confirmation, RivvenBackup, RivvenBackupStatus};
 use crate::k8s::remembered;
 use crate::k8s::write::status::{kubernetes_time, new_conditions, percent};
 use crate::shared::last_backup::CLOCK_SKEW;
 
 /// Builds the status of a backup. `next` is the start time of the next run.
-pub fn build(
+pub(crate) fn build(
     object: &RivvenBackup,
     seen: &backup::Observation,
     (next, progress): (Option<DateTime<Utc>>, Option<u8>),
-    decision: &Decision<backup::Step>,
+    decided: &Status,
     now: DateTime<Utc>,
 ) -> RivvenBackupStatus {
     let last = seen.last();
     let last = last.as_ref();
     RivvenBackupStatus {
-        phase: Some(decision.phase.into()),
-        reason: Some(decision.reason.as_str().to_owned()),
-        message: Some(decision.message.clone()),
+        phase: Some(decided.phase().into()),
+        reason: Some(decided.reason().as_str().to_owned()),
+        message: Some(decided.message().to_owned()),
         observed_generation: object.metadata.generation,
         progress: progress.map(percent),
         last_success: last.map(|last| kubernetes_time(last.at)),
@@ -37,8 +38,9 @@ pub fn build(
         records: last.map(|last| last.records),
         bytes: last.map(|last| last.bytes),
         gaps: last.map(|last| last.gaps),
-        conditions: new_conditions(object, decision, now),
-        blocked_by: BlockedBy::list(&decision.blocked_by),
+        conditions: new_conditions(object, decided, now),
+        blocked_by: BlockedBy::list(decided.blocked_by()),
+        confirmations: Some(Confirmation::list(decided)),
         remembered: remembered::of(object.annotations()),
     }
 }

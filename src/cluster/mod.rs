@@ -25,8 +25,9 @@ use kube::ResourceExt;
 use rivven_broker_client::access::Mode;
 use rivven_fsm::cluster::canary::Canary;
 use rivven_fsm::cluster::{Findings, Input, Object, ProxyReport, Step};
-use rivven_fsm::later::{self, Additions};
-use rivven_fsm::{Decision, Kind, Phase, Reason, Subject};
+use rivven_fsm::reconcile::{CommonStep, Decision};
+use rivven_fsm::status::Status;
+use rivven_fsm::{Kind, Phase, Reason, Subject};
 use serde_json::Value;
 
 use self::execute::canary::record_canary;
@@ -40,7 +41,6 @@ use crate::k8s::error::ObserveError;
 use crate::k8s::jobs::{jobs_of, observe_jobs};
 use crate::k8s::key::{ObjectKey, identity};
 use crate::k8s::write::error::StepResult;
-use crate::k8s::write::status::added_conditions;
 use crate::names;
 use crate::observer::Observer;
 use crate::process::clusters::ClusterFacts;
@@ -136,26 +136,16 @@ impl Reconciler for RivvenCluster {
         let (seen, operations) = (&observed.view.observation, &observed.view.operations);
         Input::new(seen, operations, Some(&observed.canary), seen.seen_at)
             .with_findings(subject, &observed.findings)
-            .decide()
-    }
-
-    fn additions(observed: &Observed) -> Additions {
-        observed.findings.additions(&observed.view.observation)
+            .decision()
     }
 
     fn new_status(
         &self,
         observed: &Observed,
-        decision: &Decision<Step>,
+        decided: &Status,
         now: DateTime<Utc>,
     ) -> Self::Status {
-        let mut status = status::build(self, &observed.view.observation, decision, now);
-        let additions = Self::additions(observed);
-        status.reason = Some(additions.reason(decision).to_owned());
-        status
-            .conditions
-            .extend(added_conditions(self, additions.conditions, now));
-        status
+        status::build(self, &observed.view.observation, decided, now)
     }
 
     fn status_interval(phase: Phase) -> Duration {
@@ -201,13 +191,13 @@ impl Reconciler for RivvenCluster {
         }
     }
 
-    async fn execute_addition(
+    async fn execute_common(
         &mut self,
         ctx: &Context,
         observed: &Observed,
-        step: &later::Step,
+        step: &CommonStep,
     ) -> StepResult {
-        execute::added_step(&ctx.executor, self, &observed.claim_patches, step).await
+        execute::common_step(&ctx.executor, self, &observed.claim_patches, step).await
     }
 
     fn forget(observer: &Observer, meta: &ObjectMeta) {

@@ -4,22 +4,24 @@ use std::collections::BTreeSet;
 
 use chrono::{DateTime, Utc};
 use kube::ResourceExt;
+use rivven_fsm::Reason;
 use rivven_fsm::cluster::diagnosis::{Health, diagnose};
 use rivven_fsm::cluster::{self, Answer, Broker, quantity};
-use rivven_fsm::{Decision, Reason};
+use rivven_fsm::status::Status;
 
 use crate::api::{
-    BlockedBy, BrokerStatus, PlannedStep, RivvenCluster, RivvenClusterStatus, VolumeStatus,
+    BlockedBy, BrokerStatus, Confirmation, PlannedStep, RivvenCluster, RivvenClusterStatus,
+    VolumeStatus,
 };
 use crate::k8s::remembered;
 use crate::k8s::write::status::new_conditions;
 use crate::names;
 
 /// The status of a cluster.
-pub fn build(
+pub(crate) fn build(
     object: &RivvenCluster,
     seen: &cluster::Observation,
-    decision: &Decision<cluster::Step>,
+    decided: &Status,
     now: DateTime<Utc>,
 ) -> RivvenClusterStatus {
     let name = object.name_any();
@@ -27,7 +29,7 @@ pub fn build(
     let brokers: Vec<BrokerStatus> = seen
         .brokers
         .iter()
-        .map(|b| broker(&name, b, is_desired(b), decision, now))
+        .map(|b| broker(&name, b, is_desired(b), decided, now))
         .collect();
     let is_desired = |b: &&BrokerStatus| b.ordinal < seen.replicas;
     let ready = brokers
@@ -47,9 +49,9 @@ pub fn build(
         .min();
     let exists = seen.stateful_set.is_some();
     RivvenClusterStatus {
-        phase: Some(decision.phase.into()),
-        reason: Some(decision.reason.as_str().to_owned()),
-        message: Some(decision.message.clone()),
+        phase: Some(decided.phase().into()),
+        reason: Some(decided.reason().as_str().to_owned()),
+        message: Some(decided.message().to_owned()),
         observed_generation: object.metadata.generation,
         replicas: Some(u32::try_from(pods).unwrap_or(u32::MAX)),
         ready_replicas: Some(u32::try_from(ready).unwrap_or(u32::MAX)),
@@ -63,20 +65,21 @@ pub fn build(
         }),
         version: (!versions.is_empty()).then(|| versions.into_iter().collect::<Vec<_>>().join(",")),
         storage: capacity.map(quantity),
-        conditions: new_conditions(object, decision, now),
+        conditions: new_conditions(object, decided, now),
         brokers: brokers
             .into_iter()
             .filter(|b| exists || b.volume.is_some())
             .collect(),
-        blocked_by: BlockedBy::list(&decision.blocked_by),
-        plan: decision
-            .plan
+        blocked_by: BlockedBy::list(decided.blocked_by()),
+        plan: decided
+            .plan()
             .iter()
             .map(|p| PlannedStep {
                 step: p.step.to_owned(),
                 on: p.on.clone(),
             })
             .collect(),
+        confirmations: Some(Confirmation::list(decided)),
         remembered: remembered::of(object.annotations()),
     }
 }
@@ -85,14 +88,14 @@ fn broker(
     cluster: &str,
     broker: &Broker,
     is_desired: bool,
-    decision: &Decision<cluster::Step>,
+    decided: &Status,
     now: DateTime<Utc>,
 ) -> BrokerStatus {
     let ordinal = broker.ordinal.to_string();
-    let blocked_by = decision
-        .blocked_by
+    let blocked_by = decided
+        .blocked_by()
         .iter()
-        .filter(|blocked| blocked.on.as_ref() == Some(&ordinal));
+        .filter(|blocked| blocked.on() == Some(&ordinal));
     let health = diagnose(broker, now);
     let (reason, message) = match &health {
         _ if !is_desired => {

@@ -151,6 +151,7 @@ async fn observe_in_stages(
     .await;
     proxy::add_fault(&observer.caches, key, &mut brokers, now);
     let (brokers, mut operations) = observe_operations(observer, &pods, spec, &desired, brokers);
+    operations.refusals.clone_from(&choice.refusals);
     operations.rebuild = rebuild;
     operations.kept_size = request.kept_size;
     operations.missing_restore_pod = restoring.missing_pod;
@@ -209,6 +210,7 @@ fn observe_operations(
     operations.stopped = live.cluster.spec.stopped;
     operations.is_access_pending = desired.access.is_pending || desired.access.held.is_some();
     operations.logins_ended = desired.access.confirmation(live);
+    operations.logins_ended_id = desired.access.logins_ended.map(|it| it.to_string());
     operations.trimmer = trimmer::observe(observer, live);
     operations.without_resizer = volumes::without_resizer(&observer.caches, live.key, &brokers);
     if let (Some(set), Some(live_set)) = (desired.objects.get(&Object::StatefulSet), live.own_set())

@@ -1,6 +1,8 @@
 //! Forwards the public paths and methods of earlier releases, so that programs that use this crate
 //! keep compiling. This module has no logic, and nothing in this repository uses it.
+#![allow(deprecated, reason = "these are the deprecated items")]
 
+mod decisions;
 mod methods;
 mod renamed;
 
@@ -9,16 +11,11 @@ pub mod execute {
     pub use crate::k8s::write::error::StepError;
     pub use crate::k8s::write::executor::{Executor, MANAGER, MayWrite};
 
-    pub mod report {
-        pub use crate::backup::status::build as backup;
-        pub use crate::cluster::status::build as cluster;
-        pub use crate::connect::status::build as connect;
-        pub use crate::restore::status::build as restore;
-        pub use crate::topic::status::build as topic;
-    }
+    pub use crate::compat::decisions::report;
 
     pub mod status {
-        pub use crate::k8s::write::status::{conditions, kubernetes_time};
+        pub use crate::compat::decisions::conditions;
+        pub use crate::k8s::write::status::kubernetes_time;
     }
 }
 

@@ -9,9 +9,10 @@ pub(crate) mod status;
 use chrono::{DateTime, Utc};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::ResourceExt;
-use rivven_fsm::connect::{Input, Step};
-use rivven_fsm::later::{self, Additions};
-use rivven_fsm::{Decision, Kind, Subject};
+use rivven_fsm::connect::{Input, LastError, Step};
+use rivven_fsm::reconcile::{CommonStep, Decision};
+use rivven_fsm::status::Status;
+use rivven_fsm::{Kind, Subject};
 
 use self::execute::connect_step;
 use self::observe::{ConnectView, observe_connect, slots, tables};
@@ -55,25 +56,22 @@ impl Reconciler for RivvenConnect {
         view.findings.jobs = observe_jobs(caches, &jobs, |_| true);
         view.findings.newest_broker =
             newest_broker(caches, self.spec.cluster_ref.target(namespace));
+        for (id, stats) in &view.stats {
+            let mut error = LastError::default();
+            error.at = stats.last_error_at.map(|at| ctx.now() - at.elapsed());
+            error.has_other_cause = stats.changes_missing;
+            view.findings.last_errors.insert(id.clone(), error);
+        }
         view.findings.has_unrecorded_packs = packs::missing_record(caches, self).is_some();
         Ok(view)
     }
 
     fn decide(subject: &Subject<'_>, view: &ConnectView) -> Decision<Step> {
-        Input::new(subject, &view.observation, &view.findings).decide()
+        Input::new(subject, &view.observation, &view.findings).decision()
     }
 
-    fn additions(view: &ConnectView) -> Additions {
-        view.findings.additions(&view.observation)
-    }
-
-    fn new_status(
-        &self,
-        view: &ConnectView,
-        decision: &Decision<Step>,
-        now: DateTime<Utc>,
-    ) -> Self::Status {
-        let mut status = status::build(self, &view.observation, decision, now);
+    fn new_status(&self, view: &ConnectView, decided: &Status, now: DateTime<Utc>) -> Self::Status {
+        let mut status = status::build(self, &view.observation, decided, now);
         status::add_stats(
             &mut status,
             view,
@@ -86,15 +84,15 @@ impl Reconciler for RivvenConnect {
         connect_step(&ctx.executor, self, view, &ctx.observer.brokers, step).await
     }
 
-    async fn execute_addition(
+    async fn execute_common(
         &mut self,
         ctx: &Context,
         _: &ConnectView,
-        step: &later::Step,
+        step: &CommonStep,
     ) -> StepResult {
         let [namespace, ..] = identity(&self.metadata);
         match step {
-            later::Step::RecordPacks => {
+            CommonStep::RecordPacks => {
                 packs::record(&ctx.executor, &ctx.observer.caches, self).await
             }
             _ => ctx.executor.end_job(namespace, step).await,

@@ -3,13 +3,14 @@
 use chrono::{DateTime, Utc};
 use kube::ResourceExt;
 use rivven_fsm::Reason;
+use rivven_fsm::connect;
 use rivven_fsm::guard::list;
-use rivven_fsm::{Decision, connect};
+use rivven_fsm::status::Status;
 
 use super::observe::ConnectView;
 use super::render::start_over_command;
 use crate::api::connect::{ConnectorStatus, ConnectorType, CopyProgress};
-use crate::api::{BlockedBy, RivvenConnect, RivvenConnectStatus};
+use crate::api::{BlockedBy, Confirmation, RivvenConnect, RivvenConnectStatus};
 use crate::k8s::remembered;
 use crate::k8s::write::status::new_conditions;
 use crate::names;
@@ -18,10 +19,10 @@ use crate::names;
 const JOB_NAME: &str = "batch.kubernetes.io/job-name";
 
 /// The status of a connect.
-pub fn build(
+pub(crate) fn build(
     object: &RivvenConnect,
     seen: &connect::Observation,
-    decision: &Decision<connect::Step>,
+    decided: &Status,
     now: DateTime<Utc>,
 ) -> RivvenConnectStatus {
     let name = object.name_any();
@@ -49,20 +50,21 @@ pub fn build(
         // An autoscaler would otherwise count the pods of completed sources.
         .chain([format!("!{JOB_NAME}")]);
     RivvenConnectStatus {
-        phase: Some(decision.phase.into()),
-        reason: Some(decision.reason.as_str().to_owned()),
-        message: Some(decision.message.clone()),
+        phase: Some(decided.phase().into()),
+        reason: Some(decided.reason().as_str().to_owned()),
+        message: Some(decided.message().to_owned()),
         observed_generation: object.metadata.generation,
         replicas: Some(u32::try_from(pods).unwrap_or(u32::MAX)),
         ready: Some(format!("{up}/{}", seen.placement.runs.len())),
         running: Some(format!("{running}/{}", states.len() - completed)),
         selector: Some(pairs.collect::<Vec<_>>().join(",")),
-        conditions: new_conditions(object, decision, now),
+        conditions: new_conditions(object, decided, now),
         connectors: states
             .into_iter()
             .map(|state| connector(seen, state))
             .collect(),
-        blocked_by: BlockedBy::list(&decision.blocked_by),
+        blocked_by: BlockedBy::list(decided.blocked_by()),
+        confirmations: Some(Confirmation::list(decided)),
         remembered: remembered::of(object.annotations()),
     }
 }

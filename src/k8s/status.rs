@@ -12,7 +12,6 @@ use crate::api::{
 pub(crate) trait CommonStatus: Resource + HasStatus {
     fn phase(&self) -> Option<Phase>;
     fn conditions(&self) -> &[Condition];
-    fn set_message(status: &mut Self::Status, message: String);
 }
 
 macro_rules! common_status {
@@ -24,10 +23,6 @@ macro_rules! common_status {
 
             fn conditions(&self) -> &[Condition] {
                 self.status.as_ref().map_or(&[], |status| &status.conditions)
-            }
-
-            fn set_message(status: &mut Self::Status, message: String) {
-                status.message = Some(message);
             }
         }
     )+};

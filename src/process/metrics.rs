@@ -15,7 +15,8 @@ use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::Registry;
 use rivven_fsm::backup::Success;
-use rivven_fsm::{Decision, IllegalTransition, Kind, Phase};
+use rivven_fsm::status::Status;
+use rivven_fsm::{IllegalTransition, Kind, Phase};
 
 use super::clusters::{ClusterFacts, Clusters};
 use super::descriptions::{
@@ -205,21 +206,8 @@ impl Metrics {
     }
 
     /// Replaces the phase, conditions and blocking reasons of an object.
-    pub fn object<S>(&self, kind: Kind, namespace: &str, name: &str, decision: &Decision<S>) {
-        self.object_with(kind, namespace, name, decision, &[]);
-    }
-
-    pub(crate) fn object_with<S>(
-        &self,
-        kind: Kind,
-        namespace: &str,
-        name: &str,
-        decision: &Decision<S>,
-        added: &[rivven_fsm::later::Condition],
-    ) {
-        self.series
-            .objects
-            .set(kind, namespace, name, decision, added);
+    pub(crate) fn status(&self, kind: Kind, namespace: &str, name: &str, status: &Status) {
+        self.series.objects.set(kind, namespace, name, status);
     }
 
     /// Removes the series of a deleted object.

@@ -9,7 +9,8 @@ use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric, MetricEncoder};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
-use rivven_fsm::{ConditionStatus, Decision, Kind, Phase, Reason, later};
+use rivven_fsm::status::{ConditionStatus, Finding, Reason, Status};
+use rivven_fsm::{Kind, Phase};
 
 use super::descriptions::{BLOCKED, CONDITION, PHASE};
 
@@ -28,34 +29,13 @@ struct State {
 }
 
 impl Objects {
-    pub(super) fn set<S>(
-        &self,
-        kind: Kind,
-        namespace: &str,
-        name: &str,
-        decision: &Decision<S>,
-        added: &[later::Condition],
-    ) {
-        let abnormal = decision.conditions.iter().filter(|condition| {
-            condition
-                .kind
-                .calm()
-                .is_some_and(|calm| calm != condition.status)
-        });
+    pub(super) fn set(&self, kind: Kind, namespace: &str, name: &str, status: &Status) {
+        let abnormal = status.conditions().iter().filter(|it| it.needs_attention());
         let state = State {
-            phase: decision.phase,
-            blocked: decision
-                .blocked_by
-                .iter()
-                .map(|blocked| blocked.reason)
-                .collect(),
+            phase: status.phase(),
+            blocked: status.blocked_by().iter().map(Finding::reason).collect(),
             conditions: abnormal
                 .map(|it| (it.kind.as_str(), it.status, it.reason.as_str()))
-                .chain(
-                    added
-                        .iter()
-                        .map(|it| (it.kind.as_str(), it.status, it.reason.as_str())),
-                )
                 .collect(),
         };
         self.0

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use kube::runtime::controller::Action;
-use rivven_fsm::Decision;
+use rivven_fsm::reconcile::Decision;
 use tokio::time::Instant;
 use tracing::{error, warn};
 
@@ -58,10 +58,16 @@ async fn report_panic<K: Reconciler>(
         return Ok(());
     }
     let decision = Decision::panicked(K::KIND, before.phase);
-    if report::untyped::<K>(ctx, &before.metadata, &before, &decision).await? {
-        report::count_transition(&ctx.metrics, K::KIND, before.phase, &decision);
+    let status = decision.status();
+    if report::untyped::<K>(ctx, &before.metadata, &before, status).await? {
+        report::count_transition(&ctx.metrics, K::KIND, before.phase, status);
         ctx.executor
-            .warning_event(object, "Reconcile", decision.reason, decision.message)
+            .record_warning(
+                object,
+                "Reconcile",
+                status.reason(),
+                status.message().to_owned(),
+            )
             .await;
     }
     Ok(())

@@ -7,8 +7,9 @@ use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::core::DeserializeGuard;
 use kube::core::object::HasStatus;
-use rivven_fsm::later::{self, Additions};
-use rivven_fsm::{Decision, Kind, Phase, StepRules, Subject};
+use rivven_fsm::reconcile::{CommonStep, Decision, HasRules};
+use rivven_fsm::status::Status;
+use rivven_fsm::{Kind, Phase, Subject};
 use serde::Serialize;
 
 use super::context::Context;
@@ -45,7 +46,7 @@ pub(crate) trait Reconciler:
     /// The label whose value names the object on the objects that it owns.
     const OWNER_LABEL: Option<&str>;
     type Observed: Send + Sync;
-    type Step: StepRules + Send + Sync;
+    type Step: HasRules + Send + Sync;
 
     /// Returns the namespace and name of the cluster whose changes trigger a reconcile.
     fn cluster(&self) -> Option<(&str, &str)> {
@@ -58,18 +59,13 @@ pub(crate) trait Reconciler:
         pass: Pass,
     ) -> impl Future<Output = Result<Self::Observed, ObserveError>> + Send;
 
-    /// Calls the kind's `Input::decide`, and nothing else: only that is covered by the property tests.
+    /// Calls the kind's `Input::decision`, as the property tests do.
     fn decide(subject: &Subject<'_>, observed: &Self::Observed) -> Decision<Self::Step>;
-
-    /// Returns what the kind's state machine decides besides.
-    fn additions(_observed: &Self::Observed) -> Additions {
-        Additions::default()
-    }
 
     fn new_status(
         &self,
         observed: &Self::Observed,
-        decision: &Decision<Self::Step>,
+        decided: &Status,
         now: DateTime<Utc>,
     ) -> Self::Status;
 
@@ -94,12 +90,12 @@ pub(crate) trait Reconciler:
         step: &Self::Step,
     ) -> impl Future<Output = StepResult> + Send;
 
-    /// Runs a step of [`Self::additions`]. Those that end Jobs are the same for all kinds.
-    fn execute_addition(
+    /// Runs a step that any kind can take. Those that end Jobs need no code of the kind.
+    fn execute_common(
         &mut self,
         ctx: &Context,
         _observed: &Self::Observed,
-        step: &later::Step,
+        step: &CommonStep,
     ) -> impl Future<Output = StepResult> + Send {
         let [namespace, ..] = identity(self.meta());
         ctx.executor.end_job(namespace, step)

@@ -5,10 +5,9 @@ use std::time::{Duration, Instant};
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::Resource;
-use rivven_fsm::warning::Warning;
-use rivven_fsm::{
-    Condition, ConditionStatus, ConditionType, Decision, Kind, Phase, Reason, Subject,
-};
+use rivven_fsm::reconcile::{CommonStep, Decision};
+use rivven_fsm::status::{Condition, ConditionType, Reason, Status};
+use rivven_fsm::{Kind, Phase, Subject};
 use serde::Serialize;
 use serde_json::json;
 use tracing::{error, info, warn};
@@ -22,25 +21,6 @@ use crate::k8s::write::executor::Executor;
 use crate::k8s::write::status;
 use crate::process::metrics::Metrics;
 
-fn new_status<K: Reconciler>(
-    ctx: &Context,
-    object: &K,
-    observed: &K::Observed,
-    decision: &Decision<K::Step>,
-) -> K::Status {
-    let [.., uid] = identity(object.meta());
-    let refusal = ctx.observer.memory.get(uid, |state| {
-        let (step, refusal) = state.refused_additions.first()?;
-        Some(format!("{} is refused: {}", step.name(), refusal.message))
-    });
-    let mut status = object.new_status(observed, decision, ctx.now());
-    K::set_message(
-        &mut status,
-        K::additions(observed).message(decision, refusal.as_deref()),
-    );
-    status
-}
-
 /// Returns how long a changed status waits, so that changes in quick succession cost one write.
 ///
 /// A new phase and the answer to a new spec never wait. Nor does the status before a step: that write
@@ -52,38 +32,40 @@ pub(super) fn status_delay<K: Reconciler>(
     from: Option<Phase>,
     decision: &Decision<K::Step>,
 ) -> Option<Duration> {
-    let (meta, phase) = (object.meta(), Some(decision.phase));
+    let meta = object.meta();
+    let status = decision.status();
+    let phase = Some(status.phase());
     let is_new_spec = object.conditions().first()?.observed_generation != meta.generation;
-    if from != phase || object.phase() != phase || is_new_spec || !decision.steps.is_empty() {
+    if from != phase || object.phase() != phase || is_new_spec || !decision.steps().is_empty() {
         return None;
     }
     let memory = &ctx.observer.memory;
     let written_at = memory.get(meta.uid.as_deref()?, |state| state.status_written_at)?;
-    let wait = K::status_interval(decision.phase).saturating_sub(written_at.elapsed());
+    let wait = K::status_interval(status.phase()).saturating_sub(written_at.elapsed());
     let has_changed =
-        || json!(new_status(ctx, object, observed, decision)) != json!(object.status());
+        || json!(object.new_status(observed, status, ctx.now())) != json!(object.status());
     (!wait.is_zero() && has_changed()).then_some(wait)
 }
 
 /// Writes the status if it has changed. `from` is the phase before the decision.
-pub(super) async fn decision<K: Reconciler>(
+pub(super) async fn write<K: Reconciler>(
     ctx: &Context,
     object: &mut K,
     observed: &K::Observed,
     from: Option<Phase>,
-    decision: &Decision<K::Step>,
+    decided: &Status,
 ) -> Result<(), StepError> {
-    let (executor, empty) = (&ctx.executor, K::Status::default());
-    let status = new_status(ctx, object, observed, decision);
-    let (before, began) = (object.status().unwrap_or(&empty), Instant::now());
+    let executor = &ctx.executor;
+    let empty = K::Status::default();
+    let status = object.new_status(observed, decided, ctx.now());
+    let before = object.status().unwrap_or(&empty);
+    let began = Instant::now();
     let written = executor
         .write_status::<K>(object.meta(), before, &status)
         .await?;
     let before = object.status_mut().replace(status);
     let [namespace, name, uid] = identity(object.meta());
-    let added = K::additions(observed).conditions;
-    ctx.metrics
-        .object_with(K::KIND, namespace, name, decision, &added);
+    ctx.metrics.status(K::KIND, namespace, name, decided);
     object.export_metrics(ctx, observed);
     let Some(written) = written else {
         return Ok(());
@@ -95,45 +77,33 @@ pub(super) async fn decision<K: Reconciler>(
     });
     *object.meta_mut() = written;
 
-    let new = |kind| {
-        decision
-            .condition(kind)
-            .filter(|c| !has_condition(&before, c.kind.as_str(), &c.message))
-    };
-    for warning in Warning::ALL {
-        if let Some(warning) = new(warning.condition) {
-            warn_about(executor, object, warning).await;
-        }
-    }
-    for it in added {
-        let kind = it.kind.as_str();
-        if !has_condition(&before, kind, &it.message) {
-            executor
-                .warning_event_with_code(object, kind, it.reason.as_str(), it.message)
-                .await;
+    let is_new = |it: &Condition| !has_condition(&before, it.kind.as_str(), &it.message);
+    for condition in decided.conditions() {
+        if condition.kind.has_event() && is_new(condition) {
+            warn_about(executor, object, condition).await;
         }
     }
     let name = log_name(K::KIND, object.meta());
-    if count_transition(&ctx.metrics, K::KIND, from, decision) {
+    if count_transition(&ctx.metrics, K::KIND, from, decided) {
         let outcome = format!(
             "{} -> {}: {}",
             from.map_or("new", Phase::as_str),
-            decision.phase,
-            decision.message
+            decided.phase(),
+            decided.message()
         );
-        if decision.phase == Phase::Degraded {
-            warn!(object = %name, %outcome, reason = %decision.reason);
+        if decided.phase() == Phase::Degraded {
+            warn!(object = %name, %outcome, reason = %decided.reason());
         } else {
-            info!(object = %name, %outcome, reason = %decision.reason);
+            info!(object = %name, %outcome, reason = %decided.reason());
         }
         // The Event of the step that adds the finalizer says the same.
-        if (from, decision.phase, decision.reason) != (None, Phase::Pending, Reason::Applying) {
+        if (from, decided.phase(), decided.reason()) != (None, Phase::Pending, Reason::Applying) {
             executor
-                .transition_event(object, K::event_group(observed), from, decision)
+                .record_transition(object, K::event_group(observed), from, decided)
                 .await;
         }
-    } else if let Some(refusal) = new(ConditionType::SpecAccepted)
-        && refusal.status == ConditionStatus::False
+    } else if let Some(refusal) = decided.condition(ConditionType::SpecAccepted)
+        && refusal.needs_attention() && is_new(refusal)
         // Every upgrade passes through the check of its image.
         && refusal.reason != Reason::CheckingImage
     {
@@ -145,9 +115,13 @@ pub(super) async fn decision<K: Reconciler>(
 }
 
 async fn warn_about(executor: &Executor, object: &impl Reconciler, about: &Condition) {
-    let (action, note) = (about.kind.as_str(), about.message.clone());
     executor
-        .warning_event(object, action, about.reason, note)
+        .record_warning(
+            object,
+            about.kind.as_str(),
+            about.reason,
+            about.message.clone(),
+        )
         .await;
 }
 
@@ -158,19 +132,19 @@ fn has_condition(status: &impl Serialize, kind: &str, message: &str) -> bool {
 }
 
 /// Returns whether the decision changes the phase.
-pub(super) fn count_transition<S>(
+pub(super) fn count_transition(
     metrics: &Metrics,
     kind: Kind,
     from: Option<Phase>,
-    decision: &Decision<S>,
+    decided: &Status,
 ) -> bool {
-    if let Some(refused) = &decision.illegal_transition {
+    if let Some(refused) = decided.illegal_transition() {
         error!(%refused, "an illegal phase transition was refused");
-        metrics.illegal_transition(refused);
+        metrics.illegal_transition(&refused);
     }
-    let changes = from != Some(decision.phase);
+    let changes = from != Some(decided.phase());
     if changes {
-        metrics.transition(kind, from, decision.phase);
+        metrics.transition(kind, from, decided.phase());
     }
     changes
 }
@@ -181,10 +155,10 @@ pub(super) async fn malformed<K: Reconciler>(
     meta: &ObjectMeta,
     before: &RecordedStatus,
     message: &str,
-) -> Result<Decision<()>, StepError> {
+) -> Result<Decision<CommonStep>, StepError> {
     let decision = Decision::malformed(K::KIND, before.phase, message);
-    if untyped::<K>(ctx, meta, before, &decision).await? {
-        warn!(object = %log_name(K::KIND, meta), outcome = %format_args!("malformed: {}", decision.message));
+    if untyped::<K>(ctx, meta, before, decision.status()).await? {
+        warn!(object = %log_name(K::KIND, meta), outcome = %format_args!("malformed: {message}"));
     }
     Ok(decision)
 }
@@ -195,19 +169,20 @@ pub(super) async fn untyped<K: Reconciler>(
     ctx: &Context,
     meta: &ObjectMeta,
     before: &RecordedStatus,
-    decision: &Decision<()>,
+    decided: &Status,
 ) -> Result<bool, StepError> {
-    let (mut after, now) = (before.raw.clone(), status::kubernetes_time(ctx.now()));
-    let conditions = status::conditions(decision, &before.conditions, meta.generation, &now);
-    after["phase"] = json!(decision.phase.as_str());
-    after["reason"] = json!(decision.reason.as_str());
-    after["message"] = json!(decision.message);
+    let mut after = before.raw.clone();
+    let now = status::kubernetes_time(ctx.now());
+    let conditions = status::conditions(decided, &before.conditions, meta.generation, &now);
+    after["phase"] = json!(decided.phase().as_str());
+    after["reason"] = json!(decided.reason().as_str());
+    after["message"] = json!(decided.message());
     after["observedGeneration"] = json!(meta.generation);
     after["conditions"] = json!(conditions);
     let write = ctx.executor.write_status::<K>(meta, &before.raw, &after);
     let written = write.await?.inspect(|written| ctx.record_write(written));
     let [namespace, name, _] = identity(meta);
-    ctx.metrics.object(K::KIND, namespace, name, decision);
+    ctx.metrics.status(K::KIND, namespace, name, decided);
     Ok(written.is_some())
 }
 
@@ -220,8 +195,19 @@ pub(super) fn log_name(kind: Kind, meta: &ObjectMeta) -> String {
 /// Returns the names for messages: the object's, and if its cluster is missing, the existing ones.
 /// Clusters of other namespaces are not listed, because the object's readers may not see them.
 pub(super) fn subject<'a>(ctx: &Context, object: &'a impl Reconciler) -> Subject<'a> {
-    let ([own, name, _], mut subject) = (identity(object.meta()), Subject::default());
-    (subject.key, subject.now) = ((own, name), ctx.now());
+    let [own, name, uid] = identity(object.meta());
+    let mut subject = Subject::default();
+    subject.key = (own, name);
+    subject.now = ctx.now();
+    let refused = ctx.observer.memory.get(uid, |state| {
+        let refused = state.refused_steps.iter();
+        Some(
+            refused
+                .map(|(step, it)| (step.clone(), it.message.clone()))
+                .collect(),
+        )
+    });
+    subject.refused_steps = refused.unwrap_or_default();
     let is_missing = |it: &(&str, &str)| ctx.observer.caches.clusters.get(it.0, it.1).is_none();
     let Some((namespace, name)) = object.cluster().filter(is_missing) else {
         return subject;

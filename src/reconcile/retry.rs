@@ -3,20 +3,43 @@
 //! The status that reports a failure triggers the next reconcile at once. So the failed step is
 //! remembered too, or a permanent failure would be retried as fast as the API server answers.
 
-use std::fmt::Debug;
 use std::time::Duration;
 
 use backon::{BackoffBuilder, ExponentialBuilder};
-use rivven_fsm::Decision;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use rivven_fsm::Kind;
+use rivven_fsm::reconcile::{AnyStep, Decision, HasRules};
+use rivven_fsm::status::Status;
 use tokio::time::Instant;
+use tracing::warn;
 
-use crate::memory::{FailedStep, Memory};
+use super::context::{Context, ReconcileError};
+use super::report;
+use crate::k8s::key::identity;
+use crate::k8s::write::error::StepError;
+use crate::memory::{FailedStep, Memory, Rejection};
 
 const MIN_DELAY: Duration = Duration::from_millis(500);
 const MAX_DELAY: Duration = Duration::from_mins(1);
 
-/// Counts a failure, and returns the delay before the retry.
-pub(super) fn next_delay(memory: &Memory, uid: &str) -> Duration {
+/// Counts a failure, and returns the delay before the retry. Conflicts back off too: usually a
+/// watch event triggers the retry sooner, and if none does, a constant rate would not help.
+pub(crate) fn back_off(
+    ctx: &Context,
+    kind: Kind,
+    meta: &ObjectMeta,
+    error: &ReconcileError,
+) -> Duration {
+    ctx.metrics.failed(kind, error.category());
+    let [.., uid] = identity(meta);
+    let wait = next_delay(&ctx.observer.memory, uid);
+    if !matches!(error, ReconcileError::Step(step) if !step.is_fault()) {
+        warn!(object = %report::log_name(kind, meta), outcome = %error, retry_in = %format_args!("{wait:.1?}"));
+    }
+    wait
+}
+
+fn next_delay(memory: &Memory, uid: &str) -> Duration {
     let policy = ExponentialBuilder::new()
         .with_min_delay(MIN_DELAY)
         .with_max_delay(MAX_DELAY)
@@ -38,44 +61,90 @@ pub(super) fn reset(memory: &Memory, uid: &str) {
     memory.get(uid, |state| state.failed_step.take());
 }
 
-pub(super) fn record_failure<S: Debug>(
+/// Returns the status that reports the failure.
+pub(super) fn record_failure<S: HasRules>(
     memory: &Memory,
     uid: &str,
     decision: &Decision<S>,
-    index: usize,
-    error: String,
-) {
+    step: &AnyStep<S>,
+    error: &StepError,
+) -> Status {
     let failed = FailedStep {
         decision: fingerprint(decision),
-        index,
-        error,
+        index: blocking_steps(decision)
+            .take_while(|it| *it != step)
+            .count(),
+        error: error.to_string(),
         retry_at: Instant::now(),
     };
+    let status = decision.status_after_failure(step, &failed.error);
     memory.update(uid, |state| state.failed_step = Some(failed.into()));
+    status
 }
 
-/// A step that failed when the same decision was last executed.
+/// A step failed when the same decision was last executed.
 pub(super) struct Retry {
-    /// Its index in the decision.
-    pub step: usize,
-    pub error: String,
-    /// The remaining back-off.
-    pub wait: Duration,
+    /// The status that reports the failure.
+    pub status: Status,
+    /// When to reconcile again. `None`: the back-off is over.
+    pub backoff: Option<Duration>,
 }
 
-pub(super) fn pending<S: Debug>(memory: &Memory, uid: &str, of: &Decision<S>) -> Option<Retry> {
+pub(super) fn pending<S: HasRules>(
+    memory: &Memory,
+    uid: &str,
+    decision: &Decision<S>,
+) -> Option<Retry> {
     let failed = memory.get(uid, |state| state.failed_step.clone())?;
-    (failed.decision == fingerprint(of)).then(|| Retry {
-        step: failed.index,
-        error: failed.error,
-        wait: failed.retry_at.saturating_duration_since(Instant::now()),
+    let step = blocking_steps(decision).nth(failed.index)?;
+    let wait = failed.retry_at.saturating_duration_since(Instant::now());
+    (failed.decision == fingerprint(decision)).then(|| Retry {
+        status: decision.status_after_failure(step, &failed.error),
+        backoff: (!wait.is_zero()).then(|| step.rules().retry_after(wait, decision.requeue())),
     })
 }
 
-/// Leaves out the messages, which may contain times.
-/// Leaves out the phase, which depends on the recorded one, and so on the failure itself.
-fn fingerprint<S: Debug>(decision: &Decision<S>) -> String {
-    format!("{:?}", (decision.reason, &decision.steps))
+/// The other steps run during a back-off, and must not end it.
+fn blocking_steps<S: HasRules>(decision: &Decision<S>) -> impl Iterator<Item = &AnyStep<S>> {
+    decision
+        .steps()
+        .iter()
+        .filter(|it| !it.rules().blocks_nothing)
+}
+
+/// Leaves out the messages, which may contain times, and the phase, which depends on the failure itself.
+fn fingerprint<S: HasRules>(decision: &Decision<S>) -> String {
+    let steps: Vec<_> = blocking_steps(decision).collect();
+    format!("{} {steps:?}", decision.status().reason())
+}
+
+/// Remembers that the API server has refused a step that blocks nothing, so that the next status reports it.
+pub(super) fn record_refusal<S>(memory: &Memory, uid: &str, step: &AnyStep<S>, error: &StepError) {
+    if let AnyStep::Common(step) = step {
+        let refusal = (step.clone(), Rejection::new(error.to_string()));
+        memory.update(uid, |state| state.refused_steps.push(refusal));
+    }
+}
+
+/// Returns those of the `steps` that are not due for another attempt, and forgets all other refusals.
+pub(super) fn recently_refused<S: HasRules>(
+    memory: &Memory,
+    uid: &str,
+    steps: &[AnyStep<S>],
+) -> Vec<AnyStep<S>> {
+    let refused = memory.get(uid, |state| {
+        state.refused_steps.retain(|(step, refusal)| {
+            steps.contains(&AnyStep::Common(step.clone())) && !refusal.observed().retry
+        });
+        Some(
+            state
+                .refused_steps
+                .iter()
+                .map(|(step, _)| AnyStep::Common(step.clone()))
+                .collect(),
+        )
+    });
+    refused.unwrap_or_default()
 }
 
 /// Returns the delay after a panic. Only time resets it, not a success: several controllers

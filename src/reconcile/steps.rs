@@ -1,6 +1,6 @@
 //! Reports the outcome of steps in Events, in metrics and in the log.
 
-use rivven_fsm::StepRules;
+use rivven_fsm::reconcile::Rules;
 use tracing::{info, warn};
 
 use super::context::Context;
@@ -31,17 +31,11 @@ impl<'a, K: Reconciler> StepReporter<'a, K> {
         }
     }
 
-    pub(super) async fn step(&mut self, object: &K, step: &K::Step, result: &StepResult) {
-        if result.is_ok() && !step.reports_success() {
-            return self
-                .ctx
-                .metrics
-                .step(K::KIND, step.label(), StepOutcome::Done);
+    pub(super) async fn step(&mut self, object: &K, rules: Rules, result: &StepResult) {
+        let label = rules.name;
+        if result.is_ok() && !rules.reports_success {
+            return self.ctx.metrics.step(K::KIND, label, StepOutcome::Done);
         }
-        self.outcome(object, step.label(), result).await;
-    }
-
-    pub(super) async fn outcome(&mut self, object: &K, label: &'static str, result: &StepResult) {
         let name = log_name(K::KIND, object.meta());
         let (outcome, event) = match result {
             Ok(note) => {

@@ -7,9 +7,10 @@ pub(crate) mod status;
 
 use chrono::{DateTime, Utc};
 use rivven_fsm::backup::Missed;
-use rivven_fsm::later::Additions;
+use rivven_fsm::reconcile::Decision;
 use rivven_fsm::restore::{Findings, Input, Step};
-use rivven_fsm::{Decision, Kind, Subject};
+use rivven_fsm::status::Status;
+use rivven_fsm::{Kind, Subject};
 
 use self::execute::{record_outcome, restore_step};
 use self::observe::{RestoreView, observe_restore};
@@ -69,21 +70,17 @@ impl Reconciler for RivvenRestore {
     }
 
     fn decide(subject: &Subject<'_>, observed: &Observed) -> Decision<Step> {
-        Input::new(subject, &observed.view.observation, &observed.findings).decide()
-    }
-
-    fn additions(observed: &Observed) -> Additions {
-        observed.findings.additions(&observed.view.observation)
+        Input::new(subject, &observed.view.observation, &observed.findings).decision()
     }
 
     fn new_status(
         &self,
         observed: &Observed,
-        decision: &Decision<Step>,
+        decided: &Status,
         now: DateTime<Utc>,
     ) -> Self::Status {
         let view = &observed.view;
-        status::build(self, &view.observation, view.progress, decision, now)
+        status::build(self, &view.observation, view.progress, decided, now)
     }
 
     async fn execute(&mut self, ctx: &Context, observed: &Observed, step: &Step) -> StepResult {

@@ -2,33 +2,34 @@
 
 use chrono::{DateTime, Utc};
 use kube::ResourceExt;
-use rivven_fsm::{Decision, restore};
+use rivven_fsm::restore;
+use rivven_fsm::status::Status;
 
 use crate::api::{BlockedBy, RivvenRestore, RivvenRestoreStatus};
 use crate::k8s::remembered;
 use crate::k8s::write::status::{kubernetes_time, new_conditions, percent};
 
 /// The status of a restore into a running cluster.
-pub fn build(
+pub(crate) fn build(
     object: &RivvenRestore,
     seen: &restore::Observation,
     progress: Option<u8>,
-    decision: &Decision<restore::Step>,
+    decided: &Status,
     now: DateTime<Utc>,
 ) -> RivvenRestoreStatus {
     let done = seen.done();
     RivvenRestoreStatus {
-        phase: Some(decision.phase.into()),
-        reason: Some(decision.reason.as_str().to_owned()),
-        message: Some(decision.message.clone()),
+        phase: Some(decided.phase().into()),
+        reason: Some(decided.reason().as_str().to_owned()),
+        message: Some(decided.message().to_owned()),
         observed_generation: object.metadata.generation,
         progress: progress.map(percent),
         finished: done.map(|done| kubernetes_time(done.at)),
         written: done.map(|done| done.written),
         there: done.map(|done| done.there),
         headers_lost: done.map(|done| done.headers_lost),
-        conditions: new_conditions(object, decision, now),
-        blocked_by: BlockedBy::list(&decision.blocked_by),
+        conditions: new_conditions(object, decided, now),
+        blocked_by: BlockedBy::list(decided.blocked_by()),
         remembered: remembered::of(object.annotations()),
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use kube::ResourceExt;
 use rivven_fsm::retention::{Backups, ContinuousBackup, Expired, Millis, Room};
-use rivven_fsm::{ConditionStatus, ConditionType};
+use rivven_fsm::status::{ConditionStatus, ConditionType};
 
 use super::observe::RetentionTarget;
 use crate::api::{RivvenBackup, RivvenCluster};

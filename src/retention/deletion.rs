@@ -132,7 +132,7 @@ impl<'a> Deletion<'a> {
                     warn!(namespace, connect = name, "{note}");
                     self.ctx
                         .executor
-                        .warning_event(
+                        .record_warning(
                             connect,
                             "RecordsDelivered",
                             Reason::UndeliveredRecordsDeleted,

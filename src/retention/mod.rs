@@ -116,7 +116,7 @@ async fn enforce(
     for shortened in shortened.into_iter().filter(|_| may_delete) {
         let (reason, message) = shortened.announcement(grace);
         ctx.executor
-            .warning_event(cluster, "DeleteExpired", reason, message)
+            .record_warning(cluster, "DeleteExpired", reason, message)
             .await;
     }
     let measured = measure(ctx, target, schedule, grace).await;

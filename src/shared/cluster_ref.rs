@@ -2,7 +2,7 @@
 
 use kube::{Resource, ResourceExt};
 use rivven_fsm::cluster::Summary;
-use rivven_fsm::later;
+use rivven_fsm::status::ConditionType;
 use rivven_fsm::{Reason, topic as fsm};
 
 use super::access::tenants::is_withheld;
@@ -109,7 +109,7 @@ pub(super) fn status_summary(status: &RivvenClusterStatus) -> Summary {
     summary.proxy_refuses_records = status
         .conditions
         .iter()
-        .any(|it| it.type_ == later::ConditionType::RecordsAccepted.as_str());
+        .any(|it| it.type_ == ConditionType::RecordsAccepted.as_str());
     summary
 }
 

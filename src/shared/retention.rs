@@ -5,7 +5,8 @@
 
 use chrono::{DateTime, Utc};
 use kube::{Resource, ResourceExt};
-use rivven_fsm::{Cause, ConditionType, Reason};
+use rivven_fsm::status::ConditionType;
+use rivven_fsm::{Cause, Reason};
 
 use super::cluster_ref::may_refer;
 use crate::api::{ClusterRef, RivvenConnect};

@@ -8,8 +8,10 @@ pub(crate) mod status;
 
 use chrono::{DateTime, Utc};
 use k8s_openapi::api::core::v1::ObjectReference;
+use rivven_fsm::reconcile::Decision;
+use rivven_fsm::status::Status;
 use rivven_fsm::topic::{Acls, Findings, Input, Step};
-use rivven_fsm::{Decision, Kind, Subject};
+use rivven_fsm::{Kind, Subject};
 
 use self::execute::topic_step;
 use self::observe::{TopicView, observe_topic, proxy_rules, withheld};
@@ -55,16 +57,16 @@ impl Reconciler for RivvenTopic {
     }
 
     fn decide(subject: &Subject<'_>, observed: &Observed) -> Decision<Step> {
-        Input::new(subject, &observed.view.observation, &observed.findings).decide()
+        Input::new(subject, &observed.view.observation, &observed.findings).decision()
     }
 
     fn new_status(
         &self,
         Observed { view, .. }: &Observed,
-        decision: &Decision<Step>,
+        decided: &Status,
         now: DateTime<Utc>,
     ) -> Self::Status {
-        status::build(self, &view.observation, decision, now)
+        status::build(self, &view.observation, decided, now)
     }
 
     fn export_metrics(&self, ctx: &Context, Observed { view, .. }: &Observed) {

@@ -2,7 +2,7 @@
 
 use chrono::{DateTime, Utc};
 use kube::ResourceExt;
-use rivven_fsm::Decision;
+use rivven_fsm::status::Status;
 use rivven_fsm::topic::{self, Cluster, Reported};
 
 use crate::api::{BlockedBy, RivvenTopic, RivvenTopicStatus};
@@ -10,21 +10,21 @@ use crate::k8s::remembered;
 use crate::k8s::write::status::new_conditions;
 
 /// The status of a topic.
-pub fn build(
+pub(crate) fn build(
     object: &RivvenTopic,
     seen: &topic::Observation,
-    decision: &Decision<topic::Step>,
+    decided: &Status,
     now: DateTime<Utc>,
 ) -> RivvenTopicStatus {
     let before = object.status.as_ref();
     let mut status = RivvenTopicStatus {
-        phase: Some(decision.phase.into()),
-        reason: Some(decision.reason.as_str().to_owned()),
-        message: Some(decision.message.clone()),
+        phase: Some(decided.phase().into()),
+        reason: Some(decided.reason().as_str().to_owned()),
+        message: Some(decided.message().to_owned()),
         observed_generation: object.metadata.generation,
         topic_name: Some(seen.requested.topic.clone()),
-        conditions: new_conditions(object, decision, now),
-        blocked_by: BlockedBy::list(&decision.blocked_by),
+        conditions: new_conditions(object, decided, now),
+        blocked_by: BlockedBy::list(decided.blocked_by()),
         topic_labels: object.spec.topic_labels.clone(),
         remembered: remembered::of(object.annotations()),
         ..RivvenTopicStatus::default()

@@ -6,8 +6,10 @@ mod secret;
 
 use chrono::{DateTime, Utc};
 use kube::ResourceExt;
+use rivven_fsm::reconcile::Decision;
+use rivven_fsm::status::Status;
 use rivven_fsm::user::{Input, Step};
-use rivven_fsm::{Decision, Kind, Subject};
+use rivven_fsm::{Kind, Subject};
 
 use self::observe::UserView;
 use crate::api::{BlockedBy, RivvenUser, RivvenUserStatus};
@@ -33,24 +35,19 @@ impl Reconciler for RivvenUser {
     }
 
     fn decide(subject: &Subject<'_>, view: &UserView) -> Decision<Step> {
-        Input::new(subject, &view.observation, &()).decide()
+        Input::new(subject, &view.observation, &()).decision()
     }
 
-    fn new_status(
-        &self,
-        view: &UserView,
-        decision: &Decision<Step>,
-        now: DateTime<Utc>,
-    ) -> Self::Status {
+    fn new_status(&self, view: &UserView, decided: &Status, now: DateTime<Utc>) -> Self::Status {
         RivvenUserStatus {
-            phase: Some(decision.phase.into()),
-            reason: Some(decision.reason.as_str().to_owned()),
-            message: Some(decision.message.clone()),
+            phase: Some(decided.phase().into()),
+            reason: Some(decided.reason().as_str().to_owned()),
+            message: Some(decided.message().to_owned()),
             observed_generation: self.metadata.generation,
             username: Some(view.observation.login.clone()),
             secret_name: (view.passwords.as_ref()).map(|_| names::user_secret(&self.name_any())),
-            conditions: new_conditions(self, decision, now),
-            blocked_by: BlockedBy::list(&decision.blocked_by),
+            conditions: new_conditions(self, decided, now),
+            blocked_by: BlockedBy::list(decided.blocked_by()),
         }
     }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::error::Error;
 use std::fmt::Write;
 
-use rivven_fsm::Reason;
+use rivven_fsm::status::Reason;
 
 use crate::reference::{NOTE, with_links};
 
@@ -124,8 +124,9 @@ pub fn page() -> Result<String, Box<dyn Error>> {
         let (meaning, remedy) = (reason.meaning().trim(), with_links(reason.remedy()));
         writeln!(text, "| `{reason}` | {meaning} | {remedy} |")?;
     }
-    let mut unlisted: BTreeMap<_, _> = rivven_fsm::later::all_reasons()
-        .map(|reason| (reason.code, reason))
+    let mut unlisted: BTreeMap<_, _> = Reason::ALL
+        .iter()
+        .map(|reason| (reason.as_str(), reason))
         .collect();
     for (subject, codes) in SUBJECTS {
         write!(
@@ -136,8 +137,8 @@ pub fn page() -> Result<String, Box<dyn Error>> {
             let reason = unlisted
                 .remove(code)
                 .ok_or_else(|| format!("{code} is not a reason, or is listed twice"))?;
-            let (meaning, remedy) = (reason.meaning.trim(), with_links(reason.remedy));
-            let manual = if reason.needs_person { "yes" } else { "" };
+            let (meaning, remedy) = (reason.meaning().trim(), with_links(reason.remedy()));
+            let manual = if reason.needs_person() { "yes" } else { "" };
             writeln!(text, "| `{code}` | {meaning} | {remedy} | {manual} |")?;
         }
     }

@@ -107,14 +107,18 @@ pub fn conditions() -> String {
     let mut text = format!(
         "{NOTE}# Conditions\n\nAn object has only the conditions that apply to it. If one does not have its normal status, look up its [reason](reasons.md). `Unknown` means that the operator could not check.\n\n| Type | Meaning when True | Normal status |\n|---|---|---|\n"
     );
-    let mut conditions: Vec<_> = rivven_fsm::later::all_condition_types().collect();
-    conditions.sort_by_key(|condition| condition.name);
+    let mut conditions = rivven_fsm::status::ConditionType::ALL.to_vec();
+    conditions.sort_by_key(|condition| condition.as_str());
     for condition in conditions {
-        let (name, meaning) = (condition.name, condition.meaning.trim());
+        let name = condition.as_str();
+        let meaning = condition.meaning().trim();
         let normal = if meaning.contains(". Absent ") {
             "absent"
         } else {
-            condition.calm.unwrap_or(ConditionStatus::False).as_str()
+            condition
+                .healthy()
+                .unwrap_or(ConditionStatus::False)
+                .as_str()
         };
         let _ = writeln!(text, "| `{name}` | {meaning} | {normal} |");
     }

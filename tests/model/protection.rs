@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rivven_sim::Behaviour;
+use rivven_sim::{Behaviour, Fault, Matcher};
 use serde_json::{Value, json};
 
 use crate::generations::{ALONE, upgraded};
@@ -241,6 +241,46 @@ async fn the_proxy_reports_aborted_ranges_and_each_loss_until_it_is_acknowledged
     let lost = text(&condition(&status(&world), "RecordsLost")["message"]);
     assert!(lost.starts_with("a damaged journal. "), "{lost}");
     assert!(condition(&status(&world), "TransactionsAtomic").is_null());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_loss_is_recorded_although_the_status_or_another_step_fails() {
+    for (plural, subresource) in [("rivvenclusters", "status"), ("services", "")] {
+        let mut world: World = World::with_resync(Duration::from_mins(5));
+        world
+            .fleet
+            .report("proxy", json!({ "transactions": false }));
+        world.apply_and_settle(released()).await;
+        world.stop();
+        let session = world.start(|_| {});
+        let failing = Matcher {
+            plural: Some(plural.to_owned()),
+            subresource: Some(subresource.to_owned()),
+            ..Matcher::writes()
+        };
+        (1..=100).for_each(|nth| session.on(failing.clone(), nth, Fault::Answer(500)));
+        change(
+            &world,
+            &json!({ "inheritedMetadata": { "labels": { "team": "a" } } }),
+        );
+        world.pass(10).await;
+        world.fleet.report(
+            "proxy",
+            json!({ "transactions": false, "losses": ["offsets 5..90"] }),
+        );
+        world.pass(180).await;
+
+        let annotations = &world.get(CLUSTERS, "x")["metadata"]["annotations"];
+        assert!(
+            text(&annotations["rivven.io/records-lost"]).contains("offsets 5..90"),
+            "{plural}"
+        );
+        let labels = &world.get("persistentvolumeclaims", "data-rivven-x-0")["metadata"]["labels"];
+        assert!(
+            subresource != "status" || labels["team"].is_null(),
+            "only a loss is written without the status"
+        );
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -108,7 +108,7 @@ async fn a_restore_of_no_records_is_reported_until_it_is_confirmed() {
     world.settle().await.unwrap();
     assert_eq!(
         status(&world)["message"],
-        "1 of 1 broker ready, but the restored backup (20200101T020000Z) had no records; warnings: NothingExpires"
+        "the restored backup (20200101T020000Z) had no records; 1 of 1 broker ready; warnings: NothingExpires; see the condition RecordsRestored"
     );
     let reported = condition(&status(&world), "RecordsRestored");
     assert_condition(&reported, "False", "NothingRestored");
@@ -143,7 +143,7 @@ async fn an_unreadable_result_counts_neither_as_complete_nor_as_empty() {
         world.settle().await.unwrap();
         assert_eq!(
             status(&world)["message"],
-            "1 of 1 broker ready, but the restored backup lacks an unknown number of records, perhaps none (the result of the restore Job cannot be read; see its log); warnings: NothingExpires"
+            "the restored backup lacks an unknown number of records, perhaps none (the result of the restore Job cannot be read; see its log); 1 of 1 broker ready; warnings: NothingExpires; see the condition RestoreComplete"
         );
         let reported = condition(&status(&world), "RestoreComplete");
         assert_condition(&reported, "False", "RestoreIncomplete");

@@ -10,7 +10,6 @@ mod api_schema;
 mod backup_render;
 mod connect_config;
 mod connect_render;
-mod decisions;
 mod documents;
 mod imports;
 mod kinds;

@@ -1,4 +1,8 @@
 //! Health probes, metrics and shutdown, over real sockets.
+#![allow(
+    deprecated,
+    reason = "only a released decision can be built with any phase"
+)]
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

@@ -86,7 +86,7 @@ fn no_exhaustive_public_enum_is_added_or_changed() {
     let differences: Vec<_> = found.symmetric_difference(&released).collect();
     assert!(
         differences.is_empty(),
-        "a new public enum must be non_exhaustive, and new reasons, conditions and steps go to fsm/src/later.rs: {differences:#?}"
+        "a new public enum must be non_exhaustive, and a released one cannot grow; see CONTRIBUTING.md: {differences:#?}"
     );
 }
 

@@ -4,17 +4,13 @@ use std::time::Duration;
 
 use chrono::{DateTime, Utc};
 
-use super::decide::saved;
-use super::losses::degrade;
+use super::losses::protected_points;
 use super::missed::Missed;
 use super::observation::Observation;
 use super::overdue::Deadline;
-use super::step::Step;
-use crate::decision::Decision;
 use crate::facts::{ArchiveJob, Pod, pod_fault};
-use crate::later::Additions;
-use crate::reason::{Cause, Reason};
-use crate::warning::Warning;
+use crate::reconcile::CommonStep;
+use crate::status::{Finding, Reason};
 
 /// The polling interval, because no watch reports the progress of a continuous backup.
 const POLL: Duration = Duration::from_secs(15);
@@ -67,60 +63,79 @@ pub struct Follower {
     pub recoverable_until: Option<DateTime<Utc>>,
 }
 
+pub type Input<'a> = crate::input::Input<'a, Observation, Findings>;
+
+impl Input<'_> {
+    /// Each of these makes a healthy backup Degraded. One that fails keeps its own `reason`, for its alert,
+    /// and still reports its losses.
+    pub(super) fn archive_findings(&self, reason: Reason) -> Vec<Finding> {
+        let found = self.findings;
+        let key = self.subject.key;
+        let now = self.subject.now;
+        let is_healthy = reason == Reason::AsWanted;
+
+        let mut losses = Vec::from_iter(protected_points(key, &found.protected));
+        // The protected points say more about the same loss than `RecordsMissing` does.
+        let degrades = is_healthy || reason == Reason::RecordsMissing && !losses.is_empty();
+        losses.extend(found.follower.as_ref().and_then(Follower::divergence));
+        losses.extend(found.missed.as_ref().and_then(|it| it.finding(key)));
+
+        let mut findings = found.warnings();
+        findings.extend(
+            losses
+                .into_iter()
+                .map(|it| if degrades { it.fault() } else { it }),
+        );
+        if is_healthy {
+            findings.extend(found.faults(now));
+        }
+        if let Some(deadline) = &found.deadline
+            && (is_healthy || reason == Reason::BackupRunning)
+        {
+            findings.extend(deadline.fault(self.observed, now));
+        }
+        findings
+    }
+}
+
 impl Findings {
-    /// Decides the steps that a [`Decision`] cannot hold.
-    pub fn additions(&self, observed: &Observation) -> Additions {
-        self.job
-            .jobs
-            .additions(observed.unnoted.is_none() && observed.noted.is_some())
+    pub(crate) fn common_steps(&self, observed: &Observation) -> Vec<CommonStep> {
+        let is_stored = observed.unnoted.is_none() && observed.noted.is_some();
+        self.job.jobs.steps(is_stored)
     }
 
-    /// Adds the findings to a decision. A backup that is not Ready keeps its own reason.
-    pub fn report(
-        &self,
-        decision: Decision<Step>,
-        observed: &Observation,
-        now: DateTime<Utc>,
-    ) -> Decision<Step> {
-        let mut decision = Warning::NOT_PRUNED.report(decision, self.not_pruned.as_slice());
-        decision = Warning::UPLOADS_SUPERSEDED.report(decision, self.superseded.as_slice());
-        if self.follower.is_some() {
-            decision = decision.look_again_in(POLL);
-        }
-        // Record the findings on the object, because the continuous backup is stopped during a rebuild.
-        if let Some(last) = observed.noted.clone()
-            && self.is_unrecorded
-            && observed.unnoted.is_none()
-            && !observed.deletion
-        {
-            decision.steps.insert(0, Step::Note(last));
-            decision = decision.look_again_in(Duration::ZERO);
-        }
-        if decision.reason != Reason::AsWanted {
-            return decision;
-        }
-        let fault = self
-            .follower
-            .as_ref()
-            .and_then(|follower| follower.fault(now));
+    pub(crate) fn look_again(&self) -> Option<Duration> {
+        self.follower.as_ref().map(|_| POLL)
+    }
+
+    pub(crate) fn warnings(&self) -> Vec<Finding> {
+        let not_pruned = Finding::warning(Reason::PruningFailed, &self.not_pruned);
+        let superseded = Finding::warning(Reason::UploadsSuperseded, &self.superseded);
+        not_pruned.into_iter().chain(superseded).collect()
+    }
+
+    pub(crate) fn faults(&self, now: DateTime<Utc>) -> impl Iterator<Item = Finding> {
+        let behind = self.follower.as_ref().and_then(|it| it.delay(now));
         let incomplete = self.incomplete.as_ref().map(|what| {
-            Cause::new(
+            Finding::new(
                 Reason::BackupIncomplete,
                 format!("the last backup is incomplete: {what}"),
             )
         });
-        if let Some(cause) = fault.or(incomplete) {
-            return degrade(decision, observed, cause);
-        }
-        if let Some((until, last)) = self.recoverable_until.zip(observed.last()) {
-            decision.message = saved(observed, until.max(last.until));
-        }
-        if self.follower.is_some() {
-            decision
-                .message
-                .push_str("; newer ones are saved continuously");
-        }
-        decision
+        behind.into_iter().chain(incomplete).map(Finding::fault)
+    }
+
+    /// Returns the message of a Ready backup whose last run has saved all records `until` then.
+    pub(crate) fn saved(&self, observed: &Observation, until: DateTime<Utc>) -> String {
+        let until = self.recoverable_until.map_or(until, |it| it.max(until));
+        let later = if observed.requested.suspended {
+            "; no more backups run, because spec.suspend is set"
+        } else if self.follower.is_some() {
+            "; newer ones are saved continuously"
+        } else {
+            ""
+        };
+        format!("all records until {until} are saved{later}")
     }
 }
 
@@ -129,13 +144,13 @@ impl Follower {
         self.behind > BEHIND_AFTER
     }
 
-    fn fault(&self, now: DateTime<Utc>) -> Option<Cause> {
-        if let Some(what) = &self.diverged {
-            return Some(Cause::new(
-                Reason::RecordsGone,
-                format!("the broker has lost records that the archive still keeps: {what}"),
-            ));
-        }
+    pub(crate) fn divergence(&self) -> Option<Finding> {
+        let what = self.diverged.as_ref()?;
+        let seen = format!("the broker has lost records that the archive still keeps: {what}");
+        Some(Finding::new(Reason::RecordsGone, seen))
+    }
+
+    fn delay(&self, now: DateTime<Utc>) -> Option<Finding> {
         if !self.is_behind() {
             return None;
         }
@@ -152,7 +167,7 @@ impl Follower {
         let since = self
             .behind_since
             .map(|at| format!(", and may lack the records since {at}"));
-        Some(Cause::new(
+        Some(Finding::new(
             Reason::BackupBehind,
             format!(
                 "the continuous backup is more than two minutes behind{}: {why}",

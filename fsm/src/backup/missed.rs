@@ -4,12 +4,8 @@ use std::cmp::Reverse;
 
 use serde::{Deserialize, Serialize};
 
-use super::losses::degrade;
-use super::observation::Observation;
-use super::step::Step;
-use crate::decision::Decision;
-use crate::reason::{Cause, Reason};
-use crate::warning::Warning;
+use crate::phase::Kind;
+use crate::status::{Confirmation, Finding, Reason};
 
 /// The report of `rivven-backup` on records that were deleted before they were saved.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,22 +46,16 @@ impl Missed {
         )
     }
 
-    /// Reports the loss for the backup `namespace/name`. A backup that is not Ready keeps its reason.
-    pub fn report(
-        &self,
-        mut decision: Decision<Step>,
-        observed: &Observation,
-        (namespace, name): (&str, &str),
-    ) -> Decision<Step> {
-        let message = format!(
-            "the archive lacks {}, because the broker deleted them first; to confirm the loss, run `kubectl annotate rivvenbackup {name} -n {namespace} --overwrite rivven.io/confirm-gaps={}`",
-            self.describe(),
-            self.id
+    pub(crate) fn finding(&self, backup: (&str, &str)) -> Option<Finding> {
+        let confirmation = Confirmation::set(Confirmation::GAPS, &self.id);
+        let command = confirmation.command(Kind::Backup, backup);
+        let seen = format!(
+            "the archive lacks {}, because the broker deleted them first",
+            self.describe()
         );
-        if decision.reason == Reason::AsWanted {
-            let cause = Cause::new(Reason::RecordsNotSaved, &message);
-            decision = degrade(decision, observed, cause);
-        }
-        Warning::RECORDS_NOT_SAVED.report(decision, &[message])
+        let finding = Finding::warning(Reason::RecordsNotSaved, [seen])?
+            .with_action(format!("to confirm the loss, run `{command}`"))
+            .confirmed_by(confirmation);
+        Some(finding)
     }
 }

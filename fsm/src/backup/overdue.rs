@@ -4,12 +4,9 @@ use std::time::Duration;
 
 use chrono::{DateTime, Utc};
 
-use super::losses::degrade;
 use super::observation::Observation;
-use super::step::Step;
-use crate::decision::Decision;
-use crate::reason::{Cause, Reason};
 use crate::schedule::next_of_cron_job;
+use crate::status::{Finding, Reason};
 
 /// A run reports whole percents, and one of a large volume takes minutes.
 const STALLED_AFTER: Duration = Duration::from_mins(15);
@@ -35,17 +32,10 @@ impl Deadline {
         })
     }
 
-    /// Every other reason is more precise, and has its own alert.
-    pub(super) fn report(
-        &self,
-        decision: Decision<Step>,
-        observed: &Observation,
-        now: DateTime<Utc>,
-    ) -> Decision<Step> {
-        let looks_healthy = matches!(decision.reason, Reason::AsWanted | Reason::BackupRunning);
+    pub(super) fn fault(&self, observed: &Observation, now: DateTime<Utc>) -> Option<Finding> {
         let advances = self.since_progress.is_some_and(|it| it < STALLED_AFTER);
-        if !looks_healthy || advances || now <= self.at {
-            return decision;
+        if advances || now <= self.at {
+            return None;
         }
         let why = if observed.running.is_some() {
             "the current run reports no progress"
@@ -56,10 +46,6 @@ impl Deadline {
             "no backup has completed for two intervals, since {}, and {why}",
             self.since
         );
-        degrade(
-            decision,
-            observed,
-            Cause::new(Reason::BackupOverdue, message),
-        )
+        Some(Finding::new(Reason::BackupOverdue, message).fault())
     }
 }

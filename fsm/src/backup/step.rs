@@ -2,6 +2,7 @@
 //! archive is never deleted.
 
 use super::observation::{Object, Success};
+use crate::reconcile::{HasRules, Rules};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
@@ -22,6 +23,18 @@ impl Step {
             Self::Note(_) => "Note",
             Self::Apply(_) => "Apply",
             Self::Delete { .. } => "Delete",
+        }
+    }
+}
+
+impl HasRules for Step {
+    fn rules(&self) -> Rules {
+        Rules {
+            // A result is lost with its Job.
+            runs_first: matches!(self, Self::Note(_)),
+            // A stale cache may not show that the backup has succeeded, so the backup would run twice.
+            needs_live_read: *self == Self::Apply(Object::Job),
+            ..Rules::named(self.name())
         }
     }
 }

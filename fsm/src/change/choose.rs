@@ -9,6 +9,7 @@ use super::rollback;
 use super::workload::{Proposal, Workload};
 use crate::cluster::rollback::{UpgradeFrom, is_proven};
 use crate::cluster::{Admission, Broker, StatefulSet, version_check};
+use crate::status::Finding;
 
 /// What runs, and why.
 #[derive(Clone, Debug)]
@@ -18,6 +19,8 @@ pub struct Choice<R> {
     pub in_force: Option<R>,
     /// Why that is not the requested revision.
     pub admission: Admission,
+    /// See [`Workload::refusals`].
+    pub refusals: Vec<Finding>,
     /// The name by which the rollout of the requested revision would be halted.
     pub rollout_id: String,
     /// The halted rollout, while the halt applies.
@@ -60,6 +63,10 @@ pub fn choose<W: Workload>(
         version: None,
     };
     let mut admission = admit(workload, &proposal, facts, answers)?;
+    let refusals = match admission {
+        Admission::Accepted => Vec::new(),
+        _ => workload.refusals(&proposal),
+    };
 
     let was_halted = history
         .halt
@@ -91,6 +98,7 @@ pub fn choose<W: Workload>(
             Admission::Refused(_) => None,
         },
         admission,
+        refusals,
         rollout_id,
         halt,
         can_roll_back: !has_no_way_back && rollback::is_possible(workload, &history, facts),

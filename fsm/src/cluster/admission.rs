@@ -5,8 +5,11 @@ use super::facts::{
     Broker, Capabilities, Membership, Move, Partition, Partitions, Prerequisite, RequestedSpec,
     quantity,
 };
-use crate::guard::{Guard, list, refusals};
-use crate::reason::Reason;
+use crate::guard::list;
+use crate::reconcile::{Guard, causes};
+use crate::status::{Finding, Reason};
+
+pub use crate::compat::guards::admission::*;
 
 #[doc(hidden)]
 pub use super::facts::Admission;
@@ -93,12 +96,17 @@ impl Candidate {
 
 /// Decides whether the new spec is applied, or the previous spec stays in effect.
 pub fn admit(candidate: &Candidate) -> Admission {
-    admit_with(GUARDS, candidate)
+    admit_by(GUARD_TABLE, candidate)
 }
 
-/// Like [`admit`], with the given guards. Tests remove each guard and expect a different result.
-pub fn admit_with(guards: &[Guard<Candidate>], candidate: &Candidate) -> Admission {
-    let refusals = refusals(guards, candidate);
+/// Returns what [`admit`] refuses, each with the guard's own reason.
+pub fn refusals(candidate: &Candidate) -> Vec<Finding> {
+    crate::reconcile::refusals(GUARD_TABLE, candidate)
+}
+
+/// Like [`admit`], with the given guards.
+pub(crate) fn admit_by(guards: &[Guard<Candidate>], candidate: &Candidate) -> Admission {
+    let refusals = causes(guards, candidate);
     match (refusals.is_empty(), &candidate.accepted) {
         (true, _) => Admission::Accepted,
         (false, Some(_)) => Admission::Kept(refusals),
@@ -107,7 +115,7 @@ pub fn admit_with(guards: &[Guard<Candidate>], candidate: &Candidate) -> Admissi
 }
 
 /// The guards on a spec, in the order in which their refusals are reported.
-pub const GUARDS: &[Guard<Candidate>] = &[
+pub const GUARD_TABLE: &[Guard<Candidate>] = &[
     Guard {
         reason: Reason::InvalidSpec,
         refuses: |c| list(&c.requested.problems),

@@ -1,42 +1,16 @@
 //! Volume claims that were deleted while their broker runs.
 //!
 //! Kubernetes keeps such a claim while a pod uses it, and deletes it with all records when that pod
-//! stops. Every decision therefore passes through [`keep_brokers_running`].
+//! stops. So no step runs for which [`would_lose_records`] holds.
 
 use super::facts::{Broker, Claim, Observation, ReclaimPolicy};
 use super::step::Step;
-use crate::decision::{ConditionType, Decision};
 use crate::guard::is_on;
-use crate::phase::Phase;
 use crate::reason::{Cause, Reason};
 
-/// Removes the steps that would stop a broker whose claim is deleted, and reports the risk of data loss.
-pub fn keep_brokers_running(
-    mut decision: Decision<Step>,
-    observed: &Observation,
-) -> Decision<Step> {
-    let Some(cause) = records_at_risk(observed) else {
-        return decision;
-    };
-    let planned = decision.steps.len();
-    decision
-        .steps
-        .retain(|step| !at_risk(observed).any(|(broker, _)| step.stops(broker.ordinal)));
-    if decision.steps.len() < planned {
-        // In every other phase, the status reason already reports the deleted claim.
-        if decision.phase == Phase::Terminating {
-            (decision.reason, decision.message) = (cause.reason, cause.message.clone());
-        }
-        let goes_on = !decision.steps.is_empty();
-        decision = decision.with_condition(
-            ConditionType::Progressing,
-            goes_on,
-            cause.reason,
-            &cause.message,
-        );
-    }
-    decision.blocked_by.insert(0, cause.into());
-    decision
+/// Whether the step would stop a broker whose claim is deleted.
+pub fn would_lose_records(step: &Step, observed: &Observation) -> bool {
+    at_risk(observed).any(|(broker, _)| step.stops(broker.ordinal))
 }
 
 /// Reports the claims whose records will be lost when their broker stops.

@@ -1,7 +1,7 @@
 //! The state machine of RivvenCluster.
 //!
 //! From the bottom up: [`facts`] (what was observed), [`step`] (what the operator may do), [`admission`]
-//! (which spec is in force), [`plan`] (the next steps of each part of a change), and [`Input::decide`] (which
+//! (which spec is in force), [`plan`] (the next steps of each part of a change), and [`Input::decision`] (which
 //! part has precedence).
 
 pub mod admission;
@@ -21,10 +21,7 @@ mod summary;
 pub mod version_check;
 
 pub use admission::{Candidate, admit};
-pub use decide::{
-    AbortedRanges, Findings, Input, OpenFiles, ProxyReport, decide, decide_next,
-    decide_with_canary, decide_with_operations, forecast, retry_after, step_failed,
-};
+pub use decide::{AbortedRanges, Findings, Input, OpenFiles, ProxyReport, forecast};
 pub use deleted_claims::claim_deleted_with_pod;
 pub use facts::*;
 pub use plan::{Plan, formation, storage};
@@ -33,3 +30,4 @@ pub use summary::Summary;
 
 #[doc(hidden)]
 pub use crate::compat::cluster::{Refused, Wish, observation, replicas, rollout, scale, teardown};
+pub use crate::compat::kinds::cluster::*;

@@ -6,6 +6,7 @@ use chrono::{DateTime, Utc};
 
 use super::facts::{Move, Object, Restored, canary, rebuild};
 use crate::reason::Reason;
+use crate::reconcile::{HasRules, Rules};
 
 /// A partition and the broker that is to lead it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -272,5 +273,22 @@ impl Step {
                 | Self::DeleteStatefulSet { .. }
                 | Self::Scale { replicas: 0, .. }
         )
+    }
+}
+
+impl HasRules for Step {
+    fn rules(&self) -> Rules {
+        let is_of_canary = matches!(self, Self::CreateCanary { .. } | Self::RecordCanary(_));
+        Rules {
+            // External access neither blocks the brokers nor waits for them.
+            runs_after_failure: self.is_external_access(),
+            // The brokers must not stop for a volume expansion that was rejected.
+            runs_after_rejection: !matches!(self, Self::Scale { replicas: 0, .. }),
+            runs_first: is_of_canary,
+            // The phase reports the canary's results.
+            reports_success: !is_of_canary,
+            removes_finalizer: self.releases(),
+            ..Rules::named(self.name())
+        }
     }
 }

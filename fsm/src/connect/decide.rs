@@ -11,18 +11,20 @@ use super::observation::{Object, Observation, RequestedConnector, Topics, Worker
 use super::placement::is_job;
 use super::state::{ConnectorState, State, states};
 use super::workers::{blocked_by, fault};
-use crate::decision::{Blocked, ConditionStatus, ConditionType, Decision};
+use crate::decision::Blocked;
 use crate::facts::Cluster;
-use crate::guard::{self, Guard, joined, refusals};
-use crate::phase::{Kind, Phase};
+use crate::guard;
+use crate::input::Subject;
+use crate::phase::Phase;
 use crate::reason::{Cause, Reason};
+use crate::reconcile::{Guard, Intent, refusals};
+use crate::status::{ConditionStatus, ConditionType, Finding};
 
-#[doc(hidden)]
-pub use super::guards::GUARDS;
 #[doc(hidden)]
 pub use super::step::Step;
 #[doc(hidden)]
 pub use crate::compat::connect_decide::*;
+pub use crate::compat::kinds::connect::*;
 
 /// How often to poll workers, because nothing in Kubernetes reports a failing connector.
 pub const ASK_AGAIN: Duration = Duration::from_secs(30);
@@ -31,51 +33,45 @@ const SOON: Duration = Duration::from_secs(2);
 /// The requeue delay while a prerequisite is missing.
 const PREREQUISITE_RETRY: Duration = Duration::from_secs(10);
 
-/// Decides from the observation alone. The operator calls `Input::decide`.
-pub fn decide(observed: &Observation, now: DateTime<Utc>) -> Decision<Step> {
-    decide_with(GUARDS, observed, now)
-}
-
-/// Like [`decide()`], with the given guards. A test removes each guard and expects another result.
-pub fn decide_with(
+/// Decides from the observation alone.
+pub(crate) fn intent(
     guards: &[Guard<Observation>],
+    subject: &Subject<'_>,
     observed: &Observation,
-    now: DateTime<Utc>,
-) -> Decision<Step> {
+) -> Intent<Step> {
     if let Some(requested_at) = observed.deletion {
-        return deletion::decide(observed, requested_at, now);
+        return deletion::intent(observed, requested_at, subject.now);
     }
     let refusals = refusals(guards, observed);
-    if let Some(refusal) = joined(&refusals) {
-        return without_leave(refused(observed, &refusals, refusal), observed);
-    }
-    let decision = monitored(
-        connectors_accepted(by_cluster(observed, now), observed),
-        observed,
-    );
-    let decision = without_leave(decision, observed);
-    decision.with_condition(
-        ConditionType::SpecAccepted,
-        true,
-        Reason::Accepted,
-        "the spec is in force",
-    )
+    let refusal = Finding::joined(&refusals);
+    let intent = if let Some(refusal) = refusal.clone() {
+        // An invalid spec needs no requeue, because a watch reports when the user edits it.
+        let may_pass = refusals.iter().any(|it| it.reason() != Reason::InvalidSpec);
+        Intent::waiting(Phase::waiting(observed.recorded), refusal)
+            .look_again_in(may_pass.then_some(PREREQUISITE_RETRY))
+    } else {
+        let intent = by_cluster(subject, observed);
+        let connectors = connectors_accepted(observed, &intent.cause);
+        intent
+            .with_findings([connectors])
+            .with_findings(unmonitored(observed))
+    };
+    let stops = stop_if_not_allowed(observed);
+    intent
+        .look_again_in(stops.first().map(|_| SOON))
+        .with_steps(stops)
+        .with_findings([Finding::of_spec(refusal)])
 }
 
 /// Stops the workers of a RivvenConnect that the cluster no longer allows. A refused or paused spec is no
 /// exception, so that neither can be used to keep reading.
-fn without_leave(decision: Decision<Step>, observed: &Observation) -> Decision<Step> {
+fn stop_if_not_allowed(observed: &Observation) -> Vec<Step> {
     if observed.cluster != Cluster::NotAllowed {
-        return decision;
+        return Vec::new();
     }
-    let running = observed.workers.iter();
-    let running = running.filter(|worker| !tells_of_completion(worker, observed));
-    let stop: Vec<Step> = running.filter_map(Step::delete).collect();
-    if stop.is_empty() {
-        decision
-    } else {
-        decision.with_steps(stop).look_again_in(SOON)
-    }
+    let workers = observed.workers.iter();
+    let running = workers.filter(|worker| !tells_of_completion(worker, observed));
+    running.filter_map(Step::delete).collect()
 }
 
 /// Whether a worker is a finished Job. Without that Job, its source would start again and publish every
@@ -94,82 +90,63 @@ fn tells_of_completion(worker: &Worker, observed: &Observation) -> bool {
     job.is_some_and(|job| job.runs.iter().all(is_completed))
 }
 
-fn refused(observed: &Observation, refusals: &[Cause], joined: Cause) -> Decision<Step> {
-    let Cause { reason, message } = joined;
-    let decision = waiting(
-        observed,
-        Phase::waiting(observed.recorded),
-        reason,
-        message.clone(),
-    );
-    // An invalid spec needs no requeue, because a watch reports when the user edits it.
-    let may_pass = refusals
-        .iter()
-        .any(|refusal| refusal.reason != Reason::InvalidSpec);
-    let decision = if may_pass {
-        decision.look_again_in(PREREQUISITE_RETRY)
-    } else {
-        decision
-    };
-    decision.with_condition(ConditionType::SpecAccepted, false, reason, message)
-}
-
-fn by_cluster(observed: &Observation, now: DateTime<Utc>) -> Decision<Step> {
-    match &observed.cluster {
-        Cluster::Ready { .. } if observed.paused => paused(observed, now),
-        Cluster::Ready { .. } => with_refused_topics(on_cluster(observed, now), observed),
-        cluster => {
-            let Cause { reason, message } = cluster.standing("connects");
-            waiting(
-                observed,
-                observed.cluster.waiting_phase(observed.recorded),
-                reason,
-                message,
-            )
-        }
+fn by_cluster(subject: &Subject<'_>, observed: &Observation) -> Intent<Step> {
+    if !matches!(observed.cluster, Cluster::Ready { .. }) {
+        let phase = observed.cluster.waiting_phase(observed.recorded);
+        return Intent::waiting(phase, subject.cluster_state(&observed.cluster, "connects"));
     }
+    if observed.paused {
+        return paused(observed, subject.now);
+    }
+    let intent = on_cluster(observed, subject.now);
+    let retries = retry_refused_topics(observed);
+    if intent.steps.is_empty() && !retries.is_empty() {
+        // The status stays as it is, because the broker is likely to refuse again.
+        return intent.with_steps(retries).look_again_in(SOON);
+    }
+    intent
 }
 
 /// Writes nothing but the status, which still reports what is observed.
-fn paused(observed: &Observation, now: DateTime<Utc>) -> Decision<Step> {
+fn paused(observed: &Observation, now: DateTime<Utc>) -> Intent<Step> {
     const PAUSED: &str = "reconciliation is paused";
-    let decision = on_cluster(observed, now);
-    let decision = if decision.steps.is_empty() {
-        decision
+    let unpaused = on_cluster(observed, now);
+    let intent = if unpaused.steps.is_empty() {
+        unpaused
     } else {
-        let message = format!("{PAUSED}; not applied: {}", decision.message);
-        waiting(
-            observed,
+        let message = format!("{PAUSED}; not applied: {}", unpaused.cause.text());
+        Intent::waiting(
             Phase::waiting(observed.recorded),
-            Reason::Paused,
-            message,
+            Cause::new(Reason::Paused, message),
         )
     };
-    decision.with_condition(ConditionType::Progressing, false, Reason::Paused, PAUSED)
+    intent.with_findings([Finding::state(
+        ConditionType::Progressing,
+        false,
+        Reason::Paused,
+        PAUSED,
+    )])
 }
 
-/// Retries the topics that the broker refused, if there are no other steps. The status stays unchanged,
-/// because the broker is likely to refuse again.
-fn with_refused_topics(decision: Decision<Step>, observed: &Observation) -> Decision<Step> {
+fn retry_refused_topics(observed: &Observation) -> Vec<Step> {
     let was_refused = |wanted: &RequestedConnector| {
         wanted
             .refusal
             .as_ref()
             .is_some_and(|refusal| refusal.reason == Reason::BrokerRefused)
     };
-    let Topics::Known { again, .. } = &observed.topics else {
-        return decision;
-    };
-    let is_needed = observed.requested.connectors.iter().any(was_refused);
-    if !decision.steps.is_empty() || again.is_empty() || !is_needed {
-        return decision;
+    match &observed.topics {
+        Topics::Known { again, .. } if observed.requested.connectors.iter().any(was_refused) => {
+            again
+                .iter()
+                .map(|topic| create_topic(observed, topic))
+                .collect()
+        }
+        _ => Vec::new(),
     }
-    decision
-        .with_steps(again.iter().map(|topic| create_topic(observed, topic)))
-        .look_again_in(SOON)
 }
 
-fn on_cluster(observed: &Observation, now: DateTime<Utc>) -> Decision<Step> {
+fn on_cluster(observed: &Observation, now: DateTime<Utc>) -> Intent<Step> {
     if !observed.finalizer {
         return add_finalizer(observed, now);
     }
@@ -184,8 +161,7 @@ fn on_cluster(observed: &Observation, now: DateTime<Utc>) -> Decision<Step> {
     };
     if let Some(cause) = nothing_can_run(observed) {
         let phase = Phase::waiting(observed.recorded);
-        return waiting(observed, phase, cause.reason, cause.message)
-            .look_again_in(PREREQUISITE_RETRY);
+        return Intent::waiting(phase, cause).look_again_in(PREREQUISITE_RETRY);
     }
     let (steps, names): (Vec<Step>, Vec<String>) = changes(observed, missing).into_iter().unzip();
     if !steps.is_empty() {
@@ -197,9 +173,9 @@ fn on_cluster(observed: &Observation, now: DateTime<Utc>) -> Decision<Step> {
         .iter()
         .find_map(|worker| fault(worker, now))
     {
-        let mut decision = toward(observed, Phase::Degraded, reason, message);
-        decision.blocked_by = blocked_by;
-        return decision.look_again_in(ASK_AGAIN);
+        return Intent::new(Phase::Degraded, reason, message)
+            .blocked_by(blocked_by)
+            .look_again_in(ASK_AGAIN);
     }
     match blocked_by.first().map(Blocked::cause) {
         Some(cause) => wait_for_workers(observed, cause, blocked_by),
@@ -207,8 +183,8 @@ fn on_cluster(observed: &Observation, now: DateTime<Utc>) -> Decision<Step> {
     }
 }
 
-fn add_finalizer(observed: &Observation, now: DateTime<Utc>) -> Decision<Step> {
-    let mut decision = if observed.has_served() {
+fn add_finalizer(observed: &Observation, now: DateTime<Utc>) -> Intent<Step> {
+    let intent = if observed.has_served() {
         // The object was replaced, which removed its finalizer. The workers are unaffected, so the
         // phase stays.
         on_cluster(
@@ -219,20 +195,18 @@ fn add_finalizer(observed: &Observation, now: DateTime<Utc>) -> Decision<Step> {
             now,
         )
     } else {
-        toward(
-            observed,
+        Intent::new(
             Phase::Provisioning,
             Reason::Applying,
             "the finalizer is being added",
         )
     };
-    decision.steps = vec![Step::AddFinalizer];
-    decision.look_again_in(Duration::ZERO)
+    intent.postponed().acting([Step::AddFinalizer])
 }
 
-fn unreachable_broker(observed: &Observation, message: &str) -> Decision<Step> {
+fn unreachable_broker(observed: &Observation, message: &str) -> Intent<Step> {
     let phase = Phase::Degraded.if_served(observed.recorded);
-    waiting(observed, phase, Reason::BrokerUnreachable, message).look_again_in(SOON)
+    Intent::waiting(phase, Cause::new(Reason::BrokerUnreachable, message)).look_again_in(SOON)
 }
 
 /// If every connector is refused and no worker exists, nothing is created.
@@ -244,7 +218,7 @@ fn nothing_can_run(observed: &Observation) -> Option<Cause> {
     (all_refused && none_ran).then(|| Cause::new(first.reason, messages.join("; ")))
 }
 
-fn apply(observed: &Observation, steps: Vec<Step>, names: &str) -> Decision<Step> {
+fn apply(observed: &Observation, steps: Vec<Step>, names: &str) -> Intent<Step> {
     let scales = is_scaling(observed);
     let reason = if scales {
         Reason::WorkersChanging
@@ -260,8 +234,8 @@ fn apply(observed: &Observation, steps: Vec<Step>, names: &str) -> Decision<Step
     let writes_secret = steps
         .iter()
         .any(|step| matches!(step, Step::Apply(Object::Secret(_))));
-    toward(observed, phase, reason, format!("{names} being applied"))
-        .with_condition(ConditionType::Progressing, true, reason, names)
+    Intent::new(phase, reason, format!("{names} being applied"))
+        .progressing(true)
         .with_steps(steps)
         .look_again_in(if writes_secret { Duration::ZERO } else { SOON })
 }
@@ -270,21 +244,17 @@ fn wait_for_workers(
     observed: &Observation,
     cause: Cause,
     blocked_by: Vec<Blocked>,
-) -> Decision<Step> {
+) -> Intent<Step> {
     let Cause { reason, message } = cause;
     let (phase, reason) = if has_failed(observed, reason) {
         (Phase::Degraded, Reason::WorkerNotReady)
     } else {
         (phase_while_starting(observed, reason), reason)
     };
-    let mut decision = toward(observed, phase, reason, message.clone()).with_condition(
-        ConditionType::Progressing,
-        true,
-        reason,
-        message,
-    );
-    decision.blocked_by = blocked_by;
-    decision.look_again_in(SOON)
+    Intent::new(phase, reason, message)
+        .progressing(true)
+        .blocked_by(blocked_by)
+        .look_again_in(SOON)
 }
 
 /// Whether a worker that was running is no longer ready, although the operator did not change it.
@@ -302,7 +272,7 @@ fn phase_while_starting(observed: &Observation, reason: Reason) -> Phase {
 }
 
 /// Every worker is as desired, so the phase depends on what the connectors report.
-fn by_connectors(observed: &Observation) -> Decision<Step> {
+fn by_connectors(observed: &Observation) -> Intent<Step> {
     let states = states(observed);
     let failing = messages(&states, |state| {
         if let State::Failing(why) = state {
@@ -325,43 +295,27 @@ fn by_connectors(observed: &Observation) -> Decision<Step> {
             None
         }
     });
-    let decision = if !failing.is_empty() {
-        toward(
-            observed,
+    let intent = if !failing.is_empty() {
+        Intent::new(
             Phase::Degraded,
             Reason::ConnectorFailing,
             failing.join("; "),
         )
     } else if !refused.is_empty() {
-        toward(
-            observed,
+        Intent::new(
             Phase::Degraded,
             Reason::ConnectorRefused,
             refused.join("; "),
         )
     } else if !unknown.is_empty() {
         let phase = Phase::Degraded.if_served(observed.recorded);
-        return waiting(
-            observed,
-            phase,
-            Reason::ConnectorsUnknown,
-            unknown.join("; "),
-        )
-        .look_again_in(SOON);
+        let cause = Cause::new(Reason::ConnectorsUnknown, unknown.join("; "));
+        return Intent::waiting(phase, cause).look_again_in(SOON);
     } else {
-        toward(
-            observed,
-            Phase::Ready,
-            Reason::AsWanted,
-            summary(observed, &states),
-        )
+        Intent::new(Phase::Ready, Reason::AsWanted, summary(observed, &states))
     };
     let can_ask = observed.health && !observed.placement.runs.is_empty();
-    if can_ask {
-        decision.look_again_in(ASK_AGAIN)
-    } else {
-        decision
-    }
+    intent.look_again_in(can_ask.then_some(ASK_AGAIN))
 }
 
 fn messages(states: &[ConnectorState], why: impl Fn(&State) -> Option<&String>) -> Vec<String> {
@@ -412,41 +366,29 @@ fn refused_connectors(observed: &Observation) -> Vec<String> {
         .collect()
 }
 
-fn connectors_accepted(decision: Decision<Step>, observed: &Observation) -> Decision<Step> {
-    let refused = refused_connectors(observed);
-    let (status, reason, message) = if !matches!(observed.topics, Topics::Known { .. }) {
-        (
-            ConditionStatus::Unknown,
-            decision.reason,
-            format!("not checked: {}", decision.message),
-        )
-    } else if refused.is_empty() {
-        (
-            ConditionStatus::True,
+/// `cause` is that of the phase, and says why the connectors were not checked, if they were not.
+fn connectors_accepted(observed: &Observation, cause: &Finding) -> Finding {
+    let kind = ConditionType::ConnectorsAccepted;
+    if !matches!(observed.topics, Topics::Known { .. }) {
+        let seen = format!("not checked: {}", cause.text());
+        return Finding::state(kind, ConditionStatus::Unknown, cause.reason(), seen);
+    }
+    match guard::list(&refused_connectors(observed)) {
+        Some(refused) => Finding::state(kind, false, Reason::ConnectorRefused, refused),
+        None => Finding::state(
+            kind,
+            true,
             Reason::Accepted,
-            "every enabled connector can be run".to_owned(),
-        )
-    } else {
-        (
-            ConditionStatus::False,
-            Reason::ConnectorRefused,
-            refused.join("; "),
-        )
-    };
-    decision.with_condition(ConditionType::ConnectorsAccepted, status, reason, message)
+            "every enabled connector can be run",
+        ),
+    }
 }
 
-fn monitored(decision: Decision<Step>, observed: &Observation) -> Decision<Step> {
-    if !observed.unmonitored {
-        return decision;
-    }
-    let message = "settings.metrics.serviceMonitor is set, and this Kubernetes cluster has no ServiceMonitor: install the Prometheus operator";
-    decision.with_condition(
-        ConditionType::Monitored,
-        false,
-        Reason::NoServiceMonitors,
-        message,
-    )
+fn unmonitored(observed: &Observation) -> Option<Finding> {
+    let seen = "settings.metrics.serviceMonitor is set, and this Kubernetes cluster has no ServiceMonitor: install the Prometheus operator";
+    observed
+        .unmonitored
+        .then(|| Finding::new(Reason::NoServiceMonitors, seen))
 }
 
 fn changing(observed: &Observation, scales: bool) -> Phase {
@@ -456,36 +398,4 @@ fn changing(observed: &Observation, scales: bool) -> Phase {
         Phase::Upgrading
     };
     phase.if_served(observed.recorded)
-}
-
-fn waiting(
-    observed: &Observation,
-    phase: Phase,
-    reason: Reason,
-    message: impl Into<String>,
-) -> Decision<Step> {
-    let cause = Cause::new(reason, message);
-    Decision::waiting(Kind::Connect, observed.recorded, phase, cause)
-}
-
-fn toward(
-    observed: &Observation,
-    phase: Phase,
-    reason: Reason,
-    message: impl Into<String>,
-) -> Decision<Step> {
-    Decision::standing(Kind::Connect, observed.recorded, phase, reason, message)
-}
-
-/// The decision after a step failed: what to record until the next attempt.
-pub fn step_failed(decided: &Decision<Step>, step: &Step, error: &str) -> Decision<Step> {
-    let reason = if matches!(
-        step,
-        Step::CreateTopic { .. } | Step::CommitStartOffsets { .. }
-    ) {
-        Reason::BrokerRefused
-    } else {
-        Reason::StepFailed
-    };
-    decided.failed_at(Kind::Connect, reason, step.name(), error)
 }

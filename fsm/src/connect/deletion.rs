@@ -6,22 +6,23 @@ use chrono::{DateTime, Utc};
 
 use super::observation::{Observation, Worker};
 use super::step::Step;
-use crate::decision::{Blocked, ConditionType, Decision};
-use crate::phase::{Kind, Phase};
+use crate::decision::Blocked;
+use crate::phase::Phase;
 use crate::reason::Reason;
+use crate::reconcile::Intent;
 
 /// How long a deletion waits for workers that do not stop, for example on a lost node.
 pub const RELEASE_AFTER: Duration = Duration::from_mins(2);
 /// The requeue delay while workers stop.
 const STOPPING_RETRY: Duration = Duration::from_secs(2);
 
-pub fn decide(
+pub(super) fn intent(
     observed: &Observation,
     requested_at: DateTime<Utc>,
     now: DateTime<Utc>,
-) -> Decision<Step> {
+) -> Intent<Step> {
     if !observed.finalizer {
-        return record(observed, "nothing is left for the operator to do");
+        return deleting("nothing is left for the operator to do");
     }
     let existing: Vec<&Worker> = observed
         .workers
@@ -33,12 +34,12 @@ pub fn decide(
         .filter_map(|worker| Step::delete(worker))
         .collect();
     if !steps.is_empty() {
-        return record(observed, "workers are being stopped")
+        return deleting("workers are being stopped")
             .with_steps(steps)
             .look_again_in(STOPPING_RETRY);
     }
     if existing.is_empty() {
-        return record(observed, "workers stopped").with_steps([Step::RemoveFinalizer]);
+        return deleting("workers stopped").with_steps([Step::RemoveFinalizer]);
     }
     if now
         .signed_duration_since(requested_at)
@@ -46,17 +47,12 @@ pub fn decide(
         .unwrap_or_default()
         >= RELEASE_AFTER
     {
-        return record(
-            observed,
-            "workers did not stop in time; removing the finalizer anyway",
-        )
-        .with_steps([Step::RemoveFinalizer]);
+        return deleting("workers did not stop in time; removing the finalizer anyway")
+            .with_steps([Step::RemoveFinalizer]);
     }
-    let mut decision = record(observed, "workers are still stopping").look_again_in(STOPPING_RETRY);
-    decision
-        .blocked_by
-        .extend(existing.into_iter().map(blocked_by));
-    decision
+    deleting("workers are still stopping")
+        .blocked_by(existing.into_iter().map(blocked_by))
+        .look_again_in(STOPPING_RETRY)
 }
 
 fn blocked_by(worker: &Worker) -> Blocked {
@@ -67,12 +63,6 @@ fn blocked_by(worker: &Worker) -> Blocked {
     }
 }
 
-fn record(observed: &Observation, message: &str) -> Decision<Step> {
-    let (phase, reason) = (Phase::Terminating, Reason::Deleting);
-    Decision::toward(Kind::Connect, observed.recorded, phase, reason, message).with_condition(
-        ConditionType::Ready,
-        false,
-        reason,
-        message,
-    )
+fn deleting(message: &str) -> Intent<Step> {
+    Intent::new(Phase::Terminating, Reason::Deleting, message)
 }

@@ -2,7 +2,7 @@
 //!
 //! From the lowest layer up: [`connector`] names connectors, [`placement`] assigns them to workers,
 //! [`topics`] finds their topics, [`observation`] holds the input, [`state`] derives their states,
-//! [`guards`] checks the spec, [`decide()`] chooses steps, and [`rollout`] guards pod changes.
+//! [`guards`] checks the spec, [`Input::decision`] chooses steps, and [`rollout`] guards pod changes.
 
 mod bundled;
 mod changes;
@@ -25,14 +25,17 @@ mod workers;
 
 pub use bundled::is_bundled_by_default;
 pub use connector::{Connector, Role};
-pub use decide::{ASK_AGAIN, decide, step_failed};
+pub use decide::ASK_AGAIN;
 pub use deletion::RELEASE_AFTER;
 pub use input::{Findings, Input};
 pub use latest::{Committed, may_be_newer_than_sink};
 pub use observation::*;
 pub use placement::{Placement, Runs, is_job, place, worker_of};
+pub use reconnect::LastError;
 pub use stale::StaleTables;
 pub use state::{ConnectorState, State, states};
 pub use step::Step;
 pub use subscription::{SharedGroups, Subscription};
 pub use topics::{Asked, NewTopic, TopicRules};
+
+pub use crate::compat::kinds::connect::*;

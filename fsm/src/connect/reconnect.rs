@@ -1,13 +1,15 @@
 //! Gives the workers time after a planned restart, their own or the broker's, before they count as failing.
 
+use std::collections::BTreeMap;
+
 use chrono::{DateTime, TimeDelta, Utc};
 
+use super::connector::Connector;
 use super::observation::Observation;
-use super::step::Step;
-use crate::decision::Decision;
+use super::state::{ConnectorState, State, states};
 use crate::facts::Pod;
+use crate::facts::restart::Failure;
 use crate::phase::Phase;
-use crate::reason::Reason;
 
 /// The released worker counts as failing for 150 s after its last error, which is noticed within a minute.
 const GRACE: TimeDelta = TimeDelta::minutes(4);
@@ -15,42 +17,51 @@ const GRACE: TimeDelta = TimeDelta::minutes(4);
 /// A worker reports on its connectors a few seconds after its pod is ready.
 const FIRST_REPORT: TimeDelta = TimeDelta::seconds(30);
 
-/// An unplanned outage has already made the connect Degraded, and so gets no grace period.
-pub(super) fn apply_grace_period(
-    mut decision: Decision<Step>,
+/// What is known about the last error of a connector, besides its text.
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct LastError {
+    /// When the operator noticed it.
+    pub at: Option<DateTime<Utc>>,
+    /// The connector has stopped for a cause that is not the broker, such as missing changes.
+    pub has_other_cause: bool,
+}
+
+/// Whether a recent restart of the `broker` explains every failing connector.
+pub(super) fn are_reconnecting(
     observed: &Observation,
+    errors: &BTreeMap<Connector, LastError>,
     broker: Option<&Pod>,
     now: DateTime<Utc>,
-) -> Decision<Step> {
-    let is_recent = |pod: &Pod, limit| pod.ready_changed.is_some_and(|it| now - it < limit);
-    let workers = || {
-        observed
-            .workers
-            .iter()
-            .flat_map(|it| &it.pods)
-            .map(|it| &it.pod)
+) -> bool {
+    let failure = |connector: &ConnectorState| {
+        let error = errors.get(&connector.id).copied().unwrap_or_default();
+        Some(Failure {
+            started_at: observed.worker(connector.worker?)?.current()?.pod.created,
+            failed_at: error.at,
+            has_other_cause: error.has_other_cause,
+        })
     };
-    let has_restarted =
-        |broker: &Pod| is_recent(broker, GRACE) && workers().any(|it| it.created < broker.created);
-    let (phase, message) = match (decision.reason, observed.recorded) {
-        (Reason::ConnectorFailing, Some(Phase::Provisioning | Phase::Ready | Phase::Upgrading))
-            if broker.is_some_and(has_restarted) =>
-        {
-            (
-                Phase::Upgrading.if_served(observed.recorded),
-                format!(
-                    "the workers reconnect after a restart of the broker: {}",
-                    decision.message
-                ),
-            )
-        }
-        (Reason::ConnectorsUnknown, Some(phase @ (Phase::Scaling | Phase::Upgrading)))
-            if workers().any(|it| is_recent(it, FIRST_REPORT)) =>
-        {
-            (phase, decision.message.clone())
-        }
-        _ => return decision,
-    };
-    decision.phase = phase;
-    decision.in_progress(Reason::WorkersStarting, &message)
+    let is_explained =
+        |it: Failure| it.is_explained_by_restart(&observed.cluster, broker, observed.recorded);
+    let connectors = states(observed);
+    let mut failing = connectors
+        .iter()
+        .filter(|it| matches!(it.state, State::Failing(_)));
+    broker.is_some_and(|it| became_ready_within(it, GRACE, now))
+        && failing.all(|it| failure(it).is_some_and(is_explained))
+}
+
+/// Returns the phase of the change that goes on until a new worker has reported on its connectors.
+pub(super) fn awaits_first_report(observed: &Observation, now: DateTime<Utc>) -> Option<Phase> {
+    let mut pods = observed.workers.iter().flat_map(|it| &it.pods);
+    let has_new_worker = pods.any(|it| became_ready_within(&it.pod, FIRST_REPORT, now));
+    let change = observed
+        .recorded
+        .filter(|it| matches!(it, Phase::Scaling | Phase::Upgrading));
+    change.filter(|_| has_new_worker)
+}
+
+fn became_ready_within(pod: &Pod, limit: TimeDelta, now: DateTime<Utc>) -> bool {
+    pod.ready_changed.is_some_and(|it| now - it < limit)
 }

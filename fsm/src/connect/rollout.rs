@@ -6,16 +6,20 @@ use std::time::Duration;
 
 use chrono::{DateTime, Utc};
 
+use super::guards::GUARD_TABLE;
 use super::observation::{Object, Observation, Worker};
 use super::step::Step;
 use super::workers::fault;
 use crate::certificate::Validity;
-use crate::decision::{ConditionStatus, ConditionType, Decision};
 use crate::facts::pod::START_DEADLINE;
 use crate::facts::{Cluster, Presence};
-use crate::phase::{Kind, Phase};
+use crate::input::Subject;
+use crate::phase::Phase;
 use crate::reason::{Cause, Reason};
-use crate::warning::mention;
+use crate::reconcile::{Intent, refusals};
+use crate::status::{ConditionType, Finding};
+
+pub use crate::compat::kinds::connect_rollout::*;
 
 /// The polling interval: no watch reports a quota, a service account, or a Job's pod that is late.
 const CHECK_AGAIN: Duration = Duration::from_secs(10);
@@ -80,97 +84,85 @@ pub fn progress(
         .map_or(Progress::Starting, Progress::Failed)
 }
 
-/// Like [`decide()`](super::decide()), and also takes the [`Rollout`] into account.
-pub fn decide(observed: &Observation, rollout: &Rollout, now: DateTime<Utc>) -> Decision<Step> {
-    let mut decision = super::decide::decide(observed, now);
-    let is_accepted = decision
-        .condition(ConditionType::SpecAccepted)
-        .is_some_and(|accepted| accepted.status == ConditionStatus::True);
-    // No check may hold back the stop of workers that the cluster no longer allows.
-    if !is_accepted || !observed.finalizer || observed.cluster == Cluster::NotAllowed {
-        return decision;
+impl Rollout {
+    /// Decides from the observation and the state of the rollout.
+    pub(crate) fn intent(&self, subject: &Subject<'_>, observed: &Observation) -> Intent<Step> {
+        let by_spec = super::decide::intent(GUARD_TABLE, subject, observed);
+        // No check may hold back the stop of workers that the cluster no longer allows.
+        let is_ending = observed.deletion.is_some() || observed.cluster == Cluster::NotAllowed;
+        if is_ending || !observed.finalizer || !refusals(GUARD_TABLE, observed).is_empty() {
+            return by_spec;
+        }
+        let findings = self.findings(by_spec.phase, &by_spec.cause, subject.now);
+
+        // While the pod settings are checked, the rest of the spec waits too, because its connectors may
+        // need the new image. If no worker runs, there is nothing to protect, and the rest is applied.
+        let check = self
+            .refusal
+            .as_ref()
+            .filter(|it| it.reason != Reason::RolloutHalted);
+        let mut pods = observed.workers.iter().flat_map(|worker| &worker.pods);
+        let intent = match check {
+            Some(check) if !by_spec.steps.is_empty() && pods.any(|it| it.pod.is_up()) => {
+                Intent::waiting(Phase::Upgrading.if_served(observed.recorded), check.clone())
+                    .with_findings(by_spec.findings)
+            }
+            _ => by_spec,
+        };
+        let steps = self.steps_around(intent.steps, observed);
+        Intent { steps, ..intent }
+            .with_findings(findings)
+            .look_again_in(check.map(|_| CHECK_AGAIN))
+            .look_again_in(
+                self.certificate
+                    .as_ref()
+                    .and_then(|it| it.look_again(subject.now)),
+            )
     }
-    if let Some(validity) = &rollout.certificate {
-        decision = certificate(decision, validity, now);
+
+    /// An attempt is recorded before any worker stops for it.
+    fn steps_around(&self, steps: Vec<Step>, observed: &Observation) -> Vec<Step> {
+        if observed.paused {
+            return steps;
+        }
+        let is_unrecorded = observed.presence(Object::ConfigMap) == Some(&Presence::Stale);
+        let record = is_unrecorded.then_some(Step::Apply(Object::ConfigMap));
+        let object = Object::CheckJob;
+        let job = match self.job.clone() {
+            Some(Presence::Missing) => Some(Step::Apply(object)),
+            Some(Presence::Surplus { uid }) => Some(Step::DeleteObject { object, uid }),
+            _ => None,
+        };
+        record.into_iter().chain(steps).chain(job).collect()
     }
-    if let Some(why) = &rollout.pending_tls {
-        mention(&mut decision, why);
+
+    fn findings(&self, phase: Phase, cause: &Finding, now: DateTime<Utc>) -> Vec<Finding> {
+        let problem = self.certificate.as_ref().and_then(|it| it.cause(now));
+        let mut findings = problem.map_or_else(Vec::new, |it| certificate_findings(it, cause));
+        if let Some(why) = self.pending_tls.as_ref().filter(|_| phase == Phase::Ready) {
+            findings.push(Finding::note(Reason::ClusterNotReady, why));
+        }
+        if let Some(refusal) = self.refusal.clone() {
+            findings.push(Finding::of_spec(Some(refusal.into())));
+        }
+        findings
     }
-    if let Some(refusal) = &rollout.refusal {
-        decision = refused(decision, observed, refusal);
-    }
-    if observed.paused {
-        return decision;
-    }
-    // This step comes first, so that an attempt is recorded before any worker stops for it.
-    let record = Step::Apply(Object::ConfigMap);
-    if observed.presence(Object::ConfigMap) == Some(&Presence::Stale) {
-        decision.steps.insert(0, record);
-    }
-    let object = Object::CheckJob;
-    decision.with_steps(match rollout.job.clone() {
-        Some(Presence::Missing) => Some(Step::Apply(object)),
-        Some(Presence::Surplus { uid }) => Some(Step::DeleteObject { object, uid }),
-        _ => None,
-    })
 }
 
-/// While the pod settings are refused, the rest of the spec waits too, because its connectors may need
-/// the new image. If no worker runs, there is nothing to protect, and the rest is applied.
-fn refused(
-    mut decision: Decision<Step>,
-    observed: &Observation,
-    refusal: &Cause,
-) -> Decision<Step> {
-    let Cause { reason, message } = refusal.clone();
-    let is_halted = reason == Reason::RolloutHalted;
-    let mut pods = observed.workers.iter().flat_map(|worker| &worker.pods);
-    if !is_halted && !decision.steps.is_empty() && pods.any(|pod| pod.pod.is_up()) {
-        let mut held = Decision::waiting(
-            Kind::Connect,
-            observed.recorded,
-            Phase::Upgrading.if_served(observed.recorded),
-            refusal.clone(),
-        );
-        decision.conditions.retain(|condition| {
-            held.condition(condition.kind).is_none() && condition.kind != ConditionType::Progressing
-        });
-        held.conditions.append(&mut decision.conditions);
-        decision = held;
-    } else if decision.phase == Phase::Ready {
-        decision.reason = reason;
-        decision.message = format!(
-            "{message}; the workers keep their previous pod settings: {}",
-            decision.message
-        );
-    }
-    if !is_halted {
-        decision = decision.look_again_in(CHECK_AGAIN);
-    }
-    decision.with_condition(ConditionType::SpecAccepted, false, reason, message)
-}
-
-/// Warns early about a bad certificate, and reports it as the cause once connectors fail.
+/// Warns early about a bad certificate, and reports it as the fault once connectors fail.
 ///
 /// A worker keeps its connection after its certificate has expired, and sees only a closed connection
 /// when the broker refuses it.
-fn certificate(
-    decision: Decision<Step>,
-    validity: &Validity,
-    now: DateTime<Utc>,
-) -> Decision<Step> {
-    let mut decision = validity.report(decision, now);
-    let Some(Cause { reason, message }) = validity.cause(now) else {
-        return decision;
-    };
-    if reason != Reason::CertificateInvalid {
-        return decision;
+fn certificate_findings(problem: Cause, cause: &Finding) -> Vec<Finding> {
+    if problem.reason != Reason::CertificateInvalid {
+        let kind = ConditionType::CertificateValid;
+        vec![Finding::state(kind, false, problem.reason, problem.message)]
+    } else if cause.reason() == Reason::ConnectorFailing {
+        vec![
+            Finding::from(problem).fault(),
+            Finding::note(cause.reason(), cause.text()),
+        ]
+    } else {
+        vec![problem.into()]
     }
-    match decision.reason {
-        Reason::AsWanted => mention(&mut decision, &message),
-        Reason::ConnectorFailing => decision.message = format!("{message}; {}", decision.message),
-        _ => return decision,
-    }
-    decision.reason = reason;
-    decision
 }

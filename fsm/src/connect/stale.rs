@@ -1,7 +1,6 @@
 //! Tables that are known to differ from their topic, and that their source does not copy by itself.
 
-use crate::decision::Decision;
-use crate::warning::Warning;
+use crate::status::{Finding, Reason};
 
 /// More would not fit into the message of a condition.
 const MAX_LISTED: usize = 4;
@@ -35,9 +34,8 @@ impl StaleTables {
         }
     }
 
-    /// Adds the condition `TablesInSync`, if a table is stale.
-    pub fn report<S>(&self, decision: Decision<S>) -> Decision<S> {
-        let summary = "a table differs from its topic; see the condition TablesInSync";
-        Warning::TABLES_STALE.report_as_reason(decision, summary, &self.findings)
+    pub(crate) fn finding(&self) -> Option<Finding> {
+        let finding = Finding::warning(Reason::TablesStale, &self.findings)?;
+        Some(finding.with_summary("a table differs from its topic"))
     }
 }

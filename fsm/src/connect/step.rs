@@ -3,6 +3,8 @@
 use super::connector::Connector;
 use super::observation::{Object, Worker};
 use super::topics::NewTopic;
+use crate::reconcile::{HasRules, Rules};
+use crate::status::Reason;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
@@ -76,6 +78,23 @@ impl Step {
             Self::DeleteObject { .. } => "DeleteObject",
             Self::RemoveFinalizer => "RemoveFinalizer",
             Self::CommitStartOffsets { .. } => "CommitStartOffsets",
+        }
+    }
+}
+
+impl HasRules for Step {
+    fn rules(&self) -> Rules {
+        Rules {
+            failure: match self {
+                Self::CreateTopic { .. } | Self::CommitStartOffsets { .. } => Reason::BrokerRefused,
+                _ => Reason::StepFailed,
+            },
+            // The caches lag by different amounts. A decision based on them could reassign a connector
+            // that still runs, or stop a connector that has moved.
+            needs_live_read: self.places(),
+            runs_after_rejection: self.outlives_refused_topic(),
+            removes_finalizer: self.releases(),
+            ..Rules::named(self.name())
         }
     }
 }

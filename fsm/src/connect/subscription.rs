@@ -2,9 +2,8 @@
 
 use super::latest::{Committed, may_be_newer_than_sink};
 use super::topics::is_checkpoint;
-use crate::decision::Decision;
 use crate::pattern::matches;
-use crate::warning::Warning;
+use crate::status::{Finding, Reason};
 
 /// How many bytes of topic patterns are matched for one RivvenConnect, which may have 10,000 long patterns.
 /// This bounds the time of a reconcile.
@@ -87,9 +86,8 @@ impl SharedGroups {
         }
     }
 
-    /// Adds the condition `ConsumerGroupsDistinct`, if any sinks share a group.
-    pub fn report<S>(&self, decision: Decision<S>) -> Decision<S> {
-        let summary = "sinks share a consumer group and can skip records; see the condition ConsumerGroupsDistinct";
-        Warning::GROUP_SHARED.report_as_reason(decision, summary, &self.findings)
+    pub(crate) fn finding(&self) -> Option<Finding> {
+        let finding = Finding::warning(Reason::ConsumerGroupShared, &self.findings)?;
+        Some(finding.with_summary("sinks share a consumer group and can skip records"))
     }
 }

@@ -5,11 +5,13 @@ use std::time::Duration;
 use super::cluster::Cluster;
 use super::jobs::Jobs;
 use super::pod::{MissingPod, Pod};
+use super::restart::Failure;
 use crate::access::Confirmation;
-use crate::decision::Decision;
-use crate::phase::{Kind, Phase};
-use crate::reason::{Cause, Reason};
-use crate::warning::Warning;
+use crate::phase::Phase;
+use crate::status::{Finding, Reason};
+
+/// The exit code of `rivven-backup` for the failures that have none of their own, such as a lost connection.
+const GENERAL_FAILURE: i32 = 1;
 
 /// The login of a backup or restore, and its risky settings, which earlier releases accepted.
 #[derive(Clone, Debug, Default)]
@@ -34,47 +36,41 @@ impl ArchiveJob {
         cluster: &Cluster,
         recorded: Option<Phase>,
     ) -> bool {
-        let has_restarted = self
-            .newest_broker
-            .as_ref()
-            .is_some_and(|it| it.is_up() && it.ready_changed > Some(failed.created));
+        let exit_code = failed.last_exit.as_ref().map(|it| it.code);
+        let failure = Failure {
+            started_at: failed.created,
+            failed_at: failed.ready_changed,
+            has_other_cause: exit_code != Some(GENERAL_FAILURE),
+        };
         self.jobs.retries == Some(true)
-            && recorded != Some(Phase::Degraded)
-            && (cluster.is_changing() || has_restarted)
+            && failure.is_explained_by_restart(cluster, self.newest_broker.as_ref(), recorded)
     }
 
-    /// A step that records a result needs no login, and must run before the Job can be deleted.
-    pub(crate) fn apply<S>(
+    /// A refused pod is no news for an object whose `phase` and `reason` already say that it cannot run.
+    pub(crate) fn findings(
         &self,
-        mut decision: Decision<S>,
-        (kind, recorded): (Kind, Option<Phase>),
-        is_running: bool,
-        records: fn(&mut S) -> bool,
-    ) -> Decision<S> {
-        let results: Vec<S> = decision.steps.extract_if(.., records).collect();
-        decision = self.login.hold(decision);
-        decision.steps.splice(..0, results);
-        if let Some(MissingPod::Refused { why }) = &self.missing_pod
-            && !matches!(decision.phase, Phase::Pending | Phase::Terminating)
-            && !decision.reason.needs_person()
-        {
-            let cause = Cause::new(
-                Reason::PodRefused,
-                format!("its pod cannot be created: {why}"),
-            );
-            let mut refused = Decision::waiting(kind, recorded, Phase::Degraded, cause)
-                .with_steps(decision.steps);
-            decision
-                .conditions
-                .retain(|it| refused.condition(it.kind).is_none());
-            refused.conditions.extend(decision.conditions);
-            decision = refused;
-        }
-        if is_running || self.missing_pod.is_some() {
-            // No watch reports the Job's progress.
-            decision = decision.look_again_in(Duration::from_secs(10));
-        }
-        decision = Warning::NOT_ALLOWED.report(decision, &self.not_allowed);
-        Warning::ARCHIVE_ON_BROKER_VOLUME.report(decision, self.on_broker_volume.as_slice())
+        phase: Phase,
+        reason: Reason,
+    ) -> impl Iterator<Item = Finding> + use<> {
+        let should_run =
+            !matches!(phase, Phase::Pending | Phase::Terminating) && !reason.needs_person();
+        let refused_pod = match &self.missing_pod {
+            Some(MissingPod::Refused { why }) if should_run => {
+                let seen = format!("its pod cannot be created: {why}");
+                Some(Finding::new(Reason::PodRefused, seen).outage())
+            }
+            _ => None,
+        };
+        let findings = [
+            refused_pod,
+            Finding::warning(Reason::NotAllowedByInstallation, &self.not_allowed),
+            Finding::warning(Reason::ArchiveOnBrokerVolume, &self.on_broker_volume),
+        ];
+        findings.into_iter().flatten()
+    }
+
+    /// No watch reports the progress of a `running` attempt, or why a pod is missing.
+    pub(crate) fn look_again(&self, running: Option<&Pod>) -> Option<Duration> {
+        (running.is_some() || self.missing_pod.is_some()).then_some(Duration::from_secs(10))
     }
 }

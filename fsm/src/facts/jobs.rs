@@ -3,9 +3,8 @@
 //! Kubernetes judges a Job by all containers of its pod. So an injected sidecar that never exits keeps
 //! the Job from completing, and from retrying.
 
-use crate::decision::{ConditionType, Decision};
-use crate::later::{Additions, Step};
-use crate::reason::Reason;
+use crate::reconcile::CommonStep;
+use crate::status::{Finding, Reason};
 
 /// What the Jobs of one object have besides their results.
 #[derive(Clone, Debug, Default)]
@@ -35,42 +34,34 @@ pub enum Held {
 impl Jobs {
     /// A result is lost with its pod, and the work would then be repeated. So a Job that has succeeded
     /// ends only once its result `is_stored`.
-    pub(crate) fn additions(&self, is_stored: bool) -> Additions {
+    pub(crate) fn steps(&self, is_stored: bool) -> Vec<CommonStep> {
         let step = |held: &Held| match held.clone() {
-            Held::Failed { pod, uid } => Some(Step::StopAttempt { pod, uid }),
+            Held::Failed { pod, uid } => Some(CommonStep::StopAttempt { pod, uid }),
             Held::Succeeded { .. } if !is_stored => None,
             Held::Succeeded {
                 job,
                 uid,
                 is_record: true,
-            } => Some(Step::SuspendJob { job, uid }),
-            Held::Succeeded { job, uid, .. } => Some(Step::DeleteJob { job, uid }),
+            } => Some(CommonStep::SuspendJob { job, uid }),
+            Held::Succeeded { job, uid, .. } => Some(CommonStep::DeleteJob { job, uid }),
         };
-        Additions {
-            steps: self.held.iter().filter_map(step).collect(),
-            ..Additions::default()
-        }
+        self.held.iter().filter_map(step).collect()
     }
 
-    /// Adds to the report of a failed attempt what follows it.
-    pub(crate) fn report<S>(&self, mut decision: Decision<S>, is_scheduled: bool) -> Decision<S> {
-        let reason = decision.reason;
+    /// Returns the `cause` of a failed attempt together with what follows it. Any other cause stays as it is.
+    pub(crate) fn with_next_attempt(&self, cause: Finding, is_scheduled: bool) -> Finding {
         let has_failed = matches!(
-            reason,
+            cause.reason(),
             Reason::BackupFailed | Reason::RestoreFailed | Reason::OutOfMemory
         );
-        let Some(retries) = self.retries.filter(|_| has_failed) else {
-            return decision;
-        };
-        decision.message.push_str(match (retries, is_scheduled) {
-            (true, _) => "; another attempt follows",
-            (false, true) => "; the next attempt is the next scheduled run",
-            (false, false) => "; no further attempt follows",
-        });
-        if retries || is_scheduled {
-            return decision;
+        let followed_by = |next| Finding::new(cause.reason(), format!("{}; {next}", cause.text()));
+        match self.retries.filter(|_| has_failed) {
+            None => cause,
+            Some(true) => followed_by("another attempt follows"),
+            Some(false) if is_scheduled => {
+                followed_by("the next attempt is the next scheduled run")
+            }
+            Some(false) => followed_by("no further attempt follows").needing_person(),
         }
-        let message = format!("{}. {}", decision.message, reason.remedy());
-        decision.with_condition(ConditionType::Stalled, true, reason, message)
     }
 }

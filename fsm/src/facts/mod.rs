@@ -9,6 +9,7 @@ pub mod placement;
 pub mod pod;
 pub mod pod_fault;
 pub mod presence;
+pub mod restart;
 pub mod volume;
 
 pub use archive_job::ArchiveJob;

@@ -2,67 +2,114 @@
 
 use std::time::Duration;
 
-use chrono::{DateTime, Utc};
-
-use super::guards::GUARDS;
+use super::guards::GUARD_TABLE;
+use super::input::{Findings, Input};
 use super::observation::{Observation, Outcome};
 use super::step::Step;
-use crate::decision::{ConditionType, Decision};
+use crate::access::LOGIN_POLL;
 use crate::facts::{Cluster, Presence, attempts};
-use crate::guard::{Guard, count, joined, refusals};
+use crate::guard::count;
 use crate::phase::{Kind, Phase};
-use crate::reason::{Cause, Reason};
+use crate::reason::Reason;
+use crate::reconcile::{CommonStep, Decision, Guard, Intent, refusals};
+use crate::status::Finding;
+
+pub use crate::compat::kinds::restore::*;
 
 /// The requeue delay while a prerequisite is missing.
 const PREREQUISITE_RETRY: Duration = Duration::from_secs(10);
 
-/// Decides from the observation alone. The operator calls `Input::decide`.
-pub fn decide(observed: &Observation, now: DateTime<Utc>) -> Decision<Step> {
-    decide_with(GUARDS, observed, now)
-}
-
-/// Like [`decide()`], with the given guards. A test removes each guard and expects another result.
-pub fn decide_with(
-    guards: &[Guard<Observation>],
-    observed: &Observation,
-    now: DateTime<Utc>,
-) -> Decision<Step> {
-    if observed.deletion {
-        let message = "the restored records are kept";
-        return toward(observed, Phase::Terminating, Reason::Deleting, message);
+impl Input<'_> {
+    /// Decides what to report and what to do next.
+    pub fn decision(&self) -> Decision<Step> {
+        let job = &self.findings.job;
+        let intent = self.intent(GUARD_TABLE);
+        let job_findings = job.findings(intent.phase, intent.reason());
+        let common_steps = self.findings.common_steps(self.observed);
+        let intent = intent
+            .with_findings(job_findings)
+            .with_findings(Finding::warning(
+                Reason::RestoreIncomplete,
+                &self.findings.incomplete,
+            ))
+            .with_findings(self.subject.refusal_of(&common_steps))
+            .with_common_steps(common_steps)
+            .look_again_in(job.look_again(self.observed.running.as_ref()));
+        Decision::new(Kind::Restore, self.observed.recorded, intent)
     }
-    let accepted = |decision: Decision<Step>| {
-        let message = "the spec is in force";
-        decision.with_condition(ConditionType::SpecAccepted, true, Reason::Accepted, message)
-    };
-    let decision = match (observed.done(), joined(&refusals(guards, observed))) {
-        (Some(done), _) => accepted(finished(observed, done)),
-        (None, Some(refusal)) => {
-            let Cause { reason, message } = refusal.clone();
-            waiting(observed, refusal)
-                .look_again_in(PREREQUISITE_RETRY)
-                .with_condition(ConditionType::SpecAccepted, false, reason, message)
+
+    pub(crate) fn intent(&self, guards: &[Guard<Observation>]) -> Intent<Step> {
+        let observed = self.observed;
+        if observed.deletion {
+            let message = "the restored records are kept";
+            return Intent::new(Phase::Terminating, Reason::Deleting, message);
         }
-        (None, None) => accepted(by_cluster(observed, now)),
-    };
-    if decision.steps.is_empty() {
-        decision
-    } else {
-        decision.look_again_in(Duration::ZERO)
+        if let Some(done) = observed.done() {
+            return finished(observed, done).with_findings([Finding::of_spec(None)]);
+        }
+        let refusal = Finding::joined(&refusals(guards, observed));
+        let intent = match refusal.clone() {
+            Some(refusal) => waiting(observed, refusal).look_again_in(PREREQUISITE_RETRY),
+            None => self.run_job(),
+        };
+        intent.with_findings([Finding::of_spec(refusal)])
+    }
+
+    fn run_job(&self) -> Intent<Step> {
+        let observed = self.observed;
+        let step = match &observed.job {
+            Some(Presence::Missing) => Some(Step::Apply),
+            Some(Presence::Surplus { uid }) => Some(Step::Delete { uid: uid.clone() }),
+            _ => None,
+        };
+        match &observed.cluster {
+            Cluster::Ready { .. } => {}
+            // A Job that has started continues without the operator.
+            Cluster::NotReady { .. } if step.is_none() => {}
+            cluster => return waiting(observed, self.subject.cluster_state(cluster, "restores")),
+        }
+        if let Some(obstacle) = observed.job.as_ref().and_then(|job| job.obstacle("Job")) {
+            return waiting(observed, obstacle).look_again_in(PREREQUISITE_RETRY);
+        }
+        self.by_attempts()
+            .acting(step)
+            .unless(self.findings.job.login.missing_login(), LOGIN_POLL)
+    }
+
+    fn by_attempts(&self) -> Intent<Step> {
+        let observed = self.observed;
+        let job = &self.findings.job;
+        let failed = observed.failed.as_ref();
+        let failed =
+            failed.filter(|it| !job.restart_explains(it, &observed.cluster, observed.recorded));
+        let task = ("restore", Reason::RestoreFailed);
+        if let Some(trouble) =
+            attempts::trouble(task, failed, observed.running.as_ref(), self.subject.now)
+        {
+            let cause = job.jobs.with_next_attempt(trouble.into(), false);
+            return Intent::because(Phase::Degraded, cause);
+        }
+        let message = "the records of the backup are being written";
+        Intent::new(Phase::Provisioning, Reason::Restoring, message)
     }
 }
 
-fn finished(observed: &Observation, done: &Outcome) -> Decision<Step> {
+impl Findings {
+    pub(crate) fn common_steps(&self, observed: &Observation) -> Vec<CommonStep> {
+        let is_stored = observed.unnoted.is_none() && observed.done().is_some();
+        self.job.jobs.steps(is_stored)
+    }
+}
+
+fn finished(observed: &Observation, done: &Outcome) -> Intent<Step> {
     let Outcome {
         written,
         there,
         headers_lost,
         ..
     } = done;
-    let (records, were) = (
-        count(written, "record"),
-        if *written == 1 { "was" } else { "were" },
-    );
+    let records = count(written, "record");
+    let were = if *written == 1 { "was" } else { "were" };
     let message = if (*written, *there) == (0, 0) {
         // The record counts are lost if the Job's pod is deleted, because only the pod reports them.
         "the restore succeeded but reported no records: the backup holds none, or its pod was deleted before the result was read".to_owned()
@@ -76,52 +123,9 @@ fn finished(observed: &Observation, done: &Outcome) -> Decision<Step> {
         )
     };
     let note = observed.unnoted.clone().map(Step::Note);
-    toward(observed, Phase::Ready, Reason::AsWanted, message).with_steps(note)
+    Intent::new(Phase::Ready, Reason::AsWanted, message).acting(note)
 }
 
-fn by_cluster(observed: &Observation, now: DateTime<Utc>) -> Decision<Step> {
-    let step = match &observed.job {
-        Some(Presence::Missing) => Some(Step::Apply),
-        Some(Presence::Surplus { uid }) => Some(Step::Delete { uid: uid.clone() }),
-        _ => None,
-    };
-    match &observed.cluster {
-        Cluster::Ready { .. } => {}
-        // A Job that has started continues without the operator.
-        Cluster::NotReady { .. } if step.is_none() => {}
-        cluster => return waiting(observed, cluster.standing("restores")),
-    }
-    if let Some(obstacle) = observed.job.as_ref().and_then(|job| job.obstacle("Job")) {
-        return waiting(observed, obstacle).look_again_in(PREREQUISITE_RETRY);
-    }
-    let (failed, running) = (observed.failed.as_ref(), observed.running.as_ref());
-    let what = ("restore", Reason::RestoreFailed);
-    let trouble = attempts::trouble(what, failed, running, now);
-    let (phase, Cause { reason, message }) = trouble.map_or_else(
-        || {
-            let message = "the records of the backup are being written";
-            (Phase::Provisioning, Cause::new(Reason::Restoring, message))
-        },
-        |trouble| (Phase::Degraded, trouble),
-    );
-    toward(observed, phase, reason, message).with_steps(step)
-}
-
-fn waiting(observed: &Observation, cause: Cause) -> Decision<Step> {
-    let phase = Phase::waiting(observed.recorded);
-    Decision::waiting(Kind::Restore, observed.recorded, phase, cause)
-}
-
-fn toward(
-    observed: &Observation,
-    phase: Phase,
-    reason: Reason,
-    message: impl Into<String>,
-) -> Decision<Step> {
-    Decision::standing(Kind::Restore, observed.recorded, phase, reason, message)
-}
-
-/// The decision after a step failed: what to record until the next attempt.
-pub fn step_failed(decided: &Decision<Step>, step: &Step, error: &str) -> Decision<Step> {
-    decided.failed_at(Kind::Restore, Reason::StepFailed, step.name(), error)
+fn waiting(observed: &Observation, cause: impl Into<Finding>) -> Intent<Step> {
+    Intent::waiting(Phase::waiting(observed.recorded), cause)
 }

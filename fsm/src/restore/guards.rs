@@ -2,10 +2,13 @@
 
 use super::observation::Observation;
 use crate::facts::{Prerequisite, Presence};
-use crate::guard::{Guard, list};
-use crate::reason::Reason;
+use crate::guard::list;
+use crate::reconcile::Guard;
+use crate::status::Reason;
 
-pub const GUARDS: &[Guard<Observation>] = &[
+pub use crate::compat::guards::restore::*;
+
+pub const GUARD_TABLE: &[Guard<Observation>] = &[
     Guard {
         reason: Reason::InvalidSpec,
         refuses: |observed| list(&observed.requested.problems),

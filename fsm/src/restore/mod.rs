@@ -1,5 +1,5 @@
 //! The state machine of a RivvenRestore. [`observation`] holds its input, [`guards`] checks whether the
-//! spec can be carried out, and [`decide()`] chooses the next steps.
+//! spec can be carried out, and [`Input::decision`] chooses the next steps.
 
 pub mod decide;
 pub mod guards;
@@ -7,7 +7,8 @@ mod input;
 pub mod observation;
 mod step;
 
-pub use decide::{decide, step_failed};
 pub use input::{Findings, Input};
 pub use observation::*;
 pub use step::Step;
+
+pub use crate::compat::kinds::restore::*;

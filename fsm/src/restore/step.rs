@@ -1,6 +1,7 @@
 //! What the operator may do to a restore, one write at a time. Only the Job writes records.
 
 use super::observation::Outcome;
+use crate::reconcile::{HasRules, Rules};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
@@ -19,6 +20,18 @@ impl Step {
             Self::Note(_) => "Note",
             Self::Apply => "Apply",
             Self::Delete { .. } => "Delete",
+        }
+    }
+}
+
+impl HasRules for Step {
+    fn rules(&self) -> Rules {
+        Rules {
+            // A result is lost with its Job.
+            runs_first: matches!(self, Self::Note(_)),
+            // A stale cache may not show that the restore has succeeded, so the restore would run twice.
+            needs_live_read: *self == Self::Apply,
+            ..Rules::named(self.name())
         }
     }
 }

@@ -1,9 +1,9 @@
 //! The condition `RetentionEnforced`.
 
 use super::kept::Scope;
-use crate::decision::{ConditionType, Decision};
 use crate::facts::quantity;
-use crate::reason::Reason;
+use crate::phase::Kind;
+use crate::status::{ConditionType, Confirmation, Finding, Reason};
 
 /// The state of retention on a cluster whose brokers do not enforce it themselves.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,8 +46,8 @@ impl Enforcement {
         (self.segment_bytes > room.max(least)).then(|| (1 << fitting.ilog2(), what))
     }
 
-    /// Adds the condition `RetentionEnforced` to the decision.
-    pub fn tell<S>(&self, decision: Decision<S>) -> Decision<S> {
+    /// The condition `RetentionEnforced`.
+    pub(crate) fn finding(&self) -> Finding {
         let (holds, reason, message) = if self.scope.is_none() {
             let message = "no record is deleted, regardless of its retention, and the volumes \
                            fill: set storage.deleteExpired to ManagedTopics or AllTopics";
@@ -78,28 +78,23 @@ impl Enforcement {
                 format!("expired records of {whose} are deleted"),
             )
         };
-        decision.with_condition(ConditionType::RetentionEnforced, holds, reason, message)
+        Finding::state(ConditionType::RetentionEnforced, holds, reason, message)
     }
 }
 
 /// Reports the expired `records` that are kept because the user has not confirmed a restore yet.
-pub fn report_kept<S>(
-    decision: Decision<S>,
-    records: u64,
-    (namespace, name): (&str, &str),
-) -> Decision<S> {
-    if records == 0 {
-        return decision;
-    }
-    let message = format!(
-        "{records} records are past their retention, and are kept because the cluster was restored; to delete them: kubectl annotate rivvencluster {name} -n {namespace} rivven.io/restored-"
-    );
-    decision.with_condition(
-        ConditionType::RetentionEnforced,
-        false,
-        Reason::RestoredRecordsKept,
-        message,
-    )
+pub(crate) fn kept_records(records: u64, cluster: (&str, &str)) -> Option<Finding> {
+    (records > 0).then(|| {
+        let confirmation = Confirmation::delete(Confirmation::RESTORED);
+        let command = confirmation.command(Kind::Cluster, cluster);
+        let seen = format!(
+            "{records} records are past their retention, and are kept because the cluster was restored"
+        );
+        Finding::new(Reason::RestoredRecordsKept, seen)
+            .with_summary("expired records are kept, because the cluster was restored")
+            .with_action(format!("to delete them: {command}"))
+            .confirmed_by(confirmation)
+    })
 }
 
 #[cfg(test)]

@@ -3,10 +3,9 @@
 use std::collections::BTreeMap;
 
 use super::aged::Millis;
-use crate::decision::Decision;
 use crate::pattern::matches;
 use crate::reason::{Cause, Reason};
-use crate::warning::Warning;
+use crate::status::Finding;
 
 /// A healthy backup saves a record within this time, so a shorter wait is not reported.
 const USUAL_DELAY: Millis = 120_000;
@@ -184,9 +183,8 @@ impl Holds {
             };
             format!("expired records of topic {topic} are kept until the continuous backup {} has saved them{end}", wait.backup)
         });
-        Warning::UNSAVED_DELETED
-            .cause(&shortlist(overrun))
-            .or_else(|| Warning::WAITING_FOR_BACKUP.cause(&shortlist(waiting)))
+        Cause::with_remedy(Reason::UnsavedRecordsDeleted, &shortlist(overrun))
+            .or_else(|| Cause::with_remedy(Reason::WaitingForBackup, &shortlist(waiting)))
     }
 }
 
@@ -210,12 +208,12 @@ fn shortlist(mut findings: impl Iterator<Item = String>) -> Vec<String> {
     listed
 }
 
-/// Adds the condition `ExpiredRecordsSaved`, if there is a [cause](Holds::cause).
-pub fn report_holds<S>(decision: Decision<S>, cause: Option<&Cause>) -> Decision<S> {
-    let summary = if cause.is_some_and(|cause| cause.reason == Reason::UnsavedRecordsDeleted) {
-        "retention can no longer wait for a backup; see the condition ExpiredRecordsSaved"
+/// Reports a [cause](Holds::cause).
+pub(crate) fn hold_finding(cause: &Cause) -> Finding {
+    let summary = if cause.reason == Reason::UnsavedRecordsDeleted {
+        "retention can no longer wait for a backup"
     } else {
-        "retention waits for a backup; see the condition ExpiredRecordsSaved"
+        "retention waits for a backup"
     };
-    Warning::WAITING_FOR_BACKUP.report_cause(decision, summary, cause)
+    Finding::from(cause.clone()).with_summary(summary)
 }

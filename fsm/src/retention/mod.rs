@@ -22,12 +22,17 @@ mod undelivered;
 
 pub use aged::{Aged, Dated, Millis, Question};
 pub use count::RecordCount;
-pub use enforcement::{Enforcement, report_kept};
-pub use holds::{Backups, ContinuousBackup, Holds, Room, report_holds};
+pub use enforcement::Enforcement;
+pub(crate) use enforcement::kept_records;
+pub(crate) use holds::hold_finding;
+pub use holds::{Backups, ContinuousBackup, Holds, Room};
 pub use kept::{Config, Kept, NO_LIMIT, Owner, Rules, Scope, kept};
 pub use permission::{Circumstances, Permission};
 pub use schedule::{Expired, Listed, Schedule};
 pub use shortened::Shortened;
 pub use sizes::Unread;
 pub use tail::{Log, Weighed};
-pub use undelivered::{Losses, Risk, Risks, report_risks};
+pub(crate) use undelivered::risk_finding;
+pub use undelivered::{Losses, Risk, Risks};
+
+pub use crate::compat::reports::retention::*;

@@ -7,10 +7,9 @@ use chrono::{DateTime, SecondsFormat};
 use serde::{Deserialize, Serialize};
 
 use super::aged::Millis;
-use crate::decision::Decision;
 use crate::guard::count;
-use crate::reason::Cause;
-use crate::warning::Warning;
+use crate::reason::{Cause, Reason};
+use crate::status::{Confirmation, Finding};
 
 /// These limits keep the annotation below 64 KiB.
 const MAX_LOSSES: usize = 50;
@@ -70,9 +69,8 @@ impl Losses {
         }
     }
 
-    /// Adds the condition `RecordsDelivered`. An empty list of losses is reported too, because the stored
-    /// annotation may be damaged.
-    pub fn report<S>(&self, decision: Decision<S>) -> Decision<S> {
+    /// An empty list of losses is reported too, because the stored annotation may be damaged.
+    pub(crate) fn finding(&self) -> Option<Finding> {
         let describe = |loss: &Loss| {
             format!(
                 "retention deleted {} of topic {:.255} that sink {:.63} had not delivered",
@@ -93,11 +91,10 @@ impl Losses {
         if findings.is_empty() {
             findings.push("retention deleted undelivered records, but the annotation that counts them cannot be read".to_owned());
         }
-        Warning::UNDELIVERED.report_as_reason(
-            decision,
-            "retention deleted records that a sink had not delivered; see the condition RecordsDelivered",
-            &findings,
-        )
+        let finding = Finding::warning(Reason::UndeliveredRecordsDeleted, findings)?
+            .with_summary("retention deleted records that a sink had not delivered")
+            .confirmed_by(Confirmation::delete(Confirmation::UNDELIVERED));
+        Some(finding)
     }
 }
 
@@ -148,12 +145,11 @@ impl Risks {
         if self.0.len() > MAX_LISTED {
             findings.push(format!("{} more are behind", self.0.len() - MAX_LISTED));
         }
-        Warning::SINK_BEHIND.cause(&findings)
+        Cause::with_remedy(Reason::SinkBehindRetention, &findings)
     }
 }
 
-/// Adds the condition `SinksKeepUp`, if there is a [cause](Risks::cause).
-pub fn report_risks<S>(decision: Decision<S>, cause: Option<&Cause>) -> Decision<S> {
-    let summary = "a sink is about to lose records to retention; see the condition SinksKeepUp";
-    Warning::SINK_BEHIND.report_cause(decision, summary, cause)
+/// Reports a [cause](Risks::cause).
+pub(crate) fn risk_finding(cause: &Cause) -> Finding {
+    Finding::from(cause.clone()).with_summary("a sink is about to lose records to retention")
 }

@@ -1,80 +1,82 @@
 //! Decides the next steps and the status of a RivvenTopic.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
-
-use chrono::{DateTime, Utc};
 
 use super::deletion::{self, BROKER_RETRY};
-use super::guards::OF_A_CHANGE;
+use super::guards::{GUARD_TABLE, REFUSED_CHANGES};
+use super::input::Input;
 use super::observation::{Acls, Cluster, Observation, Reported};
-use crate::decision::{ConditionStatus, ConditionType, Decision};
+use crate::access::TopicRules;
 use crate::facts::placement;
-use crate::guard::{Guard, count, joined, refusals};
+use crate::guard::count;
 use crate::phase::{Kind, Phase};
-use crate::reason::{Cause, Reason};
+use crate::reconcile::{Decision, Guard, Intent, refusals};
+use crate::retention::hold_finding;
+use crate::status::{ConditionStatus, ConditionType, Finding, Reason};
 
-/// The end of the message of a Ready topic.
-pub(super) const MATCHES: &str = "and its configuration matches the spec";
-
-#[doc(hidden)]
-pub use super::guards::GUARDS;
 #[doc(hidden)]
 pub use super::step::Step;
+pub use crate::compat::kinds::topic::*;
 #[doc(hidden)]
 pub use crate::compat::topic_decide::*;
 
-/// Decides from the observation alone. The operator calls `Input::decide`.
-pub fn decide(observed: &Observation, now: DateTime<Utc>) -> Decision<Step> {
-    decide_with(GUARDS, observed, now)
-}
-
-/// Like [`decide()`], with the given guards. A test removes each guard and expects another result.
-pub fn decide_with(
-    guards: &[Guard<Observation>],
-    observed: &Observation,
-    now: DateTime<Utc>,
-) -> Decision<Step> {
-    match observed.deletion {
-        Some(deletion) => deletion::decide(observed, deletion, now),
-        None => acls_applied(by_spec(guards, observed), observed),
+impl Input<'_> {
+    /// Decides what to report and what to do next.
+    pub fn decision(&self) -> Decision<Step> {
+        let hold = self.findings.hold.as_ref().map(hold_finding);
+        let intent = self.intent(GUARD_TABLE).with_findings(hold);
+        Decision::new(Kind::Topic, self.observed.recorded, intent)
     }
-}
 
-fn by_spec(guards: &[Guard<Observation>], observed: &Observation) -> Decision<Step> {
-    let refusals = refusals(guards, observed);
-    let Some(Cause { reason, message }) = joined(&refusals) else {
-        let decision = by_cluster(observed);
-        return decision.with_condition(
-            ConditionType::SpecAccepted,
-            true,
-            Reason::Accepted,
-            "the spec is in force",
+    pub(crate) fn intent(&self, guards: &[Guard<Observation>]) -> Intent<Step> {
+        let observed = self.observed;
+        if let Some(deletion) = observed.deletion {
+            return deletion::intent(observed, deletion, self.subject.now);
+        }
+        let refusals = refusals(guards, observed);
+        let refusal = Finding::joined(&refusals);
+        let intent = match refusal.clone() {
+            None => self.by_cluster(observed),
+            Some(_) if goes_on(observed, &refusals) => self.by_cluster(&without_growth(observed)),
+            Some(refusal) => Intent::waiting(Phase::waiting(observed.recorded), refusal),
+        };
+        intent
+            .with_findings([Finding::of_spec(refusal)])
+            .with_findings(self.access_rules())
+    }
+
+    fn by_cluster(&self, observed: &Observation) -> Intent<Step> {
+        let phase = observed.cluster.waiting_phase(observed.recorded);
+        match (&observed.cluster, &self.findings.withheld) {
+            (Cluster::Ready { uid, .. }, _) => on_cluster(observed, uid, &self.ignored_fields()),
+            // A name that the namespace may not use is observed like a namespace that is not allowed.
+            (Cluster::NotAllowed, Some(withheld)) => Intent::waiting(phase, withheld.clone())
+                .with_findings([Finding::of_spec(Some(withheld.clone().into()))]),
+            (cluster, _) => Intent::waiting(phase, self.subject.cluster_state(cluster, "topics")),
+        }
+    }
+
+    /// They are reported even for a refused spec, because they may have been written earlier.
+    fn access_rules(&self) -> Option<Finding> {
+        let in_proxy = self.findings.rules.as_ref().map(TopicRules::finding);
+        in_proxy.or_else(|| rules_in_brokers(self.observed))
+    }
+
+    fn ignored_fields(&self) -> Vec<&'static str> {
+        let ignores_rules = matches!(
+            self.access_rules().map(|it| it.reason()),
+            Some(Reason::AuthenticationOff | Reason::RulesOff | Reason::NotSupportedByBroker)
         );
-    };
-    let mut decision = if goes_on(observed, &refusals) {
-        by_cluster(&without_growth(observed))
-    } else {
-        waiting(
-            observed,
-            Phase::waiting(observed.recorded),
-            reason,
-            message.clone(),
-        )
-    };
-    // A topic that is otherwise Ready gets the refusal as its reason, so that `kubectl get` shows it.
-    if decision.phase == Phase::Ready {
-        decision.reason = reason;
-        decision.message = format!("{message}; the rest is in force: {}", decision.message);
+        let ignored = self.findings.ignored.iter().copied();
+        ignored.chain(ignores_rules.then_some("acls")).collect()
     }
-    decision.with_condition(ConditionType::SpecAccepted, false, reason, message)
 }
 
 /// Whether the topic stays in use, because only changes to it are refused.
-fn goes_on(observed: &Observation, refusals: &[Cause]) -> bool {
+fn goes_on(observed: &Observation, refusals: &[Finding]) -> bool {
     let only_changes = refusals
         .iter()
-        .all(|refusal| OF_A_CHANGE.contains(&refusal.reason));
+        .all(|refusal| REFUSED_CHANGES.contains(&refusal.reason()));
     observed.is_marked() && observed.reported != Reported::Absent && only_changes
 }
 
@@ -88,20 +90,7 @@ fn without_growth(observed: &Observation) -> Observation {
     kept
 }
 
-fn by_cluster(observed: &Observation) -> Decision<Step> {
-    if let Cluster::Ready { uid, .. } = &observed.cluster {
-        return on_cluster(observed, uid);
-    }
-    let Cause { reason, message } = observed.cluster.standing("topics");
-    waiting(
-        observed,
-        observed.cluster.waiting_phase(observed.recorded),
-        reason,
-        message,
-    )
-}
-
-fn on_cluster(observed: &Observation, uid: &str) -> Decision<Step> {
+fn on_cluster(observed: &Observation, uid: &str, ignored: &[&str]) -> Intent<Step> {
     let topic = &observed.requested.topic;
     let claim = || Step::Claim {
         cluster_uid: uid.to_owned(),
@@ -139,7 +128,7 @@ fn on_cluster(observed: &Observation, uid: &str) -> Decision<Step> {
         }
         Reported::Present {
             partitions, config, ..
-        } => on_topic(observed, *partitions, config),
+        } => on_topic(observed, *partitions, config, ignored),
         Reported::LeftOver { offsets } => {
             let message = format!(
                 "deleting the records that a deleted topic with the same name left in topic {topic}"
@@ -158,9 +147,10 @@ fn on_cluster(observed: &Observation, uid: &str) -> Decision<Step> {
     }
 }
 
-fn unreachable_broker(observed: &Observation, message: &str) -> Decision<Step> {
+fn unreachable_broker(observed: &Observation, message: &str) -> Intent<Step> {
     let phase = Phase::Degraded.if_served(observed.recorded);
-    waiting(observed, phase, Reason::BrokerUnreachable, message).look_again_in(BROKER_RETRY)
+    Intent::waiting(phase, Finding::new(Reason::BrokerUnreachable, message))
+        .look_again_in(BROKER_RETRY)
 }
 
 fn creation(observed: &Observation) -> impl Iterator<Item = Step> {
@@ -203,7 +193,8 @@ fn on_topic(
     observed: &Observation,
     partitions: u32,
     config: &BTreeMap<String, String>,
-) -> Decision<Step> {
+    ignored: &[&str],
+) -> Intent<Step> {
     let desired = observed.requested.partitions;
     if partitions < desired {
         let message = format!("partitions grow from {partitions} to {desired}");
@@ -236,11 +227,18 @@ fn on_topic(
         );
     }
     let topic = &observed.requested.topic;
-    let message = format!(
-        "topic {topic} has {}, {MATCHES}",
-        count(partitions, "partition")
-    );
-    toward(observed, Phase::Ready, Reason::AsWanted, message)
+    let state = format!("topic {topic} has {}", count(partitions, "partition"));
+    let Some(first) = ignored.first() else {
+        let message = format!("{state}, and its configuration matches the spec");
+        return Intent::new(Phase::Ready, Reason::AsWanted, message);
+    };
+    let fields = ignored.join(", ");
+    let seen = format!("{state}, but these settings have no effect on its cluster: {fields}");
+    let action = format!("see kubectl explain rivventopic.spec.{first}");
+    Intent::because(
+        Phase::Ready,
+        Finding::new(Reason::AsWanted, seen).with_action(action),
+    )
 }
 
 /// Reconciles again at once, because no watch reports what the broker has done.
@@ -250,28 +248,7 @@ fn act(
     reason: Reason,
     message: String,
     steps: impl IntoIterator<Item = Step>,
-) -> Decision<Step> {
-    toward(observed, phase, reason, message)
-        .with_steps(steps)
-        .look_again_in(Duration::ZERO)
-}
-
-fn waiting(
-    observed: &Observation,
-    phase: Phase,
-    reason: Reason,
-    message: impl Into<String>,
-) -> Decision<Step> {
-    let cause = Cause::new(reason, message);
-    Decision::waiting(Kind::Topic, observed.recorded, phase, cause)
-}
-
-fn toward(
-    observed: &Observation,
-    phase: Phase,
-    reason: Reason,
-    message: impl Into<String>,
-) -> Decision<Step> {
+) -> Intent<Step> {
     // The transition table lets a topic that was in use return to Provisioning only through Degraded.
     let phase = match (observed.recorded, phase) {
         (Some(Phase::Ready | Phase::Scaling | Phase::Upgrading), Phase::Provisioning) => {
@@ -279,13 +256,12 @@ fn toward(
         }
         _ => phase,
     };
-    Decision::standing(Kind::Topic, observed.recorded, phase, reason, message)
+    Intent::new(phase, reason, message).acting(steps)
 }
 
-/// Reports the state of the access rules, even for a refused spec: they may have been written earlier.
-fn acls_applied(decision: Decision<Step>, observed: &Observation) -> Decision<Step> {
+fn rules_in_brokers(observed: &Observation) -> Option<Finding> {
     let (status, reason, message) = match observed.acls {
-        Acls::None => return decision,
+        Acls::None => return None,
         Acls::NotSupported => (
             ConditionStatus::False,
             Reason::NotSupportedByBroker,
@@ -312,30 +288,10 @@ fn acls_applied(decision: Decision<Step>, observed: &Observation) -> Decision<St
             "the rules are written in the ConfigMap of the brokers, as acls.yaml, but the brokers do not report whether they enforce them",
         ),
     };
-    decision.with_condition(ConditionType::AclsApplied, status, reason, message)
-}
-
-/// Whether the phase ends as soon as the steps are done. Such a phase is written only if a step fails,
-/// to save writes with thousands of topics.
-///
-/// The observation may be stale, so a write with the observed `resourceVersion` must precede any
-/// request to a broker. If the first step is not such a write, the status has to be written.
-pub fn is_passing(decision: &Decision<Step>) -> bool {
-    match decision.steps.first() {
-        None => decision.requeue == Some(Duration::ZERO),
-        Some(first) => matches!(
-            first,
-            Step::Claim { .. } | Step::HandOver { .. } | Step::RemoveFinalizer { .. }
-        ),
-    }
-}
-
-/// The decision after a step failed: what to record until the next attempt.
-pub fn step_failed(decided: &Decision<Step>, step: &Step, error: &str) -> Decision<Step> {
-    let reason = if step.asks_broker() {
-        Reason::BrokerRefused
-    } else {
-        Reason::StepFailed
-    };
-    decided.failed_at(Kind::Topic, reason, step.name(), error)
+    Some(Finding::state(
+        ConditionType::AclsApplied,
+        status,
+        reason,
+        message,
+    ))
 }

@@ -6,9 +6,9 @@ use chrono::{DateTime, Utc};
 
 use super::observation::{Cluster, Deletion, Heir, Observation, Reported};
 use super::step::Step;
-use crate::decision::{Blocked, ConditionType, Decision};
-use crate::phase::{Kind, Phase};
+use crate::phase::Phase;
 use crate::reason::{Cause, Reason};
+use crate::reconcile::Intent;
 
 /// How long a deletion waits for a broker before it keeps the topic. One Git commit may delete a topic
 /// and upgrade its cluster, whose brokers get no requests until the upgrade is done.
@@ -16,7 +16,11 @@ pub const RELEASE_AFTER: Duration = Duration::from_mins(30);
 /// The retry delay after a broker gave no usable answer.
 pub const BROKER_RETRY: Duration = Duration::from_secs(2);
 
-pub fn decide(observed: &Observation, deletion: Deletion, now: DateTime<Utc>) -> Decision<Step> {
+pub(super) fn intent(
+    observed: &Observation,
+    deletion: Deletion,
+    now: DateTime<Utc>,
+) -> Intent<Step> {
     if let Some(heir) = observed.heir.as_ref().filter(|_| observed.is_marked()) {
         return hand_over(observed, heir);
     }
@@ -30,7 +34,7 @@ pub fn decide(observed: &Observation, deletion: Deletion, now: DateTime<Utc>) ->
             release(observed, Reason::TopicDeleted, "the topic is gone")
         }
         Reported::Present { .. } | Reported::LeftOver { .. } if is_ready => {
-            let decision = record(observed, "the topic is being deleted");
+            let decision = deleting("the topic is being deleted");
             decision
                 .with_steps([Step::DeleteTopic])
                 .look_again_in(Duration::ZERO)
@@ -40,16 +44,18 @@ pub fn decide(observed: &Observation, deletion: Deletion, now: DateTime<Utc>) ->
 }
 
 /// Keeps the topic regardless of `deleteOnRemove`, because it now belongs to the other object.
-fn hand_over(observed: &Observation, to: &Heir) -> Decision<Step> {
+fn hand_over(observed: &Observation, to: &Heir) -> Intent<Step> {
     let message = format!(
         "the topic stays, and RivvenTopic {} manages it from now on",
         to.name
     );
-    let mut decision = release(observed, Reason::TopicKept, &message);
-    if observed.finalizer {
-        decision.steps.insert(0, Step::HandOver { to: to.clone() });
-    }
-    decision
+    let steps = [
+        Step::HandOver { to: to.clone() },
+        Step::RemoveFinalizer {
+            reason: Reason::TopicKept,
+        },
+    ];
+    deleting(&message).with_steps(steps.into_iter().filter(|_| observed.finalizer))
 }
 
 fn why_topic_stays(observed: &Observation, deletion: Deletion) -> Option<String> {
@@ -83,7 +89,7 @@ fn why_topic_stays(observed: &Observation, deletion: Deletion) -> Option<String>
     Some(why.to_owned())
 }
 
-fn wait(observed: &Observation, deletion: Deletion, now: DateTime<Utc>) -> Decision<Step> {
+fn wait(observed: &Observation, deletion: Deletion, now: DateTime<Utc>) -> Intent<Step> {
     let (
         Cause {
             reason,
@@ -105,13 +111,9 @@ fn wait(observed: &Observation, deletion: Deletion, now: DateTime<Utc>) -> Decis
     let message = format!(
         "{why}: the topic is deleted as soon as possible; to keep it, set deleteOnRemove: false"
     );
-    let mut decision = record(observed, &message).look_again_in(retry.unwrap_or(remaining));
-    decision.blocked_by.push(Blocked {
-        reason,
-        on: None,
-        message: why,
-    });
-    decision
+    deleting(&message)
+        .blocked_by([Cause::new(reason, why)])
+        .look_again_in(retry.unwrap_or(remaining))
 }
 
 /// What blocks the topic's deletion, and the requeue delay. A watch reports when the cluster is Ready,
@@ -131,20 +133,14 @@ fn obstacle(observed: &Observation) -> (Cause, Option<Duration>) {
     }
 }
 
-fn release(observed: &Observation, reason: Reason, message: &str) -> Decision<Step> {
-    record(observed, message).with_steps(
+fn release(observed: &Observation, reason: Reason, message: &str) -> Intent<Step> {
+    deleting(message).with_steps(
         observed
             .finalizer
             .then_some(Step::RemoveFinalizer { reason }),
     )
 }
 
-fn record(observed: &Observation, message: &str) -> Decision<Step> {
-    let (phase, reason) = (Phase::Terminating, Reason::Deleting);
-    Decision::toward(Kind::Topic, observed.recorded, phase, reason, message).with_condition(
-        ConditionType::Ready,
-        false,
-        reason,
-        message,
-    )
+fn deleting(message: &str) -> Intent<Step> {
+    Intent::new(Phase::Terminating, Reason::Deleting, message)
 }

@@ -1,10 +1,12 @@
 //! The guards on a topic's spec. They are checked before any change is requested from the broker.
 
 use super::observation::{Cluster, Observation, Reported};
-use crate::guard::Guard;
-use crate::reason::Reason;
+use crate::reconcile::Guard;
+use crate::status::Reason;
 
-pub const GUARDS: &[Guard<Observation>] = &[
+pub use crate::compat::guards::topic::*;
+
+pub const GUARD_TABLE: &[Guard<Observation>] = &[
     Guard {
         reason: Reason::InvalidSpec,
         refuses: invalid,
@@ -45,7 +47,7 @@ pub const GUARDS: &[Guard<Observation>] = &[
 
 /// The reasons that refuse only a change. An existing topic stays in use, and its configuration is still
 /// maintained.
-pub const OF_A_CHANGE: [Reason; 4] = [
+pub(super) const REFUSED_CHANGES: &[Reason] = &[
     Reason::BrokerCannotReplicate,
     Reason::NotEnoughBrokers,
     Reason::PartitionShrinkRefused,

@@ -1,5 +1,5 @@
 //! The state machine of a RivvenTopic. [`observation`] holds its input, [`guards`] checks whether the
-//! spec can be carried out, and [`decide()`] chooses the next steps.
+//! spec can be carried out, and [`Input::decision`] chooses the next steps.
 
 pub mod decide;
 mod deletion;
@@ -9,8 +9,9 @@ pub mod observation;
 mod step;
 
 pub use crate::facts::placement;
-pub use decide::{decide, is_passing, step_failed};
 pub use deletion::RELEASE_AFTER;
 pub use input::{Findings, Input};
 pub use observation::*;
 pub use step::Step;
+
+pub use crate::compat::kinds::topic::*;

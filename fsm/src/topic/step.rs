@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use super::observation::Heir;
 use crate::reason::Reason;
+use crate::reconcile::{HasRules, Rules};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
@@ -86,5 +87,24 @@ impl Step {
                 | Self::Configure { .. }
                 | Self::DeleteTopic
         )
+    }
+}
+
+impl HasRules for Step {
+    fn rules(&self) -> Rules {
+        Rules {
+            failure: if self.asks_broker() {
+                Reason::BrokerRefused.into()
+            } else {
+                Reason::StepFailed.into()
+            },
+            detects_stale_object: matches!(
+                self,
+                Self::Claim { .. } | Self::HandOver { .. } | Self::RemoveFinalizer { .. }
+            ),
+            removes_finalizer: self.releases(),
+            reports_success: !self.is_told_by_the_phase(),
+            ..Rules::named(self.name())
+        }
     }
 }

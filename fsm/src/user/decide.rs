@@ -6,11 +6,13 @@ use chrono::{DateTime, SecondsFormat, Utc};
 
 use super::observation::{Observation, Rotation};
 use crate::access::Confirmation;
-use crate::decision::{ConditionType, Decision};
 use crate::facts::{Cluster, Presence};
 use crate::guard::{is_on, joined};
+use crate::input::Subject;
 use crate::phase::{Kind, Phase};
 use crate::reason::{Cause, Reason};
+use crate::reconcile::{Decision, HasRules, Intent, Rules};
+use crate::status::Finding;
 
 /// The requeue delay while the user waits for something that no watch reports.
 const RETRY: Duration = Duration::from_secs(10);
@@ -45,18 +47,31 @@ impl Step {
     }
 }
 
-pub type Input<'a> = crate::input::Input<'a, Observation, ()>;
-
-impl Input<'_> {
-    /// Decides what to record and what to do next.
-    pub fn decide(&self) -> Decision<Step> {
-        let decision = decide(self.observed, self.subject.now);
-        self.subject.name_cluster(decision)
+impl HasRules for Step {
+    fn rules(&self) -> Rules {
+        Rules {
+            // A stale cache may show the previous request, and a second rotation would end a password in use.
+            needs_live_read: *self == Self::StagePassword,
+            removes_finalizer: *self == Self::RemoveFinalizer,
+            ..Rules::named(self.name())
+        }
     }
 }
 
-/// Decides from the observation alone.
-pub fn decide(observed: &Observation, now: DateTime<Utc>) -> Decision<Step> {
+pub type Input<'a> = crate::input::Input<'a, Observation, ()>;
+
+impl Input<'_> {
+    /// Decides what to report and what to do next.
+    pub fn decision(&self) -> Decision<Step> {
+        Decision::new(
+            Kind::User,
+            self.observed.recorded,
+            intent(self.subject, self.observed),
+        )
+    }
+}
+
+fn intent(subject: &Subject<'_>, observed: &Observation) -> Intent<Step> {
     if observed.deletion {
         return deletion(observed);
     }
@@ -64,22 +79,19 @@ pub fn decide(observed: &Observation, now: DateTime<Utc>) -> Decision<Step> {
     let password = observed.password_problem.iter();
     refusals.extend(password.map(|why| Cause::new(Reason::PrerequisiteMissing, why)));
     let refusal = joined(&refusals);
-    let obstacle = obstacle(observed).filter(|it| is_on::<Observation>(it.reason));
-    let decision = match (obstacle, next_step(observed, now), &refusal) {
+    let obstacle = obstacle(subject, observed).filter(|it| is_on::<Observation>(it.reason));
+    let intent = match (obstacle, next_step(observed, subject.now), &refusal) {
         (Some(cause), ..) => waiting(observed, cause),
         (None, Some(step), _) => act(observed, step),
         (None, None, Some(refusal)) => waiting(observed, refusal.clone()),
         (None, None, None) => by_proxy(observed),
     };
-    let is_accepted = refusal.is_none();
-    let Cause { reason, message } =
-        refusal.unwrap_or_else(|| Cause::new(Reason::Accepted, "the spec is in force"));
-    decision.with_condition(ConditionType::SpecAccepted, is_accepted, reason, message)
+    intent.with_findings([Finding::of_spec(refusal.map(Finding::from))])
 }
 
 /// Returns what keeps the operator from writing the user's Secret. A broker that is down does not, so
 /// that it starts with the current passwords.
-fn obstacle(observed: &Observation) -> Option<Cause> {
+fn obstacle(subject: &Subject<'_>, observed: &Observation) -> Option<Cause> {
     match &observed.cluster {
         Cluster::Ready { .. } if !observed.has_logins => {
             let message = "no proxy checks logins for this cluster: set auth.enabled and auth.mechanism: scram on a RivvenCluster of version 0.0.22";
@@ -87,7 +99,7 @@ fn obstacle(observed: &Observation) -> Option<Cause> {
         }
         Cluster::Ready { .. } | Cluster::NotReady { .. } | Cluster::Stopped { .. }
             if observed.has_logins => {}
-        cluster => return Some(cluster.standing("users")),
+        cluster => return Some(subject.cluster_state(cluster, "users")),
     }
     match &observed.secret {
         Presence::Foreign { owner } => Some(Cause::new(
@@ -118,7 +130,7 @@ fn next_step(observed: &Observation, now: DateTime<Utc>) -> Option<Step> {
     }
 }
 
-fn act(observed: &Observation, step: Step) -> Decision<Step> {
+fn act(observed: &Observation, step: Step) -> Intent<Step> {
     let rotating = Reason::PasswordRotating;
     let (reason, message) = match step {
         Step::AddFinalizer | Step::RemoveFinalizer => (Reason::Applying, "applying the finalizer"),
@@ -127,19 +139,11 @@ fn act(observed: &Observation, step: Step) -> Decision<Step> {
         Step::PromotePassword => (rotating, "the new password is being written to the Secret"),
         Step::ExpirePassword => (rotating, "the previous password is being revoked"),
     };
-    Decision::standing(
-        Kind::User,
-        observed.recorded,
-        changing(observed),
-        reason,
-        message,
-    )
-    .with_steps([step])
-    .look_again_in(Duration::ZERO)
+    Intent::new(changing(observed), reason, message).acting([step])
 }
 
-fn by_proxy(observed: &Observation) -> Decision<Step> {
-    let (recorded, login) = (observed.recorded, &observed.login);
+fn by_proxy(observed: &Observation) -> Intent<Step> {
+    let login = &observed.login;
     let obstacle = observed
         .confirmation
         .obstacle(&format!("the login {login}"));
@@ -150,13 +154,7 @@ fn by_proxy(observed: &Observation) -> Decision<Step> {
                 format!("; its previous password is valid until {end}")
             });
             let message = format!("the proxy has confirmed the login {login}{previous}");
-            Decision::standing(
-                Kind::User,
-                recorded,
-                Phase::Ready,
-                Reason::AsWanted,
-                message,
-            )
+            Intent::new(Phase::Ready, Reason::AsWanted, message)
         }
         (Cluster::Ready { .. }, Some(mut cause))
             if observed.confirmation == Confirmation::Pending =>
@@ -166,25 +164,23 @@ fn by_proxy(observed: &Observation) -> Decision<Step> {
                     "the login {login} works once the broker has restarted with logins: {window}"
                 );
             }
-            Decision::waiting(Kind::User, recorded, changing(observed), cause)
+            Intent::waiting(changing(observed), cause)
         }
         (Cluster::Ready { .. }, Some(cause)) => waiting(observed, cause),
         // A user that is created together with its cluster does not go back to Pending.
-        (cluster @ Cluster::NotReady { .. }, _) if recorded == Some(Phase::Provisioning) => {
-            Decision::waiting(
-                Kind::User,
-                recorded,
-                Phase::Provisioning,
-                cluster.standing("users"),
-            )
+        (cluster @ Cluster::NotReady { .. }, _)
+            if observed.recorded == Some(Phase::Provisioning) =>
+        {
+            Intent::waiting(Phase::Provisioning, cluster.standing("users"))
         }
         (cluster, _) => waiting(observed, cluster.standing("users")),
     }
 }
 
 /// The object stays until its login is revoked, so that `kubectl delete` returns only then.
-fn deletion(observed: &Observation) -> Decision<Step> {
-    let (recorded, phase, login) = (observed.recorded, Phase::Terminating, &observed.login);
+fn deletion(observed: &Observation) -> Intent<Step> {
+    let phase = Phase::Terminating;
+    let login = &observed.login;
     let obstacle = match &observed.cluster {
         Cluster::Missing | Cluster::Terminating => None,
         Cluster::Unknown { .. } => Some(observed.cluster.standing("users")),
@@ -192,10 +188,10 @@ fn deletion(observed: &Observation) -> Decision<Step> {
         _ => (observed.confirmation).obstacle(&format!("the revocation of the login {login}")),
     };
     if let Some(cause) = obstacle.filter(|it| is_on::<Confirmation>(it.reason)) {
-        return Decision::waiting(Kind::User, recorded, phase, cause).look_again_in(RETRY);
+        return Intent::waiting(phase, cause).look_again_in(RETRY);
     }
     let message = format!("the login {login} is revoked");
-    Decision::standing(Kind::User, recorded, phase, Reason::Deleting, message)
+    Intent::new(phase, Reason::Deleting, message)
         .with_steps(observed.finalizer.then_some(Step::RemoveFinalizer))
 }
 
@@ -203,12 +199,12 @@ fn changing(observed: &Observation) -> Phase {
     Phase::Upgrading.if_served(observed.recorded)
 }
 
-fn waiting(observed: &Observation, cause: Cause) -> Decision<Step> {
+fn waiting(observed: &Observation, cause: Cause) -> Intent<Step> {
     // A planned change of the cluster does not hide the user's own problem.
     let phase = if observed.cluster.is_changing() && cause.reason != Reason::ClusterNotReady {
         Phase::waiting(observed.recorded)
     } else {
         observed.cluster.waiting_phase(observed.recorded)
     };
-    Decision::waiting(Kind::User, observed.recorded, phase, cause).look_again_in(RETRY)
+    Intent::waiting(phase, cause).look_again_in(RETRY)
 }

@@ -3,5 +3,7 @@
 mod decide;
 mod observation;
 
-pub use decide::{Input, Step, decide};
+pub use decide::{Input, Step};
 pub use observation::{Observation, Rotation};
+
+pub use crate::compat::kinds::user::*;

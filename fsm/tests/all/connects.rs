@@ -90,8 +90,9 @@ fn refused_connector_does_not_block_the_others() {
         (0..4).for_each(|_| run.turn(Turn::Round));
         let decision = run.reconcile(None);
         run.assert_safe(phase);
-        assert_status(&decision, phase, Reason::ConnectorRefused);
-        assert_eq!(decision.steps, []);
+        assert_eq!(decision.status().phase(), phase);
+        assert_eq!(decision.status().reason(), Reason::ConnectorRefused);
+        assert_eq!(decision.steps(), []);
         let active = run.world.workers.pods.iter().flat_map(|pod| &pod.runs);
         assert!(active.map(|id| &id.name).eq(&names[1..]));
     }

@@ -6,12 +6,23 @@ use std::path::Path;
 /// The modules from the lowest layer up. A folder ranks above its files. If none of a folder's files is
 /// listed, they may import each other in any order.
 const FLOORS: &[&str] = &[
-    "reason",
     "phase",
+    "status/conditions",
+    "status/reasons",
+    "status/confirmation",
+    "status/finding",
+    "status/message",
+    "status/compose",
+    "status",
+    "status/subset",
+    "reason",
     "guard",
     "decision",
-    "later",
-    "warning",
+    "reconcile/guard",
+    "reconcile/steps",
+    "reconcile/intent",
+    "reconcile/decision",
+    "reconcile",
     "access",
     "certificate",
     "pattern",
@@ -27,6 +38,7 @@ const FLOORS: &[&str] = &[
     "facts/pod_fault",
     "facts/attempts",
     "facts/jobs",
+    "facts/restart",
     "facts/archive_job",
     "facts",
     "input",
@@ -109,7 +121,9 @@ const FLOORS: &[&str] = &[
     "cluster/decide/availability",
     "cluster/decide/phases",
     "cluster/decide/fullness",
+    "cluster/decide/refusals",
     "cluster/decide/conditions",
+    "cluster/decide/losses",
     "cluster/decide/outages",
     "cluster/decide/sidecars",
     "cluster/decide/spec",
@@ -136,8 +150,8 @@ const FLOORS: &[&str] = &[
     "topic/step",
     "topic/guards",
     "topic/deletion",
-    "topic/decide",
     "topic/input",
+    "topic/decide",
     "topic",
     "connect/bundled",
     "connect/connector",
@@ -161,23 +175,21 @@ const FLOORS: &[&str] = &[
     "backup/observation",
     "backup/step",
     "backup/guards",
-    "backup/decide",
     "backup/losses",
     "backup/missed",
     "backup/overdue",
     "backup/findings",
-    "backup/input",
+    "backup/decide",
     "backup",
     "restore/observation",
     "restore/step",
     "restore/guards",
-    "restore/decide",
     "restore/input",
+    "restore/decide",
     "restore",
     "user/observation",
     "user/decide",
     "user",
-    "execution",
     "compat",
     "lib",
 ];
@@ -252,7 +264,8 @@ fn modules_in(folder: &Path, name: &str) -> Vec<(String, String)> {
 #[test]
 fn modules_import_only_from_lower_layers() {
     let modules = modules();
-    for (module, source) in &modules {
+    // `compat` is above everything, and its files have inner modules that this check cannot resolve.
+    for (module, source) in modules.iter().filter(|it| !it.0.starts_with("compat")) {
         let folder = format!("{}/", module.split('/').next().unwrap_or_default());
         let is_one_floor = !FLOORS.iter().any(|floor| floor.starts_with(&folder));
         assert!(

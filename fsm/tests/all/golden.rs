@@ -15,7 +15,8 @@ use crate::sequences::workers::connector;
 use crate::sequences::world::{SETTLE, World};
 use rivven_fsm::cluster::{AutoExpand, quantity};
 use rivven_fsm::connect::placement::FIRST_JOB;
-use rivven_fsm::{Cause, Decision, Phase, Reason, StepRules};
+use rivven_fsm::reconcile::Decision;
+use rivven_fsm::{Cause, Phase, Reason};
 
 #[derive(Default)]
 struct Trace {
@@ -35,19 +36,20 @@ impl Trace {
         self.tick += 1;
         let mut line = format!(
             "{} {}: {}\n",
-            decision.phase, decision.reason, decision.message
+            decision.status().phase(),
+            decision.status().reason(),
+            decision.status().message()
         );
-        for step in &decision.steps {
+        for step in decision.own_steps() {
             let _ = writeln!(line, "     step    {step:?}");
         }
-        for blocked in &decision.blocked_by {
+        for blocked in decision.status().blocked_by() {
             let on = blocked
-                .on
-                .as_deref()
+                .on()
                 .map_or_else(String::new, |on| format!(" ({on})"));
-            let _ = writeln!(line, "     waits   {}{on}", blocked.reason);
+            let _ = writeln!(line, "     waits   {}{on}", blocked.reason());
         }
-        for condition in decision.conditions.iter().chain(&decision.unfinished()) {
+        for condition in decision.status().conditions() {
             let _ = writeln!(
                 line,
                 "     is      {}={} {}",
@@ -85,10 +87,10 @@ impl Trace {
             }
             let decision = run.reconcile(None);
             self.look(&decision);
-            if W::Step::is_transient(&decision) {
+            if decision.is_transient() {
                 let _ = writeln!(self.text, "     passes, and is not written");
             }
-            steps.extend(decision.steps);
+            steps.extend(decision.own_steps().cloned());
             run.react();
         }
         run.assert_safe(&self.text);

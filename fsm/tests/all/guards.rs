@@ -20,20 +20,16 @@ use rivven_fsm::cluster::{
     admission,
 };
 use rivven_fsm::guard::Guard;
-use rivven_fsm::{Cause, Reason, backup, connect, restore, topic};
+use rivven_fsm::status::Reason;
+use rivven_fsm::{Cause, backup, connect, restore, topic};
 
 /// The common interface of all guard types. `O` is the input that a guard checks.
 trait AnyGuard<O>: Sized {
-    fn reason(&self) -> Reason;
     fn refusal(&self, case: &O) -> Option<Cause>;
     fn copy(&self) -> Self;
 }
 
 impl<O> AnyGuard<O> for Guard<O> {
-    fn reason(&self) -> Reason {
-        self.reason
-    }
-
     fn refusal(&self, case: &O) -> Option<Cause> {
         self.check(case)
     }
@@ -47,10 +43,6 @@ impl<O> AnyGuard<O> for Guard<O> {
 }
 
 impl AnyGuard<Observation> for RestartGuard {
-    fn reason(&self) -> Reason {
-        self.reason
-    }
-
     fn refusal(&self, case: &Observation) -> Option<Cause> {
         self.check(&NextRestart::of(case)?)
     }
@@ -60,23 +52,24 @@ impl AnyGuard<Observation> for RestartGuard {
     }
 }
 
-/// The guards without the one that has this reason.
-fn without<O, G: AnyGuard<O>>(guards: &[G], reason: Reason) -> Vec<G> {
-    guards
-        .iter()
-        .filter(|guard| guard.reason() != reason)
-        .map(AnyGuard::copy)
-        .collect()
+/// The guards without the one at this index.
+fn without<O, G: AnyGuard<O>>(guards: &[G], index: usize) -> Vec<G> {
+    let mut others: Vec<G> = guards.iter().map(AnyGuard::copy).collect();
+    others.remove(index);
+    others
 }
 
-/// Checks that each guard has a case that only it refuses, and that removing it changes the outcome.
+/// Checks that each guard has a case that only it refuses, and that removing it changes the outcome. Only the
+/// released form of a table can be passed to a planner, so the guards' own `reasons` come separately.
 fn assert_every_guard_matters<O, G: AnyGuard<O>, T: PartialEq + std::fmt::Debug>(
+    reasons: impl Iterator<Item = Reason>,
     guards: &[G],
     cases: &[(Reason, O)],
     passing: &O,
     outcome: impl Fn(&[G], &O) -> T,
 ) {
-    let known: BTreeSet<Reason> = guards.iter().map(AnyGuard::reason).collect();
+    let reasons: Vec<Reason> = reasons.collect();
+    let known: BTreeSet<Reason> = reasons.iter().copied().collect();
     assert_eq!(known.len(), guards.len(), "one guard, one reason");
     let tested: BTreeSet<Reason> = cases.iter().map(|(reason, _)| *reason).collect();
     assert_eq!(
@@ -84,22 +77,18 @@ fn assert_every_guard_matters<O, G: AnyGuard<O>, T: PartialEq + std::fmt::Debug>
         "every guard needs a case, and every case a guard"
     );
     let mut killed = BTreeSet::new();
-    for guard in guards {
-        assert_eq!(
-            guard.refusal(passing),
-            None,
-            "{} refuses what is well",
-            guard.reason()
-        );
-    }
-    for (reason, case) in cases {
-        let refusals: Vec<Cause> = guards.iter().filter_map(|g| g.refusal(case)).collect();
-        assert!(
-            matches!(&refusals[..], [it] if it.reason == *reason && it.message.len() > 10),
-            "only {reason} must refuse its case, with a message: {refusals:?}"
-        );
-        if outcome(guards, case) != outcome(&without(guards, *reason), case) {
-            killed.insert(*reason);
+    for (index, (guard, own)) in guards.iter().zip(reasons).enumerate() {
+        assert_eq!(guard.refusal(passing), None, "{own} refuses what is well");
+        for (reason, case) in cases {
+            let refusal = guard.refusal(case);
+            assert_eq!(
+                refusal.as_ref().map(|it| it.message.len() > 10),
+                (own == *reason).then_some(true),
+                "only {reason} must refuse its case, with a message: {own} gives {refusal:?}"
+            );
+            if own == *reason && outcome(guards, case) != outcome(&without(guards, index), case) {
+                killed.insert(own);
+            }
         }
     }
     println!("guards killed: {}/{}", killed.len(), guards.len());
@@ -236,6 +225,7 @@ fn removing_any_guard_on_a_spec_changes_a_decision() {
         ),
     ];
     assert_every_guard_matters(
+        admission::GUARD_TABLE.iter().map(|it| it.reason),
         admission::GUARDS,
         &cases,
         &candidate(|_| {}),
@@ -382,7 +372,7 @@ fn removing_any_guard_on_a_restart_changes_a_decision() {
         (
             Reason::RolloutHalted,
             upgrading(|o| {
-                o.admission = kept(Reason::RolloutHalted);
+                o.admission = kept(rivven_fsm::Reason::RolloutHalted);
             }),
         ),
         (Reason::BrokerSettling, settled(9)),
@@ -406,7 +396,13 @@ fn removing_any_guard_on_a_restart_changes_a_decision() {
     let passing = partitions(&[0, 1, 2]);
     assert!(matches!(rollout::plan(&passing), Plan::Act { .. }));
     assert!(matches!(rollout::plan(&settled(10)), Plan::Act { .. }));
-    assert_every_guard_matters(rollout::GUARDS, &cases, &passing, rollout::plan_with);
+    assert_every_guard_matters(
+        rollout::GUARD_TABLE.iter().map(|it| it.reason),
+        rollout::GUARDS,
+        &cases,
+        &passing,
+        rollout::plan_with,
+    );
 }
 
 #[test]
@@ -433,18 +429,24 @@ fn removing_any_guard_on_a_bootstrap_changes_a_decision() {
     assert!(
         matches!(formation::plan(&passing), Plan::Act { ref steps, .. } if steps[..] == [Step::Bootstrap { founder: 0 }])
     );
-    let guards: Vec<Guard<Observation>> = without(formation::GUARDS, Reason::StaleVolume);
-    assert_every_guard_matters(&guards, &cases, &passing, formation::plan_with);
+    let guards: Vec<Guard<Observation>> = without(formation::GUARDS, 0);
+    assert_every_guard_matters(
+        formation::GUARD_TABLE[1..].iter().map(|it| it.reason),
+        &guards,
+        &cases,
+        &passing,
+        formation::plan_with,
+    );
 
     // A broker on another cluster's volume also reports members. Without the guard, the operator would
     // wait for the cluster to form instead of reporting that volume.
     let stale = unformed(|o| knows(o, 1, strangers()));
     assert!(
-        matches!(formation::plan(&stale), Plan::NeedsPerson(blocked) if blocked.reason == Reason::StaleVolume)
+        matches!(formation::plan(&stale), Plan::NeedsPerson(blocked) if Reason::StaleVolume == blocked.reason)
     );
     let missed = formation::plan_with(&guards, &stale);
     assert!(
-        matches!(missed, Plan::Wait { on: blocked, .. } if blocked[0].reason == Reason::Forming)
+        matches!(missed, Plan::Wait { on: blocked, .. } if Reason::Forming == blocked[0].reason)
     );
 }
 
@@ -484,7 +486,13 @@ fn removing_any_guard_on_scaling_changes_a_decision() {
         voters: vec![0, 1, 2, 3],
     }];
     assert_eq!(steps_of(scaling::plan_in(&passing, now())), leaves);
-    assert_every_guard_matters(scaling::GUARDS, &cases, &passing, plan);
+    assert_every_guard_matters(
+        scaling::GUARD_TABLE.iter().map(|it| it.reason),
+        scaling::GUARDS,
+        &cases,
+        &passing,
+        plan,
+    );
 
     // The broker to remove may be down. It is then removed before an upgrade, because the upgrade may be
     // waiting for that broker.
@@ -549,15 +557,21 @@ fn removing_any_guard_on_a_topic_changes_a_decision() {
         ),
     ];
     let passing = a_topic(|_| {});
-    assert_eq!(topic::decide(&passing, now()).reason, Reason::AsWanted);
+    assert_eq!(Reason::AsWanted, topic::decide(&passing, now()).reason);
     let outcome = |guards: &[_], o: &_| topic::decide::decide_with(guards, o, now());
-    assert_every_guard_matters(topic::guards::GUARDS, &cases, &passing, outcome);
+    assert_every_guard_matters(
+        topic::guards::GUARD_TABLE.iter().map(|it| it.reason),
+        topic::guards::GUARDS,
+        &cases,
+        &passing,
+        outcome,
+    );
 }
 
 #[test]
 fn every_list_of_guards_has_a_removal_test() {
     let sources = crate::floors::modules().into_iter();
-    let lists = sources.map(|(_, source)| source.matches("pub const GUARDS:").count());
+    let lists = sources.map(|(_, source)| source.matches("pub const GUARD_TABLE:").count());
     let tests = include_str!("guards.rs").matches("\nfn removing_any_guard_on_");
     assert_eq!(lists.sum::<usize>(), tests.count());
 }
@@ -591,9 +605,15 @@ fn removing_any_guard_on_a_connect_changes_a_decision() {
         ),
     ];
     let passing = a_connect(|_| {});
-    assert_eq!(connect::decide(&passing, now()).reason, Reason::AsWanted);
+    assert_eq!(Reason::AsWanted, connect::decide(&passing, now()).reason);
     let outcome = |guards: &[_], o: &_| connect::decide::decide_with(guards, o, now());
-    assert_every_guard_matters(connect::guards::GUARDS, &cases, &passing, outcome);
+    assert_every_guard_matters(
+        connect::guards::GUARD_TABLE.iter().map(|it| it.reason),
+        connect::guards::GUARDS,
+        &cases,
+        &passing,
+        outcome,
+    );
 }
 
 #[test]
@@ -617,6 +637,7 @@ fn removing_any_guard_on_a_backup_changes_a_decision() {
         ),
     ];
     assert_every_guard_matters(
+        backup::guards::GUARD_TABLE.iter().map(|it| it.reason),
         backup::guards::GUARDS,
         &cases,
         &a_backup(|_| {}),
@@ -645,6 +666,7 @@ fn removing_any_guard_on_a_restore_changes_a_decision() {
         ),
     ];
     assert_every_guard_matters(
+        restore::guards::GUARD_TABLE.iter().map(|it| it.reason),
         restore::guards::GUARDS,
         &cases,
         &a_restore(|_| {}),

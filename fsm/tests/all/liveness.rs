@@ -238,7 +238,7 @@ fn foreign_object_blocks_creation_of_all_objects() {
         assert_eq!(run.recorded, Some(Phase::Pending));
         assert_eq!(steps, [Step::AddFinalizer]);
         assert!(
-            run.reconcile(None).requeue.is_some(),
+            run.reconcile(None).requeue().is_some(),
             "no watch tells that a foreign {object:?} is gone"
         );
     }
@@ -343,8 +343,11 @@ fn topic_deletion_waits_for_its_cluster_and_its_broker_until_a_timeout() {
     for (phase, seconds) in [(Phase::Upgrading, 59), (Phase::Degraded, 58)] {
         run.world.seen.cluster = not_ready(phase);
         let decision = run.reconcile(None);
-        assert_eq!(decision.blocked_by[0].reason, Reason::ClusterNotReady);
-        assert_eq!(decision.requeue.map(|it| it.as_secs()), Some(seconds));
+        assert_eq!(
+            decision.status().blocked_by()[0].reason(),
+            Reason::ClusterNotReady
+        );
+        assert_eq!(decision.requeue().map(|it| it.as_secs()), Some(seconds));
     }
     run.world.repair();
     run.world.is_silent = true;

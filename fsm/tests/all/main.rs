@@ -4,6 +4,10 @@
     clippy::panic,
     reason = "a violated rule ends the test with the observation or the seed in question"
 )]
+#![allow(
+    deprecated,
+    reason = "the examples and enumerations also show that the released functions keep their results"
+)]
 
 mod common;
 // Included by path, so that these tests need none of the dependencies of `rivven-test-support`.
@@ -31,6 +35,7 @@ mod retention;
 mod scaling_phase;
 mod sequences;
 mod state_space;
+mod statuses;
 mod topics;
 mod undelivered;
 

@@ -476,7 +476,7 @@ fn cluster_with_a_refused_spec_stays_ready_and_reports_the_refusal() {
     observed.admission = kept(Reason::StorageShrinkRefused);
     let decision = decide(&observed, now());
     assert_status(&decision, Phase::Ready, Reason::StorageShrinkRefused);
-    assert_contains(&decision.message, "last accepted spec");
+    assert_eq!(decision.message, observed.admission.refusals()[0].message);
 }
 
 #[test]

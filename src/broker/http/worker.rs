@@ -127,6 +127,8 @@ pub(crate) struct ConnectorStats {
     pub retained_wal_bytes: Option<u64>,
     /// A CDC source has stopped, and waits for a person to let it start over.
     pub changes_missing: bool,
+    /// When its count of errors was last seen to change.
+    pub last_error_at: Option<Instant>,
     pub copy: Option<ReportedCopy>,
     /// `None`: the source may not know them yet.
     pub stale_tables: Option<Vec<ReportedTable>>,
@@ -197,7 +199,11 @@ impl Workers {
             }
             Ok(health) => {
                 stats = stats_since(&health, last.as_ref());
-                (Answer::Reported(reports(health, &mut failed)), TTL)
+                let reports = reports(health, &mut failed);
+                for (id, stats) in &mut stats {
+                    stats.last_error_at = failed.get(id).map(|(_, at)| *at);
+                }
+                (Answer::Reported(reports), TTL)
             }
             Err(error) => (
                 Answer::Missing {
@@ -254,6 +260,7 @@ fn stats_since(health: &WorkerHealth, last: Option<&(Instant, Stats)>) -> Stats 
                 lag: connector.lag,
                 retained_wal_bytes: connector.retained_wal_bytes,
                 changes_missing: connector.changes_missing.is_some(),
+                last_error_at: None,
                 copy: connector.copy(),
                 stale_tables: connector.stale_tables(),
                 warnings: connector

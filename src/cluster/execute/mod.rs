@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use kube::ResourceExt;
 use rivven_fsm::cluster::Step::{self, ExpandVolume, RestartPod, TryExpansion};
 use rivven_fsm::cluster::{Move, Object};
-use rivven_fsm::later;
+use rivven_fsm::reconcile::CommonStep;
 use serde_json::{Value, json};
 
 use self::admin::{bootstrap, run_on_leader};
@@ -175,15 +175,15 @@ async fn run_step(
     }
 }
 
-pub(crate) async fn added_step(
+pub(crate) async fn common_step(
     executor: &Executor,
     cluster: &mut RivvenCluster,
     claim_patches: &BTreeMap<String, Value>,
-    step: &later::Step,
+    step: &CommonStep,
 ) -> StepResult {
     executor.ensure_leader()?;
     match step {
-        later::Step::RecordAborted {
+        CommonStep::RecordAborted {
             claim,
             uid,
             has_aborted,
@@ -196,14 +196,14 @@ pub(crate) async fn added_step(
             };
             claim.record_aborted(*has_aborted).await
         }
-        later::Step::RecordLosses { losses } => {
+        CommonStep::RecordLosses { losses } => {
             // With the `resourceVersion`, a stale cache cannot undo an acknowledgement.
             let annotations = losses::patch(cluster, losses);
             let metadata = json!({ "resourceVersion": cluster.resource_version(), "annotations": annotations });
             executor.write_metadata(cluster, metadata).await?;
             Ok(format!("annotation {} updated", annotations::RECORDS_LOST))
         }
-        later::Step::LabelClaim { claim: name, uid } => {
+        CommonStep::LabelClaim { claim: name, uid } => {
             let claim = Claim {
                 executor,
                 cluster: ObjectKey::of(cluster),

@@ -140,6 +140,7 @@ fn add_check_result(
             annotations::CONFIRM_DAMAGE
         )
     });
+    findings.damage_id = Some(id);
     Some(())
 }
 

@@ -20,7 +20,7 @@ pub(crate) struct Access {
     pub(crate) held: Option<Reach>,
     /// The running broker lacks the TLS or the logins of the spec in force.
     pub(crate) is_pending: bool,
-    logins_ended: Option<i64>,
+    pub logins_ended: Option<i64>,
 }
 
 pub(crate) fn resolve(

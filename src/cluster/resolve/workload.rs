@@ -3,6 +3,7 @@
 use chrono::{DateTime, Utc};
 use rivven_fsm::change::{Logins, Network, Proposal, Revision as _, Workload};
 use rivven_fsm::cluster as fsm;
+use rivven_fsm::status::Finding;
 use serde_json::json;
 
 use super::admission;
@@ -101,6 +102,22 @@ impl<'a> BrokerPods<'a> {
             ..self.base
         })
     }
+
+    fn candidate(&self, proposal: &Proposal<'_, Revision>) -> fsm::Candidate {
+        let spec = &self.live.cluster.spec;
+        let certificate = self.certificate(spec);
+        let candidate = fsm::Candidate {
+            prerequisites: self
+                .references
+                .prerequisites(spec, certificate.missing.clone()),
+            certificate_problem: certificate.problem.clone(),
+            certificate_divides: certificate.trust_error.clone(),
+            ..admission::candidate(self.known, self.live, self.reports, proposal)
+        };
+        candidate
+            .restarting_if_never_formed(&self.reports.brokers, self.live.has_history)
+            .without_volumes(self.live.may_correct_storage)
+    }
 }
 
 impl Workload for BrokerPods<'_> {
@@ -145,21 +162,11 @@ impl Workload for BrokerPods<'_> {
     }
 
     fn admit(&self, proposal: &Proposal<'_, Revision>) -> fsm::Admission {
-        let spec = &self.live.cluster.spec;
-        let certificate = self.certificate(spec);
-        let candidate = fsm::Candidate {
-            prerequisites: self
-                .references
-                .prerequisites(spec, certificate.missing.clone()),
-            certificate_problem: certificate.problem.clone(),
-            certificate_divides: certificate.trust_error.clone(),
-            ..admission::candidate(self.known, self.live, self.reports, proposal)
-        };
-        fsm::admit(
-            &candidate
-                .restarting_if_never_formed(&self.reports.brokers, self.live.has_history)
-                .without_volumes(self.live.may_correct_storage),
-        )
+        fsm::admit(&self.candidate(proposal))
+    }
+
+    fn refusals(&self, proposal: &Proposal<'_, Revision>) -> Vec<Finding> {
+        fsm::admission::refusals(&self.candidate(proposal))
     }
 
     fn network(&self, revision: &Revision) -> Network {

@@ -10,7 +10,8 @@ use k8s_openapi::jiff::Timestamp;
 use kube::api::{Patch, PatchParams, PostParams};
 use kube::runtime::events::{Event, EventType};
 use kube::{Api, Resource};
-use rivven_fsm::{ConditionType, Decision, Phase, Reason};
+use rivven_fsm::Phase;
+use rivven_fsm::status::{ConditionType, Reason, Status};
 use serde_json::json;
 use tokio::time::Instant;
 use tracing::warn;
@@ -30,32 +31,30 @@ const FLUSH_DELAY: Duration = Duration::from_secs(5);
 impl Executor {
     /// Records a phase transition. A failed write is only logged, so that it blocks no reconcile.
     /// Similar Events of many objects are aggregated on `group`.
-    pub async fn transition_event<K, S>(
+    pub(crate) async fn record_transition<K>(
         &self,
         object: &K,
         group: Option<&ObjectReference>,
         from: Option<Phase>,
-        decision: &Decision<S>,
+        status: &Status,
     ) where
         K: Resource<DynamicType = ()>,
     {
-        let stalled = decision
-            .unfinished()
-            .is_some_and(|unfinished| unfinished.kind == ConditionType::Stalled);
-        let type_ = if decision.phase == Phase::Degraded || stalled {
+        let stalled = status.condition(ConditionType::Stalled).is_some();
+        let type_ = if status.phase() == Phase::Degraded || stalled {
             EventType::Warning
         } else {
             EventType::Normal
         };
         let from = from.map_or("new", Phase::as_str);
-        let note = format!("{from} -> {}: {}", decision.phase, decision.message);
+        let note = format!("{from} -> {}: {}", status.phase(), status.message());
         self.emit(
             object,
             group,
             event(
                 type_,
-                decision.reason.as_str(),
-                decision.phase.as_str(),
+                status.reason().as_str(),
+                status.phase().as_str(),
                 note,
             ),
         )
@@ -80,29 +79,16 @@ impl Executor {
     }
 
     /// Records a warning that no phase transition reports.
-    pub async fn warning_event<K>(
+    pub(crate) async fn record_warning<K>(
         &self,
         object: &K,
         action: &'static str,
-        reason: Reason,
+        reason: impl Into<Reason>,
         note: String,
     ) where
         K: Resource<DynamicType = ()>,
     {
-        self.warning_event_with_code(object, action, reason.as_str(), note)
-            .await;
-    }
-
-    pub(crate) async fn warning_event_with_code<K>(
-        &self,
-        object: &K,
-        action: &'static str,
-        reason: &'static str,
-        note: String,
-    ) where
-        K: Resource<DynamicType = ()>,
-    {
-        let warning = event(EventType::Warning, reason, action, note);
+        let warning = event(EventType::Warning, reason.into().as_str(), action, note);
         self.emit(object, None, warning).await;
     }
 

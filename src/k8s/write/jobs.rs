@@ -3,7 +3,7 @@
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::PropagationPolicy;
-use rivven_fsm::later::Step;
+use rivven_fsm::reconcile::CommonStep;
 use serde_json::json;
 
 use super::error::{StepError, StepResult};
@@ -13,22 +13,22 @@ use crate::annotations;
 const WHY: &str = "because another container kept it from ending";
 
 impl Executor {
-    pub(crate) async fn end_job(&self, namespace: &str, step: &Step) -> StepResult {
+    pub(crate) async fn end_job(&self, namespace: &str, step: &CommonStep) -> StepResult {
         self.ensure_leader()?;
         match step {
-            Step::StopAttempt { pod, uid } => {
+            CommonStep::StopAttempt { pod, uid } => {
                 // Unlike a deleted pod, one that is past its deadline keeps its exit code and its log.
                 let patch =
                     json!({ "metadata": { "uid": uid }, "spec": { "activeDeadlineSeconds": 1 } });
                 self.merge::<Pod>(namespace, pod, patch).await?;
                 Ok(format!("pod {pod} has failed, and was stopped {WHY}"))
             }
-            Step::DeleteJob { job, uid } => {
+            CommonStep::DeleteJob { job, uid } => {
                 self.delete::<Job>(namespace, job, uid, Some(PropagationPolicy::Background))
                     .await?;
                 Ok(format!("Job {job} has succeeded, and was deleted {WHY}"))
             }
-            Step::SuspendJob { job, uid } => {
+            CommonStep::SuspendJob { job, uid } => {
                 let metadata =
                     json!({ "uid": uid, "annotations": annotations::COMPLETED.patch(Some(&true)) });
                 let patch = json!({ "metadata": metadata, "spec": { "suspend": true } });

@@ -5,7 +5,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, ObjectMeta, Time
 use kube::Resource;
 use kube::api::{Patch, PatchParams};
 use kube::core::Request;
-use rivven_fsm::Decision;
+use rivven_fsm::status::Status;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 
@@ -23,19 +23,16 @@ pub fn kubernetes_time(now: DateTime<Utc>) -> Time {
     Time(k8s_openapi::jiff::Timestamp::from_second(now.timestamp().max(0)).unwrap_or_default())
 }
 
-/// Returns the decision's conditions, plus the one that tools wait on, and drops all others. A
-/// condition keeps its transition time while its status is unchanged.
-pub fn conditions<S>(
-    decision: &Decision<S>,
+/// Returns the decided conditions, and drops all others. Each keeps its transition time while its status is unchanged.
+pub(crate) fn conditions(
+    status: &Status,
     before: &[Condition],
     generation: Option<i64>,
     now: &Time,
 ) -> Vec<Condition> {
-    let unfinished = decision.unfinished();
-    decision
-        .conditions
+    status
+        .conditions()
         .iter()
-        .chain(&unfinished)
         .map(|decided| {
             let kept = before.iter().find(|old| {
                 old.type_ == decided.kind.as_str() && old.status == decided.status.as_str()
@@ -140,39 +137,13 @@ pub(crate) fn percent(done: u8) -> String {
     format!("{done}%")
 }
 
-pub(crate) fn new_conditions<S>(
+pub(crate) fn new_conditions(
     object: &impl CommonStatus,
-    decision: &Decision<S>,
+    status: &Status,
     now: DateTime<Utc>,
 ) -> Vec<Condition> {
     let (before, generation) = (object.conditions(), object.meta().generation);
-    conditions(decision, before, generation, &kubernetes_time(now))
-}
-
-/// Returns the conditions of a decision's additions. Each keeps its time while its status stays.
-pub(crate) fn added_conditions(
-    object: &impl CommonStatus,
-    added: Vec<rivven_fsm::later::Condition>,
-    now: DateTime<Utc>,
-) -> impl Iterator<Item = Condition> {
-    added.into_iter().map(move |it| {
-        let (kind, status) = (it.kind.as_str(), it.status.as_str());
-        let before = object
-            .conditions()
-            .iter()
-            .find(|it| it.type_ == kind && it.status == status);
-        Condition {
-            type_: kind.to_owned(),
-            status: status.to_owned(),
-            reason: it.reason.as_str().to_owned(),
-            message: it.message,
-            observed_generation: object.meta().generation,
-            last_transition_time: before.map_or_else(
-                || kubernetes_time(now),
-                |it| it.last_transition_time.clone(),
-            ),
-        }
-    })
+    conditions(status, before, generation, &kubernetes_time(now))
 }
 
 #[cfg(test)]

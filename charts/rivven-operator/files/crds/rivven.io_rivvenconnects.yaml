@@ -2239,6 +2239,31 @@ spec:
                 x-kubernetes-list-map-keys:
                 - type
                 x-kubernetes-list-type: map
+              confirmations:
+                description: What waits for `kubectl rivven confirm`. Older operators do not write this list.
+                items:
+                  description: A loss or a risk that is reported until a person confirms it.
+                  properties:
+                    annotation:
+                      description: The annotation of this object that confirms it.
+                      type: string
+                    id:
+                      description: The id that the annotation must name. Without an id, delete the annotation.
+                      nullable: true
+                      type: string
+                    message:
+                      description: Human-readable description of what is confirmed.
+                      type: string
+                    reason:
+                      description: Machine-readable reason of the report.
+                      type: string
+                  required:
+                  - annotation
+                  - message
+                  - reason
+                  type: object
+                nullable: true
+                type: array
               connectors:
                 description: Each connector.
                 items:

@@ -2,7 +2,8 @@
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use rivven_fsm::{Kind, Reason};
+use rivven_fsm::Kind;
+use rivven_fsm::status::{Confirmation, Reason};
 use serde_json::Value;
 
 /// How an annotation confirms a report.
@@ -18,7 +19,7 @@ enum Method {
     Append,
 }
 
-/// One kind of confirmation.
+/// One kind of confirmation. The plugin writes no other annotation, whatever a status names.
 pub struct Rule {
     pub kind: Kind,
     /// The reasons that it ends. The first is its name if the status has none of them.
@@ -35,7 +36,7 @@ const RULES: &[Rule] = &[
     Rule {
         kind: Kind::Cluster,
         reasons: &[Reason::RecordsGone],
-        annotation: "rivven.io/canary",
+        annotation: Confirmation::CANARY,
         method: Method::Reset,
         before: "If the old volume still exists, bind it again and do not confirm. Otherwise restore what you need: docs/on-call.md#records-are-lost",
         effect: "The operator creates the missing topics again, empty, and backups are pruned again.",
@@ -43,7 +44,7 @@ const RULES: &[Rule] = &[
     Rule {
         kind: Kind::Cluster,
         reasons: &[Reason::MembershipLost],
-        annotation: "rivven.io/formed",
+        annotation: Confirmation::FORMED,
         method: Method::Reset,
         before: "If the old volumes still exist, bind them again and do not confirm.",
         effect: "The brokers form a new, empty cluster.",
@@ -51,7 +52,7 @@ const RULES: &[Rule] = &[
     Rule {
         kind: Kind::Cluster,
         reasons: &[Reason::RecordsLost],
-        annotation: "rivven.io/records-lost",
+        annotation: Confirmation::RECORDS_LOST,
         method: Method::Delete,
         before: "Publish the missing records again if you can.",
         effect: "Records and restore points expire again.",
@@ -63,7 +64,7 @@ const RULES: &[Rule] = &[
             Reason::NothingRestored,
             Reason::RestoreIncomplete,
         ],
-        annotation: "rivven.io/restored",
+        annotation: Confirmation::RESTORED,
         method: Method::Delete,
         before: "Check the restored records, and raise the retention of the topics whose old records you need.",
         effect: "Retention applies again, and deletes the restored records that have expired.",
@@ -71,7 +72,7 @@ const RULES: &[Rule] = &[
     Rule {
         kind: Kind::Cluster,
         reasons: &[Reason::VolumeDamaged],
-        annotation: "rivven.io/confirm-damage",
+        annotation: Confirmation::DAMAGE,
         method: Method::Set,
         before: "Repair what the report names: docs/repair/power-cuts.md",
         effect: "This damage is no longer reported.",
@@ -79,7 +80,7 @@ const RULES: &[Rule] = &[
     Rule {
         kind: Kind::Cluster,
         reasons: &[Reason::LoginsEnded],
-        annotation: "rivven.io/confirm-open",
+        annotation: Confirmation::OPEN,
         method: Method::Set,
         before: "If that was a mistake, put `auth` back as it was and do not confirm.",
         effect: "The cluster stays without logins. Turning them on again needs `auth.mode`.",
@@ -87,7 +88,7 @@ const RULES: &[Rule] = &[
     Rule {
         kind: Kind::Backup,
         reasons: &[Reason::RecordsGone],
-        annotation: "rivven.io/confirm-loss",
+        annotation: Confirmation::LOSS,
         method: Method::Append,
         before: "Restore what you need. These restore points may hold the only copy.",
         effect: "These restore points expire like any other.",
@@ -95,7 +96,7 @@ const RULES: &[Rule] = &[
     Rule {
         kind: Kind::Backup,
         reasons: &[Reason::RecordsNotSaved],
-        annotation: "rivven.io/confirm-gaps",
+        annotation: Confirmation::GAPS,
         method: Method::Set,
         before: "Keep records longer, back up more often, or set `continuous`.",
         effect: "This gap and earlier ones are no longer reported.",
@@ -103,7 +104,7 @@ const RULES: &[Rule] = &[
     Rule {
         kind: Kind::Connect,
         reasons: &[Reason::UndeliveredRecordsDeleted],
-        annotation: "rivven.io/undelivered",
+        annotation: Confirmation::UNDELIVERED,
         method: Method::Delete,
         before: "Fix the sink, and deliver the records from a backup if you can: docs/on-call.md#a-sink-loses-records",
         effect: "These records are no longer reported.",
@@ -122,6 +123,14 @@ pub struct Pending {
     pub id: String,
 }
 
+/// What a status says about one confirmation.
+struct Report<'a> {
+    reason: Reason,
+    message: String,
+    /// The id that the annotation must name.
+    id: Option<&'a str>,
+}
+
 /// Returns all that waits on an object.
 pub fn of(kind: Kind, object: &Value) -> Vec<Pending> {
     let rules = RULES.iter().filter(|rule| rule.kind == kind);
@@ -131,18 +140,19 @@ pub fn of(kind: Kind, object: &Value) -> Vec<Pending> {
 impl Rule {
     fn pending(&'static self, object: &Value) -> Option<Pending> {
         let current = object["metadata"]["annotations"][self.annotation].as_str();
-        let (reason, message) = match self.report(&object["status"]) {
-            Some((reason, message)) => (reason, message.to_owned()),
-            None if self.method == Method::Delete => (
-                *self.reasons.first()?,
-                format!("the operator has recorded {}={}", self.annotation, current?),
-            ),
+        let report = match self.report(&object["status"]) {
+            Some(report) => report,
+            None if self.method == Method::Delete => Report {
+                reason: *self.reasons.first()?,
+                message: format!("the operator has recorded {}={}", self.annotation, current?),
+                id: None,
+            },
             None => return None,
         };
         let (subject, value) = match self.method {
             Method::Delete | Method::Reset => (current?, None),
             Method::Set | Method::Append => {
-                let named = self.named_in(&message)?;
+                let named = report.id?;
                 (named, Some(self.value(current, named)?))
             }
         };
@@ -150,21 +160,42 @@ impl Rule {
         (object["metadata"]["uid"].as_str(), subject).hash(&mut hasher);
         Some(Pending {
             rule: self,
-            reason,
+            reason: report.reason,
             id: format!("{:08x}", hasher.finish() >> 32),
-            message,
+            message: report.message,
             value,
         })
     }
 
+    fn report<'a>(&self, status: &'a Value) -> Option<Report<'a>> {
+        let Some(confirmations) = status["confirmations"].as_array() else {
+            return self.report_of_older_operator(status);
+        };
+        let entry = confirmations
+            .iter()
+            .find(|it| it["annotation"] == self.annotation)?;
+        Some(Report {
+            reason: self.reason_of(entry)?,
+            message: entry["message"].as_str()?.to_owned(),
+            id: entry["id"].as_str(),
+        })
+    }
+
+    fn reason_of(&self, entry: &Value) -> Option<Reason> {
+        Reason::from_code(entry["reason"].as_str()?).filter(|it| self.reasons.contains(it))
+    }
+
     /// Conditions come first, because the message of a Ready object only refers to them.
-    fn report<'a>(&self, status: &'a Value) -> Option<(Reason, &'a str)> {
+    fn report_of_older_operator<'a>(&self, status: &'a Value) -> Option<Report<'a>> {
         let conditions = status["conditions"].as_array().into_iter().flatten();
         conditions.chain([status]).find_map(|entry| {
-            let mut reasons = self.reasons.iter();
-            let reason = reasons.find(|reason| entry["reason"] == reason.as_str())?;
-            let message = entry["message"].as_str()?;
-            Some((*reason, message.trim_end_matches(reason.remedy())))
+            let reason = self.reason_of(entry)?;
+            let message = entry["message"].as_str()?.trim_end_matches(reason.remedy());
+            Some(Report {
+                reason,
+                message: message.to_owned(),
+                id: self.named_in(message),
+            })
         })
     }
 

@@ -17,8 +17,9 @@ use chrono::{DateTime, SecondsFormat, Utc};
 use clap::Args;
 use kube::ResourceExt;
 use kube::api::{Api, ListParams};
-use rivven_fsm::cluster::forecast::{self, Event, Outcome};
+use rivven_fsm::cluster::forecast::{self, Event, Forecast};
 use rivven_fsm::cluster::{Object, Observation, Step};
+use rivven_fsm::status::Finding;
 use rivven_fsm::{Cause, Phase, Reason};
 use rivven_operator::api::{BlockedBy, RivvenCluster};
 use rivven_operator::names;
@@ -181,7 +182,7 @@ async fn plan(server: &Server, target: &Target, changed: &Value) -> Result<Plan,
     }
     operations.same_template = template_before.is_none_or(|before| before == sight.template);
     let is_stopping = is_stopping(&sight.observation);
-    let mut outcome = forecast::run(sight.observation, operations, now);
+    let mut outcome = forecast::simulate(sight.observation, operations, now);
     if is_stopping && outcome.downtime.is_empty() {
         outcome
             .downtime
@@ -302,16 +303,17 @@ fn is_stopping(seen: &Observation) -> bool {
         && seen.brokers.iter().any(|broker| broker.pod.is_some())
 }
 
-fn is_carried_out(outcome: &Outcome) -> bool {
-    outcome.end.phase == Phase::Ready || outcome.end.reason.as_str() == STOPPED
+fn is_carried_out(outcome: &Forecast) -> bool {
+    outcome.end.status().phase() == Phase::Ready
+        || outcome.end.status().reason().as_str() == STOPPED
 }
 
-fn remedy(reason: Reason) -> String {
-    wrapped("            → ", reason.remedy(), width())
+fn remedy(reason: impl Into<rivven_fsm::status::Reason>) -> String {
+    wrapped("            → ", reason.into().remedy(), width())
 }
 
 /// Describes the events in order, each once.
-fn narrated(outcome: &Outcome, is_new: bool, is_stopping: bool) -> String {
+fn narrated(outcome: &Forecast, is_new: bool, is_stopping: bool) -> String {
     let mut lines: Vec<String> = Vec::new();
     let (mut restarts, mut stopped) = (Vec::new(), is_stopping);
     for event in &outcome.events {
@@ -368,7 +370,7 @@ fn narrated(outcome: &Outcome, is_new: bool, is_stopping: bool) -> String {
         ));
     }
     let all = match restarts.as_slice() {
-        _ if outcome.end.reason.as_str() == STOPPED => {
+        _ if outcome.end.status().reason().as_str() == STOPPED => {
             "No broker runs until spec.stopped is false.".to_owned()
         }
         _ if stopped => "Every broker stops, and starts again.".to_owned(),
@@ -383,12 +385,11 @@ fn narrated(outcome: &Outcome, is_new: bool, is_stopping: bool) -> String {
         text.push_str(&wrapped("  Restarts  ", &all, width()));
     }
     if !is_carried_out(outcome) {
-        let first = outcome.end.blocked_by.first();
-        let (reason, message) = first
-            .map_or((outcome.end.reason, &outcome.end.message), |blocked| {
-                (blocked.reason, &blocked.message)
-            });
-        text.push_str(&wrapped("  Blocked   ", &plain(message), width()));
+        let status = outcome.end.status();
+        let first = status.blocked_by().first();
+        let reason = first.map_or(status.reason(), Finding::reason);
+        let message = first.map_or_else(|| status.message().to_owned(), Finding::text);
+        text.push_str(&wrapped("  Blocked   ", &plain(&message), width()));
         text.push_str(&remedy(reason));
     }
     text

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use chrono::{DateTime, Utc};
-use rivven_fsm::{ConditionType, Reason};
+use rivven_fsm::status::{ConditionType, Reason};
 use rivven_operator::api::{BrokerStatus, RivvenClusterStatus, VolumeStatus};
 use serde::Serialize;
 use serde_json::Value;
@@ -293,9 +293,10 @@ fn why(object: &Value) -> Why {
 
 /// Whether a condition has its healthy status. `None`: the phase covers it, or its type is unknown.
 fn is_as_it_should_be(kind: &str, status: &str) -> Option<bool> {
-    let mut all = rivven_fsm::later::all_condition_types();
-    let known = all.find(|known| known.name == kind && kind != ConditionType::Ready.as_str())?;
-    Some(known.calm?.as_str() == status)
+    let mut all = ConditionType::ALL.iter();
+    let known =
+        all.find(|known| known.as_str() == kind && kind != ConditionType::Ready.as_str())?;
+    Some(known.healthy()?.as_str() == status)
 }
 
 /// The conditions that need attention, except those with the same reason as `reported`.

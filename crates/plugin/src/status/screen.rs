@@ -162,13 +162,9 @@ fn in_full(cluster: &Cluster, now: DateTime<Utc>, width: usize) -> String {
         "{STRONG}{}{STRONG:#} in {}  {badge} {phase} {badge:#}",
         cluster.name, cluster.namespace
     );
-    // The message usually includes the number of ready brokers.
-    if let Some(ready) = cluster.ready.as_ref().filter(|_| {
-        !cluster.is_stopped()
-            && !["broker ready", "brokers ready"]
-                .iter()
-                .any(|words| cluster.why.message.contains(words))
-    }) {
+    // The table below shows which brokers are ready.
+    let is_obvious = !cluster.brokers.is_empty() || phase == "Ready" || cluster.is_stopped();
+    if let Some(ready) = cluster.ready.as_ref().filter(|_| !is_obvious) {
         let _ = write!(screen, "  {ready} ready");
     }
     if cluster.since.is_some() {

@@ -1,6 +1,6 @@
 //! A reason with its message and its remedy, safe to print.
 
-use rivven_fsm::later::all_reasons;
+use rivven_fsm::status::Reason;
 use serde::Serialize;
 use serde_json::Value;
 
@@ -22,8 +22,8 @@ pub struct Why {
 impl Why {
     /// Escapes a reason and message from a status, and looks up the remedy.
     pub(super) fn new(reason: &str, message: &str) -> Self {
-        let known = all_reasons().find(|known| known.code == reason);
-        let remedy = known.map(|known| known.remedy.to_owned());
+        let known = Reason::from_code(reason);
+        let remedy = known.map(|known| known.remedy().to_owned());
         Self {
             reason: text::plain(reason),
             message: text::plain(message),

@@ -155,3 +155,30 @@ fn only_the_loss_that_was_named_is_confirmed() {
     terminal.forbid(&["/apis/rivven.io/v1alpha1/rivvenbackups"]);
     terminal.run("confirm -A").assert_error("forbidden");
 }
+
+#[test]
+fn the_id_comes_from_its_field_and_only_for_an_older_operator_from_the_text() {
+    const GAPS: &str = "rivven.io/confirm-gaps";
+    let entry = |annotation| json!([{ "reason": "RecordsNotSaved", "message": "m", "annotation": annotation, "id": "gap-2" }]);
+    for (confirmations, written) in [
+        (entry(GAPS), json!({ GAPS: "gap-2" })),
+        (Value::Null, json!({ GAPS: "gap-1" })),
+        (json!([]), Value::Null),
+        (entry("rivven.io/take-over-archive"), Value::Null),
+    ] {
+        let sim = model();
+        let why = ("RecordsNotSaved", "run: rivven.io/confirm-gaps=gap-1");
+        let mut backup = with_status(
+            "RivvenBackup",
+            ("default", "b"),
+            &json!({}),
+            "Degraded",
+            why,
+        );
+        backup["status"]["confirmations"] = confirmations;
+        put(&sim, vec![backup]);
+        Terminal::at(&sim).run("confirm backup/b RecordsNotSaved");
+        let stored = sim.get(BACKUPS, "default", "b").unwrap();
+        assert_eq!(stored["metadata"]["annotations"], written);
+    }
+}

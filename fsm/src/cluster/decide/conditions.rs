@@ -1,97 +1,54 @@
-//! The conditions of a cluster.
+//! The conditions of a cluster that do not depend on its phase.
 
-use super::fullness;
-use crate::cluster::facts::{Certificate, Exposure, Object, Observation, Outdated, Presence};
+use std::time::Duration;
+
+use super::{fullness, refusals};
+use crate::cluster::facts::{
+    Admission, Certificate, Exposure, Object, Observation, Operations, Outdated, Presence,
+};
 use crate::cluster::plan::rollout::NextRestart;
 use crate::cluster::plan::storage;
 use crate::cluster::retry;
-use crate::cluster::step::Step;
-use crate::decision::{ConditionType, Decision};
-use crate::guard::joined;
-use crate::phase::{Kind, Phase};
 use crate::reason::{Cause, Reason};
+use crate::status::{ConditionType, Finding};
 
-/// The decision for a phase, with the conditions that follow from it.
-pub fn decision_for_phase(
-    observed: &Observation,
-    phase: Phase,
-    Cause { reason, message }: Cause,
-) -> Decision<Step> {
-    let phase = reachable(observed, phase);
-    let progresses = matches!(
-        phase,
-        Phase::Provisioning | Phase::Scaling | Phase::Upgrading
-    );
-    let degraded = phase == Phase::Degraded;
-    // After an alert, users read this condition first, so its message includes the remedy.
-    let with_remedy = if degraded {
-        format!("{message}. {}", reason.remedy())
-    } else {
-        message.clone()
-    };
-    Decision::toward(
-        Kind::Cluster,
-        observed.recorded,
-        phase,
-        reason,
-        message.clone(),
-    )
-    .with_condition(
-        ConditionType::Ready,
-        phase == Phase::Ready,
-        reason,
-        message.clone(),
-    )
-    .with_condition(ConditionType::Progressing, progresses, reason, message)
-    .with_condition(ConditionType::Degraded, degraded, reason, with_remedy)
-}
+const ACCESS_PENDING: &str = "the running brokers do not check the requested TLS, logins or rules yet, and the network is not widened until they do";
 
-/// The transition table lets a cluster that has served return to Provisioning only via Degraded.
-fn reachable(observed: &Observation, phase: Phase) -> Phase {
-    let is_allowed = Kind::Cluster.table().allows(observed.recorded, phase);
-    if phase == Phase::Provisioning && observed.has_served() && !is_allowed {
-        Phase::Degraded
-    } else {
-        phase
+pub fn of_spec(observed: &Observation, operations: &Operations) -> Vec<Finding> {
+    let mut findings = vec![spec_accepted(observed, operations)];
+    if matches!(observed.admission, Admission::Refused(_)) {
+        return findings;
     }
-}
-
-/// Sets `Progressing` whenever there are steps, even if the cluster is Degraded.
-pub fn progressing(decision: Decision<Step>) -> Decision<Step> {
-    if decision.steps.is_empty() {
-        return decision;
+    if operations.is_access_pending {
+        findings.push(Finding::note(Reason::Accepted, ACCESS_PENDING));
     }
-    let (reason, message) = (decision.reason, decision.message.clone());
-    decision.with_condition(ConditionType::Progressing, true, reason, message)
+    findings.extend(certificate_valid(observed, operations));
+    findings.extend(restart_advised(observed));
+    findings.extend(unmonitored(observed));
+    findings.extend(fullness::volumes_filling(observed));
+    findings.extend(open_to_clients(observed));
+    findings
 }
 
-/// The conditions that do not depend on the phase.
-pub fn of_spec_in_force(decision: Decision<Step>, observed: &Observation) -> Decision<Step> {
-    let refusals = observed.admission.refusals();
-    let decision = spec_accepted(decision, refusals);
-    let decision = certificate_valid(decision, observed);
-    let decision = restart_advised(decision, observed);
-    let decision = monitored(decision, observed);
-    let decision = fullness::volumes_filling(decision, observed);
-    let decision = clients_restricted(decision, observed);
-    with_refusal_as_reason(decision, refusals)
+/// When to check again what no watch reports: the cause of a refusal, or a renewed certificate.
+pub fn look_again(observed: &Observation) -> Option<Duration> {
+    if observed.admission.refusals().iter().any(is_unwatched) {
+        return Some(retry::PREREQUISITE);
+    }
+    let has_spec = !matches!(observed.admission, Admission::Refused(_));
+    (has_spec && observed.certificate.is_some()).then_some(retry::CERTIFICATE_RENEWED)
 }
 
-pub fn spec_accepted(decision: Decision<Step>, refusals: &[Cause]) -> Decision<Step> {
-    let Some(all) = joined(refusals) else {
-        return decision.with_condition(
-            ConditionType::SpecAccepted,
-            true,
-            Reason::Accepted,
-            "the spec is in force",
-        );
-    };
-    let decision = if refusals.iter().any(is_unwatched) {
-        decision.look_again_in(retry::PREREQUISITE)
-    } else {
-        decision
-    };
-    decision.with_condition(ConditionType::SpecAccepted, false, all.reason, all.message)
+fn spec_accepted(observed: &Observation, operations: &Operations) -> Finding {
+    let kept_size = operations.kept_size.as_ref();
+    let kept_size = kept_size.map(|why| Finding::new(Reason::StorageShrinkRefused, why));
+    match refusals::of_spec(observed, operations).or(kept_size) {
+        None if operations.is_access_pending => {
+            let seen = format!("the spec is accepted, but {ACCESS_PENDING}");
+            Finding::state(ConditionType::SpecAccepted, true, Reason::Accepted, seen)
+        }
+        refusal => Finding::of_spec(refusal),
+    }
 }
 
 /// Whether the spec was refused for an unwatched cause: a Secret, quota, service account or Job timeout.
@@ -112,127 +69,85 @@ const fn is_about_certificate(refusal: &Cause) -> bool {
     )
 }
 
-/// Makes a refused spec the status reason of a Ready cluster, so that `kubectl get` shows it.
-fn with_refusal_as_reason(mut decision: Decision<Step>, refusals: &[Cause]) -> Decision<Step> {
-    if let (Some(refusal), Phase::Ready) = (joined(refusals), decision.phase) {
-        decision.reason = refusal.reason;
-        if matches!(
-            refusal.reason,
-            Reason::CheckingImage | Reason::ImageCheckFailed
-        ) {
-            // These messages already state what the cluster keeps running.
-            decision.message.clone_from(&refusal.message);
-            return decision;
-        }
-        decision.message = format!(
-            "{}; the last accepted spec is in force: {}",
-            refusal.message, decision.message
-        );
-    }
-    decision
-}
-
-fn certificate_valid(decision: Decision<Step>, observed: &Observation) -> Decision<Step> {
-    let Some(certificate) = &observed.certificate else {
-        return decision;
-    };
-    let refusal = observed
-        .admission
-        .refusals()
-        .iter()
-        .find(|refusal| is_about_certificate(refusal));
-    let problem = refusal
-        .cloned()
-        .or_else(|| certificate_problem(certificate));
-    let is_valid = problem.is_none();
-    let Cause { reason, message } = problem.unwrap_or_else(|| {
-        Cause::new(
+fn certificate_valid(observed: &Observation, operations: &Operations) -> Option<Finding> {
+    let certificate = observed.certificate.as_ref()?;
+    let problem =
+        unusable_certificate(observed).or_else(|| near_expiry(certificate, observed, operations));
+    let kind = ConditionType::CertificateValid;
+    Some(match problem {
+        Some(Cause { reason, message }) => Finding::state(kind, false, reason, message),
+        None => Finding::state(
+            kind,
+            true,
             Reason::AsWanted,
             "the certificate can be used for every broker",
-        )
-    });
-    decision
-        .look_again_in(retry::CERTIFICATE_RENEWED)
-        .with_condition(ConditionType::CertificateValid, is_valid, reason, message)
+        ),
+    })
 }
 
-fn certificate_problem(certificate: &Certificate) -> Option<Cause> {
-    if let Some(why) = &certificate.awaited {
-        return Some(Cause::new(Reason::CertificateNotIssued, why));
-    }
+/// Returns why the brokers cannot have the requested certificate.
+pub fn unusable_certificate(observed: &Observation) -> Option<Cause> {
+    let awaited = observed.certificate.as_ref()?.awaited.as_ref();
+    let mut refusals = observed.admission.refusals().iter();
+    let refusal = refusals.find(|it| is_about_certificate(it)).cloned();
+    refusal.or_else(|| awaited.map(|why| Cause::new(Reason::CertificateNotIssued, why)))
+}
+
+/// It is left out if the served certificate is reported, because that report has the date.
+fn near_expiry(
+    certificate: &Certificate,
+    observed: &Observation,
+    operations: &Operations,
+) -> Option<Cause> {
+    let served = operations
+        .certificate
+        .as_ref()
+        .filter(|_| !operations.stopped);
+    let is_reported = served.is_some_and(|it| it.cause(observed.seen_at).is_some());
     let message = "the certificate expires within two weeks; put a newer one into its Secret";
-    certificate
-        .ends_soon
-        .then(|| Cause::new(Reason::CertificateEnding, message))
+    (certificate.ends_soon && !is_reported).then(|| Cause::new(Reason::CertificateEnding, message))
 }
 
 /// Only advises a restart, because each restart of a standalone broker causes downtime.
-fn restart_advised(decision: Decision<Step>, observed: &Observation) -> Decision<Step> {
-    let outdated = observed
-        .stateful_set
-        .as_ref()
-        .and_then(|set| set.outdated.as_ref());
-    let Some(Outdated { risks, restart }) = outdated else {
-        return decision;
-    };
-    let message = format!("{}; a restart fixes that: {restart}", risks.join("; "));
-    decision.with_condition(
-        ConditionType::RestartAdvised,
-        true,
-        Reason::PodsOutdated,
-        message,
-    )
+fn restart_advised(observed: &Observation) -> Option<Finding> {
+    let Outdated { risks, restart } = observed.stateful_set.as_ref()?.outdated.as_ref()?;
+    let finding = Finding::new(Reason::PodsOutdated, risks.join("; "));
+    Some(finding.with_action(format!("a restart fixes that: {restart}")))
 }
 
-/// Only sets a condition, because brokers that Prometheus cannot discover still serve.
-fn monitored(decision: Decision<Step>, observed: &Observation) -> Decision<Step> {
-    let unknown = observed
-        .objects
-        .iter()
-        .find_map(|(object, presence)| match presence {
-            Presence::Unknown { why } if *object == Object::ServiceMonitor => Some(why),
-            _ => None,
-        });
-    let Some(why) = unknown else { return decision };
-    decision.with_condition(
-        ConditionType::Monitored,
-        false,
-        Reason::NoServiceMonitors,
-        why.clone(),
-    )
+/// Brokers that Prometheus cannot discover still serve.
+fn unmonitored(observed: &Observation) -> Option<Finding> {
+    observed.objects.iter().find_map(|object| match object {
+        (Object::ServiceMonitor, Presence::Unknown { why }) => {
+            Some(Finding::new(Reason::NoServiceMonitors, why))
+        }
+        _ => None,
+    })
 }
 
 /// Released brokers have no authentication: any client that reaches them has full access.
-fn clients_restricted(decision: Decision<Step>, observed: &Observation) -> Decision<Step> {
-    let (reason, who) = match observed.exposure {
-        None => return decision,
-        Some(Exposure::Namespaces) => (
+fn open_to_clients(observed: &Observation) -> Option<Finding> {
+    let open_to = |reason, who| {
+        let seen = format!(
+            "{who} can read and delete every record, because these brokers have no authentication"
+        );
+        Finding::warning(reason, [seen])
+    };
+    match observed.exposure? {
+        Exposure::Namespaces => open_to(
             Reason::OpenToAllNamespaces,
             "every pod of this Kubernetes cluster",
         ),
-        Some(Exposure::Outside) => (
+        Exposure::Outside => open_to(
             Reason::OpenToOutside,
             "anyone who can reach the addresses of externalAccess",
         ),
-    };
-    let message = format!(
-        "{who} can read and delete every record, because these brokers have no authentication. {}",
-        reason.remedy()
-    );
-    decision.with_condition(ConditionType::ClientsRestricted, false, reason, message)
+    }
 }
 
 /// Reports unavoidable downtime, before and while it happens.
-pub fn downtime_expected(decision: Decision<Step>, observed: &Observation) -> Decision<Step> {
-    match downtime(observed) {
-        Some(message) => decision.with_condition(
-            ConditionType::DowntimeExpected,
-            true,
-            Reason::NoOtherCopy,
-            message,
-        ),
-        None => decision,
-    }
+pub fn downtime_expected(observed: &Observation) -> Option<Finding> {
+    downtime(observed).map(|seen| Finding::new(Reason::NoOtherCopy, seen))
 }
 
 fn downtime(observed: &Observation) -> Option<String> {

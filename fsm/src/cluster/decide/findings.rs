@@ -1,18 +1,17 @@
-//! Warnings about a cluster. They change neither its phase nor its steps.
+//! What is found about a cluster besides its observation. None of it changes the phase.
 
 use std::time::Duration;
 
 use super::limits::{OpenFiles, ProxyReport};
-use crate::access::report_cluster;
+use crate::access;
 use crate::cluster::facts::{Observation, Operations};
 use crate::cluster::plan::objects;
-use crate::cluster::step::Step;
-use crate::decision::{ConditionType, Decision};
+use crate::cluster::retry;
 use crate::facts::Jobs;
-use crate::later::{self, Additions};
-use crate::reason::{Cause, Reason};
-use crate::retention::{Enforcement, report_holds, report_kept};
-use crate::warning::{Warning, mention};
+use crate::reason::Cause;
+use crate::reconcile::CommonStep;
+use crate::retention::{Enforcement, hold_finding, kept_records};
+use crate::status::{ConditionType, Confirmation, Finding, Reason};
 
 /// The time that a machine may need to reboot.
 const REBOOT: Duration = Duration::from_mins(15);
@@ -45,6 +44,8 @@ pub struct Findings {
     pub volume_repaired: Option<String>,
     /// What it could not repair, until a person confirms it.
     pub volume_damaged: Option<String>,
+    /// The id that confirms this damage.
+    pub damage_id: Option<String>,
     /// Why the volume was not checked.
     pub volume_unchecked: Option<String>,
     /// Why no proxy works around the broker's faults.
@@ -69,231 +70,209 @@ pub struct Findings {
     pub node_loss_delay: Option<Duration>,
 }
 
-/// Reports the parts of an accepted spec that are not in force, or that may be a mistake.
-fn report_spec(
-    mut decision: Decision<Step>,
-    observed: &Observation,
-    operations: &Operations,
-) -> Decision<Step> {
-    const PENDING: &str = "the running brokers do not check the requested TLS, logins or rules yet, and the network is not widened until they do";
-    let (kind, is_accepted) = (
-        ConditionType::SpecAccepted,
-        observed.admission.refusals().is_empty(),
-    );
-    if operations.is_access_pending {
-        decision.message = format!("{}; {PENDING}", decision.message);
-        if is_accepted {
-            decision = decision.with_condition(
-                kind,
+impl Findings {
+    pub(crate) fn common_steps(&self, observed: &Observation) -> Vec<CommonStep> {
+        if !observed.finalizer || observed.paused || observed.deletion.is_some() {
+            return Vec::new();
+        }
+        // The StatefulSet is created only after the restore is recorded.
+        let is_restore_recorded = observed.restore.is_none() && observed.stateful_set.is_some();
+        let mut steps = self.jobs.steps(is_restore_recorded);
+        let unlabelled = observed
+            .claims()
+            .filter(|it| it.ours && !it.deleting && self.unlabelled_claims.contains(&it.name));
+        steps.extend(unlabelled.map(|it| CommonStep::LabelClaim {
+            claim: it.name.clone(),
+            uid: it.uid.clone(),
+        }));
+        if let Some(proxy) = &self.proxy {
+            steps.extend(proxy.steps(observed, self.has_aborted_records));
+        }
+        steps
+    }
+
+    /// No watch reports the usage of a volume, a transaction, a loss, or a change of the backup.
+    pub(super) fn look_again(&self, operations: &Operations) -> Option<Duration> {
+        let proxy = self.proxy.as_ref().map(|_| Duration::from_mins(1));
+        let backup = operations
+            .rebuild
+            .backup_problem
+            .as_ref()
+            .map(|_| retry::PREREQUISITE);
+        [self.poll_interval, proxy, backup]
+            .into_iter()
+            .flatten()
+            .min()
+    }
+
+    /// `cluster` has the namespace and the name, for commands.
+    pub(crate) fn warnings(
+        &self,
+        cluster: (&str, &str),
+        observed: &Observation,
+        operations: &Operations,
+    ) -> Vec<Finding> {
+        let rebuild = &operations.rebuild;
+        let restored = |it: Finding| it.confirmed_by(Confirmation::delete(Confirmation::RESTORED));
+        let warnings = [
+            // Losses.
+            self.lost_records(observed),
+            self.damaged_volume(),
+            Finding::warning(Reason::RestoreIncomplete, &self.incomplete_restore).map(restored),
+            Finding::warning(Reason::NothingRestored, &self.empty_restore).map(restored),
+            // Retention.
+            self.retention.as_ref().map(Enforcement::finding),
+            self.retention
+                .as_ref()
+                .and(kept_records(self.kept_records, cluster)),
+            self.hold.as_ref().map(hold_finding),
+            // Rebuilds.
+            Finding::warning(Reason::RebuildImpossible, &rebuild.backup_problem),
+            Finding::warning(Reason::RebuildIncomplete, &rebuild.shortfalls),
+            self.short_rebuild_delay(),
+            // The safeguards in the pod.
+            self.volume_check(),
+            self.unprotected_clients(),
+            self.awaited_proxy(),
+            self.transactions(),
+            // Limits.
+            self.proxy.as_ref().and_then(ProxyReport::refused_records),
+            self.open_files.as_ref().and_then(OpenFiles::finding),
+            self.proxy
+                .as_ref()
+                .and_then(ProxyReport::many_aborted_records),
+            Finding::warning(Reason::ConnectionLimitReached, &self.connection_limit),
+            // The spec.
+            Finding::warning(
+                Reason::VolumeNotAdopted,
+                objects::unadopted_volumes(observed),
+            ),
+            ended_logins(operations).filter(|_| observed.deletion.is_none()),
+            Finding::warning(Reason::BudgetRefused, &self.refused_budget),
+            Finding::warning(Reason::SizeWithoutUnit, &self.size_without_unit),
+            Finding::warning(Reason::NotAllowedByInstallation, &self.not_allowed),
+        ];
+        let of_access = access::cluster_findings(self.is_audited, &self.access_problems);
+        warnings.into_iter().flatten().chain(of_access).collect()
+    }
+
+    /// Returns the planners' `cause` with what only these findings know about it.
+    pub(super) fn explain(&self, cause: Finding, observed: &Observation) -> Finding {
+        // A released broker that is told to form a cluster crashes with a message about something else.
+        let fails = matches!(
+            cause.reason(),
+            Reason::CrashLoop | Reason::BrokerExited | Reason::ImagePullFailed
+        );
+        match &self.single_broker_edit {
+            Some(edit) if fails && observed.capabilities.clustering && !observed.formed => {
+                let seen = format!("no released Rivven can form a cluster; {}", cause.summary());
+                Finding::new(cause.reason(), seen)
+                    .with_action(format!("to run the released broker, set {edit}"))
+            }
+            _ if observed.restore.is_some() => self.jobs.with_next_attempt(cause, false),
+            _ => cause,
+        }
+    }
+
+    fn lost_records(&self, observed: &Observation) -> Option<Finding> {
+        // No step records a new loss while the cluster is paused.
+        let unrecorded = self
+            .proxy
+            .iter()
+            .filter(|_| observed.paused)
+            .flat_map(|it| &it.new_losses);
+        let finding = Finding::warning(
+            Reason::RecordsLost,
+            self.lost_in_rebuilds.iter().chain(unrecorded),
+        )?
+        .with_summary("records may be missing, and none expire until you acknowledge that")
+        .confirmed_by(Confirmation::delete(Confirmation::RECORDS_LOST));
+        Some(finding)
+    }
+
+    fn damaged_volume(&self) -> Option<Finding> {
+        let id = self.damage_id.as_ref();
+        let finding = Finding::warning(Reason::VolumeDamaged, &self.volume_damaged)?
+            .with_summary("a power cut has hidden records or reused offsets")
+            .confirmed_by(id.map(|id| Confirmation::set(Confirmation::DAMAGE, id)));
+        Some(finding)
+    }
+
+    fn short_rebuild_delay(&self) -> Option<Finding> {
+        let risk = "some platforms add the out-of-service taint during a reboot, so onNodeLoss can give up an intact volume with its unsaved records";
+        Finding::warning(
+            Reason::RebuildDelayShort,
+            (self.node_loss_delay? < REBOOT).then_some(risk),
+        )
+    }
+
+    fn volume_check(&self) -> Option<Finding> {
+        if self.volume_unchecked.is_none() {
+            let repaired = self.volume_repaired.as_ref()?;
+            return Some(Finding::state(
+                ConditionType::VolumeChecked,
                 true,
-                Reason::Accepted,
-                format!("the spec is accepted, but {PENDING}"),
-            );
+                Reason::VolumeRepaired,
+                repaired,
+            ));
         }
+        let seen = self.volume_unchecked.iter().chain(&self.volume_repaired);
+        Some(
+            Finding::warning(Reason::VolumeUnchecked, seen)?
+                .with_summary("a power cut can hide records"),
+        )
     }
-    if let Some(why) = operations.kept_size.as_ref().filter(|_| is_accepted) {
-        decision = decision.with_condition(kind, false, Reason::StorageShrinkRefused, why);
-        decision.message = format!("{}; {why}", decision.message);
-        if decision.reason == Reason::AsWanted {
-            decision.reason = Reason::StorageShrinkRefused;
-        }
+
+    fn unprotected_clients(&self) -> Option<Finding> {
+        let finding = Finding::warning(Reason::ClientsUnprotected, &self.clients_unprotected)?;
+        Some(finding.with_summary("clients can lose records or hang"))
     }
-    let open = "logins were turned off, so anybody who reaches the brokers can connect";
-    let finding = operations
-        .logins_ended
-        .as_ref()
-        .map(|command| format!("{open} once they have restarted; to confirm that: {command}"));
-    Warning::LOGINS_ENDED.report_as_reason(
-        decision,
-        &format!("{open}; see the condition LoginsKept"),
-        finding.as_slice(),
-    )
+
+    fn awaited_proxy(&self) -> Option<Finding> {
+        let seen = "the broker does not start without its proxy, which hides the aborted records on its volume, unless you set sidecars.proxyDisabled to show them to all readers";
+        self.waits_for_proxy
+            .then(|| Finding::note(Reason::TransactionsInUse, seen))
+    }
+
+    fn transactions(&self) -> Option<Finding> {
+        let limits = "clients use transactions: a restore or rebuild can bring back a part of a committed one, an open one holds back sinks and backups, and aborted records appear if the broker runs without its proxy";
+        let are_used = self.has_transactions || self.has_aborted_records;
+        Finding::warning(Reason::TransactionsInUse, are_used.then_some(limits))
+    }
+}
+
+fn ended_logins(operations: &Operations) -> Option<Finding> {
+    const OPEN: &str = "logins were turned off, so anybody who reaches the brokers can connect";
+    let command = operations.logins_ended.as_ref()?;
+    let id = operations.logins_ended_id.as_ref();
+    let finding = Finding::warning(
+        Reason::LoginsEnded,
+        [format!("{OPEN} once they have restarted")],
+    )?
+    .with_summary(OPEN)
+    .with_action(format!("to confirm that: {command}"))
+    .confirmed_by(id.map(|id| Confirmation::set(Confirmation::OPEN, id)));
+    Some(finding)
 }
 
 /// Names the claims that no scale-in has emptied, such as those that `kubectl scale` leaves.
-fn mention_unused_claims(
-    decision: &mut Decision<Step>,
+pub(super) fn unused_claims(
     (namespace, _): (&str, &str),
     observed: &Observation,
-) {
+) -> Option<Finding> {
     let surplus = observed
         .brokers
         .iter()
         .filter(|it| it.ordinal >= observed.replicas && it.pod.is_none());
     let claims = surplus.filter_map(|it| it.claim.as_ref());
     let unused = claims.filter(|it| it.ours && !it.deleting && it.empty_since.is_none());
-    let names = unused
-        .map(|it| it.name.as_str())
-        .collect::<Vec<_>>()
-        .join(" ");
-    if !names.is_empty() {
-        let finding = format!(
-            "volume claims are left that no broker uses, and may hold records; to delete them with those records: kubectl delete pvc -n {namespace} {names}"
-        );
-        mention(decision, &finding);
-    }
-}
-
-impl Findings {
-    /// Decides the conditions and steps that a [`Decision`] cannot hold.
-    pub fn additions(&self, observed: &Observation) -> Additions {
-        let mut additions = Additions::default();
-        if observed.finalizer && !observed.paused && observed.deletion.is_none() {
-            // The StatefulSet is created only after the restore is recorded.
-            additions = self
-                .jobs
-                .additions(observed.restore.is_none() && observed.stateful_set.is_some());
-            let claims = observed
-                .claims()
-                .filter(|it| it.ours && !it.deleting && self.unlabelled_claims.contains(&it.name));
-            additions
-                .steps
-                .extend(claims.map(|it| later::Step::LabelClaim {
-                    claim: it.name.clone(),
-                    uid: it.uid.clone(),
-                }));
-        }
-        if let Some(refusal) = &self.refused_budget {
-            additions.warn(
-                later::ConditionType::BudgetAdmitted,
-                later::Reason::BudgetRefused,
-                refusal,
-            );
-        }
-        if self.node_loss_delay.is_some_and(|it| it < REBOOT) {
-            let risk = "some platforms add the out-of-service taint during a reboot, so onNodeLoss can give up an intact volume with its unsaved records";
-            additions.warn(
-                later::ConditionType::RebootTolerated,
-                later::Reason::RebuildDelayShort,
-                risk,
-            );
-        }
-        if let Some(finding) = objects::unadopted_volumes(observed) {
-            additions.warn(
-                later::ConditionType::VolumesAdopted,
-                later::Reason::VolumeNotAdopted,
-                &finding,
-            );
-        }
-        if let Some(files) = &self.open_files {
-            files.add_to(&mut additions);
-        }
-        if let Some(proxy) = &self.proxy {
-            proxy.add_to(&mut additions, observed, self.has_aborted_records);
-        }
-        additions
-    }
-
-    pub(super) fn report(
-        &self,
-        mut decision: Decision<Step>,
-        key: (&str, &str),
-        observed: &Observation,
-        operations: &Operations,
-    ) -> Decision<Step> {
-        let rebuild = &operations.rebuild;
-        if observed.deletion.is_none() {
-            decision = report_spec(decision, observed, operations);
-        }
-        if observed.restore.is_some() {
-            decision = self.jobs.report(decision, false);
-        }
-        if let Some(refusal) = &self.refused_budget {
-            mention(&mut decision, refusal);
-        }
-        if let Some(retention) = &self.retention {
-            decision = report_kept(retention.tell(decision), self.kept_records, key);
-        }
-        decision = report_holds(decision, self.hold.as_ref());
-        if let Some(interval) = self.poll_interval {
-            decision = decision.look_again_in(interval);
-        }
-        if self.proxy.is_some() {
-            // No watch reports a transaction or a loss.
-            decision = decision.look_again_in(Duration::from_mins(1));
-        }
-        if rebuild.backup_problem.is_some() {
-            // A change of a backup does not trigger its cluster.
-            decision = Warning::REBUILD_IMPOSSIBLE
-                .report(decision, rebuild.backup_problem.as_slice())
-                .look_again_in(Duration::from_secs(10));
-        }
-        decision = Warning::REBUILD_INCOMPLETE.report(decision, &rebuild.shortfalls);
-        decision = Warning::RESTORE_INCOMPLETE
-            .report_prominently(decision, self.incomplete_restore.as_deref());
-        let lost = "records may be missing, and none expire until you acknowledge that; see the condition RecordsLost";
-        decision = Warning::RECORDS_LOST.report_as_reason(decision, lost, &self.lost_in_rebuilds);
-        decision = self.report_protection(decision);
-        decision = report_cluster(decision, self.is_audited, &self.access_problems);
-        // A released broker that is told to form a cluster crashes with a message about something else.
-        let fails = [
-            Reason::CrashLoop,
-            Reason::BrokerExited,
-            Reason::ImagePullFailed,
-        ];
-        if let Some(edit) = &self.single_broker_edit
-            && fails.contains(&decision.reason)
-            && observed.capabilities.clustering
-            && !observed.formed
-        {
-            decision.message = format!(
-                "no released Rivven can form a cluster; to run the released broker, set {edit}; {}",
-                decision.message
-            );
-        }
-        mention_unused_claims(&mut decision, key, observed);
-        decision = Warning::SIZE_WITHOUT_UNIT
-            .report_prominently(decision, self.size_without_unit.as_deref());
-        decision =
-            Warning::NOTHING_RESTORED.report_prominently(decision, self.empty_restore.as_deref());
-        decision = Warning::CONNECTION_LIMIT.report(decision, self.connection_limit.as_slice());
-        Warning::NOT_ALLOWED.report(decision, &self.not_allowed)
-    }
-
-    fn report_protection(&self, mut decision: Decision<Step>) -> Decision<Step> {
-        let damaged =
-            "a power cut has hidden records or reused offsets; see the condition VolumeIntact";
-        decision = Warning::VOLUME_DAMAGED.report_as_reason(
-            decision,
-            damaged,
-            self.volume_damaged.as_slice(),
-        );
-        decision = match (&self.volume_unchecked, &self.volume_repaired) {
-            (None, None) => decision,
-            (None, Some(what)) => decision.with_condition(
-                ConditionType::VolumeChecked,
-                true,
-                Reason::VolumeRepaired,
-                what,
-            ),
-            (Some(why), repaired) => {
-                let risk = "a power cut can hide records; see the condition VolumeChecked";
-                let all: Vec<_> = [why].into_iter().chain(repaired).cloned().collect();
-                Warning::VOLUME_UNCHECKED.report_as_reason(decision, risk, &all)
-            }
-        };
-        if self
-            .open_files
-            .as_ref()
-            .is_some_and(|it| it.closed.is_some())
-        {
-            mention(
-                &mut decision,
-                "topics are missing; see the condition FilesAvailable",
-            );
-        }
-        if self.waits_for_proxy {
-            decision.message.push_str("; the broker does not start without its proxy, which hides the aborted records on its volume; to show them to all readers instead, set sidecars.proxyDisabled");
-        }
-        if self.has_transactions || self.has_aborted_records {
-            let limits = "clients use transactions: a restore or rebuild can bring back a part of a committed one, an open one holds back sinks and backups, and aborted records appear if the broker runs without its proxy";
-            decision = Warning::TRANSACTIONS.report(decision, &[limits.to_owned()]);
-        }
-        let risk = "clients can lose records or hang; see the condition ClientsProtected";
-        Warning::CLIENTS_UNPROTECTED.report_as_reason(
-            decision,
-            risk,
-            self.clients_unprotected.as_slice(),
+    let names: Vec<&str> = unused.map(|it| it.name.as_str()).collect();
+    (!names.is_empty()).then(|| {
+        let command = format!("kubectl delete pvc -n {namespace} {}", names.join(" "));
+        Finding::note(
+            Reason::ScalingIn,
+            "volume claims are left that no broker uses, and may hold records",
         )
-    }
+        .with_action(format!("to delete them with those records: {command}"))
+    })
 }

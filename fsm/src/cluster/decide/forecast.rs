@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use chrono::{DateTime, Utc};
 
-use super::operations::decide;
 use crate::cluster::effects::{self, edit_partitions, new_claim, set_presence};
 use crate::cluster::facts::{
     Answer, Broker, Container, Membership, Object, Observation, Operations, Partitions, Pod,
@@ -13,9 +12,11 @@ use crate::cluster::facts::{
 };
 use crate::cluster::plan::storage;
 use crate::cluster::step::Step;
-use crate::decision::{ConditionType, Decision, Planned};
-use crate::phase::Phase;
-use crate::reason::Reason;
+use crate::phase::{Kind, Phase};
+use crate::reconcile::Decision;
+use crate::status::{ConditionType, Finding, Planned, Reason};
+
+pub use crate::compat::kinds::cluster_forecast::*;
 
 const MAX_DECISIONS: usize = 5_000;
 /// The forecast ends after this many consecutive decisions without a step.
@@ -33,7 +34,7 @@ pub enum Event {
 }
 
 #[non_exhaustive]
-pub struct Outcome {
+pub struct Forecast {
     pub events: Vec<Event>,
     /// The reasons why records are unavailable during the change.
     pub downtime: Vec<String>,
@@ -42,7 +43,7 @@ pub struct Outcome {
 }
 
 /// Simulates reconciles until no more steps follow.
-pub fn run(mut seen: Observation, mut operations: Operations, now: DateTime<Utc>) -> Outcome {
+pub fn simulate(mut seen: Observation, mut operations: Operations, now: DateTime<Utc>) -> Forecast {
     seen.seen_at = now;
     if let Some(disk) = &operations.disk {
         storage::online::choose(&mut seen, disk);
@@ -50,16 +51,19 @@ pub fn run(mut seen: Observation, mut operations: Operations, now: DateTime<Utc>
     seen.objects
         .retain(|(_, presence)| *presence != Presence::Stale);
     let revision = desired_revision(&seen, &operations);
-    let (mut events, mut downtime, mut waits) = (Vec::new(), Vec::new(), 0);
+    let mut events = Vec::new();
+    let mut downtime = Vec::new();
+    let mut waits = 0;
     let mut end = decide(&seen, &operations, now);
     for _ in 0..MAX_DECISIONS {
-        seen.recorded = Some(end.phase);
-        if let Some(expected) = end.condition(ConditionType::DowntimeExpected)
+        let status = end.status();
+        seen.recorded = Some(status.phase());
+        if let Some(expected) = status.condition(ConditionType::DowntimeExpected)
             && !downtime.contains(&expected.message)
         {
             downtime.push(expected.message.clone());
         }
-        for step in &end.steps {
+        for step in end.own_steps() {
             events.push(match step {
                 Step::Apply(object) if seen.objects.contains(&(*object, Presence::Missing)) => {
                     Event::Create(*object)
@@ -69,43 +73,51 @@ pub fn run(mut seen: Observation, mut operations: Operations, now: DateTime<Utc>
             effects::apply(&mut seen, &mut operations, step);
             waits = 0;
         }
-        if end.steps.is_empty() {
+        if end.steps().is_empty() {
             waits += 1;
-            if end.phase == Phase::Ready || end.reason == Reason::Stopped || waits > MAX_WAITS {
+            if status.phase() == Phase::Ready
+                || status.reason() == Reason::Stopped
+                || waits > MAX_WAITS
+            {
                 break;
             }
-            let wait = end.requeue.unwrap_or_default().max(Duration::from_secs(1));
+            let wait = end
+                .requeue()
+                .unwrap_or_default()
+                .max(Duration::from_secs(1));
             seen.seen_at += wait;
             if wait >= LONG_WAIT {
-                let why = end
-                    .blocked_by
-                    .first()
-                    .map_or(&end.message, |blocked| &blocked.message);
-                events.push(Event::Wait(seen.seen_at, why.clone()));
+                let obstacle = status.blocked_by().first();
+                let why = obstacle.map_or_else(|| status.message().to_owned(), Finding::text);
+                events.push(Event::Wait(seen.seen_at, why));
             }
         }
         settle(&mut seen, &mut operations, &revision);
         end = decide(&seen, &operations, seen.seen_at);
     }
-    Outcome {
+    Forecast {
         events,
         downtime,
         end,
     }
 }
 
-/// Adds to `Decision::plan` the restarts and volume expansions that will run once they are unblocked.
-pub(super) fn with_plan(
-    mut decision: Decision<Step>,
+fn decide(seen: &Observation, operations: &Operations, now: DateTime<Utc>) -> Decision<Step> {
+    Decision::new(
+        Kind::Cluster,
+        seen.recorded,
+        super::operations::intent(seen, operations, now),
+    )
+}
+
+/// Returns the restarts and volume expansions that will run once they are unblocked.
+pub(super) fn plan(
     observed: &Observation,
     operations: &Operations,
     now: DateTime<Utc>,
-) -> Decision<Step> {
-    if decision.reason == Reason::AsWanted
-        || observed.deletion.is_some()
-        || observed.stateful_set.is_none()
-    {
-        return decision;
+) -> Vec<Planned> {
+    if observed.deletion.is_some() || observed.stateful_set.is_none() {
+        return Vec::new();
     }
     let mut unblocked = observed.clone();
     (unblocked.paused, unblocked.min_ready) = (false, Duration::ZERO);
@@ -143,12 +155,11 @@ pub(super) fn with_plan(
         disk: None,
         ..operations.clone()
     };
-    decision.plan = run(unblocked, operations, now)
+    simulate(unblocked, operations, now)
         .events
         .into_iter()
         .filter_map(planned)
-        .collect();
-    decision
+        .collect()
 }
 
 fn desired_revision(seen: &Observation, operations: &Operations) -> String {

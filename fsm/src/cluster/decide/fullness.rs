@@ -5,8 +5,7 @@ use chrono::{DateTime, SecondsFormat, Utc};
 use crate::cluster::facts::volume::PERCENT_STEP;
 use crate::cluster::facts::{Broker, Observation, Usage};
 use crate::cluster::plan::storage;
-use crate::decision::{ConditionStatus, ConditionType, Decision};
-use crate::reason::Reason;
+use crate::status::{ConditionStatus, ConditionType, Finding, Reason};
 
 /// The usage, in percent, at which a volume counts as filling.
 const FILLING: u32 = 80;
@@ -17,21 +16,12 @@ struct Volume<'a> {
 }
 
 /// Reports how full the volumes are, if the operator reads their usage.
-pub fn volumes_filling<S>(decision: Decision<S>, observed: &Observation) -> Decision<S> {
-    let Some((status, reason, message)) = verdict(observed) else {
-        return decision;
-    };
-    decision.with_condition(ConditionType::VolumesFilling, status, reason, message)
-}
-
-fn verdict(observed: &Observation) -> Option<(ConditionStatus, Reason, String)> {
+pub fn volumes_filling(observed: &Observation) -> Option<Finding> {
+    let kind = ConditionType::VolumesFilling;
     let volumes = known_volumes(observed);
     if let Some((reason, message)) = filling(observed, &volumes) {
-        return Some((
-            ConditionStatus::True,
-            reason,
-            format!("{message}. {}{}", reason.remedy(), next_growth(observed)),
-        ));
+        let seen = format!("{message}. {}{}", reason.remedy(), next_growth(observed));
+        return Some(Finding::new(reason, seen).with_summary(message));
     }
     if observed.claims().all(|claim| claim.usage == Usage::NotRead) {
         return None;
@@ -44,7 +34,8 @@ fn verdict(observed: &Observation) -> Option<(ConditionStatus, Reason, String)> 
         .find_map(unknown)
     {
         let reason = Reason::VolumeFiguresMissing;
-        return Some((
+        return Some(Finding::state(
+            kind,
             ConditionStatus::Unknown,
             reason,
             format!("{why}. {}", reason.remedy()),
@@ -52,7 +43,12 @@ fn verdict(observed: &Observation) -> Option<(ConditionStatus, Reason, String)> 
     }
     let fullest = volumes.iter().map(|volume| volume.percent).max()?;
     let message = format!("no volume is more than {} % full", fullest + PERCENT_STEP);
-    Some((ConditionStatus::False, Reason::AsWanted, message))
+    Some(Finding::state(
+        kind,
+        ConditionStatus::False,
+        Reason::AsWanted,
+        message,
+    ))
 }
 
 fn known_volumes(observed: &Observation) -> Vec<Volume<'_>> {

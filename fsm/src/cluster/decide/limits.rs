@@ -1,7 +1,8 @@
 //! Warns of the limits of a single broker and its proxy, and keeps what the proxy would forget.
 
 use crate::cluster::facts::{GuardedDisk, Observation};
-use crate::later::{Additions, ConditionType, Reason, Step};
+use crate::reconcile::CommonStep;
+use crate::status::{Finding, Reason};
 
 /// What containerd 2 allows. It is assumed for a pod whose limit no check has reported.
 const USUAL_FILE_LIMIT: u64 = 1024;
@@ -43,7 +44,7 @@ pub struct AbortedRanges {
 
 impl OpenFiles {
     /// The messages have no count, so that the status does not change with each segment.
-    pub(super) fn add_to(&self, additions: &mut Additions) {
+    pub(super) fn finding(&self) -> Option<Finding> {
         let limit = self.limit.unwrap_or(USUAL_FILE_LIMIT);
         let may = if self.limit.is_some() {
             "only"
@@ -52,75 +53,55 @@ impl OpenFiles {
         };
         let why = self.not_raised.as_ref().map(|why| format!("; {why}"));
         let limited = format!("the broker may open {may} {limit} files");
-        let (reason, finding) = match &self.closed {
-            Some(topics) => (
-                Reason::TopicsNotOpened,
-                format!("{limited}, so it runs without {topics}"),
-            ),
-            None if self
-                .segments
-                .saturating_mul(2)
-                .saturating_add(self.connections)
-                > limit / 2 =>
-            {
-                (
-                    Reason::FileLimitLow,
-                    format!(
-                        "{limited}, and can need more than half of them: two for each segment, and one for each connection"
-                    ),
-                )
-            }
-            None => return,
-        };
-        additions.warn(
-            ConditionType::FilesAvailable,
-            reason,
-            &(finding + &why.unwrap_or_default()),
+        let why = why.unwrap_or_default();
+        if let Some(topics) = &self.closed {
+            let seen = format!("{limited}, so it runs without {topics}{why}");
+            let finding = Finding::warning(Reason::TopicsNotOpened, [seen])?;
+            return Some(finding.with_summary("topics are missing"));
+        }
+        let needed = self
+            .segments
+            .saturating_mul(2)
+            .saturating_add(self.connections);
+        let seen = format!(
+            "{limited}, and can need more than half of them: two for each segment, and one for each connection{why}"
         );
+        Finding::warning(Reason::FileLimitLow, (needed > limit / 2).then_some(seen))
     }
 }
 
 impl ProxyReport {
+    pub(super) fn many_aborted_records(&self) -> Option<Finding> {
+        let aborted = self
+            .aborted
+            .as_ref()
+            .filter(|it| it.count >= (it.limit / 2).max(1))?;
+        let most = aborted
+            .topic
+            .as_ref()
+            .map(|topic| format!(", most of them in topic {topic}"));
+        let seen = format!(
+            "the proxy remembers at least half of its {} ranges of aborted records{}",
+            aborted.limit,
+            most.unwrap_or_default()
+        );
+        Finding::warning(Reason::ManyAbortedRecords, [seen])
+    }
+
+    /// Tells other kinds that the proxy refuses the writes, so that the broker still serves everything else.
+    pub(super) fn refused_records(&self) -> Option<Finding> {
+        let disk = self.disk.as_ref()?;
+        let reason = if disk.io_error.is_some() {
+            Reason::WriteFailed
+        } else {
+            Reason::DiskFull
+        };
+        Finding::warning(reason, disk.refusal())
+    }
+
     /// `is_marked`: the volume's claim says that it may have aborted records.
-    pub(super) fn add_to(
-        &self,
-        additions: &mut Additions,
-        observed: &Observation,
-        is_marked: bool,
-    ) {
-        if let Some(AbortedRanges {
-            count,
-            limit,
-            topic,
-        }) = &self.aborted
-            && *count >= (limit / 2).max(1)
-        {
-            let most = topic
-                .as_ref()
-                .map(|topic| format!(", most of them in topic {topic}"));
-            let finding = format!(
-                "the proxy remembers at least half of its {limit} ranges of aborted records{}",
-                most.unwrap_or_default()
-            );
-            additions.warn(
-                ConditionType::TransactionsAvailable,
-                Reason::ManyAbortedRecords,
-                &finding,
-            );
-        }
-        if let Some(disk) = &self.disk
-            && let Some(refusal) = disk.refusal()
-        {
-            let reason = if disk.io_error.is_some() {
-                Reason::WriteFailed
-            } else {
-                Reason::DiskFull
-            };
-            additions.warn(ConditionType::RecordsAccepted, reason, &refusal);
-        }
-        if !observed.finalizer || observed.paused || observed.deletion.is_some() {
-            return;
-        }
+    pub(super) fn steps(&self, observed: &Observation, is_marked: bool) -> Vec<CommonStep> {
+        let mut steps = Vec::new();
         // Any transaction counts, because it may abort just before the pod dies. An older proxy forgets
         // its transactions when it restarts, so it never clears the mark.
         let has_aborted =
@@ -129,7 +110,7 @@ impl ProxyReport {
             && claim.ours
             && has_aborted != is_marked
         {
-            additions.steps.push(Step::RecordAborted {
+            steps.push(CommonStep::RecordAborted {
                 claim: claim.name.clone(),
                 uid: claim.uid.clone(),
                 has_aborted,
@@ -137,7 +118,8 @@ impl ProxyReport {
         }
         if !self.new_losses.is_empty() {
             let losses = self.new_losses.clone();
-            additions.steps.push(Step::RecordLosses { losses });
+            steps.push(CommonStep::RecordLosses { losses });
         }
+        steps
     }
 }

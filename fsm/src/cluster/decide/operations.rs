@@ -2,31 +2,49 @@
 
 use chrono::{DateTime, Utc};
 
-use super::conditions::{self, decision_for_phase};
-use super::spec;
+use super::spec::{self, toward};
+use super::{conditions, refusals};
 use crate::cluster::deleted_claims::records_at_risk;
 use crate::cluster::facts::rebuild::{Rebuild, is_placeholder};
 use crate::cluster::facts::{Admission, Observation, Operations, Presence};
 use crate::cluster::plan::{Plan, lost_node, objects, rebuild, resize, storage};
 use crate::cluster::retry;
 use crate::cluster::step::Step;
-use crate::decision::{ConditionType, Decision};
 use crate::phase::Phase;
 use crate::reason::Reason;
+use crate::reconcile::Intent;
+use crate::status::Finding;
 
-/// Decides the next steps only, and leaves `Decision::plan` empty.
-pub fn decide(
-    observed: &Observation,
-    operations: &Operations,
-    now: DateTime<Utc>,
-) -> Decision<Step> {
-    let decision = spec::decide(observed, now);
+/// Returns the next steps, with the conditions of the spec.
+pub fn intent(observed: &Observation, operations: &Operations, now: DateTime<Utc>) -> Intent<Step> {
+    let chosen = choose(observed, operations, now);
+    if observed.deletion.is_some() {
+        return chosen;
+    }
+    // A stopped cluster needs no renewed certificate, so nothing is polled.
+    let rests = chosen.reason() == Reason::Stopped && observed.admission == Admission::Accepted;
+    let polls = chosen
+        .requeue
+        .into_iter()
+        .chain(conditions::look_again(observed));
+    let of_guard = |it| refusals::of_guard(it, observed, operations);
+    let intent = Intent {
+        cause: of_guard(chosen.cause),
+        blocked_by: chosen.blocked_by.into_iter().map(of_guard).collect(),
+        requeue: polls.min().filter(|_| !rests),
+        ..chosen
+    };
+    intent.with_findings(conditions::of_spec(observed, operations))
+}
+
+fn choose(observed: &Observation, operations: &Operations, now: DateTime<Utc>) -> Intent<Step> {
+    let by_spec = spec::intent(observed, operations, now);
     // No operation may stop a broker whose claim is terminating: the volume would be deleted.
     if observed.deletion.is_some()
         || matches!(observed.admission, Admission::Refused(_))
         || records_at_risk(observed).is_some()
     {
-        return decision;
+        return by_spec;
     }
     if operations.stopped
         && let Some(stopped) = stop(observed)
@@ -37,51 +55,50 @@ pub fn decide(
     if let Some(correcting) = follow(observed, Phase::waiting(observed.recorded), correction) {
         return correcting;
     }
-    if let Some(rebuilding) = rebuild(observed, operations, &decision) {
+    if let Some(rebuilding) = rebuild(observed, operations, &by_spec) {
         return rebuilding;
     }
     if observed.paused {
-        return paused(observed, &decision, now).unwrap_or(decision);
+        let has_changes = by_spec.reason() != Reason::AsWanted;
+        return paused(observed, operations, has_changes, now).unwrap_or(by_spec);
     }
     // An upgrade ends only when its last object is written.
-    let stays_ready = operations.same_template && observed.recorded != Some(Phase::Upgrading);
-    match (decision.phase, decision.reason) {
-        (Phase::Upgrading, Reason::Applying) if stays_ready => {
-            apply_without_restart(observed, decision, now)
+    let restarts_nothing = operations.same_template && observed.recorded != Some(Phase::Upgrading);
+    if by_spec.phase == Phase::Upgrading && by_spec.reason() == Reason::Applying && restarts_nothing
+    {
+        // The cluster stays Ready if it is so once the objects are written, so that its topics stay Ready.
+        let afterwards = spec::intent(&with_objects_applied(observed), operations, now);
+        if afterwards.phase == Phase::Ready {
+            return Intent {
+                phase: Phase::Ready,
+                ..by_spec
+            };
         }
-        (Phase::Ready, _) if decision.steps.is_empty() => follow(
-            observed,
-            Phase::Upgrading.if_served(observed.recorded),
-            resize::plan(observed, operations),
-        )
-        .unwrap_or(decision),
-        _ => decision,
     }
+    if by_spec.phase == Phase::Ready && by_spec.steps.is_empty() {
+        let phase = Phase::Upgrading.if_served(observed.recorded);
+        return follow(observed, phase, resize::plan(observed, operations)).unwrap_or(by_spec);
+    }
+    by_spec
 }
 
-/// The decision that carries out a plan, unless the plan is done.
-fn follow(observed: &Observation, phase: Phase, plan: Plan) -> Option<Decision<Step>> {
-    let mut decision = decision_for_phase(observed, phase, plan.cause()?);
-    match plan {
-        Plan::Act { steps, .. } if steps.is_empty() => {}
+/// Carries out a plan, unless it is done.
+fn follow(observed: &Observation, phase: Phase, plan: Plan) -> Option<Intent<Step>> {
+    let cause = plan.cause()?;
+    Some(match plan {
         // A rejected request causes no watch event, so poll.
-        Plan::Act { steps, .. } => {
-            decision = decision.with_steps(steps).look_again_in(retry::BROKERS);
+        Plan::Act { steps, .. } if !steps.is_empty() => {
+            toward(observed, phase, cause, steps).look_again_in(retry::BROKERS)
         }
-        Plan::Wait { on, look_again } => {
-            decision.blocked_by = on;
-            decision.requeue = decision.requeue.or(look_again);
-        }
-        Plan::Done | Plan::NeedsPerson(_) => {}
-    }
-    Some(conditions::of_spec_in_force(
-        conditions::progressing(decision),
-        observed,
-    ))
+        Plan::Wait { on, look_again } => toward(observed, phase, cause, Vec::new())
+            .blocked_by(on)
+            .look_again_in(look_again),
+        _ => toward(observed, phase, cause, Vec::new()),
+    })
 }
 
 /// Stops all brokers at once, each within its grace period. `None`: other steps must run first.
-fn stop(observed: &Observation) -> Option<Decision<Step>> {
+fn stop(observed: &Observation) -> Option<Intent<Step>> {
     let has_pods = observed.brokers.iter().any(|broker| broker.pod.is_some());
     let steps = match &observed.stateful_set {
         // Only a new StatefulSet can stop the pods that the previous one orphaned.
@@ -100,26 +117,20 @@ fn stop(observed: &Observation) -> Option<Decision<Step>> {
         },
     };
     let state = if has_pods { "stopping" } else { "stopped" };
-    let message = format!(
-        "the brokers are {state} and keep their volumes; set spec.stopped to false to start them"
-    );
-    let mut decision = follow(
-        observed,
-        Phase::Pending,
-        Plan::act_all(steps, Reason::Stopped, message),
-    )?;
-    if observed.admission == Admission::Accepted {
-        // A stopped cluster needs no renewed certificate, so the TLS Secret is not polled.
-        decision.requeue = None;
-    }
-    Some(decision)
+    let cause = Finding::new(
+        Reason::Stopped,
+        format!("the brokers are {state} and keep their volumes"),
+    )
+    .with_action("set spec.stopped to false to start them");
+    let poll = steps.first().map(|_| retry::BROKERS);
+    Some(toward(observed, Phase::Pending, cause, steps).look_again_in(poll))
 }
 
 fn rebuild(
     observed: &Observation,
     operations: &Operations,
-    by_spec: &Decision<Step>,
-) -> Option<Decision<Step>> {
+    by_spec: &Intent<Step>,
+) -> Option<Intent<Step>> {
     let rebuild = &operations.rebuild;
     if !observed.finalizer
         || (*rebuild == Rebuild::default() && !observed.claims().any(is_placeholder))
@@ -138,70 +149,54 @@ fn rebuild(
         ),
         plan => plan,
     };
-    let decision = follow(observed, Phase::Degraded, plan);
+    let rebuilding = follow(observed, Phase::Degraded, plan);
     let Some(step) = rebuild::protect(observed, rebuild).filter(|_| !observed.paused) else {
-        return decision;
+        return rebuilding;
     };
-    let mut decision = decision.unwrap_or_else(|| by_spec.clone());
-    if decision.reason == Reason::AsWanted {
-        (decision.reason, decision.message) =
-            (Reason::Applying, "applying storage.rebuild".to_owned());
-    }
-    decision.steps = vec![step];
-    Some(conditions::progressing(decision))
+    let intent = match rebuilding {
+        Some(rebuilding) => rebuilding,
+        None if by_spec.reason() == Reason::AsWanted => Intent {
+            cause: Finding::new(Reason::Applying, "applying storage.rebuild"),
+            ..by_spec.clone()
+        },
+        None => by_spec.clone(),
+    };
+    Some(intent.postponed().with_steps([step]).progressing(true))
 }
 
 /// A paused cluster is Ready if its brokers are ready, even if changes are pending.
 fn paused(
     observed: &Observation,
-    held: &Decision<Step>,
+    operations: &Operations,
+    has_changes: bool,
     now: DateTime<Utc>,
-) -> Option<Decision<Step>> {
+) -> Option<Intent<Step>> {
     let set = observed
         .stateful_set
         .as_ref()
         .filter(|set| set.replicas > 0)?;
     let mut running = with_objects_applied(observed);
-    (running.replicas, running.rebalance) = (set.replicas, false);
-    (running.storage_bytes, running.auto_expand) = (set.claim_bytes, None);
+    running.replicas = set.replicas;
+    running.rebalance = false;
+    running.storage_bytes = set.claim_bytes;
+    running.auto_expand = None;
     running.windows.clear();
     for pod in running
         .brokers
         .iter_mut()
         .filter_map(|broker| broker.pod.as_mut())
     {
-        (pod.revision, pod.restart_asked) = (set.update_revision.clone()?, false);
+        pod.revision = set.update_revision.clone()?;
+        pod.restart_asked = false;
     }
-    let mut decision = spec::decide(&running, now);
-    if decision.phase != Phase::Ready {
-        return None;
-    }
-    if decision.reason == Reason::AsWanted {
-        let changes = if held.reason == Reason::AsWanted {
-            ""
-        } else {
-            ", and changes are not applied"
-        };
-        decision.reason = Reason::Paused;
-        decision.message = format!("{}; reconciliation is paused{changes}", decision.message);
-    }
-    Some(decision)
-}
-
-/// Applies objects that need no broker restart. The phase does not change, so that topics stay Ready.
-fn apply_without_restart(
-    observed: &Observation,
-    applying: Decision<Step>,
-    now: DateTime<Utc>,
-) -> Decision<Step> {
-    let mut decision = spec::decide(&with_objects_applied(observed), now);
-    if decision.phase != Phase::Ready {
-        return applying;
-    }
-    let (reason, message) = (applying.reason, applying.message);
-    (decision.reason, decision.message) = (reason, message.clone());
-    (decision.steps, decision.requeue) = (applying.steps, applying.requeue);
-    decision.with_condition(ConditionType::Progressing, true, reason, message)
+    let changes = if has_changes {
+        ", and changes are not applied"
+    } else {
+        ""
+    };
+    let pause = Finding::new(Reason::Paused, format!("reconciliation is paused{changes}"));
+    let intent = spec::intent(&running, operations, now);
+    (intent.phase == Phase::Ready).then(|| intent.with_findings([pause]))
 }
 
 fn with_objects_applied(observed: &Observation) -> Observation {

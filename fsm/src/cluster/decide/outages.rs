@@ -1,231 +1,172 @@
-//! Reports outages that a rollout or a volume expansion would hide in the status. Each message begins
-//! with the fault, and ends with the command or field that fixes it.
+//! Finds the outages that a rollout or a volume expansion would hide. They make the cluster Degraded, and
+//! change none of its steps.
 
-use super::conditions::{decision_for_phase, progressing};
+use std::time::Duration;
+
+use super::losses;
 use crate::cluster::facts::canary::{Canary, Topic};
-use crate::cluster::facts::rebuild::Rebuild;
 use crate::cluster::facts::{GuardedDisk, Observation, Operations};
 use crate::cluster::plan::lost_node;
 use crate::cluster::plan::storage::recovery;
 use crate::cluster::retry;
-use crate::cluster::step::Step;
-use crate::decision::{ConditionType, Decision};
 use crate::facts::pod::MissingPod;
 use crate::phase::Phase;
-use crate::reason::{Cause, Reason};
+use crate::status::{Finding, Reason};
 
-/// Reports the outage, if there is one, without changing the decision's steps.
-pub fn report(
-    mut decision: Decision<Step>,
-    observed: &Observation,
-    operations: &Operations,
-    canary: &Canary,
-) -> Decision<Step> {
-    let cluster = format!("{} -n {}", canary.name, canary.namespace);
-    let outage = records_gone(canary, &cluster)
-        .or_else(|| {
-            writes_refused(
-                &decision,
-                observed,
-                operations.disk.as_ref(),
-                canary,
-                &cluster,
-            )
+pub struct Outages<'a> {
+    pub observed: &'a Observation,
+    pub operations: &'a Operations,
+    pub canary: &'a Canary,
+}
+
+impl Outages<'_> {
+    /// `phase` and `cause` are what the planners report.
+    pub fn findings(&self, phase: Phase, cause: &Finding) -> Vec<Finding> {
+        let mut findings = Vec::from_iter(self.unreadable_node());
+        // A deleted claim has priority: the user can still save the records, but only without a restart.
+        if cause.reason() == Reason::VolumeClaimDeleted {
+            return findings;
+        }
+        let refused_writes = self.refused_writes();
+        if refused_writes.is_some() && !matches!(cause.reason(), Reason::AsWanted | Reason::Paused)
+        {
+            // It may be why the outage lasts, such as a volume that cannot grow or a refused eviction.
+            findings.push(Finding::note(cause.reason(), cause.summary()));
+        }
+        let outages = [
+            refused_writes,
+            self.stopped_and_paused(),
+            self.silent_broker().filter(|_| phase == Phase::Ready),
+            self.failed_node(),
+            self.refused_restore_pod(),
+        ];
+        findings.extend(outages.into_iter().flatten().map(Finding::outage));
+        findings
+    }
+
+    /// No watch reports nodes, the canary, or why a Job has no pod.
+    pub fn look_again(&self) -> Option<Duration> {
+        let rebuild = &self.operations.rebuild;
+        if rebuild.failed_node.is_some() && rebuild.unreadable_node.is_none() {
+            return Some(retry::NODE);
+        }
+        let is_unknown = rebuild.unreadable_node.is_some()
+            || self.canary_error().is_some()
+            || self.operations.missing_restore_pod.is_some();
+        is_unknown.then_some(retry::PREREQUISITE)
+    }
+
+    /// Returns what a person can do about a planner's `reason`. The planners do not know the cluster's name.
+    pub fn action(&self, reason: Reason) -> Option<String> {
+        let cluster = self.arguments();
+        Some(match reason {
+            Reason::MembershipLost => losses::after_lost_membership(self.canary),
+            Reason::VolumeLost if !self.observed.paused => {
+                format!("to rebuild it now: kubectl rivven rebuild {cluster}")
+            }
+            Reason::PodCannotStart => format!(
+                "see: kubectl describe pods -n {} -l rivven.io/cluster={}",
+                self.canary.namespace, self.canary.name
+            ),
+            Reason::ImagePullFailed if self.observed.restore.is_none() => {
+                "correct version, image or imagePullSecrets".to_owned()
+            }
+            Reason::OutsideMaintenanceWindow => {
+                format!("to continue now: kubectl rivven restart {cluster} --now")
+            }
+            _ => return None,
         })
-        .or_else(|| stopped_and_paused(observed, &cluster));
-    // A deleted claim has priority: the user can still save the records, but only without a restart.
-    if let Some(cause) = outage.filter(|_| decision.reason != Reason::VolumeClaimDeleted) {
-        return degraded(decision, observed, cause);
     }
-    if let Some(Topic::Unknown { why }) = canary.probe.as_ref().map(|probe| &probe.topic) {
-        decision = decision.look_again_in(retry::PREREQUISITE);
-        let is_ready = decision
-            .condition(ConditionType::Ready)
-            .is_some_and(|ready| ready.status == true.into());
-        if is_ready && canary.recorded.created {
-            let message =
-                format!("broker 0 does not answer requests for the operator's canary topic: {why}");
-            return degraded(
-                decision,
-                observed,
-                Cause::new(Reason::BrokerSilent, message),
-            );
-        }
+
+    /// The arguments that select the cluster in a command.
+    fn arguments(&self) -> String {
+        format!("{} -n {}", self.canary.name, self.canary.namespace)
     }
-    if let Some(advice) = advice(&decision, observed, canary, &cluster) {
-        decision.message = format!("{}; {advice}", decision.message);
+
+    fn refused_writes(&self) -> Option<Finding> {
+        const MAKE_ROOM: &str =
+            "raise storage.size, or shorten the retention, which deletes the oldest records";
+        let disk = self.operations.disk.as_ref();
+        let cluster = self.arguments();
+        let restart = format!("run: kubectl rivven restart {cluster} --now");
+        let seen = match disk.and_then(GuardedDisk::refusal) {
+            Some(refusal) => format!("{refusal}; its proxy refuses new records, and reads go on"),
+            None => format!(
+                "broker 0 refused a write: {}; until it restarts, new records can be lost",
+                self.canary.refusal()?.message
+            ),
+        };
+        let has_failed = disk.is_some_and(|it| it.io_error.is_some());
+        let action = match (has_failed, disk.is_some_and(|it| it.is_full)) {
+            _ if self.observed.paused => {
+                format!("reconciliation is paused, so first run: kubectl rivven resume {cluster}")
+            }
+            (true, _) if recovery::is_replacement(self.observed, self.canary) => {
+                format!("a new pod has not helped, so fix or expand the disk, and then {restart}")
+            }
+            (true, true) => {
+                format!(
+                    "the disk is full, and the pod is replaced once there is space: {MAKE_ROOM}"
+                )
+            }
+            (true, false) => "the operator replaces the pod, which checks the volume".to_owned(),
+            (false, true) => format!("writes resume once there is space: {MAKE_ROOM}"),
+            (false, false) => format!("raise storage.size if the disk is full, or {restart}"),
+        };
+        Some(Finding::new(Reason::WritesRefused, seen).with_action(action))
     }
-    decision
-}
 
-/// Reports a failed node instead of its symptoms, such as a pod that is not ready or not scheduled.
-pub fn report_node(
-    mut decision: Decision<Step>,
-    observed: &Observation,
-    rebuild: &Rebuild,
-) -> Decision<Step> {
-    if let Some(why) = &rebuild.unreadable_node {
-        decision.message = format!(
-            "{}; its node or volume cannot be read: {why}",
-            decision.message
-        );
-        return decision.look_again_in(retry::PREREQUISITE);
+    fn stopped_and_paused(&self) -> Option<Finding> {
+        let observed = self.observed;
+        let is_stopped = match &observed.stateful_set {
+            Some(set) => set.replicas == 0,
+            None => observed.has_served() && observed.brokers.iter().all(|it| it.pod.is_none()),
+        };
+        (observed.paused && is_stopped).then(|| {
+            let seen = "no broker runs, and none starts while reconciliation is paused";
+            Finding::new(Reason::Paused, seen)
+                .with_action(format!("run: kubectl rivven resume {}", self.arguments()))
+        })
     }
-    let Some(node) = &rebuild.failed_node else {
-        return decision;
-    };
-    let decision = decision.look_again_in(retry::NODE);
-    if decision.reason == Reason::VolumeClaimDeleted || lost_node::plan(observed, rebuild).is_some()
-    {
-        return decision;
-    }
-    degraded(decision, observed, lost_node::describe(node))
-}
 
-/// Reports why the Job of a restore or rebuild has no pod. No watch reports that.
-pub fn report_restore_pod(
-    decision: Decision<Step>,
-    observed: &Observation,
-    missing: Option<&MissingPod>,
-) -> Decision<Step> {
-    match missing {
-        None => decision,
-        Some(MissingPod::Refused { why }) => {
-            let message = format!("the pod that restores the volume cannot be created: {why}");
-            let decision = decision.look_again_in(retry::PREREQUISITE);
-            degraded(decision, observed, Cause::new(Reason::PodRefused, message))
-        }
-        Some(_) => decision.look_again_in(retry::PREREQUISITE),
-    }
-}
-
-fn records_gone(canary: &Canary, cluster: &str) -> Option<Cause> {
-    let lost_at = canary
-        .probe
-        .as_ref()
-        .and(canary.state().lost_at)?
-        .format("%Y-%m-%d %H:%M UTC");
-    let message = format!(
-        "the records are gone: broker 0 started without them at {lost_at}; {}; to confirm the loss and continue: kubectl annotate rivvencluster {cluster} rivven.io/canary-",
-        how_to_restore(canary)
-    );
-    Some(Cause::new(Reason::RecordsGone, message))
-}
-
-fn how_to_restore(canary: &Canary) -> String {
-    let Some((backup, point)) = &canary.restore_point else {
-        return "no RivvenBackup reports a restore point from before the loss".to_owned();
-    };
-    format!(
-        "to restore the newest restore point from before the loss: kubectl rivven restore {backup} -n {} --point {point} (with --rename OLD=NEW for topics that have new records)",
-        canary.namespace
-    )
-}
-
-fn writes_refused(
-    decision: &Decision<Step>,
-    observed: &Observation,
-    disk: Option<&GuardedDisk>,
-    canary: &Canary,
-    cluster: &str,
-) -> Option<Cause> {
-    let WriteRefusal { fault, advice } = write_refusal(observed, disk, canary, cluster)?;
-    // Also report a second problem, such as a volume that cannot grow or a refused eviction.
-    let also = match decision.reason {
-        Reason::AsWanted | Reason::Paused => String::new(),
-        _ => format!("{}; ", decision.message),
-    };
-    let message = format!("{fault}; {also}{advice}");
-    Some(Cause::new(Reason::WritesRefused, message))
-}
-
-struct WriteRefusal {
-    fault: String,
-    advice: String,
-}
-
-fn write_refusal(
-    observed: &Observation,
-    disk: Option<&GuardedDisk>,
-    canary: &Canary,
-    cluster: &str,
-) -> Option<WriteRefusal> {
-    const MAKE_ROOM: &str =
-        "raise storage.size, or shorten the retention, which deletes the oldest records";
-    let restart = format!("run: kubectl rivven restart {cluster} --now");
-    let fault = match disk.and_then(GuardedDisk::refusal) {
-        Some(refusal) => format!("{refusal}; its proxy refuses new records, and reads go on"),
-        None => format!(
-            "broker 0 refused a write: {}; until it restarts, new records can be lost",
-            canary.refusal()?.message
-        ),
-    };
-    let has_failed = disk.is_some_and(|it| it.io_error.is_some());
-    let advice = match (has_failed, disk.is_some_and(|it| it.is_full)) {
-        _ if observed.paused => {
-            format!("reconciliation is paused, so first run: kubectl rivven resume {cluster}")
-        }
-        (true, _) if recovery::is_replacement(observed, canary) => {
-            format!("a new pod has not helped, so fix or expand the disk, and then {restart}")
-        }
-        (true, true) => {
-            format!("the disk is full, and the pod is replaced once there is space: {MAKE_ROOM}")
-        }
-        (true, false) => "the operator replaces the pod, which checks the volume".to_owned(),
-        (false, true) => format!("writes resume once there is space: {MAKE_ROOM}"),
-        (false, false) => format!("raise storage.size if the disk is full, or {restart}"),
-    };
-    Some(WriteRefusal { fault, advice })
-}
-
-fn stopped_and_paused(observed: &Observation, cluster: &str) -> Option<Cause> {
-    let is_stopped = match &observed.stateful_set {
-        Some(set) => set.replicas == 0,
-        None => observed.has_served() && observed.brokers.iter().all(|broker| broker.pod.is_none()),
-    };
-    let message = format!(
-        "no broker runs, and none starts while reconciliation is paused; run: kubectl rivven resume {cluster}"
-    );
-    (observed.paused && is_stopped).then(|| Cause::new(Reason::Paused, message))
-}
-
-fn advice(
-    decision: &Decision<Step>,
-    observed: &Observation,
-    canary: &Canary,
-    cluster: &str,
-) -> Option<String> {
-    Some(match decision.reason {
-        Reason::MembershipLost => format!(
-            "to confirm the loss and form an empty cluster: kubectl annotate rivvencluster {cluster} rivven.io/formed-; {}",
-            how_to_restore(canary)
-        ),
-        Reason::VolumeLost if !observed.paused => {
-            format!("to rebuild it now: kubectl rivven rebuild {cluster}")
-        }
-        Reason::PodCannotStart => format!(
-            "see: kubectl describe pods -n {} -l rivven.io/cluster={}",
-            canary.namespace, canary.name
-        ),
-        Reason::ImagePullFailed if observed.restore.is_none() => {
-            "correct version, image or imagePullSecrets".to_owned()
-        }
-        Reason::OutsideMaintenanceWindow => {
-            format!("to continue now: kubectl rivven restart {cluster} --now")
-        }
-        _ => return None,
-    })
-}
-
-pub fn degraded(decided: Decision<Step>, observed: &Observation, cause: Cause) -> Decision<Step> {
-    let mut decision = decision_for_phase(observed, Phase::Degraded, cause.clone());
-    for condition in decided.conditions {
-        if decision.condition(condition.kind).is_none() {
-            decision.conditions.push(condition);
+    fn canary_error(&self) -> Option<&str> {
+        match &self.canary.probe.as_ref()?.topic {
+            Topic::Unknown { why } => Some(why),
+            _ => None,
         }
     }
-    decision.blocked_by = [vec![cause.into()], decided.blocked_by].concat();
-    decision.plan = decided.plan;
-    decision.requeue = decision.requeue.or(decided.requeue);
-    progressing(decision.with_steps(decided.steps))
+
+    fn silent_broker(&self) -> Option<Finding> {
+        let why = self
+            .canary_error()
+            .filter(|_| self.canary.recorded.created)?;
+        let seen =
+            format!("broker 0 does not answer requests for the operator's canary topic: {why}");
+        Some(Finding::new(Reason::BrokerSilent, seen))
+    }
+
+    fn unreadable_node(&self) -> Option<Finding> {
+        let why = self.operations.rebuild.unreadable_node.as_ref()?;
+        Some(Finding::note(
+            Reason::Unreadable,
+            format!("its node or volume cannot be read: {why}"),
+        ))
+    }
+
+    /// A failed node is reported instead of its symptoms, unless its volume is already being given up.
+    fn failed_node(&self) -> Option<Finding> {
+        let rebuild = &self.operations.rebuild;
+        let node = rebuild.failed_node.as_ref()?;
+        let is_news =
+            rebuild.unreadable_node.is_none() && lost_node::plan(self.observed, rebuild).is_none();
+        is_news.then(|| lost_node::describe(node).into())
+    }
+
+    fn refused_restore_pod(&self) -> Option<Finding> {
+        let Some(MissingPod::Refused { why }) = &self.operations.missing_restore_pod else {
+            return None;
+        };
+        let seen = format!("the pod that restores the volume cannot be created: {why}");
+        Some(Finding::new(Reason::PodRefused, seen))
+    }
 }

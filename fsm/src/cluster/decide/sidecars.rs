@@ -1,84 +1,82 @@
 //! Reports on what a broker's sidecars handle: the write-ahead log and the certificate.
 
+use std::time::Duration;
+
 use chrono::{DateTime, TimeDelta, Utc};
 
-use super::outages::degraded;
-use crate::certificate::Validity;
+use super::conditions::unusable_certificate;
 use crate::cluster::facts::diagnosis::pod_fault;
 use crate::cluster::facts::{Container, Observation, Operations, Trimmer};
 use crate::cluster::retry;
-use crate::cluster::step::Step;
-use crate::decision::{ConditionStatus, ConditionType, Decision};
 use crate::phase::Phase;
-use crate::reason::Reason;
-use crate::warning::{Warning, mention};
+use crate::status::{ConditionType, Finding, Reason};
 
 /// How long a sidecar may take to start if there is no error, for example during an image pull.
 const STARTS_WITHIN: TimeDelta = TimeDelta::minutes(2);
 
-pub fn report(
-    mut decision: Decision<Step>,
-    observed: &Observation,
-    operations: &Operations,
-    now: DateTime<Utc>,
-) -> Decision<Step> {
-    if let Some(validity) = &operations.certificate {
-        decision = certificate(decision, observed, validity, now);
-    }
-    match &operations.trimmer {
-        Some(state) if observed.is_available(0) => trimmer(decision, state, now),
-        _ => decision,
-    }
+pub struct Sidecars<'a> {
+    pub observed: &'a Observation,
+    pub operations: &'a Operations,
+    pub now: DateTime<Utc>,
 }
 
-fn trimmer(decision: Decision<Step>, state: &Trimmer, now: DateTime<Utc>) -> Decision<Step> {
-    let why = match state {
-        Trimmer::Omitted(why) => why.clone(),
-        Trimmer::Container(pod) if pod.container == Container::Running => return decision,
-        Trimmer::Container(pod) => match pod_fault(pod, None, now) {
-            Some((_, why)) => format!("container wal-trimmer: {why}"),
-            None if now - pod.created < STARTS_WITHIN => {
-                return decision.look_again_in(retry::PREREQUISITE);
-            }
-            None => "container wal-trimmer has not started".to_owned(),
-        },
-    };
-    let summary = "its write-ahead log grows, and it may not start after a kill; see the condition WalTrimmed";
-    Warning::WAL_NOT_TRIMMED.report_as_reason(decision, summary, &[why])
-}
+impl Sidecars<'_> {
+    /// `phase` and `reason` are what the planners report.
+    pub fn findings(&self, phase: Phase, reason: Reason) -> impl Iterator<Item = Finding> + use<> {
+        self.certificate(phase, reason)
+            .into_iter()
+            .chain(self.untrimmed_log())
+    }
 
-fn certificate(
-    mut decision: Decision<Step>,
-    observed: &Observation,
-    validity: &Validity,
-    now: DateTime<Utc>,
-) -> Decision<Step> {
-    // A rejected new certificate takes priority over the current one's dates, until the current one
-    // expires.
-    let is_refused = decision
-        .condition(ConditionType::CertificateValid)
-        .is_some_and(|valid| {
-            valid.status == ConditionStatus::False && valid.reason != Reason::CertificateEnding
-        });
-    if is_refused && !validity.has_expired(now) {
-        return decision;
+    /// No watch reports that a certificate expires, or that a start takes too long.
+    pub fn look_again(&self) -> Option<Duration> {
+        let certificate = self.operations.certificate.as_ref();
+        let expiry = certificate.and_then(|it| it.look_again(self.now));
+        let is_starting = self.stopped_trimmer().is_some() && self.untrimmed_log().is_none();
+        expiry
+            .into_iter()
+            .chain(is_starting.then_some(retry::PREREQUISITE))
+            .min()
     }
-    decision = validity.report(decision, now);
-    let Some(mut cause) = validity.cause(now) else {
-        return decision;
-    };
-    let is_hidden = decision.phase == Phase::Ready
-        || matches!(
-            decision.reason,
-            Reason::BrokerSilent | Reason::PartitionsUnknown | Reason::OutsideMaintenanceWindow
-        );
-    if validity.has_expired(now) && is_hidden {
-        cause.message = format!("new clients cannot connect, because {}", cause.message);
-        return degraded(decision, observed, cause);
+
+    /// Returns the trimmer if it does not run beside an available broker.
+    fn stopped_trimmer(&self) -> Option<&Trimmer> {
+        match self.operations.trimmer.as_ref()? {
+            Trimmer::Container(pod) if pod.container == Container::Running => None,
+            trimmer => self.observed.is_available(0).then_some(trimmer),
+        }
     }
-    if decision.reason == Reason::AsWanted && cause.reason != Reason::CertificateEnding {
-        mention(&mut decision, &cause.message);
-        decision.reason = cause.reason;
+
+    fn untrimmed_log(&self) -> Option<Finding> {
+        let why = match self.stopped_trimmer()? {
+            Trimmer::Omitted(why) => why.clone(),
+            Trimmer::Container(pod) => match pod_fault(pod, None, self.now) {
+                Some((_, why)) => format!("container wal-trimmer: {why}"),
+                None if self.now - pod.created < STARTS_WITHIN => return None,
+                None => "container wal-trimmer has not started".to_owned(),
+            },
+        };
+        let summary = "the broker's write-ahead log grows, and it may not start after a kill";
+        Some(Finding::warning(Reason::WalNotTrimmed, [why])?.with_summary(summary))
     }
-    decision
+
+    fn certificate(&self, phase: Phase, reason: Reason) -> Option<Finding> {
+        let validity = self.operations.certificate.as_ref()?;
+        let cause = validity.cause(self.now)?;
+        let has_expired = validity.has_expired(self.now);
+        // A rejected new certificate takes priority over the current one's dates, until that expires.
+        if !has_expired && unusable_certificate(self.observed).is_some() {
+            return None;
+        }
+        let would_be_hidden = phase == Phase::Ready
+            || matches!(
+                reason,
+                Reason::BrokerSilent | Reason::PartitionsUnknown | Reason::OutsideMaintenanceWindow
+            );
+        if has_expired && would_be_hidden {
+            let seen = format!("new clients cannot connect, because {}", cause.message);
+            return Some(Finding::new(cause.reason, seen).outage());
+        }
+        Some(Finding::from(cause).in_condition(ConditionType::CertificateValid))
+    }
 }

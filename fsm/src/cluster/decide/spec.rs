@@ -6,38 +6,64 @@ use std::time::Duration;
 use chrono::{DateTime, Utc};
 
 use super::availability::Availability;
-use super::conditions::{self, decision_for_phase};
 use super::parts::Plans;
 use super::phases::{self, Situation};
-use crate::cluster::deleted_claims;
-use crate::cluster::facts::{Admission, Broker, Observation};
+use super::{conditions, refusals};
+use crate::cluster::deleted_claims::{records_at_risk, would_lose_records};
+use crate::cluster::facts::{Admission, Broker, Observation, Operations};
 use crate::cluster::plan::{Plan, deletion, objects, restore, rollout, storage};
 use crate::cluster::retry;
 use crate::cluster::step::Step;
 use crate::cluster::version_check;
-use crate::decision::{Blocked, ConditionType, Decision};
-use crate::guard::joined;
-use crate::phase::Phase;
+use crate::decision::Blocked;
+use crate::phase::{Kind, Phase};
 use crate::reason::{Cause, Reason};
+use crate::reconcile::Intent;
+use crate::status::{ConditionType, Finding};
 
-pub fn decide(observed: &Observation, now: DateTime<Utc>) -> Decision<Step> {
-    let decision = match (observed.deletion, &observed.admission) {
-        (Some(deletion), _) => deletion::decide(observed, deletion),
-        (None, Admission::Refused(refusals)) => without_spec(observed, refusals),
-        (None, Admission::Accepted | Admission::Kept(_)) => {
-            let decision = if observed.paused {
-                paused(observed, now)
-            } else {
-                spec_in_force(observed, now)
-            };
-            conditions::of_spec_in_force(decision, observed)
-        }
+pub fn intent(observed: &Observation, operations: &Operations, now: DateTime<Utc>) -> Intent<Step> {
+    let mut intent = match (observed.deletion, &observed.admission) {
+        (Some(deletion), _) => deletion::intent(observed, deletion),
+        (None, Admission::Refused(_)) => without_spec(observed, operations),
+        (None, _) if observed.paused => paused(observed, now),
+        (None, _) => spec_in_force(observed, now),
     };
-    deleted_claims::keep_brokers_running(decision, observed)
+    // Whichever planner asks for it, no broker stops while that would delete its volume.
+    if let Some(risk) = records_at_risk(observed) {
+        let planned = intent.steps.len();
+        intent
+            .steps
+            .retain(|step| !would_lose_records(step, observed));
+        if intent.steps.len() < planned {
+            intent.cause = risk.clone().into();
+            intent.is_progressing = Some(!intent.steps.is_empty());
+        }
+        intent.blocked_by.insert(0, risk.into());
+    }
+    intent
+}
+
+/// Asks for a phase. A cluster with `steps` is progressing, even if it is Degraded.
+pub fn toward(
+    observed: &Observation,
+    phase: Phase,
+    cause: impl Into<Finding>,
+    steps: Vec<Step>,
+) -> Intent<Step> {
+    // The transition table lets a cluster that has served return to Provisioning only through Degraded.
+    let is_allowed = Kind::Cluster.table().allows(observed.recorded, phase);
+    let phase = if phase == Phase::Provisioning && observed.has_served() && !is_allowed {
+        Phase::Degraded
+    } else {
+        phase
+    };
+    Intent::because(phase, cause)
+        .progressing(phase.is_change() || !steps.is_empty())
+        .with_steps(steps)
 }
 
 /// Reconciles the Kubernetes objects, then the brokers, with the spec that is in effect.
-fn spec_in_force(observed: &Observation, now: DateTime<Utc>) -> Decision<Step> {
+fn spec_in_force(observed: &Observation, now: DateTime<Utc>) -> Intent<Step> {
     if !observed.finalizer && observed.stateful_set.is_some() {
         return restore_finalizer(observed, now);
     }
@@ -47,32 +73,35 @@ fn spec_in_force(observed: &Observation, now: DateTime<Utc>) -> Decision<Step> {
     } else {
         objects::apply(vec![Step::AddFinalizer])
     };
-    let decision = match objects {
+    let intent = match objects {
         Plan::Wait { on, .. } => return blocked_by_object(observed, on),
         Plan::Act { steps, because } => apply(observed, now, steps, because),
-        Plan::Done | Plan::NeedsPerson(_) => {
-            conditions::progressing(brokers(observed, now, None, true))
-        }
+        Plan::Done | Plan::NeedsPerson(_) => brokers(observed, now, None, true),
     };
-    if observed.finalizer {
-        with_quiet_updates(decision, observed)
-    } else {
-        decision.look_again_in(Duration::ZERO)
+    if !observed.finalizer {
+        return intent.look_again_in(Duration::ZERO);
     }
+    // Stale objects are updated first, without a change of phase.
+    let updates = objects::quiet_updates(observed);
+    if updates.is_empty() {
+        return intent;
+    }
+    intent
+        .postponed()
+        .with_steps(updates)
+        .look_again_in(retry::BROKERS)
 }
 
 /// Adds the finalizer again after a replace of the resource dropped it. The cluster is unchanged, so its
 /// phase stays, but no other step runs until the finalizer is back.
-fn restore_finalizer(observed: &Observation, now: DateTime<Utc>) -> Decision<Step> {
-    let mut decision = spec_in_force(
-        &Observation {
-            finalizer: true,
-            ..observed.clone()
-        },
-        now,
-    );
-    decision.steps = vec![Step::AddFinalizer];
-    decision.look_again_in(Duration::ZERO)
+fn restore_finalizer(observed: &Observation, now: DateTime<Utc>) -> Intent<Step> {
+    let restored = Observation {
+        finalizer: true,
+        ..observed.clone()
+    };
+    spec_in_force(&restored, now)
+        .postponed()
+        .acting([Step::AddFinalizer])
 }
 
 /// Writes objects. Brokers change in the same reconcile only if they need none of these objects.
@@ -81,23 +110,20 @@ fn apply(
     now: DateTime<Utc>,
     steps: Vec<Step>,
     because: Cause,
-) -> Decision<Step> {
-    let decision = if objects::leave_brokers_alone(observed, &steps) {
-        brokers(observed, now, Some(because), true)
-    } else if objects::is_stateful_set_replaced(observed) {
+) -> Intent<Step> {
+    let may_act = objects::leave_brokers_alone(observed, &steps);
+    if !may_act && objects::is_stateful_set_replaced(observed) {
         let message = "the StatefulSet is being recreated with the new volume size";
-        decision_for_phase(
-            observed,
-            Phase::Scaling,
-            Cause::new(Reason::ReplacingStatefulSet, message),
-        )
-    } else if observed.stateful_set.is_none() {
+        let cause = Cause::new(Reason::ReplacingStatefulSet, message);
+        return toward(observed, Phase::Scaling, cause, steps);
+    }
+    if !may_act && observed.stateful_set.is_none() {
         // Provisioning applies even to a cluster that has served, because all brokers must start again.
-        decision_for_phase(observed, Phase::Provisioning, because)
-    } else {
-        brokers(observed, now, Some(because), false)
-    };
-    conditions::progressing(decision.with_steps(steps))
+        return toward(observed, Phase::Provisioning, because, steps);
+    }
+    brokers(observed, now, Some(because), may_act)
+        .with_steps(steps)
+        .progressing(true)
 }
 
 /// Decides the status of the brokers, and their steps if `may_act`. `objects` is the reason why objects
@@ -107,7 +133,7 @@ fn brokers(
     now: DateTime<Utc>,
     objects: Option<Cause>,
     may_act: bool,
-) -> Decision<Step> {
+) -> Intent<Step> {
     let plans = Plans::of(observed, now);
     let availability = Availability::of(observed, &plans, now);
     let (phase, cause) = phases::phase(&Situation {
@@ -125,28 +151,15 @@ fn brokers(
         .iter()
         .any(Step::takes_effect_at_once)
         .then_some(Duration::ZERO);
-    let deadline = rollout::time_to_deadline(observed);
-    let look_again = [
-        plans.look_again(),
-        availability.look_again,
-        at_once,
-        deadline,
-    ]
-    .into_iter()
-    .flatten();
-
-    let decision = decision_for_phase(observed, phase, cause).with_steps(steps);
-    let mut decision = look_again.fold(
-        conditions::downtime_expected(decision, observed),
-        Decision::look_again_in,
-    );
-
-    decision.blocked_by = plans.blocked_by();
-    decision.blocked_by.extend(availability.unavailable);
-    decision
-        .blocked_by
-        .extend(observed.brokers.iter().filter_map(awaited_address));
-    decision
+    toward(observed, phase, cause, steps)
+        .with_findings(conditions::downtime_expected(observed))
+        .blocked_by(plans.blocked_by())
+        .blocked_by(availability.unavailable)
+        .blocked_by(observed.brokers.iter().filter_map(awaited_address))
+        .look_again_in(plans.look_again())
+        .look_again_in(availability.look_again)
+        .look_again_in(at_once)
+        .look_again_in(rollout::time_to_deadline(observed))
 }
 
 fn steps(observed: &Observation, plans: &Plans) -> Vec<Step> {
@@ -175,21 +188,22 @@ fn awaited_address(broker: &Broker) -> Option<Blocked> {
     })
 }
 
-/// The decision for a cluster that has never had a valid spec. None of its brokers' objects is created.
-fn without_spec(observed: &Observation, refusals: &[Cause]) -> Decision<Step> {
-    let all = joined(refusals).unwrap_or_else(|| Cause::new(Reason::InvalidSpec, ""));
-    let mut decision = decision_for_phase(observed, Phase::waiting(observed.recorded), all)
-        .with_steps(version_check::step(observed));
-    if refusals.iter().any(|it| it.reason == Reason::CheckingImage) {
-        decision = decision.look_again_in(retry::BROKERS);
-    }
-    conditions::spec_accepted(decision, refusals)
+/// A cluster has never had a valid spec, so none of its brokers' objects is created.
+fn without_spec(observed: &Observation, operations: &Operations) -> Intent<Step> {
+    let refusal = refusals::of_spec(observed, operations);
+    let refusal = refusal.unwrap_or_else(|| Finding::new(Reason::InvalidSpec, ""));
+    let mut causes = observed.admission.refusals().iter();
+    let is_checking = causes.any(|it| it.reason == Reason::CheckingImage);
+    Intent::because(Phase::waiting(observed.recorded), refusal)
+        .progressing(false)
+        .with_steps(version_check::step(observed))
+        .look_again_in(is_checking.then_some(retry::BROKERS))
 }
 
 /// A paused cluster gets no steps, but its status still reports the observed state.
-fn paused(observed: &Observation, now: DateTime<Utc>) -> Decision<Step> {
+fn paused(observed: &Observation, now: DateTime<Utc>) -> Intent<Step> {
     const PAUSED: &str = "reconciliation is paused";
-    let decision = if observed.stateful_set.is_some() {
+    let intent = if observed.stateful_set.is_some() {
         let objects = match objects::plan(observed) {
             Plan::Act { steps, .. } => {
                 let message = format!("{PAUSED}; not applied: {}", objects::names(&steps));
@@ -199,34 +213,41 @@ fn paused(observed: &Observation, now: DateTime<Utc>) -> Decision<Step> {
         };
         brokers(observed, now, objects, false)
     } else {
-        decision_for_phase(
-            observed,
-            Phase::waiting(observed.recorded),
-            Cause::new(Reason::Paused, PAUSED),
-        )
+        Intent::new(Phase::waiting(observed.recorded), Reason::Paused, PAUSED)
     };
-    decision.with_condition(ConditionType::Progressing, false, Reason::Paused, PAUSED)
+    intent.with_findings([Finding::state(
+        ConditionType::Progressing,
+        false,
+        Reason::Paused,
+        PAUSED,
+    )])
 }
 
 /// One blocked object stops all writes, so no cluster is half created. Running brokers keep running.
-fn blocked_by_object(observed: &Observation, on: Vec<Blocked>) -> Decision<Step> {
+fn blocked_by_object(observed: &Observation, on: Vec<Blocked>) -> Intent<Step> {
     let cause = on
         .first()
         .map_or_else(|| Cause::new(Reason::Unreadable, ""), Blocked::cause);
     let reason = cause.reason;
-    let mut decision = decision_for_phase(observed, phase_while_blocked(observed, reason), cause);
-    decision.blocked_by = on;
-    match reason {
+    let poll = match reason {
         // A pod may have outlived its StatefulSet, and no watch reports its broker's responses.
         Reason::Restoring if observed.brokers.iter().any(|broker| broker.pod.is_some()) => {
-            decision.look_again_in(retry::PREREQUISITE)
+            Some(retry::PREREQUISITE)
         }
         // Watches report the end of a deletion or a restore.
-        Reason::WaitingForDeletion | Reason::Restoring => decision,
-        Reason::CertificateNotIssued => decision.look_again_in(retry::CERTIFICATE_ISSUED),
+        Reason::WaitingForDeletion | Reason::Restoring => None,
+        Reason::CertificateNotIssued => Some(retry::CERTIFICATE_ISSUED),
         // No watch reports an object that is not ours, or one that could not be read.
-        _ => decision.look_again_in(retry::PREREQUISITE),
-    }
+        _ => Some(retry::PREREQUISITE),
+    };
+    toward(
+        observed,
+        phase_while_blocked(observed, reason),
+        cause,
+        Vec::new(),
+    )
+    .blocked_by(on)
+    .look_again_in(poll)
 }
 
 fn phase_while_blocked(observed: &Observation, reason: Reason) -> Phase {
@@ -241,14 +262,4 @@ fn phase_while_blocked(observed: &Observation, reason: Reason) -> Phase {
         Phase::Pending if observed.stateful_set.is_some() => Phase::Provisioning,
         waiting => waiting,
     }
-}
-
-/// Updates stale objects first, without a change of phase. The other steps follow at the next reconcile.
-fn with_quiet_updates(mut decision: Decision<Step>, observed: &Observation) -> Decision<Step> {
-    let updates = objects::quiet_updates(observed);
-    if updates.is_empty() {
-        return decision;
-    }
-    decision.steps = updates;
-    decision.look_again_in(retry::BROKERS)
 }

@@ -6,6 +6,7 @@ use super::disk::{GuardedDisk, Provisioning};
 use super::rebuild::Rebuild;
 use crate::certificate::Validity;
 use crate::facts::pod::{MissingPod, Pod};
+use crate::status::Finding;
 
 /// The state of operations such as a stop, a rebuild or a pod resize. By default none is active.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -32,6 +33,10 @@ pub struct Operations {
     pub is_access_pending: bool,
     /// Logins were turned off, and nobody has confirmed that with this command.
     pub logins_ended: Option<String>,
+    /// The id that this command names.
+    pub logins_ended_id: Option<String>,
+    /// What the guards of the spec have refused. The admission has only the nearest released reason of each.
+    pub refusals: Vec<Finding>,
     /// Set while the Job that restores the volume has no pod.
     pub missing_restore_pod: Option<MissingPod>,
     /// `None`: the broker's pod has no proxy that guards its disk. Without a pod, the template counts.

@@ -6,8 +6,8 @@ use crate::cluster::facts::Observation;
 use crate::cluster::retry;
 use crate::cluster::step::Step;
 use crate::decision::Blocked;
-use crate::guard::{Guard, refusals};
 use crate::reason::{Cause, Reason};
+use crate::reconcile::{Guard, causes};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Plan {
@@ -54,8 +54,11 @@ impl Plan {
     }
 
     /// Returns a plan that waits if any guard refuses. `None`: all guards pass.
-    pub fn blocked_by(guards: &[Guard<Observation>], observed: &Observation) -> Option<Self> {
-        let on: Vec<Blocked> = refusals(guards, observed)
+    pub(crate) fn refused_by(
+        guards: &[Guard<Observation>],
+        observed: &Observation,
+    ) -> Option<Self> {
+        let on: Vec<Blocked> = causes(guards, observed)
             .into_iter()
             .map(Blocked::from)
             .collect();

@@ -10,9 +10,11 @@ use crate::cluster::facts::{
 };
 use crate::cluster::retry;
 use crate::cluster::step::Step;
-use crate::decision::{Blocked, ConditionType, Decision};
-use crate::phase::{Kind, Phase};
-use crate::reason::Reason;
+use crate::phase::Phase;
+use crate::reconcile::Intent;
+use crate::status::{Finding, Reason};
+
+pub use crate::compat::kinds::cluster_deletion::*;
 
 struct Stage {
     message: String,
@@ -58,46 +60,28 @@ const STAGES: [fn(&Observation, Deletion) -> Option<Stage>; 7] = [
     wait_for_volumes,
 ];
 
-pub fn decide(observed: &Observation, deletion: Deletion) -> Decision<Step> {
+pub(crate) fn intent(observed: &Observation, deletion: Deletion) -> Intent<Step> {
     let stage = STAGES.iter().find_map(|stage| stage(observed, deletion));
     let stage = stage.unwrap_or_else(|| remove_finalizer(observed, deletion));
-    let mut decision = record(observed, &stage.message);
-    decision
-        .blocked_by
-        .extend(stage.waits_for.map(|what| Blocked {
-            reason: Reason::WaitingForDeletion,
-            on: None,
-            message: format!("{what} is still being deleted"),
-        }));
-    let decision = stage
-        .look_again
-        .into_iter()
-        .fold(decision, Decision::look_again_in);
-    decision
+    let awaited = stage.waits_for.map(|what| {
+        Finding::new(
+            Reason::WaitingForDeletion,
+            format!("{what} is still being deleted"),
+        )
+    });
+    let dependents = (!observed.dependents.is_empty()).then(|| {
+        Finding::note(
+            Reason::Deleting,
+            format!("still referenced by: {}", observed.dependents.join(", ")),
+        )
+    });
+    Intent::new(Phase::Terminating, Reason::Deleting, stage.message)
+        .progressing(true)
+        .with_findings(dependents)
+        .blocked_by(awaited)
         .with_steps(keep_volumes(observed, deletion))
         .with_steps(stage.steps)
-}
-
-fn record(observed: &Observation, message: &str) -> Decision<Step> {
-    let reported = match observed.dependents.as_slice() {
-        [] => String::new(),
-        dependents => format!("; still referenced by: {}", dependents.join(", ")),
-    };
-    let (phase, reason) = (Phase::Terminating, Reason::Deleting);
-    Decision::toward(
-        Kind::Cluster,
-        observed.recorded,
-        phase,
-        reason,
-        format!("{message}{reported}"),
-    )
-    .with_condition(
-        ConditionType::Ready,
-        false,
-        reason,
-        "the cluster is being deleted",
-    )
-    .with_condition(ConditionType::Progressing, true, reason, message)
+        .look_again_in(stage.look_again)
 }
 
 fn leave_without_finalizer(observed: &Observation, _: Deletion) -> Option<Stage> {

@@ -9,46 +9,48 @@ use crate::cluster::facts::members::{leader, voters};
 use crate::cluster::facts::{Broker, Observation};
 use crate::cluster::plan::answer::Plan;
 use crate::cluster::step::Step;
-use crate::guard::{Guard, refusals};
 use crate::reason::{Cause, Reason};
+use crate::reconcile::{Guard, causes};
+use crate::status;
 
 #[doc(hidden)]
 pub use crate::cluster::facts::Membership;
+pub use crate::compat::guards::formation::*;
 
 /// The broker that is bootstrapped. Duplicate requests, from two operators or after a lost reply, must
 /// reach the same broker, which then refuses the second.
 pub const FOUNDER: u32 = 0;
 
 /// The guards on the bootstrap.
-pub const GUARDS: &[Guard<Observation>] = &[
+pub const GUARD_TABLE: &[Guard<Observation>] = &[
     Guard {
-        reason: Reason::StaleVolume,
+        reason: status::Reason::StaleVolume,
         refuses: foreign_members,
     },
     Guard {
-        reason: Reason::BrokersStarting,
+        reason: status::Reason::BrokersStarting,
         refuses: not_all_answer,
     },
     Guard {
-        reason: Reason::Forming,
+        reason: status::Reason::Forming,
         refuses: already_bootstrapped,
     },
     Guard {
-        reason: Reason::MembershipLost,
+        reason: status::Reason::MembershipLost,
         refuses: formed_before,
     },
 ];
 
 pub fn plan(observed: &Observation) -> Plan {
-    plan_with(GUARDS, observed)
+    plan_by(GUARD_TABLE, observed)
 }
 
-/// Like [`plan`], with the given guards. Tests remove each guard and expect a different result.
-pub fn plan_with(guards: &[Guard<Observation>], observed: &Observation) -> Plan {
+/// Like [`plan`], with the given guards.
+pub(crate) fn plan_by(guards: &[Guard<Observation>], observed: &Observation) -> Plan {
     if !observed.capabilities.clustering {
         return Plan::Done;
     }
-    let refusals = refusals(guards, observed);
+    let refusals = causes(guards, observed);
     match voters(observed) {
         Some(voters) if observed.formed => keep_formed(observed, voters, refusals),
         _ => form(observed, refusals),

@@ -3,14 +3,17 @@
 use std::time::Duration;
 
 use rivven_fsm::access::Confirmation;
-use rivven_fsm::backup::guards::GUARDS;
+use rivven_fsm::backup::guards::GUARD_TABLE;
 use rivven_fsm::backup::{Findings, Input, Object, Observation, RequestedSpec, Step};
 use rivven_fsm::cluster::Presence;
-use rivven_fsm::{Decision, Kind, Phase, Subject};
+use rivven_fsm::reconcile::{CommonStep, Decision};
+use rivven_fsm::status::Finding;
+use rivven_fsm::{Kind, Phase, Subject};
 
 use super::catalog::Property::{
     HonestStatus, LoginFirst, OnlyOwnObjects, PodsCanStart, ResultsAreRecorded, RunsOnce, ValidSpec,
 };
+use super::jobs;
 use super::run::Checks;
 use super::world::{Event, SETTLE, Script, World};
 use crate::common::backups::{a_backup, saved};
@@ -52,6 +55,8 @@ impl World for Backup {
         "a Secret is deleted" => w.seen.prerequisites = secret(Some(false)),
         "the object is deleted" => w.seen.deletion = true,
         "the attempt fails" => w.seen.failed = w.seen.running.take(),
+        "a sidecar holds a Job of kind {n}" => jobs::hold(&mut w.findings.job.jobs, n),
+        "the broker reuses offsets" => w.findings.follower.get_or_insert_default().diverged = Some(text()),
         "the proxy lacks the login" => w.findings.job.login = Confirmation::Pending,
         "the policy becomes too large" => w.findings.job.login = Confirmation::LeftOut,
         "the cluster is stopped" => w.seen.cluster = stopped(),
@@ -100,21 +105,24 @@ impl World for Backup {
             .iter()
             .map(|it| (*it, self.objects[*it as usize].clone()))
             .collect();
-        let decision = Input::new(subject, seen, &self.findings).decide();
-        checks.guards("spec", GUARDS, seen);
-        checks.refusing("login", decision.blocked_by.last().map(|it| it.reason));
+        let decision = Input::new(subject, seen, &self.findings).decision();
+        checks.guards("spec", GUARD_TABLE, seen);
+        checks.refusing(
+            "login",
+            decision.status().blocked_by().last().map(Finding::reason),
+        );
         checks.require(
             ResultsAreRecorded,
             seen.unnoted.is_none()
                 || seen.deletion
-                || matches!(decision.steps[..], [Step::Note(_), ..]),
+                || matches!(decision.own_steps().next(), Some(Step::Note(_))),
         );
         let found = &self.findings;
         let is_whole =
             found.protected.is_empty() && found.missed.is_none() && found.incomplete.is_none();
         checks.require(
             HonestStatus,
-            decision.phase != Phase::Ready
+            decision.status().phase() != Phase::Ready
                 || (is_whole && seen.last().is_some() && seen.failed.is_none()),
         );
         decision
@@ -147,6 +155,25 @@ impl World for Backup {
                 self.is_due |= *object == Object::Job;
             }
         }
+    }
+
+    fn execute_common(&mut self, step: &CommonStep, checks: &mut Checks) {
+        let is_stored = self.seen.noted.is_some() && self.seen.unnoted.is_none();
+        jobs::end(&mut self.findings.job.jobs, step, is_stored, checks);
+    }
+
+    fn unconfirmed(&self) -> Vec<&'static str> {
+        let lost = self
+            .findings
+            .protected
+            .first()
+            .map(|_| "rivven.io/confirm-loss");
+        let missed = self
+            .findings
+            .missed
+            .as_ref()
+            .map(|_| "rivven.io/confirm-gaps");
+        lost.into_iter().chain(missed).collect()
     }
 
     fn repair(&mut self) {

@@ -4,7 +4,8 @@ use std::any::type_name;
 
 use rivven_fsm::Phase::{self, Degraded, Pending, Provisioning, Ready, Scaling, Upgrading};
 use rivven_fsm::access::Confirmation;
-use rivven_fsm::{Kind, Reason, backup, change, cluster, connect, restore, topic, user};
+use rivven_fsm::status::Reason;
+use rivven_fsm::{Kind, backup, change, cluster, connect, restore, topic, user};
 
 macro_rules! properties {
     ($($name:ident: $text:literal,)+) => {
@@ -24,9 +25,12 @@ macro_rules! properties {
 properties! {
     LegalTransitions: "The phase changes only along the transition table, and is Terminating exactly during a deletion.",
     HonestStatus: "Ready is reported only for an object that works, and a loss is never hidden.",
+    AnyOrder: "The order of the findings does not change the status.",
+    NothingHidden: "No finding hides the condition of another, and no failed step does.",
+    LossesStayVisible: "A loss is in the message, in `status.confirmations` and in a condition of its own, until a person confirms it.",
     OwnPhase: "Without a fault, one change goes from Ready through its own phase back to Ready, and through no other.",
     Convergence: "When the faults end, the object becomes Ready and idle, or its deletion completes.",
-    PauseStopsWrites: "A paused object gets no step.",
+    PauseStopsWrites: "A paused object gets no step. Only a connect still stops workers that are not allowed, and records its packed topics.",
     ValidSpec: "Nothing runs with a spec that is invalid, or that would be carried out only in part.",
     WithinPolicy: "Nothing runs that the installation or the cluster's owner forbids.",
     PodsCanStart: "No pod is created or changed while it is known to lack something.",
@@ -59,7 +63,7 @@ properties! {
     LoginFirst: "No pod or application gets a login before the proxy accepts it.",
     RevokedFirst: "A user is gone only when the proxy has dropped its login.",
     RunsOnce: "No connector runs on two workers, and no finished Job runs again.",
-    ResultsAreRecorded: "The result of a Job is recorded before any other step.",
+    ResultsAreRecorded: "The result of a Job is recorded before any other step of its kind, and before its Job is ended.",
 }
 
 #[derive(Clone, Copy)]

@@ -9,16 +9,19 @@ use rivven_fsm::cluster::image_check::ImageCheck;
 use rivven_fsm::cluster::pod_check::DryRun;
 use rivven_fsm::cluster::rollback::Release;
 use rivven_fsm::cluster::{Admission, Presence};
-use rivven_fsm::connect::guards::GUARDS;
+use rivven_fsm::connect::guards::GUARD_TABLE;
 use rivven_fsm::connect::placement::FIRST_JOB;
 use rivven_fsm::connect::{Findings, Input, Object, Observation, Role, Step, Subscription, Topics};
+use rivven_fsm::reconcile::{AnyStep, CommonStep, Decision};
+use rivven_fsm::status::Finding;
 use rivven_fsm::topic::Cluster;
-use rivven_fsm::{Cause, Decision, Kind, Reason, Subject};
+use rivven_fsm::{Cause, Kind, Reason, Subject};
 
 use super::catalog::Property::{
     CheckedFirst, HonestStatus, LoginFirst, OnlyOwnObjects, PauseStopsWrites, PodsCanStart,
     RunsOnce, ValidSpec, WithinPolicy,
 };
+use super::jobs;
 use super::run::{Checks, Run};
 use super::workers::{Workers, connector, wanted};
 use super::world::{Event, SETTLE, Script, World};
@@ -219,6 +222,8 @@ impl World for Connect {
         },
         "the certificate expires" => w.findings.rollout.certificate.get_or_insert_default().expires = Some(now()),
         "a warning applies" => w.warn(n),
+        "a sidecar holds a Job of kind {n}" => jobs::hold(&mut w.findings.jobs, n),
+        "a source packs its changes" => w.findings.has_unrecorded_packs = true,
         "the proxy lacks the login" => w.findings.login = Confirmation::Pending,
         "the policy becomes too large" => w.findings.login = Confirmation::LeftOut,
         "the broker stops answering" => w.is_silent = true,
@@ -306,20 +311,28 @@ impl World for Connect {
         if self.is_silent {
             seen.topics = Topics::Unknown { why: text() };
         }
-        let decision = Input::new(subject, seen, &self.findings).decide();
-        checks.guards("spec", GUARDS, seen);
-        checks.refusing("login", decision.blocked_by.last().map(|it| it.reason));
+        let decision = Input::new(subject, seen, &self.findings).decision();
+        checks.guards("spec", GUARD_TABLE, seen);
+        checks.refusing(
+            "login",
+            decision.status().blocked_by().last().map(Finding::reason),
+        );
         checks.require(RunsOnce, !self.workers.ran_twice);
         let must_stop = seen.deletion.is_some() || seen.cluster == Cluster::NotAllowed;
         checks.require(
             PauseStopsWrites,
-            !seen.paused || must_stop || decision.steps.is_empty(),
+            !seen.paused
+                || must_stop
+                || matches!(
+                    decision.steps(),
+                    [] | [AnyStep::Common(CommonStep::RecordPacks)]
+                ),
         );
         if seen.cluster == Cluster::NotAllowed && seen.deletion.is_none() {
             let mut stops = seen.workers.iter().filter_map(Step::delete);
             checks.require(
                 WithinPolicy,
-                stops.all(|stop| decision.steps.contains(&stop)),
+                stops.all(|stop| decision.steps().contains(&AnyStep::Own(stop))),
             );
         }
         let runs = |id| {
@@ -336,7 +349,7 @@ impl World for Connect {
             .all(|it| it.completed || runs(&it.id));
         checks.require(
             HonestStatus,
-            decision.phase != Ready || all_run || seen.requested.replicas == 0,
+            decision.status().phase() != Ready || all_run || seen.requested.replicas == 0,
         );
         decision
     }
@@ -372,6 +385,21 @@ impl World for Connect {
             Step::Apply(Object::CheckJob) => self.findings.rollout.job = Some(Presence::Current),
             _ => checks.require(RunsOnce, self.workers.run(step).is_ok()),
         }
+    }
+
+    fn execute_common(&mut self, step: &CommonStep, checks: &mut Checks) {
+        match step {
+            CommonStep::RecordPacks => self.findings.has_unrecorded_packs = false,
+            _ => jobs::end(&mut self.findings.jobs, step, true, checks),
+        }
+    }
+
+    fn unconfirmed(&self) -> Vec<&'static str> {
+        self.findings
+            .undelivered
+            .iter()
+            .map(|_| "rivven.io/undelivered")
+            .collect()
     }
 
     fn repair(&mut self) {

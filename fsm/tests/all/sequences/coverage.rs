@@ -5,7 +5,9 @@ use std::fmt::Write as _;
 use std::io::Write as _;
 
 use rivven_fsm::cluster::plan::{formation, rollout, scaling};
-use rivven_fsm::{Guard, Kind, Phase, Reason, backup, cluster, connect, restore, topic};
+use rivven_fsm::reconcile::Guard;
+use rivven_fsm::status::Reason;
+use rivven_fsm::{Kind, Phase, backup, cluster, connect, restore, topic};
 
 use super::catalog::groups;
 
@@ -62,7 +64,7 @@ fn expected(kind: Kind) -> Vec<Item> {
             .iter()
             .map(|guard| Item::Guard(group.name, guard.0))
     });
-    // No guard names these steps, but they show that rollbacks, resizes and rebuilds happen.
+    // No guard names these steps, but they show that operations such as rollbacks and rebuilds happen.
     let operations: &[&str] = match kind {
         Kind::Cluster => &[
             "HaltRollout",
@@ -72,7 +74,13 @@ fn expected(kind: Kind) -> Vec<Item> {
             "RecordRebuild",
             "ReleaseVolume",
             "RecordCanary",
+            "RecordLosses",
+            "RecordAborted",
+            "LabelClaim",
+            "DeleteJob",
         ],
+        Kind::Connect => &["RecordPacks", "StopAttempt", "SuspendJob"],
+        Kind::Backup | Kind::Restore => &["StopAttempt", "DeleteJob", "SuspendJob"],
         _ => &[],
     };
     let steps = groups(kind)
@@ -99,18 +107,25 @@ fn the_catalog_has_every_listed_guard_and_only_legal_transitions() {
         guards.iter().map(|guard| guard.reason).collect()
     }
     for (kind, name, listed) in [
-        (Kind::Cluster, "spec", reasons(cluster::admission::GUARDS)),
-        (Kind::Cluster, "formation", reasons(formation::GUARDS)),
+        (
+            Kind::Cluster,
+            "spec",
+            reasons(cluster::admission::GUARD_TABLE),
+        ),
+        (Kind::Cluster, "formation", reasons(formation::GUARD_TABLE)),
         (
             Kind::Cluster,
             "restart",
-            rollout::GUARDS.iter().map(|guard| guard.reason).collect(),
+            rollout::GUARD_TABLE
+                .iter()
+                .map(|guard| guard.reason)
+                .collect(),
         ),
-        (Kind::Cluster, "scaling", reasons(scaling::GUARDS)),
-        (Kind::Topic, "spec", reasons(topic::guards::GUARDS)),
-        (Kind::Connect, "spec", reasons(connect::guards::GUARDS)),
-        (Kind::Backup, "spec", reasons(backup::guards::GUARDS)),
-        (Kind::Restore, "spec", reasons(restore::guards::GUARDS)),
+        (Kind::Cluster, "scaling", reasons(scaling::GUARD_TABLE)),
+        (Kind::Topic, "spec", reasons(topic::guards::GUARD_TABLE)),
+        (Kind::Connect, "spec", reasons(connect::guards::GUARD_TABLE)),
+        (Kind::Backup, "spec", reasons(backup::guards::GUARD_TABLE)),
+        (Kind::Restore, "spec", reasons(restore::guards::GUARD_TABLE)),
     ] {
         let group = groups(kind).find(|group| group.name == name).unwrap();
         let described: Vec<_> = group.guards.iter().map(|guard| guard.0).collect();

@@ -1,4 +1,4 @@
-//! Property tests of `Input::decide`, which the operator calls, for all six kinds.
+//! Property tests of `Input::decision`, which the operator calls, for all six kinds.
 //!
 //! Proptest draws events, and the order in which the operator and the other actors react to them. Each
 //! kind has a small [`World`] that carries out the steps and checks the properties in [`catalog`].
@@ -19,11 +19,13 @@ mod catalog;
 pub mod cluster;
 pub mod connect;
 mod coverage;
+mod jobs;
 #[cfg(feature = "guard-switch")]
 mod necessity;
 mod restore;
 pub mod run;
 mod search;
+mod status;
 pub mod topic;
 mod user;
 pub mod workers;

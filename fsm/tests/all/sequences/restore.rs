@@ -2,13 +2,16 @@
 
 use rivven_fsm::access::Confirmation;
 use rivven_fsm::cluster::Presence;
-use rivven_fsm::restore::guards::GUARDS;
+use rivven_fsm::reconcile::{CommonStep, Decision};
+use rivven_fsm::restore::guards::GUARD_TABLE;
 use rivven_fsm::restore::{Findings, Input, Observation, Step};
-use rivven_fsm::{Decision, Kind, Phase, Subject};
+use rivven_fsm::status::Finding;
+use rivven_fsm::{Kind, Phase, Subject};
 
 use super::catalog::Property::{
     HonestStatus, LoginFirst, OnlyOwnObjects, PodsCanStart, ResultsAreRecorded, RunsOnce, ValidSpec,
 };
+use super::jobs;
 use super::run::Checks;
 use super::world::{Event, SETTLE, Script, World};
 use crate::common::pod;
@@ -53,6 +56,7 @@ impl World for Restore {
         "a Secret is deleted" => w.seen.prerequisites = secret(Some(false)),
         "the object is deleted" => w.seen.deletion = true,
         "the attempt fails" => w.seen.failed = w.seen.running.take(),
+        "a sidecar holds a Job of kind {n}" => jobs::hold(&mut w.findings.job.jobs, n),
         "the proxy lacks the login" => w.findings.job.login = Confirmation::Pending,
         "the policy becomes too large" => w.findings.job.login = Confirmation::LeftOut,
         "the cluster is stopped" => w.seen.cluster = stopped(),
@@ -96,20 +100,28 @@ impl World for Restore {
             Some((what, _)) if *what == seen.requested.what => Presence::Current,
             Some(_) => Presence::Surplus { uid: text() },
         });
-        let decision = Input::new(subject, seen, &self.findings).decide();
-        checks.guards("spec", GUARDS, seen);
-        checks.refusing("login", decision.blocked_by.last().map(|it| it.reason));
+        let decision = Input::new(subject, seen, &self.findings).decision();
+        checks.guards("spec", GUARD_TABLE, seen);
+        checks.refusing(
+            "login",
+            decision.status().blocked_by().last().map(Finding::reason),
+        );
         let has_written = seen.unnoted.as_ref().is_some_and(|it| !it.dry_run);
         checks.require(
             ResultsAreRecorded,
-            !has_written || seen.deletion || matches!(decision.steps[..], [Step::Note(_), ..]),
+            !has_written
+                || seen.deletion
+                || matches!(decision.own_steps().next(), Some(Step::Note(_))),
         );
         let is_done = seen
             .noted
             .iter()
             .chain(&seen.unnoted)
             .any(|it| !it.dry_run || seen.requested.what == DRY_RUN);
-        checks.require(HonestStatus, decision.phase != Phase::Ready || is_done);
+        checks.require(
+            HonestStatus,
+            decision.status().phase() != Phase::Ready || is_done,
+        );
         decision
     }
 
@@ -136,6 +148,11 @@ impl World for Restore {
                 self.job = Some((seen.requested.what.clone(), false));
             }
         }
+    }
+
+    fn execute_common(&mut self, step: &CommonStep, checks: &mut Checks) {
+        let is_stored = self.seen.noted.is_some() && self.seen.unnoted.is_none();
+        jobs::end(&mut self.findings.job.jobs, step, is_stored, checks);
     }
 
     fn repair(&mut self) {

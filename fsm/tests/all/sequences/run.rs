@@ -1,10 +1,13 @@
 //! Plays one sequence, and checks the properties that all kinds share.
 
 use chrono::TimeDelta;
-use rivven_fsm::{ConditionType, Decision, Guard, Phase, Reason, StepRules, Subject};
+use rivven_fsm::reconcile::{AnyStep, Decision, Guard, HasRules};
+use rivven_fsm::status::{ConditionType, Reason, Status};
+use rivven_fsm::{Phase, Subject};
 
 use super::catalog::Property::{self, Convergence, HonestStatus, LegalTransitions};
 use super::coverage::{Coverage, Item};
+use super::status;
 use super::world::{Event, SETTLE, World};
 use crate::common::{Random, now};
 
@@ -32,14 +35,19 @@ impl Checks {
     }
 
     /// Notes the guards that refuse. They count as reached if the decision reports them.
-    pub fn refusing(&mut self, group: &'static str, reasons: impl IntoIterator<Item = Reason>) {
+    pub fn refusing(
+        &mut self,
+        group: &'static str,
+        reasons: impl IntoIterator<Item = impl Into<Reason>>,
+    ) {
         self.refusing
-            .extend(reasons.into_iter().map(|reason| (group, reason)));
+            .extend(reasons.into_iter().map(|reason| (group, reason.into())));
     }
 
     /// Notes a guard that has had an effect which no status reports.
-    pub fn reached(&mut self, group: &'static str, reason: Option<Reason>) {
-        self.reached.extend(reason.map(|reason| (group, reason)));
+    pub fn reached(&mut self, group: &'static str, reason: Option<impl Into<Reason>>) {
+        self.reached
+            .extend(reason.map(|reason| (group, reason.into())));
     }
 
     pub fn guards<O>(&mut self, group: &'static str, guards: &[Guard<O>], observed: &O) {
@@ -47,7 +55,7 @@ impl Checks {
             group,
             guards
                 .iter()
-                .filter_map(|guard| Some(guard.check(observed)?.reason)),
+                .filter_map(|guard| Some(guard.check(observed)?.reason())),
         );
     }
 }
@@ -184,7 +192,7 @@ impl<W: World> Run<W> {
             if actor < W::ACTORS.len() {
                 (0..5).for_each(|n| self.turn(Turn::Actor(actor, n)));
             } else if !self.has_ended() {
-                steps.extend(self.reconcile(None).steps);
+                steps.extend(self.reconcile(None).own_steps().cloned());
             }
         }
         steps
@@ -218,10 +226,24 @@ impl<W: World> Run<W> {
         let decision = self
             .world
             .decide(self.recorded, &self.subject, &mut self.checks);
-        self.record(&decision);
+        self.record(&decision, decision.status());
+        status::check_order(&decision, &mut self.checks);
+        status::check_losses(
+            &self.world.unconfirmed(),
+            decision.status(),
+            &mut self.checks,
+        );
         for (group, reason) in self.checks.refusing.drain(..) {
-            if decision.conditions.iter().any(|it| it.reason == reason)
-                || decision.blocked_by.iter().any(|it| it.reason == reason)
+            if decision
+                .status()
+                .conditions()
+                .iter()
+                .any(|it| it.reason == reason)
+                || decision
+                    .status()
+                    .blocked_by()
+                    .iter()
+                    .any(|it| it.reason() == reason)
             {
                 self.coverage.count(Item::Guard(group, reason));
             }
@@ -229,44 +251,49 @@ impl<W: World> Run<W> {
         for (group, reason) in self.checks.reached.drain(..) {
             self.coverage.count(Item::Guard(group, reason));
         }
-        for (index, step) in decision.steps.iter().enumerate() {
+        for (index, step) in decision.steps().iter().enumerate() {
             let failure = failure.filter(|(at, _)| *at == index);
             self.log(|| format!("    step {step:?}"));
             if failure.is_none_or(|(_, takes_effect)| takes_effect) {
-                self.coverage.count(Item::Step(step.label()));
-                self.world.execute(step, &mut self.checks);
+                self.coverage.count(Item::Step(step.rules().name));
+                match step {
+                    AnyStep::Own(step) => self.world.execute(step, &mut self.checks),
+                    AnyStep::Common(step) => self.world.execute_common(step, &mut self.checks),
+                    _ => panic!("{step:?} is unknown"),
+                }
             }
-            if let Some((_, takes_effect)) = failure {
+            if let Some((_, takes_effect)) = failure.filter(|_| !step.rules().blocks_nothing) {
                 let error = if takes_effect {
                     "the reply was lost"
                 } else {
                     "refused"
                 };
-                self.record(&step.failed(&decision, error));
+                self.record(&decision, &decision.status_after_failure(step, error));
                 break;
             }
         }
-        let is_idle = decision.steps.is_empty() && decision.unfinished().is_none();
+        let is_idle = decision.steps().is_empty() && decision.status().is_finished();
         self.idle = if is_idle { self.idle + 1 } else { 0 };
         self.is_gone = self.world.is_deleted() && !self.world.has_finalizer();
         decision
     }
 
-    fn record(&mut self, decision: &Decision<W::Step>) {
-        let (from, to) = (self.recorded.replace(decision.phase), decision.phase);
-        self.log(|| format!("  {to} {}: {}", decision.reason, decision.message));
-        let is_legal = decision.illegal_transition.is_none()
+    fn record(&mut self, decision: &Decision<W::Step>, status: &Status) {
+        status::check_findings(decision.findings(), status, &mut self.checks);
+        let (from, to) = (self.recorded.replace(status.phase()), status.phase());
+        self.log(|| format!("  {to} {}: {}", status.reason(), status.message()));
+        let is_legal = status.illegal_transition().is_none()
             && W::KIND.table().allows(from, to)
             && (to == Phase::Terminating) == self.world.is_deleted();
         self.checks.require(LegalTransitions, is_legal);
-        let ready = decision.condition(ConditionType::Ready);
+        let ready = status.condition(ConditionType::Ready);
         let agrees = ready.is_some_and(|it| to != Phase::Ready || it.status == true.into());
         let names_cluster =
-            decision.reason != Reason::ClusterNotFound || decision.message.contains("default/c");
+            status.reason() != Reason::ClusterNotFound || status.message().contains("default/c");
         self.checks.require(HonestStatus, agrees && names_cluster);
         if from != Some(to) {
             self.coverage.count(Item::Edge(from, to));
-            self.phases.push((to, decision.unfinished().is_none()));
+            self.phases.push((to, status.is_finished()));
         }
     }
 }

@@ -5,11 +5,12 @@ use std::collections::BTreeMap;
 use chrono::{DateTime, Utc};
 use rivven_fsm::Phase::{self, Ready, Scaling, Upgrading};
 use rivven_fsm::access::TopicRules;
-use rivven_fsm::topic::guards::GUARDS;
+use rivven_fsm::reconcile::Decision;
+use rivven_fsm::topic::guards::GUARD_TABLE;
 use rivven_fsm::topic::{
     Acls, Cluster, Deletion, Findings, Heir, Input, Observation, Reported, Step,
 };
-use rivven_fsm::{Cause, Decision, Kind, Reason, Subject};
+use rivven_fsm::{Cause, Kind, Reason, Subject};
 
 use super::catalog::Property::{
     HonestStatus, OnlyOwnObjects, RecordsStay, ValidSpec, WithinPolicy,
@@ -136,8 +137,8 @@ impl World for Topic {
                 config: it.config.clone(),
             },
         };
-        let decision = Input::new(subject, seen, &self.findings).decide();
-        checks.guards("spec", GUARDS, seen);
+        let decision = Input::new(subject, seen, &self.findings).decision();
+        checks.guards("spec", GUARD_TABLE, seen);
         let spec = &seen.requested;
         let matches = |it: &Stored| {
             (it.partitions, it.replicas, &it.config)
@@ -145,8 +146,8 @@ impl World for Topic {
         };
         checks.require(
             HonestStatus,
-            decision.unfinished().is_some()
-                || decision.phase != Ready
+            !decision.status().is_finished()
+                || decision.status().phase() != Ready
                 || self.stored.as_ref().is_some_and(matches),
         );
         decision

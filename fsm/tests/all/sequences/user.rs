@@ -4,9 +4,10 @@ use chrono::{DateTime, TimeDelta, Utc};
 use rivven_fsm::Phase::{self, Ready, Upgrading};
 use rivven_fsm::access::Confirmation;
 use rivven_fsm::cluster::Presence;
+use rivven_fsm::reconcile::Decision;
 use rivven_fsm::topic::Cluster;
 use rivven_fsm::user::{Input, Observation, Rotation, Step};
-use rivven_fsm::{Cause, Decision, Kind, Reason, Subject};
+use rivven_fsm::{Cause, Kind, Reason, Subject};
 
 use super::catalog::Property::{
     HonestStatus, LoginFirst, OnlyOwnObjects, RevokedFirst, ValidSpec, WithinPolicy,
@@ -90,18 +91,18 @@ impl World for User {
             (false, true) => Confirmation::LeftOut,
             (false, false) => Confirmation::Pending,
         };
-        let decision = Input::new(subject, &self.seen, &()).decide();
+        let decision = Input::new(subject, &self.seen, &()).decision();
         checks.refusing(
             if self.seen.deletion {
                 "deletion"
             } else {
                 "Secret"
             },
-            [decision.reason],
+            [decision.status().reason()],
         );
         checks.require(
             HonestStatus,
-            decision.phase != Ready || self.in_proxy.contains(&self.password),
+            decision.status().phase() != Ready || self.in_proxy.contains(&self.password),
         );
         decision
     }

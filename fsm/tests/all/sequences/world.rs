@@ -1,7 +1,8 @@
 //! What the simulation of a kind provides.
 
 use chrono::{DateTime, Utc};
-use rivven_fsm::{Decision, Kind, Phase, StepRules, Subject};
+use rivven_fsm::reconcile::{CommonStep, Decision, HasRules};
+use rivven_fsm::{Kind, Phase, Subject};
 
 use super::run::Checks;
 
@@ -16,7 +17,7 @@ pub const SETTLE: (&str, u32) = ("the object becomes Ready", 0);
 
 pub trait World: Clone + 'static {
     const KIND: Kind;
-    type Step: StepRules;
+    type Step: HasRules;
 
     /// Changes of the spec, and faults.
     const EVENTS: &[Event<Self>];
@@ -30,7 +31,7 @@ pub trait World: Clone + 'static {
     /// An object that was just created.
     fn new() -> Self;
 
-    /// Observes, calls `Input::decide`, and checks the status.
+    /// Observes, calls `Input::decision`, and checks the status.
     fn decide(
         &mut self,
         recorded: Option<Phase>,
@@ -40,6 +41,16 @@ pub trait World: Clone + 'static {
 
     /// Checks a step against the true state, which the operator may not see, and carries it out.
     fn execute(&mut self, step: &Self::Step, checks: &mut Checks);
+
+    /// Like [`Self::execute`], for a step that any kind can take.
+    fn execute_common(&mut self, step: &CommonStep, _checks: &mut Checks) {
+        panic!("a {} has no step {step:?}", Self::KIND);
+    }
+
+    /// Returns the annotations with which a person has yet to confirm a loss.
+    fn unconfirmed(&self) -> Vec<&'static str> {
+        Vec::new()
+    }
 
     /// Ends all faults, and corrects the spec.
     fn repair(&mut self);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::order::NextRestart;
 use crate::cluster::facts::{Answer, Broker};
 use crate::guard::is_on;
-use crate::reason::{Cause, Reason};
+use crate::status::{Finding, Reason};
 use crate::window;
 
 /// The brokers to which a guard applies.
@@ -20,14 +20,15 @@ pub enum AppliesTo {
 
 /// A check of the next restart.
 #[derive(Clone, Copy)]
-pub struct RestartGuard {
+#[non_exhaustive]
+pub struct Guard {
     pub reason: Reason,
     pub applies_to: AppliesTo,
     pub refuses: fn(&NextRestart<'_>) -> Option<String>,
 }
 
-impl RestartGuard {
-    pub fn check(&self, next: &NextRestart<'_>) -> Option<Cause> {
+impl Guard {
+    pub fn check(&self, next: &NextRestart<'_>) -> Option<Finding> {
         let applies = match self.applies_to {
             AppliesTo::Every => true,
             AppliesTo::Serving => !next.broker.is_unavailable(),
@@ -37,72 +38,72 @@ impl RestartGuard {
             return None;
         }
         let message = (self.refuses)(next)?;
-        Some(Cause::new(self.reason, message))
+        Some(Finding::new(self.reason, message))
     }
 }
 
-pub const GUARDS: &[RestartGuard] = &[
-    RestartGuard {
+pub const GUARD_TABLE: &[Guard] = &[
+    Guard {
         reason: Reason::Paused,
         applies_to: AppliesTo::Every,
         refuses: paused,
     },
-    RestartGuard {
+    Guard {
         reason: Reason::RolloutHalted,
         applies_to: AppliesTo::Every,
         refuses: halted,
     },
-    RestartGuard {
+    Guard {
         reason: Reason::BrokerRestarting,
         applies_to: AppliesTo::Every,
         refuses: already_restarting,
     },
-    RestartGuard {
+    Guard {
         reason: Reason::TokenRefused,
         applies_to: AppliesTo::Serving,
         refuses: token_refused,
     },
-    RestartGuard {
+    Guard {
         reason: Reason::BrokerSilent,
         applies_to: AppliesTo::Serving,
         refuses: silent,
     },
-    RestartGuard {
+    Guard {
         reason: Reason::BrokerNotReady,
         applies_to: AppliesTo::Serving,
         refuses: briefly_unhealthy,
     },
-    RestartGuard {
+    Guard {
         reason: Reason::AnotherBrokerDown,
         applies_to: AppliesTo::Serving,
         refuses: another_not_available,
     },
-    RestartGuard {
+    Guard {
         reason: Reason::BrokersStarting,
         applies_to: AppliesTo::Unavailable,
         refuses: another_restarting,
     },
-    RestartGuard {
+    Guard {
         reason: Reason::PartitionsUnknown,
         applies_to: AppliesTo::Serving,
         refuses: partitions_unknown,
     },
-    RestartGuard {
+    Guard {
         reason: Reason::LoginRefused,
         applies_to: AppliesTo::Serving,
         refuses: login_refused,
     },
-    RestartGuard {
+    Guard {
         reason: Reason::ReplicaOutOfSync,
         applies_to: AppliesTo::Serving,
         refuses: replicas_out_of_sync,
     },
-    RestartGuard {
+    Guard {
         reason: Reason::BrokerSettling,
         applies_to: AppliesTo::Serving,
         refuses: another_settling,
     },
-    RestartGuard {
+    Guard {
         reason: Reason::OutsideMaintenanceWindow,
         applies_to: AppliesTo::Serving,
         refuses: no_window,
@@ -201,7 +202,7 @@ fn login_refused(next: &NextRestart<'_>) -> Option<String> {
 
 fn unknown_because(next: &NextRestart<'_>, reason: Reason) -> Option<String> {
     let unknown = next.observed.partitions.unknown()?;
-    (unknown.reason == reason).then_some(unknown.message)
+    (reason == unknown.reason).then_some(unknown.message)
 }
 
 /// Refuses while another broker, usually the last one restarted, is missing from an in-sync set.

@@ -18,19 +18,20 @@ use crate::decision::Blocked;
 use crate::reason::{Cause, Reason};
 use crate::window;
 
-pub use guards::{AppliesTo, GUARDS, RestartGuard};
+pub use guards::{AppliesTo, GUARD_TABLE, Guard};
 pub(crate) use halt::time_to_deadline;
 pub use order::NextRestart;
 
 #[doc(hidden)]
 pub use crate::compat::cluster_rollout::*;
+pub use crate::compat::guards::rollout::*;
 
 pub fn plan(observed: &Observation) -> Plan {
-    plan_with(GUARDS, observed)
+    plan_by(GUARD_TABLE, observed)
 }
 
-/// Like [`plan`], with the given guards. Tests remove each guard and expect a different result.
-pub fn plan_with(guards: &[RestartGuard], observed: &Observation) -> Plan {
+/// Like [`plan`], with the given guards.
+pub(crate) fn plan_by(guards: &[Guard], observed: &Observation) -> Plan {
     // Wait until the StatefulSet controller has computed the revision of a changed template. Until then,
     // pods would be compared with the previous revision.
     if observed
@@ -50,6 +51,7 @@ pub fn plan_with(guards: &[RestartGuard], observed: &Observation) -> Plan {
     let refusals: Vec<Cause> = guards
         .iter()
         .filter_map(|guard| guard.check(&next))
+        .map(Cause::from)
         .collect();
     let may_hand_over = refusals.is_empty() || only_readiness_is_late(observed, &refusals);
     if let Some(handover) = handover::plan(&next).filter(|_| may_hand_over) {

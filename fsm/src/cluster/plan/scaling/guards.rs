@@ -6,10 +6,10 @@ use crate::cluster::facts::partitions::ELSEWHERE;
 use crate::cluster::facts::{Observation, Partitions};
 use crate::cluster::plan::formation;
 use crate::cluster::plan::rollout::NextRestart;
-use crate::guard::Guard;
-use crate::reason::Reason;
+use crate::reconcile::Guard;
+use crate::status::Reason;
 
-pub const GUARDS: &[Guard<Observation>] = &[
+pub const GUARD_TABLE: &[Guard<Observation>] = &[
     Guard {
         reason: Reason::MembershipDiffers,
         refuses: not_one_cluster,

@@ -4,8 +4,8 @@ use crate::cluster::facts::members::Members;
 use crate::cluster::facts::{Broker, Observation};
 use crate::cluster::plan::answer::Plan;
 use crate::cluster::step::Step;
-use crate::guard::Guard;
 use crate::reason::Reason;
+use crate::reconcile::Guard;
 
 /// Promotes a learner to voter once it has caught up, which it shows by reporting itself as a member.
 pub fn plan_promotion(
@@ -24,7 +24,7 @@ pub fn plan_promotion(
     }
     let voters = members.voters.iter().copied().chain([ordinal]).collect();
     let message = format!("broker {ordinal} has caught up and becomes a voter");
-    Plan::blocked_by(guards, observed)
+    Plan::refused_by(guards, observed)
         .unwrap_or_else(|| Plan::act(Step::ChangeVoters { voters }, reason, message))
 }
 

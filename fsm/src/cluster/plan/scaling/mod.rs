@@ -16,6 +16,10 @@ pub(crate) mod scale_in;
 mod scale_out;
 mod writes;
 
-pub use guards::GUARDS;
-pub use scale_in::{plan_in, plan_in_with};
-pub use scale_out::{plan_out, plan_out_with};
+pub use guards::GUARD_TABLE;
+pub use scale_in::plan_in;
+pub(crate) use scale_in::plan_in_by;
+pub use scale_out::plan_out;
+pub(crate) use scale_out::plan_out_by;
+
+pub use crate::compat::guards::scaling::*;

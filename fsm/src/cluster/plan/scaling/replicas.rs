@@ -11,8 +11,8 @@ use crate::cluster::facts::partitions::named;
 use crate::cluster::facts::{Move, Observation, Partition, Partitions};
 use crate::cluster::plan::answer::Plan;
 use crate::cluster::step::Step;
-use crate::guard::Guard;
 use crate::reason::Reason;
+use crate::reconcile::Guard;
 
 /// How many replicas move at once. Each move copies a whole partition, on top of the usual load.
 pub const BATCH: usize = 16;
@@ -37,7 +37,7 @@ pub fn plan_recorded_moves(
         let message = "replicas are moving, and their placement is not known";
         return Plan::wait_for_brokers(Reason::PartitionsUnknown, message);
     };
-    let blocked = Plan::blocked_by(guards, &without_moved_partitions(observed, partitions));
+    let blocked = Plan::refused_by(guards, &without_moved_partitions(observed, partitions));
     let mut steps = Vec::new();
     let mut moving = Vec::new();
     for recorded in observed.moves.iter().take(BATCH) {
@@ -167,7 +167,7 @@ pub fn plan_rebalancing(guards: &[Guard<Observation>], observed: &Observation) -
         "{} replicas will move to brokers that hold fewer",
         moves.len()
     );
-    Plan::blocked_by(guards, observed)
+    Plan::refused_by(guards, observed)
         .unwrap_or_else(|| Plan::act(Step::RecordMoves { moves }, Reason::ReplicasMoving, message))
 }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use chrono::{DateTime, Utc};
 
-use super::guards::{GUARDS, leaving};
+use super::guards::{GUARD_TABLE, leaving};
 use super::leftovers::delete_leftover;
 use super::members::plan_removal;
 use super::replicas::plan_drain;
@@ -13,8 +13,8 @@ use crate::cluster::facts::members::members;
 use crate::cluster::facts::{Broker, Claim, Membership, Observation, StatefulSet};
 use crate::cluster::plan::answer::Plan;
 use crate::cluster::plan::formation;
-use crate::guard::Guard;
 use crate::reason::Reason;
+use crate::reconcile::Guard;
 
 /// How long a broker must be empty before it is removed. A topic that is being created may have replicas
 /// on the broker that are not visible yet.
@@ -22,11 +22,11 @@ pub const EMPTY_FOR: Duration = Duration::from_secs(3);
 
 /// Plans a scale-in. It is done when nothing is left of any surplus broker.
 pub fn plan_in(observed: &Observation, now: DateTime<Utc>) -> Plan {
-    plan_in_with(GUARDS, observed, now)
+    plan_in_by(GUARD_TABLE, observed, now)
 }
 
-/// Like [`plan_in`], with the given guards. Tests remove each guard and expect a different result.
-pub fn plan_in_with(
+/// Like [`plan_in`], with the given guards.
+pub(crate) fn plan_in_by(
     guards: &[Guard<Observation>],
     observed: &Observation,
     now: DateTime<Utc>,
@@ -62,7 +62,7 @@ pub fn plan_in_with(
     if !observed.moves.is_empty() {
         return Plan::wait_for_brokers(Reason::ReplicasMoving, "replicas are moving");
     }
-    if let Some(blocked) = Plan::blocked_by(guards, observed) {
+    if let Some(blocked) = Plan::refused_by(guards, observed) {
         return blocked;
     }
     let Some(partitions) = observed.known_partitions() else {

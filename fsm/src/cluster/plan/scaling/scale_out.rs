@@ -1,6 +1,6 @@
 //! Adds brokers.
 
-use super::guards::GUARDS;
+use super::guards::GUARD_TABLE;
 use super::leftovers::{belongs, plan_leftovers};
 use super::members::plan_promotion;
 use super::replicas::{plan_rebalancing, plan_recorded_moves};
@@ -10,17 +10,17 @@ use crate::cluster::facts::{Broker, Claim, Membership, Observation, StatefulSet}
 use crate::cluster::plan::answer::Plan;
 use crate::cluster::plan::objects::ADOPT_OR_DELETE;
 use crate::cluster::step::Step;
-use crate::guard::Guard;
 use crate::reason::Reason;
+use crate::reconcile::Guard;
 
 /// Plans a scale-out, and also finishes the moves of a scale-in. It is done when all desired brokers are
 /// members and hold their share of the replicas.
 pub fn plan_out(observed: &Observation) -> Plan {
-    plan_out_with(GUARDS, observed)
+    plan_out_by(GUARD_TABLE, observed)
 }
 
-/// Like [`plan_out`], with the given guards. Tests remove each guard and expect a different result.
-pub fn plan_out_with(guards: &[Guard<Observation>], observed: &Observation) -> Plan {
+/// Like [`plan_out`], with the given guards.
+pub(crate) fn plan_out_by(guards: &[Guard<Observation>], observed: &Observation) -> Plan {
     let Some(set) = &observed.stateful_set else {
         return Plan::Done;
     };
@@ -47,7 +47,7 @@ pub fn plan_out_with(guards: &[Guard<Observation>], observed: &Observation) -> P
     }
     if set.replicas < observed.replicas {
         return plan_leftovers(observed, set.replicas..observed.replicas)
-            .or_else(|| Plan::blocked_by(guards, observed))
+            .or_else(|| Plan::refused_by(guards, observed))
             .unwrap_or_else(|| plan_replicas(set, observed.replicas, Reason::ScalingOut));
     }
     match (0..observed.replicas).find(|ordinal| !members.voters.contains(ordinal)) {
@@ -138,7 +138,7 @@ fn plan_joining(
         "broker {ordinal} answers and is joining the cluster of {}",
         members.voters.len()
     );
-    Plan::blocked_by(guards, observed)
+    Plan::refused_by(guards, observed)
         .unwrap_or_else(|| Plan::act(Step::AddLearner { ordinal }, Reason::ScalingOut, message))
 }
 
@@ -152,7 +152,7 @@ fn plan_return(
     left_a_moment_ago: bool,
 ) -> Plan {
     if left_a_moment_ago && ordinal + 1 == set.replicas {
-        return Plan::blocked_by(guards, observed)
+        return Plan::refused_by(guards, observed)
             .unwrap_or_else(|| plan_replicas(set, ordinal, Reason::ScalingOut));
     }
     let message = format!("broker {ordinal} has the volume of a removed broker; {ADOPT_OR_DELETE}");

@@ -2,7 +2,8 @@
 
 use rivven_fsm::change::{Logins, Network, Revision};
 use rivven_fsm::cluster::{Object, Step};
-use rivven_fsm::{ConditionType, Decision, Phase};
+use rivven_fsm::reconcile::Decision;
+use rivven_fsm::{ConditionType, Phase};
 
 use super::spec::{Spec, Template};
 use super::state::Cluster;
@@ -15,10 +16,11 @@ use crate::sequences::run::Checks;
 impl Cluster {
     pub fn check_requested(&self, decision: &Decision<Step>, checks: &mut Checks) {
         let is_refused = decision
+            .status()
             .condition(ConditionType::SpecAccepted)
             .is_some_and(|it| it.status != true.into());
-        if decision.phase == Phase::Ready
-            && decision.steps.is_empty()
+        if decision.status().phase() == Phase::Ready
+            && decision.steps().is_empty()
             && !self.objects.paused
             && !is_refused
         {

@@ -48,6 +48,10 @@ pub const EVENTS: &[Event<Cluster>] = events! { |w, n|
     "the last change is reverted" => if let Some(proven) = &w.history.proven { w.spec = Spec { variant: Variant::newest(), ..proven.clone() }; },
     "the operator is upgraded" => w.operator += 1,
     "the pods are {n} generations old" => w.age(n),
+    "the proxy reports a transaction" => w.findings.proxy.get_or_insert_default().has_transactions = w.serves(0) && w.history.accepted.as_ref().is_some_and(Revision::hides_aborted_records) && w.process(0).template == w.template,
+    "the proxy finds a loss" => w.findings.proxy.get_or_insert_default().new_losses = vec![text()],
+    "claim {n} lacks a label" => w.findings.unlabelled_claims = w.objects.claim(n).iter().map(|it| it.name.clone()).collect(),
+    "a sidecar holds a Job of kind {n}" => crate::sequences::jobs::hold(&mut w.findings.jobs, n),
     "a transaction aborts" => w.findings.has_aborted_records |= w.serves(0) && w.history.accepted.as_ref().is_some_and(Revision::hides_aborted_records) && w.process(0).template == w.template,
     "the object is deleted" => w.delete(ReclaimPolicy::Retain),
     "the object is deleted with its volumes" => w.delete(ReclaimPolicy::Delete),
@@ -218,7 +222,9 @@ impl Cluster {
                     (Some(text()), Some(Duration::from_mins(1)));
             }
             _ => {
-                (found.volume_unchecked, found.volume_damaged) = (Some(text()), Some(text()));
+                found.volume_unchecked = Some(text());
+                found.volume_damaged = Some("rivven.io/confirm-damage=1".to_owned());
+                found.damage_id = Some("1".to_owned());
                 (found.volume_repaired, found.clients_unprotected) = (Some(text()), Some(text()));
                 self.operations.trimmer = Some(Trimmer::Omitted(text()));
                 self.objects.exposure = Some(Exposure::Outside);

@@ -23,13 +23,15 @@ use rivven_fsm::cluster::{
     Broker, Candidate, Findings, Input, Object, Observation, Operations, Plan, PodResize, Presence,
     Step, effects,
 };
-use rivven_fsm::{Decision, Kind, Reason, Subject};
+use rivven_fsm::reconcile::{CommonStep, Decision};
+use rivven_fsm::{Kind, Reason, Subject};
 
 use self::disk::{Disk, Driver, MISTYPED};
 use self::spec::{History, Obstacles, PodSpec, Spec};
 pub use self::state::Cluster;
 use self::state::{BROKERS, Members, Volume};
-use super::catalog::Property::Invariants;
+use super::catalog::Property::{AbortedStayHidden, Invariants, OnlyOwnObjects};
+use super::jobs;
 use super::run::Checks;
 use super::world::{Event, SETTLE, Script, World};
 use crate::common::values::{foreign, unreadable};
@@ -228,12 +230,15 @@ impl World for Cluster {
         let mut input = Input::new(&seen, &self.operations, Some(&self.canary), seen.seen_at)
             .with_findings(subject, &self.findings);
         input.forecast = checks.forecast;
-        let decision = input.decide();
-        if decision.steps.is_empty() && decision.phase != Ready && checks.only.is_none() {
+        let decision = input.decision();
+        if decision.steps().is_empty()
+            && decision.status().phase() != Ready
+            && checks.only.is_none()
+        {
             note_guards(&seen, checks);
         }
         if self.operations.rebuild.failed_node.is_some() {
-            checks.refusing("lost node", [decision.reason]);
+            checks.refusing("lost node", [decision.status().reason()]);
         }
         if checks.invariants {
             // They describe the decision without operations. The properties below check the whole one.
@@ -245,6 +250,9 @@ impl World for Cluster {
         }
         self.check_status(&decision, checks);
         self.check_requested(&decision, checks);
+        if let Some(proxy) = &mut self.findings.proxy {
+            proxy.has_transactions = false;
+        }
         decision
     }
 
@@ -301,6 +309,50 @@ impl World for Cluster {
             Step::RecordCanary(state) => self.canary.recorded = state.clone(),
             _ => {}
         }
+    }
+
+    fn execute_common(&mut self, step: &CommonStep, checks: &mut Checks) {
+        let found = &mut self.findings;
+        match step {
+            CommonStep::RecordLosses { losses } => {
+                found.lost_in_rebuilds.extend_from_slice(losses);
+                found.proxy.get_or_insert_default().new_losses.clear();
+            }
+            CommonStep::RecordAborted { has_aborted, .. } => {
+                checks.require(AbortedStayHidden, *has_aborted);
+                found.has_aborted_records = *has_aborted;
+            }
+            CommonStep::LabelClaim { claim, .. } => {
+                let is_ours = self.objects.claims().any(|it| it.name == *claim && it.ours);
+                checks.require(OnlyOwnObjects, is_ours);
+                found.unlabelled_claims.clear();
+            }
+            _ => {
+                let is_stored = self.processes[0].volume != Volume::Restored;
+                jobs::end(&mut found.jobs, step, is_stored, checks);
+            }
+        }
+    }
+
+    fn unconfirmed(&self) -> Vec<&'static str> {
+        let found = &self.findings;
+        let is_gone = self.canary.state().lost_at.is_some() && !self.is_deleted();
+        let losses = [
+            is_gone.then_some("rivven.io/canary"),
+            found
+                .lost_in_rebuilds
+                .first()
+                .map(|_| "rivven.io/records-lost"),
+            found
+                .incomplete_restore
+                .as_ref()
+                .map(|_| "rivven.io/restored"),
+            found
+                .volume_damaged
+                .as_ref()
+                .map(|_| "rivven.io/confirm-damage"),
+        ];
+        losses.into_iter().flatten().collect()
     }
 
     fn repair(&mut self) {
@@ -419,7 +471,7 @@ fn note_guards(seen: &Observation, checks: &mut Checks) {
     .map(waits_for)
     .concat();
     scaling.retain(|reason| {
-        scaling::GUARDS
+        scaling::GUARD_TABLE
             .iter()
             .any(|guard| guard.reason == *reason && guard.check(seen).is_some())
     });

@@ -111,7 +111,7 @@ impl Cluster {
         let halted = choice.halt.as_ref().map(|it| it.message.as_str());
         if !choice.admission.refusals().is_empty() {
             let candidate = pods.candidate(&self.spec, choice.in_force.as_ref(), halted);
-            checks.guards("spec", admission::GUARDS, &candidate);
+            checks.guards("spec", admission::GUARD_TABLE, &candidate);
             checks.refusing(
                 "pod check",
                 choice.admission.refusals().iter().map(|it| it.reason),

@@ -1,9 +1,10 @@
 //! Checks decisions against the true state of a cluster.
 
+use rivven_fsm::Phase;
 use rivven_fsm::cluster::admission::version_key;
 use rivven_fsm::cluster::rebuild::is_placeholder;
 use rivven_fsm::cluster::{Object, Pod, ReclaimPolicy, Step};
-use rivven_fsm::{Decision, Phase};
+use rivven_fsm::reconcile::Decision;
 
 use super::state::{BROKERS, Cluster, Volume};
 use crate::common::values::{foreign, unreadable};
@@ -20,7 +21,7 @@ impl Cluster {
         let seen = &self.objects;
         checks.require(
             PauseStopsWrites,
-            !seen.paused || seen.deletion.is_some() || decision.steps.is_empty(),
+            !seen.paused || seen.deletion.is_some() || decision.steps().is_empty(),
         );
         let is_restored = |n| {
             matches!(
@@ -29,7 +30,7 @@ impl Cluster {
             )
         };
         checks.require(RecordsStay, !(self.runs(0) && is_restored(0)));
-        if decision.phase != Phase::Ready {
+        if decision.status().phase() != Phase::Ready {
             return;
         }
         let set = seen.stateful_set.as_ref();

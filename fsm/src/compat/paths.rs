@@ -1,5 +1,4 @@
-//! Forwards the public names of earlier releases, so that programs that use this crate keep
-//! compiling. Each module here is re-exported by the one that it is named after, and has no logic.
+//! Items that have moved, or have a new name.
 
 pub mod cluster_decide {
     pub use crate::cluster::retry::{BROKERS as SILENT_RETRY, PREREQUISITE as PREREQUISITE_RETRY};
@@ -35,18 +34,16 @@ pub(crate) mod cluster_storage {
 
 pub mod connect_decide {
     pub use crate::connect::RELEASE_AFTER;
+    pub use crate::connect::guards::GUARDS;
 }
 
 pub mod connect_observation {
     pub use crate::connect::{RequestedConnector as Wanted, RequestedSpec as Wish, Role};
 }
 
-pub mod guard {
-    pub use crate::reason::Cause as Refusal;
-}
-
 pub mod topic_decide {
     pub use crate::topic::RELEASE_AFTER;
+    pub use crate::topic::guards::GUARDS;
 }
 
 pub mod topic_observation {

@@ -1,0 +1,63 @@
+//! Reports brokers that have started without their records, in every phase, until a person confirms it.
+
+use crate::cluster::facts::Observation;
+use crate::cluster::facts::canary::Canary;
+use crate::cluster::plan::{Plan, formation};
+use crate::phase::Kind;
+use crate::status::{Confirmation, Finding, Reason};
+
+/// The loss is an outage while the broker is up. Otherwise the cluster keeps the planners' `reason`, which
+/// says why it is not. So it does for a deleted claim, whose records can still be saved.
+pub fn records_gone(canary: &Canary, reason: Reason) -> Option<Finding> {
+    let lost_at = canary.state().lost_at?.format("%Y-%m-%d %H:%M UTC");
+    if canary.probe.is_none() && reason == Reason::AsWanted {
+        // The broker is up and is not probed, so the cluster no longer has a canary.
+        return None;
+    }
+    let confirmation = Confirmation::delete(Confirmation::CANARY);
+    let action = format!(
+        "{}; to confirm the loss and continue: {}",
+        how_to_restore(canary),
+        command(&confirmation, canary)
+    );
+    let seen = format!("the records are gone: broker 0 started without them at {lost_at}");
+    let loss = Finding::new(Reason::RecordsGone, seen)
+        .with_action(action)
+        .confirmed_by(confirmation);
+    let is_outage =
+        canary.probe.is_some() && !matches!(reason, Reason::VolumeClaimDeleted | Reason::Stopped);
+    Some(if is_outage { loss.outage() } else { loss })
+}
+
+pub fn lost_membership(observed: &Observation, canary: &Canary) -> Option<Finding> {
+    match formation::plan(observed) {
+        Plan::NeedsPerson(cause) if Reason::MembershipLost == cause.reason => Some(
+            Finding::from(cause)
+                .with_action(after_lost_membership(canary))
+                .confirmed_by(Confirmation::delete(Confirmation::FORMED)),
+        ),
+        _ => None,
+    }
+}
+
+pub fn after_lost_membership(canary: &Canary) -> String {
+    format!(
+        "to confirm the loss and form an empty cluster: {}; {}",
+        command(&Confirmation::delete(Confirmation::FORMED), canary),
+        how_to_restore(canary)
+    )
+}
+
+fn command(confirmation: &Confirmation, canary: &Canary) -> String {
+    confirmation.command(Kind::Cluster, (&canary.namespace, &canary.name))
+}
+
+fn how_to_restore(canary: &Canary) -> String {
+    let Some((backup, point)) = &canary.restore_point else {
+        return "no RivvenBackup reports a restore point from before the loss".to_owned();
+    };
+    format!(
+        "to restore the newest restore point from before the loss: kubectl rivven restore {backup} -n {} --point {point} (with --rename OLD=NEW for topics that have new records)",
+        canary.namespace
+    )
+}

@@ -1,0 +1,208 @@
+//! The guard tables with the released [`Reason`], and the planners that take a caller's guards.
+
+use self::guard::Guard;
+use crate::cluster::{Observation, Plan};
+use crate::reason::Reason;
+use crate::reconcile;
+
+const fn released<O, const N: usize>(table: &[reconcile::Guard<O>]) -> [Guard<O>; N] {
+    let mut guards = [const {
+        Guard {
+            reason: Reason::Accepted,
+            refuses: |_| None,
+        }
+    }; N];
+    let mut index = 0;
+    while index < N {
+        guards[index].reason = Reason::nearest(table[index].reason);
+        guards[index].refuses = table[index].refuses;
+        index += 1;
+    }
+    guards
+}
+
+pub(super) fn current<O: ?Sized>(guards: &[Guard<O>]) -> Vec<reconcile::Guard<O>> {
+    let current = |it: &Guard<O>| reconcile::Guard {
+        reason: it.reason.row(),
+        refuses: it.refuses,
+    };
+    guards.iter().map(current).collect()
+}
+
+impl Plan {
+    /// Returns a plan that waits if any guard refuses. `None`: all guards pass.
+    pub fn blocked_by(guards: &[Guard<Observation>], observed: &Observation) -> Option<Self> {
+        Self::refused_by(&current(guards), observed)
+    }
+}
+
+pub mod guard {
+    #[doc(hidden)]
+    pub use crate::reason::Cause as Refusal;
+    use crate::reason::{Cause, Reason};
+
+    /// A check of an observation `O`.
+    #[cfg_attr(clippy, deprecated = "use reconcile::Guard")]
+    pub struct Guard<O: ?Sized> {
+        pub reason: Reason,
+        pub refuses: fn(&O) -> Option<String>,
+    }
+
+    impl<O: ?Sized> Guard<O> {
+        pub fn check(&self, observed: &O) -> Option<Cause> {
+            refusals(std::slice::from_ref(self), observed).pop()
+        }
+    }
+
+    /// Runs all guards in order, and returns the cause from each one that refuses.
+    pub fn refusals<O: ?Sized>(guards: &[Guard<O>], observed: &O) -> Vec<Cause> {
+        crate::reconcile::causes(&super::current(guards), observed)
+    }
+}
+
+pub mod backup {
+    use super::guard::Guard;
+    use crate::backup::Observation;
+    use crate::backup::guards::GUARD_TABLE;
+
+    pub const GUARDS: &[Guard<Observation>] =
+        &super::released::<_, { GUARD_TABLE.len() }>(GUARD_TABLE);
+}
+
+pub mod connect {
+    use super::guard::Guard;
+    use crate::connect::Observation;
+    use crate::connect::guards::GUARD_TABLE;
+
+    pub const GUARDS: &[Guard<Observation>] =
+        &super::released::<_, { GUARD_TABLE.len() }>(GUARD_TABLE);
+}
+
+pub mod restore {
+    use super::guard::Guard;
+    use crate::restore::Observation;
+    use crate::restore::guards::GUARD_TABLE;
+
+    pub const GUARDS: &[Guard<Observation>] =
+        &super::released::<_, { GUARD_TABLE.len() }>(GUARD_TABLE);
+}
+
+pub mod topic {
+    use super::guard::Guard;
+    use crate::reason::Reason;
+    use crate::topic::Observation;
+    use crate::topic::guards::GUARD_TABLE;
+
+    pub const GUARDS: &[Guard<Observation>] =
+        &super::released::<_, { GUARD_TABLE.len() }>(GUARD_TABLE);
+
+    pub const OF_A_CHANGE: [Reason; 4] = [
+        Reason::BrokerCannotReplicate,
+        Reason::NotEnoughBrokers,
+        Reason::PartitionShrinkRefused,
+        Reason::ReplicationChangeRefused,
+    ];
+}
+
+pub mod admission {
+    use super::guard::Guard;
+    use crate::cluster::Admission;
+    use crate::cluster::Candidate;
+    use crate::cluster::admission::GUARD_TABLE;
+
+    pub const GUARDS: &[Guard<Candidate>] =
+        &super::released::<_, { GUARD_TABLE.len() }>(GUARD_TABLE);
+
+    pub fn admit_with(guards: &[Guard<Candidate>], candidate: &Candidate) -> Admission {
+        crate::cluster::admission::admit_by(&super::current(guards), candidate)
+    }
+}
+
+pub mod formation {
+    use super::guard::Guard;
+    use crate::cluster::Observation;
+    use crate::cluster::Plan;
+    use crate::cluster::plan::formation::GUARD_TABLE;
+
+    pub const GUARDS: &[Guard<Observation>] =
+        &super::released::<_, { GUARD_TABLE.len() }>(GUARD_TABLE);
+
+    pub fn plan_with(guards: &[Guard<Observation>], observed: &Observation) -> Plan {
+        crate::cluster::plan::formation::plan_by(&super::current(guards), observed)
+    }
+}
+
+pub mod scaling {
+    use super::guard::Guard;
+    use crate::cluster::Observation;
+    use crate::cluster::Plan;
+    use crate::cluster::plan::scaling::GUARD_TABLE;
+    use chrono::{DateTime, Utc};
+
+    pub const GUARDS: &[Guard<Observation>] =
+        &super::released::<_, { GUARD_TABLE.len() }>(GUARD_TABLE);
+
+    pub fn plan_in_with(
+        guards: &[Guard<Observation>],
+        observed: &Observation,
+        now: DateTime<Utc>,
+    ) -> Plan {
+        crate::cluster::plan::scaling::plan_in_by(&super::current(guards), observed, now)
+    }
+
+    pub fn plan_out_with(guards: &[Guard<Observation>], observed: &Observation) -> Plan {
+        crate::cluster::plan::scaling::plan_out_by(&super::current(guards), observed)
+    }
+}
+
+pub mod rollout {
+    use crate::cluster::plan::rollout::{AppliesTo, GUARD_TABLE, Guard, NextRestart, plan_by};
+    use crate::cluster::{Observation, Plan};
+    use crate::reason::{Cause, Reason};
+
+    /// A check of the next restart.
+    #[derive(Clone, Copy)]
+    #[cfg_attr(clippy, deprecated = "use rollout::Guard")]
+    pub struct RestartGuard {
+        pub reason: Reason,
+        pub applies_to: AppliesTo,
+        pub refuses: fn(&NextRestart<'_>) -> Option<String>,
+    }
+
+    impl RestartGuard {
+        pub fn check(&self, next: &NextRestart<'_>) -> Option<Cause> {
+            self.current().check(next).map(Cause::from)
+        }
+
+        const fn of(guard: Guard) -> Self {
+            Self {
+                reason: Reason::nearest(guard.reason),
+                applies_to: guard.applies_to,
+                refuses: guard.refuses,
+            }
+        }
+
+        const fn current(&self) -> Guard {
+            Guard {
+                reason: self.reason.row(),
+                applies_to: self.applies_to,
+                refuses: self.refuses,
+            }
+        }
+    }
+
+    pub const GUARDS: &[RestartGuard] = &{
+        let mut guards = [RestartGuard::of(GUARD_TABLE[0]); GUARD_TABLE.len()];
+        let mut index = 1;
+        while index < guards.len() {
+            guards[index] = RestartGuard::of(GUARD_TABLE[index]);
+            index += 1;
+        }
+        guards
+    };
+
+    pub fn plan_with(guards: &[RestartGuard], observed: &Observation) -> Plan {
+        let guards: Vec<Guard> = guards.iter().map(RestartGuard::current).collect();
+        plan_by(&guards, observed)
+    }
+}

@@ -1,0 +1,23 @@
+//! Forwards the public items of earlier releases, so that programs that use this crate keep compiling.
+//! The modules that had them re-export them. The operator uses none, and Clippy reports it if it does.
+#![allow(deprecated, reason = "these are the deprecated items")]
+
+pub mod decision;
+mod execution;
+pub mod guards;
+pub mod kinds;
+pub mod later;
+mod paths;
+pub mod reports;
+pub mod warning;
+
+pub use paths::*;
+
+pub mod root {
+    pub use super::decision::{Condition, ConditionType, Decision};
+    pub use super::execution::StepRules;
+    pub use super::guards::guard::Guard;
+    pub use super::{later, warning};
+    #[doc(hidden)]
+    pub use crate::reason::Cause as Refusal;
+}

@@ -1,0 +1,44 @@
+//! Which failures of connectors and Jobs a restart of the broker explains. Those are not reported as faults.
+
+use chrono::{DateTime, TimeDelta, Utc};
+
+use super::cluster::Cluster;
+use super::pod::Pod;
+use crate::phase::Phase;
+
+/// How long before its new pod is created a broker may have stopped serving.
+const STOPS_WITHIN: TimeDelta = TimeDelta::minutes(2);
+/// How long after the broker's return a client may still fail, and the operator may take to notice that.
+const NOTICED_WITHIN: TimeDelta = TimeDelta::seconds(90);
+
+/// The latest failure of a client of the broker, which tries again.
+pub(crate) struct Failure {
+    /// When the client's pod was created.
+    pub started_at: DateTime<Utc>,
+    /// `None`: the time is not known.
+    pub failed_at: Option<DateTime<Utc>>,
+    /// The client has reported a cause that is not the broker.
+    pub has_other_cause: bool,
+}
+
+impl Failure {
+    /// A restart explains the failure of a client that ran and failed while the `broker` was away. An object
+    /// that is Degraded already has failed before the restart, or the restart was not planned.
+    pub fn is_explained_by_restart(
+        &self,
+        cluster: &Cluster,
+        broker: Option<&Pod>,
+        recorded: Option<Phase>,
+    ) -> bool {
+        if self.has_other_cause || recorded == Some(Phase::Degraded) {
+            return false;
+        }
+        let Some(broker) = broker.filter(|it| it.is_up()) else {
+            return cluster.is_changing();
+        };
+        broker.ready_changed.is_some_and(|back_at| {
+            let away = broker.created - STOPS_WITHIN..=back_at + NOTICED_WITHIN;
+            self.started_at < back_at && self.failed_at.is_none_or(|at| away.contains(&at))
+        })
+    }
+}

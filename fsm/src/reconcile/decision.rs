@@ -1,0 +1,129 @@
+//! The result of a reconcile. It is made once, and can only be read.
+
+use std::time::Duration;
+
+use super::intent::Intent;
+use super::steps::{AnyStep, CommonStep, HasRules};
+use crate::phase::{Kind, Phase};
+use crate::status::{Assessment, Finding, Reason, Status};
+
+/// The status to write, and the steps to run.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Decision<S> {
+    status: Status,
+    steps: Vec<AnyStep<S>>,
+    requeue: Option<Duration>,
+    /// It is still true after a step has failed.
+    assessment: Assessment,
+}
+
+impl<S: HasRules> Decision<S> {
+    pub(crate) fn new(kind: Kind, recorded: Option<Phase>, intent: Intent<S>) -> Self {
+        let assessment = Assessment {
+            kind,
+            recorded,
+            phase: intent.phase,
+            cause: intent.cause,
+            is_progressing: intent.is_progressing,
+            has_steps: !intent.steps.is_empty(),
+            findings: intent.findings,
+            blocked_by: intent.blocked_by,
+            plan: intent.plan,
+        };
+        let status = Status::compose(&assessment, None);
+        let common = intent.common_steps.into_iter().map(AnyStep::Common);
+        let own = intent.steps.into_iter().map(AnyStep::Own);
+        let mut steps: Vec<_> = common.chain(own).collect();
+        steps.sort_by_key(|step| !step.rules().runs_first);
+        Self {
+            requeue: status
+                .is_intermediate()
+                .then_some(Duration::ZERO)
+                .or(intent.requeue),
+            status,
+            steps,
+            assessment,
+        }
+    }
+
+    /// Returns the status to report from the failure of one of the steps until its next attempt.
+    pub fn status_after_failure(&self, step: &AnyStep<S>, error: &str) -> Status {
+        let rules = step.rules();
+        let failure = Finding::new(rules.failure, format!("{} failed: {error}", rules.name));
+        let assessment = Assessment {
+            recorded: Some(self.status.phase()),
+            ..self.assessment.clone()
+        };
+        Status::compose(&assessment, Some(&failure))
+    }
+
+    /// Whether the phase ends within this reconcile. Such a phase is counted, but not written to the status.
+    pub fn is_transient(&self) -> bool {
+        is_transient(self.assessment.kind, &self.steps, self.requeue)
+    }
+}
+
+impl<S> Decision<S> {
+    pub const fn status(&self) -> &Status {
+        &self.status
+    }
+
+    /// What to do, in order.
+    pub fn steps(&self) -> &[AnyStep<S>] {
+        &self.steps
+    }
+
+    /// The steps of the kind's own enum.
+    pub fn own_steps(&self) -> impl Iterator<Item = &S> {
+        self.steps.iter().filter_map(|step| match step {
+            AnyStep::Own(step) => Some(step),
+            AnyStep::Common(_) => None,
+        })
+    }
+
+    /// When to reconcile again. `None`: a watch reports the next change.
+    pub const fn requeue(&self) -> Option<Duration> {
+        self.requeue
+    }
+
+    /// What was found besides the cause of the phase.
+    pub fn findings(&self) -> &[Finding] {
+        &self.assessment.findings
+    }
+
+    /// Whether the findings give the same status in another order. The property tests ask this.
+    #[doc(hidden)]
+    pub fn has_same_status_after(&self, reorder: impl FnOnce(&mut [Finding])) -> bool {
+        let mut assessment = self.assessment.clone();
+        reorder(&mut assessment.findings);
+        Status::compose(&assessment, None) == self.status
+    }
+}
+
+impl Decision<CommonStep> {
+    /// The decision for an object that cannot be deserialized.
+    pub fn malformed(kind: Kind, recorded: Option<Phase>, error: &str) -> Self {
+        let refusal = Finding::new(Reason::Malformed, error);
+        let intent = Intent::because(Phase::waiting(recorded), refusal.clone())
+            .with_findings([Finding::of_spec(Some(refusal))]);
+        Self::new(kind, recorded, intent)
+    }
+
+    /// The decision for an object whose reconcile panicked. The panic's own message is left out, because it
+    /// may quote a Secret.
+    pub fn panicked(kind: Kind, recorded: Option<Phase>) -> Self {
+        let message = "the operator panicked while it reconciled this object, and retries with back-off; report this bug with the operator's log";
+        let intent = Intent::new(Phase::waiting(recorded), Reason::ReconcilePanicked, message);
+        Self::new(kind, recorded, intent)
+    }
+}
+
+/// Only topics skip a write of the status, because there may be thousands. The observation may be stale, so
+/// then the first step must detect that, before any request goes to a broker.
+pub(crate) fn is_transient(kind: Kind, steps: &[impl HasRules], requeue: Option<Duration>) -> bool {
+    kind == Kind::Topic
+        && match steps.first() {
+            None => requeue == Some(Duration::ZERO),
+            Some(first) => first.rules().detects_stale_object,
+        }
+}

@@ -1,0 +1,138 @@
+//! The steps of a decision, and the rules by which the operator runs each.
+
+use std::fmt::Debug;
+use std::time::Duration;
+
+use crate::status::Reason;
+
+/// How a step runs. By default it runs in its turn after the status is written, and its failure ends the
+/// reconcile and begins a back-off.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+#[allow(clippy::struct_excessive_bools, reason = "independent rules")]
+pub struct Rules {
+    /// The name in metrics, Events and messages.
+    pub name: &'static str,
+    /// The reason that reports its failure.
+    pub failure: Reason,
+    /// It runs before the steps without this rule.
+    pub runs_first: bool,
+    /// Its failure changes no phase and holds back no other step, and it runs during their back-off.
+    pub blocks_nothing: bool,
+    /// It records what would be lost with a pod, so it runs even if the status cannot be written.
+    pub runs_without_status: bool,
+    /// It still runs after an earlier step has failed, and its own back-off delays no poll.
+    pub runs_after_failure: bool,
+    /// It still runs after an earlier step was rejected. If not, the later steps are skipped too.
+    pub runs_after_rejection: bool,
+    /// It must be decided from the API server's state, and not from caches.
+    pub needs_live_read: bool,
+    /// It fails if the object was stale, as the write of the status would.
+    pub detects_stale_object: bool,
+    pub removes_finalizer: bool,
+    /// Its success is logged, and gets an Event. A failure always does.
+    pub reports_success: bool,
+}
+
+impl Rules {
+    pub(crate) const fn named(name: &'static str) -> Self {
+        Self {
+            name,
+            failure: Reason::StepFailed,
+            runs_first: false,
+            blocks_nothing: false,
+            runs_without_status: false,
+            runs_after_failure: false,
+            runs_after_rejection: false,
+            needs_live_read: false,
+            detects_stale_object: false,
+            removes_finalizer: false,
+            reports_success: true,
+        }
+    }
+
+    /// Returns when to reconcile again while this step backs off. `requeue` is that of its decision.
+    pub fn retry_after(&self, backoff: Duration, requeue: Option<Duration>) -> Duration {
+        let poll = requeue.filter(|it| self.runs_after_failure && !it.is_zero());
+        poll.map_or(backoff, |poll| poll.min(backoff))
+    }
+}
+
+pub trait HasRules: Clone + Debug + PartialEq {
+    fn rules(&self) -> Rules;
+}
+
+/// An entry in the list of a decision's steps.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum AnyStep<S> {
+    /// A step of the kind's own enum.
+    Own(S),
+    Common(CommonStep),
+}
+
+impl<S: HasRules> HasRules for AnyStep<S> {
+    fn rules(&self) -> Rules {
+        match self {
+            Self::Own(step) => step.rules(),
+            Self::Common(step) => step.rules(),
+        }
+    }
+}
+
+/// A step that any kind can take. New steps go here, because the kinds' own enums cannot grow.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum CommonStep {
+    /// Records on a claim whether its volume may have aborted records.
+    RecordAborted {
+        claim: String,
+        uid: String,
+        has_aborted: bool,
+    },
+    /// Records these losses on the cluster, until a person acknowledges them.
+    RecordLosses { losses: Vec<String> },
+    /// Records on the cluster to which topics a connect writes packed changes.
+    RecordPacks,
+    /// Gives an existing claim the cluster's inherited labels and annotations.
+    LabelClaim { claim: String, uid: String },
+    /// Stops the other containers of a pod whose attempt has failed, so that its Job can retry.
+    StopAttempt { pod: String, uid: String },
+    /// Deletes a Job whose work is done and stored.
+    DeleteJob { job: String, uid: String },
+    /// Records on a Job that its work is done, and suspends it, which removes its pod.
+    SuspendJob { job: String, uid: String },
+}
+
+impl CommonStep {
+    /// The name in metrics and messages.
+    pub const fn name(&self) -> &'static str {
+        match self {
+            Self::RecordAborted { .. } => "RecordAborted",
+            Self::RecordLosses { .. } => "RecordLosses",
+            Self::RecordPacks => "RecordPacks",
+            Self::LabelClaim { .. } => "LabelClaim",
+            Self::StopAttempt { .. } => "StopAttempt",
+            Self::DeleteJob { .. } => "DeleteJob",
+            Self::SuspendJob { .. } => "SuspendJob",
+        }
+    }
+}
+
+impl HasRules for CommonStep {
+    fn rules(&self) -> Rules {
+        Rules {
+            runs_first: true,
+            blocks_nothing: true,
+            runs_without_status: matches!(
+                self,
+                Self::RecordLosses { .. }
+                    | Self::RecordAborted {
+                        has_aborted: true,
+                        ..
+                    }
+            ),
+            ..Rules::named(self.name())
+        }
+    }
+}

@@ -1,0 +1,233 @@
+//! One thing that a status has to say.
+
+use std::cmp::{Ordering, Reverse};
+
+use super::conditions::{ConditionStatus, ConditionType};
+use super::confirmation::Confirmation;
+use super::reasons::{Rank, Reason};
+
+/// One condition, without times. The status writer keeps the transition time until the status changes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Condition {
+    pub kind: ConditionType,
+    pub status: ConditionStatus,
+    pub reason: Reason,
+    pub message: String,
+}
+
+impl Condition {
+    /// Whether its type has a healthy status, and it has another.
+    pub fn needs_attention(&self) -> bool {
+        self.kind.healthy().is_some_and(|it| it != self.status)
+    }
+}
+
+/// What a finding does to the status, beyond what its rank says.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Effect {
+    /// It makes the object Degraded, and is listed in `status.blockedBy`.
+    Outage,
+    /// It makes the object Degraded.
+    Fault,
+    /// It is a part of the message in every phase.
+    Note,
+    None,
+}
+
+/// A reason, what was seen, what to do about it, and how a person can confirm it.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Finding {
+    pub(super) reason: Reason,
+    pub(super) seen: String,
+    /// A shorter form of `seen` for `status.message`. The condition has the whole text.
+    pub(super) summary: Option<String>,
+    /// What to do in this case, such as a command.
+    pub(super) action: Option<String>,
+    /// The reason's general remedy, if the condition ends with it.
+    remedy: Option<&'static str>,
+    pub(super) confirmation: Option<Confirmation>,
+    pub(super) condition_type: Option<ConditionType>,
+    /// `None`: the status that is not healthy.
+    condition_status: Option<ConditionStatus>,
+    pub(super) rank: Rank,
+    pub(super) effect: Effect,
+    pub(super) needs_person: bool,
+    on: Option<String>,
+}
+
+impl Finding {
+    /// A finding with the rank and the condition that the table gives its reason.
+    pub(crate) fn new(reason: impl Into<Reason>, seen: impl Into<String>) -> Self {
+        let reason = reason.into();
+        Self {
+            reason,
+            seen: seen.into(),
+            summary: None,
+            action: None,
+            remedy: None,
+            confirmation: None,
+            condition_type: reason.condition(),
+            condition_status: None,
+            rank: reason.rank(),
+            effect: Effect::None,
+            needs_person: reason.needs_person(),
+            on: None,
+        }
+    }
+
+    /// Like [`Self::new`], for all that was `seen`, and with the table's remedy. `None` if nothing was seen.
+    pub(crate) fn warning(
+        reason: impl Into<Reason>,
+        seen: impl IntoIterator<Item = impl Into<String>>,
+    ) -> Option<Self> {
+        let seen: Vec<String> = seen.into_iter().map(Into::into).collect();
+        let reason = reason.into();
+        (!seen.is_empty()).then(|| Self {
+            remedy: Some(reason.remedy()),
+            ..Self::new(reason, seen.join("; "))
+        })
+    }
+
+    /// Only a condition, which may be healthy. If it is not, the message lists its name.
+    pub(crate) fn state(
+        kind: ConditionType,
+        status: impl Into<ConditionStatus>,
+        reason: impl Into<Reason>,
+        seen: impl Into<String>,
+    ) -> Self {
+        let status = status.into();
+        let is_known = status != ConditionStatus::Unknown;
+        let warns = is_known && kind.healthy().is_some_and(|it| it != status);
+        Self {
+            condition_type: Some(kind),
+            condition_status: Some(status),
+            rank: if warns { Rank::Advice } else { Rank::Normal },
+            ..Self::new(reason, seen)
+        }
+    }
+
+    /// Only a part of the message, in every phase.
+    pub(crate) fn note(reason: impl Into<Reason>, seen: impl Into<String>) -> Self {
+        Self {
+            condition_type: None,
+            rank: Rank::Normal,
+            effect: Effect::Note,
+            ..Self::new(reason, seen)
+        }
+    }
+
+    /// The condition `SpecAccepted`.
+    pub(crate) fn of_spec(refusal: Option<Self>) -> Self {
+        let kind = ConditionType::SpecAccepted;
+        match refusal {
+            None => Self::state(kind, true, Reason::Accepted, "the spec is in force"),
+            Some(refusal) => Self {
+                rank: Rank::Refusal,
+                ..refusal.in_condition(kind)
+            },
+        }
+    }
+
+    /// Joins the refusals of several guards into one, with the reason of the first.
+    pub(crate) fn joined(refusals: &[Self]) -> Option<Self> {
+        let texts: Vec<String> = refusals.iter().map(Self::text).collect();
+        Some(Self::new(refusals.first()?.reason, texts.join("; ")))
+    }
+
+    /// Makes the object Degraded. The most urgent fault gives the reason.
+    pub(crate) const fn fault(mut self) -> Self {
+        self.effect = Effect::Fault;
+        self
+    }
+
+    /// Like [`Self::fault`], and lists the finding in `status.blockedBy`.
+    pub(crate) const fn outage(mut self) -> Self {
+        self.effect = Effect::Outage;
+        self
+    }
+
+    /// Says that nothing goes on until a person acts, although that is not so for its reason in general.
+    pub(crate) const fn needing_person(mut self) -> Self {
+        self.needs_person = true;
+        self
+    }
+
+    pub(crate) const fn in_condition(mut self, kind: ConditionType) -> Self {
+        self.condition_type = Some(kind);
+        self
+    }
+
+    pub(crate) fn with_summary(mut self, summary: impl Into<String>) -> Self {
+        self.summary = Some(summary.into());
+        self
+    }
+
+    pub(crate) fn with_action(mut self, action: impl Into<String>) -> Self {
+        self.action = Some(action.into());
+        self
+    }
+
+    pub(crate) fn confirmed_by(mut self, confirmation: impl Into<Option<Confirmation>>) -> Self {
+        self.confirmation = confirmation.into();
+        self
+    }
+
+    pub(crate) fn concerning(mut self, on: Option<String>) -> Self {
+        self.on = on;
+        self
+    }
+
+    pub const fn reason(&self) -> Reason {
+        self.reason
+    }
+
+    /// What was seen, and what to do in this case.
+    pub fn text(&self) -> String {
+        match &self.action {
+            Some(action) => format!("{}; {action}", self.seen),
+            None => self.seen.clone(),
+        }
+    }
+
+    /// What `status.message` says about it.
+    pub fn summary(&self) -> &str {
+        self.summary.as_ref().unwrap_or(&self.seen)
+    }
+
+    /// The broker, claim or object concerned.
+    pub fn on(&self) -> Option<&str> {
+        self.on.as_deref()
+    }
+
+    pub const fn confirmation(&self) -> Option<&Confirmation> {
+        self.confirmation.as_ref()
+    }
+
+    /// The condition that reports it, if it has one of its own.
+    pub fn condition(&self) -> Option<Condition> {
+        let kind = self.condition_type?;
+        let unhealthy = kind.healthy() == Some(ConditionStatus::False);
+        Some(Condition {
+            kind,
+            status: self.condition_status.unwrap_or(unhealthy.into()),
+            reason: self.reason,
+            message: match self.remedy {
+                Some(remedy) => format!("{}. {remedy}", self.text()),
+                None => self.text(),
+            },
+        })
+    }
+
+    pub(super) const fn is_fault(&self) -> bool {
+        matches!(self.effect, Effect::Outage | Effect::Fault)
+    }
+
+    /// Puts the more urgent finding first. Only equal findings tie, so their order never matters.
+    pub(super) fn by_urgency(&self, other: &Self) -> Ordering {
+        let urgency = |it: &Self| Reverse((it.rank, it.confirmation.is_some()));
+        urgency(self)
+            .cmp(&urgency(other))
+            .then_with(|| self.cmp(other))
+    }
+}

@@ -1,0 +1,20 @@
+//! From findings to a status.
+//!
+//! Two tables declare every [`Reason`] and [`ConditionType`]. The code of a kind returns [`Finding`]s, which
+//! are plain values. One function composes the [`Status`] from them, and nothing can change it afterwards.
+
+mod compose;
+mod conditions;
+mod confirmation;
+mod finding;
+mod message;
+mod reasons;
+pub(crate) mod subset;
+
+pub(crate) use compose::{Assessment, phase_after_failure};
+pub use compose::{Planned, Status};
+pub use conditions::{ConditionStatus, ConditionType};
+pub use confirmation::Confirmation;
+pub use finding::{Condition, Finding};
+pub(crate) use reasons::Rank;
+pub use reasons::Reason;

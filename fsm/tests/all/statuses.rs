@@ -1,0 +1,148 @@
+//! What the status says when several things are wrong at once.
+
+use chrono::TimeDelta;
+use rivven_fsm::cluster::{self, Admission, Observation, Operations, Pod};
+use rivven_fsm::status::{ConditionType, Reason, Status};
+use rivven_fsm::{Cause, Phase, Subject, backup, connect};
+
+use crate::common::backups::a_backup;
+use crate::common::values::exit;
+use crate::common::{State, now, pod};
+use crate::sequences::connect::with_sources;
+use crate::sequences::workers::connector;
+
+fn subject() -> Subject<'static> {
+    let mut subject = Subject::default();
+    subject.key = ("shop", "orders");
+    subject.now = now();
+    subject
+}
+
+/// A cluster with a warning, whose spec is refused with this `text`.
+fn refused_cluster(text: &str, losses: &[String]) -> Status {
+    let refusal = Cause::new(rivven_fsm::Reason::StorageShrinkRefused, text);
+    let observed = Observation {
+        admission: Admission::Kept(vec![refusal]),
+        ..crate::common::cluster(&[State::Well])
+    };
+    let mut findings = cluster::Findings::default();
+    findings.lost_in_rebuilds = losses.to_vec();
+    findings.connection_limit = Some("many".to_owned());
+    let decision = cluster::Input::new(&observed, &Operations::default(), None, now())
+        .with_findings(&subject(), &findings)
+        .decision();
+    decision.status().clone()
+}
+
+#[test]
+fn a_refusal_is_the_whole_message_so_that_its_action_comes_last() {
+    assert_eq!(
+        refused_cluster("the error is `a; b, but c`: set it back", &[]).message(),
+        "the error is `a; b, but c`: set it back"
+    );
+}
+
+#[test]
+fn a_loss_leads_a_refusal() {
+    let status = refused_cluster("too small", &["a minute".to_owned()]);
+    assert_eq!(status.reason(), Reason::RecordsLost);
+    assert_eq!(
+        status.message(),
+        "records may be missing, and none expire until you acknowledge that; too small; \
+         1 of 1 broker ready; warnings: ConnectionLimitReached; see the condition RecordsLost"
+    );
+    let stalled = status.condition(ConditionType::Stalled).unwrap();
+    assert_eq!(stalled.reason, Reason::StorageShrinkRefused);
+}
+
+/// An attempt that began an hour ago, and has ended with this `code` some `minutes` ago.
+fn failed_attempt(code: i32, minutes: i64) -> Pod {
+    let mut attempt = pod(0, "", false);
+    attempt.created = now() - TimeDelta::hours(1);
+    attempt.ready_changed = Some(now() - TimeDelta::minutes(minutes));
+    attempt.last_exit = Some(exit(code, "Error", &"ä".repeat(5000)));
+    attempt
+}
+
+/// A broker whose new pod became ready three minutes ago.
+fn restarted_broker() -> Pod {
+    let mut broker = pod(0, "", true);
+    broker.created = now() - TimeDelta::minutes(4);
+    broker.ready_changed = Some(now() - TimeDelta::minutes(3));
+    broker
+}
+
+fn failed_backup(attempt: Pod, findings: &backup::Findings) -> Status {
+    let mut observed = a_backup(|it| it.recorded = Some(Phase::Ready));
+    observed.failed = Some(attempt);
+    backup::Input::new(&subject(), &observed, findings)
+        .decision()
+        .status()
+        .clone()
+}
+
+#[test]
+fn a_failing_backup_still_reports_lost_records_however_long_its_error_is() {
+    let mut findings = backup::Findings::default();
+    findings.protected = vec!["p1".to_owned()];
+    let status = failed_backup(failed_attempt(1, 0), &findings);
+    assert_eq!(status.reason(), Reason::BackupFailed);
+    assert!(status.message().chars().count() < 4096);
+    assert!(status.message().ends_with("rivven.io/confirm-loss=p1"));
+    let loss = status.condition(ConditionType::RecordsPresent).unwrap();
+    assert_eq!(loss.reason, Reason::RecordsGone);
+}
+
+#[test]
+fn a_restart_excuses_only_an_attempt_that_it_can_explain() {
+    let mut findings = backup::Findings::default();
+    findings.job.jobs.retries = Some(true);
+    findings.job.newest_broker = Some(restarted_broker());
+    let phase = |code, minutes| failed_backup(failed_attempt(code, minutes), &findings).phase();
+    assert_eq!(phase(1, 4), Phase::Ready);
+    assert_eq!(
+        phase(1, 30),
+        Phase::Degraded,
+        "it failed before the restart"
+    );
+    assert_eq!(
+        phase(1, 0),
+        Phase::Degraded,
+        "it failed when the broker was back"
+    );
+    assert_eq!(
+        phase(3, 4),
+        Phase::Degraded,
+        "the archive is another cluster's"
+    );
+    assert_eq!(phase(137, 4), Phase::Degraded, "it was killed");
+}
+
+#[test]
+fn a_restart_excuses_only_a_connector_that_it_can_explain() {
+    let mut run = with_sources(1, &["a"]);
+    run.settle();
+    let mut observed = run.world.workers.o;
+    let id = connector("a");
+    let report = connect::Report {
+        errors: 1,
+        last_error: None,
+        failing: true,
+    };
+    observed.workers[0].answer = connect::Answer::Reported([(id.clone(), report)].into());
+    observed.workers[0].pods[0].pod.created = now() - TimeDelta::hours(1);
+    let phase = |minutes, has_other_cause| {
+        let mut findings = connect::Findings::default();
+        findings.newest_broker = Some(restarted_broker());
+        let error = findings.last_errors.entry(id.clone()).or_default();
+        error.at = Some(now() - TimeDelta::minutes(minutes));
+        error.has_other_cause = has_other_cause;
+        connect::Input::new(&subject(), &observed, &findings)
+            .decision()
+            .status()
+            .phase()
+    };
+    assert_eq!(phase(3, false), Phase::Upgrading);
+    assert_eq!(phase(0, false), Phase::Degraded, "it still fails");
+    assert_eq!(phase(3, true), Phase::Degraded);
+}

@@ -1,0 +1,119 @@
+//! Released functions that take a decision with public fields.
+
+use k8s_openapi::api::core::v1::ObjectReference;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
+use kube::Resource;
+use rivven_fsm::{Decision, Kind, Phase, Reason};
+
+use crate::k8s::write::executor::Executor;
+use crate::process::metrics::Metrics;
+
+pub fn conditions<S>(
+    decision: &Decision<S>,
+    before: &[Condition],
+    generation: Option<i64>,
+    now: &Time,
+) -> Vec<Condition> {
+    crate::k8s::write::status::conditions(&decision.into(), before, generation, now)
+}
+
+#[doc(hidden)]
+#[cfg_attr(clippy, deprecated = "only for programs outside this repository")]
+impl Executor {
+    pub async fn transition_event<K, S>(
+        &self,
+        object: &K,
+        group: Option<&ObjectReference>,
+        from: Option<Phase>,
+        decision: &Decision<S>,
+    ) where
+        K: Resource<DynamicType = ()>,
+    {
+        self.record_transition(object, group, from, &decision.into())
+            .await;
+    }
+
+    pub async fn warning_event<K>(
+        &self,
+        object: &K,
+        action: &'static str,
+        reason: Reason,
+        note: String,
+    ) where
+        K: Resource<DynamicType = ()>,
+    {
+        self.record_warning(object, action, reason, note).await;
+    }
+}
+
+#[doc(hidden)]
+#[cfg_attr(clippy, deprecated = "only for programs outside this repository")]
+impl Metrics {
+    pub fn object<S>(&self, kind: Kind, namespace: &str, name: &str, decision: &Decision<S>) {
+        self.status(kind, namespace, name, &decision.into());
+    }
+}
+
+/// Such a decision has no confirmations, so the plugin must read them from the conditions.
+pub mod report {
+    use chrono::{DateTime, Utc};
+    use rivven_fsm::{self as fsm, Decision};
+
+    use crate::api;
+
+    pub fn backup(
+        object: &api::RivvenBackup,
+        seen: &fsm::backup::Observation,
+        run: (Option<DateTime<Utc>>, Option<u8>),
+        decision: &Decision<fsm::backup::Step>,
+        now: DateTime<Utc>,
+    ) -> api::RivvenBackupStatus {
+        api::RivvenBackupStatus {
+            confirmations: None,
+            ..crate::backup::status::build(object, seen, run, &decision.into(), now)
+        }
+    }
+
+    pub fn cluster(
+        object: &api::RivvenCluster,
+        seen: &fsm::cluster::Observation,
+        decision: &Decision<fsm::cluster::Step>,
+        now: DateTime<Utc>,
+    ) -> api::RivvenClusterStatus {
+        api::RivvenClusterStatus {
+            confirmations: None,
+            ..crate::cluster::status::build(object, seen, &decision.into(), now)
+        }
+    }
+
+    pub fn connect(
+        object: &api::RivvenConnect,
+        seen: &fsm::connect::Observation,
+        decision: &Decision<fsm::connect::Step>,
+        now: DateTime<Utc>,
+    ) -> api::RivvenConnectStatus {
+        api::RivvenConnectStatus {
+            confirmations: None,
+            ..crate::connect::status::build(object, seen, &decision.into(), now)
+        }
+    }
+
+    pub fn restore(
+        object: &api::RivvenRestore,
+        seen: &fsm::restore::Observation,
+        progress: Option<u8>,
+        decision: &Decision<fsm::restore::Step>,
+        now: DateTime<Utc>,
+    ) -> api::RivvenRestoreStatus {
+        crate::restore::status::build(object, seen, progress, &decision.into(), now)
+    }
+
+    pub fn topic(
+        object: &api::RivvenTopic,
+        seen: &fsm::topic::Observation,
+        decision: &Decision<fsm::topic::Step>,
+        now: DateTime<Utc>,
+    ) -> api::RivvenTopicStatus {
+        crate::topic::status::build(object, seen, &decision.into(), now)
+    }
+}

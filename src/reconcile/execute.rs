@@ -1,0 +1,109 @@
+//! Runs the steps of a decision, each by its rules.
+
+use std::time::Duration;
+
+use kube::ResourceExt;
+use rivven_fsm::reconcile::{AnyStep, Decision, HasRules, Rules};
+
+use super::reconciler::Reconciler;
+use super::retry;
+use super::run::Run;
+use super::steps::StepReporter;
+use crate::k8s::write::error::StepError;
+
+/// A rejected step is remembered and changes the next decision, so that follows soon.
+const AFTER_REJECTION: Duration = Duration::from_millis(100);
+/// A step that blocks nothing has no back-off, because that would delay the others.
+const AFTER_HARMLESS_FAILURE: Duration = Duration::from_secs(10);
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Attempt {
+    First,
+    /// A step has failed before, and its back-off is over.
+    Retry,
+    DuringBackoff,
+    /// The status could not be written, perhaps because the object was stale.
+    WithoutStatus,
+}
+
+impl Attempt {
+    const fn runs(self, rules: Rules) -> bool {
+        match self {
+            Self::First | Self::Retry => true,
+            Self::DuringBackoff => rules.blocks_nothing,
+            Self::WithoutStatus => rules.runs_without_status,
+        }
+    }
+}
+
+pub(super) struct Executed {
+    /// Set if a step has failed or was rejected, which ends the reconcile for this time.
+    pub interrupted_for: Option<Duration>,
+    /// Set if a step that blocks nothing is still to be done.
+    pub look_again: Option<Duration>,
+}
+
+pub(super) async fn execute<K: Reconciler>(
+    run: &mut Run<'_, K>,
+    observed: &K::Observed,
+    decision: &Decision<K::Step>,
+    attempt: Attempt,
+) -> Result<Executed, StepError> {
+    let ctx = run.ctx;
+    let memory = &ctx.observer.memory;
+    let uid = run.object.uid().unwrap_or_default();
+    let refused = retry::recently_refused(memory, &uid, decision.steps());
+    let mut look_again = refused.first().map(|_| AFTER_HARMLESS_FAILURE);
+    let mut failure = None;
+    let mut is_rejected = false;
+    let mut events = StepReporter::new(ctx, observed);
+    for step in decision.steps() {
+        let rules = step.rules();
+        let is_blocked = failure.is_some() && !rules.runs_after_failure;
+        if is_blocked || !attempt.runs(rules) || refused.contains(step) {
+            continue;
+        }
+        if is_rejected && !rules.runs_after_rejection {
+            break;
+        }
+        let result = match step {
+            AnyStep::Own(step) => run.object.execute(ctx, observed, step).await,
+            AnyStep::Common(step) => Box::pin(run.object.execute_common(ctx, observed, step)).await,
+            _ => Err(StepError::Internal(format!("{} is unknown", rules.name))),
+        };
+        ctx.record_write(run.object.meta());
+        events.step(&run.object, rules, &result).await;
+        match result {
+            Err(error) if rules.blocks_nothing && error.is_refusal() => {
+                retry::record_refusal(memory, &uid, step, &error);
+                look_again = Some(AFTER_REJECTION);
+            }
+            Err(_) if rules.blocks_nothing => {
+                look_again = look_again.or(Some(AFTER_HARMLESS_FAILURE));
+            }
+            Err(error) if error.is_remembered_rejection() => is_rejected = true,
+            Err(error) if failure.is_none() => {
+                if error.is_fault() {
+                    let status = retry::record_failure(memory, &uid, decision, step, &error);
+                    // During a retry, the object has stayed in the phase of the failure.
+                    if attempt == Attempt::First {
+                        run.enter_phase(decision.status());
+                    }
+                    run.record(observed, &status).await?;
+                }
+                failure = Some((rules, error));
+            }
+            // Later failures are retried together with the first.
+            _ => {}
+        }
+    }
+    events.flush(&run.object).await;
+    let backoff = failure.map(|(rules, error)| {
+        let backoff = retry::back_off(ctx, K::KIND, run.object.meta(), &error.into());
+        rules.retry_after(backoff, decision.requeue())
+    });
+    Ok(Executed {
+        interrupted_for: backoff.or(is_rejected.then_some(AFTER_REJECTION)),
+        look_again,
+    })
+}

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::{Result, anyhow, ensure};
-use rivven_broker_client::{Class, Connection, Denied, Partition, RateLimited, Transport};
+use rivven_broker_client::{Class, Connection, Denied, Partition, RateLimited, Refused, Transport};
 use rivven_protocol::{Request, Response};
 
 use super::budget::{self, Counted};
@@ -14,6 +14,9 @@ use crate::config;
 use crate::connector::Context;
 use crate::status::Role;
 use crate::tls::{Mode, Tls};
+
+/// How late a connector notices that the broker takes records again.
+const MAX_PAUSE: Duration = Duration::from_secs(5);
 
 static NEXT_CONNECTION: AtomicU64 = AtomicU64::new(0);
 
@@ -42,8 +45,10 @@ impl Transport for Router {
     const READS_COMMITTED: bool = true;
 
     /// Retries while the broker is unavailable, so that its restart does not restart a snapshot.
+    /// For the same reason it waits, without a limit, while the proxy has paused writes.
     async fn send(&mut self, partition: Option<&Partition>, request: &Request) -> Result<Response> {
         let (mut failures, mut redirected) = (0, false);
+        let mut pauses = 0;
         loop {
             let result = self.route(partition, request).await;
             // The broker may only have closed an idle connection. The next request will show that.
@@ -56,6 +61,12 @@ impl Transport for Router {
                 {
                     self.find_leader(partition).await?;
                     redirected = true;
+                }
+                (Ok(Response::Error { message }), _) if Refused::is_pause(&message) => {
+                    if !self.wait_for_disk(&message, pauses).await {
+                        return Ok(Response::Error { message });
+                    }
+                    pauses = pauses.saturating_add(1);
                 }
                 (Err(error), _) if failures < self.retries && !self.is_broken && !self.is_once => {
                     self.context.status.error(&error);
@@ -91,6 +102,22 @@ impl Router {
     /// Opens a connection ahead of the first request, without any effect on the status.
     pub(crate) async fn connect(&mut self) -> Result<()> {
         self.route(None, &Request::Ping).await.map(drop)
+    }
+
+    /// Reports the connector as unhealthy, and pauses. Returns false if the worker is stopping.
+    async fn wait_for_disk(&mut self, refusal: &str, pauses: u32) -> bool {
+        let context = &self.context;
+        if context.stop.is_cancelled() {
+            return false;
+        }
+        if pauses == 0 {
+            context.status.error(&anyhow!(
+                "waiting until the broker takes records again: {refusal}"
+            ));
+        }
+        context.status.lock().broker_connected = Some(false);
+        let backoff = context.config.settings.retry.backoff(pauses);
+        context.pause(backoff.min(MAX_PAUSE)).await
     }
 
     async fn find_leader(&mut self, partition: &Partition) -> Result<()> {

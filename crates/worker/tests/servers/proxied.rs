@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 
 use rivven_protocol::{Request, Response};
+use rivven_test_support::disk::Disk;
 use rivven_test_support::proxy::Proxy;
 use serde_json::{Value, json};
 use tokio::net::TcpStream;
@@ -127,4 +128,28 @@ async fn a_source_finds_its_records_behind_an_open_transaction_and_notices_a_los
     broker.put_back(&copy, "t").await;
     database.sql("INSERT INTO t VALUES (4)");
     worker.process.logs("has lost records").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_source_waits_for_a_full_disk_and_publishes_each_change_once() {
+    let broker = Broker::start().await;
+    broker.create("t", 1).await;
+    let disk = Disk::new("ext4");
+    let program = env!("CARGO_BIN_EXE_rivven-worker");
+    let proxy = Proxy::start_before(program, [broker.address, broker.api], &disk.path, &[]).await;
+    let database =
+        Postgres::start("CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1)").await;
+    let mut source = database.source(&json!(["public.t"]));
+    source["topic"] = json!("t");
+    let worker = worker(&broker, &proxy, json!({ "sources": { "in": source } }));
+    broker.events("t", 1).await;
+    database.published().await;
+
+    disk.leave(1 << 20);
+    database.sql("INSERT INTO t SELECT generate_series(2, 200)");
+    worker.process.logs("takes records again: DISK_FULL").await;
+    disk.free(u64::MAX);
+    database.published().await;
+    assert_eq!(broker.events("t", 200).await.len(), 200);
+    assert!(!worker.process.log().contains("retries in"));
 }

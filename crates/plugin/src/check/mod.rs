@@ -1,5 +1,6 @@
 //! `kubectl rivven check`: a checklist of what a cluster needs for production.
 
+mod volumes;
 mod workers;
 
 use std::collections::BTreeSet;
@@ -93,6 +94,8 @@ struct Seen {
     workers: Workers,
     /// The brokers' zones. `None` if the user may not read them.
     zones: Option<BTreeSet<String>>,
+    /// The volumes that are deleted with their claims. `None` if that is unknown.
+    not_retained: Option<Vec<String>>,
 }
 
 impl Seen {
@@ -197,11 +200,9 @@ async fn look(server: &Server, name: &str) -> Result<Seen, Error> {
         .filter_map(brokers::node)
         .all(|node| reported.contains_key(node));
     let zones = are_known.then(|| reported.into_values().flatten().collect());
-    let allowed = &accepted
-        .as_ref()
-        .unwrap_or(&cluster.spec)
-        .allowed_namespaces;
-    let workers = Workers::of(server, &cluster, allowed).await;
+    let spec = accepted.as_ref().unwrap_or(&cluster.spec);
+    let not_retained = volumes::not_retained(server, name, spec.replicas).await;
+    let workers = Workers::of(server, &cluster, &spec.allowed_namespaces).await;
     Ok(Seen {
         cluster,
         accepted,
@@ -210,6 +211,7 @@ async fn look(server: &Server, name: &str) -> Result<Seen, Error> {
         backups,
         workers,
         zones,
+        not_retained,
     })
 }
 
@@ -269,12 +271,7 @@ fn storage(seen: &Seen) -> Vec<Point> {
             "The volumes are fast enough",
             "Compare the throughput of their storage class with your write load.",
         ),
-        Point::new(
-            "Volumes outlive the cluster",
-            // Deletion follows the newest spec, even if the operator refused that spec.
-            seen.cluster.spec.storage.reclaim_policy == ReclaimPolicy::Retain,
-            "Set storage.reclaimPolicy to Retain.",
-        ),
+        retained(seen),
         match enforced.or(seen.capabilities().retention.then_some(true)) {
             Some(enforced) => Point::new(
                 "Expired records are deleted",
@@ -287,6 +284,26 @@ fn storage(seen: &Seen) -> Vec<Point> {
             ),
         },
     ]
+}
+
+/// Checks the reclaim policies of the cluster and of its volumes.
+fn retained(seen: &Seen) -> Point {
+    const WHAT: &str = "Volumes outlive the cluster and its namespace";
+    // Deletion follows the newest spec, even if the operator refused that spec.
+    if seen.cluster.spec.storage.reclaim_policy != ReclaimPolicy::Retain {
+        return Point::new(WHAT, false, "Set storage.reclaimPolicy to Retain.");
+    }
+    let Some(volumes) = &seen.not_retained else {
+        return Point::unseen(
+            WHAT,
+            "The PersistentVolumes are not bound yet, or you may not read them. Check that their reclaim policy is Retain.",
+        );
+    };
+    let advice = format!(
+        r#"Deleting the namespace or a claim would delete the records. Run: kubectl patch pv {} -p '{{"spec":{{"persistentVolumeReclaimPolicy":"Retain"}}}}'"#,
+        volumes.join(" ")
+    );
+    Point::new(WHAT, volumes.is_empty(), advice)
 }
 
 /// Checks how full the volumes are.
@@ -330,7 +347,7 @@ fn room(seen: &Seen) -> Point {
         }
         _ => Point::unseen(
             what,
-            "The operator reports how full they are if its chart has volumeFigures.enabled.",
+            "The operator reports how full they are if the broker has the proxy, or if its chart has volumeFigures.enabled.",
         ),
     }
 }

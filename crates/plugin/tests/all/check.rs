@@ -76,6 +76,26 @@ async fn checks_use_the_spec_in_effect_instead_of_a_refused_one() {
     );
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_volume_that_is_deleted_with_its_namespace_fails_the_check() {
+    let world = World::<Fleet>::started();
+    world.apply_and_settle(released()).await;
+    let claim = world.get("persistentvolumeclaims", "data-rivven-x-0");
+    let volume = claim["spec"]["volumeName"].as_str().unwrap();
+    let terminal = Terminal::at(&world.sim);
+    let check_with = |policy: &str| {
+        world.apply(json!({
+            "apiVersion": "v1", "kind": "PersistentVolume", "metadata": { "name": volume },
+            "spec": { "persistentVolumeReclaimPolicy": policy },
+        }));
+        terminal.run("check x")
+    };
+    check_with("Delete").assert(1, &["[ ] Volumes outlive", volume]);
+    check_with("Retain").assert(1, &["[x] Volumes outlive"]);
+    terminal.forbid(&["/api/v1/persistentvolumes"]);
+    check_with("Retain").assert(1, &["[?] Volumes outlive"]);
+}
+
 #[test]
 fn checks_of_an_unreconciled_cluster_are_unknown() {
     let sim = crate::status::model();

@@ -3,7 +3,7 @@
 use kube::ResourceExt;
 use kube::api::{Patch, PatchParams};
 use rivven_fsm::guard::count;
-use rivven_fsm::topic::{Heir, Step};
+use rivven_fsm::topic::{Cluster, Heir, Step};
 use serde_json::json;
 use tokio::time::Instant;
 
@@ -11,11 +11,14 @@ use super::observe::TopicView;
 use crate::annotations::{self, Annotations};
 use crate::api::RivvenTopic;
 use crate::broker::{self, BrokerAddress, Brokers};
+use crate::k8s::key::ObjectKey;
 use crate::k8s::remembered;
 use crate::k8s::write::error::{StepError, StepResult};
 use crate::k8s::write::executor::Executor;
 use crate::k8s::write::patch::conflict_if_gone;
 use crate::names;
+use crate::reconcile::Context;
+use crate::shared::canary;
 
 /// Runs one step and returns a message that describes what was done.
 pub(crate) async fn topic_step(
@@ -126,11 +129,54 @@ pub(crate) async fn topic_step(
                 keys.join(", ")
             ))
         }
-        _ => match brokers.delete_topic(address, container, name).await {
-            Ok(()) => Ok(format!("topic {name} deleted")),
+        _ => match delete(brokers, view, address, container).await {
+            Ok(done) => Ok(done),
             Err(error) if error.is_not_found() => Ok(format!("topic {name} was already deleted")),
             Err(error) => Err(error.into()),
         },
+    }
+}
+
+/// A standalone broker keeps the files of a deleted topic, where retention cannot reach them. So the
+/// records are deleted first.
+async fn delete(
+    brokers: &Brokers,
+    view: &TopicView,
+    address: &BrokerAddress,
+    container: &str,
+) -> Result<String, broker::Error> {
+    let name = &view.observation.requested.topic;
+    if matches!(
+        view.observation.cluster,
+        Cluster::Ready {
+            replicates: true,
+            ..
+        }
+    ) {
+        brokers.delete_topic(address, container, name).await?;
+        return Ok(format!("topic {name} deleted"));
+    }
+    brokers.empty_topic(address, container, name).await?;
+    brokers.delete_topic(address, container, name).await?;
+    Ok(format!(
+        "topic {name} deleted with its records; the last segment of each partition stays on the disk"
+    ))
+}
+
+/// Closes the race with a disk that has just filled. Without the proxy's protection, the broker would
+/// accept records again once a deletion has made room, and lose them.
+pub(super) async fn ensure_safe_to_free_space(
+    ctx: &Context,
+    topic: &RivvenTopic,
+) -> Result<(), StepError> {
+    let (namespace, name) = topic
+        .spec
+        .cluster_ref
+        .target(ObjectKey::of(topic).namespace);
+    let found = ctx.observer.caches.clusters.get(namespace, name);
+    match found.as_ref().and_then(|it| it.0.as_ref().ok()) {
+        Some(cluster) => canary::write(ctx, cluster).await,
+        None => Ok(()),
     }
 }
 

@@ -13,7 +13,7 @@ use rivven_fsm::status::Status;
 use rivven_fsm::topic::{Acls, Findings, Input, Step};
 use rivven_fsm::{Kind, Subject};
 
-use self::execute::topic_step;
+use self::execute::{ensure_safe_to_free_space, topic_step};
 use self::observe::{TopicView, observe_topic, proxy_rules, withheld};
 use crate::api::RivvenTopic;
 use crate::k8s::error::ObserveError;
@@ -87,6 +87,9 @@ impl Reconciler for RivvenTopic {
         Observed { view, .. }: &Observed,
         step: &Step,
     ) -> StepResult {
+        if *step == Step::DeleteTopic {
+            Box::pin(ensure_safe_to_free_space(ctx, self)).await?;
+        }
         topic_step(&ctx.executor, self, view, &ctx.observer.brokers, step).await
     }
 }

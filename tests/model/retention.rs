@@ -387,8 +387,8 @@ async fn recreated_topic_is_empty_and_stays_empty() {
     world.settle().await.unwrap();
     assert_eq!(
         world.fleet.read("orders", 1).1,
-        offsets(0..25),
-        "the broker keeps the files"
+        offsets(20..25),
+        "only the last segment stays"
     );
 
     world.apply_and_settle(orders(HOUR)).await;
@@ -412,4 +412,45 @@ async fn recreated_topic_is_empty_and_stays_empty() {
     world.fleet.lose("orders");
     pass(&world, 0).await;
     assert_eq!(world.fleet.read("orders", 1).0, offsets(25..28));
+}
+
+#[tokio::test(start_paused = true)]
+async fn added_partitions_show_no_records_of_a_deleted_topic() {
+    let world = world(None).await;
+    world.fleet.publish("orders", 0, 5, None);
+    world.fleet.publish("orders", 1, 5, None);
+    world.delete(TOPICS, "orders");
+    world.settle().await.unwrap();
+    let mut smaller = orders(HOUR);
+    smaller["spec"]["partitions"] = json!(1);
+    world.apply_and_settle(smaller).await;
+    world.apply_and_settle(orders(HOUR)).await;
+    assert_eq!(world.fleet.read("orders", 1).0, offsets(0..0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_topic_that_a_producer_creates_again_is_not_deleted_twice() {
+    let world = world(None).await;
+    world.edit(TOPICS, "orders", |object| {
+        let finalizers = object["metadata"]["finalizers"].as_array_mut().unwrap();
+        finalizers.push(json!("example.com/hold"));
+    });
+    world.delete(TOPICS, "orders");
+    world.settle().await.unwrap();
+    assert!(!world.fleet.topics().contains_key("orders"));
+    world.fleet.create("orders", 1);
+    pass(&world, 10).await;
+    assert!(world.fleet.topics().contains_key("orders"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn deleting_a_topic_frees_no_space_under_an_unprotected_broker_whose_disk_is_full() {
+    let world = world(None).await;
+    world.fleet.publish("orders", 0, 25, None);
+    world
+        .fleet
+        .refuse_writes(Some("I/O error: No space left on device (os error 28)"));
+    world.delete(TOPICS, "orders");
+    world.settle().await.unwrap();
+    assert_eq!(world.fleet.read("orders", 0).1, offsets(0..25));
 }

@@ -27,6 +27,10 @@ pub(super) fn intent(
     if let Some(why) = why_topic_stays(observed, deletion) {
         return release(observed, Reason::TopicKept, &why);
     }
+    // Another finalizer can keep the object after the deletion, when a client has a new topic of this name.
+    if !observed.finalizer {
+        return deleting("the object waits for other finalizers, and no longer manages the topic");
+    }
     // The brokers of a cluster that is not Ready were not queried.
     let is_ready = matches!(observed.cluster, Cluster::Ready { .. });
     match &observed.reported {
@@ -34,10 +38,10 @@ pub(super) fn intent(
             release(observed, Reason::TopicDeleted, "the topic is gone")
         }
         Reported::Present { .. } | Reported::LeftOver { .. } if is_ready => {
-            let decision = deleting("the topic is being deleted");
-            decision
-                .with_steps([Step::DeleteTopic])
-                .look_again_in(Duration::ZERO)
+            // Without waiting to see it gone, because a producer's next record creates it again.
+            let reason = Reason::TopicDeleted;
+            deleting("the topic is being deleted")
+                .with_steps([Step::DeleteTopic, Step::RemoveFinalizer { reason }])
         }
         _ => wait(observed, deletion, now),
     }

@@ -106,7 +106,7 @@ fn managed_by_older(observed: &Observation) -> Option<String> {
     let older = observed.older.as_ref()?;
     let topic = &observed.requested.topic;
     Some(format!(
-        "topic {topic} is managed by the older RivvenTopic {older}: delete one of the two"
+        "topic {topic} is managed by the older RivvenTopic {older}: delete this object, which leaves the topic as it is"
     ))
 }
 

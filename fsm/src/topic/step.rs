@@ -10,9 +10,7 @@ use crate::reconcile::{HasRules, Rules};
 pub enum Step {
     /// Marks the topic as this object's and adds the finalizer. It runs after the topic was seen to be
     /// absent and before it is created, so that a deletion of the object cannot miss the topic.
-    Claim {
-        cluster_uid: String,
-    },
+    Claim { cluster_uid: String },
     /// Creates the topic. If the broker reports that the topic exists, another client created it, and the
     /// ownership mark is removed.
     Create {
@@ -30,22 +28,15 @@ pub enum Step {
         offsets: Vec<(u32, u64)>,
     },
     /// Adds partitions up to this number.
-    Grow {
-        partitions: u32,
-    },
+    Grow { partitions: u32 },
     /// Changes these keys of the topic's configuration.
-    Configure {
-        entries: BTreeMap<String, String>,
-    },
+    Configure { entries: BTreeMap<String, String> },
+    /// Deletes the records and then the topic, because a released broker keeps the files of a deleted topic.
     DeleteTopic,
     /// Marks the topic as another object's, before this object is deleted.
-    HandOver {
-        to: Heir,
-    },
+    HandOver { to: Heir },
     /// Also reports in an Event what became of the topic.
-    RemoveFinalizer {
-        reason: Reason,
-    },
+    RemoveFinalizer { reason: Reason },
 }
 
 impl Step {

@@ -11,7 +11,7 @@ use crate::broker::cache::brokers::{Brokers, slow_call};
 use crate::broker::calls::access::BrokerAddress;
 use crate::broker::error::Error;
 use crate::broker::http::admin::{self, Dashboard};
-use crate::broker::requests::records::{DeleteRecords, FindOldRecords, IsEmpty};
+use crate::broker::requests::records::{DeleteRecords, EmptyTopic, FindOldRecords, IsEmpty};
 use crate::broker::token::Token;
 
 /// Bounded, because the broker handles the requests of a connection sequentially.
@@ -55,6 +55,18 @@ impl Brokers {
             &DeleteRecords { topic, offsets },
         )
         .await;
+        changed(self, address, topic).await;
+        outcome
+    }
+
+    /// Deletes all records of a topic. The last segment of each partition stays on disk.
+    pub(crate) async fn empty_topic(
+        &self,
+        address: &BrokerAddress,
+        container_id: &str,
+        topic: &str,
+    ) -> Result<(), Error> {
+        let outcome = slow_call(self, address, container_id, &EmptyTopic(topic)).await;
         changed(self, address, topic).await;
         outcome
     }

@@ -141,6 +141,8 @@ impl Brokers {
         let outcome = self
             .call(address, container_id, &GrowTopic { topic, partitions })
             .await;
+        // The new partitions can have records of an earlier topic with this name.
+        self.known(address).clean().1.remove(topic);
         changed(self, address, topic).await;
         outcome
     }

@@ -172,6 +172,38 @@ impl Request for DeleteRecords<'_> {
     }
 }
 
+/// Deletes all records that a topic has now.
+pub(in crate::broker) struct EmptyTopic<'a>(pub(in crate::broker) &'a str);
+
+impl Request for EmptyTopic<'_> {
+    type Answer = ();
+    const OPERATION: &'static str = DeleteRecords::OPERATION;
+    const REPEATABLE: bool = true;
+
+    async fn send(&self, connection: &Connection) -> Result<(), Error> {
+        let topic = self.0;
+        let request = Wire::GetMetadata {
+            topic: topic.to_owned(),
+        };
+        let partitions = match connection.exchange(request).await? {
+            Response::Metadata { partitions, .. } => partitions,
+            other => return Err(unexpected(Self::OPERATION, &other)),
+        };
+        let bounds = (0..partitions).map(|partition| bounds(connection, topic, partition));
+        let bounds = futures::future::try_join_all(bounds).await?;
+        if bounds.iter().all(|(first, next)| first == next) {
+            return Ok(());
+        }
+        let offsets: Vec<_> = (0..).zip(bounds.iter().map(|(_, next)| *next)).collect();
+        DeleteRecords {
+            topic,
+            offsets: &offsets,
+        }
+        .send(connection)
+        .await
+    }
+}
+
 /// Returns the log start offset and the log end offset.
 pub(in crate::broker) async fn bounds(
     connection: &Connection,

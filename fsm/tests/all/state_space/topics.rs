@@ -72,7 +72,11 @@ fn holds(o: &topic::Observation, d: &Decision<topic::Step>) -> Result<(), String
             topic::Step::DeleteTopic => {
                 let goes =
                     o.deletion.is_some_and(|deletion| deletion.delete_topic) && o.heir.is_none();
-                mine && there && o.older.is_none() && goes
+                mine && there
+                    && o.older.is_none()
+                    && goes
+                    && o.finalizer
+                    && d.steps.last().is_some_and(topic::Step::releases)
             }
             topic::Step::HandOver { to } => {
                 o.deletion.is_some()
@@ -82,8 +86,8 @@ fn holds(o: &topic::Observation, d: &Decision<topic::Step>) -> Result<(), String
             }
             topic::Step::RemoveFinalizer { .. } => o.deletion.is_some() && o.finalizer,
         };
-        let hands_over = d.steps[0].name() == "HandOver";
-        if !holds || (d.steps.len() != 1 && !absent && !hands_over) {
+        let ends = matches!(d.steps[0].name(), "HandOver" | "DeleteTopic");
+        if !holds || (d.steps.len() != 1 && !absent && !ends) {
             return Err(format!("unsafe: {:?}", d.steps));
         }
     }

@@ -132,7 +132,7 @@ pub(crate) async fn groups(
 ) -> Result<Groups> {
     let mut groups = match broker.groups().await {
         Err(error) if error.is::<Refused>() => {
-            problems.push(format!("the offsets of consumer groups are not saved, because {error}; delete unused groups if there are very many"));
+            problems.push(format!("the offsets of consumer groups are not saved, because {error}; if there are very many groups, delete unused ones, which discards their offsets"));
             saved.clone()
         }
         groups => groups?,

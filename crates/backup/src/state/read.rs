@@ -53,7 +53,9 @@ impl Restorable {
             Moment::Newest | Moment::NewestWithExpired => State::load(archive, None, true).await?,
         };
         if let Some(why) = &state.damaged_point {
-            bail!("{why}: delete that file, or choose another restore point with --point");
+            bail!(
+                "{why}: choose another restore point with --point, or delete that file, which gives up this one"
+            );
         }
         if let Some(why) = &state.broken {
             let way_out = state.until.map_or("--point".to_owned(), |time| {

@@ -357,7 +357,7 @@ fn topic_deletion_waits_for_its_cluster_and_its_broker_until_a_timeout() {
         let mut run = run.clone();
         run.turn(turn);
         run.reconcile(None);
-        assert_eq!(run.is_gone, stays, "a timeout releases the object at once");
+        assert!(run.is_gone, "one reconcile releases the object");
         run.settle();
         run.assert_safe(stays);
         assert!(run.is_gone && run.world.stored.is_some() == stays);

@@ -7,9 +7,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, ensure};
 use async_trait::async_trait;
 use futures::FutureExt;
-use tokio_util::sync::CancellationToken;
 
-use crate::config::Config;
+pub(crate) use crate::context::Context;
 use crate::database::Database;
 use crate::error::{Permanent, permanent};
 use crate::retry::Backoff;
@@ -18,30 +17,6 @@ use crate::status::{State, Status};
 /// After running this long, even an idle connector starts again with the shortest backoff.
 const STABLE_AFTER: Duration = Duration::from_mins(1);
 pub(crate) const MONITOR_INTERVAL: Duration = Duration::from_secs(2);
-
-#[derive(Clone)]
-pub(crate) struct Context {
-    pub(crate) config: Arc<Config>,
-    pub(crate) status: Arc<Status>,
-    pub(crate) stop: CancellationToken,
-}
-
-impl Context {
-    /// Sleeps. Returns false as soon as the worker is stopping.
-    pub(crate) async fn pause(&self, duration: Duration) -> bool {
-        self.stop
-            .run_until_cancelled(tokio::time::sleep(duration))
-            .await
-            .is_some()
-    }
-
-    /// Like [`Self::pause`], but also logs the duration.
-    pub(crate) async fn pause_to_retry(&self, duration: Duration) -> bool {
-        let (role, name) = (self.status.role.as_str(), &self.status.name);
-        tracing::info!("{role} {name} retries in {} ms", duration.as_millis());
-        self.pause(duration).await
-    }
-}
 
 #[async_trait]
 pub(crate) trait Connector: Send + Sync {

@@ -6,6 +6,8 @@ use std::time::Instant;
 use anyhow::Result;
 use async_trait::async_trait;
 
+use crate::context::Context;
+
 /// A captured table, as its records show it.
 pub(crate) struct Table {
     /// The `stream` of its records.
@@ -39,7 +41,7 @@ pub(crate) const GAVE_WAY: &str = "another session waits for a lock on it";
 #[async_trait]
 pub(crate) trait Database: Sync {
     /// The tables that the settings ask for: those that can be compared, and why the others cannot.
-    async fn tables(&self) -> Result<(Vec<Table>, BTreeMap<String, String>)>;
+    async fn tables(&self, context: &Context) -> Result<(Vec<Table>, BTreeMap<String, String>)>;
 
     /// Returns a target position that is after every commit visible to queries so far.
     async fn log_end(&self) -> Result<Goal>;
@@ -53,7 +55,7 @@ pub(crate) trait Database: Sync {
     async fn scan_paced(&self, table: &Table, visit: &mut Visitor<'_>) -> Result<Option<Snapshot>>;
 
     /// Fails if the source is known not to capture a table whose copy the user requests.
-    async fn check_request(&self, _table: &str) -> Result<()> {
+    async fn check_request(&self, _context: &Context, _table: &str) -> Result<()> {
         Ok(())
     }
 

@@ -5,6 +5,7 @@ mod change_record;
 mod column_type;
 mod config;
 mod connector;
+mod context;
 mod database;
 mod error;
 mod http;
@@ -176,7 +177,7 @@ async fn execute(arguments: Arguments) -> Result<i32> {
             let (context, connector) = find_source(connectors, source)?;
             let refusal = "only postgres-cdc and mysql-cdc copy tables: name such a source";
             let database = connector.database().context(refusal)?;
-            database.check_request(table).await?;
+            database.check_request(&context, table).await?;
             checkpoint::request_copy(&context, database.identity(), table).await?;
             println!(
                 "{source} will copy {table} again. Its status shows the progress, or an error."

@@ -240,12 +240,13 @@ impl Status {
                 return;
             }
             warnings.retain(|it| it.reason != reason);
-            warnings.extend(new.clone());
+            warnings.extend(new);
             warnings.sort_by_key(|it| it.reason);
         }
         let (role, name) = (self.role.as_str(), &self.name);
-        if let Some(Warning { message, .. }) = new {
-            tracing::warn!("{role} {name}: {message}");
+        if let Some(message) = message {
+            let whole = self.redactor.whole(&anyhow::anyhow!("{message}"));
+            tracing::warn!("{role} {name}: {whole}");
         } else {
             tracing::info!("{role} {name}: the warning {reason} has ended");
         }

@@ -60,15 +60,30 @@ fn parts(url: &Url) -> Result<Vec<(&'static str, Value)>> {
     }
     for (name, text) in url.query_pairs() {
         parts.push(match &*name.to_lowercase() {
+"channel_binding" => ("channel_binding", text.into()),
             "user" => ("user", text.into()),
             "password" => ("password", text.into()),
             "sslmode" | "ssl-mode" => ("tls.mode", tls_mode(&text.to_lowercase()).into()),
             "sslrootcert" | "ssl-ca" => ("tls.ca_cert_path", text.into()),
             // An ignored parameter could be one that protects the connection.
             _ => bail!(
-                "the URL in host has a parameter other than user, password, sslmode and sslrootcert: remove it, or use the settings under tls"
+                "the URL in host has a parameter other than user, password, sslmode, sslrootcert and channel_binding: remove it, or use the settings under tls"
             ),
         });
+    }
+    // As in libpq, this names the system's CAs. They sign for anybody, so the host name must be checked.
+    let system = ("tls.ca_cert_path", Value::from("system"));
+    if parts.contains(&system) {
+        let is_weaker = |(name, value): &(&str, Value)| {
+            *name == "tls.mode"
+                && !matches!(value.as_str(), Some("prefer" | "require" | "verify-full"))
+        };
+        ensure!(
+            !parts.iter().any(is_weaker),
+            "the URL in host has sslrootcert=system: set its sslmode to verify-full"
+        );
+        parts.retain(|part| *part != system && part.0 != "tls.mode");
+        parts.push(("tls.mode", "verify-full".into()));
     }
     Ok(parts)
 }

@@ -7,6 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow, bail};
@@ -16,12 +17,14 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::cdc::Cdc;
+use super::columns::Histories;
 use super::event::Generation;
 use super::marks::{Check, Marks};
 use super::publisher::Publisher;
 use super::recipe::Recipes;
 use super::roster::Roster;
-use super::selection::SnapshotMode;
+use super::rule::Rule;
+use super::selection::{Selection, SnapshotMode, WILDCARD};
 use super::tail::{Own, Tail};
 use super::{command, history, overlap};
 use crate::broker::{Broker, Partition, STATE_TOPIC_PREFIX};
@@ -36,6 +39,8 @@ const START_OVER: &str = "start-over";
 const COPY: &str = "copy";
 /// The key of a record with state that is large and rarely changes. Checkpoints refer to it.
 const ATTACHMENT: &str = "attachment";
+/// The key of a record with the rules for columns with which a worker has started.
+const RULES: &str = "rules";
 
 /// Older worker versions wrote only `state`.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -58,6 +63,9 @@ pub(crate) struct Checkpoint<T> {
     /// The offset of the attachment with its recipes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     recipes: Option<u64>,
+    /// The offset of the attachment with the histories of its columns.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    histories: Option<u64>,
     /// The fingerprint of the selected tables, and the `metadata.database` of the records.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     source: Option<(u32, String)>,
@@ -124,6 +132,9 @@ pub(crate) struct Checkpoints<'a, T> {
     requests_end: u64,
     attachment: Attachment,
     recipes: Attachment,
+    histories: Attachment,
+    /// The rules of the starts after the checkpoint at which the source resumes.
+    later_rules: Vec<Rule>,
     own: Own,
     /// The tables whose repeated changes may get other numbers than they had, so that readers would
     /// drop some and apply others twice. A `sequence` counts only the changes of selected tables.
@@ -183,6 +194,11 @@ async fn partition(broker: &mut Broker, context: &Context, identity: &str) -> Re
     Ok(Partition { topic, index: 0 })
 }
 
+/// The histories for a checkpoint that has none.
+fn upgrade(recipes: &Recipes) -> Histories {
+    Histories::of_matched(recipes.values().map(|it| &it.rule))
+}
+
 fn batch(key: &'static str, value: impl Into<Bytes>) -> Vec<BatchRecord> {
     vec![BatchRecord {
         key: Some(key.into()),
@@ -202,6 +218,8 @@ impl<'a, T: Clone + Default + PartialEq + Serialize + DeserializeOwned> Checkpoi
             requests_end: 0,
             attachment: Attachment::default(),
             recipes: Attachment::default(),
+            histories: Attachment::default(),
+            later_rules: Vec::new(),
             own: Own::default(),
             renumbered: BTreeSet::new(),
             tail: Tail::default(),
@@ -313,7 +331,11 @@ impl<'a, T: Clone + Default + PartialEq + Serialize + DeserializeOwned> Checkpoi
             if record.key.as_deref() == Some(START_OVER.as_bytes()) {
                 is_allowed |= self.saved.is_none();
             }
-            if [START_OVER, COPY, ATTACHMENT]
+            if record.key.as_deref() == Some(RULES.as_bytes()) {
+                let rules = serde_json::from_slice::<Vec<Rule>>(&record.value);
+                self.later_rules.extend(rules.unwrap_or_default());
+            }
+            if [START_OVER, COPY, ATTACHMENT, RULES]
                 .map(|key| Some(key.as_bytes()))
                 .contains(&record.key.as_deref())
             {
@@ -421,7 +443,12 @@ impl<'a, T: Clone + Default + PartialEq + Serialize + DeserializeOwned> Checkpoi
         self.attachment.set(value).map(drop)
     }
 
-    pub(crate) fn set_recipes(&mut self, recipes: &Recipes) -> Result<()> {
+    /// Attaches the recipes and the histories of a roster to the next checkpoints.
+    pub(crate) fn attach_roster(&mut self, roster: &Roster<'_>) -> Result<()> {
+        if !roster.histories.is_empty() || self.histories.0.is_some() {
+            self.histories.set(&roster.histories)?;
+        }
+        let recipes = &roster.recipes;
         if self.recipes.set(recipes)? {
             let selected = recipes.iter().filter(|(_, it)| !it.is_deselected);
             self.own.tables = selected
@@ -435,14 +462,67 @@ impl<'a, T: Clone + Default + PartialEq + Serialize + DeserializeOwned> Checkpoi
     pub(crate) async fn roster(&mut self, start: &Checkpoint<T>) -> Result<Roster<'a>> {
         let mut roster = Roster::new(self.context, self.source);
         // A source that starts over still has to report the tables that it does not copy.
-        if let Some((newest, _)) = &self.saved {
+        if let Some((newest, _)) = self.saved.clone() {
             roster.last_copy = newest.last_copy;
             let record = self.attached(start.recipes.or(newest.recipes)).await?;
             let recipes = self.recipes.load(record);
             roster.is_upgraded = recipes.is_none();
             roster.recipes = recipes.unwrap_or_default();
+            let origin = if start.recipes.is_some() {
+                start
+            } else {
+                &newest
+            };
+            let record = self.attached(origin.histories).await?;
+            roster.histories = self
+                .histories
+                .load(record)
+                .unwrap_or_else(|| upgrade(&roster.recipes));
+        }
+        for rule in &self.later_rules {
+            if rule.table == WILDCARD {
+                let tables = roster.recipes.keys().chain(self.own.tables.keys());
+                for (schema, table) in tables.filter_map(|it| it.split_once('.')) {
+                    roster.histories.note_rule(&rule.for_table(schema, table));
+                }
+            } else {
+                roster.histories.note_rule(rule);
+            }
         }
         Ok(roster)
+    }
+
+    /// The histories of the newest checkpoint, against which the catalog is checked without a roster.
+    pub(crate) async fn newest_histories(&mut self) -> Result<Histories> {
+        let newest = self.newest().await?.unwrap_or_default();
+        if let Some(histories) = Attachment::default().load(self.attached(newest.histories).await?)
+        {
+            return Ok(histories);
+        }
+        let recipes = Attachment::default().load(self.attached(newest.recipes).await?);
+        Ok(upgrade(&recipes.unwrap_or_default()))
+    }
+
+    /// Stores the rules before they are checked. One whose column is already gone can stop the source before
+    /// its next checkpoint, and must still hide the waiting changes when the user has removed it.
+    pub(crate) async fn store_rules(&mut self, selection: &Selection) -> Result<()> {
+        let rules = selection.rules.iter().chain([&selection.wildcard]);
+        let rules: Vec<_> = rules.filter(|it| it.names_columns()).collect();
+        if rules.is_empty() || self.source.memory.has_started.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        let value = serde_json::to_vec(&rules)?;
+        let bounds = self.broker.bounds(&self.partition).await?;
+        if self
+            .last_record(bounds)
+            .await?
+            .is_none_or(|it| it.value != value)
+        {
+            self.broker
+                .publish(&self.partition, batch(RULES, value))
+                .await?;
+        }
+        Ok(())
     }
 
     /// Plans the copies that what followed the checkpoint calls for. The first checkpoint must include them.
@@ -533,6 +613,7 @@ impl<'a, T: Clone + Default + PartialEq + Serialize + DeserializeOwned> Checkpoi
         for (attachment, reference) in [
             (&mut self.attachment, &mut checkpoint.attachment),
             (&mut self.recipes, &mut checkpoint.recipes),
+            (&mut self.histories, &mut checkpoint.histories),
         ] {
             let Some((value, offset)) = &mut attachment.0 else {
                 continue;
@@ -574,6 +655,7 @@ impl<'a, T: Clone + Default + PartialEq + Serialize + DeserializeOwned> Checkpoi
         let generation = self.generation().unwrap_or_default().max(saved.generation);
         let mut checkpoint = Checkpoint::first(generation);
         checkpoint.recipes = saved.recipes;
+        checkpoint.histories = saved.histories;
         self.save(&mut checkpoint, publisher).await.map(drop)
     }
 }

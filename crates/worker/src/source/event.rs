@@ -66,6 +66,9 @@ pub(crate) struct CopyMark {
     /// At the end: whether the table's records have a key, which a `truncate` does not show.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) keyed: Option<bool>,
+    /// At the end: rows from before the copy are obsolete, even if it has no `truncate`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) replaces: bool,
 }
 
 /// Where a change is in the database's log. `position` and `sequence` order changes, and are the
@@ -121,8 +124,8 @@ pub(crate) struct Pass {
     pub(crate) origin: Origin,
     /// Each table begins with a `truncate`, which removes the rows whose deletes readers missed.
     pub(crate) replaces: bool,
-    /// An empty table ends with a `truncate`, if its copy is marked.
-    pub(crate) ends_empty_tables: bool,
+    /// The end of a marked copy lets readers remove earlier rows, and is a `truncate` for an empty table.
+    pub(crate) may_erase: bool,
 }
 
 impl Pass {
@@ -130,7 +133,7 @@ impl Pass {
         Self {
             origin: Origin::snapshot(position, is_first),
             replaces: !is_first,
-            ends_empty_tables: true,
+            may_erase: true,
         }
     }
 
@@ -140,6 +143,7 @@ impl Pass {
             id,
             end: false,
             keyed: None,
+            replaces: false,
         });
     }
 

@@ -4,12 +4,17 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::selection::{Rule, Visibility};
+use super::columns::Columns;
+use super::rule::{Rule, Visibility};
 
 /// By `stream` name. A table has one from the moment that the source captures it.
 pub(crate) type Recipes = BTreeMap<String, Recipe>;
 
 #[derive(Clone, Serialize, Deserialize)]
+#[expect(
+    clippy::struct_excessive_bools,
+    reason = "earlier worker versions read this form"
+)]
 pub(crate) struct Recipe {
     pub(crate) topic: String,
     pub(crate) rule: Rule,
@@ -17,13 +22,28 @@ pub(crate) struct Recipe {
     /// The settings have stopped selecting the table, so its records lack the changes since.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_deselected: bool,
+    /// The table has no entry in `tables`, so it can leave without its owner naming it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_implicit: bool,
+    /// Why such a table has left. The status says so until the settings name it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) departure: Option<String>,
+    /// No copy has begun since an edit. A comparison cannot see all that readers have kept from before.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_edited: bool,
+    /// Whether its records have no key. Each start reads that from the catalog.
+    #[serde(skip)]
+    pub(crate) is_keyless: bool,
+    /// The number of partitions of `topic`, if the records have no key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) partitions: Option<u32>,
 }
 
 impl Recipe {
     /// Why the records that `old` has made of a table with `columns` are not the ones that this makes.
     /// It compares effects, so that writing the same selection in another way causes no copy.
-    pub(crate) fn difference(&self, old: &Self, columns: &[String]) -> Option<String> {
-        let own = columns.iter().filter(|it| !self.rule.is_added_by_heir(it));
+    pub(crate) fn difference(&self, old: &Self, columns: &Columns) -> Option<String> {
+        let own = columns.keys().filter(|it| !self.rule.is_added_by_heir(it));
         let edits = own.filter_map(|column| {
             let (before, now) = (old.rule.visibility(column), self.rule.visibility(column));
             (before != now).then(|| (before == Visibility::Visible, column))

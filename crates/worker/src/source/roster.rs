@@ -8,9 +8,12 @@ use chrono::Utc;
 use serde::{Deserialize, Serialize};
 
 use super::cdc::Cdc;
+use super::columns::{Columns, Histories};
 use super::command;
+use super::publisher::Publisher;
 use super::recipe::{Recipe, Recipes};
-use super::selection::{Rule, SnapshotMode};
+use super::rule::Rule;
+use super::selection::{Selection, SnapshotMode};
 use super::table_state::{Attempt, Doubt, Event, Pending, Repair, TableState};
 use super::verdicts::Verdict;
 use crate::connector::Context;
@@ -18,6 +21,8 @@ use crate::error::{OfTable, permanent};
 use crate::status::{CopyProgress, StaleTable};
 
 const SKIP: &str = "or set skip_failing_tables to go on with the other tables";
+const DESELECTED: &str = "the settings no longer select it (a list of tables replaces whole schemas): select it again, or name it in exclude_tables";
+const VANISHED: &str = "it was dropped, renamed or unpublished, and readers keep its last rows: bring it back, or name it in exclude_tables";
 
 /// What keeps tables from being captured, by their `stream` names.
 pub(crate) type Problems = BTreeMap<String, String>;
@@ -51,6 +56,7 @@ pub(crate) struct Roster<'a> {
     /// The tables in [`TableState::Copying`], for which the stream looks after every change.
     copying: BTreeSet<String>,
     pub(crate) recipes: Recipes,
+    pub(crate) histories: Histories,
     /// The checkpoint is from a worker version without recipes, which may have captured any table.
     pub(super) is_upgraded: bool,
     /// The time of the last copy that the newest checkpoint includes.
@@ -69,6 +75,7 @@ impl<'a> Roster<'a> {
             is_upgraded: false,
             last_copy: None,
             recipes: Recipes::new(),
+            histories: Histories::default(),
             restarted: BTreeSet::new(),
         }
     }
@@ -193,6 +200,11 @@ impl<'a> Roster<'a> {
             (Some(cause), _) => tracing::warn!("{table} is copied again, because {cause}"),
             (None, _) => {}
         }
+        if matches!(event, Event::CopyBegan | Event::Matched)
+            && let Some(recipe) = self.recipes.get_mut(table)
+        {
+            recipe.is_edited = false;
+        }
         let command = || command::copy(self.context, table);
         if let Event::CopyFailed(cause) = &event {
             self.context.status.error(&anyhow!(
@@ -279,23 +291,108 @@ impl<'a> Roster<'a> {
     }
 
     /// Captures a table with these settings. `columns` are those that it has now.
-    pub(crate) fn capture(&mut self, rule: &Rule, topic: String, columns: &[String]) {
+    pub(crate) fn capture(
+        &mut self,
+        rule: &Rule,
+        topic: String,
+        columns: &Columns,
+        key: &[String],
+    ) {
         let table = &rule.name();
-        let recipe = Recipe {
+        let old = self.recipes.get(table);
+        let is_keyless = key.is_empty() || !key.iter().all(|it| rule.shows(it));
+        let mut recipe = Recipe {
+            partitions: old
+                .filter(|it| is_keyless && it.topic == topic)
+                .and_then(|it| it.partitions),
             topic,
             rule: rule.clone(),
             has_types: self.source.include_types,
             is_deselected: false,
+            is_implicit: rule.is_implicit,
+            departure: None,
+            is_edited: old.is_some_and(|it| it.is_edited),
+            is_keyless,
         };
-        let old = self.recipes.get(table);
         if let Some(cause) = old.and_then(|old| recipe.difference(old, columns)) {
+            recipe.is_edited = true;
             self.invalidate(table, &cause);
         }
         self.recipes.insert(table.clone(), recipe);
+        self.histories.note_catalog(rule, columns);
+    }
+
+    /// Calls [`Histories::settle`], and repairs what a replaced rule has hidden of the present columns.
+    pub(crate) fn settle(&mut self, rule: &Rule, columns: &Columns) -> bool {
+        let has_changed = self.histories.settle(rule, columns);
+        if let Some(column) = self.histories.take_withheld(rule, columns).first() {
+            let cause = format!("an earlier rule has hidden values of its column {column}");
+            self.invalidate(&rule.name(), &cause);
+        }
+        has_changed
+    }
+
+    /// Copies the tables without a key whose topic has got more partitions. A reader can then get the
+    /// delete of a row before its insert, and has no key by which to remember it.
+    pub(crate) async fn check_partitions(&mut self, publisher: &mut Publisher) -> Result<()> {
+        let mut moved = Vec::new();
+        for (table, recipe) in &mut self.recipes {
+            if recipe.is_keyless
+                && !recipe.is_deselected
+                && let Some(count) = publisher.existing_partitions(&recipe.topic).await?
+                && recipe
+                    .partitions
+                    .replace(count)
+                    .is_some_and(|old| old != count)
+            {
+                recipe.is_edited = true;
+                moved.push(table.clone());
+            }
+        }
+        for table in moved {
+            self.invalidate(
+                &table,
+                "it has no key, and its topic has got more partitions",
+            );
+        }
+        Ok(())
+    }
+
+    /// Lists the tables that have left without their owner naming them.
+    fn note_departures(&mut self, cause: &str, stays: impl Fn(&str, &Rule) -> bool) {
+        for (table, recipe) in &mut self.recipes {
+            let has_records = self.states.get(table) != Some(&TableState::Hidden);
+            if recipe.is_implicit
+                && !recipe.is_deselected
+                && has_records
+                && !stays(table, &recipe.rule)
+            {
+                recipe.is_deselected = true;
+                recipe.departure = Some(cause.to_owned());
+                let error = anyhow!("{table} is no longer captured, because {cause}");
+                self.context.status.error(&error);
+            }
+        }
+    }
+
+    /// Lists the tables that the database no longer has, and whose readers get no `truncate`.
+    pub(crate) fn note_vanished(&mut self, exists: impl Fn(&str) -> bool) {
+        self.note_departures(VANISHED, |table, _| exists(table));
     }
 
     /// Forgets the state of the tables that the settings no longer select, and keeps their recipes.
-    pub(crate) fn deselect(&mut self, is_selected: impl Fn(&str, Option<&Rule>) -> bool) {
+    pub(crate) fn deselect(
+        &mut self,
+        selection: &Selection,
+        is_selected: impl Fn(&str, Option<&Rule>) -> bool,
+    ) {
+        for recipe in self.recipes.values_mut() {
+            if selection.names(&recipe.rule.schema, &recipe.rule.table) {
+                recipe.is_implicit = false;
+                recipe.departure = None;
+            }
+        }
+        self.note_departures(DESELECTED, |table, rule| is_selected(table, Some(rule)));
         for (table, recipe) in &mut self.recipes {
             recipe.is_deselected |= !is_selected(table, Some(&recipe.rule));
         }
@@ -308,6 +405,7 @@ impl<'a> Roster<'a> {
 
     /// Forgets a table that the database no longer has.
     pub(crate) fn forget(&mut self, table: &str) {
+        self.histories.forget(table);
         self.set(table, TableState::Uncopied);
         self.restarted.insert(table.to_owned());
         if self.recipes.get(table).is_some_and(|it| !it.is_deselected) {
@@ -368,8 +466,9 @@ impl<'a> Roster<'a> {
         };
         for (table, verdict) in self.source.memory.verdicts.take(is_open) {
             let repair = self.state(&table).doubt().map(|doubt| doubt.repair);
+            let is_edited = self.recipes.get(&table).is_some_and(|it| it.is_edited);
             match verdict {
-                Verdict::Equal if repair.is_some() => {
+                Verdict::Equal if repair.is_some() && !is_edited => {
                     tracing::info!("{table} is no longer stale, because verify has found it equal");
                     self.apply(&table, Event::Matched);
                 }
@@ -408,14 +507,20 @@ impl<'a> Roster<'a> {
             tables_left: self.copying.len(),
             waiting_for,
         });
-        let entry = |(table, state): (&String, &TableState)| {
-            let cause = state.report()?;
-            Some(StaleTable {
-                table: table.clone(),
-                cause,
-            })
+        let departed = self
+            .recipes
+            .iter()
+            .filter_map(|(table, it)| Some((table, it.departure.clone()?)));
+        let stale = self
+            .states
+            .iter()
+            .filter_map(|(table, it)| Some((table, it.report()?)));
+        let causes: BTreeMap<_, _> = departed.chain(stale).collect();
+        let entry = |(table, cause): (&String, String)| StaleTable {
+            table: table.clone(),
+            cause,
         };
-        report.stale_tables = self.states.iter().filter_map(entry).collect();
+        report.stale_tables = causes.into_iter().map(entry).collect();
     }
 }
 

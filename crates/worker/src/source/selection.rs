@@ -1,14 +1,18 @@
 //! The settings that select tables, columns and existing rows, for both databases.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use serde_json::{Value, json};
 
+use super::rule::Rule;
 use crate::broker::{check_topic_name, is_name_character};
 use crate::config::parse;
 use crate::status::Status;
+
+/// The name of the entry of `tables` whose rules apply to every table.
+pub(crate) const WILDCARD: &str = "*";
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -34,133 +38,23 @@ impl SnapshotMode {
     }
 }
 
-#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub(crate) struct Rule {
-    pub(crate) schema: String,
-    pub(crate) table: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    topic: Option<String>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    columns: Vec<String>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    exclude_columns: Vec<String>,
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    column_masks: BTreeMap<String, String>,
-    #[serde(skip)]
-    pub(crate) ancestor: Option<Ancestor>,
-}
-
-/// The listed table from which a table inherits, and for whose sake it is captured.
-#[derive(Clone, PartialEq)]
-pub(crate) struct Ancestor {
-    pub(crate) name: String,
-    /// The user has selected no other columns.
-    columns: Vec<String>,
-}
-
-#[derive(PartialEq)]
-pub(crate) enum Visibility {
-    Visible,
-    Masked(String),
-    Excluded,
-}
-
-impl Rule {
-    pub(crate) fn name(&self) -> String {
-        format!("{}.{}", self.schema, self.table)
-    }
-
-    /// The rule for a table that inherits from this one, which has `topic` and `columns`.
-    pub(crate) fn for_heir(
-        &self,
-        (schema, table): (&str, &str),
-        topic: &str,
-        columns: &[String],
-    ) -> Self {
-        let mut rule = self.clone();
-        (rule.schema, rule.table) = (schema.to_owned(), table.to_owned());
-        rule.topic = Some(topic.to_owned());
-        rule.ancestor.get_or_insert_with(|| Ancestor {
-            name: self.name(),
-            columns: columns.to_vec(),
-        });
-        rule
-    }
-
-    /// Whether an inheriting table has added this column to those of the listed table.
-    pub(crate) fn is_added_by_heir(&self, column: &String) -> bool {
-        self.ancestor
-            .as_ref()
-            .is_some_and(|it| !it.columns.contains(column))
-    }
-
-    pub(crate) fn is_for(&self, schema: &str, table: &str) -> bool {
-        self.schema == schema && self.table == table
-    }
-
-    pub(crate) fn visibility(&self, column: &String) -> Visibility {
-        let listed = self.columns.is_empty() || self.columns.contains(column);
-        if !listed || self.is_added_by_heir(column) || self.exclude_columns.contains(column) {
-            return Visibility::Excluded;
-        }
-        self.column_masks
-            .get(column)
-            .cloned()
-            .map_or(Visibility::Visible, Visibility::Masked)
-    }
-
-    /// The visible ones of `columns`, and the masked ones with their masks.
-    pub(crate) fn published(&self, columns: &[String]) -> (Vec<String>, Vec<(String, String)>) {
-        let (mut visible, mut masked) = (Vec::new(), Vec::new());
-        for column in columns {
-            match self.visibility(column) {
-                Visibility::Visible => visible.push(column.clone()),
-                Visibility::Masked(mask) => masked.push((column.clone(), mask)),
-                Visibility::Excluded => {}
-            }
-        }
-        (visible, masked)
-    }
-
-    /// Whether renaming a masked or excluded column to `new` would expose it. `old` may be in any case.
-    pub(crate) fn is_evaded_by(&self, old: &str, new: &String) -> bool {
-        let mut hidden = self.exclude_columns.iter().chain(self.column_masks.keys());
-        hidden.any(|column| column.to_lowercase() == old.to_lowercase())
-            && self.visibility(new) == Visibility::Visible
-    }
-
-    /// A mask with a misspelled name would publish the column that it was meant to hide.
-    pub(crate) fn check_columns(&self, existing: &[String]) -> Result<()> {
-        let mut named = self
-            .columns
-            .iter()
-            .chain(&self.exclude_columns)
-            .chain(self.column_masks.keys());
-        if let Some(missing) = named.find(|column| !existing.contains(column)) {
-            bail!(
-                "{} has no column {missing:?}: correct its columns, exclude_columns or column_masks",
-                self.name()
-            );
-        }
-        Ok(())
-    }
-}
-
 /// Parses a list of `schema.table` texts and rules.
 pub(crate) fn parse_rules(entries: &[Value], default_schema: Option<&str>) -> Result<Vec<Rule>> {
     let mut rules: Vec<Rule> = Vec::new();
     for entry in entries {
         let mut rule = if let Some(name) = entry.as_str() {
             let (schema, table) = name.split_once('.').unwrap_or(("", name));
-            Rule {
-                schema: schema.to_owned(),
-                table: table.to_owned(),
-                ..Rule::default()
-            }
+            Rule::default().for_table(schema, table)
         } else {
             parse(entry).context("in the list of tables")?
         };
+        if rule.table == WILDCARD {
+            ensure!(
+                entries.len() == 1 && rule.schema.is_empty() && rule.only_hides(),
+                "the table * stands for all that the source captures without a list: make it the only entry, with only column_masks and exclude_columns, and set the schema in schemas (MySQL: database)"
+            );
+            return Ok(vec![rule]);
+        }
         ensure!(
             !rule.table.is_empty() && !rule.name().contains('*'),
             "a table has no name, or a pattern: give its exact name"
@@ -188,11 +82,23 @@ pub(crate) struct Selection {
     /// Empty selects every table.
     pub(crate) rules: Vec<Rule>,
     pub(crate) excluded: Vec<Rule>,
+    /// The rule of each table if none is listed.
+    pub(crate) wildcard: Rule,
     topic_pattern: String,
 }
 
 impl Selection {
-    pub(crate) fn new(rules: Vec<Rule>, excluded: Vec<Rule>, topic_pattern: &str) -> Result<Self> {
+    pub(crate) fn new(
+        mut rules: Vec<Rule>,
+        excluded: Vec<Rule>,
+        topic_pattern: &str,
+    ) -> Result<Self> {
+        ensure!(
+            excluded.iter().all(|it| it.table != WILDCARD),
+            "exclude_tables has a pattern: give exact names"
+        );
+        let mut wildcard = rules.pop_if(|it| it.table == WILDCARD).unwrap_or_default();
+        wildcard.is_implicit = true;
         if let Some(rule) = rules
             .iter()
             .find(|it| excluded.iter().any(|other| other.name() == it.name()))
@@ -207,8 +113,14 @@ impl Selection {
         Ok(Self {
             rules,
             excluded,
+            wildcard,
             topic_pattern: topic_pattern.to_owned(),
         })
+    }
+
+    /// Whether `tables` or `exclude_tables` has an entry for this table.
+    pub(crate) fn names(&self, schema: &str, table: &str) -> bool {
+        self.excludes(schema, table) || self.rules.iter().any(|it| it.is_for(schema, table))
     }
 
     pub(crate) fn excludes(&self, schema: &str, table: &str) -> bool {
@@ -225,11 +137,7 @@ impl Selection {
 
     pub(crate) fn rule(&self, schema: &str, table: &str) -> Option<Rule> {
         if self.rules.is_empty() && !self.excludes(schema, table) {
-            return Some(Rule {
-                schema: schema.to_owned(),
-                table: table.to_owned(),
-                ..Rule::default()
-            });
+            return Some(self.wildcard.for_table(schema, table));
         }
         self.rules
             .iter()

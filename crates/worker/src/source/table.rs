@@ -5,9 +5,10 @@ use rivven_protocol::BatchRecord;
 use serde::{Serialize, Serializer};
 
 pub(crate) use super::change::{Cell, Change, Row};
+use super::columns::Fit;
 use super::event::{CopyId, Event, Origin, Pass};
 use super::publisher::{Order, Publisher, Route};
-use super::selection::{Rule, Visibility};
+use super::rule::{Rule, Visibility};
 use crate::column_type::ColumnType;
 use crate::error::table_error;
 
@@ -70,17 +71,8 @@ pub(crate) struct Table {
 }
 
 impl Table {
-    /// `checked` are the columns against which the rule was checked when the source started.
-    pub(crate) fn new(
-        rule: &Rule,
-        topic: String,
-        columns: &[String],
-        key: &[String],
-        checked: &[String],
-    ) -> Self {
-        // An unknown column may be a masked one that was renamed.
-        let has_unknown = columns.iter().any(|column| !checked.contains(column));
-        let misfit = rule.check_columns(columns).err().filter(|_| has_unknown);
+    /// For columns from the catalog, against which the rule was checked.
+    pub(crate) fn new(rule: &Rule, topic: String, columns: &[String], key: &[String]) -> Self {
         let column = |name: &String| Column {
             name: name.clone(),
             visibility: rule.visibility(name),
@@ -94,7 +86,15 @@ impl Table {
             columns: columns.iter().map(column).collect(),
             by_name,
             types: None,
-            misfit: misfit.map(|error| error.to_string()),
+            misfit: None,
+        }
+    }
+
+    /// For columns from the log.
+    pub(crate) fn of_changes(fit: Fit, topic: String, columns: &[String], key: &[String]) -> Self {
+        Self {
+            misfit: fit.misfit,
+            ..Self::new(&fit.rule, topic, columns, key)
         }
     }
 
@@ -167,7 +167,8 @@ impl Table {
             // A reader that gets the end must find all other rows in their partitions.
             publisher.flush().await?;
             (mark.end, mark.keyed) = (true, Some(self.has_visible_key()));
-            last = last.or(pass.ends_empty_tables.then_some(Change::Truncate));
+            mark.replaces = pass.may_erase;
+            last = last.or(pass.may_erase.then_some(Change::Truncate));
         }
         match last {
             Some(change) => self.push(&change, &mut pass.origin, publisher).await,

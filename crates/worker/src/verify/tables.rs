@@ -20,7 +20,8 @@ pub(super) async fn compare(
     mut found: impl FnMut(&str, Verdict, &str),
 ) -> Result<()> {
     for attempts_left in (0..ATTEMPTS).rev() {
-        let (mut tables, mut problems) = unless_silent(comparison.database.tables(), || 0).await?;
+        let (mut tables, mut problems) =
+            unless_silent(comparison.database.tables(comparison.context), || 0).await?;
         let all = tables
             .iter()
             .map(|table| &table.name)
@@ -44,6 +45,13 @@ pub(super) async fn compare(
             .collect();
         // A topic that lags can equal a table by chance, and go wrong with its next record.
         let report = comparison.source.catch_up().await?;
+        // The settings no longer ask for such a table, but its readers still have rows.
+        for stale in &report.stale_tables {
+            if names.is_empty() && !selected.contains(&stale.table) {
+                let text = format!("not compared, because {}", stale.cause);
+                found(&stale.table, Verdict::Unknown, &text);
+            }
+        }
         names.clear();
         for (subject, outcome) in subjects.iter().zip(comparison.run(&subjects).await?) {
             let name = &subject.table.name;

@@ -68,7 +68,7 @@ impl Topics {
         }
         if let Some(offset) = reader.too_large.first() {
             bail!(
-                "the broker cannot send the record at offset {offset} of {partition}, because it is too large: delete the records up to it, and copy the tables again"
+                "the broker cannot send the record at offset {offset} of {partition}, because it is too large: give the source another topic; or delete the records up to it, which consumers then lose, and copy the tables again"
             );
         }
         // Retention can overtake the reader, which then finds a gap.

@@ -51,6 +51,11 @@ fn configuration_errors_are_reported_without_secrets() {
             "topic: rivven-operator-canary-1",
             "reserved",
         ),
+        (
+            "user:",
+            "exclude_tables: ['*']\n      user:",
+            "give exact names",
+        ),
         ("sinks:", "sink:", "unknown field `sink`"),
         (login, "", "needs one login"),
     ] {
@@ -100,6 +105,31 @@ fn a_pasted_address_is_taken_apart_unless_it_is_ambiguous() {
         ),
         ("db:7\\n", login, ""),
         ("::1", login, ""),
+        (
+            "postgres://cdc@db/shop?sslmode=require&channel_binding=require",
+            "",
+            "",
+        ),
+        (
+            "postgres://cdc@db/shop?channel_binding=yes",
+            "",
+            "invalid setting channel_binding",
+        ),
+        (
+            "postgres://cdc@db/shop?sslmode=require&sslrootcert=system",
+            "tls: { mode: verify-full }",
+            "",
+        ),
+        (
+            "postgres://cdc@db/shop?sslrootcert=system",
+            "tls: { mode: require }",
+            "tls.mode differs",
+        ),
+        (
+            "postgres://cdc@db/shop?sslmode=disable&sslrootcert=system",
+            "",
+            "set its sslmode to verify-full",
+        ),
         (URL, "user: cdc", "user differs"),
         (URL, "password: other", "password differs"),
         (URL, "tls: { mode: disable }", "tls.mode differs"),
@@ -120,5 +150,26 @@ fn a_pasted_address_is_taken_apart_unless_it_is_ambiguous() {
             valid == error.is_empty() && log.contains(error) && !log.contains("private"),
             "{host}, {others}: {log}"
         );
+    }
+}
+
+#[test]
+fn the_entry_for_all_tables_stands_alone_and_only_hides_columns() {
+    for (tables, is_valid) in [
+        (
+            "{ table: '*', column_masks: { a: x }, exclude_columns: [b] }",
+            true,
+        ),
+        ("'*', t", false),
+        ("public.*", false),
+        ("{ table: '*', columns: [a] }", false),
+        ("{ table: '*', topic: a }", false),
+    ] {
+        let (valid, log) = validate(&format!(
+            "broker: {{ bootstrap_servers: [a] }}\n\
+            sources: {{ in: {{ topic: t, connector: postgres-cdc, config: {{ host: 'postgres://u@db/shop', tables: [{tables}] }} }} }}"
+        ));
+        assert_eq!(valid, is_valid, "{tables}: {log}");
+        assert!(valid || log.contains("make it the only entry"), "{log}");
     }
 }

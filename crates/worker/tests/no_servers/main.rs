@@ -6,6 +6,7 @@ mod rendered;
 
 mod batches;
 mod configuration;
+mod hidden_columns;
 mod operator;
 mod pgoutput;
 mod statements;

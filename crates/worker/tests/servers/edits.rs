@@ -119,7 +119,7 @@ impl Case<'_> {
     }
 
     /// Makes the last checkpoint one that an earlier worker could have written.
-    async fn downgrade(&self) {
+    async fn downgrade(&self, new_fields: &[&str]) {
         let identity = if self.is_postgres() {
             [self.name, "postgres", self.name].join("\0")
         } else {
@@ -130,8 +130,8 @@ impl Case<'_> {
             crc32fast::hash(identity.as_bytes())
         );
         let mut checkpoint = self.broker.events(&topic, 1).await.pop().unwrap();
-        for field in ["recipes", "source"] {
-            checkpoint.as_object_mut().unwrap().remove(field).unwrap();
+        for field in new_fields {
+            checkpoint.as_object_mut().unwrap().remove(*field).unwrap();
         }
         let (key, value) = (Some("checkpoint".into()), checkpoint.to_string().into());
         let request = Request::PublishBatch {
@@ -154,6 +154,8 @@ macro_rules! cases {
     };
 }
 
+mod migrations;
+
 #[tokio::test]
 async fn a_postgres_source_follows_its_settings_and_lists_tables_with_problems() {
     cases!(Engine::Postgres; edited, problems, oversized, overlap, mistakes);
@@ -166,7 +168,7 @@ async fn a_mariadb_source_follows_its_settings_and_lists_tables_with_problems() 
 
 #[tokio::test]
 async fn a_postgres_source_adds_tables_only_to_its_own_publication() {
-    cases!(Engine::Postgres; schemas, reader, pooler);
+    cases!(Engine::Postgres; schemas, reader, pooler, binding);
 }
 
 async fn edited(case: Case<'_>) {
@@ -179,7 +181,7 @@ async fn edited(case: Case<'_>) {
 
     // An earlier worker has not noted its settings, so only a comparison finds what it has left unmasked.
     assert_eq!(worker.process.terminate().await, Some(0));
-    case.downgrade().await;
+    case.downgrade(&["recipes", "source"]).await;
     worker.edit(&case.settings(&masked("*")));
     let text = case.verify(&worker, 1).await;
     assert!(
@@ -340,10 +342,12 @@ async fn mistakes(case: Case<'_>) {
         .await;
 
     case.create("t").await;
-    let mut source = case.source(&json!({ "tables": ["@t"], "port": null }));
+    case.sql("CREATE VIEW @view AS SELECT 1 AS n").await;
+    let mut source = case.source(&json!({ "tables": ["@t", "@view"], "port": null }));
     source["config"]["host"] = json!(case.database.address());
-    let _worker = Worker::source(case.broker, &source);
+    let worker = Worker::source(case.broker, &source);
     case.has("t", &["private"]).await;
+    is_stale(&worker, &case.stream("view"), "is a view").await;
 }
 
 async fn schemas(case: Case<'_>) {
@@ -433,4 +437,19 @@ async fn pooler(case: Case<'_>) {
     case.start(&settings)
         .assert_error("in", "unhealthy", "does not pass a pooler")
         .await;
+}
+
+async fn binding(case: Case<'_>) {
+    case.create("t").await;
+    let url = |query: &str| json!({ "tables": ["@t"], "tls": null, "host": format!("postgres://{}?{query}", case.database.address()) });
+    for (query, error) in [
+        ("sslmode=disable&channel_binding=require", "has no TLS"),
+        ("sslrootcert=system", "TLS handshake"),
+    ] {
+        case.start(&url(query))
+            .assert_error("in", "unhealthy", error)
+            .await;
+    }
+    let _worker = case.start(&url("sslmode=require&channel_binding=require"));
+    case.has("t", &["private"]).await;
 }

@@ -9,7 +9,7 @@ use super::binlog::effect::Name;
 use super::connection::quote;
 use super::server::Server;
 use crate::column_type::ColumnType;
-use crate::source::selection::{Rule, Visibility};
+use crate::source::rule::{Rule, Visibility};
 use crate::source::table::Table;
 
 pub(crate) struct Column {
@@ -45,8 +45,6 @@ pub(crate) struct Captured {
     pub(super) index: Option<Index>,
     /// In a system-versioned MariaDB table, the column with the end of a row's validity.
     pub(super) row_end: Option<String>,
-    /// The columns that the table had when its rule was last checked successfully.
-    pub(super) checked: Vec<String>,
     /// Why the table cannot be captured as it is.
     pub(super) problem: Option<String>,
     pub(super) estimated_rows: Option<u64>,
@@ -77,7 +75,6 @@ impl Captured {
             has_primary_key: false,
             index: None,
             row_end: is_versioned.then_some(row_end),
-            checked: columns.iter().map(|column| column.name.clone()).collect(),
             problem: None,
             estimated_rows: None,
             has_snapshots: true,
@@ -85,7 +82,7 @@ impl Captured {
             rule,
         };
         table.index = table.find_index(connection).await?;
-        let unsupported = table.columns.iter().find_map(|column| {
+        table.problem = table.columns.iter().find_map(|column| {
             let is_needed =
                 column.is_key || table.rule.visibility(&column.name) != Visibility::Excluded;
             let reason = column.unsupported.filter(|_| is_needed)?;
@@ -95,8 +92,6 @@ impl Captured {
                 table.rule.name()
             ))
         });
-        let misnamed = table.rule.check_columns(&table.checked).err();
-        table.problem = misnamed.map(|error| error.to_string()).or(unsupported);
         Ok(Some(table))
     }
 
@@ -149,7 +144,7 @@ impl Captured {
     }
 
     pub(crate) fn table(&self, topic: String, include_types: bool) -> Table {
-        let table = Table::new(&self.rule, topic, &self.names(), &self.key, &self.checked);
+        let table = Table::new(&self.rule, topic, &self.names(), &self.key);
         let types = self.columns.iter().map(|column| column.kind.clone());
         if include_types {
             table.with_types(types)

@@ -12,11 +12,11 @@ use super::captured::{Captured, sql_name};
 use super::config::{Filter, originals};
 use super::connection::error_code;
 use super::server::Server;
+use crate::source::columns::{Histories, without_ids};
 use crate::source::roster::Problems;
-use crate::source::selection::Rule;
+use crate::source::rule::Rule;
 
-pub(super) const MISSING: &str =
-    "the table is missing: create it, grant SELECT on it, or correct include_tables";
+pub(super) const MISSING: &str = "the table is missing, or is a view, whose changes are not in the log: create it, grant SELECT on it, or correct include_tables";
 pub(super) const NO_SUCH_TABLE: u16 = 1146;
 const NO_SUCH_SCHEMA: u16 = 1049;
 const TABLE_DENIED: u16 = 1142;
@@ -36,6 +36,7 @@ impl Catalog {
         connection: &mut Conn,
         server: &Server,
         filter: &Filter,
+        histories: &Histories,
     ) -> Result<Self> {
         let sql = "SELECT table_schema, table_name FROM information_schema.tables WHERE table_type <> 'VIEW'";
         let names = connection.query_map(sql, |(schema, table)| Name { schema, table });
@@ -45,7 +46,9 @@ impl Catalog {
         let mut catalog = Self::default();
         for name in &names {
             if filter.rule(name).is_some() && !catalog.ignores(name, filter) {
-                catalog.refresh(connection, server, filter, name).await?;
+                catalog
+                    .refresh(connection, server, filter, histories, name)
+                    .await?;
             }
         }
         Ok(catalog)
@@ -84,6 +87,7 @@ impl Catalog {
         connection: &mut Conn,
         server: &Server,
         filter: &Filter,
+        histories: &Histories,
         name: &Name,
     ) -> Result<()> {
         self.others.remove(name);
@@ -95,7 +99,7 @@ impl Catalog {
                 .exec_first(sql, (&name.schema, &name.table))
                 .await?;
             let (kind, engine, rows): (String, String, Option<u64>) = row.unwrap_or_default();
-            let old = self.tables.remove(&rule.name());
+            self.tables.remove(&rule.name());
             if matches!(kind.as_str(), "SEQUENCE" | "VIEW") {
                 self.others.insert(name.clone());
             }
@@ -111,8 +115,8 @@ impl Catalog {
                 return Ok(());
             };
             (table.estimated_rows, table.has_snapshots) = (rows, engine == "InnoDB");
-            if table.problem.is_some() {
-                table.checked = old.map(|old| old.checked).unwrap_or_default();
+            if let Err(error) = histories.check(&table.rule, &without_ids(&table.names())) {
+                table.problem = Some(error.to_string());
             }
             self.tables.insert(table.rule.name(), table);
         } else if self.references.contains_key(name) {

@@ -124,6 +124,7 @@ impl Output<'_> {
                 self.server,
                 (&rule, self.filter.topic(&rule)),
                 captured,
+                &mut self.roster.histories,
                 self.config.include_types,
             )
         });

@@ -6,7 +6,8 @@ use serde_json::Value;
 
 use super::binlog::effect::Name;
 use crate::config::number;
-use crate::source::selection::{Rule, Selection, Snapshot, parse_rules};
+use crate::source::rule::Rule;
+use crate::source::selection::{Selection, Snapshot, parse_rules};
 use crate::tls::Tls;
 
 const SYSTEM_SCHEMAS: [&str; 4] = ["information_schema", "mysql", "performance_schema", "sys"];

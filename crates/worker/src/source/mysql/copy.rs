@@ -61,7 +61,7 @@ impl Copier {
             // The sequence starts at the current time, so it sorts after all earlier records at a
             // position.
             pass: Pass {
-                ends_empty_tables: output.config.snapshot.mode != SnapshotMode::InitialOnly,
+                may_erase: output.config.snapshot.mode != SnapshotMode::InitialOnly,
                 ..Pass::new(String::new(), false)
             },
             limit: ChunkRows::default(),

@@ -2,18 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 
 use super::binlog::effect::{Effect, Name};
 use super::binlog::references::Reference;
 use super::binlog::rows::Action;
 use super::captured::Captured;
-use super::connection::in_time;
 use super::output::{GONE, Output, readings};
 use crate::error::permanent;
 use crate::source::event::Origin;
 use crate::source::roster::Problems;
-use crate::source::selection::Rule;
+use crate::source::rule::Rule;
 use crate::source::table::{Change, Table};
 use crate::source::table_state::{Event, TableState};
 
@@ -87,14 +86,17 @@ impl Output<'_> {
                 )),
                 // If another column takes the hidden column's name, the next copy would publish its
                 // values.
-                Effect::ColumnRenamed { name, from, to } => ensure!(
-                    !self
+                Effect::ColumnRenamed { name, from, to } => {
+                    if self
                         .rule(name)
-                        .is_some_and(|rule| rule.is_evaded_by(from, to)),
-                    permanent!(
-                        "the masked or excluded column {from:?} of {name} was renamed to {to:?}: add that to column_masks or exclude_columns"
-                    )
-                ),
+                        .is_some_and(|rule| rule.is_evaded_by(from, to))
+                    {
+                        self.roster.histories.note_name(&name.to_string(), to);
+                        return Err(permanent!(
+                            "the masked or excluded column {from:?} of {name} was renamed to {to:?}: add that to column_masks or exclude_columns"
+                        ));
+                    }
+                }
                 Effect::Rewritten(name) => self.replaced(name, "DDL has changed its rows"),
                 Effect::Written(name) => {
                     if self.rule(name).is_some()
@@ -148,11 +150,7 @@ impl Output<'_> {
         for name in &names {
             let table = name.to_string();
             let old_key = self.catalog.tables.get(&table).map(|old| old.key.clone());
-            in_time(
-                self.catalog
-                    .refresh(&mut self.connection, self.server, self.filter, name),
-            )
-            .await?;
+            self.read_definition(name).await?;
             let Some(new) = self.catalog.tables.get(&table) else {
                 continue;
             };

@@ -9,7 +9,8 @@ use super::binlog::values;
 use super::captured::{Captured, integer_type};
 use super::server::Server;
 use crate::column_type::ColumnType;
-use crate::source::selection::Rule;
+use crate::source::columns::{Histories, without_ids};
+use crate::source::rule::Rule;
 use crate::source::table::{Cell, Row, Table};
 
 /// The `row_end` values that mark a current row in a system-versioned table, by MariaDB version and
@@ -37,16 +38,17 @@ impl Layout {
         server: &Server,
         (rule, topic): (&Rule, String),
         captured: Option<&Captured>,
+        histories: &mut Histories,
         include_types: bool,
     ) -> Self {
-        let checked = captured.map_or(&[][..], |table| &table.checked);
+        let declared = captured.map(Captured::names).unwrap_or_default();
         let row_end = captured.and_then(|table| table.row_end.as_ref());
         // Skip MariaDB's internal columns. The hash of a long unique value would bypass its mask.
         let is_internal = |name: &String| {
             let is_period = row_end.is_some() && matches!(name.as_str(), "row_start" | "row_end");
             server.is_mariadb
                 && (is_period || name.starts_with("DB_ROW_HASH_"))
-                && !checked.contains(name)
+                && !declared.contains(name)
         };
         let row_end = map
             .columns
@@ -69,7 +71,8 @@ impl Layout {
             names.push(column.name.clone());
         }
         let key_names: Vec<_> = key.iter().map(|index| names[*index].clone()).collect();
-        let table = Table::new(rule, topic, &names, &key_names, checked);
+        let fit = histories.fit(rule, &without_ids(&names));
+        let table = Table::of_changes(fit, topic, &names, &key_names);
         Self {
             name: rule.name(),
             table: if include_types {

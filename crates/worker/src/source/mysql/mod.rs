@@ -46,6 +46,7 @@ use self::server::Server;
 use self::stream::{Stopping, Stream};
 use super::cdc::{Cdc, Memory};
 use super::checkpoint::Checkpoints;
+use super::columns::Histories;
 use super::marks::Check;
 use super::overlap;
 use super::publisher::{Publisher, Target};
@@ -154,16 +155,20 @@ impl Mysql {
         mut publisher: Publisher,
     ) -> Result<Stream<'a>> {
         let Self { config, filter, .. } = self;
-        let mut catalog = Catalog::load(&mut connection, server, filter).await?;
+        let mut store = None;
+        let mut has_run = false;
+        let mut histories = Histories::default();
+        if !self.is_finite() {
+            let store = store.insert(Checkpoints::open(context, &self.cdc).await?);
+            store.store_rules(&filter.selection).await?;
+            has_run = store.newest().await?.is_some();
+            histories = store.newest_histories().await?;
+        }
+        let mut catalog = Catalog::load(&mut connection, server, filter, &histories).await?;
         let (unlogged, refusal) = Self::unlogged(&mut connection, server, &catalog).await?;
         let mut refusal = refusal.filter(|_| !self.is_finite());
         let parts = [&*server.identity, &config.host, ""];
         publisher.database = overlap::database_id(parts, config.port());
-        let (mut store, mut has_run) = (None, false);
-        if !self.is_finite() {
-            let store = store.insert(Checkpoints::open(context, &self.cdc).await?);
-            has_run = store.newest().await?.is_some();
-        }
         // A source that has run before must first record in a checkpoint that changes are missing.
         if let Some(error) = refusal.take_if(|_| !has_run) {
             return Err(error);
@@ -192,7 +197,7 @@ impl Mysql {
             }
             // The stream misses the DDL between the first load and its start, so a copy would lack the
             // new columns and tables.
-            catalog = Catalog::load(&mut connection, server, filter).await?;
+            catalog = Catalog::load(&mut connection, server, filter, &histories).await?;
         }
         let mut output = Output {
             context,

@@ -16,11 +16,12 @@ use super::connection::in_time;
 use super::layout::Layout;
 use super::pace::Pace;
 use super::progress::{Progress, UNLOGGED};
-use super::server::Server;
+use super::server::{self, Position, Server};
 use crate::connector::Context;
+use crate::source::columns::without_ids;
 use crate::source::publisher::Publisher;
 use crate::source::roster::{Problems, Roster};
-use crate::source::selection::Rule;
+use crate::source::rule::Rule;
 use crate::source::table::{Change, Table};
 use crate::source::table_state::Repair;
 
@@ -53,6 +54,8 @@ pub(super) struct Notes {
     /// Table maps by their IDs.
     pub(super) maps: HashMap<u64, Arc<Mapped>>,
     repeated_copies: HashMap<String, u32>,
+    /// The end of the log when the catalog was last read, until the stream gets there.
+    catalog_position: Option<Position>,
     pub(super) paces: HashMap<String, Pace>,
 }
 
@@ -200,7 +203,8 @@ impl Output<'_> {
                 others.insert(name.clone(), problem.clone());
             } else {
                 let topic = self.filter.topic(&table.rule);
-                self.roster.capture(&table.rule, topic, &table.names());
+                self.roster
+                    .capture(&table.rule, topic, &without_ids(&table.names()), &table.key);
             }
         }
         let exists = |name: &str| tables.contains(name) && self.catalog.tables.contains_key(name);
@@ -210,12 +214,56 @@ impl Output<'_> {
     /// Reads the definition of a table again, which can change without an entry in the log.
     pub(super) async fn reload(&mut self, table: &str) -> Result<()> {
         for name in readings(table) {
-            let refresh =
-                self.catalog
-                    .refresh(&mut self.connection, self.server, self.filter, &name);
-            in_time(refresh).await?;
+            self.read_definition(&name).await?;
         }
         self.notes.maps.clear();
+        Ok(())
+    }
+
+    pub(super) async fn read_definition(&mut self, name: &Name) -> Result<()> {
+        let histories = &self.roster.histories;
+        in_time(self.catalog.refresh(
+            &mut self.connection,
+            self.server,
+            self.filter,
+            histories,
+            name,
+        ))
+        .await?;
+        self.note_catalog_position().await
+    }
+
+    async fn note_catalog_position(&mut self) -> Result<()> {
+        if !self.roster.histories.is_empty() {
+            self.notes.catalog_position =
+                Some(in_time(server::log_end(&mut self.connection)).await?);
+        }
+        Ok(())
+    }
+
+    /// Tells the roster when no change waits that is older than the catalog.
+    async fn settle_columns(&mut self) -> Result<()> {
+        let position = &self.progress.state.position;
+        let is_reached = |end: &mut Position| !position.is_before(end);
+        if self.notes.catalog_position.take_if(is_reached).is_none() {
+            return Ok(());
+        }
+        let mut has_changed = false;
+        for table in self
+            .catalog
+            .tables
+            .values()
+            .filter(|it| it.problem.is_none())
+        {
+            has_changed |= self
+                .roster
+                .settle(&table.rule, &without_ids(&table.names()));
+        }
+        if has_changed {
+            self.notes.maps.clear();
+            // A routine checkpoint may keep an older position, which the histories no longer cover.
+            self.save().await?;
+        }
         Ok(())
     }
 
@@ -223,7 +271,7 @@ impl Output<'_> {
     pub(super) async fn plan(&mut self) -> Result<()> {
         let (filter, catalog) = (self.filter, &self.catalog);
         // A table that is no longer selected misses changes, and needs a new copy if it returns.
-        self.roster.deselect(|table, _| {
+        self.roster.deselect(&filter.selection, |table, _| {
             readings(table)
                 .any(|name| filter.rule(&name).is_some() && !catalog.ignores(&name, filter))
         });
@@ -231,6 +279,15 @@ impl Output<'_> {
             self.roster.reveal(&table);
         }
         self.roster.start(catalog.unfit())?;
+        let exists = |name: &String| catalog.tables.values().any(|it| it.names().contains(name));
+        self.roster
+            .histories
+            .check_wildcard(&filter.selection.wildcard, exists)?;
+        // Otherwise the log has the statement, for which readers get a `truncate`.
+        if self.progress.skips_log {
+            self.roster
+                .note_vanished(|table| catalog.tables.contains_key(table));
+        }
         let mut problems = catalog.problems(filter);
         // The log has said why such a table is missing, and will show its return.
         problems.retain(|table, _| !self.is_gone(table));
@@ -248,6 +305,7 @@ impl Output<'_> {
             let known = self.known_tables();
             store.repair(&mut self.roster, |table| known.contains(table));
         }
+        self.note_catalog_position().await?;
         self.take_requests().await?;
         self.save().await
     }
@@ -261,6 +319,7 @@ impl Output<'_> {
         let Some(store) = &mut self.progress.store else {
             return Ok(());
         };
+        self.roster.check_partitions(&mut self.publisher).await?;
         for table in store.take_requests().await? {
             let is_selected = readings(&table).any(|name| self.filter.rule(&name).is_some());
             let is_known = self.catalog.tables.contains_key(&table)
@@ -280,6 +339,7 @@ impl Output<'_> {
 
     /// Runs the periodic tasks, every few seconds.
     pub(super) async fn tick(&mut self) -> Result<()> {
+        self.settle_columns().await?;
         if !self.progress.take_due() {
             return Ok(());
         }

@@ -302,7 +302,7 @@ impl<'a> Progress<'a> {
         self.state.copies = roster.stored();
         self.state.copied = roster.names(TableState::is_copied);
         self.state.hidden = roster.names(|state| *state == TableState::Hidden);
-        store.set_recipes(&roster.recipes)?;
+        store.attach_roster(roster)?;
         let is_behind = store.is_behind(publisher) || self.state.is_worth_saving(&self.saved.state);
         if is_required || is_behind {
             self.saved.state.clone_from(&self.state);

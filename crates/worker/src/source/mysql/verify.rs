@@ -16,8 +16,11 @@ use super::locks::wait_for_ddl;
 use super::output::readings;
 use super::select::{Order, Select};
 use super::server::{self, Server};
+use super::state::State;
 use super::visibility;
+use crate::connector;
 use crate::database::{ALTERED, Database, GAVE_WAY, Goal, Snapshot, Table, UNREADABLE, Visitor};
+use crate::source::checkpoint::Checkpoints;
 use crate::source::copy::{ChunkRows, rest_after};
 use crate::source::roster::Problems;
 use crate::source::table::Row;
@@ -51,10 +54,12 @@ impl Mysql {
 
 #[async_trait]
 impl Database for Mysql {
-    async fn tables(&self) -> Result<(Vec<Table>, Problems)> {
+    async fn tables(&self, context: &connector::Context) -> Result<(Vec<Table>, Problems)> {
         let mut connection = connect(&self.config).await?;
         let server = Server::inspect(&mut connection).await?;
-        let catalog = Catalog::load(&mut connection, &server, &self.filter).await?;
+        let mut store = Checkpoints::<State>::open(context, &self.cdc).await?;
+        let histories = store.newest_histories().await?;
+        let catalog = Catalog::load(&mut connection, &server, &self.filter, &histories).await?;
         connection.disconnect().await?;
         let table = |captured: Captured| {
             let rule = &captured.rule;

@@ -14,7 +14,8 @@ use super::catalog::{Captured, Survey};
 use super::description::{Attribute, Description, Part};
 use super::pgoutput::Lsn;
 use super::snapshot::Snapshot;
-use crate::source::selection::Visibility;
+use crate::source::columns::{ColumnId, Columns};
+use crate::source::rule::Visibility;
 use crate::source::table::Row;
 
 const MAX_TRUNCATES: usize = 64;
@@ -87,6 +88,18 @@ impl Baseline {
             ancestor: ancestor.map(|it| (it.name.clone(), table.topic.clone())),
             ..Self::default()
         }
+    }
+
+    /// The columns that its newest records have.
+    pub(crate) fn published(&self) -> Columns {
+        let id = |number| ColumnId {
+            table: self.oid,
+            number,
+        };
+        let present = self.columns.iter().filter(|(_, it)| **it != GONE);
+        present
+            .map(|(name, (number, ..))| (name.clone(), Some(id(*number))))
+            .collect()
     }
 
     pub(crate) fn has_had(&self, column: &str) -> bool {

@@ -13,8 +13,10 @@ use super::description::{Description, describe};
 use super::pgoutput::Lsn;
 use super::publication::{self, Publication};
 use super::snapshot::Snapshot;
+use crate::source::columns::Histories;
 use crate::source::roster::{self, Problems};
-use crate::source::selection::{Rule, check_exclusions};
+use crate::source::rule::Rule;
+use crate::source::selection::check_exclusions;
 use crate::status::Status;
 
 const NO_TABLE: &str = "there is no table to capture: check schemas and the publication";
@@ -49,7 +51,7 @@ pub(crate) struct Survey {
 }
 
 impl Survey {
-    /// Changes nothing in the database.
+    /// Changes nothing in the database. No row may be read before [`Self::check_rules`].
     pub(crate) async fn take(
         connection: &mut Connection,
         config: &Config,
@@ -72,7 +74,7 @@ impl Survey {
         for rule in &selection.rules {
             let name = rule.name();
             let problem = format!(
-                "the table {name} does not exist, or is unlogged: create it, or correct tables"
+                "the table {name} does not exist, or is a view or an unlogged or foreign table, whose changes are not in the WAL: create it, or correct tables"
             );
             survey.problems.insert(name, problem);
         }
@@ -106,19 +108,11 @@ impl Survey {
                 }
                 continue;
             }
-            match rule.check_columns(&description.columns) {
-                Ok(()) => survey.tables.push(Captured {
-                    topic: selection.topic(&config.database, &rule),
-                    rule,
-                    description,
-                }),
-                Err(error) => {
-                    if description.is_published {
-                        survey.unfit.insert(name.clone(), error.to_string());
-                    }
-                    survey.problems.insert(name, error.to_string());
-                }
-            }
+            survey.tables.push(Captured {
+                topic: selection.topic(&config.database, &rule),
+                rule,
+                description,
+            });
         }
         if !selection.rules.is_empty() {
             add_heirs(connection, config, &mut survey).await?;
@@ -129,6 +123,33 @@ impl Survey {
         }
         survey.between = (before, Snapshot::take(connection).await?.flushed);
         Ok(survey)
+    }
+
+    /// Turns the tables whose rules do not fit into problems, and leaves out those that inherit such a rule.
+    pub(crate) fn check_rules(&mut self, histories: &Histories) {
+        let mut refused = BTreeSet::new();
+        self.tables.retain(
+            |Captured {
+                 rule, description, ..
+             }| {
+                if rule
+                    .ancestor
+                    .as_ref()
+                    .is_some_and(|it| refused.contains(&it.name))
+                {
+                    return false;
+                }
+                let Err(error) = histories.check(rule, &description.columns_with_ids()) else {
+                    return true;
+                };
+                if description.is_published {
+                    self.unfit.insert(rule.name(), error.to_string());
+                }
+                self.problems.insert(rule.name(), error.to_string());
+                refused.insert(rule.name());
+                false
+            },
+        );
     }
 
     /// Adds a problem for each known table that has left the publication by becoming unlogged.
@@ -225,8 +246,7 @@ async fn add_heirs(
                     .iter()
                     .any(|it| it.description.oid == description.oid);
             let fits = description.row_filter == parent.description.row_filter
-                && !description.key.iter().any(|it| rule.is_added_by_heir(it))
-                && rule.check_columns(&description.columns).is_ok();
+                && !description.key.iter().any(|it| rule.is_added_by_heir(it));
             (fits && !is_listed).then(|| Captured {
                 rule,
                 topic: parent.topic.clone(),
@@ -268,7 +288,14 @@ pub(crate) async fn captured(
     status: &Status,
     config: &Config,
 ) -> Result<Vec<Captured>> {
-    let survey = first_survey(connection, status, config, &Known::new()).await?;
+    let survey = first_survey(
+        connection,
+        status,
+        config,
+        &Known::new(),
+        &Histories::default(),
+    )
+    .await?;
     ensure!(
         survey.problems.is_empty(),
         roster::describe(&survey.problems)
@@ -305,8 +332,17 @@ async fn first_survey(
     status: &Status,
     config: &Config,
     known: &Known,
+    histories: &Histories,
 ) -> Result<Survey> {
-    let survey = take_patiently(connection, config, known, u32::MAX).await?;
+    let mut survey = take_patiently(connection, config, known, u32::MAX).await?;
+    let exists = |name: &String| {
+        survey
+            .tables
+            .iter()
+            .any(|it| it.description.columns.contains(name))
+    };
+    histories.check_wildcard(&config.selection.wildcard, exists)?;
+    survey.check_rules(histories);
     let selection = &config.selection;
     if selection.excluded.is_empty() || !selection.rules.is_empty() {
         return Ok(survey);
@@ -330,8 +366,9 @@ pub(crate) async fn prepare(
     status: &Status,
     config: &Config,
     known: &Known,
+    histories: &Histories,
 ) -> Result<(Survey, Vec<u32>)> {
-    let survey = first_survey(connection, status, config, known).await?;
+    let survey = first_survey(connection, status, config, known, histories).await?;
     let is_first = known.is_empty();
     // A new table of `schemas` is added to the publication shortly after.
     let is_required = !config.selection.rules.is_empty() || survey.publication.is_none();
@@ -351,7 +388,8 @@ pub(crate) async fn prepare(
     }
     if !missing.is_empty() {
         let added = missing.iter().map(|table| table.oid).collect();
-        let survey = take_patiently(connection, config, known, u32::MAX).await?;
+        let mut survey = take_patiently(connection, config, known, u32::MAX).await?;
+        survey.check_rules(histories);
         return Ok((survey, added));
     }
     // A source that has run must go on even without a table, or its slot would fill the disk.

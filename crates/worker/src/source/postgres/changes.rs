@@ -5,16 +5,17 @@ use std::collections::HashMap;
 use anyhow::{Context as _, Result};
 
 use super::connection::{LOCKED, cells, code};
-use super::description::describe;
+use super::description::{Description, describe};
 use super::login::Lazy;
 use super::lookup::{Lookup, PAUSE};
 use super::pgoutput::{Lsn, Relation};
 use super::tables::Tables;
 use super::types;
 use crate::error::table_error;
+use crate::source::columns::{Fit, without_ids};
 use crate::source::event::Origin;
 use crate::source::publisher::Publisher;
-use crate::source::selection::Visibility;
+use crate::source::rule::{Rule, Visibility};
 use crate::source::table::{Cell, Change, Table};
 
 pub(crate) const OUT_OF_ORDER: &str =
@@ -201,12 +202,17 @@ impl Changes {
         // The stream does not mark the key with `REPLICA IDENTITY FULL`, or a deferrable one.
         let key = match (&relation.key[..], known) {
             ([], Some(known)) if known.columns == relation.columns => known.key.clone(),
-            ([], _) => self.current_key(relation.oid, tables).await?,
+            ([], _) => {
+                let current = self.describe(relation.oid, tables).await?;
+                current.map(|it| it.key).unwrap_or_default()
+            }
             (key, _) => key.to_vec(),
         };
-        let checked = known.map_or(&[][..], |known| &known.columns);
+        let fit = self.fit(&rule, &relation, tables).await?;
+        let rule = fit.rule.clone();
+        tables.columns_seen_at.insert(name.clone(), position);
         let topic = config.selection.topic(&config.database, &rule);
-        let mut table = Table::new(&rule, topic, &relation.columns, &key, checked);
+        let mut table = Table::of_changes(fit, topic, &relation.columns, &key);
         if config.include_types {
             let connection = self.session.get(config).await?;
             table = table.with_types(types::resolve(connection, &relation.types).await?);
@@ -224,12 +230,29 @@ impl Changes {
         }))
     }
 
-    async fn current_key(&mut self, oid: u32, tables: &Tables<'_>) -> Result<Vec<String>> {
+    async fn fit(
+        &mut self,
+        rule: &Rule,
+        relation: &Relation,
+        tables: &mut Tables<'_>,
+    ) -> Result<Fit> {
+        let mut columns = without_ids(&relation.columns);
+        // Only the catalog shows that a hidden column has taken the name of a dropped one.
+        if tables.roster.histories.lacks_hidden(&rule.name(), &columns)
+            && let Some(current) = self.describe(relation.oid, tables).await?
+        {
+            let current = current.columns_with_ids().into_iter();
+            columns.extend(current.filter(|(name, _)| relation.columns.contains(name)));
+        }
+        Ok(tables.roster.histories.fit(rule, &columns))
+    }
+
+    async fn describe(&mut self, oid: u32, tables: &Tables<'_>) -> Result<Option<Description>> {
         let connection = self.session.get(tables.config).await?;
         loop {
             match describe(connection, tables.config, &format!("c.oid = {oid}")).await {
                 Err(error) if code(&error) == LOCKED => tokio::time::sleep(PAUSE).await,
-                found => return Ok(found?.pop().map(|table| table.key).unwrap_or_default()),
+                found => return Ok(found?.pop()),
             }
         }
     }

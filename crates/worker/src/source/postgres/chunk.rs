@@ -220,7 +220,7 @@ impl Chunk {
 async fn layout(connection: &mut Connection, config: &Config, table: &Captured) -> Result<Table> {
     let description = &table.description;
     let (columns, topic) = (&description.columns, table.topic.clone());
-    let layout = Table::new(&table.rule, topic, columns, &description.key, columns);
+    let layout = Table::new(&table.rule, topic, columns, &description.key);
     if !config.include_types {
         return Ok(layout);
     }

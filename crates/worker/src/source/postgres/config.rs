@@ -4,7 +4,8 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use crate::config::{number, yes};
-use crate::source::selection::{Rule, Selection, Snapshot};
+use crate::source::rule::Rule;
+use crate::source::selection::{Selection, Snapshot};
 use crate::tls::Tls;
 
 #[derive(Deserialize)]
@@ -19,6 +20,8 @@ pub(crate) struct Config {
     pub(crate) password: String,
     #[serde(default)]
     pub(crate) tls: Tls,
+    #[serde(default)]
+    pub(crate) channel_binding: Binding,
     #[serde(default = "number::<10>")]
     pub(crate) connect_timeout_secs: u64,
     #[serde(default = "default_slot")]
@@ -51,6 +54,17 @@ pub(crate) struct Config {
     pub(crate) selection: Selection,
 }
 
+/// The values of libpq's `channel_binding`.
+#[derive(Clone, Copy, Default, PartialEq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Binding {
+    /// `prefer` promises nothing, because whoever intercepts the connection can decline it.
+    #[default]
+    #[serde(alias = "prefer")]
+    Disable,
+    Require,
+}
+
 impl Config {
     pub(crate) fn port(&self) -> u16 {
         self.port.unwrap_or(5432)
@@ -69,7 +83,7 @@ impl Config {
     pub(crate) fn rule(&self, schema: &String, table: &str) -> Option<Rule> {
         let has_schema = self.schemas.is_empty() || self.schemas.contains(schema);
         let rule = self.selection.rule(schema, table);
-        rule.filter(|_| has_schema || !self.tables.is_empty())
+        rule.filter(|_| has_schema || !self.selection.rules.is_empty())
     }
 }
 

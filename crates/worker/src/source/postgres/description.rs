@@ -6,6 +6,7 @@ use serde::Deserialize;
 
 use super::config::Config;
 use super::connection::Connection;
+use crate::source::columns::{ColumnId, Columns};
 
 #[derive(Clone, Deserialize)]
 pub(crate) struct Description {
@@ -99,6 +100,16 @@ impl Description {
 
     pub(crate) fn sent(&self) -> impl Iterator<Item = &Attribute> {
         self.attributes.iter().filter(|column| column.is_sent)
+    }
+
+    pub(crate) fn columns_with_ids(&self) -> Columns {
+        let id = |it: &Attribute| ColumnId {
+            table: self.oid,
+            number: it.number,
+        };
+        self.sent()
+            .map(|it| (it.name.clone(), Some(id(it))))
+            .collect()
     }
 
     pub(crate) fn attribute(&self, name: &str) -> Option<&Attribute> {

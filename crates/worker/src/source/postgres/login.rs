@@ -5,13 +5,18 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use bytes::BytesMut;
 use postgres_protocol::authentication::md5_hash;
-use postgres_protocol::authentication::sasl::{ChannelBinding, SCRAM_SHA_256, ScramSha256};
+use postgres_protocol::authentication::sasl::{
+    ChannelBinding, SCRAM_SHA_256, SCRAM_SHA_256_PLUS, ScramSha256,
+};
 use postgres_protocol::message::backend::Message;
 use postgres_protocol::message::frontend;
 use rivven_broker_client::net::{self, Stream};
+use sha2::{Digest, Sha256, Sha384, Sha512};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use x509_cert::Certificate;
+use x509_cert::der::Decode;
 
-use super::config::Config;
+use super::config::{Binding, Config};
 use super::connection::{Connection, Purpose, code};
 use crate::source::address;
 use crate::tls::Mode;
@@ -59,6 +64,17 @@ impl Connection {
 async fn log_in(config: &Config, purpose: Purpose) -> Result<Connection> {
     let stream = connect(config).await?;
     let is_encrypted = matches!(stream, Stream::Right(_));
+    let mut awaits_binding = config.channel_binding == Binding::Require;
+    let mechanism = if awaits_binding {
+        SCRAM_SHA_256_PLUS
+    } else {
+        SCRAM_SHA_256
+    };
+    let binding = if awaits_binding {
+        ChannelBinding::tls_server_end_point(certificate_hash(&stream)?)
+    } else {
+        ChannelBinding::unsupported()
+    };
     let mut connection = Connection::new(stream);
     let mut parameters = vec![("user", &*config.user), ("database", &*config.database)];
     parameters.extend(SESSION);
@@ -68,19 +84,25 @@ async fn log_in(config: &Config, purpose: Purpose) -> Result<Connection> {
     let mut output = BytesMut::new();
     frontend::startup_message(parameters, &mut output)?;
     let password = config.password.as_bytes();
-    let mut scram = ScramSha256::new(password, ChannelBinding::unsupported());
+    let mut scram = ScramSha256::new(password, binding);
     let mut settings = String::new();
     loop {
         connection.writer.send(&output.split()).await?;
         match connection.receive().await? {
             Message::AuthenticationSasl(_) => {
-                frontend::sasl_initial_response(SCRAM_SHA_256, scram.message(), &mut output)?;
+                frontend::sasl_initial_response(mechanism, scram.message(), &mut output)?;
             }
             Message::AuthenticationSaslContinue(body) => {
                 scram.update(body.data())?;
                 frontend::sasl_response(scram.message(), &mut output)?;
             }
-            Message::AuthenticationSaslFinal(body) => scram.finish(body.data())?,
+            Message::AuthenticationSaslFinal(body) => {
+                scram.finish(body.data())?;
+                awaits_binding = false;
+            }
+            _ if awaits_binding => bail!(
+                "channel_binding is required, but the server does not ask for scram-sha-256: change its authentication method"
+            ),
             Message::AuthenticationMd5Password(body) => {
                 let hash = md5_hash(config.user.as_bytes(), password, body.salt());
                 frontend::password_message(hash.as_bytes(), &mut output)?;
@@ -110,6 +132,26 @@ async fn log_in(config: &Config, purpose: Purpose) -> Result<Connection> {
     }
     connection.execute(&settings).await?;
     Ok(connection)
+}
+
+/// Hashes the server's certificate with the function of its signature, but at least SHA-256 (RFC 5929).
+fn certificate_hash(stream: &Stream) -> Result<Vec<u8>> {
+    /// The signature algorithms of RSA and of ECDSA.
+    const WITH_SHA_384: [&str; 2] = ["1.2.840.113549.1.1.12", "1.2.840.10045.4.3.3"];
+    const WITH_SHA_512: [&str; 2] = ["1.2.840.113549.1.1.13", "1.2.840.10045.4.3.4"];
+    let Stream::Right(stream) = stream else {
+        bail!("channel_binding is required, but the connection has no TLS: turn that on");
+    };
+    let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
+    let der = chain.first().context("the server has no certificate")?;
+    let certificate = Certificate::from_der(der)
+        .ok()
+        .context("the server's certificate is unreadable")?;
+    Ok(match &*certificate.signature_algorithm().oid.to_string() {
+        id if WITH_SHA_384.contains(&id) => Sha384::digest(der).to_vec(),
+        id if WITH_SHA_512.contains(&id) => Sha512::digest(der).to_vec(),
+        _ => Sha256::digest(der).to_vec(),
+    })
 }
 
 async fn connect(config: &Config) -> Result<Stream> {

@@ -9,6 +9,7 @@ mod connection;
 mod copier;
 mod description;
 mod feedback;
+mod harm;
 mod locks;
 mod login;
 mod lookup;
@@ -32,11 +33,6 @@ mod window;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, ensure};
-use async_trait::async_trait;
-use tokio::time::timeout;
-
-use self::catalog::Known;
 use self::config::Config;
 use self::connection::{Connection, Purpose};
 use self::progress::{Progress, Shared};
@@ -47,9 +43,13 @@ use super::publisher::{Publisher, Target};
 use super::selection::{Selection, SnapshotMode, parse_rules};
 use super::watchdog;
 use crate::connector::{Connector, Context, MONITOR_INTERVAL};
+use anyhow::{Context as _, Result, ensure};
+use async_trait::async_trait;
+use tokio::time::timeout;
 
 const QUERY_TIMEOUT: Duration = Duration::from_secs(30);
 const MEASUREMENTS_PER_CONNECTION: usize = 15;
+const MEASUREMENTS_PER_HARM_CHECK: usize = 3;
 
 pub(crate) struct Postgres {
     cdc: Cdc,
@@ -109,13 +109,15 @@ impl Postgres {
 
         slot::require_primary(&mut connection).await?;
         let mut store = Checkpoints::open(context, &self.cdc).await?;
-        let known = match store.newest().await? {
-            Some(newest) => tables::known(&store.attachment(&newest).await?.unwrap_or_default()),
-            None => Known::new(),
-        };
+        store.store_rules(&config.selection).await?;
+        let newest = store.newest().await?.unwrap_or_default();
+        let baselines = store.attachment(&newest).await?.unwrap_or_default();
+        let known = tables::known(&baselines);
+        let mut histories = store.newest_histories().await?;
+        tables::recall(&mut histories, &baselines);
         // The publication comes first, because a slot cannot decode changes that are older than it.
         let (survey, added) =
-            catalog::prepare(&mut connection, &context.status, config, &known).await?;
+            catalog::prepare(&mut connection, &context.status, config, &known, &histories).await?;
         publisher.database = server::database_id(&mut connection, config).await?;
         let mut progress = Progress::load(
             &self.shared,
@@ -146,7 +148,7 @@ impl Postgres {
                 );
             }
         }
-        tables.take_requests().await?;
+        tables.take_requests(publisher).await?;
         tables.save(publisher).await?;
         self.cdc.memory.has_started.store(true, Ordering::Relaxed);
         Ok(tables)
@@ -189,7 +191,7 @@ impl Connector for Postgres {
         loop {
             // After a failover, an old connection would keep showing the old primary.
             let mut connection = Connection::open(&self.config, Purpose::Queries).await?;
-            for _ in 0..MEASUREMENTS_PER_CONNECTION {
+            for measurement in 0..MEASUREMENTS_PER_CONNECTION {
                 let slot =
                     timeout(QUERY_TIMEOUT, slot::find(&mut connection, &self.config)).await??;
                 let wal = slot.and_then(|slot| slot.retained_bytes.zip(slot.restart));
@@ -202,6 +204,11 @@ impl Connector for Postgres {
                 {
                     let mut report = context.status.lock();
                     (report.retained_wal_bytes, report.replay_wal_bytes) = split.unzip();
+                }
+                // The publication also harms the application while the stream is stopped or behind.
+                if measurement % MEASUREMENTS_PER_HARM_CHECK == 0 && !self.is_finite() {
+                    let check = harm::check(&mut connection, &self.config, &context.status);
+                    timeout(QUERY_TIMEOUT, check).await??;
                 }
                 tokio::time::sleep(MONITOR_INTERVAL).await;
             }

@@ -34,7 +34,7 @@ pub(crate) async fn copy(
     let end = Snapshot::take(&mut holder).await?.flushed;
     // Use the sequence of a repeated copy, because an earlier run may have had the same position.
     let mut pass = Pass::new(Lsn(end.0.saturating_sub(1)).to_string(), false);
-    (pass.replaces, pass.ends_empty_tables) = (false, false);
+    (pass.replaces, pass.may_erase) = (false, false);
     let mut session = Lazy::default();
     context.status.set(State::Running);
     for (index, table) in tables.iter().enumerate() {

@@ -15,12 +15,15 @@ use super::description::{Description, describe};
 const FOLLOWS_SCHEMAS: &str = "rivven-worker adds new tables";
 
 #[derive(Deserialize)]
+#[expect(clippy::struct_excessive_bools, reason = "the columns of a query")]
 pub(crate) struct Publication {
     /// Changes when the publication is recreated or its parameters are set.
     pub(crate) version: String,
     /// The kinds of changes that the publication omits.
     pub(crate) omits: String,
     pub(crate) follows_schemas: bool,
+    /// It has updates or deletes, which need a replica identity.
+    pub(crate) needs_identity: bool,
     is_via_root: bool,
     sends_generated: bool,
 }
@@ -31,6 +34,7 @@ pub(crate) async fn find(
 ) -> Result<Option<Publication>> {
     let sql = format!(
         "SELECT concat(oid, '/', xmin) AS version, pubviaroot AS is_via_root,
+            pubupdate OR pubdelete AS needs_identity,
             concat_ws(', ', CASE WHEN NOT pubinsert THEN 'insert' END,
                 CASE WHEN NOT pubupdate THEN 'update' END, CASE WHEN NOT pubdelete THEN 'delete' END,
                 CASE WHEN NOT pubtruncate THEN 'truncate' END) AS omits,

@@ -153,7 +153,7 @@ impl Stream<'_> {
             let (rules, surveyed) = (self.tables.inherited_rules(), survey.between.0);
             self.tables.apply(survey);
             self.changes.update_names(surveyed, &mut self.tables);
-            if rules != self.tables.inherited_rules() {
+            if self.tables.settle(surveyed) || rules != self.tables.inherited_rules() {
                 self.changes.forget_rules();
             }
             self.copier
@@ -169,7 +169,7 @@ impl Stream<'_> {
     async fn flush(&mut self) -> Result<()> {
         self.publisher.flush().await?;
         if self.tables.progress.store.take_due() {
-            self.tables.take_requests().await?;
+            self.tables.take_requests(self.publisher).await?;
             self.save().await?;
         } else {
             self.advance();

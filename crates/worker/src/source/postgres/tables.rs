@@ -7,12 +7,14 @@ use anyhow::{Result, anyhow};
 use super::baseline::Baseline;
 use super::catalog::{Captured, Known, Survey};
 use super::config::Config;
+use super::pgoutput::Lsn;
 use super::progress::{Progress, State};
-use super::publication;
 use crate::connector::Context;
+use crate::source::columns::Histories;
 use crate::source::publisher::Publisher;
 use crate::source::roster::Roster;
-use crate::source::selection::{Rule, SnapshotMode};
+use crate::source::rule::Rule;
+use crate::source::selection::SnapshotMode;
 use crate::source::table_state::{Event, TableState};
 
 pub(crate) type Baselines = BTreeMap<String, Baseline>;
@@ -29,12 +31,21 @@ pub(crate) struct Tables<'a> {
     pub(crate) former_heirs: Vec<(String, String)>,
     /// Tables with records after the checkpoint at the start. The stream clears this set when it has caught up.
     pub(crate) repeated: BTreeSet<String>,
+    /// Where the stream has last shown the columns of each table, since the last survey began.
+    pub(crate) columns_seen_at: BTreeMap<String, Lsn>,
     warnings: BTreeSet<String>,
 }
 
 pub(crate) fn known(baselines: &Baselines) -> Known {
     let entry = |(name, baseline): (&String, &Baseline)| (name.clone(), baseline.oid);
     baselines.iter().map(entry).collect()
+}
+
+/// Adds the columns that an earlier worker version has noted only in its baselines.
+pub(crate) fn recall(histories: &mut Histories, baselines: &Baselines) {
+    for (name, baseline) in baselines {
+        histories.recall(name, &baseline.published());
+    }
 }
 
 impl<'a> Tables<'a> {
@@ -54,6 +65,7 @@ impl<'a> Tables<'a> {
             captured: BTreeMap::new(),
             baselines,
             former_heirs: Vec::new(),
+            columns_seen_at: BTreeMap::new(),
             warnings: BTreeSet::new(),
         }
     }
@@ -62,9 +74,10 @@ impl<'a> Tables<'a> {
     pub(crate) fn begin(&mut self, mut survey: Survey) -> Result<()> {
         let state = &mut self.progress.current.state;
         load(&mut self.roster, state, &self.baselines, &survey);
+        recall(&mut self.roster.histories, &self.baselines);
         // This cannot wait for the next survey, because the stream passes over their changes from now on.
         let names = survey.names();
-        self.roster.deselect(|name, rule| {
+        self.roster.deselect(&self.config.selection, |name, rule| {
             let is_selected = |it: &Rule| self.config.rule(&it.schema, &it.table).is_some();
             names.contains(name) || rule.is_none_or(is_selected)
         });
@@ -106,9 +119,8 @@ impl<'a> Tables<'a> {
     /// Hides a table that was excluded under another name, unless the user has listed it.
     pub(crate) fn conceal(&mut self, oid: u32, rule: &Rule) {
         let mut excluded = self.progress.current.state.excluded.iter();
-        let is_listed = !self.config.selection.rules.is_empty() && rule.ancestor.is_none();
         let name = rule.name();
-        if !is_listed && excluded.any(|(known, _)| *known == oid) {
+        if !rule.is_listed() && excluded.any(|(known, _)| *known == oid) {
             self.roster.apply(&name, Event::Concealed);
         } else {
             self.roster.reveal(&name);
@@ -151,13 +163,19 @@ impl<'a> Tables<'a> {
         self.conceal(table.description.oid, &table.rule);
         let baseline = self.baselines.entry(name.clone());
         baseline.or_insert_with(|| Baseline::of(table, survey));
-        self.roster
-            .capture(&table.rule, table.topic.clone(), &table.description.columns);
+        let description = &table.description;
+        self.roster.capture(
+            &table.rule,
+            table.topic.clone(),
+            &description.columns_with_ids(),
+            &description.key,
+        );
         self.roster.apply(&name, Event::Found);
     }
 
     /// Applies a survey. The stream must have passed it, so that it has shown each `TRUNCATE`.
     pub(crate) fn apply(&mut self, mut survey: Survey) {
+        survey.check_rules(&self.roster.histories);
         // A table that is about to be published keeps its baseline, and so does one with a problem.
         self.forget_all_but(&survey.names());
         self.note_exclusions(&survey);
@@ -183,13 +201,6 @@ impl<'a> Tables<'a> {
             if let Some(gap) = gap(table, &usable, &survey) {
                 problems.entry(name.clone()).or_insert(gap);
             }
-            let publication = survey.publication.as_ref();
-            if let Some(harm) = publication::harm(&table.description, publication, survey.version)
-                && publication.is_some_and(|it| it.omits.is_empty())
-                && self.warnings.insert(harm.clone())
-            {
-                tracing::warn!("PostgreSQL refuses updates and deletes of {name}, because {harm}");
-            }
         }
         let tables = tables.into_iter();
         self.captured = tables.map(|table| (table.rule.name(), table)).collect();
@@ -197,24 +208,30 @@ impl<'a> Tables<'a> {
             .block(&problems, |name| self.captured.contains_key(name));
     }
 
+    /// Notes that no change waits from before the applied survey, which began at `surveyed`. Returns
+    /// whether the next changes must look for their rules again.
+    pub(crate) fn settle(&mut self, surveyed: Lsn) -> bool {
+        // The stream can be ahead, and have shown a hidden column that the survey lacks.
+        self.columns_seen_at.retain(|_, at| *at >= surveyed);
+        let mut has_changed = false;
+        for (name, table) in &self.captured {
+            if !self.columns_seen_at.contains_key(name) {
+                has_changed |= self
+                    .roster
+                    .settle(&table.rule, &table.description.columns_with_ids());
+            }
+        }
+        has_changed
+    }
+
     fn forget_all_but(&mut self, kept: &BTreeSet<String>) {
+        self.roster.note_vanished(|name| kept.contains(name));
         for (name, baseline) in &self.baselines {
             if let Some((ancestor, topic)) = &baseline.ancestor
                 && kept.contains(ancestor)
                 && !kept.contains(name)
             {
                 self.former_heirs.push((name.clone(), topic.clone()));
-            }
-            // Otherwise the user has removed the table on purpose.
-            let is_deselected = self
-                .roster
-                .recipes
-                .get(name)
-                .is_some_and(|it| it.is_deselected);
-            if !kept.contains(name) && self.config.tables.is_empty() && !is_deselected {
-                self.context.status.error(&anyhow!(
-                    "{name} is no longer captured, because it was dropped, renamed or taken out of the publication; its records stay as they are"
-                ));
             }
         }
         let mut all = self.roster.names(|_| true);
@@ -253,7 +270,8 @@ impl<'a> Tables<'a> {
     }
 
     /// Schedules the copies that the user or a comparison has requested, or that are due.
-    pub(crate) async fn take_requests(&mut self) -> Result<()> {
+    pub(crate) async fn take_requests(&mut self, publisher: &mut Publisher) -> Result<()> {
+        self.roster.check_partitions(publisher).await?;
         self.roster.tick(|name| self.captured.contains_key(name));
         for request in self.progress.store.take_requests().await? {
             let schema = self.config.schemas.first().map_or("public", String::as_str);
@@ -285,7 +303,7 @@ impl<'a> Tables<'a> {
         state.copied = copied.map(|baseline| baseline.oid).collect();
         state.copies = self.roster.stored();
         store.attach(&self.baselines)?;
-        store.set_recipes(&self.roster.recipes)?;
+        store.attach_roster(&self.roster)?;
         self.progress.save(publisher).await
     }
 }

@@ -12,12 +12,15 @@ use super::connection::{Connection, Purpose, cells};
 use super::description::{Description, describe};
 use super::locks::wait_for_ddl;
 use super::pgoutput::Lsn;
+use super::progress::State;
 use super::{chunk, reading, snapshot};
+use crate::connector;
 use crate::connector::Connector;
 use crate::database::{ALTERED, Database, GAVE_WAY, Goal, Snapshot, Table, UNREADABLE, Visitor};
+use crate::source::checkpoint::Checkpoints;
 use crate::source::copy::{ChunkRows, rest_after};
 use crate::source::roster::Problems;
-use crate::source::selection::Rule;
+use crate::source::rule::Rule;
 use crate::source::table::Cell;
 
 const UNEXPECTED: &str = "PostgreSQL gave an unexpected answer: report this bug";
@@ -28,10 +31,12 @@ const LOG_END: &str = "SELECT
 
 #[async_trait]
 impl Database for Postgres {
-    async fn tables(&self) -> Result<(Vec<Table>, Problems)> {
+    async fn tables(&self, context: &connector::Context) -> Result<(Vec<Table>, Problems)> {
         let mut connection = Connection::open(&self.config, Purpose::Queries).await?;
         let mut survey =
             catalog::take_patiently(&mut connection, &self.config, &Known::new(), 4).await?;
+        let mut store = Checkpoints::<State>::open(context, &self.cdc).await?;
+        survey.check_rules(&store.newest_histories().await?);
         let problems = survey.all_problems(&self.config);
         survey
             .tables
@@ -124,7 +129,7 @@ impl Database for Postgres {
         Ok(Some(Box::new(move |xid| first.sees(xid))))
     }
 
-    async fn check_request(&self, table: &str) -> Result<()> {
+    async fn check_request(&self, context: &connector::Context, table: &str) -> Result<()> {
         let rules = &self.config.selection.rules;
         ensure!(
             !self.is_finite(),
@@ -133,7 +138,7 @@ impl Database for Postgres {
         let is_meant = |rule: &Rule| rule.name() == table || rule.table == table;
         if !rules.is_empty() && !rules.iter().any(is_meant) {
             // Only the database knows the tables that inherit from the listed ones.
-            let (tables, problems) = self.tables().await?;
+            let (tables, problems) = self.tables(context).await?;
             let mut names = tables.iter().map(|it| &it.name).chain(problems.keys());
             ensure!(
                 names.any(|it| it == table || it.ends_with(&format!(".{table}"))),

@@ -296,13 +296,20 @@ impl Publisher {
         Ok(())
     }
 
-    async fn partitions(&mut self, topic: &str) -> Result<u32> {
-        if let Some(count) = self.partitions.get(topic) {
-            return Ok(*count);
+    /// The number of partitions over which this publisher spreads records, if the topic exists.
+    pub(crate) async fn existing_partitions(&mut self, topic: &str) -> Result<Option<u32>> {
+        if !self.partitions.contains_key(topic)
+            && check_topic_name(topic).is_ok()
+            && let Some(count) = self.pool.broker.lock().await.partitions(topic).await?
+        {
+            self.partitions.insert(topic.to_owned(), count);
         }
+        Ok(self.partitions.get(topic).copied())
+    }
+
+    async fn partitions(&mut self, topic: &str) -> Result<u32> {
         check_topic_name(topic)?;
-        let existing = self.pool.broker.lock().await.partitions(topic).await?;
-        let count = match existing {
+        let count = match self.existing_partitions(topic).await? {
             Some(count) => count,
             None => self.create_topic(topic).await?,
         };

@@ -1,0 +1,304 @@
+//! Keeps hidden columns hidden through migrations and edits.
+//!
+//! Rules name columns, but a waiting change has the names of its own time, and the catalog those of
+//! today. So a source remembers which columns stood beside a hidden one, because any other may be that
+//! column under a new name. It also applies a replaced rule until the stream has passed the edit.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anyhow::{Result, bail};
+use serde::{Deserialize, Serialize};
+
+use super::rule::{Rule, Visibility};
+
+/// Identifies a column across renames. Only PostgreSQL's catalog has one.
+#[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
+pub(crate) struct ColumnId {
+    pub(crate) table: u32,
+    pub(crate) number: i16,
+}
+
+/// The columns of a table at one moment, by name.
+pub(crate) type Columns = BTreeMap<String, Option<ColumnId>>;
+
+pub(crate) fn without_ids(names: &[String]) -> Columns {
+    names.iter().map(|name| (name.clone(), None)).collect()
+}
+
+/// How to publish the changes that have certain columns.
+pub(crate) struct Fit {
+    pub(crate) rule: Rule,
+    /// Why no row may be published.
+    pub(crate) misfit: Option<String>,
+}
+
+/// A masked or excluded column that is not known to be dropped.
+#[derive(Default, Serialize, Deserialize)]
+struct Hidden {
+    id: Option<ColumnId>,
+    /// The columns that the table had at the same time.
+    beside: BTreeSet<String>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+struct History {
+    /// The rules under which the waiting changes were written, including the present one.
+    rules: Vec<Rule>,
+    /// Names that the table has had, so a rule with one of them is not misspelled.
+    matched: BTreeSet<String>,
+    hidden: BTreeMap<String, Hidden>,
+    /// Columns that only a replaced rule has hidden. If the table has one later, its records lack values.
+    withheld: BTreeSet<String>,
+    /// The columns when the source started. The present rule alone decides on these.
+    #[serde(skip)]
+    at_start: Option<BTreeSet<String>>,
+}
+
+impl History {
+    fn note_columns(&mut self, columns: &Columns) {
+        let exists = |name: &&String| columns.contains_key(*name);
+        for rule in &self.rules {
+            self.matched.extend(rule.named().filter(exists).cloned());
+            for name in rule.hidden().filter(exists) {
+                let hidden = self.hidden.entry(name.clone()).or_default();
+                hidden.beside.extend(columns.keys().cloned());
+            }
+        }
+    }
+
+    /// A column that `rule` hides and `columns` lack, and that may have been renamed to `column`.
+    fn old_name<'a>(&self, rule: &'a Rule, columns: &Columns, column: &str) -> Option<&'a String> {
+        let id = columns.get(column).copied().flatten();
+        let may_be = |it: &Hidden| !it.beside.contains(column) || (id.is_some() && id == it.id);
+        rule.hidden()
+            .filter(|name| !columns.contains_key(*name))
+            .find(|name| self.hidden.get(*name).is_some_and(may_be))
+    }
+
+    /// What the rules that `rule` has replaced make of a column in a waiting change.
+    fn earlier_visibility(&self, rule: &Rule, columns: &Columns, column: &String) -> Visibility {
+        if self.at_start.as_ref().is_some_and(|it| it.contains(column)) {
+            return Visibility::Visible;
+        }
+        let replaced = self.rules.iter().filter(|it| !it.treats_columns_like(rule));
+        let visibility = |earlier: &Rule| match earlier.visibility(column) {
+            Visibility::Visible if self.old_name(earlier, columns, column).is_some() => {
+                Visibility::Excluded
+            }
+            visibility => visibility,
+        };
+        replaced
+            .map(visibility)
+            .max()
+            .unwrap_or(Visibility::Visible)
+    }
+
+    /// `is_published` tells the columns whose values would be in records.
+    fn check(
+        &self,
+        rule: &Rule,
+        columns: &Columns,
+        is_published: impl Fn(&String) -> bool,
+    ) -> Result<()> {
+        let table = rule.name();
+        let is_unknown = |it: &&String| !columns.contains_key(*it) && !self.matched.contains(*it);
+        if rule.is_listed()
+            && let Some(name) = rule.named().find(is_unknown)
+        {
+            bail!(
+                "{table} has no column {name:?}: correct its columns, exclude_columns or column_masks"
+            );
+        }
+        let published = columns.keys().filter(|it| is_published(it));
+        let renames: BTreeMap<_, _> = published
+            .filter_map(|new| Some((new, self.old_name(rule, columns, new)?)))
+            .collect();
+        if let Some(old) = renames.values().next() {
+            let names: Vec<_> = renames.keys().map(|it| format!("{it:?}")).collect();
+            bail!(
+                "{table} has no column {old:?}, and its hidden values may now be in {}: add the column that has them to column_masks or exclude_columns; if no published column has them, remove the rule for {old:?}",
+                names.join(" or ")
+            );
+        }
+        Ok(())
+    }
+}
+
+/// What a source remembers of the tables whose rules name columns, by `stream` name.
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct Histories(BTreeMap<String, History>);
+
+impl Histories {
+    /// For a checkpoint of an earlier worker version, which kept a rule only if all its names matched.
+    pub(crate) fn of_matched<'a>(rules: impl Iterator<Item = &'a Rule>) -> Self {
+        let entry = |rule: &Rule| {
+            let history = History {
+                rules: vec![rule.clone()],
+                matched: rule.named().cloned().collect(),
+                hidden: rule
+                    .hidden()
+                    .map(|it| (it.clone(), Hidden::default()))
+                    .collect(),
+                ..History::default()
+            };
+            (rule.name(), history)
+        };
+        Self(rules.filter(|it| it.names_columns()).map(entry).collect())
+    }
+
+    /// Completes [`Self::of_matched`] with the columns that such a worker has published.
+    pub(crate) fn recall(&mut self, table: &str, columns: &Columns) {
+        let all = self
+            .0
+            .get_mut(table)
+            .into_iter()
+            .flat_map(|it| &mut it.hidden);
+        for (name, hidden) in all.filter(|(_, it)| it.beside.is_empty()) {
+            hidden.id = columns.get(name).copied().flatten();
+            hidden.beside = columns.keys().cloned().collect();
+        }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Notes that a rule applies from now on, whether or not it fits.
+    pub(crate) fn note_rule(&mut self, rule: &Rule) {
+        if rule.names_columns() {
+            let rules = &mut self.0.entry(rule.name()).or_default().rules;
+            if !rules.iter().any(|it| it.treats_columns_like(rule)) {
+                rules.push(rule.clone());
+            }
+        }
+    }
+
+    /// Lets a rule name a column that an error asks to hide, even if only the log still has it.
+    pub(crate) fn note_name(&mut self, table: &str, column: &str) {
+        if let Some(history) = self.0.get_mut(table) {
+            history.matched.insert(column.to_owned());
+        }
+    }
+
+    /// Fails if `rule` could publish a hidden value of a table with these columns.
+    pub(crate) fn check(&self, rule: &Rule, columns: &Columns) -> Result<()> {
+        let empty = History::default();
+        let history = self.0.get(&rule.name()).unwrap_or(&empty);
+        history.check(rule, columns, |it| rule.shows(it))
+    }
+
+    /// Fails if the rule for all tables has a name that none of them has or had.
+    pub(crate) fn check_wildcard(
+        &self,
+        rule: &Rule,
+        exists: impl Fn(&String) -> bool,
+    ) -> Result<()> {
+        let has_matched = |name| self.0.values().any(|it| it.matched.contains(name));
+        if let Some(name) = rule.named().find(|it| !exists(it) && !has_matched(*it)) {
+            bail!("no captured table has a column {name:?}: correct the entry * of tables");
+        }
+        Ok(())
+    }
+
+    /// Whether a hidden column that is not known to be dropped is missing from `columns`.
+    pub(crate) fn lacks_hidden(&self, table: &str, columns: &Columns) -> bool {
+        let mut hidden = self
+            .0
+            .get(table)
+            .into_iter()
+            .flat_map(|it| it.hidden.keys());
+        hidden.any(|name| !columns.contains_key(name))
+    }
+
+    /// Notes columns from the catalog, which have passed [`Self::check`].
+    pub(crate) fn note_catalog(&mut self, rule: &Rule, columns: &Columns) {
+        self.note_rule(rule);
+        let Some(history) = self.0.get_mut(&rule.name()) else {
+            return;
+        };
+        history.note_columns(columns);
+        for name in rule.hidden() {
+            if let Some((hidden, id)) = history.hidden.get_mut(name).zip(columns.get(name)) {
+                hidden.id = *id;
+            }
+        }
+        // The waiting values under a reused name are those of the dropped column.
+        let is_reused = |name: &String| {
+            let id = history.hidden.get(name).and_then(|it| it.id);
+            id.is_some() && id != columns[name]
+        };
+        let names = columns.keys().filter(|it| !is_reused(it));
+        history
+            .at_start
+            .get_or_insert_with(|| names.cloned().collect());
+    }
+
+    /// Decides on the changes that the log has with these columns.
+    pub(crate) fn fit(&mut self, rule: &Rule, columns: &Columns) -> Fit {
+        self.note_rule(rule);
+        let mut fit = Fit {
+            rule: rule.clone(),
+            misfit: None,
+        };
+        let Some(history) = self.0.get_mut(&rule.name()) else {
+            return fit;
+        };
+        history.note_columns(columns);
+        for column in columns.keys().filter(|it| rule.shows(it)) {
+            match history.earlier_visibility(rule, columns, column) {
+                Visibility::Visible => continue,
+                Visibility::Masked(mask) => fit.rule.mask(column, mask),
+                Visibility::Excluded => fit.rule.exclude(column),
+            }
+            history.withheld.insert(column.clone());
+        }
+        if let Err(error) = history.check(rule, columns, |it| fit.rule.shows(it)) {
+            // The error may ask to hide a column that only the log still has.
+            history.matched.extend(columns.keys().cloned());
+            fit.misfit = Some(error.to_string());
+        }
+        fit
+    }
+
+    /// Notes that the stream has reached a moment at which the table had these columns, so that no older
+    /// change waits. Returns whether that outdates earlier results of [`Self::fit`].
+    pub(crate) fn settle(&mut self, rule: &Rule, columns: &Columns) -> bool {
+        let fits = self.check(rule, columns).is_ok();
+        let Some(history) = self.0.get_mut(&rule.name()).filter(|_| fits) else {
+            return false;
+        };
+        let before = history.rules.len() + history.hidden.len();
+        history.rules.retain(|it| it.treats_columns_like(rule));
+        history
+            .hidden
+            .retain(|name, _| columns.contains_key(name) && rule.hidden().any(|it| it == name));
+        for hidden in history.hidden.values_mut() {
+            hidden.beside = columns.keys().cloned().collect();
+        }
+        // Nothing follows the renames of the other columns, so a later rule must match them again.
+        history
+            .matched
+            .retain(|name| !columns.contains_key(name) || rule.named().any(|it| it == name));
+        history.rules.len() + history.hidden.len() < before
+    }
+
+    /// Takes the published columns whose values some records lack. Call it after [`Self::settle`].
+    pub(crate) fn take_withheld(&mut self, rule: &Rule, columns: &Columns) -> Vec<String> {
+        let Some(history) = self.0.get_mut(&rule.name()) else {
+            return Vec::new();
+        };
+        let published = columns.keys().filter(|it| rule.shows(it));
+        published
+            .filter_map(|it| history.withheld.take(it))
+            .collect()
+    }
+
+    /// Forgets a dropped table unless it had a hidden column, which its successor may have too.
+    pub(crate) fn forget(&mut self, table: &str) {
+        let is_needed = |it: &History| !it.matched.is_empty() || it.rules.len() > 1;
+        if !self.0.get(table).is_some_and(is_needed) {
+            self.0.remove(table);
+        }
+    }
+}

@@ -1,0 +1,154 @@
+//! The settings of one table: its topic, and which of its columns are published.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct Rule {
+    pub(crate) schema: String,
+    pub(crate) table: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) topic: Option<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    columns: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    exclude_columns: Vec<String>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    column_masks: BTreeMap<String, String>,
+    #[serde(skip)]
+    pub(crate) ancestor: Option<Ancestor>,
+    /// The table is captured because the source lists none.
+    #[serde(skip)]
+    pub(crate) is_implicit: bool,
+}
+
+/// The listed table from which a table inherits, and for whose sake it is captured.
+#[derive(Clone, PartialEq)]
+pub(crate) struct Ancestor {
+    pub(crate) name: String,
+    /// The user has selected no other columns.
+    columns: Vec<String>,
+}
+
+/// The greater hides more.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Visibility {
+    Visible,
+    Masked(String),
+    Excluded,
+}
+
+impl Rule {
+    pub(crate) fn name(&self) -> String {
+        format!("{}.{}", self.schema, self.table)
+    }
+
+    pub(crate) fn for_table(&self, schema: &str, table: &str) -> Self {
+        Self {
+            schema: schema.to_owned(),
+            table: table.to_owned(),
+            ..self.clone()
+        }
+    }
+
+    /// The rule for a table that inherits from this one, which has `topic` and `columns`.
+    pub(crate) fn for_heir(
+        &self,
+        (schema, table): (&str, &str),
+        topic: &str,
+        columns: &[String],
+    ) -> Self {
+        let mut rule = self.for_table(schema, table);
+        rule.topic = Some(topic.to_owned());
+        rule.ancestor.get_or_insert_with(|| Ancestor {
+            name: self.name(),
+            columns: columns.to_vec(),
+        });
+        rule
+    }
+
+    /// Whether an inheriting table has added this column to those of the listed table.
+    pub(crate) fn is_added_by_heir(&self, column: &String) -> bool {
+        self.ancestor
+            .as_ref()
+            .is_some_and(|it| !it.columns.contains(column))
+    }
+
+    pub(crate) fn is_for(&self, schema: &str, table: &str) -> bool {
+        self.schema == schema && self.table == table
+    }
+
+    pub(crate) fn visibility(&self, column: &String) -> Visibility {
+        let listed = self.columns.is_empty() || self.columns.contains(column);
+        if !listed || self.is_added_by_heir(column) || self.exclude_columns.contains(column) {
+            return Visibility::Excluded;
+        }
+        self.column_masks
+            .get(column)
+            .cloned()
+            .map_or(Visibility::Visible, Visibility::Masked)
+    }
+
+    /// The visible ones of `columns`, and the masked ones with their masks.
+    pub(crate) fn published(&self, columns: &[String]) -> (Vec<String>, Vec<(String, String)>) {
+        let (mut visible, mut masked) = (Vec::new(), Vec::new());
+        for column in columns {
+            match self.visibility(column) {
+                Visibility::Visible => visible.push(column.clone()),
+                Visibility::Masked(mask) => masked.push((column.clone(), mask)),
+                Visibility::Excluded => {}
+            }
+        }
+        (visible, masked)
+    }
+
+    /// Whether renaming a masked or excluded column to `new` would expose it. `old` may be in any case.
+    pub(crate) fn is_evaded_by(&self, old: &str, new: &String) -> bool {
+        self.hidden()
+            .any(|column| column.to_lowercase() == old.to_lowercase())
+            && self.shows(new)
+    }
+
+    /// Whether the table has an entry of its own in `tables`.
+    pub(crate) fn is_listed(&self) -> bool {
+        !self.is_implicit && self.ancestor.is_none()
+    }
+
+    pub(crate) fn shows(&self, column: &String) -> bool {
+        self.visibility(column) == Visibility::Visible
+    }
+
+    /// The columns that it masks or excludes by name.
+    pub(crate) fn hidden(&self) -> impl Iterator<Item = &String> {
+        self.exclude_columns.iter().chain(self.column_masks.keys())
+    }
+
+    pub(crate) fn named(&self) -> impl Iterator<Item = &String> {
+        self.columns.iter().chain(self.hidden())
+    }
+
+    pub(crate) fn names_columns(&self) -> bool {
+        self.named().next().is_some()
+    }
+
+    /// Whether it has no settings besides masks and exclusions.
+    pub(crate) fn only_hides(&self) -> bool {
+        self.topic.is_none() && self.columns.is_empty()
+    }
+
+    pub(crate) fn treats_columns_like(&self, other: &Self) -> bool {
+        self.columns == other.columns
+            && self.exclude_columns == other.exclude_columns
+            && self.column_masks == other.column_masks
+    }
+
+    pub(crate) fn mask(&mut self, column: &str, mask: String) {
+        self.column_masks.insert(column.to_owned(), mask);
+    }
+
+    pub(crate) fn exclude(&mut self, column: &str) {
+        self.exclude_columns.push(column.to_owned());
+    }
+}

@@ -1,0 +1,226 @@
+//! Migrations and edits that could expose a hidden column, or leave a table behind unnoticed.
+
+use rivven_protocol::Request;
+use serde_json::{Value, json};
+
+use super::Case;
+use crate::generated::{Database, Engine};
+use crate::support::broker::Broker;
+use crate::support::cdc::{is_stale, warns};
+use crate::support::worker::Worker;
+
+#[tokio::test]
+async fn a_postgres_source_keeps_columns_hidden_and_names_the_tables_that_leave() {
+    cases!(Engine::Postgres; whole, backlog, upgraded, takeover, partitions);
+}
+
+#[tokio::test]
+async fn a_mariadb_source_keeps_columns_hidden_and_names_the_tables_that_leave() {
+    cases!(Engine::Mariadb; whole, backlog, upgraded, takeover, partitions);
+}
+
+#[tokio::test]
+async fn a_publication_that_makes_updates_fail_is_reported_with_remedies_that_work() {
+    cases!(Engine::Postgres; harm);
+}
+
+fn masking(table: &str, columns: &[&str]) -> Value {
+    let masks: Value = columns.iter().map(|it| (*it, "*")).collect();
+    json!({ "tables": [{ "table": table, "column_masks": masks }] })
+}
+
+impl Case<'_> {
+    async fn start_with_mask(&self) -> Worker {
+        self.sql("CREATE TABLE @t (id int PRIMARY KEY, v text, email text); INSERT INTO @t VALUES (1, 'a', 'classified')").await;
+        let worker = self.start(&masking("@t", &["email"]));
+        self.verify(&worker, 0).await;
+        worker
+    }
+
+    async fn while_stopped(&self, worker: &mut Worker, statements: &str) {
+        assert_eq!(worker.process.terminate().await, Some(0));
+        self.sql(statements).await;
+    }
+
+    async fn assert_hidden(&self, worker: &Worker) {
+        let text =
+            json!(self.broker.events(self.name, 1).await).to_string() + &worker.process.log();
+        assert!(!text.contains("classified"), "{text}");
+    }
+}
+
+async fn backlog(case: Case<'_>) {
+    let mut worker = case.start_with_mask().await;
+    case.while_stopped(
+        &mut worker,
+        "UPDATE @t SET v = 'b'; ALTER TABLE @t RENAME COLUMN email TO mail; UPDATE @t SET v = 'c'",
+    )
+    .await;
+    worker.process.restart();
+    worker
+        .assert_error("in", "unhealthy", "may now be in \"mail\"")
+        .await;
+    case.edit(&mut worker, &masking("@t", &["mail"])).await;
+    case.verify(&worker, 0).await;
+
+    case.while_stopped(
+        &mut worker,
+        "UPDATE @t SET v = 'd'; ALTER TABLE @t DROP mail",
+    )
+    .await;
+    worker.process.restart();
+    case.verify(&worker, 0).await;
+    case.sql("ALTER TABLE @t ADD phone text; UPDATE @t SET v = 'e'")
+        .await;
+    case.has("t", &["e"]).await;
+
+    // This rule never matches, and its owner removes it because the source refuses it.
+    case.while_stopped(&mut worker, "ALTER TABLE @t ADD card text; UPDATE @t SET v = 'f', card = 'classified'; ALTER TABLE @t DROP card").await;
+    worker.edit(&case.settings(&masking("@t", &["card"])));
+    worker
+        .assert_error("in", "unhealthy", "has no column \"card\": correct")
+        .await;
+    case.edit(&mut worker, &masking("@t", &[])).await;
+    case.has("t", &["f"]).await;
+    case.assert_hidden(&worker).await;
+}
+
+async fn upgraded(case: Case<'_>) {
+    let mut worker = case.start_with_mask().await;
+    case.while_stopped(
+        &mut worker,
+        "UPDATE @t SET v = 'b'; ALTER TABLE @t DROP email",
+    )
+    .await;
+    case.downgrade(&["histories"]).await;
+    worker.edit(&case.settings(&masking("@t", &[])));
+    case.has("t", &["b"]).await;
+    case.assert_hidden(&worker).await;
+}
+
+/// The log alone cannot tell this from dropping the hidden column.
+async fn takeover(case: Case<'_>) {
+    let worker = case.start_with_mask().await;
+    case.sql(
+        "ALTER TABLE @t DROP v; ALTER TABLE @t RENAME COLUMN email TO v; UPDATE @t SET id = 2",
+    )
+    .await;
+    worker.assert_error("in", "failed", "\"v\"").await;
+    case.assert_hidden(&worker).await;
+}
+
+async fn whole(case: Case<'_>) {
+    case.create("t").await;
+    case.sql("CREATE TABLE @u (id int PRIMARY KEY)").await;
+    let mut worker = case.start(&json!({}));
+    case.verify(&worker, 0).await;
+    case.edit(&mut worker, &masking("@t", &["v"])).await;
+    is_stale(&worker, &case.stream("u"), "no longer select it").await;
+    case.edit(&mut worker, &json!({})).await;
+    assert!(
+        case.verify(&worker, 2)
+            .await
+            .contains("whole_u: not compared")
+    );
+
+    case.edit(&mut worker, &masking("*", &["V"])).await;
+    worker
+        .assert_error("in", "unhealthy", "no captured table has a column \"V\"")
+        .await;
+    case.edit(&mut worker, &masking("*", &["v"])).await;
+    assert!(case.verify(&worker, 0).await.contains("whole_u"));
+    case.sql("UPDATE @t SET v = 'classified'; ALTER TABLE @t RENAME TO @new")
+        .await;
+    case.has("new", &["*"]).await;
+    if case.is_postgres() {
+        is_stale(&worker, &case.stream("t"), "renamed").await;
+    } else {
+        case.has("t", &[]).await;
+    }
+
+    let mut listed = masking("@new", &["v"]);
+    listed["exclude_tables"] = json!(["@t", "@u"]);
+    for settings in [listed, json!({ "tables": ["@u"], "exclude_tables": [] })] {
+        case.edit(&mut worker, &settings).await;
+        case.verify(&worker, 0).await;
+    }
+    case.assert_hidden(&worker).await;
+}
+
+async fn partitions(case: Case<'_>) {
+    case.create("t").await;
+    case.sql("CREATE TABLE @keyless AS SELECT * FROM @t").await;
+    if case.is_postgres() {
+        case.sql("ALTER TABLE @keyless REPLICA IDENTITY FULL").await;
+    }
+    let mut worker = case.start(&json!({ "tables": ["@t", "@keyless"] }));
+    case.verify(&worker, 0).await;
+    case.broker
+        .request(Request::CreatePartitions {
+            topic: case.name.into(),
+            new_partition_count: 2,
+            assignments: Vec::new(),
+        })
+        .await;
+    for _ in 0..2 {
+        case.edit(&mut worker, &json!({})).await;
+        case.verify(&worker, 0).await;
+        assert_eq!(case.truncates("t").await, 0);
+        // One for each partition.
+        assert_eq!(case.truncates("keyless").await, 2);
+    }
+}
+
+async fn harm(case: Case<'_>) {
+    for table in ["t", "u", "w"] {
+        case.create(table).await;
+    }
+    let mut worker = case.start(&json!({ "tables": ["@t", "@u", "@w"] }));
+    case.verify(&worker, 0).await;
+    case.while_stopped(&mut worker, "ALTER TABLE @t DROP CONSTRAINT @t_pkey; ALTER TABLE @u DROP CONSTRAINT @u_pkey; ALTER TABLE @w DROP CONSTRAINT @w_pkey").await;
+    worker.edit(&case.settings(&json!({ "tables": ["@t"], "exclude_tables": ["@w"] })));
+    let message: String = serde_json::from_str(&warns(&worker, "UpdatesRefused").await).unwrap();
+    assert!(
+        message.contains("of public.harm_t, public.harm_u fail"),
+        "{message}"
+    );
+    let statements: Vec<_> = message.split('`').skip(1).step_by(2).collect();
+    let [set_identity_of_t, _, _, unpublish_u] = statements[..] else {
+        panic!("{message}")
+    };
+    case.sql(set_identity_of_t).await;
+    case.sql(unpublish_u).await;
+    case.sql("UPDATE @t SET v = 'b'; UPDATE @u SET v = 'b'; UPDATE @w SET v = 'b'")
+        .await;
+    case.has("t", &["b"]).await;
+    worker.reports("in", |it| it["warnings"].is_null()).await;
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_comparison_does_not_end_the_doubt_that_an_edit_has_caused() {
+        cases!(Engine::Postgres; excluded);
+    }
+
+    async fn excluded(case: Case<'_>) {
+        case.create("t").await;
+        case.create("u").await;
+        let mut worker = case.start(&json!({ "tables": ["@t", "@u"] }));
+        case.verify(&worker, 0).await;
+        let tables = json!([{ "table": "@t", "exclude_columns": ["v"] }, "@u"]);
+        let settings = json!({ "tables": tables, "snapshot": { "mode": "never" }, "verify": { "interval_secs": 1 } });
+        case.edit(&mut worker, &settings).await;
+        is_stale(&worker, &case.stream("t"), "now hide").await;
+        // The end of this later doubt shows that the source has applied a comparison of both tables.
+        case.sql("ALTER TABLE @u ALTER id TYPE bigint").await;
+        worker.process.logs("excluded_u is no longer stale").await;
+        assert!(
+            !worker
+                .process
+                .log()
+                .contains("excluded_t is no longer stale")
+        );
+    }
+}

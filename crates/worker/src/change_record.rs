@@ -52,6 +52,8 @@ pub(crate) struct CopyField {
     pub(crate) end: bool,
     #[serde(default)]
     pub(crate) keyed: bool,
+    #[serde(default)]
+    pub(crate) replaces: bool,
 }
 
 pub(crate) type Fields = BTreeMap<String, Option<String>>;

@@ -83,6 +83,13 @@ pub(crate) trait Replica: Send + Sync {
     async fn commit(&self, context: &Context, batch: &Batch) -> Result<()>;
 }
 
+/// A destination that keeps the rows of tables, but not how far it has each partition.
+#[async_trait]
+pub(crate) trait Mirror: Send + Sync {
+    /// For how many of these changes it has neither the result nor that of a later change. It writes nothing.
+    async fn count_missing(&self, topic: &str, changes: &[MessageData]) -> Result<usize>;
+}
+
 #[async_trait]
 pub(crate) trait Destination: Send + Sync {
     fn batching(&self) -> Batching;
@@ -93,6 +100,10 @@ pub(crate) trait Destination: Send + Sync {
 
     /// Set if the destination is right only with every record of a topic.
     fn replica(&self) -> Option<&dyn Replica> {
+        None
+    }
+
+    fn mirror(&self) -> Option<&dyn Mirror> {
         None
     }
 

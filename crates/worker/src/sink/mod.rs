@@ -1,5 +1,6 @@
 //! Connectors that read from topics.
 
+mod audit;
 mod dead_letters;
 mod delivered;
 mod delivery;

@@ -20,6 +20,7 @@ impl RateLimit {
     }
 }
 
+#[derive(Clone)]
 pub(crate) struct Limiter {
     limit: RateLimit,
     next_batch: Instant,

@@ -28,6 +28,15 @@ const POLL_INTERVAL_PER_PARTITION: Duration = Duration::from_millis(2);
 const PAGE: usize = 100;
 /// No page is fetched ahead while the sink holds so many bytes of others.
 const MAX_BYTES_AHEAD: usize = 4 << 20;
+/// How long a stopping sink goes on with its packs. The rest of the worker's time is for the last commit.
+const FINISH_TIMEOUT: Duration = Duration::from_secs(6);
+
+/// The unread changes before an offset.
+#[derive(Default)]
+struct Counted {
+    end: u64,
+    changes: u64,
+}
 
 struct Cursor {
     partition: Partition,
@@ -43,9 +52,22 @@ struct Cursor {
     ahead: VecDeque<MessageData>,
     /// Their size when they were fetched.
     bytes_ahead: usize,
+    counted: Counted,
 }
 
 impl Cursor {
+    fn is_unread(&self, change: &MessageData) -> bool {
+        self.within.is_none_or(|id| id <= Id::of(change))
+    }
+
+    /// Goes back to the beginning of a batch that is not delivered. `within` is that from before it.
+    fn rewind(&mut self, batch: &Batch, within: Option<Id>) {
+        self.next = batch.start;
+        self.within = within;
+        self.timestamp = None;
+        self.ahead.clear();
+    }
+
     /// Continues with what is ahead of `last`.
     fn stop_after(&mut self, last: &MessageData) {
         let following = self.ahead.front().map(Id::of);
@@ -89,6 +111,8 @@ pub(crate) struct Reader<'a> {
     cursors: VecDeque<Cursor>,
     discovered: Option<Instant>,
     has_found_records: bool,
+    /// When the reader noticed that the sink stops.
+    stopped_at: Option<Instant>,
     progress: &'a Progress,
 }
 
@@ -112,6 +136,7 @@ impl<'a> Reader<'a> {
             cursors: VecDeque::new(),
             discovered: None,
             has_found_records: false,
+            stopped_at: None,
             progress,
         }
     }
@@ -130,13 +155,27 @@ impl<'a> Reader<'a> {
                 let Some(mut cursor) = self.cursors.pop_front() else {
                     break;
                 };
-                let batch = self.poll(&mut cursor).await?;
-                self.cursors.push_back(cursor);
-                if let Some(batch) = batch {
-                    let wait = self.limiter.reserve(batch.records.len());
-                    let is_due = wait.is_zero() || self.context.pause(wait).await;
-                    return Ok(is_due.then_some(batch));
+                let within = cursor.within;
+                let Some(batch) = self.poll(&mut cursor).await? else {
+                    self.cursors.push_back(cursor);
+                    continue;
+                };
+                if !self.wait_for_rate(&batch).await {
+                    cursor.rewind(&batch, within);
+                    self.cursors.push_front(cursor);
+                    return self.finish_packs().await;
                 }
+                cursor.counted.changes = cursor
+                    .counted
+                    .changes
+                    .saturating_sub(batch.records.len() as u64);
+                // A partition keeps its turn within a pack, so that a stop has few packs to finish.
+                if cursor.within.is_some() && batch.start == batch.next {
+                    self.cursors.push_front(cursor);
+                } else {
+                    self.cursors.push_back(cursor);
+                }
+                return Ok(Some(batch));
             }
             // After an error, a sink with pending records is healthy again only once it writes them.
             let status = &self.context.status;
@@ -150,7 +189,47 @@ impl<'a> Reader<'a> {
                 .pause(POLL_INTERVAL + POLL_INTERVAL_PER_PARTITION * count)
                 .await;
         }
-        Ok(None)
+        self.finish_packs().await
+    }
+
+    /// Returns false if the sink stops first. The batch then does not count against the limit.
+    async fn wait_for_rate(&mut self, batch: &Batch) -> bool {
+        let mut limiter = self.limiter.clone();
+        let wait = limiter.reserve(batch.records.len());
+        let is_due = wait.is_zero() || self.context.pause(wait).await;
+        if is_due {
+            self.limiter = limiter;
+        }
+        is_due
+    }
+
+    /// The next batch of a sink that stops. An offset cannot point into a pack, so the next start would
+    /// repeat the delivered part of one.
+    async fn finish_packs(&mut self) -> Result<Option<Batch>> {
+        let stopped_at = *self.stopped_at.get_or_insert_with(Instant::now);
+        self.cursors.retain(|it| it.within.is_some());
+        let Some(mut cursor) = self.cursors.pop_front() else {
+            return Ok(None);
+        };
+        let pack = cursor.next;
+        cursor.ahead.retain(|it| it.offset == pack);
+        let count = cursor.ahead.len().min(self.batching.records.try_into()?);
+        let batch = match cursor.take_ahead(count) {
+            Some(batch) => batch,
+            None => self.read(&mut cursor, pack + 1).await?,
+        };
+        self.cursors.push_front(cursor);
+        let wait = self.limiter.reserve(batch.records.len());
+        if stopped_at.elapsed() + wait > FINISH_TIMEOUT {
+            tracing::warn!(
+                "sink {} has no time to finish the pack at offset {pack} of {}, so its next start repeats a part of it",
+                self.context.status.name,
+                batch.partition
+            );
+            return Ok(None);
+        }
+        tokio::time::sleep(wait).await;
+        Ok(Some(batch))
     }
 
     async fn discover(&mut self) -> Result<()> {
@@ -185,6 +264,8 @@ impl<'a> Reader<'a> {
             is_listed
         });
         let start = match self.entry.start_offset {
+            // The offsets that a replica has noted may be those of an earlier topic with this name.
+            _ if self.replica.is_some() => StartOffset::Earliest,
             // Everything in a partition that appears now was written after the sink started.
             StartOffset::Latest if self.progress.has_started.load(Ordering::Relaxed) => {
                 StartOffset::Earliest
@@ -215,6 +296,7 @@ impl<'a> Reader<'a> {
                 waiting_since: None,
                 ahead: VecDeque::new(),
                 bytes_ahead: 0,
+                counted: Counted::default(),
             });
         }
         self.discovered = Some(Instant::now());
@@ -235,6 +317,7 @@ impl<'a> Reader<'a> {
                 cursor.next, cursor.partition, bounds.start
             ));
             (cursor.next, cursor.within, cursor.timestamp) = (bounds.start, None, None);
+            cursor.counted = Counted::default();
             // A batch without records shows the gap even if the partition is idle.
             if self.replica.is_some() {
                 return self.read(cursor, bounds.start).await.map(Some);
@@ -249,7 +332,7 @@ impl<'a> Reader<'a> {
             .waiting_since
             .get_or_insert_with(Instant::now)
             .elapsed();
-        if bounds.end - cursor.next < self.batching.records && waited < self.batching.wait {
+        if waited < self.batching.wait && !self.has_full_batch(cursor, bounds.end).await? {
             return Ok(None);
         }
         let batch = self.read(cursor, bounds.end).await?;
@@ -257,6 +340,33 @@ impl<'a> Reader<'a> {
             cursor.waiting_since = None;
         }
         Ok(Some(batch))
+    }
+
+    /// Whether enough changes wait before `end`. Any record may be a pack, so each is read once to count them.
+    async fn has_full_batch(&self, cursor: &mut Cursor, end: u64) -> Result<bool> {
+        if cursor.counted.end <= cursor.next {
+            cursor.counted = Counted {
+                end: cursor.next,
+                changes: 0,
+            };
+        }
+        let mut pages = rivven_broker_client::Reader::new(
+            cursor.partition.clone(),
+            cursor.counted.end..end,
+            cursor.timestamp,
+        );
+        while cursor.counted.changes + end.saturating_sub(cursor.counted.end)
+            < self.batching.records
+        {
+            if pages.rest.is_empty() {
+                return Ok(false);
+            }
+            let broker = &mut *self.broker.lock().await;
+            let changes = pages.next(broker, PAGE).await?.into_iter().flat_map(unpack);
+            cursor.counted.changes += changes.filter(|it| cursor.is_unread(it)).count() as u64;
+            cursor.counted.end = pages.rest.start;
+        }
+        Ok(true)
     }
 
     async fn read(&self, cursor: &mut Cursor, end: u64) -> Result<Batch> {
@@ -279,8 +389,7 @@ impl<'a> Reader<'a> {
                 .await?
                 .into_iter()
                 .flat_map(unpack);
-            let is_unread = |it: &MessageData| cursor.within.is_none_or(|id| id <= Id::of(it));
-            let mut page: Vec<_> = page.filter(is_unread).collect();
+            let mut page: Vec<_> = page.filter(|it| cursor.is_unread(it)).collect();
             if page.len() > wanted {
                 cursor.bytes_ahead = page.iter().map(size).sum();
                 cursor.ahead = page.split_off(wanted).into();

@@ -10,6 +10,7 @@ use futures::future::RemoteHandle;
 use rivven_protocol::Request;
 use tokio::sync::{Mutex, Semaphore, SemaphorePermit, mpsc};
 
+use super::audit::Audit;
 use super::dead_letters::{self, Streak};
 use super::destination::{Batch, Destination};
 use super::entry::Entry;
@@ -41,6 +42,7 @@ pub(crate) struct Sink {
     destination: Arc<dyn Destination>,
     progress: Progress,
     streak: Streak,
+    audit: Mutex<Audit>,
 }
 
 #[async_trait]
@@ -70,11 +72,13 @@ impl Connector for Sink {
     }
 
     async fn monitor(&self, context: &Context) -> Result<()> {
-        let mut broker = Broker::without_retries(context);
-        loop {
-            let lag = subscription::lag(&mut broker, &self.entry).await?;
-            context.status.lock().lag = Some(lag);
-            tokio::time::sleep(MONITOR_INTERVAL).await;
+        let Some(mirror) = self.destination.mirror() else {
+            return self.measure_lag(context).await;
+        };
+        let mut audit = self.audit.lock().await;
+        tokio::select! {
+            result = self.measure_lag(context) => result,
+            () = audit.run(context, &self.entry, mirror) => Ok(()),
         }
     }
 
@@ -100,6 +104,16 @@ impl Sink {
             destination,
             progress: Progress::default(),
             streak: Streak::default(),
+            audit: Mutex::default(),
+        }
+    }
+
+    async fn measure_lag(&self, context: &Context) -> Result<()> {
+        let mut broker = Broker::without_retries(context);
+        loop {
+            let lag = subscription::lag(&mut broker, &self.entry).await?;
+            context.status.lock().lag = Some(lag);
+            tokio::time::sleep(MONITOR_INTERVAL).await;
         }
     }
 
@@ -130,6 +144,10 @@ impl Sink {
                 // Large records overfill a batch. It then counts as several, which bounds memory.
                 let weight = (batch.bytes / batching.bytes).clamp(1, batching.concurrency as u64);
                 let permit = slots.acquire_many(weight.try_into()?).await?;
+                // The rest of a pack must not overtake a batch that the stopping sink has given up.
+                if sender.is_closed() {
+                    return Ok(());
+                }
                 let _ = sender.send(self.write(Arc::new(batch), permit));
             }
         };

@@ -12,7 +12,7 @@ use crate::support::minio::Minio;
 use crate::support::packs::pack;
 use crate::support::postgres::Postgres;
 use crate::support::process::output;
-use crate::support::receiver::Receiver;
+use crate::support::receiver::{Receiver, accept};
 use crate::support::worker::{Worker, sink};
 
 const LIMIT: usize = 3000;
@@ -170,6 +170,29 @@ async fn objects_that_share_a_pack_have_each_change_once() {
         count(DISTINCT (\"offset\", headers)) FROM 'g/t/*.parquet'";
     let expected = json!([(0..13).collect::<Vec<_>>(), 13]);
     assert_eq!(minio.query(query).await, [expected]);
+}
+
+#[tokio::test]
+async fn full_batches_of_a_pack_do_not_wait_and_an_orderly_stop_finishes_the_pack() {
+    let broker = Broker::start().await;
+    let receiver = Receiver::start(accept).await;
+    broker.create("t", 1).await;
+    broker
+        .publish("t", 0, [pack(numbers(0..42)), pack(numbers(42..45))])
+        .await;
+    let config = json!({ "url": receiver.url(), "batch_size": 5, "batch_timeout_ms": 3_600_000, "include_metadata": false });
+    let mut entry = sink("http", "g", "t", &config);
+    entry["rate_limit"] = json!({ "events_per_second": 25 });
+    let mut worker = Worker::sink(&broker, &entry);
+    worker.processed("out", 5).await;
+    assert_eq!(worker.process.terminate().await, Some(0));
+
+    entry["config"]["batch_timeout_ms"] = json!(0);
+    let _worker = Worker::sink(&broker, &entry);
+    broker.drained("g", "t").await;
+    let batch = |body: &String| serde_json::from_str::<Vec<Value>>(body).unwrap();
+    let delivered: Vec<_> = receiver.bodies().iter().flat_map(batch).collect();
+    assert_eq!(delivered, numbers(0..45).collect::<Vec<_>>());
 }
 
 mod long {

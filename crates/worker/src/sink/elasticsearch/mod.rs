@@ -24,7 +24,7 @@ use self::cluster::Cluster;
 use self::index::Template;
 use self::log::Log;
 use self::table::Tables;
-use super::destination::{Batch, Batching, Destination};
+use super::destination::{Batch, Batching, Destination, Mirror};
 use crate::config::number;
 use crate::http::{self, Auth, Headers};
 use crate::tls::Tls;
@@ -160,7 +160,22 @@ impl Destination for Elasticsearch {
         bulk::handles_empty_document(&self.cluster, index, id).await
     }
 
+    fn mirror(&self) -> Option<&dyn Mirror> {
+        matches!(self.writer, Writer::Tables(_)).then_some(self)
+    }
+
     fn warnings(&self) -> Vec<String> {
         self.warnings.clone()
+    }
+}
+
+#[async_trait]
+impl Mirror for Elasticsearch {
+    async fn count_missing(&self, topic: &str, changes: &[MessageData]) -> Result<usize> {
+        let parse = |record| Change::new(topic, record, self.index.name(topic, record)?);
+        let changes: Vec<_> = changes.iter().flat_map(parse).collect();
+        let found = stamps::read(&self.cluster, state::addresses(&changes)).await?;
+        let state = state::State(found.documents);
+        Ok(changes.iter().filter(|it| !state.is_applied(it)).count())
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -99,17 +99,20 @@ pub(super) async fn prepare(cluster: &Cluster, index: &str) -> Result<()> {
     })
 }
 
-/// Reads the documents that exist. Unlike a search, this sees every write immediately. A missing index
-/// is removed from `prepared`.
-pub(super) async fn read(
-    cluster: &Cluster,
-    addresses: HashSet<Address>,
-    prepared: &mut HashSet<String>,
-) -> Result<HashMap<Address, Stored>> {
+#[derive(Default)]
+pub(super) struct Found {
+    pub(super) documents: HashMap<Address, Stored>,
+    /// One of the indices that do not exist.
+    pub(super) missing_index: Option<String>,
+}
+
+/// Reads the documents that exist. Unlike a search, this sees every write immediately.
+pub(super) async fn read(cluster: &Cluster, addresses: HashSet<Address>) -> Result<Found> {
     let fields =
         "error.type,docs.found,docs._seq_no,docs._primary_term,docs._source,docs.error.type";
     let query = [("_source_includes", STAMP), ("filter_path", fields)];
-    let (addresses, mut stored) = (Vec::from_iter(addresses), HashMap::new());
+    let addresses = Vec::from_iter(addresses);
+    let mut found = Found::default();
     for addresses in addresses.chunks(DOCUMENTS_PER_READ) {
         let wanted = addresses
             .iter()
@@ -136,20 +139,20 @@ pub(super) async fn read(
                         seq_no,
                         primary_term,
                     };
-                    stored.insert(address.clone(), Stored { version, stamp });
+                    found
+                        .documents
+                        .insert(address.clone(), Stored { version, stamp });
                 }
                 _ => {
                     let kind = document.error["type"].as_str().unwrap_or("no answer");
-                    if kind == "index_not_found_exception" {
-                        prepared.remove(index);
-                        bail!(
-                            "the index {index} was deleted, so the sink creates it again without the earlier rows: copy the tables again"
-                        );
-                    }
-                    bail!("cannot read from Elasticsearch ({kind}): check the index {index}");
+                    ensure!(
+                        kind == "index_not_found_exception",
+                        "cannot read from Elasticsearch ({kind}): check the index {index}"
+                    );
+                    found.missing_index = Some(index.clone());
                 }
             }
         }
     }
-    Ok(stored)
+    Ok(found)
 }

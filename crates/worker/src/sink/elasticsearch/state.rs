@@ -1,6 +1,6 @@
 //! Decides what a change does to an index, from the stamps that the index holds.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use anyhow::Result;
 
@@ -24,6 +24,18 @@ pub(super) fn last_truncate(change: &Change) -> Address {
         deleted_index(&change.index),
         truncate_id(&change.stamp.table),
     )
+}
+
+/// The documents that a [`State`] needs for these changes.
+pub(super) fn addresses(changes: &[Change]) -> HashSet<Address> {
+    let mut addresses = HashSet::new();
+    for change in changes {
+        addresses.insert(last_truncate(change));
+        if !matches!(change.effect, Effect::Truncate) {
+            addresses.extend([row(change), last_delete(change)]);
+        }
+    }
+    addresses
 }
 
 /// Whether the change has a newer value for a column than the document. Even an old change can: after

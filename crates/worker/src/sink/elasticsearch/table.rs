@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, bail, ensure};
 use rivven_protocol::MessageData;
 use tokio::sync::Mutex;
 
@@ -12,7 +12,7 @@ use super::change::{Change, Effect};
 use super::cluster::Cluster;
 use super::index::Template;
 use super::stamps::{self, Address};
-use super::state::{State, last_delete, last_truncate, row};
+use super::state::{State, addresses, row};
 use super::truncate;
 use crate::sink::destination::Batch;
 
@@ -96,13 +96,7 @@ impl Tables {
     }
 
     async fn read(&self, cluster: &Cluster, changes: &[Change<'_>]) -> Result<State> {
-        let mut addresses = HashSet::new();
-        for change in changes {
-            addresses.insert(last_truncate(change));
-            if !matches!(change.effect, Effect::Truncate) {
-                addresses.extend([row(change), last_delete(change)]);
-            }
-        }
+        let addresses = addresses(changes);
         let mut prepared = self.prepared.lock().await;
         for (index, _) in &addresses {
             if !prepared.contains(index) {
@@ -110,9 +104,14 @@ impl Tables {
                 prepared.insert(index.clone());
             }
         }
-        Ok(State(
-            stamps::read(cluster, addresses, &mut prepared).await?,
-        ))
+        let found = stamps::read(cluster, addresses).await?;
+        if let Some(index) = found.missing_index {
+            prepared.remove(&index);
+            bail!(
+                "the index {index} was deleted, so the sink creates it again without the earlier rows: copy the tables again"
+            );
+        }
+        Ok(State(found.documents))
     }
 }
 

@@ -32,6 +32,7 @@ pub(super) fn apply(index: &mut Index, additions: &[Arc<Addition>], partition: u
         if truncate.is_some() {
             index.gaps.insert(partition, gaps);
         }
+        index.note_origin(mark.database.as_ref(), &mark.place, truncate.is_some());
         index.awaits_copy |= mark.awaits_copy;
         if mark.is_copied && mark.copy.is_none() {
             // An earlier source does not publish the end.
@@ -40,6 +41,7 @@ pub(super) fn apply(index: &mut Index, additions: &[Arc<Addition>], partition: u
         let begin = mark.copy.as_ref();
         if let Some(copy) = begin.and_then(|begin| index.continue_copy(begin, truncate)) {
             copy.has_ended |= mark.end.is_some();
+            copy.replaces |= mark.replaces;
             copy.active_at = copy.active_at.max(addition.published_at);
         } else if let Some(place) = truncate {
             index.truncate(place);

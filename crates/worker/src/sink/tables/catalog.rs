@@ -26,6 +26,8 @@ struct Known {
     /// Since when a merge has had something to do.
     changed_at: Option<i64>,
     stale: Option<StaleTable>,
+    /// When the broker stored its newest change.
+    published_at: Option<i64>,
     /// The beginning of a copy that has ended, and offsets that are after all its rows.
     ended: Option<(Place, Option<Offsets>)>,
 }
@@ -62,6 +64,7 @@ impl Catalog {
             view: Arc::default(),
             changed_at: None,
             stale: None,
+            published_at: None,
             ended: None,
         };
         let view = Arc::clone(
@@ -105,6 +108,7 @@ impl Catalog {
             return;
         };
         known.has_index = true;
+        known.published_at = index.newest().map(|it| it.published_at).max();
         let changed_at = index.is_merging.then_some(0).or(index.changed_at);
         known.changed_at = changed_at.filter(|_| index.can_merge());
         let ended = index.copy.as_ref().filter(|copy| copy.has_ended);
@@ -123,9 +127,7 @@ impl Catalog {
         }
         known.stale = cause.map(|cause| {
             let table = index.table.as_deref().unwrap_or(folder.name()).to_owned();
-            tracing::warn!(
-                "the bucket lacks rows of {table}, because {cause}: copy the table again"
-            );
+            tracing::warn!("{table} in the bucket needs a new copy, because {cause}");
             StaleTable { table, cause }
         });
         if let Some(status) = self.status.get() {
@@ -151,6 +153,15 @@ impl Catalog {
             .values()
             .filter(|it| it.has_index && it.folder.path.prefix_matches(topic));
         all.map(|it| it.folder.name().to_owned()).collect()
+    }
+
+    /// When the broker stored the newest change that the bucket has of a topic.
+    pub(super) fn published_at(&self, topic: &Path) -> Option<i64> {
+        let tables = self.tables.lock();
+        let own = tables
+            .values()
+            .filter(|it| it.folder.path.prefix_matches(topic));
+        own.filter_map(|it| it.published_at).max()
     }
 
     pub(super) fn has_ended_copies(&self, topic: &Path) -> bool {

@@ -32,6 +32,9 @@ pub(super) struct Mark {
     pub(super) copy: Option<Place>,
     /// The table's columns, if the record is that end.
     pub(super) end: Option<Arc<Layout>>,
+    /// That end makes the rows from before the copy obsolete.
+    pub(super) replaces: bool,
+    pub(super) database: Option<String>,
 }
 
 pub(super) struct Change {
@@ -115,6 +118,8 @@ impl<'a> Parser<'a> {
             place,
             is_copied: metadata.snapshot,
             awaits_copy: metadata.awaits_copy,
+            replaces: metadata.copy.as_ref().is_some_and(|it| it.replaces),
+            database: metadata.database,
             copy: metadata.copy.map(begin).filter(Place::is_valid),
             end,
         };

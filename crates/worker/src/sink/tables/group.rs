@@ -72,8 +72,8 @@ impl Group<'_> {
     /// Most rows say the same as the one before.
     fn add_mark(&mut self, new: Mark) {
         let is_known = self.marks.last().is_some_and(|old| {
-            (old.is_copied, old.awaits_copy, &old.copy)
-                == (new.is_copied, new.awaits_copy, &new.copy)
+            (old.is_copied, old.awaits_copy, &old.copy, &old.database)
+                == (new.is_copied, new.awaits_copy, &new.copy, &new.database)
         });
         if !is_known || new.end.is_some() || self.layout.schema.is_of_truncates() {
             self.marks.push(new);

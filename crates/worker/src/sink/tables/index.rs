@@ -66,6 +66,27 @@ pub(super) struct Copying {
     pub(super) has_ended: bool,
     /// When its last row was published.
     pub(super) active_at: i64,
+    /// Its source follows the table, unlike one with `initial_only`.
+    #[serde(default)]
+    pub(super) replaces: bool,
+}
+
+/// Rows from an earlier topic of the same name, whose deletes the present one may lack.
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+struct Leftovers {
+    newest: Place,
+    /// Some records of the present topic sort before them, so no copy can be relied on to remove them.
+    are_ahead: bool,
+}
+
+impl Leftovers {
+    fn cause(&self) -> &'static str {
+        if self.are_ahead {
+            "rows of an earlier pipeline override its new ones, so delete its folder before you copy it, or give the sink another prefix"
+        } else {
+            "it has rows of an earlier pipeline until a copy replaces them; if none can, give the sink another prefix"
+        }
+    }
 }
 
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -106,6 +127,11 @@ pub(super) struct Index {
     /// The types that the next merge writes to `current` as text.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub(super) text_types: BTreeSet<TextType>,
+    /// The `metadata.database` of the records since the last truncate. An unknown one is empty.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    databases: BTreeSet<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    leftovers: Option<Leftovers>,
 }
 
 impl Index {
@@ -189,6 +215,38 @@ impl Index {
         }
     }
 
+    /// The newest change with each list of columns.
+    pub(super) fn newest(&self) -> impl Iterator<Item = &Newest> {
+        self.versions.values().flat_map(|it| &it.newest)
+    }
+
+    /// Notes that the topic was created again after all changes so far.
+    pub(super) fn note_new_topic(&mut self) {
+        let newest = self.newest().map(|it| &it.place).max().cloned();
+        self.leftovers = newest.map(|newest| Leftovers {
+            newest,
+            are_ahead: false,
+        });
+        if self.databases.is_empty() {
+            self.databases.insert(String::new());
+        }
+    }
+
+    /// Notes where a record comes from, before it is applied.
+    pub(super) fn note_origin(
+        &mut self,
+        database: Option<&String>,
+        place: &Place,
+        is_truncate: bool,
+    ) {
+        if let Some(leftovers) = &mut self.leftovers {
+            leftovers.are_ahead |= *place <= leftovers.newest;
+        } else if is_truncate && *place > self.floor {
+            self.databases.clear();
+        }
+        self.databases.extend(database.cloned());
+    }
+
     /// Applies a truncate that does not begin a copy with an end.
     pub(super) fn truncate(&mut self, place: &Place) {
         if self.copy.as_ref().is_some_and(|copy| *place > copy.begin) {
@@ -216,9 +274,11 @@ impl Index {
             truncate: None,
             has_ended: false,
             active_at: 0,
+            replaces: false,
         });
         if *begin > copy.begin {
             (copy.begin, copy.has_ended) = (begin.clone(), false);
+            copy.replaces = false;
         }
         copy.truncate = copy.truncate.take().max(truncate.cloned());
         (copy.begin == *begin).then_some(copy)
@@ -226,6 +286,21 @@ impl Index {
 
     pub(super) fn finish_copy(&mut self) {
         let Some(copy) = self.copy.take() else { return };
+        // The first copy of a new source has no truncate. It says nothing about another database's rows.
+        let follows_leftovers = self
+            .leftovers
+            .as_ref()
+            .is_some_and(|it| it.newest < copy.begin);
+        if follows_leftovers
+            && copy.replaces
+            && self.databases.len() == 1
+            && copy.begin.sequence > 0
+        {
+            self.raise_floor(Place {
+                position: copy.begin.position.clone(),
+                sequence: copy.begin.sequence - 1,
+            });
+        }
         (self.copied, self.changed_at) = (Some(copy.begin), Some(0));
         self.raise_floor(copy.truncate.unwrap_or_default());
         for version in self.versions.values_mut() {
@@ -243,6 +318,7 @@ impl Index {
             for entries in self.lists() {
                 entries.retain(|entry| entry.newest > floor);
             }
+            self.leftovers.take_if(|it| it.newest <= floor);
             (self.floor, self.unmergeable) = (floor, None);
         }
     }
@@ -278,14 +354,17 @@ impl Index {
     /// Why the table needs a new copy.
     pub(super) fn staleness(&self) -> Option<&str> {
         let is_abandoned = self.copy.as_ref().is_some_and(|copy| {
-            let mut newest = self.versions.values().flat_map(|it| &it.newest);
             !copy.has_ended
-                && newest.any(|it| it.published_at - copy.active_at > ABANDONED_COPY_MILLIS)
+                && self
+                    .newest()
+                    .any(|it| it.published_at - copy.active_at > ABANDONED_COPY_MILLIS)
         });
         let abandoned =
             is_abandoned.then_some("its changes wait for a copy that has stood still for an hour");
-        self.lacks
-            .as_deref()
+        self.leftovers
+            .as_ref()
+            .map(Leftovers::cause)
+            .or(self.lacks.as_deref())
             .or(self.unmergeable.as_deref())
             .or(abandoned)
     }

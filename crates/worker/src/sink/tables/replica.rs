@@ -8,6 +8,7 @@ use async_trait::async_trait;
 use futures::{StreamExt, TryStreamExt, stream};
 use object_store::ObjectStore;
 use object_store::path::Path;
+use rivven_broker_client::Reader;
 use tokio::sync::Mutex;
 
 use super::addition::{self, Addition};
@@ -159,6 +160,18 @@ impl Replica for Tables {
         };
         let ledger = Ledger::update(&folder, note_gap).await?;
         self.check(&folder, topic, &ledger).await?;
+        if batch.start == 0
+            && let Some(time) = self.catalog.published_at(&folder.path)
+            && batch.records.first().is_some_and(|it| it.timestamp > time)
+            && begins_after(context, name, time).await?
+        {
+            for table in self.catalog.names(&folder.path) {
+                self.update(&folder.child(&table)?, &ledger, |it| {
+                    it.index.note_new_topic();
+                })
+                .await?;
+            }
+        }
         self.list(batch, &ledger).await?;
         topic.next.insert(*index, batch.next);
         if self.catalog.has_ended_copies(&folder.path) {
@@ -184,6 +197,27 @@ async fn is_inherited(topic: &Folder) -> Result<bool> {
         }
     }
     Ok(false)
+}
+
+/// Whether a topic has never had a record until `time`, so that those in the bucket are of an earlier one.
+async fn begins_after(context: &Context, topic: &str, time: i64) -> Result<bool> {
+    let mut broker = Broker::without_retries(context);
+    for partition in broker.partitions_of(&[topic.to_owned()].into()).await? {
+        let bounds = broker.bounds(&partition).await?;
+        if bounds.end == 0 {
+            continue;
+        }
+        if bounds.start > 0 {
+            return Ok(false);
+        }
+        let first = Reader::new(partition, 0..1, None)
+            .next(&mut broker, 1)
+            .await?;
+        if first.first().is_none_or(|it| it.timestamp <= time) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 /// Uses a connection of its own, because the sink does not replace its one while it retries a batch.

@@ -14,6 +14,7 @@ use crate::support::worker::Worker;
 pub(super) async fn all(servers: &Servers) {
     changes_arrive_in_any_order(servers).await;
     unusual_keys_and_values(servers).await;
+    a_new_index_with_old_offsets_is_stale_until_a_copy(servers).await;
     a_table_of_postgres_is_copied(servers).await;
 }
 
@@ -208,6 +209,36 @@ async fn unusual_keys_and_values(servers: &Servers) {
     let error = "offset 3 of keys/0 was rejected (it has no key";
     let worker = Worker::sink(&servers.broker, &sink);
     worker.assert_error("out", "failed", error).await;
+}
+
+async fn a_new_index_with_old_offsets_is_stale_until_a_copy(servers: &Servers) {
+    let insert = |table, number: u64| {
+        change(
+            "insert",
+            table,
+            &json!({ "id": number.to_string() }),
+            number,
+        )
+    };
+    let rows = (1..9).flat_map(|it| [insert("shop.a", it), insert("shop.b", it)]);
+    servers.publish("moved", 0, rows.collect()).await;
+    servers.deliver(&servers.table_sink("moved", "first")).await;
+    servers.publish("moved", 0, vec![insert("shop.a", 9)]).await;
+    let mut worker = servers
+        .deliver(&servers.table_sink("moved", "second"))
+        .await;
+    worker.process.restart();
+    worker
+        .reports("out", |it| it["stale_tables"][1]["table"] == "shop.b")
+        .await;
+    let copy = vec![
+        change("truncate", "shop.a", &json!({}), 10),
+        insert("shop.a", 11),
+    ];
+    servers.publish("moved", 0, copy).await;
+    worker
+        .reports("out", |it| it["stale_tables"][0]["table"] == "shop.b")
+        .await;
 }
 
 async fn a_table_of_postgres_is_copied(servers: &Servers) {

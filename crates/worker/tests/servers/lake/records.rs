@@ -58,6 +58,24 @@ impl Table<'_> {
         records
     }
 
+    /// The copy with which a new source starts. It `replaces` unless that has the mode `initial_only`.
+    pub(super) fn first_copy(
+        &self,
+        place: u32,
+        rows: &[Value],
+        database: &str,
+        replaces: bool,
+    ) -> Vec<BatchRecord> {
+        let mut records = self.copy(place, rows).split_off(1);
+        for record in &mut records {
+            edit_metadata(record, |metadata| {
+                metadata["database"] = json!(database);
+                metadata["copy"]["replaces"] = json!(replaces && metadata["copy"]["end"] == true);
+            });
+        }
+        records
+    }
+
     pub(super) fn awaiting_copy(&self, place: u32, row: Value) -> BatchRecord {
         let mut record = self.insert(place, row);
         edit_metadata(&mut record, |metadata| {

@@ -1,6 +1,7 @@
 //! A view that was loaded earlier gives the whole table, or an error.
 
 use object_store::ObjectStoreExt;
+use rivven_protocol::BatchRecord;
 use serde_json::{Value, json};
 
 use super::gate::Gate;
@@ -147,17 +148,58 @@ async fn missing_records_and_objects_are_read_again_or_reported_until_a_copy() {
     pipeline.lake.merged().await;
     readers.assert(&[ids("20")]).await;
 
-    for object in pipeline.lake.objects().await {
-        if object.location.as_ref().contains("/films/") {
-            store.delete(&object.location).await.unwrap();
-        }
-    }
+    pipeline.lake.delete("/films/").await;
     pipeline.store(0, [films.insert(25, row(1, "a"))]).await;
     assert_stale(&pipeline, "its index was deleted").await;
     readers.assert(&fails("its index was deleted")).await;
     copy_again(&pipeline, 30).await;
     pipeline.lake.merged().await;
     pipeline.lake.assert(&[ids("30")]).await;
+}
+
+/// Replaces the broker by one that has only these records when the sink starts.
+async fn replace_broker(pipeline: &mut Pipeline, records: Vec<BatchRecord>) {
+    pipeline.worker.process.kill();
+    pipeline.broker.lose_volume();
+    pipeline.broker.restart().await;
+    pipeline.broker.create("t", 2).await;
+    pipeline.publish(0, records).await;
+    pipeline.restart().await;
+}
+
+#[tokio::test]
+async fn rows_of_an_earlier_pipeline_are_replaced_or_reported_with_a_remedy_that_works() {
+    let mut pipeline = Pipeline::start("none").await;
+    let mut readers = pipeline.lake.readers();
+    let first_copy = |place, database, replaces| {
+        films().first_copy(place, &[row(place, "a")], database, replaces)
+    };
+    pipeline.store(0, first_copy(10, "shop", true)).await;
+    pipeline.sink["start_offset"] = json!("latest");
+    replace_broker(&mut pipeline, first_copy(20, "shop", true)).await;
+    readers.assert(&[ids("20")]).await;
+    pipeline
+        .worker
+        .reports("out", |it| it["stale_tables"].is_null())
+        .await;
+
+    for (records, expected) in [
+        (first_copy(30, "shop", false), "20 30"),
+        (first_copy(40, "other", true), "20 30 40"),
+    ] {
+        replace_broker(&mut pipeline, records).await;
+        readers.assert(&[ids(expected)]).await;
+        assert_stale(&pipeline, "until a copy replaces them").await;
+    }
+    copy_again(&pipeline, 50).await;
+    readers.assert(&[ids("50")]).await;
+
+    replace_broker(&mut pipeline, first_copy(10, "shop", true)).await;
+    pipeline.restart().await;
+    assert_stale(&pipeline, "delete its folder").await;
+    pipeline.lake.delete("/films/").await;
+    copy_again(&pipeline, 20).await;
+    readers.assert(&[ids("20")]).await;
 }
 
 #[tokio::test]

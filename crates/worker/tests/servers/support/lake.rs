@@ -69,6 +69,29 @@ impl Lake {
             .unwrap();
     }
 
+    /// Deletes the objects whose path has `part`.
+    pub(crate) async fn delete(&self, part: &str) {
+        for ObjectMeta { location, .. } in self.objects().await {
+            if location.as_ref().contains(part) {
+                self.store.delete(&location).await.unwrap();
+            }
+        }
+    }
+
+    /// Whether an object has this text. The sink must not compress.
+    pub(crate) async fn contains(&self, text: &str) -> bool {
+        for ObjectMeta { location, .. } in self.objects().await {
+            let content = match self.store.get(&location).await {
+                Err(object_store::Error::NotFound { .. }) => continue,
+                object => object.unwrap().bytes().await.unwrap(),
+            };
+            if String::from_utf8_lossy(&content).contains(text) {
+                return true;
+            }
+        }
+        false
+    }
+
     pub(crate) async fn is_merged(&self) -> bool {
         self.is_merged_in("").await
     }

@@ -31,6 +31,7 @@ async fn only_the_last_record_of_a_copy_marks_its_end() {
             .filter(|(_, it)| it["metadata"]["copy"]["end"] == true);
         let describe = |(index, event): (usize, &Value)| {
             assert_eq!(event["metadata"]["columns"], json!([["id", "int32"]]));
+            assert_eq!(event["metadata"]["copy"]["replaces"], true);
             json!([
                 index,
                 event["event_type"],

@@ -7,8 +7,10 @@
 mod database;
 mod ddl;
 mod grammar;
+mod hidden;
 mod lake;
 mod marks;
+mod new_broker;
 mod replay;
 mod settings;
 mod table;
@@ -52,18 +54,31 @@ async fn campaign(engine: Engine) {
         let mut run = Run::start(engine, seed).await;
         // Loads the views.
         run.check().await;
+        assert!(
+            run.lake.contains("small").await,
+            "a search of the lake must find published values"
+        );
+        assert_eq!(
+            run.replace_broker().await,
+            0,
+            "the first copies must replace the rows"
+        );
         if is_long {
             run.alter_in_every_form(engine).await;
         }
         for round in 0..if is_long { 12 } else { 2 } {
             println!("round {round}");
             run.round().await;
+            for _ in 0..2 {
+                run.migrate_hidden_column().await;
+            }
             // Replicas read the whole log, so later rounds have fewer failovers.
             if round % 6 < 2 {
                 run.fail_over(round % 2 == 1).await;
             }
         }
         run.check().await;
+        run.replace_broker().await;
         if engine != Engine::Postgres {
             run.import_tablespace().await;
         }
@@ -82,6 +97,8 @@ struct Run {
     lake: Lake,
     /// The forms of `ALTER TABLE` that are drawn next.
     forms: Vec<&'static str>,
+    /// The migrations of hidden columns that are drawn next.
+    migrations: Vec<hidden::Migration>,
 }
 
 impl Run {
@@ -117,14 +134,16 @@ impl Run {
         source["topic_config"] = json!({ "partitions": rng.u8(1..4) });
         source["config"]["ordering"] = json!(pick(&mut rng, &["partition", "row"]));
         let lake = Lake::start().await;
-        let config =
-            json!({ "sources": { "in": source }, "sinks": { "out": lake.merging_sink("cdc.*") } });
+        let mut sink = lake.merging_sink("cdc.*");
+        sink["config"]["compression"] = json!("none");
+        let config = json!({ "sources": { "in": source }, "sinks": { "out": sink } });
         Self {
             worker: Worker::start(&broker, config),
             readers: lake.readers(),
             lake,
             service,
             forms: Vec::new(),
+            migrations: Vec::new(),
             rng,
             tables,
             settings,
@@ -406,16 +425,7 @@ impl Run {
         for topic in TOPICS {
             records.insert(topic, self.broker.records(topic).await);
         }
-        let leak =
-            |it: &&rivven_protocol::MessageData| it.value.windows(9).any(|it| it == b":\"secret\"");
-        assert_eq!(
-            records
-                .values()
-                .flatten()
-                .find(leak)
-                .map(|record| &record.value),
-            None
-        );
+        self.assert_hidden(records.values().flatten()).await;
         for index in self.selected() {
             let (table, rule) = (&self.tables[index], &self.settings.rules[index]);
             let mut columns = vec!["id", "big", "k"];

@@ -24,7 +24,9 @@ pub(crate) struct Rule {
     big: Big,
     masks_k: bool,
     /// Only `id`, `k`, `big` and `secret` are listed.
-    lists_columns: bool,
+    pub(crate) lists_columns: bool,
+    /// Columns that exist only during a migration. They are hidden in the same way as `secret`.
+    pub(crate) hidden: Vec<String>,
 }
 
 #[derive(Clone, Debug)]
@@ -44,6 +46,7 @@ impl Settings {
             big: Big::Visible,
             masks_k: index == MASKED,
             lists_columns: false,
+            hidden: Vec::new(),
         };
         Self {
             rules: std::array::from_fn(rule),
@@ -90,10 +93,12 @@ impl Settings {
             let mut entry =
                 json!({ "schema": schema, "table": format!("t{index}"), "topic": rule.topic });
             let mut excluded = Vec::from_iter((rule.big == Big::Excluded).then_some("big"));
-            if index == MASKED {
-                entry["column_masks"]["secret"] = json!("*");
-            } else {
-                excluded.push("secret");
+            for column in rule.hidden.iter().map(String::as_str).chain(["secret"]) {
+                if index == MASKED {
+                    entry["column_masks"][column] = json!("*");
+                } else {
+                    excluded.push(column);
+                }
             }
             entry["exclude_columns"] = json!(excluded);
             if rule.masks_k {

@@ -2,6 +2,8 @@
 
 use fastrand::Rng;
 
+/// The value of every hidden column.
+pub(crate) const HIDDEN: &str = "classified";
 /// The IDs of rows are below this.
 const IDS: u32 = 450;
 /// Partitions are ranges of this many IDs. The last has no end.
@@ -194,7 +196,12 @@ impl Table {
         let mut rows: Vec<String> = Vec::new();
         while rows.len() < count {
             let id = rng.u32(..IDS).to_string();
-            let mut values = vec![id.clone(), self.key_of(&id), big(rng), "'secret'".into()];
+            let mut values = vec![
+                id.clone(),
+                self.key_of(&id),
+                big(rng),
+                format!("'{HIDDEN}'"),
+            ];
             values.extend(self.columns.iter().map(|(_, kind)| value(rng, *kind)));
             let row = format!("({})", values.join(", "));
             rows.extend(std::iter::repeat_n(row, pick(rng, &[1, 1, 1, 2])));

@@ -14,6 +14,4 @@ mod table_states;
 
 // What the worker's queue imports, in `batches`.
 use rivven_broker_client as broker;
-#[path = "../../src/pack.rs"]
-#[expect(dead_code, reason = "the worker uses the rest")]
-mod pack;
+use rivven_broker_client::pack;

@@ -21,7 +21,7 @@ impl StaleTables {
     /// Adds a table. `command` copies it again.
     pub fn add(&mut self, source: &str, table: &str, cause: &str, command: &str) {
         self.add_finding(format!(
-            "table {table} of source {source} differs from its topic ({cause}): run `{command}`"
+            "table {table} of source {source} differs from its topic ({cause}): unless that names another remedy, run `{command}`"
         ));
     }
 

@@ -85,7 +85,7 @@ pub(crate) fn with_commands(connect: &RivvenConnect, view: &ConnectView) -> Stal
         for StaleTable { table, cause } in tables {
             if *role == Role::Sink {
                 all.add_finding(format!(
-                    "table {table} of sink {connector} lacks rows ({cause}): run `kubectl rivven copy` for its source"
+                    "table {table} of sink {connector} has wrong or missing rows ({cause}): unless that names another remedy, run `kubectl rivven copy` for its source"
                 ));
                 continue;
             }

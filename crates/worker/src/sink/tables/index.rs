@@ -223,10 +223,13 @@ impl Index {
     /// Notes that the topic was created again after all changes so far.
     pub(super) fn note_new_topic(&mut self) {
         let newest = self.newest().map(|it| &it.place).max().cloned();
-        self.leftovers = newest.map(|newest| Leftovers {
-            newest,
-            are_ahead: false,
-        });
+        // The first batch of each partition can come here, and must not undo what an earlier one has shown.
+        if self.leftovers.as_ref().map(|it| &it.newest) != newest.as_ref() {
+            self.leftovers = newest.map(|newest| Leftovers {
+                newest,
+                are_ahead: false,
+            });
+        }
         if self.databases.is_empty() {
             self.databases.insert(String::new());
         }

@@ -195,6 +195,10 @@ async fn rows_of_an_earlier_pipeline_are_replaced_or_reported_with_a_remedy_that
     readers.assert(&[ids("50")]).await;
 
     replace_broker(&mut pipeline, first_copy(10, "shop", true)).await;
+    pipeline
+        .broker
+        .publish("t", 1, ["no change of this table"])
+        .await;
     pipeline.restart().await;
     assert_stale(&pipeline, "delete its folder").await;
     pipeline.lake.delete("/films/").await;

@@ -118,6 +118,8 @@ pub(crate) async fn write(ctx: &Context, cluster: &RivvenCluster) -> Result<(), 
     let before = topic.find().await;
     let written = write_canary(&ctx.executor, &topic).await;
     if topic.find().await != before {
+        // The proxy's cached report would not yet say that it has stopped the writes.
+        topic.brokers.invalidate([&topic.address].into_iter()).await;
         ctx.canaries.send(name_of(&cluster.metadata));
     }
     written

@@ -322,11 +322,13 @@ async fn a_full_volume_grows_automatically_and_takes_records_again_in_the_same_p
 #[tokio::test]
 async fn a_filling_disk_is_reported_and_grows_automatically_if_enabled() -> Result<()> {
     let place = Place::with_operator("filling", &["volumeFigures.enabled=true"]).await?;
+    // XFS preallocates up to the next power of two, so one large segment would take the whole disk.
+    let config = json!({ "logSegmentBytes": 29 << 20 });
     // All nodes share one address, and only the first kubelet listens on the default port.
     place
         .cluster(
             "x",
-            json!({ "nodeSelector": { "kubernetes.io/hostname": "node-1" }, "storage": { "size": "640Mi" } }),
+            json!({ "nodeSelector": { "kubernetes.io/hostname": "node-1" }, "storage": { "size": "640Mi" }, "config": config }),
         )
         .await?;
     place.cluster_is("x", Phase::Ready).await?;
@@ -354,21 +356,24 @@ async fn a_filling_disk_is_reported_and_grows_automatically_if_enabled() -> Resu
         place.status("x").await?.conditions
     );
 
-    // Write 444 of the 576 MiB that the file system holds beside its log, so that usage is
+    // Write 428 of the 576 MiB that the file system holds beside its log, so that usage is
     // over 80 % and the proxy's reserve stays free. Use few records, because each is synced twice.
-    let (records, size) = (222, 2 << 20);
+    let (records, size) = (214, 2 << 20);
     let mut connection = place.connect("rivven-x-0").await?;
     let began = Instant::now();
     for number in 0..records {
-        let written = connection
+        // The write-ahead log and preallocated blocks can take the reserve for a while.
+        while let Err(error) = connection
             .publish_to_partition("orders", 0, None::<Vec<u8>>, sized(number, size))
-            .await;
-        written.with_context(|| {
-            format!(
-                "record {number}, after {:.0} s",
-                began.elapsed().as_secs_f64()
-            )
-        })?;
+            .await
+        {
+            ensure!(
+                error.to_string().contains("DISK_FULL")
+                    && began.elapsed() < Duration::from_mins(12),
+                "record {number}: {error}"
+            );
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
     }
     println!(
         "a disk that fills: {records} records of {} MiB in {:.0} s",

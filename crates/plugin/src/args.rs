@@ -37,12 +37,12 @@ pub fn time(text: &str) -> Result<String, &'static str> {
     Ok(time.to_utc().to_rfc3339_opts(SecondsFormat::AutoSi, true))
 }
 
-/// Parses a number of seconds, minutes or hours.
+/// Parses a number of seconds, minutes, hours or days.
 pub fn duration(text: &str) -> Result<Duration, &'static str> {
     let parse = |(unit, seconds)| {
         Some(Duration::from_secs(seconds) * text.strip_suffix(unit)?.parse::<u32>().ok()?)
     };
-    let duration = [('s', 1), ('m', 60), ('h', 3600)]
+    let duration = [('s', 1), ('m', 60), ('h', 3600), ('d', 86_400)]
         .into_iter()
         .find_map(parse);
     duration

@@ -35,7 +35,7 @@ pub struct ConsumeArgs {
     #[arg(short = 'b', long, group = "begin")]
     from_beginning: bool,
     /// start, end, an offset, a time, or an age like 30m.
-    #[arg(long, value_name = "POSITION", value_parser = Position::parse, group = "begin")]
+    #[arg(long, value_name = "POSITION", value_parser = Position::parse, group = "begin", allow_negative_numbers = true)]
     offset: Option<Position>,
     /// Begin at the last N records of each partition.
     #[arg(long, value_name = "N", group = "begin")]

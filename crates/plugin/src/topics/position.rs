@@ -23,6 +23,7 @@ impl Position {
         match text {
             "start" | "beginning" | "earliest" | "oldest" => Ok(Self::Start),
             "end" | "latest" | "newest" => Ok(Self::End),
+            _ if text.starts_with('-') => Err("omit the minus of an age; for the last records, use consume --tail"),
             _ => text.parse().ok().map(Self::Offset).or_else(|| time(text).map(Self::Time))
                 .ok_or("use start, end, an offset, a time like 2026-01-31T12:00:00Z, or an age like 30m"),
         }

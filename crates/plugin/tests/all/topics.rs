@@ -187,7 +187,7 @@ async fn reading_begins_at_any_position_and_counts_packed_changes() {
     for (flags, expected) in [
         ("--offset 2 -K :", "k:3 9:4 :5 "),
         ("--offset end", ""),
-        ("--offset 1h -c 4", "1 2 3 4 "),
+        ("--offset 2d -c 4", "1 2 3 4 "),
         (&format!("--offset {}", time.to_rfc3339()), "4 5 "),
         ("--offset 2200-01-01T00:00:00Z", ""),
         ("--tail 1", "5 "),
@@ -230,6 +230,7 @@ async fn mistakes_name_what_exists_and_create_nothing() {
         ("consume ordres", "no topic ordres; there is orders"),
         ("produce orders -p 1", "its last one is 0"),
         ("consume orders --offset 6", "ends at 5"),
+        ("consume orders --offset -5", "--tail"),
         ("groups --user ada", "no RivvenUser ada"),
         (
             "rewind biling --to start",

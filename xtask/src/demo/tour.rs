@@ -122,6 +122,12 @@ impl Tour {
         watch.until_phase("Degraded")?;
         watch.until_phase("Ready")?;
         watch.ensure_shown(&["Scaling"])?;
+        let records = self.pods.exchange(&["--topic=orders", "--read"])?;
+        let first = records.lines().find(|line| line.contains("hello"));
+        println!(
+            "==> the restarted broker has the first record: {}",
+            first.context("the first record is lost")?
+        );
         self.stop_producer()
     }
 

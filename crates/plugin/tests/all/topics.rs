@@ -292,7 +292,7 @@ async fn a_client_certificate_is_presented() {
         &json!({ "tls": { "clientCaSecretName": "clients" } }),
     ));
     site.sim.edit("pods", "default", "rivven-x-0", |pod| {
-        pod["metadata"]["annotations"] = json!({ "rivven.io/tls-proxy": "{}" })
+        pod["metadata"]["annotations"] = json!({ "rivven.io/tls-proxy": "{}" });
     });
     site.terminal.forward_to(
         "rivven-x-0",
@@ -362,7 +362,7 @@ async fn a_sink_of_any_namespace_must_have_stopped_and_tables_move_only_back() {
     );
     rewind("start").assert_error("wait --for=delete pod/w");
     site.sim.edit("pods", "kube-system", "w", |pod| {
-        pod["status"]["phase"] = json!("Succeeded")
+        pod["status"]["phase"] = json!("Succeeded");
     });
     rewind("end").assert_error("ignore a move forward");
     rewind("start").assert(0, &["Moved"]);

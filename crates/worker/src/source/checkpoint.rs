@@ -478,6 +478,9 @@ impl<'a, T: Clone + Default + PartialEq + Serialize + DeserializeOwned> Checkpoi
                 .histories
                 .load(record)
                 .unwrap_or_else(|| upgrade(&roster.recipes));
+            if start.recipes.is_none() {
+                roster.histories.rewind();
+            }
         }
         for rule in &self.later_rules {
             if rule.table == WILDCARD {

@@ -45,6 +45,8 @@ struct Hidden {
 struct History {
     /// The rules under which the waiting changes were written, including the present one.
     rules: Vec<Rule>,
+    /// Replaced rules whose changes the stream has passed.
+    retired: Vec<Rule>,
     /// Names that the table has had, so a rule with one of them is not misspelled.
     matched: BTreeSet<String>,
     hidden: BTreeMap<String, Hidden>,
@@ -269,7 +271,18 @@ impl Histories {
             return false;
         };
         let before = history.rules.len() + history.hidden.len();
-        history.rules.retain(|it| it.treats_columns_like(rule));
+        for replaced in history
+            .rules
+            .extract_if(.., |it| !it.treats_columns_like(rule))
+        {
+            if !history
+                .retired
+                .iter()
+                .any(|it| it.treats_columns_like(&replaced))
+            {
+                history.retired.push(replaced);
+            }
+        }
         history
             .hidden
             .retain(|name, _| columns.contains_key(name) && rule.hidden().any(|it| it == name));
@@ -281,6 +294,21 @@ impl Histories {
             .matched
             .retain(|name| !columns.contains_key(name) || rule.named().any(|it| it == name));
         history.rules.len() + history.hidden.len() < before
+    }
+
+    /// Applies all earlier rules again, because a source that starts over repeats all that its slot has kept.
+    pub(crate) fn rewind(&mut self) {
+        for history in self.0.values_mut() {
+            // The repeated changes may begin after a rename, and so never show the name in the rule.
+            if let Some(rule) = history.retired.last_mut() {
+                for column in &history.withheld {
+                    if rule.shows(column) {
+                        rule.exclude(column);
+                    }
+                }
+            }
+            history.rules.append(&mut history.retired);
+        }
     }
 
     /// Takes the published columns whose values some records lack. Call it after [`Self::settle`].
@@ -296,7 +324,8 @@ impl Histories {
 
     /// Forgets a dropped table unless it had a hidden column, which its successor may have too.
     pub(crate) fn forget(&mut self, table: &str) {
-        let is_needed = |it: &History| !it.matched.is_empty() || it.rules.len() > 1;
+        let is_needed =
+            |it: &History| !it.matched.is_empty() || it.rules.len() + it.retired.len() > 1;
         if !self.0.get(table).is_some_and(is_needed) {
             self.0.remove(table);
         }

@@ -111,6 +111,11 @@ fn a_removed_rule_hides_the_waiting_changes_and_no_later_ones() {
         }
         assert!(source.catch_up("id v").is_empty());
         assert_eq!(source.shows("id v email").unwrap(), "email id v");
+
+        source.histories.rewind();
+        source.restart(hiding(&[]), "id v").unwrap();
+        assert_eq!(source.shows("id v renamed").unwrap(), "id v");
+        assert_eq!(source.shows("id v email").unwrap(), "id v");
     }
 }
 

@@ -41,6 +41,8 @@ impl Run {
                 println!("reported: {cause}");
                 if cause.contains("delete its folder") {
                     self.lake.delete(&folder).await;
+                    // A loaded view names objects of the deleted folder.
+                    self.readers = self.lake.readers();
                 }
                 self.copy(index).await;
                 named += 1;

@@ -510,6 +510,7 @@ fn cargo_tool(name: &str, version: &str) -> Result<PathBuf> {
             "--root",
         ])
         .arg(&root)
+        .arg(r#"--config=profile.dev.package."*".opt-level=0"#)
         .env("CARGO_PROFILE_DEV_DEBUG", "0")
         .env("CARGO_TARGET_DIR", root.join("target"))
         .dir("/");

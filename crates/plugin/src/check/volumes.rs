@@ -11,13 +11,13 @@ use crate::server::Server;
 pub(super) async fn not_retained(
     server: &Server,
     cluster: &str,
-    replicas: i32,
+    replicas: u32,
 ) -> Option<Vec<String>> {
     let claims = server.api::<PersistentVolumeClaim>();
     let volumes = Api::<PersistentVolume>::all(server.client.clone());
     let mut found = Vec::new();
     // A stopped cluster keeps its first volume.
-    for ordinal in 0..replicas.max(1).unsigned_abs() {
+    for ordinal in 0..replicas.max(1) {
         let claim = claims.get(&names::claim(cluster, ordinal)).await.ok()?;
         let name = claim.spec?.volume_name?;
         let volume = volumes.get(&name).await.ok()?;

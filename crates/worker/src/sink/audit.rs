@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use rivven_broker_client::Reader;
+use rivven_broker_client::pack::unpack;
 use rivven_protocol::MessageData;
 
 use super::destination::Mirror;
@@ -16,7 +17,6 @@ use super::subscription;
 use crate::broker::{Broker, Partition};
 use crate::change_record::{Kind, Record};
 use crate::connector::Context;
-use crate::pack::unpack;
 use crate::status::StaleTable;
 
 const SEARCH_INTERVAL: Duration = Duration::from_mins(10);

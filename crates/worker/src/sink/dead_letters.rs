@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use anyhow::{Result, anyhow};
 use bytes::Bytes;
+use rivven_broker_client::pack::Id;
 use rivven_protocol::{BatchRecord, MAX_MESSAGE_SIZE, MessageData};
 use serde_json::json;
 
@@ -12,7 +13,6 @@ use super::entry::Entry;
 use crate::broker::{Broker, Partition};
 use crate::connector::Context;
 use crate::error::permanent;
-use crate::pack::Id;
 
 /// This many consecutive rejections suggest a broken destination rather than bad records.
 const LONG_STREAK: usize = 20;

@@ -4,11 +4,11 @@
 use std::collections::{HashMap, HashSet};
 use std::fmt::Display;
 
+use rivven_broker_client::pack::Id;
 use rivven_protocol::MessageData;
 
 use crate::http::InternalError;
 use crate::lock::Lock;
-use crate::pack::Id;
 
 #[derive(Default)]
 pub(crate) struct Delivery(Lock<State>);

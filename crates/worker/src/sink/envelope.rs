@@ -5,13 +5,13 @@ use std::borrow::Cow;
 use anyhow::Result;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use chrono::{DateTime, Utc};
+use rivven_broker_client::pack::Id;
 use rivven_protocol::MessageData;
 use serde::Serialize;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
 use super::json::depth;
-use crate::pack::Id;
 
 /// Parsers fail or crash at about 1000 levels, which would also fail the other records of a request.
 const MAX_DEPTH: usize = 500;

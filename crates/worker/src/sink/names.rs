@@ -1,10 +1,10 @@
 //! The names of objects, and the folders of days and hours.
 
+use rivven_broker_client::pack::Id;
 use rivven_protocol::MessageData;
 use serde::Deserialize;
 
 use super::envelope;
-use crate::pack::Id;
 
 #[derive(Clone, Copy, Default, Deserialize)]
 #[serde(rename_all = "lowercase")]

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow};
+use rivven_broker_client::pack::{Id, unpack};
 use rivven_protocol::MessageData;
 use tokio::sync::Mutex;
 
@@ -17,7 +18,6 @@ use super::rate::Limiter;
 use super::subscription;
 use crate::broker::{Broker, Partition};
 use crate::connector::Context;
-use crate::pack::{Id, unpack};
 use crate::status::State;
 
 const DISCOVERY_INTERVAL: Duration = Duration::from_secs(2);

@@ -7,6 +7,7 @@ use anyhow::Result;
 use async_trait::async_trait;
 use futures::FutureExt;
 use futures::future::RemoteHandle;
+use rivven_broker_client::pack::Id;
 use rivven_protocol::Request;
 use tokio::sync::{Mutex, Semaphore, SemaphorePermit, mpsc};
 
@@ -20,7 +21,6 @@ use super::trial::Trial;
 use crate::broker::Broker;
 use crate::connector::{Connector, Context, MONITOR_INTERVAL};
 use crate::error::Permanent;
-use crate::pack::Id;
 use crate::retry::Backoff;
 use crate::status::State;
 

@@ -2,13 +2,13 @@
 //! alone does not say so: the record must keep failing while the destination takes other requests.
 
 use anyhow::Result;
+use rivven_broker_client::pack::{Id, unpack};
 use rivven_protocol::MessageData;
 use tokio::sync::Mutex;
 
 use super::destination::{Batch, Destination};
 use super::entry::StartOffset;
 use crate::broker::Broker;
-use crate::pack::{Id, unpack};
 
 /// The failures of one record before the destination is probed. Most outages end earlier.
 const FAILURES: u32 = 8;

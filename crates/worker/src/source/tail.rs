@@ -8,12 +8,12 @@ use std::ops::Range;
 
 use anyhow::Result;
 use rivven_broker_client::Reader;
+use rivven_broker_client::pack::unpack;
 
 use super::event::Generation;
 use super::marks::Marks;
 use crate::broker::{Broker, Partition};
 use crate::change_record::{Kind, Record};
-use crate::pack::unpack;
 
 /// Other producers of a topic must not delay the start of an idle source without limit.
 const MAX_RECORDS: u64 = 200_000;

@@ -5,11 +5,11 @@ use std::time::Instant;
 
 use anyhow::{Result, bail, ensure};
 use rivven_broker_client::Reader;
+use rivven_broker_client::pack::unpack;
 use rivven_protocol::MessageData;
 
 use crate::broker::{Broker, Partition};
 use crate::connector::Context;
-use crate::pack::unpack;
 
 const PAGE: usize = 1000;
 

@@ -1,10 +1,11 @@
 //! The requests that a source makes of the changes that wait.
 
+use rivven_broker_client::pack::{MAX_BYTES, pack};
 use rivven_protocol::BatchRecord;
 
 use self::queue::Queue;
 use crate::broker::Partition;
-use crate::pack::{MAX_BYTES, pack};
+
 #[path = "../../src/source/publisher/queue.rs"]
 mod queue;
 

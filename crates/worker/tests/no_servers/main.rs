@@ -14,4 +14,3 @@ mod table_states;
 
 // What the worker's queue imports, in `batches`.
 use rivven_broker_client as broker;
-use rivven_broker_client::pack;

@@ -3,6 +3,7 @@
 use std::collections::{HashMap, HashSet};
 
 use anyhow::{Context, Result, ensure};
+use rivven_broker_client::pack::Id;
 use rivven_protocol::MessageData;
 use serde_json::value::RawValue;
 use tokio::sync::Mutex;
@@ -10,7 +11,6 @@ use tokio::sync::Mutex;
 use super::bulk::{self, Operation, Outcome};
 use super::cluster::Cluster;
 use super::index::Template;
-use crate::pack::Id;
 use crate::sink::destination::Batch;
 use crate::sink::envelope;
 

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail, ensure};
 use chrono::{DateTime, Utc};
+use rivven_broker_client::pack;
 use rivven_protocol::BatchRecord;
 use serde::Deserialize;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -22,7 +23,6 @@ use self::recovery::Recovery;
 use super::marks::{self, Check, Marks};
 use crate::broker::{Broker, Partition, check_topic_name, numbered};
 use crate::connector::Context;
-use crate::pack;
 
 /// Less than the largest record, so that only one of those is in memory.
 const BUFFER_BYTES: usize = 4 << 20;

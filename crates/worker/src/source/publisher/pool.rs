@@ -6,6 +6,7 @@
 use std::sync::{Arc, MutexGuard};
 use std::time::{Duration, Instant};
 
+use rivven_broker_client::pack::pack;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
@@ -13,7 +14,6 @@ use super::queue::{Batch, Queue};
 use crate::broker::{Broker, Share};
 use crate::connector::Context;
 use crate::lock::Lock;
-use crate::pack::pack;
 use crate::source::marks::Receipt;
 
 const MIN_BATCH: usize = 8;

@@ -4,10 +4,10 @@
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, VecDeque};
 
+use rivven_broker_client::pack;
 use rivven_protocol::BatchRecord;
 
 use crate::broker::Partition;
-use crate::pack;
 
 /// The broker needs about a second to store a chain of this length.
 pub(super) const MAX_CHAIN: usize = 500;

@@ -3,7 +3,7 @@
 //!
 //! A cluster of several brokers is not accepted yet either; one whose accepted spec has them is
 //! kept, and that is measured.
-
+#![allow(deprecated, reason = "it measures the released functions")]
 #![allow(
     clippy::expect_used,
     reason = "a benchmark that cannot be set up fails"

@@ -7,6 +7,7 @@
 
 #[path = "../tests/all/common/mod.rs"]
 #[allow(dead_code, unused_imports, reason = "the tests use the rest")]
+#[allow(deprecated, reason = "the tests also cover the released functions")]
 mod common;
 
 use std::collections::BTreeMap;

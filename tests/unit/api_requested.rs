@@ -1,5 +1,6 @@
 //! Any spec is parsed, validated, admitted, rendered and decided on without a panic, and quantities are
 //! exact to the byte.
+#![allow(deprecated, reason = "it tests the released functions")]
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

@@ -59,7 +59,9 @@ fn every_release_build_uses_the_same_cargo_auditable() {
     let version = rest.split('"').nth(1).unwrap();
     for file in [CI, include_str!("../../Dockerfile")] {
         assert!(file.contains(&format!("cargo-auditable --version {version} ")));
-        assert!(!file.contains(" cargo build"));
+        // Without further options, the command makes a debug build, which is not released.
+        let mut builds = file.lines().filter(|it| it.contains(" cargo build"));
+        assert!(builds.all(|it| it.ends_with(" cargo build --locked")));
     }
 }
 

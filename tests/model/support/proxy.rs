@@ -146,7 +146,7 @@ impl Proxy {
         let disk = self.disk.lock().unwrap();
         if let Some(used) = disk.used {
             let claim = sim
-                .get(super::CLAIMS, "default", "data-rivven-x-0")
+                .get("persistentvolumeclaims", "default", "data-rivven-x-0")
                 .unwrap();
             let own = claim["status"]["capacity"]["storage"]
                 .as_str()

@@ -7,7 +7,7 @@ use super::pages::{FILES, ROOT, files, prose, spans};
 
 /// Each program with subcommands, and the folder that declares its arguments.
 const PROGRAMS: [(&str, &str); 4] = [
-    ("cargo xtask ", "xtask/src/main.rs"),
+    ("cargo xtask ", "xtask/src/"),
     ("kubectl rivven ", "crates/plugin/src/"),
     ("rivven-backup ", "crates/backup/src/"),
     ("rivven-operator ", "src/process/cli.rs"),

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use super::{fullness, refusals};
+use super::fullness;
+use super::refusals;
 use crate::cluster::facts::{
     Admission, Certificate, Exposure, Object, Observation, Operations, Outdated, Presence,
 };

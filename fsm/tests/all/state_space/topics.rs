@@ -101,9 +101,9 @@ fn holds(o: &topic::Observation, d: &Decision<topic::Step>) -> Result<(), String
     let waits = !d.blocked_by.is_empty()
         || d.requeue.is_some()
         || d.steps.iter().any(topic::Step::releases);
-    // `AsWanted` without Ready: the status was edited to Terminating, and the object is not deleted.
+    // Ready is illegal if the status was edited to Terminating, and the object is not deleted.
     let rests = d.phase == Phase::Ready
-        || d.reason == rivven_fsm::Reason::AsWanted
+        || d.illegal_transition.is_some_and(|it| it.to == Phase::Ready)
         || (o.deletion.is_some() && !o.finalizer);
     if d.requeue.is_none() && d.steps.last().is_some_and(|step| !step.releases()) {
         return Err(format!("nothing follows {:?}", d.steps));

@@ -2,8 +2,9 @@
 
 use chrono::{DateTime, Utc};
 
+use super::conditions;
+use super::refusals;
 use super::spec::{self, toward};
-use super::{conditions, refusals};
 use crate::cluster::deleted_claims::records_at_risk;
 use crate::cluster::facts::rebuild::{Rebuild, is_placeholder};
 use crate::cluster::facts::{Admission, Observation, Operations, Presence};

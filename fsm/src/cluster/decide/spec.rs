@@ -6,9 +6,10 @@ use std::time::Duration;
 use chrono::{DateTime, Utc};
 
 use super::availability::Availability;
+use super::conditions;
 use super::parts::Plans;
 use super::phases::{self, Situation};
-use super::{conditions, refusals};
+use super::refusals;
 use crate::cluster::deleted_claims::{records_at_risk, would_lose_records};
 use crate::cluster::facts::{Admission, Broker, Observation, Operations};
 use crate::cluster::plan::{Plan, deletion, objects, restore, rollout, storage};

@@ -128,8 +128,8 @@ spec:
             severity: critical
         - alert: RivvenWritesRefused
           annotations:
-            description: Raise storage.size or restart the broker. Delete no records before
-              that.
+            description: Its disk is full or fails. Raise storage.size, and read the cluster's
+              status before you delete records.
             runbook_url: docs/on-call.md#a-disk-is-full
             summary: Cluster {{ $labels.namespace }}/{{ $labels.name }} refuses writes
           expr: max by (namespace, name) (rivven_operator_condition{kind="RivvenCluster",type="Ready",reason=~"WritesRefused"})

@@ -14,6 +14,7 @@ mod guards;
 mod images;
 mod kubernetes;
 mod linking;
+mod mutants;
 mod paths;
 mod processes;
 mod progress;
@@ -85,6 +86,18 @@ enum Task {
     Guards {
         /// Only the guards whose kind, group or reason contains this, such as `ReplicaOutOfSync`.
         name: Option<String>,
+    },
+    /// Puts one fault at a time into `fsm/src`, and lists those that its tests miss.
+    Mutants {
+        /// Which sample to take. Each number gives other mutants.
+        #[arg(default_value_t = 0)]
+        sample: usize,
+        /// The least number of mutants in a sample.
+        #[arg(long, default_value = "40")]
+        size: std::num::NonZeroUsize,
+        /// Only the mutants whose name matches this regular expression, such as `change/rollback.rs`.
+        #[arg(long, default_value = ".")]
+        only: String,
     },
     /// Runs the end-to-end tests. The local Kubernetes stays up, so that the next run is quick.
     E2e {
@@ -215,6 +228,7 @@ fn run(task: Task) -> Result<()> {
         Task::Test { only, long, .. } => test::run(only.as_deref(), long),
         Task::Fuzz { minutes } => fuzz::run(minutes),
         Task::Guards { name } => guards::run(name.as_deref()),
+        Task::Mutants { sample, size, only } => mutants::run(sample, size, &only),
         Task::E2e { names, release } => {
             if release {
                 checkout::use_released()?;

@@ -24,6 +24,7 @@ const ETCD: &str = "3.4.16";
 pub(crate) const BROKER: &str = "0.0.22";
 /// The licence and dependency checker.
 const CARGO_DENY: &str = "0.20.2";
+const CARGO_MUTANTS: &str = "27.1.0";
 const CARGO_SEMVER_CHECKS: &str = "0.51.0";
 /// The Dockerfile and the workflow install the same version.
 const CARGO_AUDITABLE: &str = "0.7.7";
@@ -493,6 +494,10 @@ pub(crate) fn cargo_auditable() -> Result<PathBuf> {
 /// `cargo semver-checks`.
 pub(crate) fn cargo_semver_checks() -> Result<PathBuf> {
     cargo_tool("cargo-semver-checks", CARGO_SEMVER_CHECKS)
+}
+
+pub(crate) fn cargo_mutants() -> Result<PathBuf> {
+    cargo_tool("cargo-mutants", CARGO_MUTANTS)
 }
 
 /// Builds a tool from its published crate. Cargo does nothing if that version is installed.

@@ -1,0 +1,38 @@
+//! Measures the tests of `fsm/` by the share of faults that they find.
+
+use std::num::NonZeroUsize;
+
+use anyhow::{Context, Result};
+
+use crate::shell::program;
+use crate::{paths, tools};
+
+/// A sample takes every nth mutant, so that it has some of each folder.
+pub(crate) fn run(sample: usize, size: NonZeroUsize, only: &str) -> Result<()> {
+    let tool = tools::cargo_mutants()?;
+    let mutants = || {
+        program(&tool)
+            .args(["mutants", "--package", "rivven-fsm", "--re", only])
+            // The operator runs none of the forwarders.
+            .args(["--exclude", "fsm/src/compat/*"])
+            .dir(paths::root())
+    };
+    let samples = (mutants().arg("--list").read()?.lines().count() / size).max(1);
+    mutants()
+        .arg(format!("--shard={}/{samples}", sample % samples))
+        .args([
+            "--sharding=round-robin",
+            "--gitignore=true",
+            "--output=target",
+        ])
+        .args([
+            "--cap-lints=true",
+            "--cargo-arg=--lib",
+            "--cargo-arg=--test=fsm",
+        ])
+        // The first failure settles a mutant. Only the unstable test harness can stop there.
+        .args(["--", "--", "-Zunstable-options", "--fail-fast"])
+        .env("RUSTC_BOOTSTRAP", "1")
+        .show()
+        .context("target/mutants.out/missed.txt lists the mutants that no test has found")
+}

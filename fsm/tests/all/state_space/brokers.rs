@@ -6,7 +6,7 @@ use rivven_fsm::cluster::{
     self, Admission, Deletion, Object, Observation, Presence, ReclaimPolicy, Step,
 };
 
-use super::{every_broker_state, from_every_phase, presences};
+use super::{Sample, every_broker_state, from_every_phase, presences};
 use crate::common::edit::{claim_mut, claims_mut};
 use crate::common::{
     self, State, broker, claim, cluster, cluster_holds, now, partition_classes, phases, refusal,
@@ -83,11 +83,15 @@ fn with_set(o: &mut Observation, (set, claims): (&str, &str)) {
     }
 }
 
-fn every_object_class(o: &Observation, mut visit: impl FnMut(&mut Observation)) {
+fn every_object_class(
+    o: &Observation,
+    sample: &mut Sample,
+    mut visit: impl FnMut(&mut Observation),
+) {
     for presence in presences() {
         for set in SETS {
             for finalizer in [true, false] {
-                for paused in [false, true] {
+                for paused in [false, true].into_iter().filter(|_| sample.takes_next()) {
                     let mut o = o.clone();
                     (o.finalizer, o.paused) = (finalizer, paused);
                     with_set(&mut o, set);
@@ -110,22 +114,27 @@ fn every_object_class(o: &Observation, mut visit: impl FnMut(&mut Observation)) 
 
 #[test]
 fn every_cluster_state_has_a_valid_decision_and_none_is_stuck() {
+    let mut sample = Sample::new();
     let mut recorded = Recorded::new();
     let mut visited = 0;
     for replicas in 1..=3 {
         every_broker_state(replicas, |states| {
             let base = cluster(states);
-            every_object_class(&base, |o| {
+            every_object_class(&base, &mut sample, |o| {
                 visited += from_every_phase(o, recorded.next(replicas));
             });
         });
     }
     println!("cluster, accepted spec: states visited: {visited}");
-    assert!(visited >= recorded.least(2_500_000), "{visited} is too few");
+    assert!(
+        visited >= sample.least(recorded.least(2_500_000)),
+        "{visited} is too few"
+    );
 }
 
 #[test]
 fn refused_spec_is_reported_and_the_last_valid_spec_stays_in_effect() {
+    let mut sample = Sample::new();
     let recorded: Vec<_> = phases().collect();
     let mut visited = 0;
     for replicas in 1..=2 {
@@ -136,7 +145,7 @@ fn refused_spec_is_reported_and_the_last_valid_spec_stays_in_effect() {
             ] {
                 let mut base = cluster(states);
                 base.admission = admission;
-                every_object_class(&base, |o| {
+                every_object_class(&base, &mut sample, |o| {
                     visited += from_every_phase(o, &recorded);
                     if matches!(o.admission, Admission::Kept(_)) {
                         let kept = common::next(o, now());
@@ -153,7 +162,7 @@ fn refused_spec_is_reported_and_the_last_valid_spec_stays_in_effect() {
         });
     }
     println!("cluster, refused spec: states visited: {visited}");
-    assert!(visited >= 400_000, "{visited} is too few");
+    assert!(visited >= sample.least(400_000), "{visited} is too few");
 }
 
 #[test]

@@ -137,13 +137,14 @@ fn check(o: &Observation, canary: &Canary) {
 
 #[test]
 fn canary_invariants_hold_in_every_state_of_a_single_broker() {
+    let mut sample = super::Sample::new();
     let (canaries, mut visited) = (canaries(), 0);
     for state in State::ALL {
         for switches in 0..16 {
             let mut o = single(state, [1, 2, 4, 8].map(|bit| switches & bit != 0));
             for recorded in phases().filter(|phase| *phase != Some(Phase::Terminating)) {
                 o.recorded = recorded;
-                for canary in &canaries {
+                for canary in canaries.iter().filter(|_| sample.takes_next()) {
                     check(&o, canary);
                     visited += 1;
                 }

@@ -3,7 +3,7 @@
 use rivven_fsm::connect::decide;
 use rivven_fsm::{Cause, Decision, Kind, Phase, Reason, connect};
 
-use super::{clusters, decide_from, is_stuck, presences};
+use super::{Sample, clusters, decide_from, is_stuck, presences};
 use crate::common::invariants::hold;
 use crate::common::values::{secret, text};
 use crate::common::{now, phases, sound};
@@ -40,6 +40,7 @@ fn holds(o: &connect::Observation, d: &Decision<connect::Step>) -> Result<(), St
 
 #[test]
 fn every_connect_state_has_a_valid_decision_and_none_is_stuck() {
+    let mut sample = Sample::new();
     let mut visited = 0_u64;
     let topics = [
         connect::Topics::NotAsked,
@@ -82,12 +83,14 @@ fn every_connect_state_has_a_valid_decision_and_none_is_stuck() {
                 }
                 for topics in &topics {
                     o.topics = topics.clone();
-                    visited +=
-                        decide_from(phases(), &mut o, |o, it| o.recorded = it, decide, holds);
+                    if sample.takes_next() {
+                        visited +=
+                            decide_from(phases(), &mut o, |o, it| o.recorded = it, decide, holds);
+                    }
                 }
             }
         }
     }
     println!("connect: states visited: {visited}");
-    assert!(visited >= 200_000, "{visited} is too few");
+    assert!(visited >= sample.least(200_000), "{visited} is too few");
 }

@@ -24,7 +24,31 @@ use rivven_fsm::cluster::{Observation, Presence};
 use rivven_fsm::{Decision, Kind, Phase, topic};
 
 use crate::common::values::{foreign, not_ready, stopped, text, unreadable};
-use crate::common::{State, cluster_holds, next, now, phases};
+use crate::common::{Random, State, cluster_holds, next, now, phases};
+
+/// Selects one in eight states of a large enumeration, or all of them if `RIVVEN_LONG` is set.
+pub struct Sample {
+    random: Random,
+    one_in: u64,
+}
+
+impl Sample {
+    pub fn new() -> Self {
+        Self {
+            random: Random(crate::seed::seed(0)),
+            one_in: std::env::var_os("RIVVEN_LONG").map_or(8, |_| 1),
+        }
+    }
+
+    pub fn takes_next(&mut self) -> bool {
+        self.random.below(self.one_in) == 0
+    }
+
+    /// The least number of visits, from that of the whole enumeration.
+    pub const fn least(&self, whole: u64) -> u64 {
+        whole / (2 * self.one_in - 1)
+    }
+}
 
 pub fn presences() -> [Presence; 6] {
     use Presence::{Current, Deleting, Drifted, Missing};

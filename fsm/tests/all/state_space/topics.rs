@@ -6,7 +6,7 @@ use chrono::Duration;
 use rivven_fsm::topic::decide;
 use rivven_fsm::{Decision, Kind, Phase, topic};
 
-use super::{clusters, decide_from};
+use super::{Sample, clusters, decide_from};
 use crate::common::invariants::hold;
 use crate::common::topics::a_topic;
 use crate::common::values::text;
@@ -114,6 +114,7 @@ fn holds(o: &topic::Observation, d: &Decision<topic::Step>) -> Result<(), String
 
 #[test]
 fn every_topic_state_has_a_valid_decision_and_none_is_stuck() {
+    let mut sample = Sample::new();
     let mut visited = 0_u64;
     let config = BTreeMap::from([("retention.ms".to_owned(), "1".to_owned())]);
     let heir = topic::Heir {
@@ -152,13 +153,20 @@ fn every_topic_state_has_a_valid_decision_and_none_is_stuck() {
                         o.older = bit(5).then(text);
                         o.unread = bit(6).then(text);
                         o.adoptable = bit(7);
-                        visited +=
-                            decide_from(phases(), &mut o, |o, it| o.recorded = it, decide, holds);
+                        if sample.takes_next() {
+                            visited += decide_from(
+                                phases(),
+                                &mut o,
+                                |o, it| o.recorded = it,
+                                decide,
+                                holds,
+                            );
+                        }
                     }
                 }
             }
         }
     }
     println!("topic: states visited: {visited}");
-    assert!(visited >= 1_000_000, "{visited} is too few");
+    assert!(visited >= sample.least(1_000_000), "{visited} is too few");
 }

@@ -1,6 +1,7 @@
 //! Decides the next steps and the status of a RivvenTopic.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use super::deletion::{self, BROKER_RETRY};
 use super::guards::{GUARD_TABLE, REFUSED_CHANGES};
@@ -19,6 +20,8 @@ pub use super::step::Step;
 pub use crate::compat::kinds::topic::*;
 #[doc(hidden)]
 pub use crate::compat::topic_decide::*;
+
+const NAMESPACE_RETRY: Duration = Duration::from_secs(10);
 
 impl Input<'_> {
     /// Decides what to report and what to do next.
@@ -40,7 +43,10 @@ impl Input<'_> {
             Some(_) if goes_on(observed, &refusals) => self.by_cluster(&without_growth(observed)),
             Some(refusal) => Intent::waiting(Phase::waiting(observed.recorded), refusal),
         };
+        // No watch reports that a namespace has become readable.
+        let is_unreadable = refusals.iter().any(|it| it.reason() == Reason::Unreadable);
         intent
+            .look_again_in(is_unreadable.then_some(NAMESPACE_RETRY))
             .with_findings([Finding::of_spec(refusal)])
             .with_findings(self.access_rules())
     }

@@ -45,7 +45,14 @@ pub(crate) fn plan_out_by(guards: &[Guard<Observation>], observed: &Observation)
     if !observed.moves.is_empty() {
         return plan_recorded_moves(guards, observed, &members);
     }
-    if set.replicas < observed.replicas {
+    // Only the last pod of a StatefulSet can stop, so a broker that has just left does before others start.
+    let has_just_left = set.replicas.checked_sub(1).is_some_and(|last| {
+        !members.has(last)
+            && observed
+                .claim(last)
+                .is_some_and(|it| it.empty_since.is_some())
+    });
+    if set.replicas < observed.replicas && !has_just_left {
         return plan_leftovers(observed, set.replicas..observed.replicas)
             .or_else(|| Plan::refused_by(guards, observed))
             .unwrap_or_else(|| plan_replicas(set, observed.replicas, Reason::ScalingOut));

@@ -5,7 +5,7 @@
     reason = "criterion_group makes an undocumented function"
 )]
 
-#[path = "../tests/all/common/mod.rs"]
+#[path = "../fsm/tests/all/common/mod.rs"]
 #[allow(dead_code, unused_imports, reason = "the tests use the rest")]
 #[allow(deprecated, reason = "the tests also cover the released functions")]
 mod common;

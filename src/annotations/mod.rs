@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use rivven_fsm::change::Halt;
-use rivven_fsm::cluster::rollback::UpgradeFrom;
+use rivven_fsm::change::release::UpgradeFrom;
 use serde_json::Value;
 
 pub(crate) use self::encoding::{Annotation, Annotations, Encoding, Json, Text};

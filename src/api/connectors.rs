@@ -148,7 +148,7 @@ pub struct Table {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 128))]
     pub schema: Option<String>,
-    /// Table.
+    /// Table. `*` stands for every table that the source captures anyway.
     #[schemars(length(min = 1, max = 128))]
     pub table: String,
     /// Topic, if not the source's. Needs `rivven-worker`.

@@ -24,6 +24,10 @@ pub struct RivvenClusterStatus {
     /// The generation of the spec that this status describes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
+    /// That generation, while it is refused. Unset if an operator before 0.1.1 has refused it: then no part of
+    /// it applies until the next edit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub refused_generation: Option<i64>,
     /// Brokers whose pods exist.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replicas: Option<u32>,

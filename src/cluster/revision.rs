@@ -2,10 +2,10 @@
 
 use std::borrow::Cow;
 
+use rivven_fsm::change::release::Release;
 use rivven_fsm::change::{
     self, Feature, Generation, Need, Needs, Optional, Revision as _, Variant,
 };
-use rivven_fsm::cluster::rollback::Release;
 use rivven_fsm::cluster::{self as fsm, Capabilities};
 use serde::{Deserialize, Serialize};
 

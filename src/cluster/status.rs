@@ -7,8 +7,9 @@ use kube::ResourceExt;
 use rivven_fsm::Reason;
 use rivven_fsm::cluster::diagnosis::{Health, diagnose};
 use rivven_fsm::cluster::{self, Answer, Broker, quantity};
-use rivven_fsm::status::Status;
+use rivven_fsm::status::{Condition, ConditionType, Status};
 
+use super::history::was_refused_before_upgrade;
 use crate::api::{
     BlockedBy, BrokerStatus, Confirmation, PlannedStep, RivvenCluster, RivvenClusterStatus,
     VolumeStatus,
@@ -48,11 +49,18 @@ pub(crate) fn build(
         .filter_map(|b| b.claim.as_ref()?.capacity)
         .min();
     let exists = seen.stateful_set.is_some();
+    let is_refused = decided
+        .condition(ConditionType::SpecAccepted)
+        .is_some_and(Condition::needs_attention);
     RivvenClusterStatus {
         phase: Some(decided.phase().into()),
         reason: Some(decided.reason().as_str().to_owned()),
         message: Some(decided.message().to_owned()),
         observed_generation: object.metadata.generation,
+        refused_generation: object
+            .metadata
+            .generation
+            .filter(|_| is_refused && !was_refused_before_upgrade(object)),
         replicas: Some(u32::try_from(pods).unwrap_or(u32::MAX)),
         ready_replicas: Some(u32::try_from(ready).unwrap_or(u32::MAX)),
         ready: Some(format!("{ready}/{}", seen.replicas)),

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use chrono::{DateTime, Utc};
 use kube::ResourceExt;
-use rivven_fsm::change::Choice;
+use rivven_fsm::change::{Choice, Workload};
 use rivven_fsm::cluster::{self as fsm, Object};
 use serde_json::Value;
 
@@ -152,6 +152,8 @@ async fn observe_in_stages(
     proxy::add_fault(&observer.caches, key, &mut brokers, now);
     let (brokers, mut operations) = observe_operations(observer, &pods, spec, &desired, brokers);
     operations.refusals.clone_from(&choice.refusals);
+    operations.spec_notes.clone_from(&choice.notes);
+    operations.unproven.clone_from(&choice.unproven);
     operations.rebuild = rebuild;
     operations.kept_size = request.kept_size;
     operations.missing_restore_pod = restoring.missing_pod;
@@ -246,6 +248,20 @@ fn has_urgent_restart(caches: &Caches, live: &LiveCluster<'_>, brokers: &[fsm::B
     })
 }
 
+/// `reclaimPolicy: Delete` waits with the edit that brought it. No pod is checked during a deletion, so a
+/// changed one counts as refused.
+fn deletion(pods: &BrokerPods<'_>, choice: &Choice<Revision>) -> Option<fsm::Deletion> {
+    let mut deletion = pods.live.deletion()?;
+    if let (Some(accepted), Some(in_force)) = (&pods.live.history.accepted, &choice.in_force)
+        && deletion.reclaim == fsm::ReclaimPolicy::Delete
+    {
+        let has_same_pod = pods.changed_fields(accepted, in_force).is_empty();
+        let applied = if has_same_pod { in_force } else { accepted };
+        deletion.reclaim = policy(applied.spec.storage.reclaim_policy);
+    }
+    Some(deletion)
+}
+
 /// Returns the observation without what depends on the desired objects.
 fn observation(
     pods: &BrokerPods<'_>,
@@ -256,7 +272,7 @@ fn observation(
     let live = pods.live;
     let cluster = live.cluster;
     let caches = pods.known.caches;
-    let deletion = live.deletion();
+    let deletion = deletion(pods, choice);
     let spec = &choice.in_force.as_ref().unwrap_or(&live.requested).spec;
     let certificate = pods.certificate(spec);
     fsm::Observation {

@@ -1,8 +1,9 @@
 //! Renders and compares the pod settings of a connect for [`rivven_fsm::change`]. It has no client.
 
+use std::sync::Arc;
+
 use rivven_fsm::change::{self, Proposal, Variant, Workload};
 use rivven_fsm::cluster::Admission;
-use rivven_fsm::cluster::rollback::Release;
 use rivven_fsm::{Cause, Reason};
 use serde_json::{Map, Value, json};
 
@@ -84,30 +85,30 @@ pub(super) fn with_settings(
 }
 
 #[derive(Clone)]
-pub(super) struct Revision<'a> {
-    pub spec: &'a RivvenConnectSpec,
+pub(super) struct Revision {
+    pub spec: Arc<RivvenConnectSpec>,
     pub settings: Settings,
     /// A worker has no generations and no optional containers.
     variant: Variant,
 }
 
-impl<'a> Revision<'a> {
-    pub(super) fn of(spec: &'a RivvenConnectSpec) -> Self {
+impl Revision {
+    pub(super) fn of(spec: RivvenConnectSpec) -> Self {
         Self {
-            spec,
-            settings: settings(spec),
+            settings: settings(&spec),
+            spec: Arc::new(spec),
             variant: Variant::newest(),
         }
     }
 }
 
-impl PartialEq for Revision<'_> {
+impl PartialEq for Revision {
     fn eq(&self, other: &Self) -> bool {
         self.settings == other.settings
     }
 }
 
-impl change::Revision for Revision<'_> {
+impl change::Revision for Revision {
     fn variant(&self) -> &Variant {
         &self.variant
     }
@@ -119,12 +120,6 @@ impl change::Revision for Revision<'_> {
     fn has_same_spec(&self, other: &Self) -> bool {
         self == other
     }
-
-    /// Each worker stops before its successor starts, like a single broker. Its version never forbids a
-    /// rollback, because an image is proven as soon as it has started.
-    fn release(&self) -> Release<'_> {
-        Release::new("", "", 1)
-    }
 }
 
 pub(super) struct WorkerPods<'a> {
@@ -134,33 +129,33 @@ pub(super) struct WorkerPods<'a> {
     pub recorded: &'a Settings,
 }
 
-impl<'a> Workload for WorkerPods<'a> {
-    type Revision = Revision<'a>;
+impl Workload for WorkerPods<'_> {
+    type Revision = Revision;
     type Template = Template;
 
-    fn template(&self, revision: &Revision<'a>) -> Template {
-        bare_template(self.key, revision.spec)
+    fn template(&self, revision: &Revision) -> Template {
+        bare_template(self.key, &revision.spec)
     }
 
-    fn hash(&self, revision: &Revision<'a>) -> String {
+    fn hash(&self, revision: &Revision) -> String {
         // An earlier release recorded fewer fields, and its halted rollout must stay halted.
         let mut settings = revision.settings.clone();
         settings.retain(|field, _| self.recorded.contains_key(field) || field == POD_TEMPLATE);
         compare::hash(&json!([settings, self.restarted_at]))
     }
 
-    fn restarts(&self, accepted: &Revision<'a>, next: &Revision<'a>) -> bool {
+    fn restarts(&self, accepted: &Revision, next: &Revision) -> bool {
         self.template(accepted) != self.template(next)
     }
 
-    fn changed_fields(&self, before: &Revision<'a>, after: &Revision<'a>) -> Vec<String> {
-        fields_that_change(before.spec, after.spec, |spec| {
+    fn changed_fields(&self, before: &Revision, after: &Revision) -> Vec<String> {
+        fields_that_change(&*before.spec, &*after.spec, |spec| {
             bare_template(self.key, spec)
         })
     }
 
     /// The other guards of a connect hold back all of its steps.
-    fn admit(&self, proposal: &Proposal<'_, Revision<'a>>) -> Admission {
+    fn admit(&self, proposal: &Proposal<'_, Revision>) -> Admission {
         let halted = proposal
             .halted
             .map(|why| Cause::new(Reason::RolloutHalted, why));

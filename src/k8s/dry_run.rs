@@ -6,7 +6,7 @@ use std::time::Duration;
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::{Pod, PodSpec};
 use kube::api::PostParams;
-use rivven_fsm::cluster::pod_check::DryRun;
+use rivven_fsm::change::pod_check::DryRun;
 use serde_json::{Value, json};
 
 use super::container::{self, total};

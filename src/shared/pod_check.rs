@@ -13,7 +13,7 @@ use k8s_openapi::api::core::v1::{
 };
 use kube::ResourceExt;
 use rivven_fsm::change::JobProgress;
-use rivven_fsm::cluster::image_check::ImageCheck;
+use rivven_fsm::change::image_check::ImageCheck;
 use rivven_fsm::cluster::{self as fsm, Presence};
 use serde::Serialize;
 use serde::de::DeserializeOwned;

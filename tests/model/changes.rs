@@ -77,7 +77,7 @@ fn broker(world: &World) -> Option<Value> {
 }
 
 /// Applies `behaviour` only to a broker pod with `logLevel: debug`, so that the pod checks pass.
-fn break_only_the_broker(world: &World, behaviour: Behaviour) {
+pub fn break_only_the_broker(world: &World, behaviour: Behaviour) {
     world.behave(move |pod| {
         let is_changed = pod["spec"]["containers"][0]["env"]
             .to_string()

@@ -66,3 +66,4 @@ mod volumes;
 mod wal;
 mod warnings;
 mod worker_changes;
+mod wrong_edits;

@@ -1,6 +1,4 @@
-//! Checks that the files of a crate have no import cycles, and that the folders of `src/`,
-//! `src/broker/` and `crates/backup/src/` form layers. `fsm/tests/all/floors.rs` checks the stricter order
-//! of `fsm/`.
+//! Checks that the files of no crate have an import cycle, and that the folders of the large ones form layers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -45,6 +43,34 @@ const BROKER: Layers = &[
     &["operations"],
 ];
 
+const FSM: Layers = &[
+    &["pattern", "phase", "schedule"],
+    &["status", "window"],
+    &["reason"],
+    &["decision", "guard"],
+    &["reconcile"],
+    &["access", "certificate"],
+    &["facts"],
+    &["change", "input"],
+    &["retention"],
+    &["backup", "cluster", "connect", "restore", "topic", "user"],
+    &["compat"],
+];
+
+const FSM_CLUSTER: Layers = &[
+    &["facts", "retry"],
+    &["step"],
+    &[
+        "admission",
+        "deleted_claims",
+        "effects",
+        "restoring",
+        "summary",
+    ],
+    &["plan"],
+    &["decide"],
+];
+
 const BACKUP: Layers = &[
     &["failure", "format", "progress", "store"],
     &["archive", "broker"],
@@ -79,8 +105,10 @@ fn paths(source: &str) -> Vec<String> {
     let code = source.split("mod tests {").next().unwrap();
     // A path in a visibility modifier is not an import.
     let code = code.replace("pub(in crate::broker)", "");
-    // Nor is this released path, which nothing in the crate uses.
-    let code = code.replace("pub use super::view::", "");
+    // Nor are the released paths, which nothing in the crate uses.
+    let code = code
+        .replace("pub use super::view::", "")
+        .replace("pub use crate::compat::", "");
     let lines = code.lines().map(|line| line.split("//").next().unwrap());
     let (mut paths, mut prefixes, mut word) = (Vec::new(), vec![String::new()], String::new());
     for c in lines.flat_map(|line| line.chars().chain([' '])) {
@@ -126,8 +154,18 @@ fn imports(sources: &BTreeMap<Module, String>) -> Imports {
 fn imports_in(folder: &str) -> Imports {
     let mut sources = BTreeMap::new();
     read_modules(Path::new(folder), &[], &mut sources);
+    // The inner modules of the forwarders have no files, so their paths cannot be resolved.
+    for (_, source) in sources
+        .iter_mut()
+        .filter(|it| it.0.first().is_some_and(|name| name == "compat"))
+    {
+        source.clear();
+    }
     let imports = imports(&sources);
-    assert!(imports.values().any(|targets| !targets.is_empty()));
+    assert!(
+        imports.len() == 1 || imports.values().any(|targets| !targets.is_empty()),
+        "{folder}"
+    );
     imports
 }
 
@@ -146,16 +184,11 @@ fn in_cycles(imports: &Imports) -> Vec<String> {
 
 #[test]
 fn no_files_import_each_other() {
-    for folder in [
-        "src",
-        "crates/backup/src",
-        "crates/client/src",
-        "crates/plugin/src",
-        "crates/proxy/src",
-        "crates/worker/src",
-        "xtask/src",
-    ] {
-        let cycles = in_cycles(&imports_in(folder));
+    let crates = fs::read_dir("crates")
+        .unwrap()
+        .map(|it| format!("{}/src", it.unwrap().path().display()));
+    for folder in crates.chain(["src", "fsm/src", "xtask/src"].map(str::to_owned)) {
+        let cycles = in_cycles(&imports_in(&folder));
         assert!(
             cycles.is_empty(),
             "{folder}: {cycles:?} import each other: move what they share to a module of its own"
@@ -203,6 +236,9 @@ fn folders_import_only_from_lower_layers() {
     let operator = imports_in("src");
     assert_layers(&operator, &[], OPERATOR);
     assert_layers(&operator, &["broker".to_owned()], BROKER);
+    let fsm = imports_in("fsm/src");
+    assert_layers(&fsm, &[], FSM);
+    assert_layers(&fsm, &["cluster".to_owned()], FSM_CLUSTER);
     assert_layers(&imports_in("crates/backup/src"), &[], BACKUP);
 }
 

@@ -4,9 +4,9 @@
 use super::containers::must_keep_proxy;
 use super::history::History;
 use super::inputs::{Answers, Ask, Facts};
+use super::pod_check::{DryRun, PodCheck};
 use super::revision::{Optional, Revision};
 use super::workload::Workload;
-use crate::cluster::pod_check::{DryRun, PodCheck};
 use crate::reason::Cause;
 
 /// The most important one comes first.

@@ -4,12 +4,19 @@ use super::check::Check;
 use super::containers;
 use super::history::{Halt, History};
 use super::inputs::{Answers, Ask, Facts, ImageVersion};
+use super::parts;
+use super::release::UpgradeFrom;
 use super::revision::Revision;
 use super::rollback;
+use super::unproven::Unproven;
+use super::verdict::{Strategy, is_proven};
+use super::version_check;
 use super::workload::{Proposal, Workload};
-use crate::cluster::rollback::{UpgradeFrom, is_proven};
-use crate::cluster::{Admission, Broker, StatefulSet, version_check};
-use crate::status::Finding;
+use crate::facts::{Admission, Broker, StatefulSet};
+use crate::status::{ConditionType, Finding, Reason};
+
+const NARROWED: &str = "until a spec is accepted, only the clients that the earlier spec admitted too have network access";
+const AWAITS_EDIT: &str = "the settings that do not change the pod, such as storage.size, apply with the next edit of the spec";
 
 /// What runs, and why.
 #[derive(Clone, Debug)]
@@ -21,10 +28,13 @@ pub struct Choice<R> {
     pub admission: Admission,
     /// See [`Workload::refusals`].
     pub refusals: Vec<Finding>,
+    /// What else the status says about the revision in force.
+    pub notes: Vec<Finding>,
     /// The name by which the rollout of the requested revision would be halted.
     pub rollout_id: String,
-    /// The halted rollout, while the halt applies.
+    /// The halted rollout, until its pod recovers or another spec is accepted.
     pub halt: Option<Halt>,
+    pub unproven: Option<Unproven>,
     /// A failed rollout of the accepted revision can return to the proven one.
     pub can_roll_back: bool,
     /// A restart would bring a new pod that has not passed its check, so the request for it waits too.
@@ -48,7 +58,7 @@ pub fn choose<W: Workload>(
 
     let mut requested = containers::of_requested(workload, &history, requested, facts);
     let rollout_id = workload.rollout_id(&requested);
-    let halt = rollback::active_halt(&history, &requested, &rollout_id, facts).cloned();
+    let halt = rollback::standing_halt(&history, &requested, &rollout_id, facts).cloned();
     let kept = match &halt {
         Some(halt) => rollback::target(workload, &history, halt),
         None => history
@@ -56,10 +66,14 @@ pub fn choose<W: Workload>(
             .as_ref()
             .map(|it| containers::of_kept(it, facts)),
     };
+    let is_requested = |halt: &&Halt| halt.template == rollout_id;
     let proposal = Proposal {
         requested: &requested,
         running: kept.as_ref(),
-        halted: halt.as_ref().map(|it| it.message.as_str()),
+        halted: halt
+            .as_ref()
+            .filter(is_requested)
+            .map(|it| it.message.as_str()),
         version: None,
     };
     let mut admission = admit(workload, &proposal, facts, answers)?;
@@ -68,43 +82,47 @@ pub fn choose<W: Workload>(
         _ => workload.refusals(&proposal),
     };
 
-    let was_halted = history
-        .halt
-        .as_ref()
-        .is_some_and(|it| it.template == rollout_id);
     // A spec that a guard refuses is not checked, because its image may not be allowed.
     let is_due = admission == Admission::Accepted && !facts.checks_nothing;
-    let mut holds_restart = false;
-    if let Some(accepted) = history
+    let checked = history
         .accepted
         .as_ref()
-        .filter(|it| is_due && it.release().replicas == 1)
-    {
+        .filter(|it| is_due && it.strategy() == Strategy::Recreate);
+    if let Some(accepted) = checked {
         let check = Check {
             workload,
             history: &history,
             accepted,
             facts,
             answers,
-            was_halted,
+            was_halted: history.halt.as_ref().filter(is_requested).is_some(),
         };
         admission = admission.after_pod_check(check.run(&mut requested)?.as_ref());
-        holds_restart = admission != Admission::Accepted && requested.has_same_spec(accepted);
     }
-    Ok(Choice {
-        in_force: match admission {
-            Admission::Accepted => Some(requested),
-            Admission::Kept(_) => kept,
-            Admission::Refused(_) => None,
-        },
+    let is_checked = checked.is_some();
+    let unproven = rollback::unproven(workload, &history, has_no_way_back, facts);
+    let mut choice = Choice {
+        in_force: None,
+        halt: halt.filter(|_| admission != Admission::Accepted),
         admission,
         refusals,
+        notes: Vec::new(),
         rollout_id,
-        halt,
-        can_roll_back: !has_no_way_back && rollback::is_possible(workload, &history, facts),
-        holds_restart,
+        can_roll_back: unproven.as_ref().is_some_and(Unproven::can_roll_back),
+        unproven,
+        holds_restart: false,
         history,
-    })
+    };
+    match (&choice.admission, kept) {
+        (Admission::Accepted, _) => choice.in_force = Some(requested),
+        (Admission::Kept(_), Some(kept)) => {
+            let in_force = choice.keep_pod(workload, kept, &requested, facts);
+            choice.holds_restart = is_checked && requested.has_same_spec(&in_force);
+            choice.in_force = Some(in_force);
+        }
+        _ => {}
+    }
+    Ok(choice)
 }
 
 /// Runs the guards of the kind. Before the first spec, they may need the version of its image.
@@ -138,6 +156,41 @@ fn admit<W: Workload>(
 }
 
 impl<R: Revision> Choice<R> {
+    /// Returns what runs while `requested` is refused, and notes what its owner would not expect.
+    fn keep_pod(
+        &mut self,
+        workload: &impl Workload<Revision = R>,
+        kept: R,
+        requested: &R,
+        facts: &Facts<'_>,
+    ) -> R {
+        let note =
+            |reason, text: &str| Finding::state(ConditionType::SpecAccepted, false, reason, text);
+        if let Some(halt) = &self.halt {
+            if halt.template != self.rollout_id {
+                let text = format!("an earlier edit has failed: {}", halt.message);
+                self.notes.push(note(Reason::RolloutHalted, &text));
+            }
+            let wanted = workload.network(requested);
+            if wanted.clone().within(workload.network(&kept)) != wanted {
+                self.notes
+                    .push(Finding::note(Reason::RolloutHalted, NARROWED));
+                self.notes.push(note(Reason::RolloutHalted, NARROWED));
+            }
+        }
+        if parts::may_be_refused(&self.refusals) {
+            return kept;
+        }
+        let applied = parts::beside_pod(workload, &kept, requested, self.halt.is_some(), facts);
+        // Earlier releases refused the whole spec. To expand the volume at their upgrade could stop a broker.
+        if facts.was_refused_before_upgrade && applied != kept {
+            self.notes
+                .push(Finding::note(Reason::Accepted, AWAITS_EDIT));
+            return kept;
+        }
+        applied
+    }
+
     /// Returns the history to record with the pod template of brokers. A healthy revision becomes the proven
     /// one just before it changes and after each rollout, because a broker may later fail for other reasons.
     pub fn next_history(

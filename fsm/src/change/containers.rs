@@ -3,10 +3,10 @@
 use super::generation::{Feature, Generation};
 use super::history::History;
 use super::inputs::Facts;
+use super::optional_containers::{Change, Start};
 use super::revision::Optional::{Check, Launcher, Proxy};
 use super::revision::{Need, Revision};
 use super::workload::Workload;
-use crate::cluster::optional_containers::{Change, Start};
 use crate::guard::is_on;
 use crate::reason::Reason;
 
@@ -71,7 +71,7 @@ fn needs_repair<R: Revision>(accepted: &R, facts: &Facts<'_>) -> bool {
         .start
         .broker
         .as_ref()
-        .is_some_and(crate::cluster::Pod::is_killed_at_start);
+        .is_some_and(crate::facts::Pod::is_killed_at_start);
     is_killed && !is_newest && accepted.needs().trimmer != Need::No
 }
 

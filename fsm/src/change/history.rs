@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::rollback::UpgradeFrom;
+use super::release::UpgradeFrom;
 
 /// A halted rollout.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -15,6 +15,18 @@ pub struct Halt {
     pub broker: u32,
     /// The reason, for users.
     pub message: String,
+}
+
+impl Halt {
+    /// A halt that ends only with a change of the spec, because it names no pod that could recover.
+    pub(crate) const fn new(template: String, message: String) -> Self {
+        Self {
+            template,
+            revision: String::new(),
+            broker: 0,
+            message,
+        }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq)]

@@ -2,10 +2,10 @@
 
 use chrono::{DateTime, Utc};
 
-use crate::cluster::image_check::ImageCheck;
-use crate::cluster::optional_containers::Start;
-use crate::cluster::pod_check::DryRun;
-use crate::cluster::{Broker, StatefulSet};
+use super::image_check::ImageCheck;
+use super::optional_containers::Start;
+use super::pod_check::DryRun;
+use crate::facts::{Broker, StatefulSet};
 
 /// What is observed at every reconcile. A connect has no StatefulSet and no brokers.
 #[derive(Clone, Debug, Default)]
@@ -30,6 +30,8 @@ pub struct Facts<'a> {
     pub skipped_image: Option<&'a str>,
     /// Only a Job can tell whether the requested image forms a cluster.
     pub is_version_unknown: bool,
+    /// An earlier release of the operator has refused the spec, and nobody has edited it since.
+    pub was_refused_before_upgrade: bool,
 }
 
 /// A check that the caller makes. It adds the result to the [`Answers`], and calls again.

@@ -3,24 +3,37 @@
 //! [`choose()`] takes the [`History`], the requested [`Revision`], the [`Facts`] and the [`Answers`] so far.
 //! It returns a [`Choice`], or an [`Ask`]: a check that the caller makes before it calls again. It knows
 //! a spec only through [`Revision`], and a pod only through [`Workload`], which renders it.
+//! [`check_and_choose`] is that loop, and `verdict` proves or halts the rollout of what was chosen.
 
 mod access;
+mod answer;
 mod check;
 mod choose;
 mod containers;
 mod generation;
 mod history;
+pub mod image_check;
 mod inputs;
+pub mod optional_containers;
+mod parts;
+pub mod pod_check;
+pub mod release;
 mod revision;
 mod rollback;
 mod trial;
+mod unproven;
+pub(crate) mod verdict;
+pub mod version_check;
 mod workload;
 
 pub use access::{Logins, Network, common_clients};
+pub use answer::{Checks, check_and_choose};
 pub use choose::{Choice, choose};
 pub use generation::{Feature, Generation};
 pub use history::{Halt, History};
 pub use inputs::{Answers, Ask, Facts, ImageVersion, JobProgress};
 pub use revision::{Need, Needs, Optional, Revision, Variant};
 pub use trial::{Room, Trial};
-pub use workload::{Proposal, Workload};
+pub use unproven::Unproven;
+pub use verdict::{Strategy, has_missed_start, is_proven};
+pub use workload::{Part, Proposal, Workload};

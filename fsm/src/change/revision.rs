@@ -5,7 +5,8 @@ use std::ops::Not;
 use serde::{Deserialize, Serialize};
 
 use super::generation::{Feature, Generation};
-use crate::cluster::rollback::Release;
+use super::release::Release;
+use super::verdict::Strategy;
 
 /// What the operator has chosen for a pod. It changes only when the pod is replaced anyway.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -90,7 +91,18 @@ pub trait Revision: Clone + PartialEq {
     /// Returns true if the revisions differ at most in their variant.
     fn has_same_spec(&self, other: &Self) -> bool;
 
-    fn release(&self) -> Release<'_>;
+    /// With the default, no version forbids a rollback.
+    fn release(&self) -> Release<'_> {
+        Release::WITHOUT_VOLUMES
+    }
+
+    fn strategy(&self) -> Strategy {
+        if self.release().replicas > 1 {
+            Strategy::Rolling
+        } else {
+            Strategy::Recreate
+        }
+    }
 
     fn needs(&self) -> Needs {
         Needs::default()

@@ -5,10 +5,13 @@ use super::containers::must_keep_proxy;
 use super::generation::Feature;
 use super::history::{Halt, History};
 use super::inputs::{Answers, Ask, Facts};
+use super::parts;
+use super::pod_check::DryRun;
+use super::release::{has_halt_ended, may_return};
 use super::revision::Revision;
-use super::workload::Workload;
-use crate::cluster::pod_check::DryRun;
-use crate::cluster::rollback::{has_halt_ended, has_missed_start, may_return};
+use super::unproven::Unproven;
+use super::verdict::{Strategy, has_failed_to_start, has_missed_start};
+use super::workload::{Part, Workload};
 use crate::guard::is_on;
 use crate::reason::Reason;
 
@@ -23,7 +26,7 @@ pub(super) fn is_blocked<R: Revision>(
     let (Some(proven), Some(accepted)) = (&history.proven, &history.accepted) else {
         return Ok(false);
     };
-    if proven.release().replicas != 1 {
+    if proven.strategy() == Strategy::Rolling {
         return Ok(false);
     }
     if must_keep_proxy(facts) && accepted.hides_aborted_records() && !proven.hides_aborted_records()
@@ -40,11 +43,11 @@ pub(super) fn is_blocked<R: Revision>(
                 .halt
                 .as_ref()
                 .is_some_and(|it| it.revision != pod.revision);
-            let is_late = has_missed_start(pod, facts.now);
-            if is_rolled_back && is_late && !facts.start.has_served {
+            // The earlier pod gets its whole deadline, so that two templates that crash alternate slowly.
+            if is_rolled_back && has_missed_start(pod, facts.now) && !facts.start.has_served {
                 return Ok(true);
             }
-            is_late || is_rolled_back && pod.is_backing_off()
+            has_failed_to_start(pod, facts.now) || is_rolled_back && pod.is_backing_off()
         }
     };
     if !is_due {
@@ -56,43 +59,57 @@ pub(super) fn is_blocked<R: Revision>(
     Ok(lacks_reference || matches!(answers.dry_run(proven)?, DryRun::Refused(_)))
 }
 
-/// Returns true if the accepted revision has a different pod than the proven one, and may return to it.
-pub(super) fn is_possible<W: Workload>(
+/// Returns the accepted revision, if it has a different pod than the proven one.
+pub(super) fn unproven<W: Workload>(
     workload: &W,
     history: &History<W::Revision>,
+    is_blocked: bool,
     facts: &Facts<'_>,
-) -> bool {
-    let (Some(proven), Some(accepted)) = (&history.proven, &history.accepted) else {
-        return false;
-    };
-    may_return(
+) -> Option<Unproven> {
+    let proven = history.proven.as_ref()?;
+    let accepted = history.accepted.as_ref().filter(|it| *it != proven)?;
+    let id = workload.rollout_id(accepted);
+    if id == workload.rollout_id(proven) {
+        return None;
+    }
+    let upgrade_from = history.upgrade_from.as_ref();
+    let obstacle = if may_return(
         proven.release(),
         accepted.release(),
-        history.upgrade_from.as_ref(),
+        upgrade_from,
         facts.brokers,
-    ) && proven != accepted
-        && workload.rollout_id(proven) != workload.rollout_id(accepted)
+    ) {
+        is_blocked.then_some("the earlier pod cannot start or would show aborted records")
+    } else {
+        Some("the new version may have changed the files on the volume")
+    };
+    Some(Unproven {
+        id,
+        fields: workload.changed_fields(proven, accepted),
+        obstacle,
+    })
 }
 
-/// Returns the halt while the spec still requests its rollout, and the broker is not available on that
-/// template. If the broker recovers late, the rollout resumes.
-pub(super) fn active_halt<'a, R: Revision>(
+/// Returns the recorded halt, unless its broker has recovered, in which case the rollout resumes.
+pub(super) fn standing_halt<'a, R: Revision>(
     history: &'a History<R>,
     requested: &R,
     rollout_id: &str,
     facts: &Facts<'_>,
 ) -> Option<&'a Halt> {
-    let halt = history
-        .halt
-        .as_ref()
-        .filter(|it| it.template == rollout_id)?;
+    let halt = history.halt.as_ref()?;
+    let failed = if halt.template == rollout_id {
+        requested
+    } else {
+        history.accepted.as_ref()?
+    };
     let proven = history.proven.as_ref()?.release();
-    let failed = (halt.broker, halt.revision.as_str());
-    (!has_halt_ended(proven, requested.release(), failed, facts.brokers)).then_some(halt)
+    let pod = (halt.broker, halt.revision.as_str());
+    (!has_halt_ended(proven, failed.release(), pod, facts.brokers)).then_some(halt)
 }
 
 /// Returns the revision that runs during a halt: the proven one, with the narrower network and logins of
-/// both, and with the newer settings that decide which records are kept.
+/// both, and with the last accepted value of each setting that does not depend on the pod.
 pub(super) fn target<W: Workload>(
     workload: &W,
     history: &History<W::Revision>,
@@ -103,12 +120,18 @@ pub(super) fn target<W: Workload>(
         return Some(target);
     };
     workload.set_retention(&mut target, newer);
+    let independent = [
+        Part::Replicas,
+        Part::Schedule,
+        Part::DisruptionBudget,
+        Part::Monitoring,
+    ];
+    parts::copy(workload, &mut target, newer, &independent);
     if !is_on::<Network>(Reason::RolloutHalted) {
         return Some(target);
     }
-    let network = workload.network(newer).within(workload.network(&target));
-    workload.set_network(&mut target, newer, network);
-    let is_single = newer.release().replicas == 1;
+    parts::narrow_network(workload, &mut target, newer);
+    let is_single = newer.strategy() == Strategy::Recreate;
     // Other logins are another template, and a halt restarts none of several brokers.
     let Some(logins) = stricter_logins(workload, &target, newer).filter(|_| is_single) else {
         return Some(target);

@@ -2,7 +2,7 @@
 
 use super::access::{Logins, Network};
 use super::revision::Revision;
-use crate::cluster::Admission;
+use crate::facts::Admission;
 use crate::status::Finding;
 
 /// A requested revision, for the guards of its kind.
@@ -16,6 +16,23 @@ pub struct Proposal<'a, R> {
     pub halted: Option<&'a str>,
     /// The version that its image has reported.
     pub version: Option<&'a str>,
+}
+
+/// Settings that can take effect while the pod stays as it is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Part {
+    /// Their size, their class and their automatic expansion.
+    Volumes,
+    /// Those settings of retention and of the deletion of volumes that keep more than the current ones.
+    LongerRetention,
+    DisruptionBudget,
+    Monitoring,
+    /// When pods may restart.
+    Schedule,
+    Network,
+    /// The number of brokers, and the balance of their replicas.
+    Replicas,
 }
 
 /// The methods about access have defaults for a kind that has no clients.
@@ -53,6 +70,14 @@ pub trait Workload {
     fn logins(&self, _revision: &Self::Revision) -> Option<Logins> {
         None
     }
+
+    /// Returns true if both have the same settings of TLS and logins.
+    fn checks_clients_alike(&self, _one: &Self::Revision, _other: &Self::Revision) -> bool {
+        false
+    }
+
+    /// Gives `target` this part of `newer`.
+    fn set_part(&self, _target: &mut Self::Revision, _newer: &Self::Revision, _part: Part) {}
 
     /// Gives `target` this access, which is no wider than its own, and the other network settings of `newer`.
     fn set_network(

@@ -9,16 +9,11 @@ pub mod decide;
 mod deleted_claims;
 pub mod effects;
 pub mod facts;
-pub mod image_check;
-pub mod optional_containers;
 pub mod plan;
-pub mod pod_check;
 mod restoring;
 pub(crate) mod retry;
-pub mod rollback;
 pub mod step;
 mod summary;
-pub mod version_check;
 
 pub use admission::{Candidate, admit};
 pub use decide::{AbortedRanges, Findings, Input, OpenFiles, ProxyReport, forecast};
@@ -30,4 +25,5 @@ pub use summary::Summary;
 
 #[doc(hidden)]
 pub use crate::compat::cluster::{Refused, Wish, observation, replicas, rollout, scale, teardown};
+pub use crate::compat::cluster_change::*;
 pub use crate::compat::kinds::cluster::*;

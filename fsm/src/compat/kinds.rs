@@ -166,8 +166,35 @@ pub mod topic {
 
 pub mod connect_rollout {
     use super::*;
+    use crate::change::verdict::Verdict;
     use crate::connect::rollout::Rollout;
-    use crate::connect::{Observation, Step};
+    use crate::connect::{Observation, Step, attempt};
+
+    /// The progress of the rollout of the desired pod settings.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    #[non_exhaustive]
+    pub enum Progress {
+        Starting,
+        /// The container of every worker has started.
+        Started,
+        /// A worker has missed its deadline, for this reason.
+        Failed(String),
+    }
+
+    pub fn progress(
+        observed: &Observation,
+        since: DateTime<Utc>,
+        new_image: bool,
+        now: DateTime<Utc>,
+    ) -> Progress {
+        match attempt::verdict(observed, since, new_image, now) {
+            Verdict::Proven => Progress::Started,
+            Verdict::Pending { .. } => Progress::Starting,
+            Verdict::Failed { replica } => {
+                Progress::Failed(attempt::failure(observed, replica, now))
+            }
+        }
+    }
 
     pub fn decide(observed: &Observation, rollout: &Rollout, now: DateTime<Utc>) -> Decision<Step> {
         released(

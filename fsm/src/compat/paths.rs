@@ -1,5 +1,14 @@
 //! Items that have moved, or have a new name.
 
+pub mod cluster_change {
+    pub use crate::change::{image_check, optional_containers, pod_check, version_check};
+
+    pub mod rollback {
+        pub use crate::change::release::*;
+        pub use crate::change::{has_missed_start, is_proven};
+    }
+}
+
 pub mod cluster_decide {
     pub use crate::cluster::retry::{BROKERS as SILENT_RETRY, PREREQUISITE as PREREQUISITE_RETRY};
 }

@@ -4,6 +4,7 @@
 //! [`topics`] finds their topics, [`observation`] holds the input, [`state`] derives their states,
 //! [`guards`] checks the spec, [`Input::decision`] chooses steps, and [`rollout`] guards pod changes.
 
+pub mod attempt;
 mod bundled;
 mod changes;
 pub mod connector;

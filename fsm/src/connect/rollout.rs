@@ -7,11 +7,9 @@ use std::time::Duration;
 use chrono::{DateTime, Utc};
 
 use super::guards::GUARD_TABLE;
-use super::observation::{Object, Observation, Worker};
+use super::observation::{Object, Observation};
 use super::step::Step;
-use super::workers::fault;
 use crate::certificate::Validity;
-use crate::facts::pod::START_DEADLINE;
 use crate::facts::{Cluster, Presence};
 use crate::input::Subject;
 use crate::phase::Phase;
@@ -31,57 +29,14 @@ pub struct Rollout {
     /// Why the requested pod settings are not in force: their check has not passed, or their rollout
     /// was halted. The observation then has the last settings that ran.
     pub refusal: Option<Cause>,
+    /// What follows, while a worker with new pod settings has a fault.
+    pub outlook: Option<Finding>,
     /// The Job that tests new pod settings, if it is desired or exists.
     pub job: Option<Presence>,
     /// The workers' TLS settings, compared with the brokers'.
     pub certificate: Option<Validity>,
     /// Why the workers do not have the requested `tls` yet.
     pub pending_tls: Option<String>,
-}
-
-/// The progress of the rollout of the desired pod settings.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Progress {
-    Starting,
-    /// The container of every worker has started.
-    Started,
-    /// A worker has missed its deadline, for this reason.
-    Failed(String),
-}
-
-/// Returns the rollout's progress. `since` is when the settings were applied. A `new_image` that has
-/// started is never rolled back, because it may have written checkpoints in a newer format.
-pub fn progress(
-    observed: &Observation,
-    since: DateTime<Utc>,
-    new_image: bool,
-    now: DateTime<Utc>,
-) -> Progress {
-    let has_started = |worker: &Worker| {
-        let pod = worker.current().map(|current| &current.pod);
-        pod.is_some_and(|pod| pod.has_started() == Some(true) && (new_image || !pod.is_held_up()))
-    };
-    let desired = &observed.placement.runs;
-    let workers = || desired.keys().filter_map(|index| observed.worker(*index));
-    let started = workers().filter(|worker| has_started(worker)).count();
-    if started > 0 && (started == desired.len() || new_image) {
-        return Progress::Started;
-    }
-    let failure = |worker: &Worker| {
-        let began = match worker.current() {
-            Some(current) => current.pod.created,
-            None if worker.pods.is_empty() && worker.deployment.is_some() => since,
-            None => return None,
-        };
-        (!has_started(worker) && now - began >= START_DEADLINE).then(|| {
-            let late = || format!("worker {} has not started", worker.index);
-            fault(worker, now).map_or_else(late, |cause| cause.message)
-        })
-    };
-    workers()
-        .find_map(failure)
-        .map_or(Progress::Starting, Progress::Failed)
 }
 
 impl Rollout {
@@ -145,6 +100,7 @@ impl Rollout {
         if let Some(refusal) = self.refusal.clone() {
             findings.push(Finding::of_spec(Some(refusal.into())));
         }
+        findings.extend(self.outlook.clone());
         findings
     }
 }

@@ -115,8 +115,12 @@ fn last_exit(pod: &Pod) -> String {
         "" => String::new(),
         log => format!("; its last output: {log}"),
     };
+    let full_log = match exit.command.as_str() {
+        "" => String::new(),
+        command => format!(" (full log: `{command}`)"),
+    };
     format!(
-        "it exited with code {} ({}){words} (full log: `{}`)",
-        exit.code, exit.reason, exit.command
+        "it exited with code {} ({}){words}{full_log}",
+        exit.code, exit.reason
     )
 }

@@ -55,3 +55,33 @@ fn an_omitted_trimmer_returns_when_the_spec_asks_for_it() {
         assert_eq!(run.world.template.unwrap().trimmer.is_some(), is_asked);
     }
 }
+
+#[test]
+fn the_broker_serves_without_whatever_optional_part_keeps_it_from_starting() {
+    for (obstacle, has_proxy, has_launcher) in [
+        ("a quota leaves no room for the proxy", false, true),
+        ("no node has room for the proxy", false, true),
+        ("the launcher cannot run", true, false),
+        ("the operator's image cannot be pulled", false, false),
+    ] {
+        for restart in [SETTING, ("broker {n} is evicted", 0)] {
+            let mut run = Run::<Cluster>::after(&[RELEASED, SETTLE]);
+            let began = run.world.objects.seen_at;
+            if restart == SETTING {
+                run.script(&[UPGRADE]);
+            }
+            run.script(&[(obstacle, 0), restart, SETTLE]);
+            run.assert_safe(obstacle);
+            let pod = run.world.template.unwrap();
+            assert_eq!(
+                (pod.proxy.is_some(), pod.has_launcher),
+                (has_proxy, has_launcher),
+                "{obstacle}"
+            );
+            assert!(
+                (run.world.objects.seen_at - began).num_minutes() < 3,
+                "{obstacle}"
+            );
+        }
+    }
+}

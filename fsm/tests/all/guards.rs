@@ -570,7 +570,7 @@ fn removing_any_guard_on_a_topic_changes_a_decision() {
 
 #[test]
 fn every_list_of_guards_has_a_removal_test() {
-    let sources = crate::floors::modules().into_iter();
+    let sources = crate::common::sources::modules().into_iter();
     let lists = sources.map(|(_, source)| source.matches("pub const GUARD_TABLE:").count());
     let tests = include_str!("guards.rs").matches("\nfn removing_any_guard_on_");
     assert_eq!(lists.sum::<usize>(), tests.count());

@@ -15,12 +15,13 @@ mod common;
 #[allow(clippy::expect_used, reason = "a wrong seed ends the test")]
 mod seed;
 
+mod checks;
 mod connects;
 mod containers;
 mod deleted_claims;
 mod execution;
 mod filling;
-mod floors;
+mod findings;
 mod free_disk;
 mod golden;
 mod guards;

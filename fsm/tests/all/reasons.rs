@@ -23,7 +23,7 @@ const RESERVED: [(Reason, &str); 3] = [
 
 #[test]
 fn every_reason_is_used() {
-    let mut modules = crate::floors::modules();
+    let mut modules = crate::common::sources::modules();
     modules.retain(|(name, _)| !name.starts_with("compat"));
     let sources: String = modules.into_iter().map(|(_, source)| source).collect();
     let reported: BTreeSet<&str> = sources

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use chrono::{DateTime, Utc};
+use rivven_fsm::change::pod_check::DryRun;
 use rivven_fsm::change::{Room, Trial};
 use rivven_fsm::cluster::Presence;
-use rivven_fsm::cluster::pod_check::DryRun;
 use serde_json::{Value, json};
 
 use crate::cluster::resolve::workload::BrokerPods;

@@ -3,10 +3,13 @@
 mod job;
 mod version;
 
-use rivven_fsm::change::{Answers, Ask, Choice, Facts, JobProgress, Workload, choose};
-use rivven_fsm::cluster::pod_check::DryRun;
+use chrono::{DateTime, Utc};
+use rivven_fsm::change::pod_check::DryRun;
+use rivven_fsm::change::{
+    Checks, Choice, Facts, ImageVersion, JobProgress, Workload, check_and_choose,
+};
 use rivven_fsm::cluster::{Object, Presence};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::observe::live::cached_object;
 use super::observe::objects::ObjectState;
@@ -29,49 +32,15 @@ pub(super) async fn answer(
     let key = pods.live.key;
     let live = cached_object(&observer.caches, key, Object::ImageCheckJob)
         .filter(|_| !facts.checks_nothing);
-    let mut desired = None;
-    let mut answers = Answers::default();
-    let choice = loop {
-        match choose(pods, &pods.live.history, requested, facts, &answers) {
-            Ok(choice) => break choice,
-            Err(Ask::DryRun(revision)) => {
-                let answer = admit(observer, pods, &revision).await;
-                answers.dry_runs.push((revision, answer));
-            }
-            Err(Ask::References(revision)) => {
-                answers.lacks_reference = Some(lacks_reference(observer, pods, &revision).await);
-            }
-            Err(Ask::Job { .. }) if observer.reader.plan_only => {
-                answers.job = Some(JobProgress::default());
-            }
-            Err(Ask::Job {
-                before,
-                after,
-                new_image,
-            }) => {
-                let before = pods.template(&before);
-                let mut after = pods.template(&after);
-                if new_image.is_none() {
-                    // It has run before, or its check is skipped.
-                    after.main.image.clone_from(&before.main.image);
-                }
-                let change = pod_check::Change {
-                    before: &before,
-                    after: &after,
-                };
-                desired = job::of_change(observer, pods, &change, live.as_ref(), facts.now).await;
-                answers.job =
-                    Some(pod_check::progress(observer, key, &mut desired, live.as_ref()).await);
-            }
-            Err(Ask::Version(revision)) => {
-                let (version, job) =
-                    version::ask_image(observer, pods, &revision, live.as_ref(), facts.now).await;
-                answers.version = Some(version);
-                desired = job;
-            }
-            Err(_) => unreachable!("a check that a cluster cannot make"),
-        }
+    let mut checks = BrokerChecks {
+        observer,
+        pods,
+        live_job: live.as_ref(),
+        desired_job: None,
+        now: facts.now,
     };
+    let choice = check_and_choose(pods, &pods.live.history, requested, facts, &mut checks).await;
+    let desired = checks.desired_job;
     // The Job counts only if it must be created or deleted. In no other state does it block the cluster.
     let presence = compare_job(desired.as_ref(), live.as_ref(), key.uid);
     let presence = presence.filter(|it| matches!(it, Presence::Missing | Presence::Surplus { .. }));
@@ -83,6 +52,60 @@ pub(super) async fn answer(
             live,
         },
     )
+}
+
+struct BrokerChecks<'a> {
+    observer: &'a Observer,
+    pods: &'a BrokerPods<'a>,
+    live_job: Option<&'a Value>,
+    desired_job: Option<Value>,
+    now: DateTime<Utc>,
+}
+
+impl Checks<Revision> for BrokerChecks<'_> {
+    async fn dry_run(&mut self, revision: &Revision) -> DryRun {
+        admit(self.observer, self.pods, revision).await
+    }
+
+    async fn lacks_reference(&mut self, revision: &Revision) -> bool {
+        lacks_reference(self.observer, self.pods, revision).await
+    }
+
+    async fn job(
+        &mut self,
+        before: &Revision,
+        after: &Revision,
+        has_new_image: bool,
+    ) -> JobProgress {
+        let Self {
+            observer,
+            pods,
+            live_job,
+            ..
+        } = *self;
+        if observer.reader.plan_only {
+            return JobProgress::default();
+        }
+        let before = pods.template(before);
+        let mut after = pods.template(after);
+        if !has_new_image {
+            // It has run before, or its check is skipped.
+            after.main.image.clone_from(&before.main.image);
+        }
+        let change = pod_check::Change {
+            before: &before,
+            after: &after,
+        };
+        self.desired_job = job::of_change(observer, pods, &change, live_job, self.now).await;
+        pod_check::progress(observer, pods.live.key, &mut self.desired_job, live_job).await
+    }
+
+    async fn version(&mut self, revision: &Revision) -> ImageVersion {
+        let (version, job) =
+            version::ask_image(self.observer, self.pods, revision, self.live_job, self.now).await;
+        self.desired_job = job;
+        version
+    }
 }
 
 async fn admit(observer: &Observer, pods: &BrokerPods<'_>, revision: &Revision) -> DryRun {

@@ -5,9 +5,9 @@
 
 use chrono::{DateTime, Utc};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use rivven_fsm::change::image_check::ImageCheck;
+use rivven_fsm::change::version_check;
 use rivven_fsm::change::{ImageVersion, Workload};
-use rivven_fsm::cluster::image_check::ImageCheck;
-use rivven_fsm::cluster::version_check;
 use serde::Deserialize;
 use serde_json::Value;
 

@@ -3,7 +3,7 @@
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt;
 use kube::core::Status;
-use rivven_fsm::cluster::pod_check::DryRun;
+use rivven_fsm::change::pod_check::DryRun;
 use rivven_fsm::cluster::{Object, Step, quantity};
 use serde_json::Value;
 

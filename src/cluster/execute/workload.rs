@@ -28,13 +28,13 @@ impl Workload<'_> {
     /// Records on the StatefulSet that the rollout of its template was halted.
     pub(super) async fn halt_rollout(&self, broker: u32, revision: &str, why: &str) -> StepResult {
         let set = names::stateful_set(self.cluster.name);
+        let Some(unproven) = &self.view.operations.unproven else {
+            return Ok("no rollout is under way".to_owned());
+        };
         let halt = Halt {
-            template: self.view.template.clone(),
             revision: revision.to_owned(),
             broker,
-            message: format!(
-                "the rollout was halted, and the last spec with which all brokers were healthy is in force: {why}"
-            ),
+            ..unproven.halt(why)
         };
         // The `resourceVersion` ensures that the template is still the one that failed.
         let patch = json!({ "metadata": {

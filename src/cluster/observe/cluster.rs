@@ -234,7 +234,7 @@ fn is_first_pod(caches: &Caches, cluster: &RivvenCluster) -> Option<bool> {
         - pod::time(&claim.creation_timestamp()?);
     let has_run =
         canary::recorded(cluster).created || cluster.annotations().has(annotations::FORMED);
-    Some(fsm::rollback::is_first_pod(later, has_run))
+    Some(rivven_fsm::change::release::is_first_pod(later, has_run))
 }
 
 async fn read_stateful_set(

@@ -3,7 +3,8 @@
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
 use rivven_broker_client::access::Mode;
-use rivven_fsm::cluster::{Broker, rollback};
+use rivven_fsm::change::is_proven;
+use rivven_fsm::cluster::Broker;
 use serde_json::Value;
 
 use crate::annotations::{self, Annotations};
@@ -33,8 +34,7 @@ pub(crate) fn resolve(
     let Some(accepted) = &history.accepted else {
         return access;
     };
-    let is_rolled_out =
-        rollback::is_proven(accepted.spec.replicas, owner.stateful_set.as_ref(), brokers);
+    let is_rolled_out = is_proven(accepted.spec.replicas, owner.stateful_set.as_ref(), brokers);
     let has_run = history
         .proven
         .as_ref()

@@ -63,7 +63,7 @@ pub(crate) fn candidate(
         None => can.clustering,
     };
     let version = live.cluster.spec.release();
-    let is_safe_downgrade = fsm::rollback::is_safe_downgrade(
+    let is_safe_downgrade = rivven_fsm::change::release::is_safe_downgrade(
         (live.running().spec.release(), version),
         live.history.upgrade_from.as_ref(),
         live.is_first_pod,

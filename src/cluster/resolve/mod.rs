@@ -7,6 +7,7 @@ mod admission;
 pub(super) mod certificate;
 pub(super) mod default_image;
 pub(super) mod objects;
+mod parts;
 pub(super) mod request;
 pub(super) mod resize;
 pub(super) mod workload;

@@ -95,6 +95,7 @@ pub(crate) fn facts<'a>(
     facts.lacks_pod = live.lacks_pod;
     facts.has_aborted_records = live.has_aborted_records;
     facts.checks_nothing = live.deletion().is_some();
+    facts.was_refused_before_upgrade = history::was_refused_before_upgrade(live.cluster);
     facts.skips_pod_check = pod_check::is_skipped(live.cluster);
     facts.skipped_image = live
         .cluster

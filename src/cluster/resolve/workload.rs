@@ -1,13 +1,14 @@
 //! Renders and compares the revisions of a cluster for [`rivven_fsm::change`].
 
 use chrono::{DateTime, Utc};
-use rivven_fsm::change::{Logins, Network, Proposal, Revision as _, Workload};
+use rivven_fsm::change::{Logins, Network, Part, Proposal, Revision as _, Workload};
 use rivven_fsm::cluster as fsm;
 use rivven_fsm::status::Finding;
 use serde_json::json;
 
 use super::admission;
 use super::certificate::{self, Verdict};
+use super::parts;
 use super::resize::without_sizes;
 use crate::annotations::{self, Annotations};
 use crate::api::reach::Reach;
@@ -180,6 +181,14 @@ impl Workload for BrokerPods<'_> {
         logins.has_rules = auth.rbac.enabled;
         logins.is_audited = auth.is_audited();
         revision.spec.needs_logins().then_some(logins)
+    }
+
+    fn checks_clients_alike(&self, one: &Revision, other: &Revision) -> bool {
+        one.spec.tls == other.spec.tls && one.spec.auth == other.spec.auth
+    }
+
+    fn set_part(&self, target: &mut Revision, newer: &Revision, part: Part) {
+        parts::copy(&mut target.spec, &newer.spec, part);
     }
 
     fn set_network(&self, target: &mut Revision, newer: &Revision, network: Network) {

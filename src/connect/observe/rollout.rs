@@ -1,12 +1,14 @@
 //! Answers the questions of `rivven_fsm::change` about the settings of the workers' pods, and records its choice.
 
-use chrono::{DateTime, SubsecRound, Utc};
+use std::sync::Arc;
+
+use chrono::{DateTime, Utc};
 use kube::ResourceExt;
-use rivven_fsm::Cause;
-use rivven_fsm::change::{self, Answers, Ask, Choice, Facts, Halt, History, Workload};
-use rivven_fsm::cluster::{Admission, Presence};
+use rivven_fsm::change::pod_check::DryRun;
+use rivven_fsm::change::{Checks, Facts, JobProgress, Workload, check_and_choose};
+use rivven_fsm::cluster::Presence;
 use rivven_fsm::connect::Object;
-use rivven_fsm::connect::rollout::{Progress, progress};
+use rivven_fsm::connect::attempt::{self, Attempt, Chosen};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -43,23 +45,11 @@ struct Record {
 
 const RECORD: Annotation<Json<Record>> = annotations::ROLLOUT.holding();
 
-/// Other settings that have passed their check.
-#[derive(Serialize, Deserialize)]
-struct Attempt {
-    /// The hash of the settings and of the restart annotation, whose change retries them.
-    hash: String,
-    since: DateTime<Utc>,
-    /// Why the workers returned to the proven settings.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    halted: Option<String>,
-}
-
 #[derive(Default)]
 pub(super) struct SettingsInForce {
     /// The connect with the proven settings, if the requested ones are not in force.
     pub(super) fallback: Option<Box<RivvenConnect>>,
-    refusal: Option<Cause>,
-    can_roll_back: bool,
+    rollout: Chosen,
     /// Why the requested `tls` is not in force.
     transport: Option<String>,
     record: Record,
@@ -79,10 +69,9 @@ pub(super) async fn choose(
     let mut chosen = SettingsInForce::default();
     chosen.record.tls = transport::remembered(&observer.memory, connect).or(record.tls);
     chosen.record.proven = record.proven;
-    let requested = Revision::of(&connect.spec);
     // Settings that this installation no longer allows are nothing to return to.
     let proven = (chosen.record.proven.as_ref())
-        .filter(|proven| **proven != requested.settings)
+        .filter(|proven| **proven != settings(&connect.spec))
         .and_then(|proven| with_settings(&connect.spec, proven))
         .filter(|proven| {
             observer
@@ -98,37 +87,27 @@ pub(super) async fn choose(
         restarted_at: connect.annotations().load(annotations::RESTARTED_AT),
         recorded,
     };
-    let attempt = record
-        .attempt
-        .filter(|it| it.hash == pods.rollout_id(&requested));
-    let history = history(Revision::of(&proven), &requested, attempt.as_ref());
+    let requested = Revision::of(connect.spec.clone());
+    let attempt = record.attempt.as_ref();
+    let history = attempt::history(&pods, Revision::of(proven), &requested, attempt);
+    let was_tried = history.halt.is_some() || history.accepted != history.proven;
     let running = existing.any_pod();
     let mut facts = Facts::default();
     facts.now = now;
-    facts.lacks_pod = running.is_none() && attempt.is_some() && connect.spec.replicas > 0;
+    facts.lacks_pod = running.is_none() && was_tried && connect.spec.replicas > 0;
     facts.checks_nothing = running.is_none() || pod_check::is_skipped(connect);
-    let (choice, job) = answer(
+    let mut checks = WorkerChecks {
         observer,
-        &pods,
-        &history,
-        &requested,
-        &facts,
-        running.as_deref(),
-    )
-    .await;
+        pods: &pods,
+        running_pod: running.as_deref(),
+        job: None,
+    };
+    let choice = check_and_choose(&pods, &history, &requested, &facts, &mut checks).await;
 
-    chosen.job = job;
-    chosen.can_roll_back = choice.can_roll_back;
-    chosen.refusal = choice.admission.refusals().first().cloned();
-    if choice.admission == Admission::Accepted || choice.halt.is_some() {
-        chosen.record.attempt = Some(Attempt {
-            hash: choice.rollout_id,
-            since: attempt.map_or(now.trunc_subsecs(0), |it| it.since),
-            halted: choice.halt.map(|it| it.message),
-        });
-    }
+    chosen.job = checks.job;
+    chosen.rollout = Chosen::new(&choice, attempt, now);
     if let Some(in_force) = choice.in_force.filter(|it| *it != requested) {
-        let spec = in_force.spec.clone();
+        let spec = Arc::unwrap_or_clone(in_force.spec);
         chosen.fallback = Some(Box::new(RivvenConnect {
             spec,
             ..connect.clone()
@@ -137,76 +116,45 @@ pub(super) async fn choose(
     chosen
 }
 
-/// The record has no accepted settings: those of an `attempt` are, until it is halted.
-fn history<'a>(
-    proven: Revision<'a>,
-    requested: &Revision<'a>,
-    attempt: Option<&Attempt>,
-) -> History<Revision<'a>> {
-    let mut history = History::default();
-    history.halt = attempt.and_then(|it| {
-        Some(Halt {
-            template: it.hash.clone(),
-            revision: String::new(),
-            broker: 0,
-            message: it.halted.clone()?,
-        })
-    });
-    let is_tried = attempt.is_some() && history.halt.is_none();
-    history.accepted = Some(if is_tried { requested } else { &proven }.clone());
-    history.proven = Some(proven);
-    history
+struct WorkerChecks<'a> {
+    observer: &'a Observer,
+    pods: &'a WorkerPods<'a>,
+    running_pod: Option<&'a str>,
+    job: Option<Value>,
 }
 
-/// Answers until there is a choice. Also returns the Job of the checks.
-async fn answer<'a>(
-    observer: &Observer,
-    pods: &WorkerPods<'a>,
-    history: &History<Revision<'a>>,
-    requested: &Revision<'a>,
-    facts: &Facts<'_>,
-    running: Option<&str>,
-) -> (Choice<Revision<'a>>, Option<Value>) {
-    let key = pods.key;
-    let mut job = None;
-    let mut answers = Answers::default();
-    loop {
-        match change::choose(pods, history, requested, facts, &answers) {
-            Ok(choice) => return (choice, job),
-            Err(Ask::DryRun(revision)) => {
-                let name = names::worker(key.name, 0);
-                let workload = observer.caches.json("Deployment", key.namespace, &name);
-                let workload = workload.unwrap_or_else(|| json!({ "metadata": { "name": name } }));
-                let pod = dry_run::pod_of(&workload, &json!(pods.template(&revision)));
-                let answer = dry_run::admit(&observer.reader, key.namespace, &pod, running).await;
-                answers.dry_runs.push((revision, answer));
-            }
-            Err(Ask::References(revision)) => {
-                let lacks = pod_check::lacks_reference(
-                    &observer.reader,
-                    key.namespace,
-                    &revision.spec.env,
-                    revision.spec.pod_template.as_ref(),
-                    Vec::new(),
-                );
-                answers.lacks_reference = Some(lacks.await);
-            }
-            Err(Ask::Job { before, after, .. }) => {
-                job = check_job(pods, &before, &after);
-                let live = live_job(observer, key);
-                answers.job =
-                    Some(pod_check::progress(observer, key, &mut job, live.as_ref()).await);
-            }
-            Err(_) => unreachable!("a check that a connect cannot make"),
-        }
+impl Checks<Revision> for WorkerChecks<'_> {
+    async fn dry_run(&mut self, revision: &Revision) -> DryRun {
+        let key = self.pods.key;
+        let name = names::worker(key.name, 0);
+        let workload = self
+            .observer
+            .caches
+            .json("Deployment", key.namespace, &name);
+        let workload = workload.unwrap_or_else(|| json!({ "metadata": { "name": name } }));
+        let pod = dry_run::pod_of(&workload, &json!(self.pods.template(revision)));
+        dry_run::admit(&self.observer.reader, key.namespace, &pod, self.running_pod).await
+    }
+
+    async fn lacks_reference(&mut self, revision: &Revision) -> bool {
+        pod_check::lacks_reference(
+            &self.observer.reader,
+            self.pods.key.namespace,
+            &revision.spec.env,
+            revision.spec.pod_template.as_ref(),
+            Vec::new(),
+        )
+        .await
+    }
+
+    async fn job(&mut self, before: &Revision, after: &Revision, _: bool) -> JobProgress {
+        self.job = check_job(self.pods, before, after);
+        let live = live_job(self.observer, self.pods.key);
+        pod_check::progress(self.observer, self.pods.key, &mut self.job, live.as_ref()).await
     }
 }
 
-fn check_job<'a>(
-    pods: &WorkerPods<'a>,
-    before: &Revision<'a>,
-    after: &Revision<'a>,
-) -> Option<Value> {
+fn check_job(pods: &WorkerPods<'_>, before: &Revision, after: &Revision) -> Option<Value> {
     let key = pods.key;
     let change = Change {
         before: &pods.template(before),
@@ -258,11 +206,19 @@ impl SettingsInForce {
         view.live.extend(live.map(|live| (Object::CheckJob, live)));
         view.desired
             .extend(self.job.take().map(|job| (Object::CheckJob, job)));
-        if self.refusal.is_none() {
-            self.record
-                .update(settings(&connect.spec), view, self.can_roll_back, now);
+        let requested = settings(&connect.spec);
+        let has_new_image = self.record.proven.as_ref().is_some_and(|proven| {
+            ["image", "version"]
+                .iter()
+                .any(|it| proven.get(*it) != requested.get(*it))
+        });
+        let outcome = self.rollout.outcome(&view.observation, has_new_image, now);
+        if outcome.is_proven {
+            self.record.proven = Some(requested);
         }
-        view.findings.rollout.refusal = self.refusal;
+        self.record.attempt = outcome.attempt;
+        view.findings.rollout.refusal = outcome.refusal;
+        view.findings.rollout.outlook = outcome.outlook;
         view.findings.rollout.pending_tls = self.transport;
 
         let Some(desired) = view.desired.get_mut(&Object::ConfigMap) else {
@@ -285,33 +241,6 @@ impl SettingsInForce {
                     Presence::Current
                 };
             }
-        }
-    }
-}
-
-impl Record {
-    /// Records what became of the `requested` settings, which are in force.
-    fn update(
-        &mut self,
-        requested: Settings,
-        view: &ConnectView,
-        can_roll_back: bool,
-        now: DateTime<Utc>,
-    ) {
-        let proven = self.proven.as_ref();
-        let fields = pod_check::changed_fields(&json!(proven), &json!(requested));
-        let new_image = proven.is_some() && fields.iter().any(|f| f == "image" || f == "version");
-        let since = self.attempt.as_ref().map_or(now, |attempt| attempt.since);
-        match (
-            progress(&view.observation, since, new_image, now),
-            &mut self.attempt,
-        ) {
-            (Progress::Started, _) => (self.proven, self.attempt) = (Some(requested), None),
-            (Progress::Failed(why), Some(attempt)) if can_roll_back => {
-                let fields = fields.join(", ");
-                attempt.halted = Some(format!("{fields}: the rollout was halted: {why}"));
-            }
-            _ => {}
         }
     }
 }

@@ -73,6 +73,7 @@ pin! {
     deletion::decide => fn(&Observation, cluster::Deletion) -> OfCluster;
     forecast::run => fn(Observation, Operations, Time) -> forecast::Outcome;
     |it| it.end => fn(forecast::Outcome) -> OfCluster;
+    connect::rollout::progress => fn(&connect::Observation, Time, bool, Time) -> connect::rollout::Progress;
     connect::rollout::decide => fn(&connect::Observation, &connect::rollout::Rollout, Time) -> Decision<connect::Step>;
     topic::is_passing => fn(&Decision<topic::Step>) -> bool;
 

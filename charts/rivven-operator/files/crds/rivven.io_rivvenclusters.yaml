@@ -2644,6 +2644,13 @@ spec:
                 description: Machine-readable reason for the phase.
                 nullable: true
                 type: string
+              refusedGeneration:
+                description: "That generation, while it is refused. Unset if an operator before 0.1.1 has refused it: then no part of it applies until the next edit."
+                format: int64
+                maximum: 9007199254740991.0
+                minimum: -9007199254740991.0
+                nullable: true
+                type: integer
               remembered:
                 additionalProperties:
                   type: string

@@ -1747,7 +1747,7 @@ spec:
                                 nullable: true
                                 type: string
                               table:
-                                description: Table.
+                                description: Table. `*` stands for every table that the source captures anyway.
                                 maxLength: 128
                                 minLength: 1
                                 type: string
@@ -1829,7 +1829,7 @@ spec:
                                 nullable: true
                                 type: string
                               table:
-                                description: Table.
+                                description: Table. `*` stands for every table that the source captures anyway.
                                 maxLength: 128
                                 minLength: 1
                                 type: string
@@ -1874,7 +1874,7 @@ spec:
                             nullable: true
                             type: string
                           table:
-                            description: Table.
+                            description: Table. `*` stands for every table that the source captures anyway.
                             maxLength: 128
                             minLength: 1
                             type: string

@@ -223,7 +223,7 @@ fn refused(refusals: &[Cause], is_new: bool) -> String {
     let then = if is_new {
         "Nothing is created."
     } else {
-        "The last accepted spec stays in force."
+        "The last accepted spec stays in force. If only the pod is refused, a larger size, longer retention and other settings that do not depend on it still apply."
     };
     text + &wrapped("  So        ", then, width())
 }

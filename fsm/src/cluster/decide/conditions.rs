@@ -7,7 +7,7 @@ use super::refusals;
 use crate::cluster::facts::{
     Admission, Certificate, Exposure, Object, Observation, Operations, Outdated, Presence,
 };
-use crate::cluster::plan::rollout::NextRestart;
+use crate::cluster::plan::rollout::{self, NextRestart};
 use crate::cluster::plan::storage;
 use crate::cluster::retry;
 use crate::reason::{Cause, Reason};
@@ -23,6 +23,13 @@ pub fn of_spec(observed: &Observation, operations: &Operations) -> Vec<Finding> 
     if operations.is_access_pending {
         findings.push(Finding::note(Reason::Accepted, ACCESS_PENDING));
     }
+    findings.extend_from_slice(&operations.spec_notes);
+    findings.extend(
+        operations
+            .unproven
+            .as_ref()
+            .and_then(|it| rollout::outlook(observed, it)),
+    );
     findings.extend(certificate_valid(observed, operations));
     findings.extend(restart_advised(observed));
     findings.extend(unmonitored(observed));

@@ -76,11 +76,27 @@ fn choose(observed: &Observation, operations: &Operations, now: DateTime<Utc>) -
             };
         }
     }
-    if by_spec.phase == Phase::Ready && by_spec.steps.is_empty() {
-        let phase = Phase::Upgrading.if_served(observed.recorded);
-        return follow(observed, phase, resize::plan(observed, operations)).unwrap_or(by_spec);
+    resize(observed, operations, by_spec)
+}
+
+/// A resize stops nothing, so it does not wait for a change that waits.
+fn resize(observed: &Observation, operations: &Operations, by_spec: Intent<Step>) -> Intent<Step> {
+    let phase = Phase::Upgrading.if_served(observed.recorded);
+    let Some(resizing) = follow(observed, phase, resize::plan(observed, operations)) else {
+        return by_spec;
+    };
+    let all_serve = (0..observed.replicas).all(|it| observed.is_available(it));
+    if !by_spec.steps.is_empty() || !all_serve || !matches!(objects::plan(observed), Plan::Done) {
+        return by_spec;
+    }
+    if by_spec.phase == Phase::Ready {
+        return resizing;
     }
     by_spec
+        .with_findings([Finding::note(resizing.reason(), resizing.cause.text())])
+        .blocked_by(resizing.blocked_by)
+        .with_steps(resizing.steps)
+        .look_again_in(resizing.requeue)
 }
 
 /// Carries out a plan, unless it is done.

@@ -56,7 +56,7 @@ pub struct PartRule {
 pub const PARTS: [PartRule; 6] = [
     PartRule {
         part: Part::Heal,
-        does: "an unavailable broker restarts onto the desired revision",
+        does: "a failed rollout is halted, or an unavailable broker restarts onto the desired revision",
         acts_beside: &[],
         waits_for: &[],
         plan: heal,
@@ -111,8 +111,13 @@ pub const PARTS: [PartRule; 6] = [
     },
 ];
 
+/// A halt counts as a repair, so that a rollback does not wait for an expansion or for scaling.
+fn is_repair(observed: &Observation) -> bool {
+    rollout::repairs(observed) || rollout::plan_halt(observed).is_some()
+}
+
 fn heal(observed: &Observation, _: DateTime<Utc>) -> Plan {
-    if rollout::repairs(observed) {
+    if is_repair(observed) {
         rollout::plan(observed)
     } else {
         Plan::Done
@@ -122,7 +127,7 @@ fn heal(observed: &Observation, _: DateTime<Utc>) -> Plan {
 /// No available broker restarts while a voter that is being removed is unavailable. With both down, the
 /// majority may be lost.
 fn upgrade(observed: &Observation, _: DateTime<Utc>) -> Plan {
-    if rollout::repairs(observed) {
+    if is_repair(observed) {
         return Plan::Done;
     }
     match (rollout::plan(observed), unavailable_surplus_voter(observed)) {
@@ -222,6 +227,10 @@ impl Plans {
 /// Puts the later part's steps first, so that a rejected earlier step does not block them. If they stop
 /// a broker, they run alone, because only one broker may be unavailable at a time.
 fn beside(later: &[Step], earlier: Vec<Step>) -> Vec<Step> {
+    // A halt is recorded on the StatefulSet, which the later steps may replace.
+    if matches!(earlier[..], [Step::HaltRollout { .. }]) {
+        return earlier;
+    }
     let mut steps = later.to_vec();
     if !steps.iter().any(Step::is_disruptive) {
         steps.extend(earlier);

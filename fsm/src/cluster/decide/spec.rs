@@ -15,7 +15,6 @@ use crate::cluster::facts::{Admission, Broker, Observation, Operations};
 use crate::cluster::plan::{Plan, deletion, objects, restore, rollout, storage};
 use crate::cluster::retry;
 use crate::cluster::step::Step;
-use crate::cluster::version_check;
 use crate::decision::Blocked;
 use crate::phase::{Kind, Phase};
 use crate::reason::{Cause, Reason};
@@ -197,7 +196,7 @@ fn without_spec(observed: &Observation, operations: &Operations) -> Intent<Step>
     let is_checking = causes.any(|it| it.reason == Reason::CheckingImage);
     Intent::because(Phase::waiting(observed.recorded), refusal)
         .progressing(false)
-        .with_steps(version_check::step(observed))
+        .with_steps(objects::write_version_job(observed))
         .look_again_in(is_checking.then_some(retry::BROKERS))
 }
 

@@ -2,7 +2,7 @@
 
 use chrono::{DateTime, Utc};
 
-use super::broker::{Answer, Broker};
+use crate::facts::broker::{Answer, Broker};
 use crate::facts::pod::{Container, MissingPod, Pod, READY_WITHIN};
 pub use crate::facts::pod_fault::{SCHEDULING_GRACE, pod_fault};
 use crate::reason::Reason;

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use super::broker::{Answer, Broker, Membership};
 use super::observation::Observation;
+use crate::facts::broker::{Answer, Broker, Membership};
 use crate::facts::pod::{Pod, READY_WITHIN};
 
 /// The members as reported by the controller's leader, which learns of a change first.

@@ -1,7 +1,6 @@
 //! The observed state of a cluster as plain values, with queries such as: is this broker available,
 //! which broker leads, which partitions are out of sync. Unknown never counts as "yes".
 
-pub mod broker;
 pub mod canary;
 pub mod diagnosis;
 mod disk;
@@ -15,7 +14,7 @@ pub mod rebuild;
 pub mod restore;
 pub mod spec;
 
-pub use crate::facts::{attempts, pod, volume};
+pub use crate::facts::{attempts, broker, pod, volume};
 pub use broker::{Answer, Broker, External, Membership};
 pub use disk::{GuardedDisk, Provisioning, Stall};
 pub use node::FailedNode;

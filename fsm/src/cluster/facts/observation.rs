@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use chrono::{DateTime, Utc};
 
-use super::broker::Broker;
 use super::objects::{Certificate, Object, Presence, StatefulSet};
 use super::partitions::{Move, Partition, Partitions};
 use super::restore::Restore;
 use super::spec::{Admission, AutoExpand, Capabilities, Exposure, ReclaimPolicy};
+use crate::facts::broker::Broker;
 use crate::facts::volume::Claim;
 use crate::phase::Phase;
 use crate::reason::{Cause, Reason};

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::disk::{GuardedDisk, Provisioning};
 use super::rebuild::Rebuild;
 use crate::certificate::Validity;
+use crate::change::Unproven;
 use crate::facts::pod::{MissingPod, Pod};
 use crate::status::Finding;
 
@@ -37,6 +38,9 @@ pub struct Operations {
     pub logins_ended_id: Option<String>,
     /// What the guards of the spec have refused. The admission has only the nearest released reason of each.
     pub refusals: Vec<Finding>,
+    /// See [`Choice::notes`](crate::change::Choice::notes).
+    pub spec_notes: Vec<Finding>,
+    pub unproven: Option<Unproven>,
     /// Set while the Job that restores the volume has no pod.
     pub missing_restore_pod: Option<MissingPod>,
     /// `None`: the broker's pod has no proxy that guards its disk. Without a pod, the template counts.

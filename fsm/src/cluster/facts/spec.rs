@@ -1,8 +1,7 @@
 //! The spec fields that decisions depend on, and the result of the spec's admission. The other fields
 //! only affect the rendered objects.
 
-use crate::guard::is_on;
-use crate::reason::Cause;
+pub use crate::facts::admission::Admission;
 
 /// The features of a broker version. The operator lists them by version in `src/broker/capabilities.rs`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -87,35 +86,4 @@ pub enum ReclaimPolicy {
     Retain,
     /// Deletes the volumes, but only those that verifiably belong to this cluster.
     Delete,
-}
-
-/// Which spec is in effect after the new spec was validated.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Admission {
-    /// The new spec is valid, and is in effect.
-    Accepted,
-    /// The new spec is refused, so the last valid spec stays in effect.
-    Kept(Vec<Cause>),
-    /// The new spec is refused, and there is no earlier valid spec. Nothing is created.
-    Refused(Vec<Cause>),
-}
-
-impl Admission {
-    /// Keeps the running spec if the new spec passed the guards, but its changed pod has not passed its
-    /// check.
-    #[must_use]
-    pub fn after_pod_check(self, refusal: Option<&Cause>) -> Self {
-        match (self, refusal.filter(|it| is_on::<Self>(it.reason))) {
-            (Self::Accepted, Some(refusal)) => Self::Kept(vec![refusal.clone()]),
-            (admission, _) => admission,
-        }
-    }
-
-    /// Why the new spec was refused. Empty if it was accepted.
-    pub fn refusals(&self) -> &[Cause] {
-        match self {
-            Self::Accepted => &[],
-            Self::Kept(refusals) | Self::Refused(refusals) => refusals,
-        }
-    }
 }

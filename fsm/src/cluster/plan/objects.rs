@@ -72,7 +72,15 @@ fn name(step: &Step) -> Option<String> {
     }
 }
 
-pub(crate) fn write(object: Object, presence: &Presence) -> Option<Step> {
+/// Creates or deletes the Job that asks the image of a new cluster for its version. It needs no finalizer,
+/// because it holds no data.
+pub(crate) fn write_version_job(observed: &Observation) -> Option<Step> {
+    let mut all = observed.objects.iter();
+    let (job, presence) = all.find(|(it, _)| *it == Object::ImageCheckJob && !observed.paused)?;
+    write(*job, presence)
+}
+
+fn write(object: Object, presence: &Presence) -> Option<Step> {
     match presence {
         Presence::Missing | Presence::Drifted => Some(Step::Apply(object)),
         Presence::Surplus { uid } => Some(Step::DeleteObject {

@@ -5,6 +5,7 @@ pub mod edit;
 pub mod invariants;
 pub mod restores;
 pub mod situations;
+pub mod sources;
 pub mod topics;
 pub mod values;
 
@@ -19,7 +20,7 @@ use rivven_fsm::cluster::{
 };
 use rivven_fsm::{Cause, Decision, Phase, Reason};
 
-pub use invariants::{cluster_holds, cluster_holds_at, sound};
+pub use invariants::{cluster_holds, sound, whole_decision_holds};
 use values::{exit, text, waiting};
 
 /// The fixed time of the tests, which read no clock.

@@ -11,7 +11,8 @@ use rivven_fsm::status::Finding;
 use rivven_fsm::{Kind, Phase, Subject};
 
 use super::catalog::Property::{
-    HonestStatus, LoginFirst, OnlyOwnObjects, PodsCanStart, ResultsAreRecorded, RunsOnce, ValidSpec,
+    self, HonestStatus, LoginFirst, OnlyOwnObjects, PodsCanStart, ResultsAreRecorded, RunsOnce,
+    ValidSpec,
 };
 use super::jobs;
 use super::run::Checks;
@@ -76,6 +77,7 @@ impl World for Backup {
         (&[SETTLE], &[("the spec changes", 0)], &[]),
         (&[SETTLE], &[("a run is due", 0)], &[]),
     ];
+    const PROPERTIES: &[Property] = &[ResultsAreRecorded, RunsOnce, Property::LossesStayVisible];
 
     fn new() -> Self {
         let mut findings = Findings::default();
@@ -111,19 +113,18 @@ impl World for Backup {
             "login",
             decision.status().blocked_by().last().map(Finding::reason),
         );
-        checks.require(
+        checks.require_if(
             ResultsAreRecorded,
-            seen.unnoted.is_none()
-                || seen.deletion
-                || matches!(decision.own_steps().next(), Some(Step::Note(_))),
+            seen.unnoted.is_some() && !seen.deletion,
+            matches!(decision.own_steps().next(), Some(Step::Note(_))),
         );
         let found = &self.findings;
         let is_whole =
             found.protected.is_empty() && found.missed.is_none() && found.incomplete.is_none();
-        checks.require(
+        checks.require_if(
             HonestStatus,
-            decision.status().phase() != Phase::Ready
-                || (is_whole && seen.last().is_some() && seen.failed.is_none()),
+            decision.status().phase() == Phase::Ready,
+            is_whole && seen.last().is_some() && seen.failed.is_none(),
         );
         decision
     }
@@ -150,7 +151,7 @@ impl World for Backup {
                     OnlyOwnObjects,
                     seen.objects.iter().all(|it| it.1 != foreign()),
                 );
-                checks.require(RunsOnce, *object != Object::Job || seen.last().is_none());
+                checks.require_if(RunsOnce, *object == Object::Job, seen.last().is_none());
                 self.objects[*object as usize] = Presence::Current;
                 self.is_due |= *object == Object::Job;
             }
@@ -183,6 +184,19 @@ impl World for Backup {
         for object in self.objects.iter_mut().filter(|it| **it == foreign()) {
             *object = Presence::Missing;
         }
+    }
+
+    fn has_event_since(&self, before: &Self) -> bool {
+        self.objects != before.objects
+            || self.findings.protected != before.findings.protected
+            || self.findings.incomplete != before.findings.incomplete
+            || self.findings.missed.is_some() != before.findings.missed.is_some()
+            || self.seen.requested != before.seen.requested
+            || self.seen.cluster != before.seen.cluster
+            || self.seen.running != before.seen.running
+            || self.seen.failed != before.seen.failed
+            || self.seen.noted != before.seen.noted
+            || self.seen.unnoted != before.seen.unnoted
     }
 
     fn is_deleted(&self) -> bool {

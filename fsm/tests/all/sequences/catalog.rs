@@ -9,7 +9,7 @@ use rivven_fsm::{Kind, backup, change, cluster, connect, restore, topic, user};
 
 macro_rules! properties {
     ($($name:ident: $text:literal,)+) => {
-        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
         pub enum Property { $($name,)+ }
 
         impl Property {
@@ -29,7 +29,7 @@ properties! {
     NothingHidden: "No finding hides the condition of another, and no failed step does.",
     LossesStayVisible: "A loss is in the message, in `status.confirmations` and in a condition of its own, until a person confirms it.",
     OwnPhase: "Without a fault, one change goes from Ready through its own phase back to Ready, and through no other.",
-    Convergence: "When the faults end, the object becomes Ready and idle, or its deletion completes.",
+    Convergence: "When the faults end, the object becomes Ready and idle, or its deletion completes. Only a watch or its own timer wakes the operator, and a person does only what the status asks for.",
     PauseStopsWrites: "A paused object gets no step. Only a connect still stops workers that are not allowed, and records its packed topics.",
     ValidSpec: "Nothing runs with a spec that is invalid, or that would be carried out only in part.",
     WithinPolicy: "Nothing runs that the installation or the cluster's owner forbids.",
@@ -41,9 +41,18 @@ properties! {
     VolumesFitSpec: "The spec in force never asks for a smaller volume or another storage class than those that exist.",
     GrowsOnline: "A broker whose proxy guards its disk is stopped only for an expansion that has stalled for 15 minutes, and only once.",
     OneReplacement: "A pod is replaced unasked only after an I/O error, when the disk has space, and not again while the disk stays broken.",
-    ReadableFormat: "The version rises by one release at a time, and falls only in a rollback or when forced.",
+    ReadableFormat: "The version rises by one release at a time, and falls only in a rollback, when forced, or from one that has not started.",
     HaltContainsDamage: "A revision that has failed reaches no further broker, and a halt restarts none of several.",
-    QuietUpgrade: "An upgrade of the operator restarts no healthy broker.",
+    HaltNamesFailure: "Only a spec whose pod has failed is reported as halted.",
+    EditsCanBeCorrected: "After any edits, the last valid spec alone makes a cluster Ready, without a restart request or a deleted pod.",
+    RollbackServes: "The only broker serves again after a wrong edit, before anybody corrects it, unless a new version has started.",
+    RollbackIsAnnounced: "While a new pod fails, the status says whether it is rolled back. That happens at the third crash, and the status names narrower network access.",
+    OnlyThePodWaits: "A refused pod holds back no larger volume and no longer retention, and a closed window holds back no resize.",
+    DeletionWaits: "While a spec is refused or rolled back, retention does not shorten, and the number of brokers stays.",
+    NetworkWaits: "The network does not open before the logins that came with it.",
+    NoSurplusBroker: "No broker is started that is neither requested nor has a volume or a membership.",
+    FaultsAreNamed: "A pod that has found no node for a minute is reported, and is tried without its optional proxy.",
+    QuietUpgrade: "An upgrade or downgrade of the operator restarts no healthy broker, and applies no part of a refused spec.",
     CheckedFirst: "No running pod is stopped for one that a check refuses.",
     RollbackKeepsAccess: "A rollback widens no network. It keeps new logins, unless they are what failed or the earlier pod cannot check them.",
     RollbackCanStart: "The only broker never returns to a pod that cannot start.",
@@ -149,7 +158,7 @@ const GROUPS: &[Group] = &[
     Group {
         kind: Kind::Cluster,
         name: "proxy",
-        checks: type_name::<cluster::optional_containers::Start>,
+        checks: type_name::<change::optional_containers::Start>,
         steps: &["Apply"],
         transitions: &[(Degraded, Ready)],
         guards: guards! {

@@ -1,32 +1,32 @@
 //! A connect with its workers, its login and the check of its pods.
 
+use std::collections::BTreeMap;
+
+use chrono::{DateTime, TimeDelta, Utc};
 use rivven_fsm::Phase::{self, Ready, Scaling, Upgrading};
 use rivven_fsm::access::Confirmation;
-use rivven_fsm::change::{
-    Answers, Ask, Facts, Halt, History, JobProgress, Proposal, Revision, Variant, Workload, choose,
-};
-use rivven_fsm::cluster::image_check::ImageCheck;
-use rivven_fsm::cluster::pod_check::DryRun;
-use rivven_fsm::cluster::rollback::Release;
-use rivven_fsm::cluster::{Admission, Presence};
+use rivven_fsm::change::Variant;
+use rivven_fsm::cluster::Presence;
 use rivven_fsm::connect::guards::GUARD_TABLE;
 use rivven_fsm::connect::placement::FIRST_JOB;
 use rivven_fsm::connect::{Findings, Input, Object, Observation, Role, Step, Subscription, Topics};
 use rivven_fsm::reconcile::{AnyStep, CommonStep, Decision};
-use rivven_fsm::status::Finding;
+use rivven_fsm::status::{Finding, Status};
 use rivven_fsm::topic::Cluster;
 use rivven_fsm::{Cause, Kind, Reason, Subject};
 
 use super::catalog::Property::{
-    CheckedFirst, HonestStatus, LoginFirst, OnlyOwnObjects, PauseStopsWrites, PodsCanStart,
+    self, CheckedFirst, HaltContainsDamage, HaltNamesFailure, HonestStatus, LoginFirst,
+    OnlyOwnObjects, PauseStopsWrites, PodsCanStart, RollbackCanStart, RollbackIsAnnounced,
     RunsOnce, ValidSpec, WithinPolicy,
 };
 use super::jobs;
 use super::run::{Checks, Run};
+use super::worker_settings::{PodSettings, Record};
 use super::workers::{Workers, connector, wanted};
-use super::world::{Event, SETTLE, Script, World};
+use super::world::{Event, SETTLE, Script, World, rounds};
 use crate::common::now;
-use crate::common::values::{foreign, ready_cluster, secret, stopped, text, unavailable};
+use crate::common::values::{foreign, ready_cluster, secret, stopped, text, unavailable, waiting};
 
 const SOURCES: [&str; 5] = ["a", "b", "c", "d", "e"];
 
@@ -56,92 +56,112 @@ pub struct Connect {
     outdated: Vec<u32>,
     is_silent: bool,
     requested: PodSettings,
-    history: History<PodSettings>,
+    record: Record,
+    /// What the last reconcile would apply to a worker, and write to the ConfigMap.
+    in_force: PodSettings,
+    next_record: Record,
+    /// The settings of each worker, and since when it has them.
+    applied: BTreeMap<u32, (PodSettings, DateTime<Utc>)>,
+    /// The numbers of all settings that were applied.
+    tried: Vec<u32>,
+    now: DateTime<Utc>,
     is_job_slow: bool,
 }
 
-#[derive(Clone, PartialEq)]
-struct PodSettings {
-    number: u32,
-    is_refused: bool,
-    variant: Variant,
-}
-
-impl Revision for PodSettings {
-    fn variant(&self) -> &Variant {
-        &self.variant
-    }
-
-    fn variant_mut(&mut self) -> &mut Variant {
-        &mut self.variant
-    }
-
-    fn has_same_spec(&self, other: &Self) -> bool {
-        self.number == other.number
-    }
-
-    fn release(&self) -> Release<'_> {
-        Release::new("", "", 1)
-    }
-}
-
-struct WorkerPods;
-
-impl Workload for WorkerPods {
-    type Revision = PodSettings;
-    type Template = u32;
-
-    fn template(&self, it: &PodSettings) -> u32 {
-        it.number
-    }
-
-    fn hash(&self, it: &PodSettings) -> String {
-        it.number.to_string()
-    }
-
-    fn restarts(&self, accepted: &PodSettings, next: &PodSettings) -> bool {
-        accepted.number != next.number
-    }
-
-    fn changed_fields(&self, _: &PodSettings, _: &PodSettings) -> Vec<String> {
-        Vec::new()
-    }
-
-    fn admit(&self, it: &Proposal<'_, PodSettings>) -> Admission {
-        let halted = it.halted.map(|why| Cause::new(Reason::RolloutHalted, why));
-        halted.map_or(Admission::Accepted, |cause| Admission::Kept(vec![cause]))
-    }
-}
-
 impl Connect {
-    fn choose_settings(&mut self) {
-        let mut answers = Answers::default();
-        let choice = loop {
-            match choose(
-                &WorkerPods,
-                &self.history,
-                &self.requested,
-                &Facts::default(),
-                &answers,
-            ) {
-                Ok(choice) => break choice,
-                Err(Ask::DryRun(it)) if it.is_refused => {
-                    answers.dry_runs.push((it, DryRun::Refused(text())));
-                }
-                Err(Ask::DryRun(it)) => answers.dry_runs.push((it, DryRun::Passed)),
-                Err(_) => {
-                    answers.job.insert(JobProgress::default()).state =
-                        self.is_job_slow.then_some(ImageCheck::Pending);
-                    self.findings.rollout.job.get_or_insert(Presence::Missing);
+    /// Observes the workers, with the pod settings that the operator's functions choose, prove and halt.
+    fn observe(&mut self, now: DateTime<Utc>) {
+        let (in_force, chosen, needs_job) =
+            self.record.choose(&self.requested, self.is_job_slow, now);
+        if needs_job {
+            self.findings.rollout.job.get_or_insert(Presence::Missing);
+        }
+        self.workers.look();
+        let seen = &mut self.workers.o;
+        for worker in &mut seen.workers {
+            let Some((settings, since)) = self.applied.get(&worker.index) else {
+                continue;
+            };
+            for it in &mut worker.pods {
+                it.current &= *settings == in_force;
+                it.pod.created = *since;
+                if settings.cannot_start {
+                    it.pod.container = waiting("CreateContainerConfigError");
                 }
             }
-        };
-        self.findings.rollout.refusal = choice.admission.refusals().first().cloned();
-        if choice.in_force != self.history.accepted {
-            self.outdated = (0..5).collect();
         }
-        self.history.accepted = choice.in_force;
-        self.history.halt = choice.halt;
+        let outcome = chosen.outcome(seen, false, now);
+        self.next_record = Record {
+            proven: if outcome.is_proven {
+                &self.requested
+            } else {
+                &self.record.proven
+            }
+            .clone(),
+            attempt: outcome.attempt,
+        };
+        self.findings.rollout.refusal = outcome.refusal;
+        self.findings.rollout.outlook = outcome.outlook;
+        let has_other_settings =
+            |index: &u32| self.applied.get(index).is_some_and(|it| it.0 != in_force);
+        for (object, presence) in seen
+            .objects
+            .iter_mut()
+            .filter(|it| it.1 == Presence::Current)
+        {
+            match object {
+                Object::ConfigMap if self.next_record != self.record => *presence = Presence::Stale,
+                Object::Worker(index)
+                    if self.outdated.contains(index) || has_other_settings(index) =>
+                {
+                    *presence = Presence::Drifted;
+                }
+                _ => {}
+            }
+        }
+        seen.objects.push((Object::Service, self.service.clone()));
+        self.in_force = in_force;
+    }
+
+    fn check_rollout(&self, status: &Status, checks: &mut Checks) {
+        let refusal = self.findings.rollout.refusal.as_ref();
+        let is_halted = refusal.is_some_and(|it| it.reason == Reason::RolloutHalted);
+        checks.require_if(
+            HaltNamesFailure,
+            is_halted,
+            self.tried.contains(&self.requested.number),
+        );
+        checks.require_if(
+            HaltContainsDamage,
+            is_halted,
+            self.in_force == self.record.proven,
+        );
+        checks.require_if(
+            RollbackCanStart,
+            self.next_record.proven != self.record.proven,
+            !self.next_record.proven.cannot_start,
+        );
+        let fails = status.reason() == Reason::ContainerConfigError && self.workers.o.finalizer;
+        let is_late = self
+            .applied
+            .values()
+            .all(|it| self.now - it.1 >= TimeDelta::minutes(5));
+        let is_halting = self.next_record != self.record;
+        checks.require_if(
+            RollbackIsAnnounced,
+            fails && !is_halting,
+            status.message().contains("rolls back at"),
+        );
+        checks.require_if(RollbackIsAnnounced, fails && is_late, is_halting);
+    }
+
+    fn kubelet(&mut self, index: u32) {
+        self.workers.kubelet(index);
+        if self.applied.get(&index).is_some_and(|it| it.0.cannot_start) {
+            for pod in self.workers.pods.iter_mut().filter(|it| it.worker == index) {
+                pod.ready = false;
+            }
+        }
     }
 
     /// Lets the actor work on every fifth Job, because there can be more Jobs than numbers.
@@ -216,10 +236,7 @@ impl World for Connect {
         "the pod settings change" => w.requested.number += 1,
         "a policy refuses the pod settings" => { w.requested.number += 1; w.requested.is_refused = true; },
         "the Job of a check is slow" => w.is_job_slow = true,
-        "the rollout of the pod settings fails" => if w.history.accepted != w.history.proven {
-            let template = WorkerPods.rollout_id(&w.requested);
-            w.history.halt = Some(Halt { template, revision: text(), broker: 0, message: text() });
-        },
+        "the pod settings cannot start" => { w.requested.number += 1; w.requested.cannot_start = true; },
         "the certificate expires" => w.findings.rollout.certificate.get_or_insert_default().expires = Some(now()),
         "a warning applies" => w.warn(n),
         "a sidecar holds a Job of kind {n}" => jobs::hold(&mut w.findings.jobs, n),
@@ -236,14 +253,21 @@ impl World for Connect {
         "the controller syncs Job {n}" => w.jobs(Workers::controller, n),
         "worker {n} gets its missing pod" => w.workers.create_pod(n),
         "Job {n} gets its missing pod" => w.jobs(Workers::create_pod, n),
-        "the kubelet syncs worker {n}" => w.workers.kubelet(n),
-        "the kubelet syncs Job {n}" => w.jobs(Workers::kubelet, n),
+        "the kubelet syncs worker {n}" => w.kubelet(n),
+        "the kubelet syncs Job {n}" => { w.kubelet(FIRST_JOB + n); w.kubelet(FIRST_JOB + n + 5); },
     };
     const STARTS: &[Script] = &[
         &[],
         &[SETTLE],
+        &[
+            SETTLE,
+            ("replicas is set to {n}", 4),
+            rounds(1),
+            ("a policy refuses the pod settings", 0),
+        ],
         &[SETTLE, ("replicas is set to {n}", 4)],
         &[SETTLE, ("a setting changes", 0)],
+        &[SETTLE, ("the pod settings cannot start", 0), rounds(3)],
     ];
     const CHANGES: &[(Script, Script, &[Phase])] = &[
         (
@@ -263,6 +287,13 @@ impl World for Connect {
             &[Upgrading, Ready],
         ),
     ];
+    const PROPERTIES: &[Property] = &[
+        RunsOnce,
+        CheckedFirst,
+        HaltNamesFailure,
+        RollbackIsAnnounced,
+        Property::LossesStayVisible,
+    ];
 
     fn new() -> Self {
         let mut workers = Workers::new(2, &["a", "b", "c", "sink"]);
@@ -273,14 +304,21 @@ impl World for Connect {
         let requested = PodSettings {
             number: 0,
             is_refused: false,
+            cannot_start: false,
             variant: Variant::newest(),
         };
-        let mut history = History::default();
-        history.accepted = Some(requested.clone());
-        history.proven = Some(requested.clone());
+        let record = Record {
+            proven: requested.clone(),
+            attempt: None,
+        };
         Self {
+            in_force: requested.clone(),
             requested,
-            history,
+            next_record: record.clone(),
+            record,
+            applied: BTreeMap::new(),
+            tried: Vec::new(),
+            now: now(),
             is_job_slow: false,
             workers,
             findings,
@@ -296,18 +334,9 @@ impl World for Connect {
         subject: &Subject<'_>,
         checks: &mut Checks,
     ) -> Decision<Step> {
-        self.choose_settings();
-        self.workers.look();
+        self.observe(subject.now);
         let seen = &mut self.workers.o;
         seen.recorded = recorded;
-        seen.objects.push((Object::Service, self.service.clone()));
-        for (object, presence) in &mut seen.objects {
-            if *presence == Presence::Current
-                && matches!(object, Object::Worker(index) if self.outdated.contains(index))
-            {
-                *presence = Presence::Drifted;
-            }
-        }
         if self.is_silent {
             seen.topics = Topics::Unknown { why: text() };
         }
@@ -319,14 +348,13 @@ impl World for Connect {
         );
         checks.require(RunsOnce, !self.workers.ran_twice);
         let must_stop = seen.deletion.is_some() || seen.cluster == Cluster::NotAllowed;
-        checks.require(
+        checks.require_if(
             PauseStopsWrites,
-            !seen.paused
-                || must_stop
-                || matches!(
-                    decision.steps(),
-                    [] | [AnyStep::Common(CommonStep::RecordPacks)]
-                ),
+            seen.paused && !must_stop,
+            matches!(
+                decision.steps(),
+                [] | [AnyStep::Common(CommonStep::RecordPacks)]
+            ),
         );
         if seen.cluster == Cluster::NotAllowed && seen.deletion.is_none() {
             let mut stops = seen.workers.iter().filter_map(Step::delete);
@@ -347,10 +375,12 @@ impl World for Connect {
             .connectors
             .iter()
             .all(|it| it.completed || runs(&it.id));
-        checks.require(
+        checks.require_if(
             HonestStatus,
-            decision.status().phase() != Ready || all_run || seen.requested.replicas == 0,
+            decision.status().phase() == Ready && seen.requested.replicas > 0,
+            all_run,
         );
+        self.check_rollout(decision.status(), checks);
         decision
     }
 
@@ -366,19 +396,20 @@ impl World for Connect {
                 spec.not_allowed.is_empty() && seen.cluster != Cluster::NotAllowed,
             );
             checks.require(PodsCanStart, seen.prerequisites.is_empty());
-            checks.require(
-                CheckedFirst,
-                self.history
-                    .accepted
-                    .as_ref()
-                    .is_some_and(|it| !it.is_refused),
-            );
+            checks.require(CheckedFirst, !self.in_force.is_refused);
             checks.require(OnlyOwnObjects, self.service != foreign());
             checks.require(LoginFirst, self.findings.login == Confirmation::Confirmed);
-            if self.outdated.contains(index) {
+            self.tried.push(self.in_force.number);
+            let before = self
+                .applied
+                .insert(*index, (self.in_force.clone(), self.now));
+            if self.outdated.contains(index) || before.is_some_and(|it| it.0 != self.in_force) {
                 self.outdated.retain(|other| other != index);
                 self.workers.stop(*index, |_| true);
             }
+        }
+        if *step == Step::Apply(Object::ConfigMap) {
+            self.record = self.next_record.clone();
         }
         match step {
             Step::Apply(Object::Service) => self.service = Presence::Current,
@@ -412,12 +443,35 @@ impl World for Connect {
         }
         self.workers.failing.clear();
         self.requested.is_refused = false;
-        self.requested.number += u32::from(self.history.halt.is_some());
+        self.requested.number += u32::from(std::mem::take(&mut self.requested.cannot_start));
         self.is_job_slow = false;
         (self.findings, self.is_silent) = (Self::new().findings, false);
         if self.service == foreign() {
             self.service = Presence::Missing;
         }
+    }
+
+    fn follow(&mut self, status: &Status) {
+        // A request for a restart retries the settings.
+        self.requested.number += u32::from(status.reason() == Reason::RolloutHalted);
+    }
+
+    fn set_time(&mut self, now: DateTime<Utc>) {
+        self.now = now;
+    }
+
+    fn has_event_since(&self, before: &Self) -> bool {
+        self.requested != before.requested
+            || self.record != before.record
+            || self.applied != before.applied
+            || self.findings.rollout.job != before.findings.rollout.job
+            || self.workers.pods != before.workers.pods
+            || self.workers.deployments != before.workers.deployments
+            || self.workers.ledger != before.workers.ledger
+            || self.workers.o.requested != before.workers.o.requested
+            || self.workers.o.cluster != before.workers.o.cluster
+            || self.workers.o.paused != before.workers.o.paused
+            || self.workers.o.finalizer != before.workers.o.finalizer
     }
 
     fn is_deleted(&self) -> bool {

@@ -1,21 +1,24 @@
-//! Counts the edges, guards and steps that the sequences reach.
+//! Counts the edges, guards, steps and premises of properties that the sequences reach.
 
 use std::collections::HashMap;
 use std::fmt::Write as _;
 use std::io::Write as _;
+use std::panic::Location;
 
 use rivven_fsm::cluster::plan::{formation, rollout, scaling};
 use rivven_fsm::reconcile::Guard;
 use rivven_fsm::status::Reason;
 use rivven_fsm::{Kind, Phase, backup, cluster, connect, restore, topic};
 
-use super::catalog::groups;
+use super::catalog::{Property, Purpose, groups};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Item {
     Edge(Option<Phase>, Phase),
     Guard(&'static str, Reason),
     Step(&'static str),
+    /// One of the checks of a property.
+    Check(Property, &'static Location<'static>),
 }
 
 #[derive(Clone, Default)]
@@ -23,7 +26,11 @@ pub struct Coverage(HashMap<Item, u64>);
 
 impl Coverage {
     pub fn count(&mut self, item: Item) {
-        *self.0.entry(item).or_default() += 1;
+        self.count_if(item, true);
+    }
+
+    pub fn count_if(&mut self, item: Item, is_reached: bool) {
+        *self.0.entry(item).or_default() += u64::from(is_reached);
     }
 
     pub fn add(&mut self, other: Self) {
@@ -32,25 +39,71 @@ impl Coverage {
         }
     }
 
-    /// Prints the counts, and fails if one is zero.
-    pub fn report(&self, kind: Kind, cases: u32) {
-        let (mut text, mut missed) = (format!("\n{kind}: {cases} sequences\n"), Vec::new());
-        for item in expected(kind) {
-            let count = self.0.get(&item).copied().unwrap_or(0);
-            let name = match item {
-                Item::Edge(from, to) => {
-                    format!("edge   {} -> {to}", from.map_or("(new)", Phase::as_str))
-                }
-                Item::Guard(group, reason) => format!("guard  {group}: {reason}"),
-                Item::Step(name) => format!("step   {name}"),
-            };
-            let _ = writeln!(text, "{count:>8}  {name}");
-            missed.extend((count == 0).then_some(name));
-        }
-        // `cargo test` would hide the output of `print!`.
-        let _ = std::io::stderr().write_all(text.as_bytes());
-        assert!(missed.is_empty(), "{kind}: never reached: {missed:#?}");
+    fn of(&self, item: Item) -> u64 {
+        self.0.get(&item).copied().unwrap_or(0)
     }
+
+    pub fn summarize(&self, kind: Kind, cases: u32) {
+        let checks = self.0.iter().filter(|it| matches!(it.0, Item::Check(..)));
+        let count: u64 = checks.map(|it| it.1).sum();
+        show(&format!(
+            "\n{kind}: {cases} drawn sequences passed {count} checks\n"
+        ));
+    }
+
+    /// Prints the counts, and fails if one is zero.
+    pub fn report(&self, kind: Kind, cases: usize, properties: &[Property]) {
+        let mut text = format!("\n{kind}: {cases} fixed sequences\n");
+        let mut missed = Vec::new();
+        let mut items = expected(kind);
+        for property in Property::ALL {
+            let checks = self
+                .0
+                .keys()
+                .filter(|it| matches!(it, Item::Check(of, _) if of == property));
+            let mut checks: Vec<Item> = checks.copied().collect();
+            checks.sort_by_key(|it| it.name());
+            if checks.is_empty() && (properties.contains(property) || is_upheld(*property, kind)) {
+                missed.push(format!("{property:?}"));
+            }
+            items.extend(checks);
+        }
+        for item in items {
+            let _ = writeln!(text, "{:>8}  {}", self.of(item), item.name());
+            missed.extend((self.of(item) == 0).then(|| item.name()));
+        }
+        show(&text);
+        assert!(
+            missed.is_empty(),
+            "{kind}: add a start that reaches {missed:#?}"
+        );
+    }
+}
+
+impl Item {
+    fn name(self) -> String {
+        match self {
+            Self::Edge(from, to) => {
+                format!("edge      {} -> {to}", from.map_or("(new)", Phase::as_str))
+            }
+            Self::Guard(group, reason) => format!("guard     {group}: {reason}"),
+            Self::Step(name) => format!("step      {name}"),
+            Self::Check(property, at) => {
+                let file = at.file().rsplit('/').next().unwrap_or_default();
+                format!("property  {property:?} ({file}:{})", at.line())
+            }
+        }
+    }
+}
+
+fn show(text: &str) {
+    // `cargo test` would hide the output of `print!`.
+    let _ = std::io::stderr().write_all(text.as_bytes());
+}
+
+fn is_upheld(property: Property, kind: Kind) -> bool {
+    let mut guards = groups(kind).flat_map(|it| it.guards);
+    guards.any(|(_, purpose)| matches!(purpose, Purpose::Upholds(it) if *it == property))
 }
 
 fn expected(kind: Kind) -> Vec<Item> {

@@ -19,6 +19,7 @@ mod catalog;
 pub mod cluster;
 pub mod connect;
 mod coverage;
+mod edits;
 mod jobs;
 #[cfg(feature = "guard-switch")]
 mod necessity;
@@ -28,14 +29,31 @@ mod search;
 mod status;
 pub mod topic;
 mod user;
+mod worker_settings;
 pub mod workers;
 pub mod world;
 
+use std::pin::pin;
+use std::task::{Context, Poll, Waker};
+
 use self::world::World;
 
-fn verify<W: World>(cases: u32) {
+/// Returns the result of checks that the world answers without waiting.
+fn at_once<T>(future: impl Future<Output = T>) -> T {
+    match pin!(future).poll(&mut Context::from_waker(Waker::noop())) {
+        Poll::Ready(result) => result,
+        Poll::Pending => panic!("a check waits"),
+    }
+}
+
+fn verify_fixed<W: World>() {
+    let (coverage, count) = search::each_event::<W>(None).unwrap_or_else(|trace| panic!("{trace}"));
+    coverage.report(W::KIND, count, W::PROPERTIES);
+}
+
+fn verify_drawn<W: World>(cases: u32) {
     let coverage = search::with_faults::<W>(cases, None).unwrap_or_else(|trace| panic!("{trace}"));
-    coverage.report(W::KIND, cases);
+    coverage.summarize(W::KIND, cases);
 }
 
 macro_rules! kinds {
@@ -45,7 +63,12 @@ macro_rules! kinds {
 
             #[test]
             fn stay_safe_under_any_events_and_recover() {
-                verify::<$world>($cases);
+                verify_drawn::<$world>($cases);
+            }
+
+            #[test]
+            fn reach_every_edge_guard_and_premise() {
+                verify_fixed::<$world>();
             }
 
             #[test]

@@ -4,7 +4,7 @@
 use rivven_fsm::guard::OFF;
 
 use super::catalog::{Purpose, groups};
-use super::search::with_faults;
+use super::search::{each_event, with_faults};
 use super::world::World;
 use super::{backup, cluster, connect, restore, topic, user};
 
@@ -26,7 +26,9 @@ fn account<W: World>() -> Vec<Result<String, String>> {
             println!("\nWithout {guard}");
             OFF.set(Some(((group.checks)(), *reason)));
             let trace = match purpose {
-                Purpose::Upholds(it) => with_faults::<W>(MAX_CASES, Some(*it)).err(),
+                Purpose::Upholds(it) => each_event::<W>(Some(*it))
+                    .err()
+                    .or_else(|| with_faults::<W>(MAX_CASES, Some(*it)).err()),
                 Purpose::Other(_) => with_faults::<W>(HARMLESS_CASES, None).err(),
             };
             OFF.set(None);

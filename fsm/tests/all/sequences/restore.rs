@@ -9,7 +9,8 @@ use rivven_fsm::status::Finding;
 use rivven_fsm::{Kind, Phase, Subject};
 
 use super::catalog::Property::{
-    HonestStatus, LoginFirst, OnlyOwnObjects, PodsCanStart, ResultsAreRecorded, RunsOnce, ValidSpec,
+    self, HonestStatus, LoginFirst, OnlyOwnObjects, PodsCanStart, ResultsAreRecorded, RunsOnce,
+    ValidSpec,
 };
 use super::jobs;
 use super::run::Checks;
@@ -74,6 +75,7 @@ impl World for Restore {
         &[("point {n} is to be written", 0)],
         &[Phase::Provisioning, Phase::Ready],
     )];
+    const PROPERTIES: &[Property] = &[ResultsAreRecorded, RunsOnce];
 
     fn new() -> Self {
         let mut findings = Findings::default();
@@ -107,20 +109,20 @@ impl World for Restore {
             decision.status().blocked_by().last().map(Finding::reason),
         );
         let has_written = seen.unnoted.as_ref().is_some_and(|it| !it.dry_run);
-        checks.require(
+        checks.require_if(
             ResultsAreRecorded,
-            !has_written
-                || seen.deletion
-                || matches!(decision.own_steps().next(), Some(Step::Note(_))),
+            has_written && !seen.deletion,
+            matches!(decision.own_steps().next(), Some(Step::Note(_))),
         );
         let is_done = seen
             .noted
             .iter()
             .chain(&seen.unnoted)
             .any(|it| !it.dry_run || seen.requested.what == DRY_RUN);
-        checks.require(
+        checks.require_if(
             HonestStatus,
-            decision.status().phase() != Phase::Ready || is_done,
+            decision.status().phase() == Phase::Ready,
+            is_done,
         );
         decision
     }
@@ -160,6 +162,16 @@ impl World for Restore {
         self.seen.requested.unsupported.clear();
         (self.seen.cluster, self.seen.prerequisites) = (ready_cluster(1), Vec::new());
         (self.findings.job.login, self.is_name_taken) = (Confirmation::Confirmed, false);
+    }
+
+    fn has_event_since(&self, before: &Self) -> bool {
+        self.job != before.job
+            || self.seen.requested != before.seen.requested
+            || self.seen.cluster != before.seen.cluster
+            || self.seen.running != before.seen.running
+            || self.seen.failed != before.seen.failed
+            || self.seen.noted != before.seen.noted
+            || self.seen.unnoted != before.seen.unnoted
     }
 
     fn is_deleted(&self) -> bool {

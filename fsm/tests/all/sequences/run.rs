@@ -1,17 +1,22 @@
 //! Plays one sequence, and checks the properties that all kinds share.
 
+use std::panic::Location;
+use std::time::Duration;
+
 use chrono::TimeDelta;
 use rivven_fsm::reconcile::{AnyStep, Decision, Guard, HasRules};
 use rivven_fsm::status::{ConditionType, Reason, Status};
-use rivven_fsm::{Phase, Subject};
+use rivven_fsm::{Kind, Phase, Subject};
 
 use super::catalog::Property::{self, Convergence, HonestStatus, LegalTransitions};
 use super::coverage::{Coverage, Item};
 use super::status;
-use super::world::{Event, SETTLE, World};
+use super::world::{Event, FAILURE, RECONCILE, SETTLE, World, minutes, rounds};
 use crate::common::{Random, now};
 
-const MAX_ROUNDS: usize = 150;
+pub const MAX_RECONCILES: usize = 150;
+/// The other actors have nothing left to do when no watch has reported anything for so long.
+const QUIET_SECONDS: u64 = 3;
 
 /// Collects what a world finds.
 #[derive(Clone, Default)]
@@ -21,16 +26,29 @@ pub struct Checks {
     pub violated: Option<Property>,
     /// Whether a cluster's decision includes `Decision::plan`, which takes most of the time.
     pub forecast: bool,
-    /// Whether a cluster is also checked against `common/invariants`.
-    pub invariants: bool,
+    /// Where the violation was found, and what was seen.
+    pub detail: String,
+    premises: Vec<(Item, bool)>,
     refusing: Vec<(&'static str, Reason)>,
     reached: Vec<(&'static str, Reason)>,
 }
 
 impl Checks {
+    #[track_caller]
     pub fn require(&mut self, property: Property, holds: bool) {
-        if !holds && self.only.is_none_or(|only| only == property) {
-            self.violated.get_or_insert(property);
+        self.require_if(property, true, holds);
+    }
+
+    /// Counts how often the `premise` is met, because a check whose premise never is shows nothing.
+    #[track_caller]
+    pub fn require_if(&mut self, property: Property, premise: bool, holds: bool) {
+        self.premises
+            .push((Item::Check(property, Location::caller()), premise));
+        let counts = self.violated.is_none() && self.only.is_none_or(|only| only == property);
+        if premise && !holds && counts {
+            self.violated = Some(property);
+            self.detail
+                .insert_str(0, &format!("{} ", Location::caller()));
         }
     }
 
@@ -123,7 +141,15 @@ impl<W: World> Run<W> {
 
     pub fn script(&mut self, script: &[(&'static str, u32)]) {
         for (name, n) in script {
-            if *name == SETTLE.0 {
+            if *name == rounds(0).0 {
+                (0..*n).for_each(|_| self.turn(Turn::Round));
+            } else if *name == minutes(0).0 {
+                self.turn(Turn::Minutes(*n));
+            } else if *name == FAILURE.0 {
+                self.turn(Turn::Failure(0, false));
+            } else if *name == RECONCILE.0 {
+                self.turn(Turn::Operator);
+            } else if *name == SETTLE.0 {
                 let before = self.trace.clone();
                 self.settle();
                 if !self.has_ended() {
@@ -179,7 +205,6 @@ impl<W: World> Run<W> {
     /// Begins with this script, for a test that chooses the turns itself.
     pub fn after(script: &[(&'static str, u32)]) -> Self {
         let mut run = Self::new(None, None);
-        run.checks.invariants = true;
         run.script(script);
         run
     }
@@ -200,7 +225,11 @@ impl<W: World> Run<W> {
 
     #[track_caller]
     pub fn assert_safe(&self, context: impl std::fmt::Display) {
-        assert_eq!(self.checks.violated, None, "{context}: {:#?}", self.trace);
+        assert_eq!(
+            self.checks.violated, None,
+            "{context}: {} {:#?}",
+            self.checks.detail, self.trace
+        );
     }
 
     fn pass(&mut self, time: TimeDelta) {
@@ -208,16 +237,93 @@ impl<W: World> Run<W> {
         self.world.set_time(self.subject.now);
     }
 
-    /// Plays rounds until nothing is left to do.
+    /// Plays until the object is finished, without a person.
     pub fn settle(&mut self) {
-        (self.idle, self.checks.forecast) = (0, false);
-        for round in 0..MAX_ROUNDS {
-            if self.has_ended() || self.idle == 2 || (round > 5 && self.world.is_beyond_repair()) {
-                return;
+        let is_finished = self.play(None, MAX_RECONCILES);
+        self.checks.require(Convergence, is_finished);
+    }
+
+    /// Like [`Self::settle`], but the faults end after the next reconcile, and a person follows the status.
+    pub fn recover(&mut self) {
+        let is_finished = self.play(Some(Turn::Repair), MAX_RECONCILES);
+        self.checks.require(Convergence, is_finished);
+    }
+
+    /// Returns false if the object is unfinished when nothing would wake the operator, or after so many reconciles.
+    pub fn play(&mut self, mut repair: Option<Turn>, reconciles: usize) -> bool {
+        let has_person = repair.is_some();
+        self.idle = 0;
+        self.checks.forecast = false;
+        for count in 0..reconciles {
+            if self.has_ended() || self.idle == 2 || (count > 5 && self.world.is_beyond_repair()) {
+                return true;
             }
-            self.turn(Turn::Round);
+            let before = self.world.clone();
+            let decision = self.reconcile(None);
+            let is_outdated = repair.is_some();
+            if let Some(repair) = repair.take() {
+                self.turn(repair);
+                self.idle = 0;
+            }
+            self.react();
+            // A finished object is reconciled once more, to show that it stays so.
+            let is_finished = decision.status().is_finished();
+            // The common steps write to watched objects.
+            let has_written = decision
+                .steps()
+                .iter()
+                .any(|it| matches!(it, AnyStep::Common(_)));
+            if is_finished
+                || has_written
+                || self.has_ended()
+                || self.awaits_event(&before, decision.requeue())
+            {
+                continue;
+            }
+            if has_person
+                && decision.steps().is_empty()
+                && (!is_outdated || decision.requeue().is_none())
+            {
+                self.world.follow(decision.status());
+                if self.world.has_event_since(&before) {
+                    self.log(|| "a person follows the status".to_owned());
+                    continue;
+                }
+            }
+            // A maintenance window that is closed stays so.
+            let Some(timer) = decision
+                .requeue()
+                .filter(|it| *it < Duration::from_hours(1))
+            else {
+                self.log(|| "nothing wakes the operator".to_owned());
+                return self.world.is_beyond_repair();
+            };
+            self.pass(TimeDelta::from_std(timer).unwrap_or_default());
         }
-        self.checks.require(Convergence, false);
+        false
+    }
+
+    /// Lets the other actors go on until a watch reports a change, or the `timer` is about to end.
+    fn awaits_event(&mut self, before: &W, timer: Option<Duration>) -> bool {
+        for _ in 0..timer.map_or(QUIET_SECONDS, |it| it.as_secs().min(QUIET_SECONDS)) {
+            if self.world.has_event_since(before) {
+                return true;
+            }
+            self.pass(TimeDelta::seconds(1));
+            self.react();
+        }
+        self.world.has_event_since(before)
+    }
+
+    pub fn into_coverage(mut self) -> Coverage {
+        self.count_premises();
+        self.coverage
+    }
+
+    fn count_premises(&mut self) {
+        for (item, is_met) in self.checks.premises.drain(..) {
+            self.coverage.count_if(item, is_met);
+        }
     }
 
     /// Follows the operator's loop: the status first, and then the steps until one fails.
@@ -272,6 +378,7 @@ impl<W: World> Run<W> {
                 break;
             }
         }
+        self.count_premises();
         let is_idle = decision.steps().is_empty() && decision.status().is_finished();
         self.idle = if is_idle { self.idle + 1 } else { 0 };
         self.is_gone = self.world.is_deleted() && !self.world.has_finalizer();
@@ -287,10 +394,17 @@ impl<W: World> Run<W> {
             && (to == Phase::Terminating) == self.world.is_deleted();
         self.checks.require(LegalTransitions, is_legal);
         let ready = status.condition(ConditionType::Ready);
-        let agrees = ready.is_some_and(|it| to != Phase::Ready || it.status == true.into());
-        let names_cluster =
-            status.reason() != Reason::ClusterNotFound || status.message().contains("default/c");
-        self.checks.require(HonestStatus, agrees && names_cluster);
+        let is_ready = ready.is_some_and(|it| it.status == true.into());
+        self.checks
+            .require_if(HonestStatus, to == Phase::Ready, is_ready);
+        if W::KIND != Kind::Cluster {
+            let lacks_cluster = status.reason() == Reason::ClusterNotFound;
+            self.checks.require_if(
+                HonestStatus,
+                lacks_cluster,
+                status.message().contains("default/c"),
+            );
+        }
         if from != Some(to) {
             self.coverage.count(Item::Edge(from, to));
             self.phases.push((to, status.is_finished()));

@@ -1,6 +1,7 @@
 //! Draws sequences, and shrinks a failing one to a trace.
 
 use std::cell::RefCell;
+use std::collections::{HashSet, VecDeque};
 
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -10,12 +11,12 @@ use rivven_fsm::Phase;
 use super::catalog::Property;
 use super::coverage::Coverage;
 use super::run::{Run, Turn};
-use super::world::{Script, World};
+use super::world::{FAILURE, Script, World, minutes, rounds};
 
 /// An index into `World::EVENTS`, the event's number, and the turns until the next event.
 type Sequence = Vec<(Option<usize>, u32, Vec<Turn>)>;
 
-fn healthy_turn(actors: usize) -> BoxedStrategy<Turn> {
+pub fn healthy_turn(actors: usize) -> BoxedStrategy<Turn> {
     prop_oneof![
         Just(Turn::Operator),
         (0..actors, 0..5_u32).prop_map(|(actor, n)| Turn::Actor(actor, n)),
@@ -41,6 +42,47 @@ fn sequence(events: usize, actors: usize) -> BoxedStrategy<Sequence> {
     vec((event, 0..5_u32, turns), 0..9).boxed()
 }
 
+/// Plays each event from each start, and then ends the faults. Returns the number of sequences too. The first
+/// sequence that takes an edge becomes a start as well, so that each event happens in each phase.
+pub fn each_event<W: World>(only: Option<Property>) -> Result<(Coverage, usize), String> {
+    let numbers = |name: &str| 0..if name.contains("{n}") { 5 } else { 1 };
+    let events = W::EVENTS
+        .iter()
+        .flat_map(|(name, _)| numbers(name).map(|n| (*name, n)));
+    let events: Vec<_> = events.chain([FAILURE]).collect();
+    let mut starts: VecDeque<_> = W::STARTS.iter().map(|it| it.to_vec()).collect();
+    let mut edges = HashSet::new();
+    let mut coverage = Coverage::default();
+    let mut count = 0;
+    while let Some(start) = starts.pop_front() {
+        let prepared = begin::<W>(&start, only, None);
+        for event in &events {
+            let script = [*event, rounds(1), rounds(2), minutes(16), rounds(2)];
+            let mut run = prepared.clone();
+            run.script(&script[..2]);
+            if !run.world.is_deleted()
+                && run.recorded != prepared.recorded
+                && edges.insert((prepared.recorded, run.recorded))
+            {
+                starts.push_back([&start, &script[..2]].concat());
+            }
+            let finish = |run: &mut Run<W>, script| {
+                run.script(script);
+                if only.is_none() {
+                    run.recover();
+                }
+            };
+            finish(&mut run, &script[2..]);
+            if run.checks.violated.is_some() {
+                return Err(explain(&start, only, |run| finish(run, &script)));
+            }
+            coverage.add(run.into_coverage());
+        }
+        count += events.len();
+    }
+    Ok((coverage, count))
+}
+
 /// Plays any events, then ends the faults and waits for Ready. `only` limits the check to one property.
 pub fn with_faults<W: World>(cases: u32, only: Option<Property>) -> Result<Coverage, String> {
     let sequences = sequence(W::EVENTS.len(), W::ACTORS.len());
@@ -55,17 +97,13 @@ pub fn with_faults<W: World>(cases: u32, only: Option<Property>) -> Result<Cover
                     run.event(&W::EVENTS[*event], *n);
                 }
                 run.checks.forecast = only.is_none();
-                // The invariants repeat the guards, so they cannot show whether one is needed.
-                run.checks.invariants = only.is_none() && !cfg!(feature = "guard-switch");
                 for turn in turns {
                     run.turn(*turn);
                     run.checks.forecast = false;
-                    run.checks.invariants = false;
                 }
             }
             if only.is_none() {
-                run.turn(Turn::Repair);
-                run.settle();
+                run.recover();
             }
         },
     )
@@ -100,57 +138,72 @@ pub fn without_faults<W: World>() -> Result<(), String> {
     .map(drop)
 }
 
-fn search<W: World, T: std::fmt::Debug>(
+pub fn search<W: World, T: std::fmt::Debug>(
     cases: u32,
     only: Option<Property>,
     starts: &[Script],
     strategy: BoxedStrategy<T>,
     play: impl Fn(&mut Run<W>, usize, &T),
 ) -> Result<Coverage, String> {
-    let begin = |script, trace| {
-        let mut run = Run::<W>::new(only, trace);
-        run.script(script);
-        run.coverage = Coverage::default();
-        run
-    };
-    let prepared: Vec<_> = starts.iter().map(|script| begin(script, None)).collect();
+    let prepared: Vec<_> = starts
+        .iter()
+        .map(|script| begin(script, only, None))
+        .collect();
     let coverage = RefCell::new(Coverage::default());
     let outcome = crate::runner(cases).run(&(0..starts.len(), strategy), |(start, drawn)| {
         let mut run = prepared[start].clone();
         play(&mut run, start, &drawn);
-        coverage.borrow_mut().add(run.coverage);
-        match run.checks.violated {
-            Some(it) => Err(TestCaseError::fail(format!("{it:?} fails: {}", it.text()))),
-            None => Ok(()),
-        }
+        prop_assert_eq!(run.checks.violated, None);
+        coverage.borrow_mut().add(run.into_coverage());
+        Ok(())
     });
     match outcome {
         Ok(()) => Ok(coverage.into_inner()),
         Err(TestError::Abort(why)) => panic!("{why}"),
-        Err(TestError::Fail(why, (start, drawn))) => {
-            // A violation proves nothing about a guard if it also happens with that guard.
-            #[cfg(feature = "guard-switch")]
-            if let Some(off) = rivven_fsm::guard::OFF.take() {
-                let mut run = begin(starts[start], Some(Vec::new()));
-                play(&mut run, start, &drawn);
-                assert_eq!(
-                    run.checks.violated, None,
-                    "with all guards: {:#?}",
-                    run.trace
-                );
-                rivven_fsm::guard::OFF.set(Some(off));
-            }
-            let mut run = begin(
-                starts[start],
-                Some(vec![format!("a {} is created", W::KIND)]),
-            );
-            play(&mut run, start, &drawn);
-            Err(format!(
-                "{why}\n    {}",
-                without_repeats(run.trace.unwrap_or_default()).join("\n    ")
-            ))
+        Err(TestError::Fail(_, (start, drawn))) => {
+            Err(explain(starts[start], only, |run| play(run, start, &drawn)))
         }
     }
+}
+
+fn begin<W: World>(
+    start: &[(&'static str, u32)],
+    only: Option<Property>,
+    trace: Option<Vec<String>>,
+) -> Run<W> {
+    let mut run = Run::new(only, trace);
+    run.script(start);
+    run.coverage = Coverage::default();
+    run
+}
+
+/// Plays a failing sequence again, and returns its trace.
+fn explain<W: World>(
+    start: &[(&'static str, u32)],
+    only: Option<Property>,
+    play: impl Fn(&mut Run<W>),
+) -> String {
+    let replay = || {
+        let mut run = begin(start, only, Some(vec![format!("a {} is created", W::KIND)]));
+        play(&mut run);
+        run
+    };
+    // A violation proves nothing about a guard if it also happens with that guard.
+    #[cfg(feature = "guard-switch")]
+    if let Some(off) = rivven_fsm::guard::OFF.take() {
+        replay().assert_safe("with all guards");
+        rivven_fsm::guard::OFF.set(Some(off));
+    }
+    let run = replay();
+    let Some(property) = run.checks.violated else {
+        panic!("the sequence is not deterministic");
+    };
+    let trace = without_repeats(run.trace.unwrap_or_default()).join("\n    ");
+    format!(
+        "{property:?} fails at {}\n{}\n    {trace}",
+        run.checks.detail,
+        property.text()
+    )
 }
 
 /// Drops each round that is the same as the one before it.

@@ -13,10 +13,10 @@ use rivven_fsm::topic::{
 use rivven_fsm::{Cause, Kind, Reason, Subject};
 
 use super::catalog::Property::{
-    HonestStatus, OnlyOwnObjects, RecordsStay, ValidSpec, WithinPolicy,
+    self, HonestStatus, OnlyOwnObjects, RecordsStay, ValidSpec, WithinPolicy,
 };
 use super::run::Checks;
-use super::world::{Event, SETTLE, Script, World};
+use super::world::{Event, SETTLE, Script, World, rounds};
 use crate::common::topics::a_topic;
 use crate::common::values::{ready_cluster, stopped, text, unavailable};
 
@@ -53,6 +53,7 @@ impl World for Topic {
         "access rules are added" => (w.seen.acls, w.findings.rules) = (Acls::Written, Some(TopicRules::default())),
         "adoption is toggled" => w.seen.adopt ^= true,
         "the cluster's owner forbids adoption" => w.seen.adoptable = false,
+        "the object is deleted with its topic" => w.seen.deletion = Some(Deletion { requested_at: w.now, delete_topic: true }),
         "the object is deleted" => w.seen.deletion = Some(Deletion { requested_at: w.now, delete_topic: n > 0 }),
         "the finalizer is removed" => w.seen.finalizer = false,
         "an older object names the topic" => w.seen.older = Some(text()),
@@ -83,6 +84,9 @@ impl World for Topic {
         &[],
         &[("an earlier topic has left records", 0)],
         &[SETTLE],
+        &[("the cluster has {n} + 1 brokers", 2), SETTLE],
+        &[("the cluster has {n} + 1 brokers", 2)],
+        &[SETTLE, ("the broker stops answering", 0), rounds(1)],
         &[SETTLE, ("a partition is added", 0)],
         &[SETTLE, ("a setting becomes {n}", 0)],
         &[
@@ -98,6 +102,7 @@ impl World for Topic {
             &[Upgrading, Ready],
         ),
     ];
+    const PROPERTIES: &[Property] = &[RecordsStay, Property::NothingHidden];
 
     fn new() -> Self {
         Self {
@@ -144,11 +149,10 @@ impl World for Topic {
             (it.partitions, it.replicas, &it.config)
                 == (spec.partitions, spec.replication, &spec.config)
         };
-        checks.require(
+        checks.require_if(
             HonestStatus,
-            !decision.status().is_finished()
-                || decision.status().phase() != Ready
-                || self.stored.as_ref().is_some_and(matches),
+            decision.status().is_finished() && decision.status().phase() == Ready,
+            self.stored.as_ref().is_some_and(matches),
         );
         decision
     }
@@ -158,15 +162,17 @@ impl World for Topic {
         let is_ours =
             matches!(&seen.cluster, Cluster::Ready { uid, .. } if seen.mark.as_ref() == Some(uid));
         if step.asks_broker() {
-            checks.require(
+            checks.require_if(
                 RecordsStay,
-                seen.deletion.is_none() || *step == Step::DeleteTopic,
+                seen.deletion.is_some(),
+                *step == Step::DeleteTopic,
             );
             checks.require(OnlyOwnObjects, is_ours && seen.older.is_none());
             checks.require(WithinPolicy, seen.cluster != Cluster::NotAllowed);
-            checks.require(
+            checks.require_if(
                 ValidSpec,
-                seen.deletion.is_some() || seen.requested.problems.is_empty(),
+                seen.deletion.is_none(),
+                seen.requested.problems.is_empty(),
             );
         }
         match (step, &mut self.stored) {
@@ -228,6 +234,17 @@ impl World for Topic {
             seen.requested.partitions = seen.requested.partitions.max(it.partitions);
             seen.requested.replication = it.replicas;
         }
+    }
+
+    fn has_event_since(&self, before: &Self) -> bool {
+        self.seen.requested != before.seen.requested
+            || self.seen.cluster != before.seen.cluster
+            || self.seen.finalizer != before.seen.finalizer
+            || self.seen.mark != before.seen.mark
+            || self.seen.adopt != before.seen.adopt
+            || self.seen.adoptable != before.seen.adoptable
+            || self.seen.older != before.seen.older
+            || self.seen.heir != before.seen.heir
     }
 
     fn is_deleted(&self) -> bool {

@@ -10,7 +10,7 @@ use rivven_fsm::user::{Input, Observation, Rotation, Step};
 use rivven_fsm::{Cause, Kind, Reason, Subject};
 
 use super::catalog::Property::{
-    HonestStatus, LoginFirst, OnlyOwnObjects, RevokedFirst, ValidSpec, WithinPolicy,
+    self, HonestStatus, LoginFirst, OnlyOwnObjects, RevokedFirst, ValidSpec, WithinPolicy,
 };
 use super::run::Checks;
 use super::world::{Event, SETTLE, Script, World};
@@ -66,6 +66,7 @@ impl World for User {
         &[("a rotation is requested", 0)],
         &[Upgrading, Ready],
     )];
+    const PROPERTIES: &[Property] = &[LoginFirst, HonestStatus];
 
     fn new() -> Self {
         let mut seen = Observation::new("x".to_owned(), ready_cluster(1));
@@ -100,9 +101,10 @@ impl World for User {
             },
             [decision.status().reason()],
         );
-        checks.require(
+        checks.require_if(
             HonestStatus,
-            decision.status().phase() != Ready || self.in_proxy.contains(&self.password),
+            decision.status().phase() == Ready,
+            self.in_proxy.contains(&self.password),
         );
         decision
     }
@@ -134,7 +136,7 @@ impl World for User {
             Step::RemoveFinalizer => {
                 let has_proxy = seen.has_logins
                     && !matches!(seen.cluster, Cluster::Missing | Cluster::Terminating);
-                checks.require(RevokedFirst, !has_proxy || self.in_proxy.is_empty());
+                checks.require_if(RevokedFirst, has_proxy, self.in_proxy.is_empty());
                 seen.finalizer = false;
             }
             _ => panic!("{step:?} is not simulated"),
@@ -148,6 +150,16 @@ impl World for User {
         if [foreign(), unreadable()].contains(&seen.secret) {
             seen.secret = Presence::Missing;
         }
+    }
+
+    fn has_event_since(&self, before: &Self) -> bool {
+        // The controller of access reports what the proxy has loaded.
+        self.in_proxy != before.in_proxy
+            || self.is_policy_full != before.is_policy_full
+            || self.seen.cluster != before.seen.cluster
+            || self.seen.finalizer != before.seen.finalizer
+            || self.seen.has_logins != before.seen.has_logins
+            || self.seen.refusals != before.seen.refusals
     }
 
     fn is_deleted(&self) -> bool {

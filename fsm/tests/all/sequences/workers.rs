@@ -13,7 +13,7 @@ use crate::common::values::ready_cluster;
 
 /// A Deployment or a Job. `acted` is the template that its controller has processed; until it equals
 /// `template`, pods of the old template may still be created.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct Dep {
     pub template: BTreeSet<Connector>,
     pub acted: BTreeSet<Connector>,

@@ -2,18 +2,32 @@
 
 use chrono::{DateTime, Utc};
 use rivven_fsm::reconcile::{CommonStep, Decision, HasRules};
+use rivven_fsm::status::Status;
 use rivven_fsm::{Kind, Phase, Subject};
 
+use super::catalog::Property;
 use super::run::Checks;
 
 /// A name for the trace, and the effect.
 pub type Event<W> = (&'static str, fn(&mut W, u32));
 
-/// Events by name, each with its number. [`SETTLE`] may stand between them.
+/// Events by name, each with its number. The turns below may stand between them.
 pub type Script = &'static [(&'static str, u32)];
 
 /// Lets everybody act until the object is Ready.
 pub const SETTLE: (&str, u32) = ("the object becomes Ready", 0);
+
+pub const RECONCILE: (&str, u32) = ("only the operator acts", 0);
+pub const FAILURE: (&str, u32) = ("the next step fails", 0);
+
+/// Gives the operator and then the other actors so many turns.
+pub const fn rounds(count: u32) -> (&'static str, u32) {
+    ("{n} rounds pass", count)
+}
+
+pub const fn minutes(count: u32) -> (&'static str, u32) {
+    ("{n} minutes pass", count)
+}
 
 pub trait World: Clone + 'static {
     const KIND: Kind;
@@ -27,6 +41,9 @@ pub trait World: Clone + 'static {
     const STARTS: &[Script];
     /// Changes without a fault: the start, the event, and the phases that follow Ready.
     const CHANGES: &[(Script, Script, &[Phase])];
+
+    /// The properties whose premise must be met, besides those that its guards uphold.
+    const PROPERTIES: &[Property];
 
     /// An object that was just created.
     fn new() -> Self;
@@ -54,6 +71,12 @@ pub trait World: Clone + 'static {
 
     /// Ends all faults, and corrects the spec.
     fn repair(&mut self);
+
+    /// Does what the status asks a person for, once the operator has nothing left to do.
+    fn follow(&mut self, _status: &Status) {}
+
+    /// Whether a watch reports a difference from `before`. None reports what brokers and workers answer.
+    fn has_event_since(&self, before: &Self) -> bool;
 
     fn is_deleted(&self) -> bool;
 

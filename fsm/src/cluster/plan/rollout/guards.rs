@@ -186,7 +186,16 @@ fn another_restarting(next: &NextRestart<'_>) -> Option<String> {
             .broker(*ordinal)
             .is_none_or(Broker::is_restarting)
     };
-    let restarting = next.others().find(is_restarting)?;
+    // A broker that has yet to be added is not restarting: the scale-out waits for this repair.
+    let created = next
+        .observed
+        .stateful_set
+        .as_ref()
+        .map_or(0, |set| set.replicas);
+    let restarting = next
+        .others()
+        .filter(|it| *it < created)
+        .find(is_restarting)?;
     Some(format!("broker {restarting} is restarting"))
 }
 

@@ -3,57 +3,81 @@
 
 use std::time::Duration;
 
+use crate::change::verdict::{Replica, Verdict, judge};
+use crate::change::{Strategy, Unproven};
 use crate::cluster::facts::diagnosis::{Health, diagnose};
-use crate::cluster::facts::pod::START_DEADLINE;
-use crate::cluster::facts::{Broker, MissingPod, Observation, Pod};
+use crate::cluster::facts::{Broker, Observation};
 use crate::cluster::plan::answer::Plan;
-use crate::cluster::rollback::{has_failed, has_missed_start};
 use crate::cluster::step::Step;
 use crate::reason::{Cause, Reason};
+use crate::status::Finding;
 
-/// Halts the rollout if a broker failed on the new revision while others still run an old one, or if the
-/// only broker missed its deadline. Halts only if there is a known-good revision to return to.
+/// Halts a failed rollout, if there is a known-good revision to return to.
 pub fn plan(observed: &Observation) -> Option<Plan> {
-    let set = observed.stateful_set.as_ref()?;
-    let revision = set.update_revision.as_ref()?;
-    if !set.proven || observed.halt().is_some() || observed.paused {
+    let set = observed.stateful_set.as_ref().filter(|it| it.proven)?;
+    let Verdict::Failed { replica } = verdict(observed)? else {
         return None;
-    }
-    let is_on_revision = |pod: &Pod| pod.revision == *revision;
-    let mut pods = observed
-        .desired_brokers()
-        .filter_map(|broker| broker.pod.as_ref());
-    let is_only_broker = observed.replicas == 1 && set.replicas == 1;
-    if !is_only_broker && pods.all(is_on_revision) {
-        return None;
-    }
-    let failed = |broker: &&Broker| match &broker.pod {
-        Some(pod) if is_only_broker => {
-            is_on_revision(pod) && has_missed_start(pod, observed.seen_at)
-        }
-        Some(pod) => is_on_revision(pod) && has_failed(pod, observed.seen_at),
-        // A pod that the API server refused to create would have had the new revision.
-        None => matches!(broker.missing, MissingPod::Refused { .. }),
     };
-    let broker = observed.desired_brokers().find(failed)?;
-    let Cause { reason, message } = why(broker, observed)?;
+    let mut broker = observed.broker(replica)?.clone();
+    // The rollback deletes the pod, and its log with it.
+    if strategy(observed) == Strategy::Recreate
+        && let Some(exit) = broker.pod.as_mut().and_then(|it| it.last_exit.as_mut())
+    {
+        exit.command.clear();
+    }
+    let Cause { reason, message } = why(&broker, observed)?;
     let step = Step::HaltRollout {
-        broker: broker.ordinal,
-        revision: revision.clone(),
+        broker: replica,
+        revision: set.update_revision.clone()?,
         reason,
         message: message.clone(),
     };
     Some(Plan::act(step, reason, message))
 }
 
-/// Returns the time that the only broker has left to start on a new revision. No watch reports the
-/// deadline.
+/// Returns the time that the only broker has left to start on a new revision.
 pub fn time_to_deadline(observed: &Observation) -> Option<Duration> {
-    let can_go_back = observed.replicas == 1 && observed.stateful_set.as_ref()?.proven;
-    let pod = observed.broker(0)?.pod.as_ref();
-    let pod = pod.filter(|pod| can_go_back && !pod.ready)?;
-    let left = START_DEADLINE - (observed.seen_at - pod.created);
-    left.to_std().ok().filter(|left| !left.is_zero())
+    observed.stateful_set.as_ref().filter(|it| it.proven)?;
+    let Verdict::Pending { deadline } = verdict(observed)? else {
+        return None;
+    };
+    (deadline? - observed.seen_at).to_std().ok()
+}
+
+/// Says whether and when the only broker is rolled back, from the first fault of its new pod on.
+pub fn outlook(observed: &Observation, unproven: &Unproven) -> Option<Finding> {
+    let broker = observed
+        .broker(0)
+        .filter(|_| strategy(observed) == Strategy::Recreate)?;
+    let revision = observed.stateful_set.as_ref()?.update_revision.as_ref()?;
+    let pod = broker
+        .pod
+        .as_ref()
+        .filter(|it| it.revision == *revision && !it.ready && !it.terminating)?;
+    if pod.restarts == 0 && !matches!(diagnose(broker, observed.seen_at), Health::Faulty(..)) {
+        return None;
+    }
+    match verdict(observed)? {
+        Verdict::Pending { deadline } => Some(unproven.outlook(deadline, true)),
+        _ => (!unproven.can_roll_back()).then(|| unproven.outlook(None, true)),
+    }
+}
+
+/// `None`: no rollout is under way that could be halted.
+fn verdict(observed: &Observation) -> Option<Verdict> {
+    if observed.halt().is_some() || observed.paused {
+        return None;
+    }
+    let revision = observed.stateful_set.as_ref()?.update_revision.as_ref()?;
+    let replicas = Replica::of_brokers(observed.replicas, revision, &observed.brokers);
+    Some(judge(strategy(observed), &replicas, observed.seen_at))
+}
+
+fn strategy(observed: &Observation) -> Strategy {
+    match &observed.stateful_set {
+        Some(set) if set.replicas == 1 && observed.replicas == 1 => Strategy::Recreate,
+        _ => Strategy::Rolling,
+    }
 }
 
 fn why(broker: &Broker, observed: &Observation) -> Option<Cause> {

@@ -19,7 +19,7 @@ use crate::reason::{Cause, Reason};
 use crate::window;
 
 pub use guards::{AppliesTo, GUARD_TABLE, Guard};
-pub(crate) use halt::time_to_deadline;
+pub(crate) use halt::{outlook, plan as plan_halt, time_to_deadline};
 pub use order::NextRestart;
 
 #[doc(hidden)]

@@ -2,14 +2,15 @@
 
 mod members;
 mod steps;
+mod whole;
 
-use chrono::{DateTime, Utc};
 use rivven_fsm::cluster::{
     Admission, Broker, Claim, Observation, Pod, Presence, ReclaimPolicy, Step, diagnosis,
 };
 use rivven_fsm::{Blocked, ConditionStatus, ConditionType, Decision, Kind, Phase, Reason};
 
 use self::members::{knows_of, leads, lowers, partitions};
+pub use self::whole::whole_decision_holds;
 use super::{members, now, well};
 
 macro_rules! hold {
@@ -120,15 +121,7 @@ pub fn sound<S: PartialEq + std::fmt::Debug>(
 
 /// Checks the invariants of a decision for a cluster.
 pub fn cluster_holds(o: &Observation, d: &Decision<Step>) -> Result<(), String> {
-    cluster_holds_at(o, d, now())
-}
-
-/// Like `cluster_holds`, at the given time.
-pub fn cluster_holds_at(
-    o: &Observation,
-    d: &Decision<Step>,
-    at: DateTime<Utc>,
-) -> Result<(), String> {
+    let at = now();
     let quiet = (d.phase == Phase::Ready).then(|| without_retries(o, d));
     let deleting = o.deletion.is_some();
     sound(

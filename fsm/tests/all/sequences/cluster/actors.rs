@@ -13,6 +13,7 @@ use crate::common::values::{text, waiting};
 use crate::common::{claim, pod};
 use crate::sequences::world::Event;
 
+pub const NO_ROOM: &str = "Insufficient memory";
 pub const LAUNCHER: &str = "/launcher";
 
 // Probes come first, so that readiness lags by a round, as it does on Kubernetes.
@@ -139,10 +140,26 @@ impl Cluster {
             });
         } else if broker.claim.as_ref().is_some_and(|it| !it.bound) {
             // No container starts without its volume.
-        } else if process.template.is_some_and(|it| it.owners.pod.crashes)
+        } else if self.obstacles.has_no_node_for_proxy
+            && pod.container == Container::Unreported
+            && process.template.is_some_and(|it| it.proxy.is_some())
+        {
+            pod.unschedulable = Some(Unschedulable {
+                message: NO_ROOM.to_owned(),
+                since: pod.created,
+            });
+        } else if (process.template.is_some_and(|it| it.owners.pod.crashes) && obstacle.is_none())
             || process.fault == Some(Fault::Down)
         {
-            (pod.ready, pod.restarts, pod.unschedulable) = (false, 1, None);
+            // A fault that is not the template's leaves time for the deadline.
+            let most = if process.fault == Some(Fault::Down) {
+                1
+            } else {
+                2
+            };
+            pod.restarts = most.min(pod.restarts + 1);
+            pod.ready = false;
+            pod.unschedulable = None;
             pod.container = waiting("CrashLoopBackOff");
         } else if let Some(obstacle) = obstacle.filter(|_| pod.container != Container::Running) {
             pod.container = obstacle;
@@ -164,9 +181,7 @@ impl Cluster {
         let obstacles = self.obstacles;
         if obstacles.lack_image(template.check) {
             Some(waiting("PodInitializing"))
-        } else if obstacles.lack_image(template.proxy)
-            || obstacles.missing_version == Some(template.owners.version)
-        {
+        } else if obstacles.lack_image(template.proxy) || obstacles.lack_version(&template) {
             Some(waiting("ImagePullBackOff"))
         } else if obstacles.lack_secret(&template) {
             Some(waiting("CreateContainerConfigError"))

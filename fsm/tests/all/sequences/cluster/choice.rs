@@ -49,26 +49,44 @@ impl Cluster {
             // With the same spec, the newer pod lacks the same.
             let is_checked =
                 is_single && proven.release().replicas == 1 && !proven.has_same_spec(&self.spec);
-            checks.require(RollbackCanStart, can_start || !is_checked);
+            checks.require_if(RollbackCanStart, is_checked, can_start);
         }
         if *step != Step::Apply(Object::StatefulSet) {
             return;
         }
         let loses_proxy = before.hides_aborted_records() && !after.hides_aborted_records();
-        checks.require(
+        checks.require_if(
             AbortedStayHidden,
-            !self.findings.has_aborted_records || !loses_proxy || self.spec.pod.disables_proxy,
+            self.findings.has_aborted_records && !self.spec.pod.disables_proxy,
+            !loses_proxy,
         );
         if let (Some(_), Some(proven)) = (&self.desired.halt, &self.history.proven) {
             let is_narrow = is_within(&after.network, &before.network)
                 && is_within(&after.network, &proven.network);
+            checks.require(
+                RollbackKeepsAccess,
+                is_narrow && is_as_strict(after.logins, proven.logins),
+            );
+            let is_stricter = !is_as_strict(proven.logins, before.logins);
+            let keeps_logins = is_as_strict(after.logins, before.logins);
             let is_comparable = proven
                 .logins
                 .zip(before.logins)
                 .is_some_and(|(a, b)| a.by_certificate == b.by_certificate);
-            let is_strict = is_as_strict(after.logins, proven.logins)
-                && (!is_comparable || is_as_strict(after.logins, before.logins));
-            return checks.require(RollbackKeepsAccess, is_narrow && is_strict);
+            checks.require_if(
+                RollbackKeepsAccess,
+                is_stricter && is_comparable,
+                keeps_logins,
+            );
+            let can_check_passwords = proven.logins.is_none()
+                && next.proxy.is_some()
+                && before.logins.is_some_and(|it| !it.by_certificate);
+            let has_other_cause = before.pod != proven.pod;
+            return checks.require_if(
+                RollbackKeepsAccess,
+                can_check_passwords && has_other_cause,
+                keeps_logins,
+            );
         }
         let is_running = self
             .objects
@@ -79,10 +97,11 @@ impl Cluster {
             && self.serves(0)
             && self.process(0).template.map(Template::without_memory)
                 == Some(live.without_memory());
-        if !is_healthy
-            || self.history.halt.is_some()
-            || live.without_memory() == next.without_memory()
-        {
+        let resumes = self.history.halt.is_some()
+            && self
+                .failed_template
+                .is_some_and(|it| it.owners == next.owners);
+        if !is_healthy || resumes || live.without_memory() == next.without_memory() {
             return;
         }
         checks.require(
@@ -97,6 +116,13 @@ impl Cluster {
     fn passes_checks(&self, before: &Spec, after: &Spec) -> bool {
         let live = before.template(0);
         let mut next = after.template(0);
+        let is_new = [Some(before), self.history.proven.as_ref()]
+            .iter()
+            .flatten()
+            .all(|it| it.image_to_run() != after.image_to_run());
+        if self.skips_pod_check {
+            return !(is_new && self.obstacles.lack_version(&next));
+        }
         if !self.obstacles.admit(&next) {
             return false;
         }
@@ -107,15 +133,11 @@ impl Cluster {
         // The broker starts without a proxy that it can do without.
         next.proxy
             .take_if(|_| after.logins.is_none() && !self.findings.has_aborted_records);
-        let is_new = [Some(live), proven]
-            .iter()
-            .flatten()
-            .all(|it| it.owners.version != next.owners.version);
         !self.obstacles.fail_job(&live, &next, is_new)
     }
 }
 
-fn is_within(inner: &Network, outer: &Network) -> bool {
+pub fn is_within(inner: &Network, outer: &Network) -> bool {
     let has_clients = match (&inner.clients, &outer.clients) {
         (Some(inner), Some(outer)) => inner.is_subset(outer),
         (_, outer) => outer.is_none(),

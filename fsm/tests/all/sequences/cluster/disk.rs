@@ -89,6 +89,9 @@ impl Cluster {
             disk.is_full = self.disk.is_full;
             disk.io_error = self.process(0).refuses_writes.then(text);
         }
+        if is_guarded && self.objects.is_available(0) {
+            self.findings.proxy.get_or_insert_default();
+        }
         self.operations.disk = is_guarded.then_some(disk);
 
         let found = &mut self.operations.provisioning;
@@ -138,7 +141,7 @@ impl Cluster {
                 );
                 let takes_records =
                     self.serves(0) && !self.disk.is_full && !self.process(0).refuses_writes;
-                checks.require(AgreedTimes, seen.windows.is_empty() || !takes_records);
+                checks.require_if(AgreedTimes, takes_records, seen.windows.is_empty());
             }
             Step::RestartPod { .. } if !self.is_clustered() && !self.needs_restart() => {
                 checks.require(

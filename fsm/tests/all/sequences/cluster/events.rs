@@ -11,6 +11,8 @@ use rivven_fsm::cluster::{
 };
 use rivven_fsm::retention::Enforcement;
 use rivven_fsm::{Cause, Reason};
+use serde::Deserialize;
+use serde::de::value::{Error, I64Deserializer};
 
 use super::disk::{Driver, MISTYPED};
 use super::spec::Spec;
@@ -28,6 +30,7 @@ pub const EVENTS: &[Event<Cluster>] = events! { |w, n|
     "the memory grows" => w.spec.pod.memory += 1,
     "the Service changes" => w.service = Presence::Drifted,
     "the version rises by {n}" => w.change_version(n.into()),
+    "the version becomes 0.6.0" => "0.6.0".clone_into(&mut w.requested().version),
     "one released broker is requested" => (w.requested().replicas, w.spec.candidate.capabilities) = (1, standalone()),
     "paused is toggled" => w.objects.paused ^= true,
     "stopped is toggled" => w.operations.stopped ^= true,
@@ -44,10 +47,20 @@ pub const EVENTS: &[Event<Cluster>] = events! { |w, n|
     "only namespaces up to {n} may connect" => w.spec.network.clients = Some((0..n).map(|it| it.to_string()).collect()),
     "externalAccess is toggled" => w.spec.network.has_external_access ^= true,
     "logins become those of kind {n}" => w.set_logins(n),
-    "proxyDisabled is toggled" => w.spec.pod.disables_proxy ^= !w.is_clustered(),
+    "proxyDisabled is toggled" => w.spec.pod.disables_proxy ^= !w.is_clustered() && w.spec.logins.is_none(),
+    "retention becomes longer" => w.spec.retention += 1,
+    "retention becomes shorter" => w.spec.retention /= 2,
+    "the pod check is skipped" => w.skips_pod_check = true,
+    "the crashing setting is removed" => w.spec.pod.crashes = false,
     "the last change is reverted" => if let Some(proven) = &w.history.proven { w.spec = Spec { variant: Variant::newest(), ..proven.clone() }; },
     "the operator is upgraded" => w.operator += 1,
-    "the pods are {n} generations old" => w.age(n),
+    "an earlier operator has refused a larger volume and its pod" => {
+        w.requested().storage_bytes += GIB;
+        w.spec.candidate.prerequisites = secret(Some(false));
+        w.refused_before_upgrade = Some(w.spec.clone());
+    },
+    "the pods are {n} generations old" => w.set_generation(-i64::from(n)),
+    "the pods are those of a newer operator" => w.set_generation(1),
     "the proxy reports a transaction" => w.findings.proxy.get_or_insert_default().has_transactions = w.serves(0) && w.history.accepted.as_ref().is_some_and(Revision::hides_aborted_records) && w.process(0).template == w.template,
     "the proxy finds a loss" => w.findings.proxy.get_or_insert_default().new_losses = vec![text()],
     "claim {n} lacks a label" => w.findings.unlabelled_claims = w.objects.claim(n).iter().map(|it| it.name.clone()).collect(),
@@ -64,6 +77,8 @@ pub const EVENTS: &[Event<Cluster>] = events! { |w, n|
     "the version rises to one without an image" => { w.change_version(1); w.obstacles.missing_version = Some(w.spec.template(0).owners.version); },
     "the operator's image cannot be pulled" => w.obstacles.missing_image = Some(w.operator),
     "a quota leaves no room for the proxy" => w.obstacles.has_no_quota_for_proxy = true,
+    "no node has room for the proxy" => w.obstacles.has_no_node_for_proxy = true,
+    "the version is mistyped" => w.requested().version = format!("0.{}.10", w.spec.template(0).owners.version),
     "the launcher cannot run" => w.obstacles.is_launcher_broken = true,
     "the spec becomes invalid" => w.requested().problems = vec![text()],
     "the spec asks for something unsupported" => w.requested().unsupported = vec![text()],
@@ -125,13 +140,14 @@ pub const EVENTS: &[Event<Cluster>] = events! { |w, n|
     // Faults in Kubernetes.
     "the finalizer is removed" => w.objects.finalizer = false,
     "the StatefulSet is deleted" => if let Some(set) = &mut w.objects.stateful_set { set.deleting = true; },
+    "the StatefulSet is scaled to one pod" => if let Some(set) = &mut w.objects.stateful_set { set.replicas = set.replicas.min(1); },
     "the StatefulSet is deleted without its pods" => w.objects.stateful_set = None,
     "somebody else takes the Service's name" => w.service = foreign(),
     "the Service becomes unreadable" => w.service = unreadable(),
     "the node has no room for a resize" => w.operations.resizes.insert(0, PodResize::Deferred { why: text() }),
     "the certificate is not issued" => w.objects.certificate = Some(Certificate { awaited: Some(text()), ends_soon: false }),
-    "the certificate expires" => w.operations.certificate.get_or_insert_default().expires = Some(w.objects.seen_at),
-    "warnings apply" => w.warn(n),
+    "the certificate expires" => { w.objects.certificate.get_or_insert_default(); w.operations.certificate.get_or_insert_default().expires = Some(w.objects.seen_at); },
+    "warnings of kind {n} apply" => w.warn(n),
 };
 
 impl Cluster {
@@ -149,12 +165,14 @@ impl Cluster {
         logins.is_audited = kind == 1;
         logins.has_rules = kind > 2;
         logins.by_certificate = kind == 4;
-        self.spec.logins =
-            (kind > 0 && !self.spec.candidate.capabilities.clustering).then_some(logins);
+        // The spec would be invalid with `proxyDisabled`.
+        let has_proxy =
+            !self.spec.candidate.capabilities.clustering && !self.spec.pod.disables_proxy;
+        self.spec.logins = (kind > 0 && has_proxy).then_some(logins);
     }
 
-    /// Makes an idle cluster one that an earlier operator has created.
-    fn age(&mut self, generations: u32) {
+    /// Makes an idle cluster one that another release of the operator has created.
+    fn set_generation(&mut self, from_newest: i64) {
         let is_idle = self.template == self.desired_template
             && self.history.halt.is_none()
             && self.history.proven.is_none();
@@ -169,9 +187,12 @@ impl Cluster {
         else {
             return;
         };
-        let all: Vec<_> = Generation::all().collect();
+        if accepted.variant.generation != Generation::NEWEST {
+            return;
+        }
+        let number = Generation::all().map(|_| 1).sum::<i64>() + from_newest;
         accepted.variant.generation =
-            all[all.len() - 1 - generations as usize].min(accepted.variant.generation);
+            Generation::deserialize(I64Deserializer::<Error>::new(number)).unwrap_or_default();
         let template = accepted.template(live.owners.restarts);
         set.update_revision = Some(template.revision());
         self.template = Some(template);

@@ -6,8 +6,10 @@ mod disk;
 mod events;
 mod node;
 mod observe;
+mod refusals;
 mod safety;
 mod spec;
+mod starts;
 pub mod state;
 
 use std::time::Duration;
@@ -18,24 +20,24 @@ use rivven_fsm::change::{Halt, Network, Variant};
 use rivven_fsm::cluster::canary::Canary;
 use rivven_fsm::cluster::plan::rollout::{self, NextRestart};
 use rivven_fsm::cluster::plan::{formation, objects, scaling};
-use rivven_fsm::cluster::rebuild::Mode;
 use rivven_fsm::cluster::{
     Broker, Candidate, Findings, Input, Object, Observation, Operations, Plan, PodResize, Presence,
     Step, effects,
 };
 use rivven_fsm::reconcile::{CommonStep, Decision};
+use rivven_fsm::status::{self, Status};
 use rivven_fsm::{Kind, Reason, Subject};
 
 use self::disk::{Disk, Driver, MISTYPED};
 use self::spec::{History, Obstacles, PodSpec, Spec};
 pub use self::state::Cluster;
 use self::state::{BROKERS, Members, Volume};
-use super::catalog::Property::{AbortedStayHidden, Invariants, OnlyOwnObjects};
+use super::catalog::Property::{self, AbortedStayHidden, Invariants, OnlyOwnObjects};
 use super::jobs;
 use super::run::Checks;
 use super::world::{Event, SETTLE, Script, World};
 use crate::common::values::{foreign, unreadable};
-use crate::common::{cluster, cluster_holds_at, clustered, next, partition, requested};
+use crate::common::{cluster, clustered, partition, requested, whole_decision_holds};
 
 pub const RELEASED: (&str, u32) = ("one released broker is requested", 0);
 pub const SETTING: (&str, u32) = ("a setting changes", 0);
@@ -57,78 +59,7 @@ impl World for Cluster {
 
     const EVENTS: &[Event<Self>] = events::EVENTS;
     const ACTORS: &[Event<Self>] = actors::ACTORS;
-    const STARTS: &[Script] = &[
-        &[],
-        &[SETTLE],
-        &[SETTLE, SETTING],
-        &[SETTLE, SETTING, ("broker {n} falls behind", 0)],
-        &[SETTLE, CRASH],
-        &[SETTLE, STORAGE],
-        &[SETTLE, replicas(5)],
-        &[SETTLE, replicas(2)],
-        &[RELEASED, SETTLE],
-        &[RELEASED, SETTLE, CRASH],
-        &[RELEASED, SETTLE, STORAGE],
-        &[
-            RELEASED,
-            SETTLE,
-            ("the driver becomes one of kind {n}", 0),
-            STORAGE,
-        ],
-        &[
-            RELEASED,
-            SETTLE,
-            ("the maintenance window closes", 0),
-            ("the disk fills", 0),
-        ],
-        &[RELEASED, SETTLE, ("the disk breaks", 0)],
-        &[RELEASED, ("the first storage class is mistyped", 0)],
-        &[RELEASED, SETTLE, ("the pods are {n} generations old", 4)],
-        &[
-            RELEASED,
-            LOGINS,
-            SETTLE,
-            UPGRADE,
-            ("the operator's image cannot be pulled", 0),
-        ],
-        &[
-            RELEASED,
-            SETTLE,
-            ("a transaction aborts", 0),
-            ("broker {n} is evicted", 0),
-        ],
-        &[
-            RELEASED,
-            LOGINS,
-            SETTLE,
-            SETTING,
-            SETTLE,
-            CRASH,
-            ("only namespaces up to {n} may connect", 2),
-        ],
-        &[
-            RELEASED,
-            SETTLE,
-            CRASH,
-            ("the pod's Secret is replaced by another", 0),
-        ],
-        &[
-            RELEASED,
-            SETTLE,
-            ("storage.rebuild is set", 0),
-            SETTLE,
-            ("claim {n} is deleted", 0),
-            ("broker {n} is evicted", 0),
-        ],
-        &[
-            RELEASED,
-            SETTLE,
-            ("storage.rebuild is set", 3),
-            ("onNodeLoss is set", 3),
-            SETTLE,
-            ("the node is declared dead", 0),
-        ],
-    ];
+    const STARTS: &[Script] = starts::STARTS;
     const CHANGES: &[(Script, Script, &[Phase])] = &[
         (&[SETTLE], &[SETTING], &[Upgrading, Ready]),
         (&[SETTLE], &[MEMORY], &[Upgrading, Ready]),
@@ -174,6 +105,22 @@ impl World for Cluster {
             &[Provisioning, Ready],
         ),
     ];
+    const PROPERTIES: &[Property] = &[
+        Property::AnyOrder,
+        Property::NothingHidden,
+        Property::LossesStayVisible,
+        Property::GrowsOnline,
+        Property::OneReplacement,
+        Property::RequestedRuns,
+        Property::HaltNamesFailure,
+        Property::RollbackIsAnnounced,
+        Property::OnlyThePodWaits,
+        Property::DeletionWaits,
+        Property::NetworkWaits,
+        Property::NoSurplusBroker,
+        Property::FaultsAreNamed,
+        Property::ResultsAreRecorded,
+    ];
 
     fn new() -> Self {
         Self {
@@ -182,6 +129,7 @@ impl World for Cluster {
                 pod: PodSpec::default(),
                 network: Network::default(),
                 logins: None,
+                retention: 8,
                 asks_for_trimmer: false,
                 variant: Variant::newest(),
             },
@@ -190,7 +138,9 @@ impl World for Cluster {
             obstacles: Obstacles::default(),
             template: None,
             desired_template: None,
-            rollout_id: String::new(),
+            failed_template: None,
+            refused_before_upgrade: None,
+            skips_pod_check: false,
             other_object: Object::ClientService,
             written: 0,
             history: History::default(),
@@ -214,7 +164,6 @@ impl World for Cluster {
             is_storage_broken: false,
             disk: Disk::default(),
             is_damaged: false,
-            retries_next_halt: false,
             pods_created: 0,
         }
     }
@@ -240,14 +189,14 @@ impl World for Cluster {
         if self.operations.rebuild.failed_node.is_some() {
             checks.refusing("lost node", [decision.status().reason()]);
         }
-        if checks.invariants {
-            // They describe the decision without operations. The properties below check the whole one.
-            let holds = cluster_holds_at(&seen, &next(&seen, seen.seen_at), seen.seen_at);
-            checks.require(
-                Invariants,
-                holds.inspect_err(|what| println!("{what}")).is_ok(),
-            );
+        // The invariants repeat the guards, so they cannot show whether one is needed.
+        if !cfg!(feature = "guard-switch") {
+            let violation = whole_decision_holds(&input, &decision).err();
+            checks.require(Invariants, violation.is_none());
+            checks.detail.extend(violation);
         }
+        self.check_refusal(decision.status(), checks);
+        self.check_waiting(&decision, checks);
         self.check_status(&decision, checks);
         self.check_requested(&decision, checks);
         if let Some(proxy) = &mut self.findings.proxy {
@@ -273,12 +222,11 @@ impl World for Cluster {
             Step::HaltRollout {
                 broker, revision, ..
             } => {
-                self.restarts += u32::from(std::mem::take(&mut self.retries_next_halt));
-                self.history.halt = Some(Halt {
-                    template: self.rollout_id.clone(),
+                self.failed_template = self.template;
+                self.history.halt = self.operations.unproven.as_ref().map(|it| Halt {
                     revision: revision.clone(),
                     broker: *broker,
-                    message: format!("broker {broker} did not come back"),
+                    ..it.halt(&format!("broker {broker} did not come back"))
                 });
             }
             // The StatefulSet has a new generation, which its controller has not seen yet.
@@ -367,6 +315,7 @@ impl World for Cluster {
             .logins
             .take_if(|_| self.spec.candidate.capabilities.clustering);
         self.spec.pod.crashes = false;
+        self.correct_version();
         if self.requested().storage_class == MISTYPED {
             self.requested().storage_class.clear();
         }
@@ -376,15 +325,13 @@ impl World for Cluster {
         self.disk.was_replaced = false;
         self.spec.pod.exceeds_quota = false;
         self.obstacles = Obstacles::default();
-        // The status asks a person to retry a halted rollout, also one that is halted just after the repair.
-        self.restarts += u32::from(self.history.halt.is_some());
-        self.retries_next_halt = true;
         // With `onNodeLoss`, a dead node stays dead.
         if !self.process(0).node.is_dead || self.operations.rebuild.on_node_loss.is_none() {
             self.return_node();
         }
         let (seen, operations) = (&mut self.objects, &mut self.operations);
-        (seen.paused, seen.adopt_volumes, seen.certificate) = (false, true, None);
+        seen.paused = false;
+        seen.certificate = None;
         (seen.windows, seen.min_ready) = (Vec::new(), Duration::ZERO);
         (operations.stopped, operations.certificate) = (false, None);
         operations.without_resizer.clear();
@@ -392,26 +339,54 @@ impl World for Cluster {
             .resizes
             .retain(|_, it| *it == PodResize::InProgress);
         operations.rebuild.backup_problem = None;
-        if let Some(mode) = &mut operations.rebuild.mode {
-            operations.rebuild.requested = true;
-            *mode = Mode::Automatic(Duration::ZERO);
-        }
         (self.hidden_partitions, self.is_storage_broken) = (None, false);
         if [foreign(), unreadable()].contains(&self.service) {
             self.service = Presence::Missing;
         }
         for n in 0..BROKERS {
-            let is_deleted = self.objects.claim(n).is_some_and(|it| it.deleting);
             let process = &mut self.processes[n as usize];
             process.fault = None;
             if process.volume == Volume::OfAnotherCluster {
                 process.volume = Volume::Empty;
             }
-            // The status asks a person to restart these brokers.
-            let must_stop = is_deleted || process.refuses_writes;
-            self.edit_pod(n, |pod| pod.terminating |= must_stop);
             self.edit_claim(n, |it| it.refused = None);
         }
+    }
+
+    fn follow(&mut self, status: &Status) {
+        use status::Reason::{
+            DowngradeRefused, RolloutHalted, StaleVolume, VolumeClaimDeleted, VolumeLost,
+            WritesRefused,
+        };
+        let says = |reason| status.conditions().iter().any(|it| it.reason == reason);
+        // The only broker has to serve on its earlier pod first.
+        if says(RolloutHalted) && (self.objects.replicas > 1 || self.serves(0)) {
+            self.restarts += 1;
+        }
+        if says(DowngradeRefused) {
+            self.spec.candidate.forced_version = Some(self.requested().version.clone());
+        }
+        self.objects.adopt_volumes |= says(StaleVolume);
+        self.operations.rebuild.requested |= says(VolumeLost);
+        for n in 0..BROKERS {
+            let must_stop = says(VolumeClaimDeleted)
+                && self.objects.claim(n).is_some_and(|it| it.deleting)
+                || says(WritesRefused) && self.process(n).refuses_writes;
+            self.edit_pod(n, |pod| pod.terminating |= must_stop);
+        }
+    }
+
+    fn has_event_since(&self, before: &Self) -> bool {
+        let has_changed = |n| {
+            self.pod(n) != before.pod(n)
+                || self.objects.claim(n) != before.objects.claim(n)
+                || self.process(n).memory != before.process(n).memory
+        };
+        let is_restored = |it: &Self| it.process(0).volume == Volume::Restored;
+        let has_service = |it: &Self| it.service == Presence::Current;
+        (0..BROKERS).any(has_changed) || is_restored(self) != is_restored(before) || has_service(self) != has_service(before) || self.spec != before.spec || self.restarts != before.restarts || self.history != before.history || self.canary.recorded != before.canary.recorded || self.objects.stateful_set != before.objects.stateful_set || self.objects.finalizer != before.objects.finalizer || self.objects.formed != before.objects.formed || self.objects.paused != before.objects.paused || self.objects.adopt_volumes != before.objects.adopt_volumes || self.objects.windows != before.objects.windows || self.objects.min_ready != before.objects.min_ready || self.objects.moves != before.objects.moves || self.operations.stopped != before.operations.stopped || self.operations.resizes != before.operations.resizes || self.operations.rebuild.stage != before.operations.rebuild.stage || self.operations.rebuild.requested != before.operations.rebuild.requested
+            // The periodic write to the canary topic reports its result.
+            || self.process(0).refuses_writes != before.process(0).refuses_writes
     }
 
     fn is_deleted(&self) -> bool {
@@ -434,6 +409,10 @@ impl World for Cluster {
 }
 
 impl Cluster {
+    pub fn correct_version(&mut self) {
+        self.requested().version = format!("0.{}.0", self.spec.template(0).owners.version);
+    }
+
     /// Gives each broker a partition with two replicas.
     fn create_topic(&mut self) {
         let brokers = self

@@ -1,23 +1,22 @@
 //! Derives the input of a decision from the true state, and answers the checks that the choice asks for.
 
 use rivven_fsm::Reason;
-use rivven_fsm::change::{
-    Answers, Ask, Choice, Facts, ImageVersion, JobProgress, Revision, Workload, choose,
-};
+use rivven_fsm::change::image_check::ImageCheck;
+use rivven_fsm::change::optional_containers::Start;
+use rivven_fsm::change::pod_check::DryRun;
+use rivven_fsm::change::{self, Choice, Facts, JobProgress, Revision, Workload, check_and_choose};
 use rivven_fsm::cluster::canary::{Probe, Topic};
-use rivven_fsm::cluster::image_check::ImageCheck;
-use rivven_fsm::cluster::optional_containers::Start;
-use rivven_fsm::cluster::pod_check::DryRun;
 use rivven_fsm::cluster::{
     Answer, Container, Membership, MissingPod, Object, Observation, Partitions, Pod, PodResize,
     Presence, Restore, Restored, admission, storage,
 };
 
 use super::actors::LAUNCHER;
-use super::spec::{BrokerPods, Spec};
+use super::spec::{BrokerPods, Obstacles, Spec};
 use super::state::{BROKERS, Cluster, Fault, Volume};
 use crate::common::pod;
 use crate::common::values::{text, waiting};
+use crate::sequences::at_once;
 use crate::sequences::run::Checks;
 
 impl Cluster {
@@ -106,9 +105,26 @@ impl Cluster {
         facts.lacks_pod = facts.set.is_some() && seen.brokers[0].missing != MissingPod::Expected;
         facts.has_aborted_records = self.findings.has_aborted_records;
         facts.checks_nothing = seen.deletion.is_some();
+        facts.skips_pod_check = self.skips_pod_check;
+        facts.was_refused_before_upgrade = self.refused_before_upgrade.as_ref() == Some(&self.spec);
 
-        let choice = self.answer_checks(&pods, &facts, checks);
-        let halted = choice.halt.as_ref().map(|it| it.message.as_str());
+        let mut answers = Answers {
+            obstacles: self.obstacles,
+            dry_runs: 0,
+            checks,
+        };
+        let choice = at_once(check_and_choose(
+            &pods,
+            &self.history,
+            &self.spec,
+            &facts,
+            &mut answers,
+        ));
+        let halted = choice
+            .halt
+            .as_ref()
+            .filter(|it| it.template == choice.rollout_id)
+            .map(|it| it.message.as_str());
         if !choice.admission.refusals().is_empty() {
             let candidate = pods.candidate(&self.spec, choice.in_force.as_ref(), halted);
             checks.guards("spec", admission::GUARD_TABLE, &candidate);
@@ -123,7 +139,8 @@ impl Cluster {
         }
         self.desired_template = choice.in_force.as_ref().map(|it| pods.template(it));
         self.desired = choice.next_history(&pods, facts.set, facts.brokers);
-        self.rollout_id = choice.rollout_id;
+        self.operations.unproven = choice.unproven;
+        self.operations.spec_notes = choice.notes;
 
         let seen = &mut self.objects;
         let in_force = &choice.in_force.as_ref().unwrap_or(&self.spec).candidate;
@@ -138,58 +155,6 @@ impl Cluster {
         );
         if let Some(set) = &mut seen.stateful_set {
             set.proven = choice.can_roll_back;
-        }
-    }
-
-    fn answer_checks(
-        &self,
-        pods: &BrokerPods<'_>,
-        facts: &Facts<'_>,
-        checks: &mut Checks,
-    ) -> Choice<Spec> {
-        let mut answers = Answers::default();
-        loop {
-            match choose(pods, &self.history, &self.spec, facts, &answers) {
-                Ok(choice) => return choice,
-                Err(Ask::DryRun(spec)) => {
-                    let is_admitted = self.obstacles.admit(&pods.template(&spec));
-                    let answer = if self.obstacles.failing_dry_run == Some(answers.dry_runs.len()) {
-                        DryRun::Failed(text())
-                    } else if is_admitted {
-                        DryRun::Passed
-                    } else {
-                        DryRun::Refused(text())
-                    };
-                    answers.dry_runs.push((spec, answer));
-                }
-                Err(Ask::References(spec)) => {
-                    let lacks = self.obstacles.lack_secret(&pods.template(&spec));
-                    checks.reached("rollback", lacks.then_some(Reason::PrerequisiteMissing));
-                    answers.lacks_reference = Some(lacks);
-                }
-                Err(Ask::Job {
-                    before,
-                    after,
-                    new_image,
-                }) => {
-                    let fails = self.obstacles.fail_job(
-                        &pods.template(&before),
-                        &pods.template(&after),
-                        new_image.is_some(),
-                    );
-                    let failed = Pod {
-                        container: waiting("ImagePullBackOff"),
-                        ..pod(0, "", false)
-                    };
-                    let job = answers.job.insert(JobProgress::default());
-                    job.state = Some(if fails {
-                        ImageCheck::Started(Box::new(failed))
-                    } else {
-                        ImageCheck::Passed
-                    });
-                }
-                Err(_) => answers.version = Some(ImageVersion::Unknown),
-            }
         }
     }
 
@@ -299,5 +264,48 @@ impl Cluster {
             topic,
             refusal: self.process(0).refuses_writes.then(text),
         });
+    }
+}
+
+struct Answers<'a> {
+    obstacles: Obstacles,
+    dry_runs: usize,
+    checks: &'a mut Checks,
+}
+
+impl change::Checks<Spec> for Answers<'_> {
+    async fn dry_run(&mut self, spec: &Spec) -> DryRun {
+        let fails = self.obstacles.failing_dry_run == Some(self.dry_runs);
+        self.dry_runs += 1;
+        if fails {
+            DryRun::Failed(text())
+        } else if self.obstacles.admit(&spec.template(0)) {
+            DryRun::Passed
+        } else {
+            DryRun::Refused(text())
+        }
+    }
+
+    async fn lacks_reference(&mut self, spec: &Spec) -> bool {
+        let lacks = self.obstacles.lack_secret(&spec.template(0));
+        self.checks
+            .reached("rollback", lacks.then_some(Reason::PrerequisiteMissing));
+        lacks
+    }
+
+    async fn job(&mut self, before: &Spec, after: &Spec, has_new_image: bool) -> JobProgress {
+        let mut progress = JobProgress::default();
+        progress.state = Some(ImageCheck::Passed);
+        if self
+            .obstacles
+            .fail_job(&before.template(0), &after.template(0), has_new_image)
+        {
+            let failed = Pod {
+                container: waiting("ImagePullBackOff"),
+                ..pod(0, "", false)
+            };
+            progress.state = Some(ImageCheck::Started(Box::new(failed)));
+        }
+        progress
     }
 }

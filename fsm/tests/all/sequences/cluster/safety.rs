@@ -10,18 +10,19 @@ use super::state::{BROKERS, Cluster, Volume};
 use crate::common::values::{foreign, unreadable};
 use crate::sequences::catalog::Property::{
     AgreedTimes, BrokersStayConnected, EnoughReplicas, FormsOnce, HaltContainsDamage,
-    HandoverFirst, HonestStatus, MajorityStays, OneBrokerAtATime, OneMembershipChange, OneStore,
-    OnlyOwnObjects, PauseStopsWrites, PodsCanStart, ReadableFormat, RecordsStay, SecureAsRequested,
-    ValidSpec, VolumesFitSpec, WithinPolicy,
+    HandoverFirst, HonestStatus, MajorityStays, NoSurplusBroker, OneBrokerAtATime,
+    OneMembershipChange, OneStore, OnlyOwnObjects, PauseStopsWrites, PodsCanStart, ReadableFormat,
+    RecordsStay, SecureAsRequested, ValidSpec, VolumesFitSpec, WithinPolicy,
 };
 use crate::sequences::run::Checks;
 
 impl Cluster {
     pub fn check_status(&self, decision: &Decision<Step>, checks: &mut Checks) {
         let seen = &self.objects;
-        checks.require(
+        checks.require_if(
             PauseStopsWrites,
-            !seen.paused || seen.deletion.is_some() || decision.steps().is_empty(),
+            seen.paused && seen.deletion.is_none(),
+            decision.steps().is_empty(),
         );
         let is_restored = |n| {
             matches!(
@@ -29,7 +30,7 @@ impl Cluster {
                 Volume::BeingRestored | Volume::Restored
             )
         };
-        checks.require(RecordsStay, !(self.runs(0) && is_restored(0)));
+        checks.require_if(RecordsStay, is_restored(0), !self.runs(0));
         if decision.status().phase() != Phase::Ready {
             return;
         }
@@ -75,11 +76,24 @@ impl Cluster {
                 );
                 let lacks_volume =
                     |n| self.pod(n).is_none() && seen.claim(n).is_some_and(|it| it.deleting);
-                checks.require(
+                checks.require_if(
                     PodsCanStart,
-                    seen.stateful_set.is_some() || !(0..seen.replicas).any(lacks_volume),
+                    seen.stateful_set.is_none(),
+                    !(0..seen.replicas).any(lacks_volume),
                 );
                 self.check_spec(checks);
+            }
+            Step::Scale { replicas, .. } => {
+                let grows = seen
+                    .stateful_set
+                    .as_ref()
+                    .is_some_and(|it| it.replicas < *replicas);
+                let last = replicas.saturating_sub(1);
+                checks.require_if(
+                    NoSurplusBroker,
+                    grows,
+                    last < seen.replicas || seen.claim(last).is_some() || self.is_member(last),
+                );
             }
             Step::AdoptVolume { .. } => checks.require(OnlyOwnObjects, seen.adopt_volumes),
             Step::Bootstrap { .. } => {
@@ -146,12 +160,10 @@ impl Cluster {
             new.problems.is_empty() && new.unsupported.is_empty(),
         );
         checks.require(WithinPolicy, it.not_allowed.is_empty());
-        checks.require(OneStore, can.clustering || new.replicas == 1);
-        checks.require(OneStore, self.partitions.is_empty() || new.replicas >= 2);
-        checks.require(
-            SecureAsRequested,
-            (!new.tls || can.tls || !can.clustering) && (!new.auth || can.auth),
-        );
+        checks.require_if(OneStore, !can.clustering, new.replicas == 1);
+        checks.require_if(OneStore, !self.partitions.is_empty(), new.replicas >= 2);
+        checks.require_if(SecureAsRequested, new.tls && can.clustering, can.tls);
+        checks.require_if(SecureAsRequested, !can.auth, !new.auth);
         checks.require(
             PodsCanStart,
             it.prerequisites.is_empty() && it.certificate_problem.is_none(),
@@ -164,9 +176,10 @@ impl Cluster {
             OneStore,
             can.clustering == before.candidate.capabilities.clustering,
         );
-        checks.require(
+        checks.require_if(
             BrokersStayConnected,
-            !can.clustering || (new.tls == old.tls && it.certificate_divides.is_none()),
+            can.clustering,
+            new.tls == old.tls && it.certificate_divides.is_none(),
         );
         let fits = self
             .objects
@@ -178,19 +191,38 @@ impl Cluster {
             fits && (new.storage_class == old.storage_class
                 || self.objects.claims().all(|it| !it.bound)),
         );
-        if let Some(halt) = &self.desired.halt {
-            let has_failed = self
-                .desired_template
-                .is_some_and(|it| it.revision() == halt.revision);
-            let is_resize = self
+        if self.desired.halt.is_some()
+            || (self.history.halt.is_some()
+                && self.is_clustered()
+                && spec.pod.crashes
+                && self.objects.replicas > 1)
+        {
+            // A resize keeps the revision, so the templates are compared.
+            checks.require(
+                HaltContainsDamage,
+                self.desired_template != self.failed_template,
+            );
+        }
+        if self.history.halt.is_none() && it.forced_version.as_ref() != Some(&new.version) {
+            let [from, to] = [old, new].map(|it| version_key(&it.version).unwrap_or_default()[1]);
+            let has_newer = |n| {
+                self.pod(n).and_then(Pod::has_started) == Some(true)
+                    && self
+                        .process(n)
+                        .template
+                        .is_some_and(|it| it.owners.version > to)
+            };
+            let proven = self
                 .history
                 .proven
                 .as_ref()
-                .is_some_and(|it| it.pod.memory != self.spec.pod.memory);
-            checks.require(HaltContainsDamage, !has_failed || is_resize);
-        } else {
-            let [from, to] = [old, new].map(|it| version_key(&it.version).unwrap_or_default()[1]);
-            checks.require(ReadableFormat, to == from || to == from + 1);
+                .map(|it| it.template(0).owners.version);
+            checks.require_if(ReadableFormat, to > from, to == from + 1);
+            checks.require_if(
+                ReadableFormat,
+                to < from,
+                proven <= Some(to) && !(0..BROKERS).any(has_newer),
+            );
         }
     }
 
@@ -198,31 +230,38 @@ impl Cluster {
         let seen = &self.objects;
         let others = || (0..seen.replicas).filter(|other| *other != n);
         let is_requested = self.pod(n).is_some_and(|pod| pod.restart_asked);
-        checks.require(
+        checks.require_if(
             HaltContainsDamage,
-            self.desired.halt.is_none() || seen.replicas == 1 || is_requested,
+            seen.halt().is_some() && seen.replicas > 1,
+            is_requested,
         );
+        let created = seen.stateful_set.as_ref().map_or(0, |it| it.replicas);
         checks.require(
             OneBrokerAtATime,
-            others().all(|n| self.pod(n).is_some_and(|pod| !pod.terminating)),
+            others()
+                .filter(|n| *n < created)
+                .all(|n| self.pod(n).is_some_and(|pod| !pod.terminating)),
         );
         if !self.serves(n) {
             return;
         }
         checks.require(OneBrokerAtATime, others().all(|n| self.serves(n)));
-        checks.require(
+        checks.require_if(
             HandoverFirst,
-            self.working_leader() != Some(n) || seen.replicas == 1,
+            seen.replicas > 1,
+            self.working_leader() != Some(n),
         );
         checks.require(EnoughReplicas, self.are_in_sync(|other| other != n));
         let has_settled = |pod: &Pod| pod.ready_changed <= Some(seen.seen_at - seen.min_ready);
-        checks.require(
+        checks.require_if(
             AgreedTimes,
+            !seen.min_ready.is_zero(),
             others().filter_map(|n| self.pod(n)).all(has_settled),
         );
-        checks.require(
+        checks.require_if(
             AgreedTimes,
-            seen.windows.is_empty() || (!self.is_clustered() && self.process(n).refuses_writes),
+            !seen.windows.is_empty(),
+            !self.is_clustered() && self.process(n).refuses_writes,
         );
     }
 

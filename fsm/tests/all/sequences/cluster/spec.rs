@@ -3,13 +3,14 @@
 
 use std::fmt::Write;
 
+use rivven_fsm::change::release::{Release, is_safe_downgrade};
 use rivven_fsm::change::{
-    self, Feature, Generation, Logins, Need, Needs, Network, Optional, Proposal, Revision, Variant,
-    Workload,
+    self, Feature, Generation, Logins, Need, Needs, Network, Optional, Part, Proposal, Revision,
+    Variant, Workload,
 };
 use rivven_fsm::cluster::admission::version_key;
-use rivven_fsm::cluster::rollback::Release;
-use rivven_fsm::cluster::{Admission, Candidate, Observation, admit};
+use rivven_fsm::cluster::{Admission, Candidate, Observation, admission, admit};
+use rivven_fsm::status::Finding;
 
 pub type History = change::History<Spec>;
 
@@ -19,6 +20,7 @@ pub struct Spec {
     pub pod: PodSpec,
     pub network: Network,
     pub logins: Option<Logins>,
+    pub retention: u32,
     pub asks_for_trimmer: bool,
     pub variant: Variant,
 }
@@ -50,6 +52,8 @@ pub struct Template {
 #[derive(Clone, Copy, PartialEq)]
 pub struct OwnersPart {
     pub version: u64,
+    /// No image has a version that ends with 10.
+    pub is_mistyped: bool,
     pub pod: PodSpec,
     pub has_logins: bool,
     pub restarts: u32,
@@ -61,6 +65,7 @@ pub struct Obstacles {
     pub missing_version: Option<u64>,
     pub deleted_secret: Option<u32>,
     pub has_no_quota_for_proxy: bool,
+    pub has_no_node_for_proxy: bool,
     pub is_launcher_broken: bool,
     /// The dry run of each reconcile that gets no answer, counted from 0.
     pub failing_dry_run: Option<usize>,
@@ -75,13 +80,17 @@ impl Obstacles {
         self.deleted_secret == Some(it.owners.pod.secret)
     }
 
+    pub fn lack_version(&self, it: &Template) -> bool {
+        it.owners.is_mistyped || self.missing_version == Some(it.owners.version)
+    }
+
     pub fn lack_image(&self, image: Option<u8>) -> bool {
         image.is_some() && image == self.missing_image
     }
 
     /// Whether a Job with what has changed would fail.
     pub fn fail_job(&self, before: &Template, after: &Template, is_new_image: bool) -> bool {
-        is_new_image && self.missing_version == Some(after.owners.version)
+        is_new_image && self.lack_version(after)
             || self.lack_secret(after) && !self.lack_secret(before)
             || self.lack_image(after.proxy) && after.proxy != before.proxy
     }
@@ -100,6 +109,7 @@ impl Spec {
         Template {
             owners: OwnersPart {
                 version: version_key(&self.candidate.requested.version).unwrap_or_default()[1],
+                is_mistyped: self.candidate.requested.version.ends_with(".10"),
                 pod: self.pod,
                 has_logins: self.logins.is_some(),
                 restarts,
@@ -126,6 +136,7 @@ impl Template {
     pub fn revision(&self) -> String {
         let OwnersPart {
             version,
+            is_mistyped,
             pod,
             has_logins,
             restarts,
@@ -136,6 +147,8 @@ impl Template {
             ("restart", restarts as usize),
             ("secret", pod.secret as usize),
             ("older", newer),
+            ("newer", (self.generation > Generation::NEWEST).into()),
+            ("typo", is_mistyped.into()),
             ("proxy", self.proxy.map_or(0, |it| usize::from(it) + 1)),
             ("trimmer", self.trimmer.map_or(0, |it| usize::from(it) + 1)),
             ("check", self.check.map_or(0, |it| usize::from(it) + 1)),
@@ -165,6 +178,7 @@ impl Revision for Spec {
         self.pod == other.pod
             && self.logins == other.logins
             && self.asks_for_trimmer == other.asks_for_trimmer
+            && self.retention == other.retention
             && self.network == other.network
             && self.candidate == other.candidate
     }
@@ -217,7 +231,24 @@ impl BrokerPods<'_> {
         running: Option<&Spec>,
         halted: Option<&str>,
     ) -> Candidate {
+        let version = requested.release().version;
+        let accepted = self
+            .history
+            .accepted
+            .as_ref()
+            .unwrap_or(requested)
+            .release();
+        let upgrade_from = self.history.upgrade_from.as_ref();
+        let is_safe = is_safe_downgrade(
+            (accepted.version, version),
+            upgrade_from,
+            false,
+            &self.seen.brokers,
+        );
         Candidate {
+            forced_version: is_safe
+                .then(|| version.to_owned())
+                .or(requested.candidate.forced_version.clone()),
             accepted: running.map(|it| it.candidate.requested.clone()),
             clusters: self
                 .history
@@ -262,6 +293,30 @@ impl Workload for BrokerPods<'_> {
         admit(&self.candidate(it.requested, it.running, it.halted))
     }
 
+    fn refusals(&self, it: &Proposal<'_, Spec>) -> Vec<Finding> {
+        admission::refusals(&self.candidate(it.requested, it.running, it.halted))
+    }
+
+    fn checks_clients_alike(&self, one: &Spec, other: &Spec) -> bool {
+        one.logins == other.logins
+    }
+
+    fn set_part(&self, target: &mut Spec, newer: &Spec, part: Part) {
+        let requested = &mut target.candidate.requested;
+        match part {
+            Part::Volumes => {
+                requested
+                    .storage_class
+                    .clone_from(&newer.candidate.requested.storage_class);
+                requested.storage_bytes = newer.candidate.requested.storage_bytes;
+            }
+            Part::LongerRetention => target.retention = target.retention.max(newer.retention),
+            Part::Network => target.network = newer.network.clone(),
+            Part::Replicas => requested.replicas = newer.candidate.requested.replicas,
+            _ => {}
+        }
+    }
+
     fn network(&self, spec: &Spec) -> Network {
         spec.network.clone()
     }
@@ -279,11 +334,7 @@ impl Workload for BrokerPods<'_> {
     }
 
     fn set_retention(&self, target: &mut Spec, newer: &Spec) {
-        target
-            .candidate
-            .requested
-            .storage_class
-            .clone_from(&newer.candidate.requested.storage_class);
-        target.candidate.requested.storage_bytes = newer.candidate.requested.storage_bytes;
+        self.set_part(target, newer, Part::Volumes);
+        target.retention = newer.retention;
     }
 }

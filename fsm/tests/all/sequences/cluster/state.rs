@@ -80,7 +80,11 @@ pub struct Cluster {
     /// What applying the StatefulSet would write, as of the last observation.
     pub desired: History,
     pub desired_template: Option<Template>,
-    pub rollout_id: String,
+    /// The template that was live at the last halt.
+    pub failed_template: Option<Template>,
+    /// The spec that an earlier operator has refused.
+    pub refused_before_upgrade: Option<Spec>,
+    pub skips_pod_check: bool,
     /// The Kubernetes objects, with a place for every broker.
     pub objects: Observation,
     /// One object stands for all besides the StatefulSet.
@@ -99,7 +103,6 @@ pub struct Cluster {
     pub disk: Disk,
     /// A fault has destroyed a volume.
     pub is_damaged: bool,
-    pub retries_next_halt: bool,
     pub pods_created: u32,
     /// The bytes that each broker has written.
     pub written: u64,

@@ -5,8 +5,8 @@
 
 use chrono::{DateTime, Utc};
 
-use super::facts::diagnosis::pod_fault;
 use super::image_check::ImageCheck;
+use crate::facts::pod_fault;
 use crate::reason::{Cause, Reason};
 
 /// The fields of a spec that decide which nodes fit.

@@ -3,8 +3,8 @@
 
 use chrono::{DateTime, TimeDelta, Utc};
 
-use super::facts::diagnosis::pod_fault;
-use super::facts::{Container, Pod};
+use crate::facts::pod::{Container, Pod};
+use crate::facts::pod_fault;
 use crate::reason::{Cause, Reason};
 
 /// A container passes the check after running this long: an entrypoint that ignores arguments never exits.

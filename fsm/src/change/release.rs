@@ -1,12 +1,11 @@
 //! Decides whether brokers may roll back to an earlier spec. A single broker cannot roll back from a
 //! version that has started on its volume, because that version may have written a newer format.
 
-use chrono::{DateTime, TimeDelta, Utc};
+use chrono::TimeDelta;
 use serde::{Deserialize, Serialize};
 
-use super::admission::version_key;
-use super::facts::pod::START_DEADLINE;
-use super::facts::{Broker, Pod, StatefulSet};
+use crate::facts::version::version_key;
+use crate::facts::{Broker, Pod};
 
 /// The part of a spec that a rollback depends on.
 #[derive(Clone, Copy, Debug)]
@@ -18,6 +17,9 @@ pub struct Release<'a> {
 }
 
 impl<'a> Release<'a> {
+    /// For pods that write no files whose format depends on their version.
+    pub(super) const WITHOUT_VOLUMES: Self = Self::new("", "", 0);
+
     pub const fn new(image: &'a str, version: &'a str, replicas: u32) -> Self {
         Self {
             image,
@@ -33,28 +35,8 @@ impl<'a> Release<'a> {
     }
 }
 
-/// Whether every broker is available on the current template, which makes its spec a rollback target.
-pub fn is_proven(replicas: u32, set: Option<&StatefulSet>, brokers: &[Broker]) -> bool {
-    set.and_then(|set| set.update_revision.as_ref())
-        .is_some_and(|revision| {
-            let runs = |ordinal| {
-                brokers
-                    .iter()
-                    .any(|broker| broker.ordinal == ordinal && broker.is_available_on(revision))
-            };
-            (0..replicas).all(runs)
-        })
-}
-
-pub(crate) fn has_failed(pod: &Pod, now: DateTime<Utc>) -> bool {
-    !pod.ready && !pod.terminating && (pod.is_backing_off() || pod.is_overdue(now))
-}
-
-/// Whether a single broker has missed the deadline for its start. One that runs but is not ready yet may
-/// be recovering its partitions, so it gets more time.
-pub fn has_missed_start(pod: &Pod, now: DateTime<Utc>) -> bool {
-    let is_stuck = pod.has_started() != Some(true) || has_failed(pod, now);
-    !pod.ready && !pod.terminating && is_stuck && now - pod.created >= START_DEADLINE
+fn pods(brokers: &[Broker]) -> impl Iterator<Item = &Pod> {
+    brokers.iter().filter_map(|broker| broker.pod.as_ref())
 }
 
 /// Whether a failed rollout may roll back to `proven`, the last spec that ran successfully. A single
@@ -66,8 +48,7 @@ pub fn may_return(
     brokers: &[Broker],
 ) -> bool {
     let never_started = |from: &UpgradeFrom| {
-        let mut pods = brokers.iter().filter_map(|broker| broker.pod.as_ref());
-        from.is_at_most(proven.version) && pods.all(|pod| pod.has_started() == Some(false))
+        from.is_at_most(proven.version) && pods(brokers).all(|pod| pod.has_started() == Some(false))
     };
     accepted.replicas > 1
         || proven.is_same_version(accepted)
@@ -100,14 +81,14 @@ pub fn is_safe_downgrade(
     is_first_pod: bool,
     brokers: &[Broker],
 ) -> bool {
-    let [Broker { pod: Some(pod), .. }] = brokers else {
-        return false;
-    };
-    let never_started = match upgrade_from {
+    let never_started = |pod: &Pod| match upgrade_from {
         Some(from) => from.allows(requested, pod),
         None => is_first_pod && pod.has_started() == Some(false),
     };
-    never_started && version_key(requested) < version_key(running)
+    // Without a pod, nothing shows what has run.
+    pods(brokers).next().is_some()
+        && pods(brokers).all(never_started)
+        && version_key(requested) < version_key(running)
 }
 
 /// Whether this pod is the first to use its volume, judged by the StatefulSet controller creating both
@@ -121,7 +102,7 @@ pub const fn is_first_pod(created_after_claim: TimeDelta, has_run: bool) -> bool
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UpgradeFrom {
     version: String,
-    /// The revision of the pod that ran before the upgrade.
+    /// The revision of the pods that ran before the upgrade.
     revision: Option<String>,
 }
 
@@ -132,16 +113,13 @@ impl UpgradeFrom {
         (from, to): (&str, &str),
         brokers: &[Broker],
     ) -> Option<Self> {
-        let [Broker { pod, .. }] = brokers else {
-            return None;
-        };
+        brokers.first()?;
         let holds = |recorded: &&Self| {
-            pod.as_ref()
-                .is_none_or(|pod| recorded.is_of(pod) || pod.has_started() != Some(true))
+            pods(brokers).all(|pod| recorded.is_of(pod) || pod.has_started() != Some(true))
         };
         let next = recorded.filter(holds).cloned().unwrap_or_else(|| Self {
             version: from.to_owned(),
-            revision: pod.as_ref().map(|pod| pod.revision.clone()),
+            revision: pods(brokers).next().map(|pod| pod.revision.clone()),
         });
         (version_key(&next.version)? < version_key(to)?).then_some(next)
     }

@@ -3,11 +3,9 @@
 
 use chrono::{DateTime, TimeDelta, Utc};
 
-use super::facts::diagnosis::pod_fault;
-use super::facts::{Admission, Object, Observation};
 use super::image_check::ImageCheck;
-use super::plan::objects;
-use super::step::Step;
+use crate::facts::Admission;
+use crate::facts::pod_fault;
 use crate::reason::{Cause, Reason};
 
 /// How long the Job may take with the pull of its image, and how long its running broker may be silent.
@@ -42,11 +40,4 @@ pub fn awaiting(admission: &Admission, image: &str) -> Admission {
     );
     let waiting = Cause::new(Reason::CheckingImage, message);
     Admission::Refused([admission.refusals(), &[waiting]].concat())
-}
-
-/// Creates or deletes the Job. It needs no finalizer, because it holds no data.
-pub(super) fn step(observed: &Observation) -> Option<Step> {
-    let mut all = observed.objects.iter();
-    let (job, presence) = all.find(|(it, _)| *it == Object::ImageCheckJob && !observed.paused)?;
-    objects::write(*job, presence)
 }

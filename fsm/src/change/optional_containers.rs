@@ -3,8 +3,8 @@
 
 use chrono::{DateTime, TimeDelta, Utc};
 
-use super::facts::Pod;
-use super::facts::diagnosis::pod_fault;
+use crate::facts::Pod;
+use crate::facts::pod_fault;
 use crate::reason::Reason;
 
 /// Longer than the deadline of a rollback, which each new pod begins again.

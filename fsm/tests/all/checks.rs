@@ -1,0 +1,185 @@
+//! Enumerates the answers of the checks that precede a new pod.
+
+use chrono::TimeDelta;
+use rivven_fsm::change::image_check::ImageCheck;
+use rivven_fsm::change::optional_containers::{Change, Start};
+use rivven_fsm::change::pod_check::{DryRun, PodCheck};
+use rivven_fsm::change::{Feature, Generation, Room, Trial, Variant, version_check};
+use rivven_fsm::cluster::{Admission, Pod, Unschedulable};
+use rivven_fsm::{Cause, Reason};
+
+use crate::common::values::{text, waiting};
+use crate::common::{now, pod};
+
+fn waiting_pod(reason: &str) -> Pod {
+    Pod {
+        container: waiting(reason),
+        ..pod(0, "", false)
+    }
+}
+
+fn unschedulable(minutes: i64) -> Pod {
+    let unschedulable = Unschedulable {
+        message: "Insufficient memory".to_owned(),
+        since: now() - TimeDelta::minutes(minutes),
+    };
+    Pod {
+        unschedulable: Some(unschedulable),
+        ..pod(0, "", false)
+    }
+}
+
+fn job(pod: Pod) -> ImageCheck {
+    ImageCheck::Started(Box::new(pod))
+}
+
+#[test]
+fn a_pod_passes_only_if_it_is_admitted_and_its_job_shows_no_fault() {
+    use Reason::{CheckingPod, NoNodeFits, PodCheckFailed};
+    for (state, field, of_job) in [
+        (ImageCheck::Passed, "env", None),
+        (ImageCheck::Blocked { why: text() }, "env", None),
+        (job(pod(0, "", true)), "env", None),
+        (ImageCheck::Pending, "env", Some(CheckingPod)),
+        (
+            job(waiting_pod("CreateContainerConfigError")),
+            "env",
+            Some(PodCheckFailed),
+        ),
+        (job(pod(0, "", false)), "env", Some(CheckingPod)),
+        (job(unschedulable(1)), "env", Some(CheckingPod)),
+        (job(unschedulable(0)), "resources", Some(CheckingPod)),
+        (job(unschedulable(1)), "resources", Some(NoNodeFits)),
+    ] {
+        for (dry_run, expected) in [
+            (DryRun::Passed, of_job),
+            (DryRun::Failed(text()), Some(CheckingPod)),
+            (DryRun::Refused(text()), Some(PodCheckFailed)),
+        ] {
+            let mut check = PodCheck::default();
+            check.fields = vec![field.to_owned()];
+            check.dry_run = dry_run;
+            check.job = Some(state.clone());
+            let refusal = check.refusal(now());
+            assert_eq!(refusal.as_ref().map(|it| it.reason), expected, "{check:?}");
+            assert!(refusal.is_none_or(|it| it.message.starts_with(field)));
+        }
+    }
+}
+
+#[test]
+fn the_version_of_an_allowed_image_is_awaited_while_its_job_may_answer() {
+    let just_ready = Pod {
+        ready_changed: Some(now()),
+        ..pod(0, "", true)
+    };
+    for (state, may_answer) in [
+        (ImageCheck::Pending, true),
+        (job(pod(0, "", false)), true),
+        (job(just_ready), true),
+        (job(pod(0, "", true)), false),
+        (job(waiting_pod("ImagePullBackOff")), false),
+        (ImageCheck::Passed, false),
+    ] {
+        for minutes in 0..7 {
+            let is_awaited =
+                version_check::is_awaited(&state, now() - TimeDelta::minutes(minutes), now());
+            assert_eq!(
+                is_awaited,
+                may_answer && minutes < 5,
+                "{state:?} after {minutes} minutes"
+            );
+        }
+    }
+    let may_ask =
+        |reason| version_check::may_ask(&Admission::Refused(vec![Cause::new(reason, text())]));
+    assert!(may_ask(Reason::PrerequisiteMissing) && !may_ask(Reason::NotAllowedByInstallation));
+}
+
+#[test]
+fn a_job_without_room_tries_the_node_of_the_broker_again_every_five_minutes() {
+    let mut trial = Trial::default();
+    for minute in 0..20 {
+        let at = now() + TimeDelta::minutes(minute);
+        trial.is_unschedulable = true;
+        let room = trial.next(at);
+        assert_eq!(room == Room::OwnNode, minute % 6 == 0, "{minute}");
+        trial.live = Some(room);
+        trial.is_unschedulable = false;
+        assert_eq!(
+            trial.next(at + TimeDelta::hours(1)),
+            room,
+            "a scheduled Job stays"
+        );
+    }
+}
+
+#[test]
+fn a_pod_without_room_is_tried_without_its_proxy_at_once_and_then_after_six_minutes() {
+    for minutes in 1..9 {
+        for has_tried in [false, true] {
+            let mut start = Start::default();
+            start.broker = Some(unschedulable(minutes));
+            start.has_tried_smaller_pod = has_tried;
+            assert_eq!(
+                start.change(now()),
+                has_tried.then_some(Change::RestoreProxy)
+            );
+            start.proxy = Some(unschedulable(minutes));
+            let tries = matches!(start.change(now()), Some(Change::TrySmallerPod(_)));
+            assert_eq!(tries, !has_tried || minutes > 6, "{start:?}");
+        }
+    }
+}
+
+#[test]
+fn a_proxy_that_has_served_is_left_out_only_if_its_image_is_missing() {
+    for reason in ["ErrImagePull", "ImagePullBackOff", "CrashLoopBackOff"] {
+        for has_served in [false, true] {
+            let mut start = Start::default();
+            start.broker = Some(pod(0, "", false));
+            start.proxy = Some(waiting_pod(reason));
+            start.has_served = has_served;
+            let is_left_out =
+                reason == "ImagePullBackOff" || (reason == "CrashLoopBackOff" && !has_served);
+            assert_eq!(start.change(now()).is_some(), is_left_out, "{start:?}");
+        }
+    }
+}
+
+#[test]
+fn a_generation_has_the_features_of_its_release_and_no_later_ones() {
+    use Feature::{
+        DiskGuard, KeepsApart, Launcher, ProducerIds, SkipsReplay, Trimmer, VolumeCheck,
+        Workarounds,
+    };
+    let released = [
+        SkipsReplay,
+        KeepsApart,
+        Trimmer,
+        ProducerIds,
+        VolumeCheck,
+        Workarounds,
+        Launcher,
+        DiskGuard,
+    ];
+    for (index, generation) in Generation::all().enumerate() {
+        for (position, feature) in released.into_iter().enumerate() {
+            assert_eq!(
+                generation.has(feature),
+                position < index,
+                "{generation:?} {feature:?}"
+            );
+        }
+        assert!(
+            generation
+                .later()
+                .map(|it| it.0)
+                .eq(Generation::all().skip(index + 1))
+        );
+        assert_eq!(generation.is_first(), index == 0);
+        let mut variant = Variant::default();
+        variant.generation = generation;
+        assert!(!variant.is_of_a_newer_operator());
+    }
+}

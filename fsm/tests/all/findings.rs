@@ -1,0 +1,156 @@
+//! Each fact is reported with its own reason, from its threshold on, and is polled if no watch reports its end.
+
+use std::time::Duration;
+
+use chrono::{DateTime, TimeDelta, Utc};
+use rivven_fsm::certificate::Validity;
+use rivven_fsm::cluster::{MissingPod, Trimmer};
+use rivven_fsm::reconcile::Decision;
+use rivven_fsm::status::Reason;
+use rivven_fsm::{Subject, backup};
+
+use crate::common::backups::a_backup;
+use crate::common::values::text;
+use crate::common::{now, pod};
+use crate::sequences::cluster::{Cluster, RELEASED};
+use crate::sequences::run::Run;
+use crate::sequences::world::SETTLE;
+
+/// A reason, the least number at which it is reported, and the fact with that number.
+type Threshold<T> = (Reason, u32, fn(&mut T, u32));
+
+fn some(n: u32) -> Option<String> {
+    (n > 0).then(text)
+}
+
+fn list(n: u32) -> Vec<String> {
+    Vec::from_iter(some(n))
+}
+
+/// The end of a certificate that was issued for 90 days so many days ago.
+fn expiry(age: u32) -> DateTime<Utc> {
+    now() + TimeDelta::days(90 - i64::from(age))
+}
+
+fn certificate(w: &mut Cluster) -> &mut Validity {
+    w.operations.certificate.get_or_insert_default()
+}
+
+fn starting_trimmer(w: &mut Cluster, minutes: u32) {
+    let mut pod = pod(0, "", false);
+    pod.created = now() - TimeDelta::minutes(minutes.into());
+    w.operations.trimmer = Some(Trimmer::Container(Box::new(pod)));
+}
+
+#[rustfmt::skip]
+const OF_CLUSTER: &[Threshold<Cluster>] = &[
+    (Reason::RestoreIncomplete, 1, |w, n| w.findings.incomplete_restore = some(n)),
+    (Reason::NothingRestored, 1, |w, n| w.findings.empty_restore = some(n)),
+    (Reason::AuditMode, 1, |w, n| w.findings.is_audited = n > 0),
+    (Reason::AccessNotApplied, 1, |w, n| w.findings.access_problems = list(n)),
+    (Reason::SizeWithoutUnit, 1, |w, n| w.findings.size_without_unit = some(n)),
+    (Reason::ConnectionLimitReached, 1, |w, n| w.findings.connection_limit = some(n)),
+    (Reason::NotAllowedByInstallation, 1, |w, n| w.findings.not_allowed = list(n)),
+    (Reason::VolumeRepaired, 1, |w, n| w.findings.volume_repaired = some(n)),
+    (Reason::VolumeUnchecked, 1, |w, n| w.findings.volume_unchecked = some(n)),
+    (Reason::ClientsUnprotected, 1, |w, n| w.findings.clients_unprotected = some(n)),
+    (Reason::TransactionsInUse, 1, |w, n| w.findings.has_transactions = n > 0),
+    (Reason::TransactionsInUse, 1, |w, n| w.findings.has_aborted_records = n > 0),
+    (Reason::TransactionsInUse, 1, |w, n| w.findings.waits_for_proxy = n > 0),
+    (Reason::BudgetRefused, 1, |w, n| w.findings.refused_budget = some(n)),
+    (Reason::RebuildDelayShort, 46, |w, n| w.findings.node_loss_delay = Some(Duration::from_mins((60 - n).into()))),
+    (Reason::TopicsNotOpened, 1, |w, n| w.findings.open_files.get_or_insert_default().closed = some(n)),
+    (Reason::FileLimitLow, 257, |w, n| w.findings.open_files.get_or_insert_default().segments = n.into()),
+    (Reason::FileLimitLow, 513, |w, n| w.findings.open_files.get_or_insert_default().connections = n.into()),
+    (Reason::ManyAbortedRecords, 50, |w, n| {
+        let ranges = w.findings.proxy.get_or_insert_default().aborted.get_or_insert_default();
+        ranges.limit = 100;
+        ranges.count = n.into();
+    }),
+    (Reason::DiskFull, 1, |w, n| w.findings.proxy.get_or_insert_default().disk.get_or_insert_default().is_full = n > 0),
+    (Reason::WriteFailed, 1, |w, n| w.findings.proxy.get_or_insert_default().disk.get_or_insert_default().io_error = some(n)),
+    (Reason::StorageShrinkRefused, 1, |w, n| w.operations.kept_size = some(n)),
+    (Reason::LoginsEnded, 1, |w, n| w.operations.logins_ended = some(n)),
+    (Reason::RebuildImpossible, 1, |w, n| w.operations.rebuild.backup_problem = some(n)),
+    (Reason::RebuildIncomplete, 1, |w, n| w.operations.rebuild.shortfalls = list(n)),
+    (Reason::Unreadable, 1, |w, n| w.operations.rebuild.unreadable_node = some(n)),
+    (Reason::PodRefused, 1, |w, n| w.operations.missing_restore_pod = some(n).map(|why| MissingPod::Refused { why })),
+    (Reason::WalNotTrimmed, 1, |w, n| w.operations.trimmer = some(n).map(Trimmer::Omitted)),
+    (Reason::WalNotTrimmed, 2, starting_trimmer),
+    (Reason::CertificateEnding, 76, |w, n| certificate(w).expires = Some(expiry(n))),
+    (Reason::CertificateEnding, 76, |w, n| certificate(w).ca_expires = Some(expiry(n))),
+    (Reason::CertificateInvalid, 90, |w, n| certificate(w).expires = Some(expiry(n))),
+    (Reason::CertificateInvalid, 90, |w, n| certificate(w).client_ca_expires = Some(expiry(n))),
+    (Reason::PrerequisiteMissing, 1, |w, n| certificate(w).deleted = n > 0),
+];
+
+#[rustfmt::skip]
+const OF_BACKUP: &[Threshold<backup::Findings>] = &[
+    (Reason::BackupIncomplete, 1, |it, n| it.incomplete = some(n)),
+    (Reason::PruningFailed, 1, |it, n| it.not_pruned = some(n)),
+    (Reason::UploadsSuperseded, 1, |it, n| it.superseded = some(n)),
+    (Reason::BackupBehind, 121, |it, n| it.follower.get_or_insert_default().behind = Duration::from_secs(n.into())),
+    (Reason::RecordsGone, 1, |it, n| it.follower.get_or_insert_default().diverged = some(n)),
+    (Reason::PodRefused, 1, |it, n| it.job.missing_pod = some(n).map(|why| MissingPod::Refused { why })),
+    (Reason::NotAllowedByInstallation, 1, |it, n| it.job.not_allowed = list(n)),
+    (Reason::ArchiveOnBrokerVolume, 1, |it, n| it.job.on_broker_volume = some(n)),
+];
+
+fn assert_thresholds<T, S>(
+    table: &[Threshold<T>],
+    decide: impl Fn(&dyn Fn(&mut T)) -> Decision<S>,
+) {
+    for (reason, least, fact) in table {
+        for n in least - 1..=least + 1 {
+            let decision = decide(&|it| fact(it, n));
+            let is_reported = decision.findings().iter().any(|it| it.reason() == *reason);
+            assert_eq!(is_reported, n >= *least, "{reason} at {n}");
+        }
+    }
+}
+
+fn of_cluster(fact: &dyn Fn(&mut Cluster)) -> Decision<rivven_fsm::cluster::Step> {
+    let mut run = Run::<Cluster>::after(&[RELEASED, SETTLE]);
+    fact(&mut run.world);
+    run.reconcile(None)
+}
+
+#[test]
+fn a_cluster_reports_each_fact_from_its_threshold_on() {
+    assert_thresholds(OF_CLUSTER, of_cluster);
+}
+
+#[test]
+fn a_backup_reports_each_fact_from_its_threshold_on() {
+    let mut subject = Subject::default();
+    subject.now = now();
+    assert_thresholds(OF_BACKUP, |fact| {
+        let mut findings = backup::Findings::default();
+        fact(&mut findings);
+        backup::Input::new(&subject, &a_backup(|_| {}), &findings).decision()
+    });
+}
+
+#[test]
+fn a_cluster_polls_only_for_what_no_watch_reports() {
+    let seconds = |fact: fn(&mut Cluster)| of_cluster(&fact).requeue().map(|it| it.as_secs());
+    assert_eq!(seconds(|_| {}), Some(60), "only the proxy is asked");
+    assert_eq!(seconds(|w| starting_trimmer(w, 2)), Some(60));
+    assert_eq!(seconds(|w| starting_trimmer(w, 0)), Some(10));
+    assert_eq!(
+        seconds(|w| w.operations.rebuild.backup_problem = some(1)),
+        Some(10)
+    );
+    assert_eq!(
+        seconds(|w| w.operations.rebuild.unreadable_node = some(1)),
+        Some(10)
+    );
+    assert_eq!(
+        seconds(|w| w.operations.missing_restore_pod = Some(MissingPod::Expected)),
+        Some(10)
+    );
+    assert_eq!(
+        seconds(|w| certificate(w).expires = Some(w.objects.seen_at + TimeDelta::seconds(30))),
+        Some(30)
+    );
+}

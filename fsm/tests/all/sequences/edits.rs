@@ -1,0 +1,126 @@
+//! Any wrong edit of a cluster can be corrected, whatever other edits surround it.
+
+use std::cell::Cell;
+
+use proptest::collection::vec;
+use proptest::prelude::*;
+use proptest::sample::select;
+
+use super::catalog::Property::{EditsCanBeCorrected, RollbackServes};
+use super::cluster::{CRASH, Cluster, RELEASED, SETTING, STORAGE, replicas};
+use super::run::{MAX_RECONCILES, Run, Turn};
+use super::search::{healthy_turn, search};
+use super::world::{Event, SETTLE, Script, World, rounds};
+
+type Change = (&'static str, u32);
+
+const STARTS: &[Script] = &[
+    &[RELEASED, SETTLE],
+    &[RELEASED, SETTLE, ("proxyDisabled is toggled", 0), SETTLE],
+    &[replicas(2), SETTLE],
+    &[SETTLE],
+];
+
+const WRONG_OR_WAITING: &[Change] = &[
+    CRASH,
+    ("the version is mistyped", 0),
+    ("the pod outgrows its quota", 0),
+    ("the pod needs a Secret that is missing", 0),
+    ("the spec names a missing Secret", 0),
+    ("the spec becomes invalid", 0),
+    ("the maintenance window closes", 0),
+];
+
+/// More brokers are a wrong edit for the released version.
+const VALID: &[Change] = &[
+    SETTING,
+    STORAGE,
+    ("the memory grows", 0),
+    ("retention becomes shorter", 0),
+    ("logins become those of kind {n}", 2),
+    ("the crashing setting is removed", 0),
+    NEXT_VERSION,
+    replicas(2),
+    replicas(3),
+    replicas(5),
+];
+
+const NEXT_VERSION: Change = ("the version becomes 0.6.0", 0);
+
+const CORRECTION: Event<Cluster> = (
+    "the wrong settings are taken back, and the window opens",
+    |w, _| {
+        w.spec.pod.crashes = false;
+        w.spec.pod.exceeds_quota = false;
+        w.spec.pod.secret = 0;
+        w.spec.candidate.prerequisites.clear();
+        w.requested().problems.clear();
+        w.correct_version();
+        w.objects.windows.clear();
+        if !w.is_clustered() {
+            w.requested().replicas = 1;
+        }
+    },
+);
+
+#[derive(Clone, Debug)]
+struct Edit {
+    changes: Vec<Change>,
+    /// What happens before the next edit. `None`: all that can.
+    turns: Option<Vec<Turn>>,
+}
+
+fn edit() -> impl Strategy<Value = Edit> {
+    let changes = vec(prop_oneof![select(VALID), select(WRONG_OR_WAITING)], 1..3);
+    let turn = prop_oneof![Just(Turn::Round), healthy_turn(Cluster::ACTORS.len())];
+    let turns = proptest::option::weighted(0.7, vec(turn, 0..14));
+    (changes, turns).prop_map(|(changes, turns)| Edit { changes, turns })
+}
+
+#[test]
+fn the_last_valid_spec_alone_makes_a_cluster_ready() {
+    let edits = (vec(edit(), 1..=3), vec(select(VALID), 0..2)).boxed();
+    let rollbacks = Cell::new(0);
+    let play = |run: &mut Run<Cluster>, _, (edits, last): &(Vec<Edit>, Vec<Change>)| {
+        for edit in edits {
+            run.script(&edit.changes);
+            if let Some(turns) = &edit.turns {
+                for turn in turns {
+                    run.turn(*turn);
+                }
+                continue;
+            }
+            run.play(None, 30);
+            let world = &run.world;
+            let may_roll_back =
+                !world.is_clustered() && edits.iter().all(|it| !it.changes.contains(&NEXT_VERSION));
+            rollbacks
+                .set(rollbacks.get() + u32::from(may_roll_back && world.history.halt.is_some()));
+            run.checks
+                .require_if(RollbackServes, may_roll_back, world.serves(0));
+        }
+        run.script(last);
+        run.event(&CORRECTION, 0);
+        let is_ready = run.play(None, MAX_RECONCILES);
+        run.checks.require(EditsCanBeCorrected, is_ready);
+    };
+    search(3_000, None, STARTS, edits, play).unwrap_or_else(|trace| panic!("{trace}"));
+    assert!(rollbacks.get() > 0, "no edit was rolled back");
+}
+
+#[test]
+fn a_correction_with_one_more_broker_heals_a_halted_rollout() {
+    let mut run = Run::<Cluster>::after(&[replicas(2), SETTLE, CRASH, rounds(10), replicas(3)]);
+    assert!(run.world.history.halt.is_some());
+    run.event(&CORRECTION, 0);
+    run.settle();
+    run.assert_safe("three brokers");
+}
+
+#[test]
+fn a_scale_in_can_turn_into_a_scale_out_at_any_point() {
+    for count in 0..20 {
+        Run::<Cluster>::after(&[SETTLE, replicas(2), rounds(count), replicas(5), SETTLE])
+            .assert_safe(count);
+    }
+}

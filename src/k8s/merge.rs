@@ -24,9 +24,10 @@ use crate::names;
 /// Fields that the operator owns even when it does not set them, by kind: they were removed from
 /// the spec, or conflict with it. The API server itself preserves the addresses of a Service that
 /// fit the `ipFamilyPolicy`.
-const ALWAYS_OURS: [(&str, &str); 7] = [
+const ALWAYS_OURS: [(&str, &str); 8] = [
     ("Deployment", "paused"),
     ("Ingress", "tls"),
+    ("PodDisruptionBudget", "maxUnavailable"),
     ("PodDisruptionBudget", "minAvailable"),
     ("Service", "clusterIPs"),
     ("Service", "ipFamilies"),

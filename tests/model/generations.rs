@@ -20,6 +20,9 @@ const CLUSTER: &str = include_str!("../data/format-1-cluster.json");
 /// Three brokers of a custom build, which differs from the release only by its capabilities annotation.
 const OWN_BUILD: &str = include_str!("../data/format-1-own-build.json");
 
+/// The budget of several brokers changes to `minAvailable`.
+const BUDGET_UPDATE: &str = "Update poddisruptionbudgets rivven-x-pdb";
+
 /// Loads these objects into the model, and starts the current operator.
 pub async fn upgraded<B: Served>(objects: &str) -> World<B> {
     let mut world = World::<B>::new(1);
@@ -102,7 +105,7 @@ fn annotate<B: Served>(world: &World<B>, key: &str, value: &str) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_operator_upgrade_writes_nothing_and_reports_why_a_restart_is_advised() {
+async fn an_operator_upgrade_changes_no_pod_and_reports_why_a_restart_is_advised() {
     let world = upgraded::<Fleet>(ALONE).await;
     assert_eq!(written(&world), Vec::<String>::new());
     let advice = advice(&world).expect("it is said");
@@ -114,9 +117,11 @@ async fn an_operator_upgrade_writes_nothing_and_reports_why_a_restart_is_advised
     let world = upgraded::<Clustered>(CLUSTER).await;
     assert_eq!(
         (written(&world), self::advice(&world)),
-        (Vec::new(), None),
+        (vec![BUDGET_UPDATE.to_owned()], None),
         "nothing is missing there"
     );
+    let budget = world.get("poddisruptionbudgets.policy", "rivven-x-pdb");
+    assert!(budget["spec"]["maxUnavailable"].is_null(), "{budget}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -244,7 +249,7 @@ mod long {
     async fn a_halted_rollout_is_reverted_to_the_old_pod_template() {
         let mut world = upgraded::<Clustered>(OWN_BUILD).await;
         assert!(
-            written(&world).is_empty() && advice(&world).is_some(),
+            written(&world) == [BUDGET_UPDATE] && advice(&world).is_some(),
             "{:?}",
             written(&world)
         );

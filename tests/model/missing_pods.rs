@@ -130,6 +130,26 @@ async fn a_change_that_a_quota_rejects_is_rolled_back_and_all_brokers_recover() 
     panic!("{:#}", status(&world));
 }
 
+async fn with_refused_fourth_broker() -> World<Clustered> {
+    let world = World::<Clustered>::with_ready(clustered()).await;
+    world
+        .sim
+        .behave_pod("rivven-x-3", Behaviour::Forbidden(QUOTA.to_owned()));
+    change(&world, &json!({ "replicas": 4 }));
+    reported(&world, CLUSTER, "PodRefused", QUOTA).await;
+    world
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_budget_follows_a_scale_out_that_is_taken_back() {
+    let world = with_refused_fourth_broker().await;
+    let required = || world.each("poddisruptionbudgets.policy", "/spec/minAvailable");
+    assert_eq!(required(), [3]);
+    change(&world, &json!({ "replicas": 3 }));
+    reported(&world, CLUSTER, "AsWanted", "").await;
+    assert_eq!(required(), [2]);
+}
+
 #[cfg(feature = "long")]
 mod long {
     use super::*;

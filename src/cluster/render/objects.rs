@@ -282,16 +282,40 @@ fn ingress(input: &Input<'_>, config: &IngressSpec) -> Value {
 
 /// Node drains and the operator both evict, so together they stop at most one broker at a time.
 fn disruption_budget(input: &Input<'_>) -> Value {
-    json!({
+    let allowed = input
+        .spec
+        .pod_disruption_budget
+        .unwrap_or_default()
+        .max_unavailable;
+    let mut budget = json!({
         "apiVersion": "policy/v1",
         "kind": "PodDisruptionBudget",
         "metadata": metadata(input, &names::disruption_budget(input.name)),
         "spec": {
-            "maxUnavailable": input.spec.pod_disruption_budget.unwrap_or_default().max_unavailable,
             "unhealthyPodEvictionPolicy": "AlwaysAllow",
             "selector": { "matchLabels": names::selector(input.name) },
         },
-    })
+    });
+    allow_evictions(&mut budget, allowed, input.spec.replicas);
+    budget
+}
+
+/// Several brokers get `minAvailable`. With `maxUnavailable`, Kubernetes reads the size of the StatefulSet
+/// only when a pod changes, and so keeps waiting for a broker whose addition was taken back.
+pub(crate) fn allow_evictions(budget: &mut Value, allowed: u32, brokers: u32) {
+    let Some(spec) = budget["spec"].as_object_mut() else {
+        return;
+    };
+    if brokers > 1 && allowed > 0 {
+        spec.remove("maxUnavailable");
+        spec.insert(
+            "minAvailable".to_owned(),
+            json!(brokers.saturating_sub(allowed)),
+        );
+    } else {
+        spec.remove("minAvailable");
+        spec.insert("maxUnavailable".to_owned(), json!(allowed));
+    }
 }
 
 /// Opens the client port to the sources in the spec, the cluster port to brokers, and the HTTP API

@@ -112,24 +112,7 @@ pub(crate) fn render(
     {
         render::admit_operator_of(&namespace, policy);
     }
-    if let Some(budget) = objects.get_mut(&Object::PodDisruptionBudget)
-        && reports
-            .brokers
-            .iter()
-            .any(|broker| fsm::claim_deleted_with_pod(broker).is_some())
-    {
-        // Stopping the broker would delete its volume, so block node drains too.
-        budget["spec"]["maxUnavailable"] = json!(0);
-        // A pod without its trimmer is not ready either.
-        budget["spec"]["unhealthyPodEvictionPolicy"] = json!("IfHealthyBudget");
-    } else if !revision
-        .spec
-        .pod_disruption_budget
-        .unwrap_or_default()
-        .enabled
-    {
-        objects.remove(&Object::PodDisruptionBudget);
-    }
+    adjust_budget(&mut objects, &revision.spec, live, reports);
     if let Some(map) = objects.get_mut(&Object::ConfigMap)
         && let Some(carry_over) = carry_over
     {
@@ -152,6 +135,46 @@ pub(crate) fn render(
         access,
         outdated: (!risks.is_empty()).then_some(fsm::Outdated { risks, restart }),
     }
+}
+
+fn adjust_budget(
+    objects: &mut BTreeMap<Object, Value>,
+    spec: &RivvenClusterSpec,
+    live: &LiveCluster<'_>,
+    reports: &BrokerReports,
+) {
+    let Some(budget) = objects.get_mut(&Object::PodDisruptionBudget) else {
+        return;
+    };
+    let settings = spec.pod_disruption_budget.unwrap_or_default();
+    // The spec is ahead while scaling. Its number would let a drain evict several brokers, or block the
+    // rollout that a scale-out waits for.
+    let brokers = match &live.stateful_set {
+        Some(set) if set.replicas > 0 => set.replicas,
+        _ => initial_replicas(spec, reports),
+    };
+    if reports
+        .brokers
+        .iter()
+        .any(|broker| fsm::claim_deleted_with_pod(broker).is_some())
+    {
+        // Stopping the broker would delete its volume, so block node drains too.
+        render::allow_evictions(budget, 0, brokers);
+        // A pod without its trimmer is not ready either.
+        budget["spec"]["unhealthyPodEvictionPolicy"] = json!("IfHealthyBudget");
+    } else if settings.enabled {
+        render::allow_evictions(budget, settings.max_unavailable, brokers);
+    } else {
+        objects.remove(&Object::PodDisruptionBudget);
+    }
+}
+
+/// A recreated StatefulSet must adopt all running brokers.
+fn initial_replicas(spec: &RivvenClusterSpec, reports: &BrokerReports) -> u32 {
+    let running = reports.brokers.iter().filter(|broker| broker.pod.is_some());
+    running
+        .map(|broker| broker.ordinal + 1)
+        .fold(spec.replicas, u32::max)
 }
 
 fn with_access(
@@ -280,10 +303,7 @@ fn adjust(
     reports: &BrokerReports,
     storage_bytes: u64,
 ) {
-    // A recreated StatefulSet must adopt all running brokers.
-    let running = reports.brokers.iter().filter(|broker| broker.pod.is_some());
-    let end = running.map(|broker| broker.ordinal + 1).max().unwrap_or(0);
-    set["spec"]["replicas"] = json!(end.max(revision.spec.replicas));
+    set["spec"]["replicas"] = json!(initial_replicas(&revision.spec, reports));
     if storage_bytes != bytes(&revision.spec.storage.size).unwrap_or(0) {
         let claim = &mut set["spec"]["volumeClaimTemplates"][0]["spec"];
         claim["resources"]["requests"]["storage"] = json!(fsm::quantity(storage_bytes));

@@ -76,7 +76,8 @@ pub(crate) fn container_facts(pod: &Pod, name: &str) -> fsm::Pod {
             .iter()
             .flatten()
             .all(|owner| owner.controller != Some(true)),
-        held: None,
+        held: (has_stopped(pod) && !pod.finalizers().is_empty())
+            .then(|| pod.finalizers().join(", ")),
         restart_asked: pod.annotations().load(annotations::RESTART),
         terminating: pod.metadata.deletion_timestamp.is_some(),
         gone_by: pod.metadata.deletion_timestamp.as_ref().map(time),
@@ -128,6 +129,12 @@ fn readiness(pod: &Pod) -> (bool, Option<DateTime<Utc>>) {
         .all(|container| container.ready || container.name == names::TRIMMER_CONTAINER);
     // The condition does not change when the broker restarts.
     (serves, changed.max(started_at(pod)))
+}
+
+/// Returns true if the deletion of a pod no longer waits for its node. The kubelet ends the grace period
+/// once it has stopped the containers.
+pub(crate) fn has_stopped(pod: &Pod) -> bool {
+    pod.metadata.deletion_grace_period_seconds == Some(0)
 }
 
 /// Returns true if a pod is or was ready. Its first conditions are all set when the kubelet admits it.

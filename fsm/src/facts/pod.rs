@@ -77,8 +77,8 @@ pub struct Pod {
     pub orphan: bool,
     /// A user requested a restart with the annotation on the pod.
     pub restart_asked: bool,
-    /// The API server's message, if it has held the eviction back for longer than a broker takes to
-    /// become ready.
+    /// What holds back the pod's removal: the API server's message, if it has refused the eviction for longer
+    /// than a broker takes to become ready, or the finalizers of a terminating pod that has stopped.
     pub held: Option<String>,
     pub terminating: bool,
     /// When the pod's termination grace period ends.
@@ -139,6 +139,12 @@ impl Pod {
     /// Whether the pod still exists well after its grace period ended. Its node may be lost.
     pub fn is_stuck_terminating(&self, now: DateTime<Utc>) -> bool {
         self.gone_by.is_some_and(|by| now - by > STOPPED_WITHIN)
+    }
+
+    /// Returns the time until a terminating pod counts as stuck.
+    pub(crate) fn time_to_stop(&self, now: DateTime<Utc>) -> Option<Duration> {
+        let left = (STOPPED_WITHIN - (now - self.gone_by?)).to_std().ok()?;
+        Some(left + Duration::from_secs(1))
     }
 
     /// Whether the pod's container has ever started. `None`: the kubelet has not reported yet.

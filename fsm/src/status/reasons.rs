@@ -228,7 +228,7 @@ reasons! {
     /// A broker did not become ready in time.
     BrokerNotBack needs person => "See the log of the broker that the message names, and `kubectl describe pod`; revert the spec if a change caused it.",
     /// A broker's pod is stuck terminating.
-    BrokerNotStopped needs person => "See `kubectl get nodes`. If its node is gone for good, delete the node: Kubernetes then starts the broker elsewhere, but some storage deletes a local volume with its node. Do not force-delete the pod while its node may be alive: two brokers could write to one volume. See docs/on-call.md#a-node-is-lost.",
+    BrokerNotStopped needs person => "If the message names a finalizer, repair its controller, or remove it from the pod. Otherwise see `kubectl get nodes`. If its node is gone for good, delete the node: Kubernetes then starts the broker elsewhere, but some storage deletes a local volume with its node. Do not force-delete the pod while its node may be alive: two brokers could write to one volume. See docs/on-call.md#a-node-is-lost.",
     /// A volume claim with the required name exists, but is not marked as this cluster's.
     StaleVolume needs person => "To keep its records, adopt the claim with the annotation `rivven.io/adopt-volumes: \"true\"` on the cluster. Deleting the claim instead destroys them, and they may be the only copy.",
 

@@ -14,7 +14,7 @@ use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use rivven_fsm::Kind;
 
-use crate::k8s::pod::{APPLICATION, PROVISIONER, RESTARTED, REVISION, SELECTED_NODE};
+use crate::k8s::pod::{APPLICATION, PROVISIONER, RESTARTED, REVISION, SELECTED_NODE, has_stopped};
 use crate::names;
 
 /// The labels that the operator reads.
@@ -32,6 +32,9 @@ const LABELS: [&str; 9] = [
 
 /// The maximum length of an object's name. An owner reference has no such limit.
 const MAX_NAME: usize = 253;
+
+/// How many finalizers of a pod a message names.
+const MAX_FINALIZERS: usize = 4;
 
 /// An object that is watched by the operator's label.
 pub trait Lean {
@@ -96,7 +99,12 @@ impl Lean for Job {
 
 impl Lean for Pod {
     fn lean(&mut self) {
+        let has_stopped = has_stopped(self);
+        let finalizers = self.metadata.finalizers.take().filter(|_| has_stopped);
         self.metadata = with_annotations(&self.metadata);
+        self.metadata.deletion_grace_period_seconds = has_stopped.then_some(0);
+        self.metadata.finalizers =
+            finalizers.map(|all| all.iter().take(MAX_FINALIZERS).cloned().collect());
         let node = self.spec.as_mut().and_then(|spec| spec.node_name.take());
         let deadline = self.spec.as_ref().and_then(|it| it.active_deadline_seconds);
         // Only a resize reads the containers.

@@ -3,7 +3,8 @@
 use super::*;
 use crate::support::connects::CONNECTS;
 use crate::support::{
-    BACKUPS, CLUSTERS, SETS, as_wanted, assert_phase, backup, changed, connect, status, topic_of_x,
+    BACKUPS, CLUSTERS, SETS, as_wanted, assert_message, assert_phase, backup, changed, connect,
+    status, topic_of_x,
 };
 
 #[tokio::test(start_paused = true)]
@@ -122,6 +123,18 @@ async fn a_restarted_worker_has_time_for_its_first_report() {
         "Degraded",
         "ConnectorsUnknown",
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_finalizer_that_keeps_the_pod_is_named_without_a_resync() {
+    let world = crate::one_broker::running().await;
+    world.edit("pods", BROKER, |it| {
+        it["metadata"]["finalizers"] = json!(["example.com/hold"]);
+    });
+    world.annotate(CLUSTERS, "x", "rivven.io/restarted-at", Some("now"));
+    world.pass(150).await;
+    assert_phase(&status(&world), "Degraded", "BrokerNotStopped");
+    assert_message(&status(&world), "example.com/hold");
 }
 
 fn assert_never_degraded(world: &World) {

@@ -41,6 +41,10 @@ impl Availability {
         if availability.fault.is_none() && observed.desired_brokers().any(is_unscheduled) {
             availability.look_again = Some(availability.look_again.unwrap_or(SCHEDULING_GRACE));
         }
+        let deadlines = observed
+            .desired_brokers()
+            .filter_map(|it| time_to_fault(it, now));
+        availability.look_again = deadlines.chain(availability.look_again).min();
         availability
     }
 
@@ -111,6 +115,11 @@ impl Availability {
             self.unavailable.push(cause.into());
         }
     }
+}
+
+/// No watch reports that a pod takes too long.
+fn time_to_fault(broker: &Broker, now: DateTime<Utc>) -> Option<Duration> {
+    broker.pod.as_ref()?.time_to_stop(now)
 }
 
 fn is_unscheduled(broker: &Broker) -> bool {

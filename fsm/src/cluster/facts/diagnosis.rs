@@ -59,7 +59,12 @@ fn diagnose_missing(name: u32, missing: &MissingPod) -> Health {
 
 fn diagnose_stopping(name: u32, pod: &Pod, now: DateTime<Utc>) -> Health {
     if pod.is_stuck_terminating(now) {
-        let message = format!("broker {name} is stuck terminating: its node may be unreachable");
+        let message = match &pod.held {
+            Some(finalizers) => format!(
+                "broker {name} has stopped, but finalizers keep its pod: {finalizers}; check the controllers that added them"
+            ),
+            None => format!("broker {name} is stuck terminating: its node may be unreachable"),
+        };
         return Health::Faulty(Reason::BrokerNotStopped, message);
     }
     Health::Starting(

@@ -34,6 +34,10 @@ pub struct RivvenClusterStatus {
     /// Brokers that are ready and report that they are healthy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ready_replicas: Option<u32>,
+    /// The members of the cluster while all of them take clients, and otherwise 0. Sidecars and
+    /// brokers that have yet to join do not matter.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub serving_members: Option<u32>,
     /// Ready and desired brokers, such as `2/3`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ready: Option<String>,
@@ -66,6 +70,14 @@ pub struct RivvenClusterStatus {
     /// A copy of the annotations that the operator needs, in case the object is replaced.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub remembered: BTreeMap<String, String>,
+}
+
+impl RivvenClusterStatus {
+    /// Returns how many brokers the other kinds may use.
+    pub(crate) fn usable_brokers(&self) -> u32 {
+        let members = self.serving_members.filter(|it| *it > 0);
+        members.or(self.ready_replicas).unwrap_or(0)
+    }
 }
 
 /// A planned step.

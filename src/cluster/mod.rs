@@ -24,7 +24,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::ResourceExt;
 use rivven_broker_client::access::Mode;
 use rivven_fsm::cluster::canary::Canary;
-use rivven_fsm::cluster::{Findings, Input, Object, ProxyReport, Step};
+use rivven_fsm::cluster::{Broker, Findings, Input, Object, ProxyReport, Step};
 use rivven_fsm::reconcile::{CommonStep, Decision};
 use rivven_fsm::status::Status;
 use rivven_fsm::{Kind, Phase, Reason, Subject};
@@ -81,7 +81,7 @@ impl Reconciler for RivvenCluster {
             observe::protection::observe(observer, self, seen, set, load.unwrap_or_default());
         findings.connection_limit =
             load.and_then(|it| conditions::connection_limit(caches, self, it));
-        let available = first.filter(|_| seen.is_available(0));
+        let available = first.filter(|_| seen.broker(0).is_some_and(Broker::serves));
         if let Some(health) = available.and_then(|it| observer.brokers.proxy_health(it)) {
             let proxy = findings.proxy.insert(ProxyReport::default());
             proxy.has_transactions = health.transactions;

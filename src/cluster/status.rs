@@ -6,6 +6,7 @@ use chrono::{DateTime, Utc};
 use kube::ResourceExt;
 use rivven_fsm::Reason;
 use rivven_fsm::cluster::diagnosis::{Health, diagnose};
+use rivven_fsm::cluster::members::serving_members;
 use rivven_fsm::cluster::{self, Answer, Broker, quantity};
 use rivven_fsm::status::{Condition, ConditionType, Status};
 
@@ -63,6 +64,7 @@ pub(crate) fn build(
             .filter(|_| is_refused && !was_refused_before_upgrade(object)),
         replicas: Some(u32::try_from(pods).unwrap_or(u32::MAX)),
         ready_replicas: Some(u32::try_from(ready).unwrap_or(u32::MAX)),
+        serving_members: Some(serving_members(seen)),
         ready: Some(format!("{ready}/{}", seen.replicas)),
         selector: exists.then(|| {
             let pairs: Vec<String> = names::selector(&name)

@@ -131,6 +131,16 @@ fn readiness(pod: &Pod) -> (bool, Option<DateTime<Utc>>) {
     (serves, changed.max(started_at(pod)))
 }
 
+/// Returns true if a broker and its proxy are ready, whatever the other containers of their pod do.
+pub(crate) fn takes_clients(pod: &Pod) -> bool {
+    let seen = facts(pod);
+    let is_ready = |name| container_status(pod, name).map(|it| it.ready);
+    let is_broker_ready = is_ready(names::CONTAINER) == Some(true)
+        && is_ready(names::PROXY_CONTAINER) != Some(false)
+        && !has_silent_kubelet(pod);
+    (seen.ready || is_broker_ready) && !seen.terminating && seen.failed.is_none()
+}
+
 /// Returns true if the deletion of a pod no longer waits for its node. The kubelet ends the grace period
 /// once it has stopped the containers.
 pub(crate) fn has_stopped(pod: &Pod) -> bool {

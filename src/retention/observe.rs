@@ -93,13 +93,8 @@ pub(super) async fn target(
     let (key, status) = (ObjectKey::of(cluster), cluster.status.as_ref()?);
     let spec = accepted_spec(&observer.caches, key)?;
     let keys = read_auth_secret(observer, key).await.keys;
-    let (address, incarnation) = admin_broker(
-        observer,
-        key,
-        status.ready_replicas.unwrap_or(0),
-        keys.as_ref(),
-    )
-    .await?;
+    let (address, incarnation) =
+        admin_broker(observer, key, status.usable_brokers(), keys.as_ref()).await?;
     let time = Millis::from(spec.config.log_retention_hours) * 3_600_000;
     let bytes = Some(spec.config.log_retention_bytes)
         .filter(|bytes| *bytes >= 0)

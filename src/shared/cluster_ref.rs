@@ -60,7 +60,7 @@ pub(crate) fn resolve_cluster(
             fsm::Cluster::Ready {
                 uid: cluster.uid().unwrap_or_default(),
                 replicates: supports.partition_metadata,
-                brokers: status.ready_replicas.unwrap_or(0).min(names::MAX_ORDINALS),
+                brokers: status.usable_brokers().min(names::MAX_ORDINALS),
             }
         }
         status => not_ready(
@@ -106,6 +106,7 @@ pub(super) fn status_summary(status: &RivvenClusterStatus) -> Summary {
         .copied()
         .find(|it| code == Some(it.as_str()));
     summary.all_ready = status.ready_replicas == status.replicas && status.replicas != Some(0);
+    summary.members_serve = status.serving_members > Some(0);
     summary.proxy_refuses_records = status
         .conditions
         .iter()

@@ -5,7 +5,8 @@ use std::time::Duration;
 use crate::support::broker::Fleet;
 use crate::support::cluster::Clustered;
 use crate::support::{
-    CLUSTERS, Served, World, change, clustered, connect, items, ready, released, status,
+    CLUSTERS, Served, TOPICS, World, change, clustered, connect, items, ready, released, status,
+    topic_of_x,
 };
 use rivven_sim::{Behaviour, Fault, Matcher, Verb, VolumeBehaviour};
 use serde_json::{Value, json};
@@ -148,6 +149,13 @@ async fn the_budget_follows_a_scale_out_that_is_taken_back() {
     change(&world, &json!({ "replicas": 3 }));
     reported(&world, CLUSTER, "AsWanted", "").await;
     assert_eq!(required(), [2]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_topic_is_created_while_an_added_broker_cannot_start() {
+    let world = with_refused_fourth_broker().await;
+    world.apply(topic_of_x("new", &json!({ "replicationFactor": 3 })));
+    reported(&world, (TOPICS, "new"), "AsWanted", "").await;
 }
 
 #[cfg(feature = "long")]

@@ -20,18 +20,49 @@ pub struct Summary {
     pub lost_in_rebuild: bool,
     /// The proxy refuses records, so freeing space cannot make the broker lose any.
     pub proxy_refuses_records: bool,
+    /// Every member takes clients, even if its pod is not ready.
+    pub members_serve: bool,
 }
 
+/// While the members serve, these are about a sidecar or about a broker that has yet to join. Any other
+/// reason may stand for an outage, during which retention must not delete.
+const ABOUT_ONE_POD: &[Reason] = &[
+    Reason::ScalingOut,
+    Reason::BrokersStarting,
+    Reason::BrokerRestarting,
+    Reason::BrokerNotReady,
+    Reason::BrokerNotBack,
+    Reason::BrokerNotStopped,
+    Reason::PodRefused,
+    Reason::PodCannotStart,
+    Reason::PodFailed,
+    Reason::ImagePullFailed,
+    Reason::ContainerConfigError,
+    Reason::CrashLoop,
+    Reason::BrokerExited,
+    Reason::OutOfMemory,
+    Reason::Unschedulable,
+    Reason::VolumeNotBound,
+    Reason::StaleVolume,
+    Reason::RolloutHalted,
+];
+
 impl Summary {
-    /// Whether topics and connects may use the cluster. It must be Ready, or have all brokers ready
-    /// and only be waiting for a restart, a resize, a volume expansion or free space.
+    /// Whether topics and connects may use the cluster. It must be Ready, or its members must take clients
+    /// while it only waits for a pod, a restart, a resize, a volume expansion or free space.
     ///
     /// Such a wait can take days, and must not stop retention while a disk fills.
     pub fn serves(&self) -> bool {
         // The restart of a broker that is down can be blocked too.
-        let waits_for = |reasons: &[Reason]| self.all_ready && self.has_reason(reasons);
+        let waits_for =
+            |reasons: &[Reason]| (self.all_ready || self.members_serve) && self.has_reason(reasons);
         match self.phase {
             Some(Phase::Ready) => true,
+            Some(Phase::Upgrading | Phase::Scaling | Phase::Degraded)
+                if self.members_serve && self.has_reason(ABOUT_ONE_POD) =>
+            {
+                true
+            }
             Some(Phase::Upgrading) => waits_for(&[
                 Reason::OutsideMaintenanceWindow,
                 Reason::EvictionHeld,

@@ -180,10 +180,11 @@ async fn query_each(
     } = query.cluster;
     let member = &|url: &str| names::ordinal_at(name, namespace, url, &observer.settings.domain);
     let token = query.token;
-    let can_respond = |pod: &fsm::Pod| pod.is_up() || (token.is_some() && !pod.terminating);
     let responses = brokers.iter().map(|broker| async move {
         let found = broker_pod(&observer.caches, query.cluster, broker.ordinal);
         let container = found.as_deref().and_then(pod::container_id);
+        let takes_clients = found.as_deref().is_some_and(pod::takes_clients);
+        let can_respond = |pod: &fsm::Pod| takes_clients || (token.is_some() && !pod.terminating);
         let (Some(pod), Some(container)) = (
             broker.pod.as_ref().filter(|pod| can_respond(pod)),
             container,

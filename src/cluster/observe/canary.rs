@@ -26,7 +26,7 @@ pub(crate) async fn observe(
         !seen.capabilities.clustering && seen.partitions == Partitions::Unreplicated;
     let is_up = seen
         .broker(0)
-        .is_some_and(|broker| !broker.is_unavailable());
+        .is_some_and(|broker| broker.serves() || !broker.is_unavailable());
     if (is_standalone || canary.recorded.created)
         && is_up
         && seen.deletion.is_none()

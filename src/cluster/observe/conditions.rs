@@ -1,7 +1,7 @@
 //! Observes what a cluster reports by conditions alone, without a change of phase.
 
 use kube::ResourceExt;
-use rivven_fsm::cluster::Observation;
+use rivven_fsm::cluster::{Broker, Observation};
 use rivven_fsm::retention::Enforcement;
 
 use crate::annotations::{self, Annotations};
@@ -65,8 +65,8 @@ pub(crate) async fn load(
     seen: &Observation,
     broker: Option<(&BrokerAddress, &Token)>,
 ) -> Option<Load> {
-    let (address, token) =
-        broker.filter(|_| !seen.capabilities.clustering && seen.is_available(0))?;
+    let (address, token) = broker
+        .filter(|_| !seen.capabilities.clustering && seen.broker(0).is_some_and(Broker::serves))?;
     let pod = broker_pod(&observer.caches, ObjectKey::of(cluster), 0)?;
     let container = pod::container_id(&pod)?;
     Box::pin(crate::broker::load(

@@ -36,7 +36,7 @@ pub(crate) fn observe(
     }
     let address = broker_address(&observer.settings, key, 0, credentials);
     // Without a new answer, the report may be that of an earlier pod.
-    if broker.is_available()
+    if broker.serves()
         && let Some(health) = observer.brokers.proxy_health(&address)
     {
         // The proxy's image may be older than its pod template.

@@ -15,7 +15,7 @@ use crate::shared::credentials::Credentials;
 
 /// Asks the proxy whether its certificate has changed, so that the Secret is read only then.
 pub(crate) async fn poll(observer: &Observer, key: ObjectKey<'_>, now: DateTime<Utc>) {
-    let pod = broker_pod(&observer.caches, key, 0).filter(|pod| pod::facts(pod).is_up());
+    let pod = broker_pod(&observer.caches, key, 0).filter(|pod| pod::takes_clients(pod));
     let Some(tls) = pod.as_deref().and_then(proxy_tls) else {
         return;
     };

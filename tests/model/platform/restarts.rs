@@ -3,8 +3,8 @@
 use super::*;
 use crate::support::connects::CONNECTS;
 use crate::support::{
-    BACKUPS, CLUSTERS, SETS, as_wanted, assert_message, assert_phase, backup, changed, connect,
-    status, topic_of_x,
+    BACKUPS, CLUSTERS, SETS, TOPICS, as_wanted, assert_message, assert_phase, backup, changed,
+    connect, status, topic_of_x, until_reason,
 };
 
 #[tokio::test(start_paused = true)]
@@ -135,6 +135,28 @@ async fn a_finalizer_that_keeps_the_pod_is_named_without_a_resync() {
     world.pass(150).await;
     assert_phase(&status(&world), "Degraded", "BrokerNotStopped");
     assert_message(&status(&world), "example.com/hold");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failing_sidecar_stops_no_topic_or_backup_and_hides_no_loss() {
+    let world = with_broker(&json!({})).await;
+    world.sim.mutate(|it| {
+        if it["metadata"]["name"] == BROKER {
+            inject(it, "containers", Behaviour::MISSING_IMAGE);
+        }
+    });
+    world.delete("pods", BROKER);
+    says(&world, CLUSTERS, "x", "container agent").await;
+    world.apply(topic_of_x("later", &json!({})));
+    world.apply(backup(&json!({})));
+    world.pass(30).await;
+    assert_phase(&status(&world), "Degraded", "PodCannotStart");
+    assert_phase(&world.status(TOPICS, "later"), "Ready", "AsWanted");
+    assert_phase(&world.status(BACKUPS, "b"), "Ready", "AsWanted");
+
+    crate::one_broker::lose_volume(&world, 0);
+    until_reason(&world, "RecordsGone").await;
+    says(&world, TOPICS, "later", "the cluster is Degraded").await;
 }
 
 fn assert_never_degraded(world: &World) {

@@ -6,7 +6,7 @@ use chrono::{DateTime, Utc};
 
 use super::parts::{Part, Plans};
 use crate::cluster::facts::diagnosis::{Health, SCHEDULING_GRACE, diagnose};
-use crate::cluster::facts::{Broker, Observation};
+use crate::cluster::facts::{Broker, Container, Observation};
 use crate::cluster::retry;
 use crate::decision::Blocked;
 use crate::guard::count;
@@ -119,7 +119,10 @@ impl Availability {
 
 /// No watch reports that a pod takes too long.
 fn time_to_fault(broker: &Broker, now: DateTime<Utc>) -> Option<Duration> {
-    broker.pod.as_ref()?.time_to_stop(now)
+    let pod = broker.pod.as_ref()?;
+    let awaits_sidecar = !pod.ready && pod.container == Container::Running && broker.serves();
+    pod.time_to_stop(now)
+        .or(awaits_sidecar.then_some(retry::PREREQUISITE))
 }
 
 fn is_unscheduled(broker: &Broker) -> bool {

@@ -57,6 +57,22 @@ pub fn voters(observed: &Observation) -> Option<&BTreeSet<u32>> {
     members(observed).map(|members| members.voters)
 }
 
+/// The number of members that stay, if every member takes clients, and otherwise 0. A broker that has yet
+/// to join does not count, and neither do the other containers of a pod.
+pub fn serving_members(observed: &Observation) -> u32 {
+    let serves = |ordinal| observed.broker(ordinal).is_some_and(Broker::serves);
+    if !observed.capabilities.clustering {
+        return serves(0).into();
+    }
+    let Some(voters) = voters(observed) else {
+        return 0;
+    };
+    if observed.partitions.unknown().is_some() || !voters.iter().copied().all(serves) {
+        return 0;
+    }
+    u32::try_from(voters.range(..observed.replicas).count()).unwrap_or(0)
+}
+
 /// An unavailable voter that is being removed. If one more voter fails, the majority may be lost.
 pub fn unavailable_surplus_voter(observed: &Observation) -> Option<u32> {
     let mut surplus = voters(observed)?.range(observed.replicas..).copied();

@@ -70,7 +70,7 @@ impl change::Revision for Revision {
                 .map_or(Need::ByDefault, |_| Need::Required);
             needs.check = may_need_workarounds(spec.release());
         }
-        needs.launcher = self.has_known_entry_point();
+        needs.launcher = self.has_known_entry_point(self.variant.generation);
         needs.has_opted_out = spec.disables_proxy();
         needs.proxy_can_protect = spec.proxy_can_protect(broker);
         needs.proxy_can_check_logins = spec.proxy_can_inspect(broker);
@@ -112,11 +112,19 @@ impl Revision {
         self.spec.has_proxy(self.capabilities())
     }
 
-    /// Returns true for the published image of 0.0.22, also from a mirror that keeps its path. The entry
+    /// Returns true for the published image of a tested version, also from a mirror. The entry
     /// point of any other image, or of a tag that moves, may do more than run the broker.
-    fn has_known_entry_point(&self) -> bool {
-        let path = self.spec.image.split_once("/hupe1980/rivvend");
-        path.is_some_and(|(_, rest)| rest.is_empty() || rest.starts_with([':', '@']))
+    fn has_known_entry_point(&self, generation: Generation) -> bool {
+        let image = &self.spec.image;
+        let rest = if generation.has(Feature::PortableLauncher) {
+            image
+                .rsplit('/')
+                .next()
+                .and_then(|name| name.strip_prefix("rivvend"))
+        } else {
+            image.split_once("/hupe1980/rivvend").map(|(_, rest)| rest)
+        };
+        rest.is_some_and(|rest| rest.is_empty() || rest.starts_with([':', '@']))
             && proxy_knows_protocol(self.spec.release())
     }
 
@@ -174,10 +182,12 @@ impl Revision {
         {
             render::trimmer::add_check(&mut pod, &self.spec, image);
             if generation.has(Feature::Launcher) {
-                render::trimmer::count_files(
-                    &mut pod,
-                    self.has_known_entry_point() && !self.variant.omits_launcher,
-                );
+                let launches =
+                    self.has_known_entry_point(generation) && !self.variant.omits_launcher;
+                render::trimmer::count_files(&mut pod, launches);
+                if launches && generation.has(Feature::PortableLauncher) {
+                    render::trimmer::mark_launcher_as_disposable(&mut pod);
+                }
             }
         }
         pod.extend(self.spec.pod_template.as_ref());

@@ -7,8 +7,8 @@
 use crate::support::broker::Fleet;
 use crate::support::cluster::Clustered;
 use crate::support::{
-    CLUSTERS, SETS, Served, World, assert_in_phase, assert_reason, change, changed, items, pods,
-    status, text,
+    CLUSTERS, SETS, Served, World, assert_in_phase, assert_reason, change, changed, cluster, items,
+    pods, status, text,
 };
 use rivven_sim::{Behaviour, Verb};
 use serde_json::{Value, json};
@@ -189,6 +189,48 @@ async fn pods_from_a_newer_operator_are_kept_until_a_spec_change_restarts_them()
     assert!(
         template["spec"].get("hostname").is_none() && is_safe(&world),
         "{template:#}"
+    );
+}
+
+/// Starts a broker whose pod has an earlier generation.
+async fn of_generation(generation: u32, spec: &Value) -> World {
+    let mut world: World = World::with(cluster(spec)).await;
+    world.stop();
+    world.edit(SETS, "rivven-x", |set| {
+        let recorded = &mut set["metadata"]["annotations"]["rivven.io/accepted-spec"];
+        let mut accepted: Value = serde_json::from_str(&text(recorded)).unwrap();
+        accepted["podGeneration"] = json!(generation);
+        *recorded = json!(accepted.to_string());
+    });
+    world.start(|_| {});
+    world.pass(30).await;
+    assert_in_phase(&status(&world), "Ready");
+    world
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restart_is_advised_for_the_disk_guard_but_not_for_the_autoscaler() {
+    let spec = json!({ "replicas": 1, "version": "0.0.22" });
+    let advised = advice(&of_generation(8, &spec).await).unwrap();
+    assert!(advised.starts_with("a full disk can lose"), "{advised}");
+    assert_eq!(advice(&of_generation(9, &spec).await), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_mirror_gets_the_launcher_at_its_next_restart_and_an_autoscaler_may_evict_it() {
+    const DISPOSABLE: &str = "cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes";
+    let spec = json!({
+        "replicas": 1, "version": "0.0.22", "image": "mirror.example:5000/rivvend",
+        "podAnnotations": { DISPOSABLE: "cache" },
+    });
+    let world = of_generation(9, &spec).await;
+    let pod = || world.get("pods", "rivven-x-0");
+    assert!(!pod().to_string().contains("launcher"));
+    changed(&world, json!({ "config": { "logLevel": "warn" } })).await;
+    assert_eq!(pod()["spec"]["containers"][0]["command"][1], "launch");
+    assert_eq!(
+        pod()["metadata"]["annotations"][DISPOSABLE],
+        "cache,launcher"
     );
 }
 

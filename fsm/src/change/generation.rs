@@ -26,10 +26,13 @@ pub enum Feature {
     Launcher,
     /// The proxy keeps a reserve of free space, and forwards no record after an I/O error.
     DiskGuard,
+    /// Every image named `rivvend` gets the launcher, whose volume does not keep an autoscaler from
+    /// removing the node.
+    PortableLauncher,
 }
 
 /// The generations from the second on, each with the risk of lacking it. `None`: not worth a restart.
-const LATER: [(Feature, Option<&str>); 8] = [
+const LATER: [(Feature, Option<&str>); 9] = [
     (
         Feature::SkipsReplay,
         Some(
@@ -71,6 +74,7 @@ const LATER: [(Feature, Option<&str>); 8] = [
             "a full disk can lose acknowledged records, and each volume expansion stops the broker",
         ),
     ),
+    (Feature::PortableLauncher, None),
 ];
 
 /// A version of the pod template. It is not an enum, because a newer operator may have written it.

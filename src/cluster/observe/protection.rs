@@ -2,7 +2,7 @@
 
 use kube::ResourceExt;
 use rivven_fsm::Reason;
-use rivven_fsm::change::{Feature, Need, Optional, Revision as _};
+use rivven_fsm::change::{Feature, Generation, Need, Optional, Revision as _};
 use rivven_fsm::cluster::diagnosis::{Health, diagnose};
 use rivven_fsm::cluster::{Answer, Findings, Observation, OpenFiles};
 use serde_json::Value;
@@ -89,9 +89,13 @@ fn open_files(
     files.segments = counted.map_or(0, |it| it.segments).max(when_full);
     files.connections = load.connections;
     files.closed = counted.and_then(Files::describe_closed);
-    files.not_raised = if !accepted.needs().launcher {
+    files.not_raised = if !accepted
+        .with_generation(Generation::NEWEST)
+        .needs()
+        .launcher
+    {
         Some(
-            "the operator raises that limit only for the published image with version 0.0.22"
+            "the operator raises that limit only for an image named rivvend with version 0.0.22"
                 .to_owned(),
         )
     } else if accepted.optional_image(Optional::Launcher).is_none() {

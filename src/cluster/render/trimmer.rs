@@ -75,6 +75,15 @@ pub(crate) fn count_files(pod: &mut Template, launches: bool) {
     }
 }
 
+/// Cluster Autoscaler keeps the node of a pod with an `emptyDir` on disk, unless this annotation lists it.
+pub(crate) fn mark_launcher_as_disposable(pod: &mut Template) {
+    let annotations = pod.metadata.annotations.get_or_insert_default();
+    annotations
+        .entry("cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes".to_owned())
+        .and_modify(|of_owner| of_owner.push_str(",launcher"))
+        .or_insert_with(|| "launcher".to_owned());
+}
+
 fn program(name: &str, broker: &Container, spec: &RivvenClusterSpec, image: &str) -> Container {
     // A limit equals the request, so that a pod of the class Guaranteed stays one.
     let cpu_limit = has_cpu_limit(broker).then_some("50m");

@@ -69,8 +69,8 @@ async fn an_upgrade_stops_the_broker_only_after_the_image_check_passes() -> Resu
         )
         .await?;
     place.restarted("x", &before).await?;
-    // The entry point of this image is not known, so it has the node's limit.
-    ensure!(broker::file_limits(&place, "rivven-x-0").await?.0 == 1024);
+    // A mirror has the launcher too.
+    ensure!(broker::file_limits(&place, "rivven-x-0").await?.0 == hard);
     ensure!(place.records("rivven-x-0", "orders").await? == ["meanwhile"]);
     place.done().await
 }

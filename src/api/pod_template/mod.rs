@@ -27,13 +27,16 @@ pub struct PodTemplate(
 );
 
 impl PodTemplate {
-    /// Returns what it adds. One that has problems adds nothing.
+    /// Returns what it adds. One that cannot be parsed adds nothing.
     pub(crate) fn additions(&self) -> PodSpec {
         self.parse().unwrap_or_default()
     }
 
     pub(crate) fn problems(&self) -> Vec<String> {
-        let problems = self.parse().err().unwrap_or_default();
+        let problems = match self.parse() {
+            Ok(spec) => root_users(&spec),
+            Err(problems) => problems,
+        };
         problems
             .iter()
             .map(|it| format!("podTemplate.{it}"))
@@ -69,6 +72,25 @@ pub(crate) fn containers(spec: &PodSpec) -> impl Iterator<Item = &Container> {
         .chain(&spec.containers)
 }
 
+/// This is no part of parsing, because earlier releases accepted it, and their pods must render as before.
+fn root_users(spec: &PodSpec) -> Vec<String> {
+    containers_by_list(spec)
+        .filter(|(_, it)| it.security_context.as_ref().and_then(|it| it.run_as_user) == Some(0))
+        .map(|(list, it)| {
+            format!(
+                "spec.{list}[{}].securityContext.runAsUser: must not be 0",
+                it.name
+            )
+        })
+        .collect()
+}
+
+fn containers_by_list(spec: &PodSpec) -> impl Iterator<Item = (&str, &Container)> {
+    let init = spec.init_containers.iter().flatten();
+    init.map(|it| ("initContainers", it))
+        .chain(spec.containers.iter().map(|it| ("containers", it)))
+}
+
 /// Lists are merged by name, so an entry with a name of the operator's would change that one.
 fn name_problems(spec: &PodSpec) -> Vec<String> {
     let mut problems = Vec::new();
@@ -82,12 +104,7 @@ fn name_problems(spec: &PodSpec) -> Vec<String> {
         }
     }
     let mut seen = BTreeSet::new();
-    let init = spec
-        .init_containers
-        .iter()
-        .flatten()
-        .map(|it| ("initContainers", it));
-    for (list, container) in init.chain(spec.containers.iter().map(|it| ("containers", it))) {
+    for (list, container) in containers_by_list(spec) {
         let name = container.name.as_str();
         let path = format!("spec.{list}[{name}]");
         let is_own = (list, name) == ("containers", names::CONTAINER);
@@ -273,6 +290,25 @@ mod tests {
                 &format!("containers[a].{field}{rest}"),
             );
         }
+    }
+
+    #[test]
+    fn root_is_refused_but_still_rendered_if_it_was_accepted() {
+        let root = template(&sidecar("securityContext", &json!({ "runAsUser": 0 })));
+        assert_eq!(
+            root.problems(),
+            ["podTemplate.spec.containers[a].securityContext.runAsUser: must not be 0"]
+        );
+        assert_eq!(root.additions().containers.len(), 1);
+    }
+
+    #[test]
+    fn a_secret_is_refused_for_its_name() {
+        let spec = sidecar(
+            "envFrom",
+            &json!([{ "secretRef": { "name": "rivven-logs-auth" } }]),
+        );
+        assert!(template(&spec).problems()[0].contains("is reserved"));
     }
 
     #[test]

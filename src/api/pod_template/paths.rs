@@ -97,9 +97,9 @@ fn refusal(kind: &str, value: &Value) -> Option<&'static str> {
         (
             "secret" | "secretRef" | "secretKeyRef" | "nodePublishSecretRef",
             "name" | "secretName",
-        ) if is_own_secret(value.as_str()?) => {
-            Some("names a Secret of the operator; use one of your own, or that of a RivvenUser")
-        }
+        ) if is_own_secret(value.as_str()?) => Some(
+            "this name is reserved for the operator's Secrets; use a Secret whose name does not begin with rivven-, or that of a RivvenUser",
+        ),
         _ => None,
     }
 }

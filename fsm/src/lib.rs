@@ -31,6 +31,7 @@ pub mod schedule;
 pub mod status;
 pub mod topic;
 pub mod user;
+pub mod versions;
 pub mod window;
 
 pub use decision::Blocked;

@@ -76,7 +76,7 @@ annotations! {
     CONFIRM_OPEN: Number<i64> = "rivven.io/confirm-open", on "RivvenCluster", Confirmation,
         "the value of `rivven.io/logins-ended` that a person has accepted";
     FORCE_VERSION: Text = "rivven.io/force-version", on "RivvenCluster", Request,
-        "a version to accept although it is older or skips a release";
+        "a version to accept although it is older, untested or skips a release";
     FORMED: Text = "rivven.io/formed", on "RivvenCluster", ConfirmedByDeletion, copied,
         "uid of the cluster, once its brokers have formed one";
     LOSSES_SEEN: Text = "rivven.io/losses-seen", on "RivvenCluster", Record, copied,

@@ -88,7 +88,7 @@ impl RivvenClusterSpec {
             ),
             (
                 self.requests_proxy() && !self.proxy_can_protect(broker),
-                "sidecars.proxyEnabled, proxyRefusesTransactions, proxyEnforcesMaxMessageBytes: the proxy knows the protocol of Rivven 0.0.22 only; remove them",
+                "sidecars.proxyEnabled, proxyRefusesTransactions, proxyEnforcesMaxMessageBytes: the proxy knows the protocol of Rivven 0.0.22 only; set version to that, or remove them to run without its protection",
             ),
             (
                 self.disables_proxy() && self.has_proxy(broker),

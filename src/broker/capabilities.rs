@@ -4,6 +4,7 @@
 //! Rivven's documentation. [`ANNOTATION`] describes a custom build.
 
 use rivven_fsm::cluster::Capabilities;
+use rivven_fsm::versions::{TESTED, is_tested};
 use semver::Version;
 
 /// The `RivvenCluster` annotation that overrides capabilities, e.g. `clustering=true,tls=false`.
@@ -50,17 +51,13 @@ const UNKNOWN: Capabilities = Capabilities {
 /// The first version that clusters.
 const FIRST_CLUSTERED: Version = Version::new(0, 1, 0);
 
-/// The versions whose volumes can be prefilled from a backup. `rivven-backup` has the same list,
-/// and its tests start a released broker of each version on such a volume.
-const RESTORABLE: [&str; 1] = ["0.0.22"];
-
 /// Returns the reason if a new cluster of this version cannot start from a backup.
 pub fn without_restore(version: &str) -> Option<String> {
     let version = version.strip_prefix('v').unwrap_or(version);
-    (!RESTORABLE.contains(&version)).then(|| {
+    (!TESTED.contains(&version)).then(|| {
         format!(
             "restoreFrom: restoring a volume is untested for Rivven {version}; set version to {}, or restore into the running cluster (docs/protect/restore.md)",
-            RESTORABLE.join(" or ")
+            TESTED.join(" or ")
         )
     })
 }
@@ -68,10 +65,10 @@ pub fn without_restore(version: &str) -> Option<String> {
 /// Returns true if the proxy's tests cover the requests of this version. They are numbered by position,
 /// so with another version it could take one request for another.
 pub(crate) fn proxy_knows_protocol(version: &str) -> bool {
-    version.strip_prefix('v').unwrap_or(version) == "0.0.22"
+    is_tested(version)
 }
 
-/// Returns true for 0.0.22, and for a tag such as `latest` that may name it.
+/// Returns true for a tested version, and for a tag such as `latest` that may name one.
 pub(crate) fn may_need_workarounds(version: &str) -> bool {
     proxy_knows_protocol(version) || Version::parse(version.trim_start_matches('v')).is_err()
 }

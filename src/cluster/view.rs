@@ -210,6 +210,12 @@ fn observe_operations(
     operations.disk = disk::observe(observer, live, &pods.reports.credentials, &mut brokers);
     operations.provisioning = volumes::provisioning(&observer.caches, live, spec);
     operations.stopped = live.cluster.spec.stopped;
+    if let Some(before) = &live.history.accepted
+        && !before.capabilities().clustering
+    {
+        operations.lost_safeguards =
+            fsm::admission::lost_safeguards(before.spec.release(), spec.release());
+    }
     operations.is_access_pending = desired.access.is_pending || desired.access.held.is_some();
     operations.logins_ended = desired.access.confirmation(live);
     operations.logins_ended_id = desired.access.logins_ended.map(|it| it.to_string());

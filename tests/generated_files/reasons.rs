@@ -58,7 +58,7 @@ const SUBJECTS: &[(&str, &str)] = &[
          CheckingPod NoNodeFits PodCheckFailed \
          DowngradeRefused EvictionHeld FreeingDisk HandingOver ImageCheckFailed NoOtherCopy \
          OutsideMaintenanceWindow PodsOutdated ResizeDeferred ResizingPod RevisionOutdated \
-         RevisionUnknown RolloutHalted VersionSkipRefused",
+         RevisionUnknown RolloutHalted VersionSkipRefused VersionUntested",
     ),
     (
         "Volumes",

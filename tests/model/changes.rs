@@ -312,7 +312,7 @@ mod long {
             let world = running().await;
             world.sim.behave_image(NEXT, first);
             world.annotate(CLUSTERS, "x", "rivven.io/skip-image-check", Some(NEXT));
-            change(&world, &json!({ "version": "0.0.24" }));
+            crate::one_broker::force_version(&world, "0.0.24");
             world.pass(60).await;
             world.sim.behave_image(NEXT, Behaviour::ImagePullFails);
             world.delete("pods", "rivven-x-0");

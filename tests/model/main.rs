@@ -62,6 +62,7 @@ mod tenants;
 mod topics;
 mod undelivered;
 mod unreadable;
+mod versions;
 mod volumes;
 mod wal;
 mod warnings;

@@ -106,9 +106,14 @@ async fn fill_disk(world: &World) {
     world.fleet.refuse_writes(None);
 }
 
+pub fn force_version(world: &World, version: &str) {
+    world.annotate(CLUSTERS, "x", "rivven.io/force-version", Some(version));
+    change(world, &json!({ "version": version }));
+}
+
 async fn mistype_unchecked(world: &World) {
     world.annotate(CLUSTERS, "x", "rivven.io/skip-image-check", Some(TYPO));
-    change(world, &json!({ "version": "0.0.23" }));
+    force_version(world, "0.0.23");
     reports(world, "ImagePullFailed").await;
 }
 
@@ -217,10 +222,8 @@ async fn upgrade(crash_after_write: Option<u64>) -> u64 {
             session.on_write(nth, Fault::CutAfter);
         }
     });
-    let before = pods(&world);
-    change(&world, &json!({ "version": "0.0.24" }));
-    restarted(&world, &before).await;
-    world.settle().await.unwrap();
+    force_version(&world, "0.0.24");
+    reports(&world, "ClientsUnprotected").await;
     assert_eq!(status(&world)["version"], "0.0.24");
     assert!(world.list("jobs.batch").is_empty());
     change(&world, &json!({ "version": "0.0.22" }));
@@ -237,7 +240,7 @@ async fn a_version_that_crashed_in_an_earlier_pod_cannot_be_downgraded() {
             .behave_image(TYPO, Behaviour::CrashLoop("migrating".to_owned()));
         world.apply(manifest());
         world.annotate(CLUSTERS, "x", "rivven.io/skip-image-check", Some(TYPO));
-        change(&world, &json!({ "version": "0.0.23" }));
+        force_version(&world, "0.0.23");
         until_reason(&world, "CrashLoop").await;
         world.sim.behave_image(TYPO, Behaviour::ImagePullFails);
         world.delete("pods", "rivven-x-0");
@@ -376,7 +379,7 @@ mod long {
             let world = running().await;
             world.sim.behave_image(TYPO, behaviour);
             let before = pods(&world);
-            change(&world, &json!({ "version": "0.0.23" }));
+            force_version(&world, "0.0.23");
             world.pass(60).await;
             assert_phase(&status(&world), "Ready", reason);
             assert!(pods(&world).contains(&before[0]));
@@ -415,7 +418,7 @@ mod long {
 
         let waiting = running().await;
         close_windows(&waiting).await;
-        change(&waiting, &json!({ "version": "0.0.24" }));
+        force_version(&waiting, "0.0.24");
         reports(&waiting, "OutsideMaintenanceWindow").await;
         for world in [upgraded, new, waiting] {
             change(&world, &json!({ "version": "0.0.22" }));
@@ -465,7 +468,7 @@ mod long {
         );
 
         let world = running().await;
-        change(&world, &json!({ "version": "0.0.23" }));
+        force_version(&world, "0.0.23");
         world.pass(20).await;
         shows(
             &world,

@@ -5,13 +5,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use http_body_util::BodyExt;
+use rivven_fsm::versions::is_tested;
 use tokio::sync::Mutex;
 use tokio::time::{sleep, timeout};
 
 use crate::broker::{self, OWN_SOURCE};
 
-/// The versions with the faults that `workarounds` names.
-const FAULTY: [&str; 1] = ["0.0.22"];
 /// No container is replaced faster, so a new connection never gets the version of an earlier one.
 const MAX_AGE: Duration = Duration::from_millis(500);
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -36,7 +35,7 @@ impl Version {
     pub(crate) async fn needs_workarounds(&self) -> Result<bool> {
         let version = timeout(TIMEOUT, self.current()).await.ok();
         let version = version.context("the broker's /metrics does not answer: see its log")??;
-        Ok(FAULTY.contains(&version.as_str()))
+        Ok(is_tested(&version))
     }
 
     /// Whether the broker reports a version without workarounds, within the time that a probe can wait.
@@ -62,7 +61,7 @@ impl Version {
             sleep(Duration::from_millis(100)).await;
         };
         if last.as_ref().is_none_or(|(before, _)| *before != version) {
-            let workarounds = FAULTY.contains(&version.as_str());
+            let workarounds = is_tested(&version);
             tracing::info!(version, workarounds, "found the broker");
         }
         *last = Some((version.clone(), Instant::now()));

@@ -8,6 +8,7 @@ use super::facts::{
 use crate::guard::list;
 use crate::reconcile::{Guard, causes};
 use crate::status::{Finding, Reason};
+use crate::versions::is_tested;
 
 pub use crate::compat::guards::admission::*;
 pub use crate::facts::version::version_key;
@@ -39,7 +40,7 @@ pub struct Candidate {
     pub certificate_divides: Option<String>,
     /// Why the rollout of this spec was halted, if nothing has changed since the halt.
     pub halted: Option<String>,
-    /// The version that a user allows by annotation, although it is older or skips a release.
+    /// The version that a user allows by annotation, although it is older, untested or skips a release.
     pub forced_version: Option<String>,
 }
 
@@ -176,6 +177,10 @@ pub const GUARD_TABLE: &[Guard<Candidate>] = &[
     Guard {
         reason: Reason::VersionSkipRefused,
         refuses: version_skip,
+    },
+    Guard {
+        reason: Reason::VersionUntested,
+        refuses: version_untested,
     },
     Guard {
         reason: Reason::RolloutHalted,
@@ -349,6 +354,33 @@ fn version_skip(c: &Candidate) -> Option<String> {
                 now.version, requested.version
             )
         })
+    })
+}
+
+fn version_untested(c: &Candidate) -> Option<String> {
+    if forced(c) || c.clusters || c.capabilities.clustering {
+        return None;
+    }
+    changed(c, |now, requested| {
+        let lost = lost_safeguards(&now.version, &requested.version)?;
+        Some(format!(
+            "{lost}: set version back to {}, or annotate the cluster with rivven.io/force-version={}",
+            now.version, requested.version
+        ))
+    })
+}
+
+/// Describes what a standalone broker loses by this change of its version.
+pub fn lost_safeguards(from: &str, to: &str) -> Option<String> {
+    // The pod of a tag such as `latest` has the proxy and the check, in case it names a tested version.
+    let may_move = |tag: &str| tag.split(['-', '+']).next().and_then(version_key).is_none();
+    if may_move(to) {
+        return is_tested(from).then(|| {
+            format!("version {to} may be untested, so the broker would run without its raised limit of open files, and perhaps without the proxy's protection of records")
+        });
+    }
+    ((is_tested(from) || may_move(from)) && !is_tested(to)).then(|| {
+        format!("version {to} is untested, so the broker would run without the proxy's protection of records, the volume check and its raised limit of open files")
     })
 }
 

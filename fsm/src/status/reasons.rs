@@ -516,4 +516,6 @@ reasons! {
     WriteFailed [Normal, RecordsAccepted] => "Expand or fix the disk. The operator replaces the pod once, when the disk has space. See docs/on-call.md#a-disk-is-full.",
     /// A broker uses a volume claim that somebody else has created, so the operator does not expand it.
     VolumeNotAdopted [Notice, VolumesAdopted] => "Adopt it with the annotation `rivven.io/adopt-volumes: \"true\"` on the cluster. `storage.reclaimPolicy` then applies to it.",
+    /// The new version would take safeguards from the broker, because they are not tested with it.
+    VersionUntested needs person => "Set `version` back, or upgrade to an operator that is tested with it. To run without the safeguards, name the version in the annotation `rivven.io/force-version` of the cluster.",
 }

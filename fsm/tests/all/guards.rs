@@ -109,8 +109,16 @@ fn problems() -> Vec<String> {
     vec!["a field has a wrong value".to_owned()]
 }
 
+fn upgrade(from: &str, to: &str) -> Candidate {
+    candidate(|c| {
+        c.accepted = Some(requested(1, from));
+        to.clone_into(&mut c.requested.version);
+    })
+}
+
+/// A change from a version that has no safeguards to lose.
 fn version(requested: &str) -> Candidate {
-    candidate(|c| requested.clone_into(&mut c.requested.version))
+    upgrade("0.0.21", requested)
 }
 
 /// A cluster of `from` brokers whose spec requests `to`.
@@ -215,7 +223,11 @@ fn removing_any_guard_on_a_spec_changes_a_decision() {
         ),
         (Reason::ScaleRefused, scaled(1, 3, |c| c.clusters = false)),
         (Reason::ScaleRefused, scaled(1, 1, |c| c.clusters = false)),
-        (Reason::DowngradeRefused, version("v0.0.21")),
+        (Reason::DowngradeRefused, version("v0.0.20")),
+        (Reason::VersionUntested, upgrade("0.0.22", "0.0.99")),
+        (Reason::VersionUntested, upgrade("v0.0.22", "0.1.0")),
+        (Reason::VersionUntested, upgrade("0.0.22", "main")),
+        (Reason::VersionUntested, upgrade("latest", "0.0.99-rc.1")),
         (Reason::VersionSkipRefused, version("0.2.0")),
         (Reason::VersionSkipRefused, version("1.1.0")),
         (Reason::VersionSkipRefused, version("2.0.0")),
@@ -248,17 +260,26 @@ fn admission_guards_accept_valid_specs() {
     };
     let forced = |requested, forced: &str| Candidate {
         forced_version: Some(forced.to_owned()),
-        ..version(requested)
+        ..upgrade("0.0.22", requested)
     };
     let passes = [
         candidate(|c| c.prerequisites = secret(Some(true))),
         candidate(|c| c.accepted = None),
         version("0.0.23"),
         version("0.0.100"),
+        upgrade("latest", "0.0.22"),
+        upgrade("latest", "main"),
+        forced("0.0.99", "0.0.99"),
         // The new version supports clustering, and the broker keeps running standalone.
-        candidate(|c| (c.requested.version, c.capabilities) = ("latest".to_owned(), alone())),
+        Candidate {
+            capabilities: alone(),
+            ..version("latest")
+        },
         candidate(|c| (c.requested.replicas, c.accepted, c.capabilities) = (3, None, clustered())),
-        candidate(|c| (c.requested.version, c.capabilities) = ("0.1.0".to_owned(), alone())),
+        Candidate {
+            capabilities: alone(),
+            ..version("0.1.0")
+        },
         version("1.0.0"),
         // An expansion, and the revert of an expansion that was never provisioned.
         candidate(|c| c.requested.storage_bytes = 2 << 30),

@@ -171,6 +171,20 @@ fn add_omissions(
     };
     let variant = &accepted.variant;
     let needs = accepted.needs();
+    // A version needs the trimmer unless it is documented to be free of these faults.
+    if needs.trimmer != Need::No && !needs.check {
+        let untested = format!("Rivven {} is untested", accepted.spec.release());
+        let advice = "upgrade to an operator that is tested with it";
+        if needs.has_opted_out {
+            findings.volume_unchecked = Some(format!(
+                "{untested}, so it runs without the volume check; {advice}"
+            ));
+        } else {
+            findings.clients_unprotected = Some(format!(
+                "{untested}, so it runs without the proxy's workarounds and the volume check; {advice}"
+            ));
+        }
+    }
     let is_due = |feature| variant.generation.has(feature) && !variant.is_of_a_newer_operator();
     if is_due(Feature::VolumeCheck) && needs.check && variant.check_image.is_none() {
         findings.volume_unchecked = lacks(names::CHECK_CONTAINER);

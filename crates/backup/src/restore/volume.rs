@@ -11,6 +11,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result, bail, ensure};
 use chrono::Utc;
+use rivven_fsm::versions::TESTED;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -22,8 +23,8 @@ use crate::format::topics::Chosen;
 use crate::progress::Progress;
 use crate::state::Restorable;
 
-/// Versions of the broker whose start on a written volume is tested.
-pub const VERSIONS: [&str; 1] = ["0.0.22"];
+/// The default version of a volume. Every version of [`TESTED`] can be written.
+pub const VERSIONS: [&str; 1] = [TESTED[0]];
 
 /// Holds what is written until all of it is. The broker takes no folder with such a name for a
 /// topic.
@@ -96,9 +97,9 @@ pub(crate) struct Volume<'a>(&'a Path);
 impl<'a> Volume<'a> {
     pub fn open(volume: &'a Path, version: &str) -> Result<Self> {
         ensure!(
-            VERSIONS.contains(&version),
+            TESTED.contains(&version),
             "the volume format of broker {version} is not tested; tested: {}. Restore into a running broker instead, with --target HOST:PORT",
-            VERSIONS.join(", ")
+            TESTED.join(", ")
         );
         fs::create_dir_all(volume)
             .with_context(|| format!("{} cannot be created", volume.display()))?;

@@ -18,7 +18,7 @@ use clap::Args;
 use kube::ResourceExt;
 use kube::api::{Api, ListParams};
 use rivven_fsm::cluster::forecast::{self, Event, Forecast};
-use rivven_fsm::cluster::{Object, Observation, Step};
+use rivven_fsm::cluster::{Object, Observation, Operations, Step};
 use rivven_fsm::status::Finding;
 use rivven_fsm::{Cause, Phase, Reason};
 use rivven_operator::api::{BlockedBy, RivvenCluster};
@@ -157,7 +157,11 @@ async fn plan(server: &Server, target: &Target, changed: &Value) -> Result<Plan,
         refusals.extend(problem.map(|why| Cause::new(Reason::NoNodeFits, why)));
     }
     if !refusals.is_empty() {
-        text.push_str(&refused(&refusals, before.is_none()));
+        text.push_str(&refused(
+            &refusals,
+            &sight.operations.refusals,
+            before.is_none(),
+        ));
         return Ok(Plan { text, good: false });
     }
     if after.spec.paused {
@@ -177,9 +181,7 @@ async fn plan(server: &Server, target: &Target, changed: &Value) -> Result<Plan,
         sight.observation.replicas,
     );
     let mut operations = sight.operations;
-    if let Some(why) = &operations.kept_size {
-        text.push_str(&wrapped("  Stays     ", &plain(why), width()));
-    }
+    text.push_str(&caveats(&operations));
     operations.same_template = template_before.is_none_or(|before| before == sight.template);
     let is_stopping = is_stopping(&sight.observation);
     let mut outcome = forecast::simulate(sight.observation, operations, now);
@@ -214,11 +216,13 @@ async fn plan(server: &Server, target: &Target, changed: &Value) -> Result<Plan,
     Ok(Plan { text, good })
 }
 
-fn refused(refusals: &[Cause], is_new: bool) -> String {
+/// A cause has only the nearest released reason, so the remedy comes from `of_guards`.
+fn refused(refusals: &[Cause], of_guards: &[Finding], is_new: bool) -> String {
     let mut text = String::new();
     for refusal in refusals {
         text.push_str(&wrapped("  Refused   ", &plain(&refusal.message), width()));
-        text.push_str(&remedy(refusal.reason));
+        let own = of_guards.iter().find(|it| it.text() == refusal.message);
+        text.push_str(&remedy(own.map_or(refusal.reason.into(), Finding::reason)));
     }
     let then = if is_new {
         "Nothing is created."
@@ -226,6 +230,17 @@ fn refused(refusals: &[Cause], is_new: bool) -> String {
         "The last accepted spec stays in force. If only the pod is refused, a larger size, longer retention and other settings that do not depend on it still apply."
     };
     text + &wrapped("  So        ", then, width())
+}
+
+fn caveats(operations: &Operations) -> String {
+    let lines = [
+        ("  Stays     ", &operations.kept_size),
+        ("  Loses     ", &operations.lost_safeguards),
+    ];
+    lines
+        .into_iter()
+        .filter_map(|(title, text)| Some(wrapped(title, &plain(text.as_ref()?), width())))
+        .collect()
 }
 
 /// Returns the stored object, or a new one, with the file applied.

@@ -441,3 +441,23 @@ async fn plan_refuses_a_pod_that_cannot_start_and_names_the_field() {
         plan(&world, &terminal, &fields).assert(code, &[text]);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_plan_says_which_safeguards_an_untested_version_loses() {
+    let (world, terminal) = at_rest::<Fleet>(&json!({ "replicas": 1 })).await;
+    let says = |version: &str, parts: &[&str]| {
+        let output = plan(&world, &terminal, &json!({ "version": version }));
+        let text = output.out.split_whitespace().collect::<Vec<_>>().join(" ");
+        assert!(parts.iter().all(|it| text.contains(it)), "{text}");
+    };
+    says("latest", &["No broker restarts"]);
+    says(
+        "0.0.99",
+        &["Refused version 0.0.99", "volume check", "To run without"],
+    );
+    world.annotate(CLUSTERS, "x", "rivven.io/force-version", Some("0.0.99"));
+    says(
+        "0.0.99",
+        &["Loses version 0.0.99", "volume check", "Broker 0 restarts"],
+    );
+}

@@ -30,6 +30,8 @@ pub struct Operations {
     pub trimmer: Option<Trimmer>,
     /// Why `storage.size` is not applied with the rest of the spec.
     pub kept_size: Option<String>,
+    /// What the broker loses by the forced version that is about to be applied.
+    pub lost_safeguards: Option<String>,
     /// The running brokers do not check what the spec in force asks for, so the network is not widened.
     pub is_access_pending: bool,
     /// Logins were turned off, and nobody has confirmed that with this command.

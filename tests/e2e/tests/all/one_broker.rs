@@ -58,6 +58,13 @@ async fn an_upgrade_stops_the_broker_only_after_the_image_check_passes() -> Resu
     ensure!(soft == hard, "the launcher has left the limit at {soft}");
     let before = place.pods("x").await?;
     place.change("x", json!({ "version": "0.0.23" })).await?;
+    reported(&place, "VersionUntested").await?;
+    place
+        .change(
+            "x",
+            json!({ "version": "0.0.22", "image": "localhost/missing" }),
+        )
+        .await?;
     reported(&place, "ImageCheckFailed").await?;
     place.publish("rivven-x-0", "orders", ["meanwhile"]).await?;
     ensure!(place.pods("x").await?["rivven-x-0"] == before["rivven-x-0"]);

@@ -141,6 +141,7 @@ impl Cluster {
         self.desired = choice.next_history(&pods, facts.set, facts.brokers);
         self.operations.unproven = choice.unproven;
         self.operations.spec_notes = choice.notes;
+        self.operations.refusals = choice.refusals;
 
         let seen = &mut self.objects;
         let in_force = &choice.in_force.as_ref().unwrap_or(&self.spec).candidate;

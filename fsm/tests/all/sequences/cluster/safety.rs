@@ -5,6 +5,7 @@ use rivven_fsm::cluster::admission::version_key;
 use rivven_fsm::cluster::rebuild::is_placeholder;
 use rivven_fsm::cluster::{Object, Pod, ReclaimPolicy, Step};
 use rivven_fsm::reconcile::Decision;
+use rivven_fsm::versions::is_tested;
 
 use super::state::{BROKERS, Cluster, Volume};
 use crate::common::values::{foreign, unreadable};
@@ -12,7 +13,7 @@ use crate::sequences::catalog::Property::{
     AgreedTimes, BrokersStayConnected, EnoughReplicas, FormsOnce, HaltContainsDamage,
     HandoverFirst, HonestStatus, MajorityStays, NoSurplusBroker, OneBrokerAtATime,
     OneMembershipChange, OneStore, OnlyOwnObjects, PauseStopsWrites, PodsCanStart, ReadableFormat,
-    RecordsStay, SecureAsRequested, ValidSpec, VolumesFitSpec, WithinPolicy,
+    RecordsStay, SafeguardsStay, SecureAsRequested, ValidSpec, VolumesFitSpec, WithinPolicy,
 };
 use crate::sequences::run::Checks;
 
@@ -218,6 +219,8 @@ impl Cluster {
                 .as_ref()
                 .map(|it| it.template(0).owners.version);
             checks.require_if(ReadableFormat, to > from, to == from + 1);
+            let has_safeguards = !can.clustering && is_tested(&old.version);
+            checks.require_if(SafeguardsStay, has_safeguards, is_tested(&new.version));
             checks.require_if(
                 ReadableFormat,
                 to < from,

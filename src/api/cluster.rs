@@ -62,7 +62,7 @@ pub struct RivvenClusterSpec {
     #[schemars(range(min = 1, max = 99))]
     pub replicas: u32,
     /// Version of Rivven: the tag of the image. Pin it: with `latest`, a restart may start another
-    /// version.
+    /// version. For one broker of the published image, that is the newest tested one.
     #[serde(default = "version")]
     #[schemars(
         length(min = 1, max = 128),

@@ -2,7 +2,6 @@
 
 use kube::ResourceExt;
 use rivven_fsm::change::{self, Variant};
-use rivven_fsm::status::ConditionType;
 use serde_json::Value;
 
 use super::revision::Revision;
@@ -34,18 +33,6 @@ pub(super) fn write(object: &mut Value, history: &History) {
     all.store_any(annotations::UPGRADE_FROM, history.upgrade_from.as_ref());
 }
 
-/// Returns true if an earlier release of the operator has refused the spec, and nobody has edited it since.
-pub(super) fn was_refused_before_upgrade(cluster: &RivvenCluster) -> bool {
-    let generation = cluster.metadata.generation;
-    cluster.status.as_ref().is_some_and(|status| {
-        let mut conditions = status.conditions.iter();
-        conditions
-            .any(|it| it.type_ == ConditionType::SpecAccepted.as_str() && it.status == "False")
-            && status.observed_generation == generation
-            && status.refused_generation != generation
-    })
-}
-
 /// Returns the requested revision. A standalone broker stays standalone on a version that
 /// supports clustering, because its records cannot be migrated into a cluster.
 pub(super) fn requested(history: &History, cluster: &RivvenCluster) -> Revision {
@@ -58,6 +45,7 @@ pub(super) fn requested(history: &History, cluster: &RivvenCluster) -> Revision 
             ..cluster.spec.clone()
         }),
         overrides: annotation.cloned(),
+        is_same_as_latest: false,
         variant: Variant::newest(),
     };
     let is_standalone =

@@ -1,6 +1,7 @@
 //! A spec with everything else that its pod template is rendered from.
 
 use std::borrow::Cow;
+use std::ops::Not;
 
 use rivven_fsm::change::release::Release;
 use rivven_fsm::change::{
@@ -16,6 +17,8 @@ use crate::broker::{as_reported, capabilities, capabilities_of};
 use crate::cluster::render;
 use crate::k8s::pod_spec::Template;
 
+pub(super) const LATEST: &str = "latest";
+
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Revision {
     /// It is boxed, because revisions are held across awaits.
@@ -29,6 +32,10 @@ pub(crate) struct Revision {
         skip_serializing_if = "Option::is_none"
     )]
     pub(super) overrides: Option<String>,
+    /// `spec.version` is the one that the last healthy pod ran under the tag `latest`, so a rollback to that
+    /// pod is no downgrade.
+    #[serde(rename = "sameAsLatest", default, skip_serializing_if = "Not::not")]
+    pub(super) is_same_as_latest: bool,
     #[serde(flatten)]
     pub(super) variant: Variant,
 }
@@ -47,7 +54,12 @@ impl change::Revision for Revision {
     }
 
     fn release(&self) -> Release<'_> {
-        Release::new(&self.spec.image, self.spec.release(), self.spec.replicas)
+        let version = if self.is_same_as_latest {
+            LATEST
+        } else {
+            self.spec.release()
+        };
+        Release::new(&self.spec.image, version, self.spec.replicas)
     }
 
     fn image_to_run(&self) -> Option<String> {

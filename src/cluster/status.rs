@@ -10,7 +10,6 @@ use rivven_fsm::cluster::members::serving_members;
 use rivven_fsm::cluster::{self, Answer, Broker, quantity};
 use rivven_fsm::status::{Condition, ConditionType, Status};
 
-use super::history::was_refused_before_upgrade;
 use crate::api::{
     BlockedBy, BrokerStatus, Confirmation, PlannedStep, RivvenCluster, RivvenClusterStatus,
     VolumeStatus,
@@ -18,6 +17,7 @@ use crate::api::{
 use crate::k8s::remembered;
 use crate::k8s::write::status::new_conditions;
 use crate::names;
+use crate::shared::accepted_spec::was_refused_before_upgrade;
 
 /// The status of a cluster.
 pub(crate) fn build(

@@ -29,7 +29,7 @@ use super::observe::{cluster as live_cluster, disk, node, proxy, rebuild, trimme
 use super::optional::Optional;
 use super::resolve::objects::{self, DesiredObjects};
 use super::resolve::workload::BrokerPods;
-use super::resolve::{request, resize};
+use super::resolve::{latest, request, resize};
 use super::revision::Revision;
 use crate::annotations::{self, Annotations};
 use crate::api::{RivvenCluster, RivvenClusterSpec};
@@ -90,9 +90,10 @@ async fn observe_in_stages(
     let reports = query_brokers(observer, &live).await;
 
     let known = observer.known();
-    let request = request::request(known, &live);
+    let mut request = request::request(known, &live);
     let facts = request::facts(known, &live, &reports.brokers, now);
     let mut pods = BrokerPods::new(known, &live, &reports, &references, now);
+    latest::resolve(&pods, &mut request.revision);
     let (choice, check_job) =
         Box::pin(checks::answer(observer, &pods, &request.revision, &facts)).await;
     if choice.holds_restart {

@@ -3,9 +3,10 @@
 use kube::ResourceExt;
 use rivven_fsm::cluster::Capabilities;
 use rivven_fsm::retention::Scope;
+use rivven_fsm::status::ConditionType;
 
 use crate::annotations::{self, Annotation, Annotations, Json};
-use crate::api::{DeleteExpired, InheritedMetadata, RivvenClusterSpec};
+use crate::api::{DeleteExpired, InheritedMetadata, RivvenCluster, RivvenClusterSpec};
 use crate::k8s::caches::Caches;
 use crate::k8s::key::ObjectKey;
 use crate::names;
@@ -28,6 +29,18 @@ pub(crate) fn accepted_spec(caches: &Caches, cluster: ObjectKey<'_>) -> Option<R
             .load(ACCEPTED),
     };
     accepted.filter(is_within_limits)
+}
+
+/// Returns true if an earlier release of the operator has refused the spec, and nobody has edited it since.
+pub(crate) fn was_refused_before_upgrade(cluster: &RivvenCluster) -> bool {
+    let generation = cluster.metadata.generation;
+    cluster.status.as_ref().is_some_and(|status| {
+        let mut conditions = status.conditions.iter();
+        conditions
+            .any(|it| it.type_ == ConditionType::SpecAccepted.as_str() && it.status == "False")
+            && status.observed_generation == generation
+            && status.refused_generation != generation
+    })
 }
 
 /// Brokers that replicate enforce retention themselves.

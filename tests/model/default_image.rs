@@ -56,10 +56,7 @@ async fn a_cluster_that_never_pulled_its_image_switches_to_the_published_one() {
 async fn the_status_suggests_one_replica_if_several_brokers_crash_under_an_unknown_tag() {
     for (replicas, is_advised) in [(3, true), (1, false)] {
         let mut world: World = World::new(1);
-        let image = "ghcr.io/hupe1980/rivvend:latest";
-        world
-            .sim
-            .behave_image(image, Behaviour::CrashLoop("Failed to open redb".into()));
+        world.behave(|_| Some(Behaviour::CrashLoop("Failed to open redb".into())));
         world.start(|_| {});
         world.apply(cluster(&json!({ "replicas": replicas })));
         reports(&world, "CrashLoop").await;

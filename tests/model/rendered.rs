@@ -79,7 +79,12 @@ fn fields<B: Served>(world: &World<B>) -> BTreeSet<String> {
 
 /// Makes the operator find a running cluster of each generation.
 async fn generations<B: Served>(spec: Value) -> String {
-    let mut world = World::<B>::started();
+    let mut world = World::<B>::new(1);
+    if spec["version"].is_null() {
+        // The tag then stays unresolved, as in the pods of earlier operators.
+        world.allowed.images = vec!["ghcr.io/hupe1980/rivvend:latest".to_owned()];
+    }
+    world.start(|_| {});
     let ca = Ca::new("brokers");
     let certificate = ca.issue(&["*.rivven-x-headless.default.svc.cluster.local"]);
     world.secret("brokers", &certificate.trusting(&ca.pem()).data());

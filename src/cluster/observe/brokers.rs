@@ -31,6 +31,16 @@ pub(crate) struct BrokerReports {
     pub(crate) secret: Option<AuthSecret>,
 }
 
+impl BrokerReports {
+    /// Returns the version that the first broker reports.
+    pub(crate) fn version(&self) -> Option<&str> {
+        match &self.brokers.first()?.answer {
+            fsm::Answer::Reported { version, .. } => Some(version),
+            _ => None,
+        }
+    }
+}
+
 /// The parameters of all requests to the brokers of one cluster.
 struct Query<'a> {
     cluster: ObjectKey<'a>,

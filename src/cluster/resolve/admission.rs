@@ -3,6 +3,8 @@
 use kube::ResourceExt;
 use rivven_fsm::change::Proposal;
 use rivven_fsm::cluster as fsm;
+use rivven_fsm::cluster::admission::version_key;
+use rivven_fsm::versions::NEWEST;
 
 use crate::annotations::{self, Annotations};
 use crate::api::AuthMechanism;
@@ -10,7 +12,7 @@ use crate::api::quantity::bytes;
 use crate::broker::capabilities;
 use crate::cluster::observe::brokers::BrokerReports;
 use crate::cluster::observe::cluster::LiveCluster;
-use crate::cluster::revision::Revision;
+use crate::cluster::revision::{LATEST, Revision};
 use crate::observer::Known;
 
 /// Leaves out what depends on the objects that the spec refers to.
@@ -22,6 +24,7 @@ pub(crate) fn candidate(
 ) -> fsm::Candidate {
     let requested = proposal.requested;
     let mut spec = live.cluster.spec.requested(live.key.name);
+    requested.spec.release().clone_into(&mut spec.version);
     spec.storage_bytes = bytes(&requested.spec.storage.size).unwrap_or(spec.storage_bytes);
     if let Err(problem) = requested.check() {
         spec.problems.push(format!(
@@ -62,13 +65,16 @@ pub(crate) fn candidate(
         Some(accepted) => accepted.capabilities().clustering,
         None => can.clustering,
     };
-    let version = live.cluster.spec.release();
+    let version = requested.spec.release();
     let is_safe_downgrade = rivven_fsm::change::release::is_safe_downgrade(
         (live.running().spec.release(), version),
         live.history.upgrade_from.as_ref(),
         live.is_first_pod,
         &reports.brokers,
     );
+    // The tag has moved under a pod that waited for its restart, which must not become a downgrade.
+    let has_moved =
+        version == LATEST && reports.version().and_then(version_key) > version_key(NEWEST);
     let mut running = proposal.running.map(|it| it.spec.requested(live.key.name));
     if let Some(running) = running.as_mut().filter(|_| live.keeps_storage_class) {
         running.storage_class.clone_from(&spec.storage_class);
@@ -87,7 +93,7 @@ pub(crate) fn candidate(
         },
         moves: live.moves.clone(),
         provisioned_bytes: provisioned(&reports.brokers),
-        forced_version: if is_safe_downgrade {
+        forced_version: if is_safe_downgrade || has_moved {
             Some(version.to_owned())
         } else {
             live.cluster

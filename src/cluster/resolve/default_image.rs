@@ -7,7 +7,7 @@ use crate::broker::capabilities;
 use crate::cluster::history::History;
 
 const DEFAULT: &str = "ghcr.io/hupe1980/rivven";
-const PUBLISHED: &str = "ghcr.io/hupe1980/rivvend";
+pub(super) const PUBLISHED: &str = "ghcr.io/hupe1980/rivvend";
 
 /// A cluster that has pulled the default image, from a mirror for example, keeps it.
 /// `first_pod` is the broker's pod if no other has used its volume.

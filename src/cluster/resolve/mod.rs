@@ -6,6 +6,7 @@ pub(crate) mod acls;
 mod admission;
 pub(super) mod certificate;
 pub(super) mod default_image;
+pub(super) mod latest;
 pub(super) mod objects;
 mod parts;
 pub(super) mod request;

@@ -17,6 +17,7 @@ use crate::k8s::pod;
 use crate::k8s::redact::sanitize;
 use crate::names;
 use crate::observer::Known;
+use crate::shared::accepted_spec::was_refused_before_upgrade;
 use crate::shared::pod_check;
 
 pub(crate) struct Request {
@@ -95,7 +96,7 @@ pub(crate) fn facts<'a>(
     facts.lacks_pod = live.lacks_pod;
     facts.has_aborted_records = live.has_aborted_records;
     facts.checks_nothing = live.deletion().is_some();
-    facts.was_refused_before_upgrade = history::was_refused_before_upgrade(live.cluster);
+    facts.was_refused_before_upgrade = was_refused_before_upgrade(live.cluster);
     facts.skips_pod_check = pod_check::is_skipped(live.cluster);
     facts.skipped_image = live
         .cluster

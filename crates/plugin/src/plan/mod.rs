@@ -21,7 +21,7 @@ use rivven_fsm::cluster::forecast::{self, Event, Forecast};
 use rivven_fsm::cluster::{Object, Observation, Operations, Step};
 use rivven_fsm::status::Finding;
 use rivven_fsm::{Cause, Phase, Reason};
-use rivven_operator::api::{BlockedBy, RivvenCluster};
+use rivven_operator::api::{BlockedBy, RivvenCluster, RivvenClusterSpec};
 use rivven_operator::names;
 use serde_json::{Value, json};
 
@@ -261,7 +261,15 @@ async fn applied(
         .unwrap_or_default();
     let metadata = json!({ "name": place.name, "namespace": place.namespace });
     let mut object = stored.unwrap_or_else(|| json!({ "metadata": metadata }));
+    let spec_of =
+        |object: &Value| serde_json::from_value::<RivvenClusterSpec>(object["spec"].clone()).ok();
+    let before = spec_of(&object);
     apply::apply(&mut object, &managers, file);
+    if let Some(generation) = object["metadata"]["generation"].as_i64()
+        && spec_of(&object) != before
+    {
+        object["metadata"]["generation"] = json!(generation + 1);
+    }
     if object["spec"].is_null() {
         object["spec"] = json!({});
     }

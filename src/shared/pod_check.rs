@@ -19,6 +19,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
+use super::accepted_spec::was_refused_before_upgrade;
 use crate::annotations::{self, Annotations};
 use crate::api::PodTemplate;
 use crate::api::pod_template::containers;
@@ -347,6 +348,12 @@ pub(crate) async fn progress(
     progress
 }
 
+/// containerd reports a missing program as an exit. CRI-O already fails to create the container, which then
+/// keeps waiting.
+fn lacks_only_program(pod: &fsm::Pod) -> bool {
+    matches!(&pod.container, fsm::Container::Waiting { message, .. } if message.contains(NO_PROGRAM))
+}
+
 /// Also returns whether the state is that of a sidecar.
 async fn progress_of(
     observer: &Observer,
@@ -378,7 +385,13 @@ async fn progress_of(
         let check = why.map_or(ImageCheck::Pending, |why| ImageCheck::Blocked { why });
         return (check, false);
     };
-    let has_started = |name| pod::container_facts(&newest, name).has_started() == Some(true);
+    let awaits_edit = observer.caches.is_cluster(namespace, owner.name, |it| {
+        ObjectKey::of(it).uid == owner.uid && was_refused_before_upgrade(it)
+    });
+    let has_started = |name| {
+        let seen = pod::container_facts(&newest, name);
+        seen.has_started() == Some(true) || lacks_only_program(&seen) && !awaits_edit
+    };
     // Any container that does not start, also an injected one, would keep the new pod from being ready.
     let all = newest
         .status
@@ -389,10 +402,17 @@ async fn progress_of(
         .map(|it| it.name.as_str())
         .find(|it| has_started(names::CONTAINER) && !has_started(it));
     let mut pod = pod::container_facts(&newest, late.unwrap_or(names::CONTAINER));
+    let would_pass = lacks_only_program(&pod);
     if let (Some(name), true, fsm::Container::Waiting { message, .. }) =
         (late, !pod.is_starting(), &mut pod.container)
     {
-        *message = format!("container {name}: {message}");
+        *message = if would_pass {
+            format!(
+                "container {name}: an earlier operator refused it by mistake; edit any field of the spec to apply it"
+            )
+        } else {
+            format!("container {name}: {message}")
+        };
     }
     if let Some(exit) = &mut pod.last_exit {
         // Its container never restarts, so it has no previous log.

@@ -134,3 +134,21 @@ async fn a_sidecar_that_fails_after_its_check_is_rolled_back() {
     }
     assert_eq!(status(&world)["ready"], "1/1");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_sidecar_passes_its_check_on_cri_o_but_not_by_an_upgrade_alone() {
+    let mut world = with_broker(&json!({})).await;
+    allow(&mut world, "default/default");
+    jobs_end(&world, Behaviour::SidecarPullFails);
+    change(&world, &template("localhost/agent:1"));
+    says(&world, CLUSTERS, "x", "container agent").await;
+    jobs_end(&world, Behaviour::SidecarLacksProgram);
+    crate::versions::upgrade_operator(&mut world).await;
+    assert_message(&status(&world), "edit any field");
+    assert_eq!(created(&world, BROKER), 1);
+
+    change(&world, &json!({ "minReadySeconds": 1 }));
+    world.pass(30).await;
+    assert_phase(&status(&world), "Ready", "AsWanted");
+    assert_eq!(created(&world, BROKER), 2);
+}

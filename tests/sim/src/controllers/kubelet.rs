@@ -40,6 +40,8 @@ pub enum Behaviour {
     Creating,
     /// The image of the last container cannot be pulled; the other containers run.
     SidecarPullFails,
+    /// The program of the last container does not exist, which is reported as CRI-O does; the others run.
+    SidecarLacksProgram,
     /// The container or init container of this name waits, for this reason.
     Waits(&'static str, &'static str),
 }
@@ -350,6 +352,21 @@ fn exit<'a>(pod: &Value, behaviour: &'a Behaviour) -> Option<(i32, &'static str,
     }
 }
 
+/// The name of the last container and why it waits, if it never starts.
+fn stuck_sidecar(pod: &Value, behaviour: &Behaviour) -> Option<(Value, Value)> {
+    let last = list(pod, "/spec/containers").last()?;
+    let waiting = if *behaviour == Behaviour::SidecarLacksProgram {
+        let message = format!("executable file `{}` not found", text(last, "/command/0"));
+        json!({ "reason": "CreateContainerError", "message": message })
+    } else if *behaviour == Behaviour::SidecarPullFails || last["image"] == Behaviour::MISSING_IMAGE
+    {
+        json!({ "reason": "ImagePullBackOff", "message": "not found" })
+    } else {
+        return None;
+    };
+    Some((last["name"].clone(), waiting))
+}
+
 /// Advances a pod by one stage. Returns how many containers were started.
 fn advance(
     pod: &mut Value,
@@ -412,16 +429,10 @@ fn advance(
         return 0;
     }
     let mut starts = 0;
-    let unpulled = list(pod, "/spec/containers")
-        .last()
-        .filter(|c| {
-            *behaviour == Behaviour::SidecarPullFails || c["image"] == Behaviour::MISSING_IMAGE
-        })
-        .map(|c| c["name"].clone());
+    let stuck = stuck_sidecar(pod, behaviour);
     each_status(pod, |s| {
-        if unpulled.as_ref() == Some(&s["name"]) {
-            s["state"] =
-                json!({ "waiting": { "reason": "ImagePullBackOff", "message": "not found" } });
+        if let Some((_, waiting)) = stuck.as_ref().filter(|(name, _)| *name == s["name"]) {
+            s["state"] = json!({ "waiting": waiting });
             return;
         }
         let running = s["state"].get("running").is_some();
@@ -463,7 +474,7 @@ fn advance(
     if statuses.iter().any(|s| s["containerID"].is_string()) {
         pod["status"]["phase"] = "Running".into();
     }
-    if (all_run || unpulled.is_some()) && pod["status"]["podIP"].is_null() {
+    if (all_run || stuck.is_some()) && pod["status"]["podIP"].is_null() {
         // Use a loopback address, so that an operator in another process can reach the pod.
         let ip = format!("127.244.{}.{}", serial / 250 % 250, serial % 250 + 1);
         pod["status"]["podIPs"] = json!([{ "ip": ip }]);
@@ -472,7 +483,7 @@ fn advance(
     if (condition(pod, "Ready") == "True") != is_ready {
         ready(pod, is_ready, &now);
     }
-    if unpulled.is_some() && starts == 0 {
+    if stuck.is_some() && starts == 0 {
         each_status(pod, |s| {
             s["ready"] = s["state"]["running"].is_object().into();
         });

@@ -12,6 +12,9 @@ cluster: {}
 
 # The cluster's topics: RivvenTopic specs, keyed by name, without clusterRef.
 topics: {}
+# Lets them manage topics that the broker already has, as after a rollback or a reinstall.
+# Their retention and deleteOnRemove then apply to the existing records.
+adoptTopics: false
 
 # The cluster's logins: RivvenUser specs, keyed by name, without clusterRef.
 users: {}

@@ -56,6 +56,7 @@ pub fn schema(helpers: &str) -> Result<String, Box<dyn Error>> {
         "annotations": texts,
         "cluster": spec("RivvenCluster")?,
         "topics": { "type": "object", "additionalProperties": spec("RivvenTopic")? },
+        "adoptTopics": switch,
         "users": { "type": "object", "additionalProperties": spec("RivvenUser")? },
         "connects": { "type": "object", "additionalProperties": spec("RivvenConnect")? },
         "test": group(json!({

@@ -45,3 +45,18 @@ fn every_kind_has_a_crd_that_the_plugin_and_kubectl_get_rivven_find() {
         assert!(names.categories.unwrap().contains(&"rivven".to_owned()));
     }
 }
+
+#[test]
+fn helm_can_adopt_the_plain_crds_and_does_not_delete_them() {
+    for crd in rivven_operator::api::crds() {
+        let yaml = rivven_operator::api::crd_yaml(&crd).unwrap();
+        for mark in [
+            "app.kubernetes.io/managed-by: Helm",
+            "meta.helm.sh/release-name: rivven-operator",
+            "meta.helm.sh/release-namespace: default",
+            "helm.sh/resource-policy: keep",
+        ] {
+            assert!(yaml.contains(mark), "{mark}");
+        }
+    }
+}

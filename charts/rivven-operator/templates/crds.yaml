@@ -5,13 +5,10 @@
 {{- if and (semverCompare ">=1.31.0-0" $.Capabilities.KubeVersion.Version) (contains " clusterRef:" $crd) }}
 {{- $crd = regexReplaceAll "(?m)^    served: true$" $crd "    selectableFields:\n    - jsonPath: .spec.clusterRef.name\n    served: true" }}
 {{- end }}
-{{- if $.Values.crds.keep }}
+{{- /* Drops the marks that the files have for `kubectl apply`, because Helm adds those of this release. */}}
 {{- /* As text: a round trip through YAML would turn large integers of the schema into floats. */}}
-{{- if regexMatch "(?m)^metadata:\n  annotations:" $crd }}
-{{- fail (printf "%s has annotations of its own; this template would have to merge them" $path) }}
-{{- end }}
-{{- $crd = regexReplaceAll "(?m)^metadata:$" $crd "metadata:\n  annotations:\n    helm.sh/resource-policy: keep" }}
-{{- end }}
+{{- $keep := ternary "" "  annotations:\n    helm.sh/resource-policy: keep\n" (not $.Values.crds.keep) }}
+{{- $crd = regexReplaceAll "(?ms)^metadata:\n.*?^  name:" $crd (printf "metadata:\n%s  name:" $keep) }}
 ---
 {{ $crd }}
 {{- end }}

@@ -73,9 +73,20 @@ auth.rbac.configMapName: auth.rbac.configMapName
 {{- toYaml $spec }}
 {{- end }}
 
+{{/* Helm would take over an object that is being deleted, and report a release that soon lacks it. */}}
+{{- define "rivven.failIfTerminating" -}}
+{{- $release := .top.Release }}
+{{- if and $release.IsInstall (.top.Capabilities.APIVersions.Has (print "rivven.io/v1alpha1/" .kind)) }}
+{{- if (lookup "rivven.io/v1alpha1" .kind $release.Namespace .name | dig "metadata" "deletionTimestamp" "") }}
+{{- fail (printf "%s %s is still being deleted; install again after: kubectl wait --for=delete %s/%s -n %s --timeout=5m" .kind .name (lower .kind) .name $release.Namespace) }}
+{{- end }}
+{{- end }}
+{{- end }}
+
 {{/* What refers to the cluster: one object for each name. */}}
 {{- define "rivven.members" -}}
 {{- range $name, $spec := .all }}
+{{- include "rivven.failIfTerminating" (dict "top" $.top "kind" $.kind "name" $name) }}
 ---
 apiVersion: rivven.io/v1alpha1
 kind: {{ $.kind }}
@@ -84,6 +95,10 @@ metadata:
   namespace: {{ $.top.Release.Namespace }}
   labels:
     {{- include "rivven.labels" $.top | nindent 4 }}
+  {{- if $.adopts }}
+  annotations:
+    rivven.io/adopt: "true"
+  {{- end }}
 spec:
   clusterRef:
     name: {{ include "rivven.name" $.top }}

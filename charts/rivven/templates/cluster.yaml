@@ -1,3 +1,4 @@
+{{- include "rivven.failIfTerminating" (dict "top" . "kind" "RivvenCluster" "name" (include "rivven.name" .)) -}}
 apiVersion: rivven.io/v1alpha1
 kind: RivvenCluster
 metadata:

@@ -1,1 +1,1 @@
-{{- include "rivven.members" (dict "top" . "kind" "RivvenTopic" "all" .Values.topics) }}
+{{- include "rivven.members" (dict "top" . "kind" "RivvenTopic" "all" .Values.topics "adopts" .Values.adoptTopics) }}

@@ -135,8 +135,12 @@ pub(crate) fn oldest() -> Result<()> {
         .arg(state)
         .arg(etcd)
         .arg(apiserver);
-    // Plain manifests first, which kubectl validates strictly.
+    // Plain manifests first, which kubectl validates strictly. Helm must adopt them, and leave them behind.
     let commands = r#"kubectl apply --server-side --dry-run=server -f deploy/crds
+        kubectl apply -f deploy/crds
+        helm install rivven-operator charts/rivven-operator
+        helm uninstall rivven-operator
+        kubectl delete -f deploy/crds
         helm install rivven-operator charts/rivven-operator --namespace rivven-system --create-namespace
         "$0" api::"#;
     let test = test_program()?;

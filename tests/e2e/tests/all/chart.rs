@@ -3,9 +3,10 @@
 use std::io::Write;
 
 use anyhow::{Context, Result, ensure};
+use k8s_openapi::api::core::v1::Pod;
 use rivven_e2e::operator::helm;
 use rivven_e2e::{Place, variable};
-use rivven_operator::api::Phase;
+use rivven_operator::api::{Phase, RivvenCluster, RivvenTopic};
 use serde_json::{Value, json};
 
 fn chart() -> Result<String> {
@@ -192,4 +193,63 @@ async fn a_helm_release_creates_a_cluster_and_topics_that_accept_a_record() -> R
     ensure!(tested.contains("Succeeded"), "{tested}");
     helm(&["uninstall", "shop", "--namespace", &namespace]).await?;
     place.done().await
+}
+
+#[tokio::test]
+async fn a_reinstall_fails_during_the_deletion_and_can_then_adopt_what_is_left() -> Result<()> {
+    let place = Place::new("reinstall").await?;
+    let chart = chart()?;
+    let namespace = format!("--namespace={}", place.namespace);
+    let values = "--set=cluster.replicas=1,cluster.version=0.0.22,storage.size=320Mi,topics.orders.partitions=2";
+    let mut install = vec!["install", "shop", &chart, &namespace, values];
+    let uninstall = ["uninstall", "shop", &namespace];
+    helm(&install).await?;
+    place.topic_is("orders", Phase::Ready).await?;
+
+    // This keeps the deletion from ending before Helm looks.
+    let finalizers = |all: &[&str]| json!({ "metadata": { "finalizers": all } });
+    place
+        .patch::<Pod>("rivven-shop-0", finalizers(&["example.com/hold"]))
+        .await?;
+    helm(&uninstall).await?;
+    let early = helm(&install).await;
+    place.patch::<Pod>("rivven-shop-0", finalizers(&[])).await?;
+    let refusal = early
+        .err()
+        .context("Helm took over a terminating cluster")?;
+    ensure!(
+        format!("{refusal:#}").contains("is still being deleted"),
+        "{refusal:#}"
+    );
+
+    place.gone::<RivvenCluster>("shop").await?;
+    place.gone::<RivvenTopic>("orders").await?;
+    install.extend([
+        "--set=adoptTopics=true",
+        r"--set-string=annotations.rivven\.io/adopt-volumes=true",
+    ]);
+    helm(&install).await?;
+    place.topic_is("orders", Phase::Ready).await?;
+    helm(&uninstall).await?;
+    place.done().await
+}
+
+#[tokio::test]
+async fn the_crds_of_the_chart_name_no_release_and_are_kept_as_the_values_say() -> Result<()> {
+    let chart = format!("{}-operator", chart()?);
+    for (value, kept) in [("--set=crds.keep=true", 6), ("--set=crds.keep=false", 0)] {
+        let only = "--show-only=templates/crds.yaml";
+        let crds = helm(&[
+            "template",
+            "other",
+            &chart,
+            "--kube-version=1.28.0",
+            only,
+            value,
+        ])
+        .await?;
+        ensure!(!crds.contains("meta.helm.sh"));
+        assert_eq!(crds.matches("helm.sh/resource-policy: keep").count(), kept);
+    }
+    Ok(())
 }

@@ -74,7 +74,9 @@ fn add_rejections(memory: &Memory, brokers: &mut [fsm::Broker], storage_bytes: u
         );
     }
     for pod in brokers.iter_mut().filter_map(|broker| broker.pod.as_mut()) {
-        pod.held = rejections::eviction(memory, &pod.uid);
+        if !pod.terminating {
+            pod.held = rejections::eviction(memory, &pod.uid);
+        }
     }
 }
 

@@ -18,6 +18,7 @@ use crate::k8s::ownership::has_finalizer;
 use crate::k8s::pod;
 use crate::names;
 use crate::observer::Observer;
+use crate::shared::accepted_spec::accepted_spec;
 use crate::shared::access::{state, tenants, topics};
 use crate::shared::auth_secret::read_auth_secret;
 use crate::shared::brokers::admin_broker;
@@ -326,9 +327,12 @@ pub(super) fn acl_state(caches: &Caches, topic: &RivvenTopic) -> Acls {
                 .load(annotations::CAPABILITIES)
                 .map(String::as_str);
             let caps = capabilities_of(version, cluster.spec.replicas, annotation);
+            // Only the accepted spec has the version that `latest` stands for.
+            let accepted = accepted_spec(caches, ObjectKey::of(cluster));
+            let spec = accepted.as_ref().unwrap_or(&cluster.spec);
             if caps
                 .as_ref()
-                .is_ok_and(|caps| !caps.acls && cluster.spec.proxy_can_inspect(*caps))
+                .is_ok_and(|caps| !caps.acls && spec.proxy_can_inspect(*caps))
             {
                 return Acls::Anybody;
             }

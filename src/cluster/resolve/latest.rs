@@ -1,7 +1,7 @@
 //! Replaces `version: latest` of a single published broker with the newest tested version. The accepted spec
 //! records it, and like a pod generation it changes only when the pod is replaced anyway.
 
-use rivven_fsm::change::{Generation, Revision as _, Workload};
+use rivven_fsm::change::{Feature, Generation, Revision as _, Workload};
 use rivven_fsm::cluster::admission::version_key;
 use rivven_fsm::versions::{NEWEST, TESTED, is_tested};
 
@@ -34,13 +34,15 @@ fn of_running(
     accepted: &Revision,
     requested: &Revision,
 ) -> Option<Revision> {
-    if was_refused_before_upgrade(pods.live.cluster) {
+    let recorded = accepted.spec.release();
+    let is_resolved =
+        is_tested(recorded) && accepted.variant.generation.has(Feature::PortableLauncher);
+    if !is_resolved && was_refused_before_upgrade(pods.live.cluster) {
         return None;
     }
     if let Some(halted) = halted(pods, requested) {
         return Some(halted);
     }
-    let recorded = accepted.spec.release();
     let last = pods.reports.version().unwrap_or(recorded);
     // An older broker may not be able to read the volume.
     if version_key(last)? > version_key(NEWEST)? {

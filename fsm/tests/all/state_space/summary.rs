@@ -2,12 +2,13 @@
 
 use rivven_fsm::cluster::members::serving_members;
 use rivven_fsm::cluster::rebuild::Stage;
-use rivven_fsm::cluster::{Container, Observation, Partitions, Summary};
+use rivven_fsm::cluster::{Container, Membership, Observation, Partitions, Summary};
 use rivven_fsm::{Phase, Reason};
 
 use crate::common::edit::pod_mut;
 use crate::common::{
-    State, cluster, health, knows, members, next, now, one_partition, phases, standalone,
+    State, broker, claim, cluster, health, knows, members, next, now, one_partition, phases,
+    standalone,
 };
 
 fn check(it: &Summary) {
@@ -109,10 +110,12 @@ fn a_cluster_serves_if_its_members_do_whatever_an_added_broker_does() {
         for added in states() {
             let mut observed = cluster(&[State::Well, State::Well, member, added]);
             observed.partitions = one_partition(&[0, 1, 2], &[0, 1, 2], 2);
+            observed.brokers[0].answer = health(true, true);
+            observed.brokers[3] = broker(3, added, false, Some(claim(3, true, true)));
             for ordinal in 0..3 {
                 knows(&mut observed, ordinal, members(3));
             }
-            knows(&mut observed, 3, rivven_fsm::cluster::Membership::Unknown);
+            knows(&mut observed, 3, Membership::Unknown);
             assert_serves(observed, matches!(member, State::Well));
         }
     }

@@ -96,7 +96,7 @@ async fn observe_in_stages(
     latest::resolve(&pods, &mut request.revision);
     let (choice, check_job) =
         Box::pin(checks::answer(observer, &pods, &request.revision, &facts)).await;
-    if choice.holds_restart {
+    if choice.holds_restart || latest::is_being_checked(&request.revision, &live, &choice) {
         pods.hold_restart();
     }
     let revision = choice.in_force.as_ref().unwrap_or(&live.requested);

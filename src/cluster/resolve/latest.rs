@@ -1,12 +1,14 @@
 //! Replaces `version: latest` of a single published broker with the newest tested version. The accepted spec
 //! records it, and like a pod generation it changes only when the pod is replaced anyway.
 
-use rivven_fsm::change::{Feature, Generation, Revision as _, Workload};
+use rivven_fsm::change::{Choice, Feature, Generation, Revision as _, Workload};
+use rivven_fsm::cluster::Admission;
 use rivven_fsm::cluster::admission::version_key;
 use rivven_fsm::versions::{NEWEST, TESTED, is_tested};
 
 use super::default_image::PUBLISHED;
 use super::workload::BrokerPods;
+use crate::cluster::observe::cluster::LiveCluster;
 use crate::cluster::revision::{LATEST, Revision};
 use crate::shared::accepted_spec::was_refused_before_upgrade;
 use crate::shared::canary;
@@ -27,6 +29,22 @@ pub(crate) fn resolve(pods: &BrokerPods<'_>, requested: &mut Revision) {
     if let Some(resolved) = resolved {
         *requested = resolved;
     }
+}
+
+/// Returns true if only the resolved version waits for its check. A requested restart must wait too, or it
+/// would start the moving tag once more.
+pub(crate) fn is_being_checked(
+    requested: &Revision,
+    live: &LiveCluster<'_>,
+    choice: &Choice<Revision>,
+) -> bool {
+    let is_kept_by_check = choice.admission != Admission::Accepted && choice.refusals.is_empty();
+    is_kept_by_check
+        && live.cluster.spec.version == LATEST
+        && choice
+            .in_force
+            .as_ref()
+            .is_some_and(|it| with_version(requested, &it.spec.version).has_same_spec(it))
 }
 
 fn of_running(

@@ -2,6 +2,12 @@
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
+  annotations:
+    helm.sh/resource-policy: keep
+    meta.helm.sh/release-name: rivven-operator
+    meta.helm.sh/release-namespace: default
+  labels:
+    app.kubernetes.io/managed-by: Helm
   name: rivvenclusters.rivven.io
 spec:
   group: rivven.io
@@ -2369,7 +2375,7 @@ spec:
                 type: array
               version:
                 default: latest
-                description: "Version of Rivven: the tag of the image. Pin it: with `latest`, a restart may start another version."
+                description: "Version of Rivven: the tag of the image. Pin it: with `latest`, a restart may start another version. For one broker of the published image, that is the newest tested one."
                 maxLength: 128
                 minLength: 1
                 pattern: ^[A-Za-z0-9_][A-Za-z0-9._-]*$
@@ -2669,6 +2675,15 @@ spec:
                 description: Label selector of the brokers' pods, for autoscalers.
                 nullable: true
                 type: string
+              servingMembers:
+                description: >-
+                  The members of the cluster while all of them take clients, and otherwise 0.
+                  Sidecars and brokers that have yet to join do not matter.
+                format: uint32
+                maximum: 4294967295.0
+                minimum: 0.0
+                nullable: true
+                type: integer
               storage:
                 description: "Capacity of a broker's volume: the smallest, while they differ."
                 nullable: true

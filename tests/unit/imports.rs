@@ -44,7 +44,7 @@ const BROKER: Layers = &[
 ];
 
 const FSM: Layers = &[
-    &["pattern", "phase", "schedule"],
+    &["pattern", "phase", "schedule", "versions"],
     &["status", "window"],
     &["reason"],
     &["decision", "guard"],

@@ -13,7 +13,11 @@ pub const STARTS: &[Script] = &[
     &[SETTLE, replicas(5)],
     &[SETTLE, replicas(2)],
     &[RELEASED, SETTLE],
-    &[("the first spec has one broker of a tested version", 0), SETTLE, ("the version rises by {n}", 1)],
+    &[
+        ("the first spec has one broker of a tested version", 0),
+        SETTLE,
+        ("the version rises by {n}", 1),
+    ],
     &[RELEASED, SETTLE, CRASH],
     &[RELEASED, SETTLE, STORAGE],
     &[

@@ -82,7 +82,7 @@ struct Leftovers {
 impl Leftovers {
     fn cause(&self) -> &'static str {
         if self.are_ahead {
-            "rows of an earlier pipeline override its new ones, so delete its folder before you copy it, or give the sink another prefix"
+            "rows of an earlier pipeline override its new ones, so give the sink another prefix, or delete its folder while no worker runs and then copy it"
         } else {
             "it has rows of an earlier pipeline until a copy replaces them; if none can, give the sink another prefix"
         }

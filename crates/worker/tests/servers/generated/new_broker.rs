@@ -27,7 +27,8 @@ impl Run {
         let (code, text) = self.worker.exec(&["verify", "in"]).await;
         assert_eq!(code, 0, "{text}");
 
-        let mut named = 0;
+        let mut named = Vec::new();
+        let mut to_delete = Vec::new();
         for index in self.selected() {
             let topic = self.settings.rules[index].topic;
             let folder = format!("{topic}/{}", self.stream(index));
@@ -40,15 +41,24 @@ impl Run {
             {
                 println!("reported: {cause}");
                 if cause.contains("delete its folder") {
-                    self.lake.delete(&folder).await;
-                    // A loaded view names objects of the deleted folder.
-                    self.readers = self.lake.readers();
+                    to_delete.push(folder);
                 }
-                self.copy(index).await;
-                named += 1;
+                named.push(index);
             }
         }
+        if !to_delete.is_empty() {
+            assert_eq!(self.worker.process.terminate().await, Some(0));
+            for folder in &to_delete {
+                self.lake.delete(folder).await;
+            }
+            self.worker.process.restart();
+            // A loaded view names objects of the deleted folder.
+            self.readers = self.lake.readers();
+        }
+        for index in &named {
+            self.copy(*index).await;
+        }
         self.check().await;
-        named
+        named.len()
     }
 }

@@ -222,9 +222,12 @@ impl<R: Revision> Choice<R> {
         };
         next.proven = if !is_proven(accepted.release().replicas, set, brokers) {
             proven.clone()
-        } else if accepted == in_force || has_same_pods() {
-            // It is recorded now, or the same change would cause two writes.
+        } else if accepted == in_force {
+            // A cluster that was never edited is spared this write.
             proven.as_ref().map(|_| in_force.clone())
+        } else if has_same_pods() {
+            // The next edit may come while this one replaces the StatefulSet, when nothing can be proven.
+            Some(in_force.clone())
         } else {
             Some(accepted.clone())
         };

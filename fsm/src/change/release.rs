@@ -1,6 +1,8 @@
 //! Decides whether brokers may roll back to an earlier spec. A single broker cannot roll back from a
 //! version that has started on its volume, because that version may have written a newer format.
 
+use std::collections::BTreeSet;
+
 use chrono::TimeDelta;
 use serde::{Deserialize, Serialize};
 
@@ -104,6 +106,9 @@ pub struct UpgradeFrom {
     version: String,
     /// The revision of the pods that ran before the upgrade.
     revision: Option<String>,
+    /// Their other revisions, if the upgrade has interrupted a rollout.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    others: BTreeSet<String>,
 }
 
 impl UpgradeFrom {
@@ -117,9 +122,14 @@ impl UpgradeFrom {
         let holds = |recorded: &&Self| {
             pods(brokers).all(|pod| recorded.is_of(pod) || pod.has_started() != Some(true))
         };
-        let next = recorded.filter(holds).cloned().unwrap_or_else(|| Self {
-            version: from.to_owned(),
-            revision: pods(brokers).next().map(|pod| pod.revision.clone()),
+        let next = recorded.filter(holds).cloned().unwrap_or_else(|| {
+            let mut revisions: BTreeSet<_> =
+                pods(brokers).map(|pod| pod.revision.clone()).collect();
+            Self {
+                version: from.to_owned(),
+                revision: revisions.pop_first(),
+                others: revisions,
+            }
         });
         (version_key(&next.version)? < version_key(to)?).then_some(next)
     }
@@ -135,6 +145,6 @@ impl UpgradeFrom {
     }
 
     fn is_of(&self, pod: &Pod) -> bool {
-        self.revision.as_ref() == Some(&pod.revision)
+        self.revision.as_ref() == Some(&pod.revision) || self.others.contains(&pod.revision)
     }
 }

@@ -3,11 +3,12 @@
 use chrono::{DateTime, SubsecRound, Utc};
 use serde::{Deserialize, Serialize};
 
-use super::observation::{Observation, Worker};
+use super::observation::{Object, Observation, Worker};
+use super::placement::is_job;
 use super::workers::fault;
 use crate::change::verdict::{Replica, Verdict, judge};
 use crate::change::{Choice, Halt, History, Strategy, Unproven, Workload};
-use crate::facts::Admission;
+use crate::facts::{Admission, Presence};
 use crate::reason::Cause;
 use crate::status::Finding;
 
@@ -139,7 +140,7 @@ pub(crate) fn verdict<'a>(
         Some(pod) if pod.has_started() == Some(true) && !pod.is_held_up() => Replica::Working,
         Some(pod) => Replica::Starting(pod),
         None if worker.pods.is_empty() => {
-            Replica::Missing(worker.deployment.as_ref().map(|_| since))
+            Replica::Missing(lacks_new_pod(observed, worker).then_some(since))
         }
         None => Replica::Outdated,
     };
@@ -147,6 +148,17 @@ pub(crate) fn verdict<'a>(
         .map(|(index, worker)| (index, worker.map_or(Replica::Missing(None), state)))
         .collect();
     judge(Strategy::Recreate, &replicas, now)
+}
+
+/// The settings may have waited long for their cluster, so it is no failure that a Deployment has yet to get
+/// them, or is between two pods. A Job does not report that its pod is refused.
+fn lacks_new_pod(observed: &Observation, worker: &Worker) -> bool {
+    let is_refused = worker
+        .deployment
+        .as_ref()
+        .is_some_and(|it| it.refused.is_some());
+    observed.presence(Object::Worker(worker.index)) == Some(&Presence::Current)
+        && (is_refused || is_job(worker.index))
 }
 
 pub(crate) fn failure(observed: &Observation, index: u32, now: DateTime<Utc>) -> String {

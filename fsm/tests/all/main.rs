@@ -40,13 +40,15 @@ mod statuses;
 mod topics;
 mod undelivered;
 
-use proptest::test_runner::{Config, RngSeed, TestRunner};
+use proptest::test_runner::{Config, RngAlgorithm, RngSeed, TestRunner};
 
 /// A runner whose seed is fixed and printed.
 fn runner(cases: u32) -> TestRunner {
     TestRunner::new(Config {
         cases,
         rng_seed: RngSeed::Fixed(seed::seed(cases)),
+        // Unoptimized, the default takes a third of the time of the tests.
+        rng_algorithm: RngAlgorithm::XorShift,
         failure_persistence: None,
         max_shrink_iters: 5_000,
         ..Config::default()

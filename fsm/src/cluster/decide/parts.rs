@@ -118,10 +118,26 @@ fn is_repair(observed: &Observation) -> bool {
 
 fn heal(observed: &Observation, _: DateTime<Utc>) -> Plan {
     if is_repair(observed) {
-        rollout::plan(observed)
-    } else {
-        Plan::Done
+        return rollout::plan(observed);
     }
+    match with_failing_surplus(observed).filter(is_repair) {
+        Some(all) => rollout::plan(&all),
+        None => Plan::Done,
+    }
+}
+
+/// Counts the brokers that wait for their removal as desired, if the pod of one fails. The scale-in may wait for
+/// that broker, so its repair must not wait for the scale-in.
+fn with_failing_surplus(observed: &Observation) -> Option<Observation> {
+    let replicas = observed.stateful_set.as_ref()?.replicas;
+    let mut surplus =
+        (observed.replicas..replicas).filter_map(|it| observed.broker(it)?.pod.as_ref());
+    let fails = surplus
+        .any(|it| !it.terminating && (it.is_backing_off() || it.is_overdue(observed.seen_at)));
+    (fails && observed.formed).then(|| Observation {
+        replicas,
+        ..observed.clone()
+    })
 }
 
 /// No available broker restarts while a voter that is being removed is unavailable. With both down, the

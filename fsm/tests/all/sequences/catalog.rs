@@ -45,7 +45,7 @@ properties! {
     SafeguardsStay: "A single broker goes from a tested version to an untested one only in a rollback or when forced.",
     HaltContainsDamage: "A revision that has failed reaches no further broker, and a halt restarts none of several.",
     HaltNamesFailure: "Only a spec whose pod has failed is reported as halted.",
-    EditsCanBeCorrected: "After any edits, the last valid spec alone makes a cluster Ready, without a restart request or a deleted pod.",
+    EditsCanBeCorrected: "After any edits, the last valid spec alone makes a cluster Ready, without a restart request or a deleted pod. Only the volume of a removed broker may need a person.",
     RollbackServes: "The only broker serves again after a wrong edit, before anybody corrects it, unless a new version has started.",
     RollbackIsAnnounced: "While a new pod fails, the status says whether it is rolled back. That happens at the third crash, and the status names narrower network access.",
     OnlyThePodWaits: "A refused pod holds back no larger volume and no longer retention, and a closed window holds back no resize.",

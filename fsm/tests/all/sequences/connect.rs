@@ -90,6 +90,18 @@ impl Connect {
                 }
             }
         }
+        let has_other_settings =
+            |index: &u32| self.applied.get(index).is_some_and(|it| it.0 != in_force);
+        for (object, presence) in seen
+            .objects
+            .iter_mut()
+            .filter(|it| it.1 == Presence::Current)
+        {
+            if matches!(object, Object::Worker(index) if self.outdated.contains(index) || has_other_settings(index))
+            {
+                *presence = Presence::Drifted;
+            }
+        }
         let outcome = chosen.outcome(seen, false, now);
         self.next_record = Record {
             proven: if outcome.is_proven {
@@ -102,22 +114,10 @@ impl Connect {
         };
         self.findings.rollout.refusal = outcome.refusal;
         self.findings.rollout.outlook = outcome.outlook;
-        let has_other_settings =
-            |index: &u32| self.applied.get(index).is_some_and(|it| it.0 != in_force);
-        for (object, presence) in seen
-            .objects
-            .iter_mut()
-            .filter(|it| it.1 == Presence::Current)
+        if seen.objects[0] == (Object::ConfigMap, Presence::Current)
+            && self.next_record != self.record
         {
-            match object {
-                Object::ConfigMap if self.next_record != self.record => *presence = Presence::Stale,
-                Object::Worker(index)
-                    if self.outdated.contains(index) || has_other_settings(index) =>
-                {
-                    *presence = Presence::Drifted;
-                }
-                _ => {}
-            }
+            seen.objects[0].1 = Presence::Stale;
         }
         seen.objects.push((Object::Service, self.service.clone()));
         self.in_force = in_force;

@@ -5,12 +5,14 @@ use std::cell::Cell;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::select;
+use rivven_fsm::status::Reason;
 
 use super::catalog::Property::{EditsCanBeCorrected, RollbackServes};
 use super::cluster::{CRASH, Cluster, RELEASED, SETTING, STORAGE, replicas};
+use super::connect::Connect;
 use super::run::{MAX_RECONCILES, Run, Turn};
 use super::search::{healthy_turn, search};
-use super::world::{Event, SETTLE, Script, World, rounds};
+use super::world::{Event, RECONCILE, SETTLE, Script, World, minutes, rounds};
 
 type Change = (&'static str, u32);
 
@@ -77,6 +79,14 @@ fn edit() -> impl Strategy<Value = Edit> {
     (changes, turns).prop_map(|(changes, turns)| Edit { changes, turns })
 }
 
+/// Only a person can decide what happens to the volume of a removed broker that is requested again.
+fn asks_about_removed_broker(run: &mut Run<Cluster>) -> bool {
+    let world = &run.world;
+    let has_returned = (0..world.objects.replicas)
+        .any(|n| !world.is_member(n) && world.process(n).members.is_some());
+    has_returned && run.reconcile(None).status().reason() == Reason::StaleVolume
+}
+
 #[test]
 fn the_last_valid_spec_alone_makes_a_cluster_ready() {
     let edits = (vec(edit(), 1..=3), vec(select(VALID), 0..2)).boxed();
@@ -102,7 +112,8 @@ fn the_last_valid_spec_alone_makes_a_cluster_ready() {
         run.script(last);
         run.event(&CORRECTION, 0);
         let is_ready = run.play(None, MAX_RECONCILES);
-        run.checks.require(EditsCanBeCorrected, is_ready);
+        let has_ended = is_ready || asks_about_removed_broker(run);
+        run.checks.require(EditsCanBeCorrected, has_ended);
     };
     search(3_000, None, STARTS, edits, play).unwrap_or_else(|trace| panic!("{trace}"));
     assert!(rollbacks.get() > 0, "no edit was rolled back");
@@ -122,5 +133,64 @@ fn a_scale_in_can_turn_into_a_scale_out_at_any_point() {
     for count in 0..20 {
         Run::<Cluster>::after(&[SETTLE, replicas(2), rounds(count), replicas(5), SETTLE])
             .assert_safe(count);
+    }
+}
+
+#[test]
+fn a_broker_that_fails_while_it_waits_for_its_removal_is_repaired() {
+    for mistake in [CRASH, ("the version is mistyped", 0)] {
+        let eviction = ("broker {n} is evicted", 3);
+        let mut run = Run::<Cluster>::after(&[
+            replicas(5),
+            SETTLE,
+            mistake,
+            replicas(2),
+            eviction,
+            rounds(10),
+        ]);
+        run.event(&CORRECTION, 0);
+        run.settle();
+        run.assert_safe(mistake.0);
+    }
+}
+
+#[test]
+fn settings_that_waited_long_for_their_cluster_are_not_halted_between_two_pods() {
+    let mut run = Run::<Connect>::after(&[
+        SETTLE,
+        ("the cluster is stopped", 0),
+        ("the pod settings change", 0),
+        rounds(2),
+        minutes(10),
+    ]);
+    run.turn(Turn::Repair);
+    run.settle();
+    run.assert_safe("the cluster is back");
+}
+
+#[test]
+fn a_crash_is_rolled_back_at_any_point_of_the_first_expansion() {
+    for count in 0..8 {
+        let mut run =
+            Run::<Cluster>::after(&[RELEASED, SETTLE, STORAGE, rounds(count), RECONCILE, CRASH]);
+        run.play(None, 30);
+        run.assert_safe(count);
+        assert!(run.world.serves(0), "{count}");
+    }
+}
+
+#[test]
+fn a_mistyped_version_is_taken_back_at_any_point_of_a_rollout() {
+    for count in 0..16 {
+        let mut run = Run::<Cluster>::after(&[
+            SETTLE,
+            SETTING,
+            rounds(count),
+            ("the version is mistyped", 0),
+            rounds(2),
+        ]);
+        run.event(&CORRECTION, 0);
+        run.script(&[RECONCILE]);
+        assert_eq!(run.world.objects.admission.refusals(), [], "{count}");
     }
 }

@@ -175,6 +175,22 @@ pub fn step_holds(o: &Observation, step: &Step, at: DateTime<Utc>) -> Result<(),
             });
             hold!(failed, "halted by a broker that is well");
         }
+        // A broker that waits for its removal is only repaired.
+        Step::RestartPod { ordinal, uid } if *ordinal >= o.replicas => {
+            hold!(
+                o.broker(*ordinal).is_some_and(Broker::is_unavailable),
+                "restart of surplus broker {ordinal}, which may serve"
+            );
+            let replicas = o.stateful_set.as_ref().map_or(0, |it| it.replicas);
+            restart_holds(
+                &Observation {
+                    replicas,
+                    ..o.clone()
+                },
+                *ordinal,
+                uid,
+            )?;
+        }
         Step::RestartPod { ordinal, uid } => restart_holds(o, *ordinal, uid)?,
         Step::DeletePod { ordinal, uid } => {
             hold!(

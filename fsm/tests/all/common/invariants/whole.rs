@@ -74,7 +74,10 @@ fn step_holds(input: &Input<'_>, step: &Step) -> Result<(), String> {
         .is_some_and(|it| it.io_error.is_some());
     match step {
         Step::CreateCanary { .. } => {
-            hold!(seen.is_available(0), "a canary on a broker that is down")
+            hold!(
+                seen.broker(0).is_some_and(|it| !it.is_unavailable()),
+                "a canary on a broker that is down"
+            )
         }
         Step::RecordCanary(state) => hold!(
             input.canary.is_some_and(|it| it.recorded != *state),

@@ -355,15 +355,15 @@ impl World for Cluster {
 
     fn follow(&mut self, status: &Status) {
         use status::Reason::{
-            DowngradeRefused, RolloutHalted, StaleVolume, VolumeClaimDeleted, VolumeLost,
-            WritesRefused,
+            DowngradeRefused, RolloutHalted, StaleVolume, VersionSkipRefused, VersionUntested,
+            VolumeClaimDeleted, VolumeLost, WritesRefused,
         };
         let says = |reason| status.conditions().iter().any(|it| it.reason == reason);
         // The only broker has to serve on its earlier pod first.
         if says(RolloutHalted) && (self.objects.replicas > 1 || self.serves(0)) {
             self.restarts += 1;
         }
-        if says(DowngradeRefused) {
+        if says(DowngradeRefused) || says(VersionSkipRefused) || says(VersionUntested) {
             self.spec.candidate.forced_version = Some(self.requested().version.clone());
         }
         self.objects.adopt_volumes |= says(StaleVolume);

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use backon::ExponentialBackoff;
 use chrono::{DateTime, Utc};
+use k8s_openapi::api::core::v1::ResourceRequirements;
 use k8s_openapi::api::events::v1::Event;
 use parking_lot::Mutex;
 use rivven_broker_client::access::Policy;
@@ -42,7 +43,8 @@ pub(crate) struct State {
     /// Our writes to owned objects, until the caches have them.
     pub pending_writes: Vec<PendingWrite>,
     /// The owned objects that an admission policy mutated when we wrote them, by kind and name.
-    pub mutated: BTreeMap<[String; 2], Value>,
+    /// Each has the uid and the version that this write gave it.
+    pub mutated: BTreeMap<[String; 2], [Option<String>; 2]>,
     pub backoff: Option<Box<ExponentialBackoff>>,
     pub failed_step: Option<Box<FailedStep>>,
     /// The steps that block nothing, and that the API server has refused.
@@ -100,7 +102,7 @@ pub(crate) struct State {
     /// The time since which evictions of this pod are refused, and the last refusal.
     pub blocked_eviction: Option<Box<(Instant, Rejection)>>,
     /// The CPU and memory that the API server refused for this running pod.
-    pub rejected_resize: Option<Box<Value>>,
+    pub rejected_resize: Option<Box<ResourceRequirements>>,
     pub waiting: Option<Box<Waiting>>,
 }
 

@@ -3,7 +3,7 @@
 
 use rivven_broker_client::access::{Mode, Policy, hash};
 use rivven_fsm::cluster::Presence;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::files;
 use super::policy::Collector;
@@ -11,7 +11,7 @@ use crate::api::{AuthMechanism, RivvenCluster};
 use crate::k8s::key::ObjectKey;
 use crate::k8s::metadata::{self, Owner};
 use crate::k8s::ownership::compare_object;
-use crate::k8s::secret::Texts;
+use crate::k8s::secret::{Texts, opaque};
 use crate::k8s::write::apply::random_hex;
 use crate::memory::{Access, Memory};
 use crate::names;
@@ -99,7 +99,7 @@ pub(super) async fn secret(
         &names::labels(key.name),
     );
     Ok(Desired {
-        object: json!({ "apiVersion": "v1", "kind": "Secret", "metadata": metadata, "type": "Opaque" }),
+        object: opaque(metadata),
         policy: serde_json::to_string(&policy).map_err(|error| error.to_string())?,
         data,
     })

@@ -8,6 +8,7 @@ use tracing::{info, warn};
 use super::desired::Desired;
 use crate::annotations;
 use crate::k8s::key::ObjectKey;
+use crate::k8s::object;
 use crate::k8s::write::error::StepError;
 use crate::k8s::write::executor::Executor;
 use crate::memory::Access;
@@ -24,13 +25,15 @@ pub(super) async fn write_secret(
         .insert(names::ACCESS_KEY.to_owned(), desired.policy);
     let write = async {
         executor.ensure_leader()?;
-        let (live, data) = (access.live.as_deref(), Some(json!(desired.data)));
-        executor.store(Some(&desired.object), live, data).await
+        let live = access.live.as_deref();
+        executor
+            .store(Some(&desired.object), live, Some(desired.data))
+            .await
     };
     match write.await {
         Ok((stored, outcome)) => {
             info!(step = "WriteAccess", %outcome);
-            access.set_live(Some(stored));
+            access.set_live(Some(object::typed(&stored)));
             (access.waiting_since, access.refreshed_at) = (None, None);
         }
         // Secrets are not watched, so the next reconcile reads it again.

@@ -7,6 +7,7 @@ use std::marker::PhantomData;
 use std::str::FromStr;
 
 use chrono::{DateTime, SecondsFormat, Utc};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -180,6 +181,16 @@ impl Annotations for BTreeMap<String, String> {
             Some(text) => self.insert(key.to_owned(), text),
             None => self.remove(key),
         };
+    }
+}
+
+impl Annotations for ObjectMeta {
+    fn text(&self, key: &str) -> Option<&String> {
+        self.annotations.as_ref()?.get(key)
+    }
+
+    fn set_text(&mut self, key: &str, text: Option<String>) {
+        self.annotations.get_or_insert_default().set_text(key, text);
     }
 }
 

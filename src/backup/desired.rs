@@ -12,8 +12,8 @@ use crate::api::backup::Retention;
 use crate::api::{RivvenBackup, RivvenBackupSpec, RivvenCluster};
 use crate::k8s::caches::Caches;
 use crate::k8s::error::ObserveError;
+use crate::k8s::jobs;
 use crate::k8s::key::ObjectKey;
-use crate::k8s::metadata;
 use crate::observer::Observer;
 use crate::shared::access::logins::Client;
 use crate::shared::archive_job::{require_follower_node, set_env};
@@ -139,27 +139,23 @@ pub(super) fn object(
             let mut job = render::job_with(pod, input);
             if let Some(owner) = take_over {
                 // A first backup that was refused starts again.
-                let source = &mut job["metadata"]["annotations"][annotations::SOURCE.key];
-                *source = json!(metadata::hash(&[
-                    source.to_string().as_bytes(),
-                    owner.as_bytes()
-                ]));
+                jobs::add_to_source(&mut job, owner);
             }
             cluster_client::replace_with_login(&mut job, pod);
-            job
+            json!(job)
         }
         Object::CronJob => {
             if store.is_on_one_node {
                 require_follower_node(pod, &spec.destination);
             }
-            render::cron_job_with(pod, input)
+            json!(render::cron_job_with(pod, input))
         }
         Object::Follower => {
             if let Some(version) = &store.secret_version {
                 // A pod reads its variables only when it starts, so new keys need a new pod.
                 pod.annotate(annotations::STORE_SECRET, version);
             }
-            render::follower_with(pod, input)
+            json!(render::follower_with(pod, input))
         }
     })
 }

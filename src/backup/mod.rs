@@ -9,6 +9,7 @@ mod schedule;
 pub(crate) mod status;
 
 use chrono::{DateTime, Utc};
+use k8s_openapi::api::apps::v1::Deployment;
 use rivven_fsm::backup::{Findings, Follower, Input, Missed, Object, Step};
 use rivven_fsm::reconcile::Decision;
 use rivven_fsm::status::Status;
@@ -22,9 +23,9 @@ use crate::k8s::error::ObserveError;
 use crate::k8s::jobs::observe_jobs;
 use crate::k8s::key::{ObjectKey, identity};
 use crate::k8s::ownership::is_controlled;
-use crate::k8s::pod;
 use crate::k8s::write::error::StepResult;
 use crate::k8s::write::status::kubernetes_time;
+use crate::k8s::{object, pod};
 use crate::names;
 use crate::reconcile::{Context, Pass, Reconciler};
 use crate::shared::access::logins;
@@ -87,11 +88,8 @@ impl Reconciler for RivvenBackup {
                 (shortfalls.incomplete, shortfalls.not_pruned);
             findings.superseded = shortfalls.superseded;
         }
-        if view
-            .desired
-            .get(&Object::Follower)
-            .is_some_and(|follower| follower["spec"]["replicas"] == 1)
-        {
+        let follower = view.desired.get(&Object::Follower);
+        if follower.and_then(|it| object::typed::<Deployment>(it).spec?.replicas) == Some(1) {
             findings.follower = Some(follower::observe(observer, self, ctx.now()).await);
         } else {
             let [.., uid] = identity(&self.metadata);

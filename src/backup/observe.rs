@@ -23,9 +23,9 @@ use crate::k8s::explain::explain_attempt;
 use crate::k8s::jobs::{Attempt, compare_job, has_ended, outcome, pods_of_jobs, read_progress};
 use crate::k8s::key::{ObjectKey, identity};
 use crate::k8s::ownership::{compare_object, is_controlled, ownership, uid_of};
-use crate::k8s::pod;
 use crate::k8s::redact::sanitize;
 use crate::k8s::status::CommonStatus;
+use crate::k8s::{object, pod};
 use crate::names;
 use crate::observer::Observer;
 use crate::shared::archive::{archive_prerequisites, archive_unsupported};
@@ -216,7 +216,8 @@ async fn compare(
             let surplus = caches
                 .json(object.kind(), key.namespace, &name)
                 .filter(|live| {
-                    object != Object::Job && ownership(live, key.uid) == Presence::Current
+                    object != Object::Job
+                        && ownership(&object::metadata(live), key.uid) == Presence::Current
                 });
             compared.extend(surplus.map(|live| (object, Presence::Surplus { uid: uid_of(&live) })));
             continue;

@@ -1,10 +1,14 @@
 //! The Job, the CronJob and the Deployment of a backup.
 
+use k8s_openapi::api::apps::v1::{Deployment, DeploymentSpec, DeploymentStrategy};
+use k8s_openapi::api::batch::v1::{CronJob, CronJobSpec, Job, JobTemplateSpec};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::{Value, json};
 
 use crate::annotations::{self, Annotations};
 use crate::api::RivvenBackupSpec;
 use crate::api::backup::Continuous;
+use crate::k8s::jobs;
 use crate::k8s::metadata::{self, Owner};
 use crate::k8s::pod_spec::{self, Template};
 use crate::names;
@@ -27,7 +31,7 @@ pub struct Input<'a> {
 }
 
 impl Input<'_> {
-    fn metadata(&self) -> Value {
+    fn metadata(&self) -> ObjectMeta {
         let owner = Owner {
             kind: "RivvenBackup",
             name: self.name,
@@ -42,10 +46,10 @@ impl Input<'_> {
 
 /// Renders the Job of the first backup.
 pub fn job(input: &Input<'_>) -> Value {
-    job_with(&job_pod(input), input)
+    json!(job_with(&job_pod(input), input))
 }
 
-pub(super) fn job_with(pod: &Template, input: &Input<'_>) -> Value {
+pub(super) fn job_with(pod: &Template, input: &Input<'_>) -> Job {
     let mut metadata = input.metadata();
     // The hash covers the spec, except for the fields that affect only the CronJob.
     let hashed = RivvenBackupSpec {
@@ -55,53 +59,59 @@ pub(super) fn job_with(pod: &Template, input: &Input<'_>) -> Value {
         suspend: false,
         ..input.spec.clone()
     };
-    metadata["annotations"].store(
+    metadata.store(
         annotations::SOURCE,
         &metadata::hash(&[json!(hashed).to_string().as_bytes()]),
     );
-    json!({ "apiVersion": "batch/v1", "kind": "Job", "metadata": metadata, "spec": job_spec(pod) })
+    jobs::job(metadata, job_spec(pod))
 }
 
 /// Renders the CronJob for all later backups, which run even while the operator is down.
 pub fn cron_job(input: &Input<'_>) -> Value {
-    cron_job_with(&job_pod(input), input)
+    json!(cron_job_with(&job_pod(input), input))
 }
 
-pub(super) fn cron_job_with(pod: &Template, input: &Input<'_>) -> Value {
+pub(super) fn cron_job_with(pod: &Template, input: &Input<'_>) -> CronJob {
     let mut metadata = input.metadata();
     // The public input has it as text.
-    metadata["annotations"][annotations::SINCE.key] = json!(input.since);
-    json!({
-        "apiVersion": "batch/v1",
-        "kind": "CronJob",
-        "metadata": metadata,
-        "spec": {
-            "schedule": input.spec.schedule,
-            "timeZone": input.spec.time_zone,
-            "suspend": input.spec.suspend,
-            "concurrencyPolicy": "Forbid",
-            "startingDeadlineSeconds": rivven_fsm::backup::LATEST_START.as_secs(),
-            "successfulJobsHistoryLimit": 1,
-            "failedJobsHistoryLimit": 1,
-            "jobTemplate": { "metadata": pod.metadata, "spec": job_spec(pod) },
+    metadata.set_text(annotations::SINCE.key, Some(input.since.to_owned()));
+    let spec = CronJobSpec {
+        schedule: input.spec.schedule.clone().unwrap_or_default(),
+        time_zone: Some(input.spec.time_zone.clone()),
+        suspend: Some(input.spec.suspend),
+        concurrency_policy: Some("Forbid".into()),
+        starting_deadline_seconds: Some(rivven_fsm::backup::LATEST_START.as_secs().cast_signed()),
+        successful_jobs_history_limit: Some(1),
+        failed_jobs_history_limit: Some(1),
+        job_template: JobTemplateSpec {
+            metadata: Some(pod.metadata.clone()),
+            spec: Some(job_spec(pod)),
         },
-    })
+    };
+    CronJob {
+        metadata,
+        spec: Some(spec),
+        status: None,
+    }
 }
 
 /// Renders the Deployment of the continuous backup.
-pub(super) fn follower_with(pod: &Template, input: &Input<'_>) -> Value {
-    json!({
-        "apiVersion": "apps/v1",
-        "kind": "Deployment",
-        "metadata": input.metadata(),
-        "spec": {
-            "replicas": u8::from(!input.spec.suspend),
+pub(super) fn follower_with(pod: &Template, input: &Input<'_>) -> Deployment {
+    Deployment {
+        metadata: input.metadata(),
+        spec: Some(DeploymentSpec {
+            replicas: Some(i32::from(!input.spec.suspend)),
             // The claim of a folder may attach to one node only.
-            "strategy": { "type": "Recreate" },
-            "selector": { "matchLabels": names::follower_labels(input.name) },
-            "template": pod,
-        },
-    })
+            strategy: Some(DeploymentStrategy {
+                type_: Some("Recreate".into()),
+                rolling_update: None,
+            }),
+            selector: pod_spec::selector(names::follower_labels(input.name)),
+            template: pod.clone().into(),
+            ..Default::default()
+        }),
+        status: None,
+    }
 }
 
 pub(super) fn follower_pod(input: &Input<'_>, continuous: &Continuous) -> Template {

@@ -4,11 +4,12 @@
 
 use std::collections::BTreeMap;
 
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::ResourceExt;
 use rivven_fsm::cluster::Observation;
 use serde_json::{Value, json};
 
-use crate::annotations::{self, Annotations};
+use crate::annotations::{self, Annotation, Annotations, Text};
 use crate::api::InheritedMetadata;
 use crate::k8s::caches::Caches;
 use crate::k8s::key::ObjectKey;
@@ -35,21 +36,36 @@ fn patch(inherited: &InheritedMetadata, recorded: &BTreeMap<String, String>) -> 
     if recorded.load(annotations::DESIRED_HASH) == hash.as_ref() {
         return None;
     }
-    let mut patch = json!({ "annotations": annotations::DESIRED_HASH.patch(hash.as_deref()) });
-    for (field, index) in [
-        ("labels", annotations::LABELS),
-        ("annotations", annotations::ANNOTATIONS),
-    ] {
-        for key in recorded
+    let mut desired = ObjectMeta::default();
+    desired.store_any(annotations::DESIRED_HASH, hash.as_deref());
+    metadata::label(&mut desired, &inherited.labels);
+    metadata::annotate(&mut desired, &inherited.annotations);
+
+    let keys = |index: Annotation<Text>| {
+        recorded
             .load(index)
             .into_iter()
             .flat_map(|it| it.split(','))
-        {
-            patch[field][key] = Value::Null;
-        }
-        patch["annotations"].erase(index);
+    };
+    let records = [
+        annotations::DESIRED_HASH.key,
+        annotations::LABELS.key,
+        annotations::ANNOTATIONS.key,
+    ];
+    Some(json!({
+        "labels": replace(keys(annotations::LABELS), desired.labels),
+        "annotations": replace(keys(annotations::ANNOTATIONS).chain(records), desired.annotations),
+    }))
+}
+
+/// Returns the merge patch of a map that removes the keys `before`, and sets the entries `after`.
+fn replace<'a>(
+    before: impl Iterator<Item = &'a str>,
+    after: Option<BTreeMap<String, String>>,
+) -> BTreeMap<String, Option<String>> {
+    let mut patch: BTreeMap<_, _> = before.map(|key| (key.to_owned(), None)).collect();
+    for (key, value) in after.into_iter().flatten() {
+        patch.insert(key, Some(value));
     }
-    metadata::label(&mut patch, &inherited.labels);
-    metadata::annotate(&mut patch, &inherited.annotations);
-    Some(patch)
+    patch
 }

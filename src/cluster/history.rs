@@ -1,8 +1,8 @@
 //! The history of a cluster's specs, in the annotations of its StatefulSet and ConfigMap.
 
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::ResourceExt;
 use rivven_fsm::change::{self, Variant};
-use serde_json::Value;
 
 use super::revision::Revision;
 use crate::annotations::{self, Annotation, Annotations, Json};
@@ -14,23 +14,21 @@ pub(super) type History = change::History<Revision>;
 const ACCEPTED: Annotation<Json<Revision>> = annotations::ACCEPTED_SPEC.holding();
 const PROVEN: Annotation<Json<Revision>> = annotations::PROVEN_SPEC.holding();
 
-pub(super) fn read(object: &Value) -> History {
-    let all = &object["metadata"]["annotations"];
+pub(super) fn read(object: &ObjectMeta) -> History {
     let is_valid = |revision: &Revision| is_within_limits(&revision.spec);
     let mut history = History::default();
-    history.accepted = all.load(ACCEPTED).filter(is_valid);
-    history.proven = all.load(PROVEN).filter(is_valid);
-    history.halt = all.load(annotations::HALTED);
-    history.upgrade_from = all.load(annotations::UPGRADE_FROM);
+    history.accepted = object.load(ACCEPTED).filter(is_valid);
+    history.proven = object.load(PROVEN).filter(is_valid);
+    history.halt = object.load(annotations::HALTED);
+    history.upgrade_from = object.load(annotations::UPGRADE_FROM);
     history
 }
 
-pub(super) fn write(object: &mut Value, history: &History) {
-    let all = &mut object["metadata"]["annotations"];
-    all.store_any(ACCEPTED, history.accepted.as_ref());
-    all.store_any(PROVEN, history.proven.as_ref());
-    all.store_any(annotations::HALTED, history.halt.as_ref());
-    all.store_any(annotations::UPGRADE_FROM, history.upgrade_from.as_ref());
+pub(super) fn write(object: &mut ObjectMeta, history: &History) {
+    object.store_any(ACCEPTED, history.accepted.as_ref());
+    object.store_any(PROVEN, history.proven.as_ref());
+    object.store_any(annotations::HALTED, history.halt.as_ref());
+    object.store_any(annotations::UPGRADE_FROM, history.upgrade_from.as_ref());
 }
 
 /// Returns the requested revision. A standalone broker stays standalone on a version that
@@ -83,7 +81,7 @@ mod tests {
 
     /// Returns the history after `revision` was in force.
     fn after(revision: &Revision) -> History {
-        let mut set = json!({ "metadata": { "annotations": {} } });
+        let mut set = ObjectMeta::default();
         let mut history = History::default();
         history.accepted = Some(revision.clone());
         write(&mut set, &history);

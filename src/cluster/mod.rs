@@ -40,6 +40,7 @@ use crate::k8s::changes::name_of;
 use crate::k8s::error::ObserveError;
 use crate::k8s::jobs::{jobs_of, observe_jobs};
 use crate::k8s::key::{ObjectKey, identity};
+use crate::k8s::object;
 use crate::k8s::write::error::StepResult;
 use crate::names;
 use crate::observer::Observer;
@@ -73,12 +74,15 @@ impl Reconciler for RivvenCluster {
         let first = view.members.first().map(|(_, broker)| broker);
         let load = conditions::load(observer, self, seen, first.zip(view.token.as_ref())).await;
 
-        let ([.., uid], set) = (
-            identity(&self.metadata),
-            view.live.get(&Object::StatefulSet),
+        let [.., uid] = identity(&self.metadata);
+        let set = view.live.get(&Object::StatefulSet).map(object::metadata);
+        let mut findings = observe::protection::observe(
+            observer,
+            self,
+            seen,
+            set.as_ref(),
+            load.unwrap_or_default(),
         );
-        let mut findings =
-            observe::protection::observe(observer, self, seen, set, load.unwrap_or_default());
         findings.connection_limit =
             load.and_then(|it| conditions::connection_limit(caches, self, it));
         let available = first.filter(|_| seen.broker(0).is_some_and(Broker::serves));

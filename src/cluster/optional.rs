@@ -4,12 +4,13 @@
 
 use std::collections::BTreeMap;
 
+use k8s_openapi::api::networking::v1::NetworkPolicy;
 use rivven_fsm::cluster::{Object, Presence};
 use serde_json::{Value, json};
 
 use crate::api::RivvenCluster;
 use crate::k8s::key::ObjectKey;
-use crate::k8s::{compare, network};
+use crate::k8s::{compare, network, object};
 use crate::memory::Memory;
 use crate::names;
 
@@ -26,7 +27,8 @@ impl Optional<'_> {
             // Without a policy that is turned on, the brokers would be open to every pod.
             (Object::NetworkPolicy, Some(policy)) if !exists => {
                 let brokers = names::selector(ObjectKey::of(self.cluster).name);
-                policy["spec"]["podSelector"] == network::no_pod(&brokers)
+                let policy: NetworkPolicy = object::typed(policy);
+                policy.spec.and_then(|it| it.pod_selector) == Some(network::no_pod(brokers))
             }
             _ => false,
         }

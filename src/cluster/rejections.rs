@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use k8s_openapi::api::core::v1::ResourceRequirements;
 use rivven_fsm::cluster::RejectedRequest;
-use serde_json::Value;
 use tokio::time::Instant;
 
 use crate::memory::{Memory, Rejection};
@@ -45,11 +45,11 @@ pub(crate) fn clear(memory: &Memory, uid: &str) {
     memory.get(uid, |state| state.blocked_eviction.take());
 }
 
-pub(super) fn record_resize(memory: &Memory, pod: &str, sizes: Value) {
+pub(super) fn record_resize(memory: &Memory, pod: &str, sizes: ResourceRequirements) {
     memory.update(pod, |state| state.rejected_resize = Some(Box::new(sizes)));
 }
 
-pub(super) fn is_resize_rejected(memory: &Memory, pod: &str, sizes: &Value) -> bool {
+pub(super) fn is_resize_rejected(memory: &Memory, pod: &str, sizes: &ResourceRequirements) -> bool {
     memory
         .get(pod, |state| {
             Some(state.rejected_resize.as_deref()? == sizes)

@@ -37,8 +37,8 @@ use crate::broker::{BrokerAddress, Login, Member, Token};
 use crate::k8s::caches::Caches;
 use crate::k8s::error::ObserveError;
 use crate::k8s::explain::explain_brokers;
-use crate::k8s::merge;
 use crate::k8s::status::CommonStatus;
+use crate::k8s::{merge, object, stateful_set};
 use crate::observer::Observer;
 use crate::shared::brokers::broker_pod;
 
@@ -151,7 +151,9 @@ async fn observe_in_stages(
     )
     .await;
     proxy::add_fault(&observer.caches, key, &mut brokers, now);
-    let (brokers, mut operations) = observe_operations(observer, &pods, spec, &desired, brokers);
+    let live_set = objects.live.get(&Object::StatefulSet);
+    let (brokers, mut operations) =
+        observe_operations(observer, &pods, spec, &desired, live_set, brokers);
     operations.refusals.clone_from(&choice.refusals);
     operations.spec_notes.clone_from(&choice.notes);
     operations.unproven.clone_from(&choice.unproven);
@@ -204,6 +206,7 @@ fn observe_operations(
     pods: &BrokerPods<'_>,
     spec: &RivvenClusterSpec,
     desired: &DesiredObjects,
+    live_set: Option<&Value>,
     mut brokers: Vec<fsm::Broker>,
 ) -> (Vec<fsm::Broker>, fsm::Operations) {
     let live = pods.live;
@@ -222,14 +225,15 @@ fn observe_operations(
     operations.logins_ended_id = desired.access.logins_ended.map(|it| it.to_string());
     operations.trimmer = trimmer::observe(observer, live);
     operations.without_resizer = volumes::without_resizer(&observer.caches, live.key, &brokers);
-    if let (Some(set), Some(live_set)) = (desired.objects.get(&Object::StatefulSet), live.own_set())
+    if let Some(set) = desired.objects.get(&Object::StatefulSet)
+        && let Some(own) = live.own_set()
     {
-        operations.same_template = merge::has_template(set, live_set);
-        if let (Some(resizable), Some(current)) = (
-            &desired.resizable,
-            live_set["status"]["updateRevision"].as_str(),
-        ) {
-            let set = resize::as_admitted(set, live_set);
+        operations.same_template = live_set.is_some_and(|it| merge::has_template(set, it));
+        if let Some(resizable) = &desired.resizable
+            && let Some(current) = stateful_set::update_revision(own)
+        {
+            let set = object::typed(set);
+            let set = resize::as_admitted(&set, own);
             (brokers, operations.resizes) =
                 resizable.compare(observer.known(), live.key, set, current, brokers);
         }

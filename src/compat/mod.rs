@@ -5,6 +5,7 @@
 mod decisions;
 mod methods;
 mod renamed;
+mod untyped;
 
 pub mod execute {
 
@@ -141,6 +142,6 @@ pub mod render {
     }
 
     pub mod restore {
-        pub use crate::cluster::render::restore::{fingerprint as purpose, job, volume};
+        pub use crate::compat::untyped::{job, purpose, volume};
     }
 }

@@ -9,7 +9,6 @@ use kube::api::PropagationPolicy;
 use rivven_fsm::connect::{Connector, NewTopic, Object, Step, is_job, may_be_newer_than_sink};
 use rivven_fsm::guard::count;
 use rivven_fsm::topic::Cluster;
-use serde_json::{Value, json};
 
 use super::observe::ConnectView;
 use super::render::translate::start_time;
@@ -17,6 +16,7 @@ use crate::api::RivvenConnect;
 use crate::api::connectors::StartOffset;
 use crate::broker::{Brokers, Start, commit_start_offsets};
 use crate::k8s::pod;
+use crate::k8s::secret::Texts;
 use crate::k8s::write::apply::{delete_owned, random_hex};
 use crate::k8s::write::error::{StepError, StepResult};
 use crate::k8s::write::executor::Executor;
@@ -83,7 +83,7 @@ async fn apply_connect(executor: &Executor, view: &ConnectView, object: Object) 
 }
 
 /// Returns the data of a worker's Secret: its variables, and the existing salt or a new one.
-fn secret_data(view: &ConnectView, index: u32) -> Result<Value, StepError> {
+fn secret_data(view: &ConnectView, index: u32) -> Result<Texts, StepError> {
     let Some(secret) = view.secrets.get(&index) else {
         return Err(StepError::Internal(format!(
             "worker {index} has no variables"
@@ -97,13 +97,9 @@ fn secret_data(view: &ConnectView, index: u32) -> Result<Value, StepError> {
         Some(salt) => salt,
         None => random_hex()?,
     };
-    let mut data: BTreeMap<&str, &str> = secret
-        .variables
-        .iter()
-        .map(|(name, value)| (name.as_str(), value.as_str()))
-        .collect();
-    data.insert(names::SALT_KEY, &salt);
-    Ok(json!(data))
+    let mut data = secret.variables.clone();
+    data.insert(names::SALT_KEY.to_owned(), salt);
+    Ok(data)
 }
 
 /// Creates a topic that a connector needs. Succeeds if the topic already exists.

@@ -5,11 +5,12 @@
 
 use std::collections::BTreeSet;
 
-use k8s_openapi::api::core::v1::PodTemplateSpec;
+use k8s_openapi::api::apps::v1::StatefulSet;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::compare::{contains, hash};
+use super::stateful_set::template;
 use crate::annotations::{self, Annotation, Annotations, Json};
 
 #[derive(Serialize, Deserialize)]
@@ -25,27 +26,26 @@ impl Admitted {
     pub(crate) const ANNOTATION: Annotation<Json<Self>> = annotations::ADMITTED.holding();
 
     /// Returns the record of a workload, if that still has the recorded template.
-    pub(crate) fn of(live: &Value) -> Option<Self> {
-        let recorded = live["metadata"]["annotations"].load(Self::ANNOTATION)?;
-        (recorded.template == hash(&live["spec"]["template"])).then_some(recorded)
+    pub(crate) fn of(live: &StatefulSet) -> Option<Self> {
+        let recorded = live.metadata.load(Self::ANNOTATION)?;
+        (recorded.template == hash(&json!(template(live)))).then_some(recorded)
     }
 
     /// Returns the record that `stored` lacks. `unchanged` is the workload before the write, if we sent
     /// its template back as it was. The `current` pods then stay up to date.
     pub(crate) fn after_write(
-        desired: &Value,
-        unchanged: Option<&Value>,
-        stored: &Value,
+        desired: &StatefulSet,
+        unchanged: Option<&StatefulSet>,
+        stored: &StatefulSet,
         current: impl Iterator<Item = String>,
     ) -> Option<Self> {
-        // Like the cached copy, this lacks the fields that are newer than our types.
-        let template = &json!(PodTemplateSpec::deserialize(&stored["spec"]["template"]).ok()?);
+        let admitted = json!(template(stored)?);
         let is_rewritten = match unchanged {
-            Some(before) => before["spec"]["template"] != *template,
-            None => !contains(&desired["spec"]["template"], template),
+            Some(before) => template(before) != template(stored),
+            None => !contains(&json!(template(desired)), &admitted),
         };
-        let template = hash(template);
-        let recorded = stored["metadata"]["annotations"].load(Self::ANNOTATION);
+        let template = hash(&admitted);
+        let recorded = stored.metadata.load(Self::ANNOTATION);
         (is_rewritten && recorded.is_none_or(|it| it.template != template)).then(|| Self {
             template,
             pods: current.filter(|_| unchanged.is_some()).collect(),

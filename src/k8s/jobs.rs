@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use k8s_openapi::api::batch::v1::Job;
+use k8s_openapi::api::batch::v1::{Job, JobSpec};
 use k8s_openapi::api::core::v1::{ContainerStateTerminated, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::ResourceExt;
@@ -13,8 +13,8 @@ use serde_json::Value;
 
 use super::caches::Caches;
 use super::key::identity;
-use super::ownership::{is_controlled, ownership, uid_of};
-use super::pod;
+use super::ownership::{is_controlled, ownership};
+use super::{metadata, object, pod};
 use crate::annotations::{self, Annotations};
 use crate::broker::Brokers;
 use crate::names;
@@ -180,11 +180,32 @@ fn is_disrupted(pod: &Pod) -> bool {
 }
 
 /// Returns whether a Job has succeeded.
-pub(crate) fn is_complete(job: &Value) -> bool {
-    let conditions = job["status"]["conditions"].as_array().into_iter().flatten();
-    conditions
-        .into_iter()
-        .any(|condition| condition["type"] == "Complete" && condition["status"] == "True")
+pub(crate) fn is_complete(job: &Job) -> bool {
+    let mut conditions = job.status.iter().flat_map(|it| &it.conditions).flatten();
+    conditions.any(|it| it.type_ == "Complete" && it.status == "True")
+}
+
+pub(crate) const fn job(metadata: ObjectMeta, spec: JobSpec) -> Job {
+    Job {
+        metadata,
+        spec: Some(spec),
+        status: None,
+    }
+}
+
+/// Makes the source of a Job depend on `input` too, so that a change of it replaces the Job.
+pub(crate) fn add_to_source(job: &mut Job, input: &str) {
+    // The quotes are part of the hashes that running Jobs have.
+    let before = format!(
+        "\"{}\"",
+        job.metadata
+            .load(annotations::SOURCE)
+            .map_or("", String::as_str)
+    );
+    job.metadata.store(
+        annotations::SOURCE,
+        &metadata::hash(&[before.as_bytes(), input.as_bytes()]),
+    );
 }
 
 /// Compares a live Job with the desired one, if either exists. A Job is immutable, and is recreated
@@ -197,15 +218,13 @@ pub(crate) fn compare_job(
     let Some(live) = live else {
         return desired.map(|_| Presence::Missing);
     };
-    let source = |job: &Value| {
-        job["metadata"]["annotations"]
-            .load(annotations::SOURCE)
-            .cloned()
-    };
-    Some(match ownership(live, uid) {
-        Presence::Current if desired.is_none_or(|desired| source(desired) != source(live)) => {
-            Presence::Surplus { uid: uid_of(live) }
-        }
+    let live = object::metadata(live);
+    let has_same_source =
+        |job| object::metadata(job).load(annotations::SOURCE) == live.load(annotations::SOURCE);
+    Some(match ownership(&live, uid) {
+        Presence::Current if !desired.is_some_and(has_same_source) => Presence::Surplus {
+            uid: live.uid.unwrap_or_default(),
+        },
         other => other,
     })
 }

@@ -18,6 +18,7 @@ use serde_json::{Map, Value, json};
 
 use super::admitted::Admitted;
 use super::compare::{DESIRED_HASH, MANAGED_SEPARATELY, contains, hash};
+use super::object;
 use crate::annotations::{self, Annotations};
 use crate::names;
 
@@ -229,7 +230,8 @@ pub(crate) fn has_template(desired: &Value, live: &Value) -> bool {
         live["metadata"]["annotations"].load(annotations::TEMPLATE),
     );
     recorded.is_none_or(|it| *it == hash(ours))
-        && (contains(ours, &live["spec"]["template"]) || Admitted::of(live).is_some())
+        && (contains(ours, &live["spec"]["template"])
+            || Admitted::of(&object::typed(live)).is_some())
 }
 
 /// Returns whether the live pod template was written from the desired one. Where they differ, an

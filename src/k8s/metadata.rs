@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
-use crate::annotations;
+use crate::annotations::{self, Annotation, Annotations, Text};
 use crate::api::InheritedMetadata;
 
 /// The custom resource that owns an object.
@@ -24,54 +24,66 @@ pub(crate) struct Owner<'a> {
 }
 
 /// Returns the metadata of the object `name`, with the operator's `labels`.
-pub(crate) fn of(owner: &Owner<'_>, name: &str, labels: &BTreeMap<String, String>) -> Value {
-    let mut metadata = json!({
-        "name": name,
-        "namespace": owner.namespace,
-        "labels": labels,
-        "ownerReferences": [{
-            "apiVersion": "rivven.io/v1alpha1",
-            "kind": owner.kind,
-            "name": owner.name,
-            "uid": owner.uid,
-            "controller": true,
-        }],
-    });
+pub(crate) fn of(owner: &Owner<'_>, name: &str, labels: &BTreeMap<String, String>) -> ObjectMeta {
+    let controller = OwnerReference {
+        api_version: "rivven.io/v1alpha1".into(),
+        kind: owner.kind.into(),
+        name: owner.name.into(),
+        uid: owner.uid.into(),
+        controller: Some(true),
+        block_owner_deletion: None,
+    };
+    let mut metadata = ObjectMeta {
+        name: Some(name.into()),
+        namespace: Some(owner.namespace.into()),
+        labels: Some(labels.clone()),
+        owner_references: Some(vec![controller]),
+        ..Default::default()
+    };
     label(&mut metadata, &owner.inherited.labels);
     annotate(&mut metadata, &owner.inherited.annotations);
     metadata
 }
 
+/// Sets a label of the operator.
+pub(crate) fn set_label(metadata: &mut ObjectMeta, key: &str, value: &str) {
+    let labels = metadata.labels.get_or_insert_default();
+    labels.insert(key.to_owned(), value.to_owned());
+}
+
 /// Adds labels of the spec.
-pub(crate) fn label(metadata: &mut Value, labels: &BTreeMap<String, String>) {
-    add(metadata, ("labels", annotations::LABELS.key), labels);
+pub(crate) fn label(metadata: &mut ObjectMeta, labels: &BTreeMap<String, String>) {
+    add(metadata, |it| &mut it.labels, annotations::LABELS, labels);
 }
 
 /// Adds annotations of the spec.
-pub(crate) fn annotate(metadata: &mut Value, annotations: &BTreeMap<String, String>) {
+pub(crate) fn annotate(metadata: &mut ObjectMeta, annotations: &BTreeMap<String, String>) {
     add(
         metadata,
-        ("annotations", annotations::ANNOTATIONS.key),
+        |it| &mut it.annotations,
+        annotations::ANNOTATIONS,
         annotations,
     );
 }
 
 /// Adds entries of the spec and records their keys, so that they can later be removed without
 /// touching the entries of others.
-fn add(metadata: &mut Value, (field, index): (&str, &str), entries: &BTreeMap<String, String>) {
+fn add(
+    metadata: &mut ObjectMeta,
+    field: impl FnOnce(&mut ObjectMeta) -> &mut Option<BTreeMap<String, String>>,
+    index: Annotation<Text>,
+    entries: &BTreeMap<String, String>,
+) {
     if entries.is_empty() {
         return;
     }
-    let before = metadata["annotations"][index]
-        .as_str()
-        .unwrap_or_default()
-        .to_owned();
+    let before = metadata.load(index).cloned().unwrap_or_default();
     let mut keys: BTreeSet<&str> = before.split(',').filter(|key| !key.is_empty()).collect();
-    for (key, value) in entries {
-        metadata[field][key] = json!(value);
-        keys.insert(key);
-    }
-    metadata["annotations"][index] = json!(keys.into_iter().collect::<Vec<_>>().join(","));
+    keys.extend(entries.keys().map(String::as_str));
+    field(metadata)
+        .get_or_insert_default()
+        .extend(entries.clone());
+    metadata.store(index, &Vec::from_iter(keys).join(","));
 }
 
 /// Has cert-manager pass the inherited metadata on to the Secret of a Certificate.

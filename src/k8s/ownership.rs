@@ -3,9 +3,9 @@
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::ResourceExt;
 use rivven_fsm::cluster::Presence;
-use serde_json::{Value, json};
+use serde_json::Value;
 
-use super::{compare, written};
+use super::{compare, object, written};
 use crate::memory::Memory;
 use crate::names;
 
@@ -36,17 +36,12 @@ pub(crate) fn compare_object(
     }
 }
 
-/// Returns whether an object has no controller, or one with another uid.
-pub(crate) fn is_foreign(live: &Value, uid: &str) -> bool {
-    matches!(ownership(live, uid), Presence::Foreign { .. })
-}
-
 /// Compares a live object with the desired one.
-pub(crate) fn presence(desired: &Value, live: Option<&Value>, uid: &str) -> Presence {
+fn presence(desired: &Value, live: Option<&Value>, uid: &str) -> Presence {
     let Some(live) = live else {
         return Presence::Missing;
     };
-    match ownership(live, uid) {
+    match ownership(&object::metadata(live), uid) {
         Presence::Current if compare::is_current(desired, live) => {
             if compare::is_stale(desired, live) {
                 Presence::Stale
@@ -60,31 +55,15 @@ pub(crate) fn presence(desired: &Value, live: Option<&Value>, uid: &str) -> Pres
 }
 
 /// Checks that an object's controller reference has this uid. Labels and names are not trusted.
-pub(crate) fn ownership(live: &Value, uid: &str) -> Presence {
-    let owners = live
-        .pointer("/metadata/ownerReferences")
-        .and_then(Value::as_array);
-    let controller = owners.and_then(|owners| {
-        owners
-            .iter()
-            .find(|owner| owner["controller"] == json!(true))
-    });
-    let name = live["metadata"]["name"].as_str().unwrap_or_default();
-    match controller {
-        Some(owner) if owner["uid"] == json!(uid) => {
-            if live.pointer("/metadata/deletionTimestamp").is_some() {
-                Presence::Deleting
-            } else {
-                Presence::Current
-            }
-        }
-        Some(owner) => Presence::Foreign {
-            owner: format!(
-                "{} {} (the controller of {name})",
-                owner["kind"].as_str().unwrap_or("something"),
-                owner["name"].as_str().unwrap_or_default()
-            ),
+pub(crate) fn ownership(live: &ObjectMeta, uid: &str) -> Presence {
+    let mut owners = live.owner_references.iter().flatten();
+    let name = live.name.as_deref().unwrap_or_default();
+    match owners.find(|owner| owner.controller == Some(true)) {
+        Some(owner) if owner.uid != uid => Presence::Foreign {
+            owner: format!("{} {} (the controller of {name})", owner.kind, owner.name),
         },
+        Some(_) if live.deletion_timestamp.is_some() => Presence::Deleting,
+        Some(_) => Presence::Current,
         None => Presence::Foreign {
             owner: format!("somebody else ({name} has no controller)"),
         },
@@ -92,8 +71,7 @@ pub(crate) fn ownership(live: &Value, uid: &str) -> Presence {
 }
 
 pub(crate) fn uid_of(live: &Value) -> String {
-    let uid = live["metadata"]["uid"].as_str();
-    uid.unwrap_or_default().to_owned()
+    object::metadata(live).uid.unwrap_or_default()
 }
 
 pub(crate) fn has_finalizer(object: &impl ResourceExt) -> bool {

@@ -68,15 +68,11 @@ impl Template {
     }
 
     pub(crate) fn label(&mut self, key: &str, value: &str) {
-        let labels = self.metadata.labels.get_or_insert_default();
-        labels.insert(key.to_owned(), value.to_owned());
+        metadata::set_label(&mut self.metadata, key, value);
     }
 
     pub(crate) fn annotate<E: Encoding>(&mut self, annotation: Annotation<E>, value: &E::Stored) {
-        self.metadata
-            .annotations
-            .get_or_insert_default()
-            .store(annotation, value);
+        self.metadata.store(annotation, value);
     }
 
     /// Adds a variable to the first container.
@@ -248,7 +244,7 @@ fn term(labels: BTreeMap<String, String>, topology: &str) -> PodAffinityTerm {
     }
 }
 
-const fn selector(labels: BTreeMap<String, String>) -> LabelSelector {
+pub(crate) const fn selector(labels: BTreeMap<String, String>) -> LabelSelector {
     LabelSelector {
         match_labels: Some(labels),
         match_expressions: None,

@@ -11,10 +11,10 @@ use serde_json::{Value, json};
 
 use super::caches::Caches;
 use super::caches::shallow::Each;
-use super::compare;
 use super::error::ObserveError;
 use super::key::{Namespaced, ObjectKey, identity};
 use super::read_cache::{Key, ReadCache, memory_of};
+use super::{compare, object};
 
 /// The source from which an observation reads objects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -104,8 +104,8 @@ impl Reader {
             return Ok(Some(live));
         }
         self.cache.remove(&key);
-        let name = desired["metadata"]["name"].as_str().unwrap_or_default();
-        let live = self.json("Certificate", owner.namespace, name).await?;
+        let name = object::metadata(desired).name.unwrap_or_default();
+        let live = self.json("Certificate", owner.namespace, &name).await?;
         if let Some(live) = live.as_ref().filter(|live| is_current(live)) {
             self.cache.insert(key, live.clone(), memory_of(live));
         }

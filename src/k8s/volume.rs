@@ -4,7 +4,9 @@ use k8s_openapi::api::core::v1::{
     ConfigMapProjection, ConfigMapVolumeSource, DownwardAPIVolumeFile, DownwardAPIVolumeSource,
     EmptyDirVolumeSource, KeyToPath, PersistentVolumeClaimVolumeSource, ProjectedVolumeSource,
     SecretProjection, SecretVolumeSource, Volume, VolumeMount, VolumeProjection,
+    VolumeResourceRequirements,
 };
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
 use super::container::field;
 use crate::names;
@@ -151,4 +153,12 @@ pub(crate) fn client_tls(config_map: &str, secret: Option<&str>) -> Volume {
 /// Returns the volume with a client's password, and with no other key of its Secret.
 pub(crate) fn login(secret: &str, key: &str) -> Volume {
     private_secret(LOGIN, secret, Some(vec![item(key, names::PASSWORD_KEY)]))
+}
+
+/// Returns the resources of a claim of this size.
+pub(crate) fn storage(size: String) -> VolumeResourceRequirements {
+    VolumeResourceRequirements {
+        requests: Some([("storage".to_owned(), Quantity(size))].into()),
+        limits: None,
+    }
 }

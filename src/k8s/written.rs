@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use serde_json::{Value, json};
+use serde_json::Value;
 use tokio::time::Instant;
 
 use super::caches::Caches;
-use super::compare;
 use super::key::identity;
+use super::{compare, object};
 use crate::memory::{Memory, PendingWrite};
 
 /// The time to wait for a write to reach the cache. After that, the object was deleted or the watch
@@ -30,18 +30,18 @@ pub(crate) fn version(meta: &ObjectMeta) -> Option<u64> {
 /// Records the API server's response to a write of an owned object.
 pub(crate) fn record(memory: &Memory, desired: &Value, written: &Value) {
     let (owner, [kind, name]) = identify(desired);
-    let text = |field| written["metadata"][field].as_str().unwrap_or_default();
+    let stored = object::metadata(written);
     let is_mutated = !compare::is_current(desired, written);
-    memory.update(owner, |state| {
+    memory.update(&owner, |state| {
         state.pending_writes.push(PendingWrite {
             kind: kind.clone(),
-            namespace: text("namespace").to_owned(),
+            namespace: stored.namespace.clone().unwrap_or_default(),
             name: name.clone(),
-            version: text("resourceVersion").parse().unwrap_or(0),
+            version: version(&stored).unwrap_or(0),
             at: Instant::now(),
         });
         if is_mutated {
-            state.mutated.insert([kind, name], revision(written));
+            state.mutated.insert([kind, name], revision(&stored));
         } else {
             state.mutated.remove(&[kind, name]);
         }
@@ -65,28 +65,28 @@ pub(crate) fn are_cached(memory: &Memory, caches: &Caches, owner: &str) -> bool 
 /// Returns whether a live object differs only by a mutation that the next write would get again.
 pub(crate) fn is_mutated(memory: &Memory, desired: &Value, live: &Value) -> bool {
     let (owner, object) = identify(desired);
-    let mutated = memory.get(owner, |state| state.mutated.get(&object).cloned());
-    mutated == Some(revision(live)) && compare::was_written(desired, live)
+    let mutated = memory.get(&owner, |state| state.mutated.get(&object).cloned());
+    mutated == Some(revision(&object::metadata(live))) && compare::was_written(desired, live)
 }
 
 /// Returns the owner's uid, the kind and the name. A live object may list another owner first.
-fn identify(desired: &Value) -> (&str, [String; 2]) {
-    let metadata = &desired["metadata"];
-    let owner = metadata["ownerReferences"][0]["uid"].as_str();
-    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    let object = [&desired["kind"], &metadata["name"]].map(text);
-    (owner.unwrap_or_default(), object)
+fn identify(desired: &Value) -> (String, [String; 2]) {
+    let metadata = object::metadata(desired);
+    let owner = metadata.owner_references.into_iter().flatten().next();
+    let kind = object::kind(desired).to_owned();
+    (
+        owner.unwrap_or_default().uid,
+        [kind, metadata.name.unwrap_or_default()],
+    )
 }
 
 /// Returns the uid and the generation, which ignores status writes, or else the resource version.
-fn revision(object: &Value) -> Value {
-    let metadata = &object["metadata"];
-    let version = if metadata["generation"].is_null() {
-        &metadata["resourceVersion"]
-    } else {
-        &metadata["generation"]
-    };
-    json!([metadata["uid"], version])
+fn revision(meta: &ObjectMeta) -> [Option<String>; 2] {
+    let generation = meta.generation.map(|it| it.to_string());
+    [
+        meta.uid.clone(),
+        generation.or_else(|| meta.resource_version.clone()),
+    ]
 }
 
 #[cfg(test)]

@@ -8,7 +8,6 @@ use kube::Resource;
 use rivven_fsm::reconcile::{CommonStep, Decision};
 use rivven_fsm::status::{Condition, ConditionType, Reason, Status};
 use rivven_fsm::{Kind, Phase, Subject};
-use serde::Serialize;
 use serde_json::json;
 use tracing::{error, info, warn};
 
@@ -63,7 +62,8 @@ pub(super) async fn write<K: Reconciler>(
     let written = executor
         .write_status::<K>(object.meta(), before, &status)
         .await?;
-    let before = object.status_mut().replace(status);
+    let before = object.conditions().to_vec();
+    *object.status_mut() = Some(status);
     let [namespace, name, uid] = identity(object.meta());
     ctx.metrics.status(K::KIND, namespace, name, decided);
     object.export_metrics(ctx, observed);
@@ -77,7 +77,11 @@ pub(super) async fn write<K: Reconciler>(
     });
     *object.meta_mut() = written;
 
-    let is_new = |it: &Condition| !has_condition(&before, it.kind.as_str(), &it.message);
+    let is_new = |it: &Condition| {
+        !before
+            .iter()
+            .any(|old| old.type_ == it.kind.as_str() && old.message == it.message)
+    };
     for condition in decided.conditions() {
         if condition.kind.has_event() && is_new(condition) {
             warn_about(executor, object, condition).await;
@@ -123,12 +127,6 @@ async fn warn_about(executor: &Executor, object: &impl Reconciler, about: &Condi
             about.message.clone(),
         )
         .await;
-}
-
-fn has_condition(status: &impl Serialize, kind: &str, message: &str) -> bool {
-    let status = json!(status);
-    let mut all = status["conditions"].as_array().into_iter().flatten();
-    all.any(|c| c["type"] == kind && c["message"] == message)
 }
 
 /// Returns whether the decision changes the phase.

@@ -11,7 +11,7 @@ use rivven_fsm::cluster::Presence;
 use rivven_fsm::cluster::Summary;
 use rivven_fsm::restore::{self as fsm, Outcome};
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::render;
 use crate::annotations::{self, Annotation, Annotations, Json};
@@ -20,8 +20,9 @@ use crate::k8s::error::ObserveError;
 use crate::k8s::explain::explain_attempt;
 use crate::k8s::jobs::{Attempt, compare_job, is_complete, outcome, pods_of_jobs, read_progress};
 use crate::k8s::key::identity;
-use crate::k8s::pod;
+use crate::k8s::ownership::uid_of;
 use crate::k8s::status::CommonStatus;
+use crate::k8s::{object, pod};
 use crate::names;
 use crate::observer::Observer;
 use crate::shared::access::logins::Client;
@@ -130,8 +131,11 @@ pub(crate) async fn observe_restore(
         &spec.source,
         &mut template,
     );
-    let mut desired = render::job_with(&template, [namespace, name, uid], spec);
-    cluster_client::replace_with_login(&mut desired, &template);
+    let desired = {
+        let mut job = render::job_with(&template, [namespace, name, uid], spec);
+        cluster_client::replace_with_login(&mut job, &template);
+        json!(job)
+    };
     let live = observer
         .reader
         .owned(&observer.caches, "Job", namespace, &names::publish(name))
@@ -187,10 +191,10 @@ async fn add_attempts(
             what: what.clone(),
         }
     };
-    let uid = job["metadata"]["uid"].as_str().unwrap_or_default();
+    let uid = uid_of(job);
     let mut failed = None;
     let mut running = None;
-    for attempt in pods_of_jobs(&observer.caches, namespace, &BTreeSet::from([uid])) {
+    for attempt in pods_of_jobs(&observer.caches, namespace, &BTreeSet::from([uid.as_str()])) {
         match outcome(&attempt) {
             Attempt::Succeeded(end) => observation.unnoted = Some(done(Some(end))),
             Attempt::Failed(_) => failed = Some(Arc::clone(&attempt)),
@@ -203,7 +207,7 @@ async fn add_attempts(
     observation.running =
         explain_attempt(&observer.reader, &observer.memory, running.as_deref()).await;
     // The pod of a completed Job may have been deleted.
-    if observation.unnoted.is_none() && is_complete(job) {
+    if observation.unnoted.is_none() && is_complete(&object::typed(job)) {
         observation.unnoted = Some(done(None));
     }
     (running, lacked)

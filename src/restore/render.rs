@@ -1,9 +1,11 @@
 //! The Job that writes saved records into a running cluster.
 
+use k8s_openapi::api::batch::v1::Job;
 use serde_json::{Value, json};
 
 use crate::annotations::{self, Annotations};
 use crate::api::RivvenRestoreSpec;
+use crate::k8s::jobs;
 use crate::k8s::metadata::{self, Owner};
 use crate::k8s::pod_spec::{self, Template, push};
 use crate::names;
@@ -27,14 +29,15 @@ pub fn fingerprint(spec: &RivvenRestoreSpec) -> String {
 
 /// The Job of the restore with this name and uid.
 pub fn job([namespace, name, uid]: [&str; 3], spec: &RivvenRestoreSpec, image: &str) -> Value {
-    job_with(&pod(name, spec, image), [namespace, name, uid], spec)
+    let job = job_with(&pod(name, spec, image), [namespace, name, uid], spec);
+    json!(job)
 }
 
 pub(super) fn job_with(
     pod: &Template,
     [namespace, name, uid]: [&str; 3],
     spec: &RivvenRestoreSpec,
-) -> Value {
+) -> Job {
     let owner = Owner {
         kind: "RivvenRestore",
         name,
@@ -45,11 +48,11 @@ pub(super) fn job_with(
     let labels = names::publish_labels(name);
     let mut metadata = metadata::of(&owner, &names::publish(name), &labels);
     // Any spec change replaces the Job, because it may fix pods that were refused.
-    metadata["annotations"].store(
+    metadata.store(
         annotations::SOURCE,
         &metadata::hash(&[json!(spec).to_string().as_bytes()]),
     );
-    json!({ "apiVersion": "batch/v1", "kind": "Job", "metadata": metadata, "spec": job_spec(pod) })
+    jobs::job(metadata, job_spec(pod))
 }
 
 pub(super) fn pod(name: &str, spec: &RivvenRestoreSpec, image: &str) -> Template {

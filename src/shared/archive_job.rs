@@ -1,10 +1,13 @@
 //! Jobs that run `rivven-backup` on an archive.
 
+use k8s_openapi::api::batch::v1::{
+    JobSpec, PodFailurePolicy, PodFailurePolicyOnExitCodesRequirement,
+    PodFailurePolicyOnPodConditionsPattern, PodFailurePolicyRule,
+};
 use k8s_openapi::api::core::v1::{
     Container, EnvFromSource, PodSecurityContext, PodSpec, ResourceRequirements, SecretEnvSource,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use serde_json::{Value, json};
 
 use crate::api::PodTemplate;
 use crate::api::backup::{Destination, TopicChoice};
@@ -18,11 +21,11 @@ const ARCHIVES: &str = "/archives";
 /// The path of the termination message, which the kubelet copies to the container's status.
 pub(crate) const RESULT: &str = "/dev/termination-log";
 /// The `backoffLimit` of a Job. Each attempt resumes where the previous one ended.
-const RETRIES: u32 = 6;
+const RETRIES: i32 = 6;
 /// The exit codes for another cluster's archive and for an unconfirmed loss. A retry cannot help.
-const NEEDS_PERSON: [u8; 2] = [3, 4];
+const NEEDS_PERSON: [i32; 2] = [3, 4];
 /// The exit code of a restore that names a point or a time which the archive lacks.
-const NO_SUCH_POINT: u8 = 5;
+const NO_SUCH_POINT: i32 = 5;
 
 const SECRET_DIR: &str = "/etc/rivven-store";
 
@@ -111,7 +114,7 @@ impl Run<'_> {
 }
 
 /// Returns the spec of a Job that runs this pod.
-pub(crate) fn job_spec(pod: &Template) -> Value {
+pub(crate) fn job_spec(pod: &Template) -> JobSpec {
     let mut final_codes = NEEDS_PERSON.to_vec();
     if pod
         .main
@@ -123,15 +126,32 @@ pub(crate) fn job_spec(pod: &Template) -> Value {
     {
         final_codes.push(NO_SUCH_POINT);
     }
-    json!({
-        "backoffLimit": RETRIES,
-        "podFailurePolicy": { "rules": [
-            // A drain does not count as a failure.
-            { "action": "Ignore", "onPodConditions": [{ "type": "DisruptionTarget", "status": "True" }] },
-            { "action": "FailJob", "onExitCodes": { "containerName": names::CONTAINER, "operator": "In", "values": final_codes } },
-        ] },
-        "template": pod,
-    })
+    // A drain does not count as a failure.
+    let drained = PodFailurePolicyRule {
+        action: "Ignore".into(),
+        on_pod_conditions: Some(vec![PodFailurePolicyOnPodConditionsPattern {
+            type_: "DisruptionTarget".into(),
+            status: "True".into(),
+        }]),
+        on_exit_codes: None,
+    };
+    let fatal = PodFailurePolicyRule {
+        action: "FailJob".into(),
+        on_pod_conditions: None,
+        on_exit_codes: Some(PodFailurePolicyOnExitCodesRequirement {
+            container_name: Some(names::CONTAINER.into()),
+            operator: "In".into(),
+            values: final_codes,
+        }),
+    };
+    JobSpec {
+        backoff_limit: Some(RETRIES),
+        pod_failure_policy: Some(PodFailurePolicy {
+            rules: vec![drained, fatal],
+        }),
+        template: pod.clone().into(),
+        ..Default::default()
+    }
 }
 
 /// Returns the archive's location inside the pod. A `file://` path is relative to the mount.

@@ -75,7 +75,7 @@ pub(crate) async fn read_auth_secret(observer: &Observer, cluster: ObjectKey<'_>
     }
     let secret = match observer
         .reader
-        .json("Secret", cluster.namespace, &name)
+        .get::<Secret>(cluster.namespace, &name)
         .await
     {
         Ok(Some(secret)) => secret,
@@ -99,12 +99,10 @@ pub(crate) fn cache_auth_secret(
     cache: &ReadCache,
     memory: &Memory,
     cluster: ObjectKey<'_>,
-    mut secret: Value,
+    mut secret: Secret,
 ) -> AuthSecret {
-    if let Some(metadata) = secret["metadata"].as_object_mut() {
-        metadata.remove("managedFields");
-    }
-    match (ownership(&secret, cluster.uid), keys(&secret)) {
+    secret.metadata.managed_fields = None;
+    match (ownership(&secret.metadata, cluster.uid), keys(&secret)) {
         (Presence::Current, None) => {
             let why = format!(
                 "it has no usable key {}; delete it to have it recreated",
@@ -132,8 +130,8 @@ pub(crate) fn cache_auth_secret(
 /// Secrets. The placeholder token is never sent to a broker.
 fn assumed_auth_secret(caches: &Caches, cluster: ObjectKey<'_>) -> AuthSecret {
     let name = names::config_map(cluster.name);
-    let map = caches.json("ConfigMap", cluster.namespace, &name);
-    if map.is_none_or(|map| ownership(&map, cluster.uid) != Presence::Current) {
+    let map = caches.config_maps.get(cluster.namespace, &name);
+    if map.is_none_or(|map| ownership(&map.metadata, cluster.uid) != Presence::Current) {
         return AuthSecret::without_keys(Presence::Missing);
     }
     let keys = Token::new("unread").map(|token| AuthKeys {
@@ -154,16 +152,15 @@ pub(crate) fn forget_secrets(reader: &Reader, memory: &Memory, namespace: &str, 
     reader.cache.remove_shared(namespace);
 }
 
-fn keys(live: &Value) -> Option<AuthKeys> {
-    let secret: Secret = serde_json::from_value(live.clone()).ok()?;
-    let text = |key| credentials::text(&secret, key);
+fn keys(secret: &Secret) -> Option<AuthKeys> {
+    let text = |key| credentials::text(secret, key);
     let login = text(names::USERNAME_KEY)
         .zip(text(names::PASSWORD_KEY))
         .map(|(name, password)| Login::new(name, password));
     Some(AuthKeys {
         token: Token::new(&text(names::TOKEN_KEY)?)?,
         login,
-        live: live.to_string().into(),
+        live: serde_json::to_string(secret).ok()?.into(),
     })
 }
 

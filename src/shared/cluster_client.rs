@@ -1,19 +1,18 @@
 //! What the pods of backups and restores take from their cluster: scheduling, TLS and a login.
 
+use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::Affinity;
-use serde_json::{Value, json};
 
 use super::accepted_spec::accepted_spec;
 use super::access::logins::password_key;
 use super::access::state::needs_login;
 use super::archive_job::{run_beside_follower, set_env};
 use super::certificate::served_tls;
-use crate::annotations;
 use crate::api::backup::Destination;
 use crate::api::pods::Scheduling;
 use crate::k8s::key::ObjectKey;
 use crate::k8s::pod_spec::{Template, non_empty};
-use crate::k8s::{metadata, volume};
+use crate::k8s::{jobs, volume};
 use crate::names;
 use crate::observer::Observer;
 
@@ -86,10 +85,9 @@ pub(crate) fn add_to_pod(
 }
 
 /// Has an unfinished Job replaced when logins are turned on or off, because its pods would never connect.
-pub(crate) fn replace_with_login(job: &mut Value, pod: &Template) {
+pub(crate) fn replace_with_login(job: &mut Job, pod: &Template) {
     let mut volumes = pod.spec.volumes.iter().flatten();
     if volumes.any(|it| it.name == volume::LOGIN) {
-        let source = &mut job["metadata"]["annotations"][annotations::SOURCE.key];
-        *source = json!(metadata::hash(&[source.to_string().as_bytes(), b"login"]));
+        jobs::add_to_source(job, "login");
     }
 }

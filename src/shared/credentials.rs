@@ -11,10 +11,10 @@ use super::certificate::{SECRET_MAX_AGE, SecretError, client_tls, read_secret, s
 use crate::annotations::{self, Annotations};
 use crate::api::{RivvenClusterSpec, TlsSpec};
 use crate::broker::{Login, Tls};
-use crate::k8s::compare;
 use crate::k8s::key::ObjectKey;
 use crate::k8s::read::Reader;
 use crate::k8s::read_cache::Key;
+use crate::k8s::{compare, stateful_set};
 use crate::names;
 use crate::observer::Observer;
 
@@ -111,14 +111,7 @@ pub(crate) async fn running_credentials(
         else {
             return super::accepted_spec::accepted_spec(caches, cluster);
         };
-        let template = set
-            .spec
-            .as_ref()?
-            .template
-            .metadata
-            .as_ref()?
-            .annotations
-            .as_ref()?;
+        let template = stateful_set::pod_annotations(&set);
         // Skip parsing without TLS and users, the usual case: thousands of topics may call this.
         let secured =
             template.has(annotations::CERTIFICATE_HASH) || template.has(annotations::USERS);

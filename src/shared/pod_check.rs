@@ -29,6 +29,7 @@ use crate::k8s::explain::{explain_start, why_no_pod_of_job};
 use crate::k8s::jobs::{compare_job, is_complete, pods_of_jobs};
 use crate::k8s::key::ObjectKey;
 use crate::k8s::metadata::{self, Owner};
+use crate::k8s::object::typed;
 use crate::k8s::pod;
 use crate::k8s::pod_spec::{Template, adopt_runtime, non_empty};
 use crate::k8s::read::Reader;
@@ -138,7 +139,7 @@ pub(crate) fn job_of(
     labels: &BTreeMap<String, String>,
 ) -> Value {
     let mut metadata = metadata::of(owner, name, labels);
-    metadata["annotations"].store(annotations::SOURCE, &pod.hash());
+    metadata.store(annotations::SOURCE, &pod.hash());
     json!({ "apiVersion": "batch/v1", "kind": "Job", "metadata": metadata, "spec": { "backoffLimit": 2, "template": pod } })
 }
 
@@ -362,7 +363,7 @@ async fn progress_of(
     live: Option<&Value>,
 ) -> (ImageCheck, bool) {
     let job = match (compare_job(Some(desired), live, owner.uid), live) {
-        (Some(Presence::Current), Some(job)) if is_complete(job) => {
+        (Some(Presence::Current), Some(job)) if is_complete(&typed(job)) => {
             return (ImageCheck::Passed, false);
         }
         (Some(Presence::Current), Some(job)) => job,

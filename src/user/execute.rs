@@ -2,7 +2,6 @@
 
 use kube::ResourceExt;
 use rivven_fsm::user::Step;
-use serde_json::json;
 
 use super::observe::{CACHED_SECRET, UserView};
 use super::secret::{self, Password, Passwords, Previous};
@@ -56,7 +55,7 @@ pub(super) async fn step(
     executor.ensure_leader()?;
     // Before the write, whose reply may be lost.
     executor.read_cache.remove(&key.cache_key(CACHED_SECRET));
-    let data = Some(json!(passwords.data(&view.connection)));
+    let data = Some(passwords.data(&view.connection));
     executor
         .write(
             Some(&secret::object(key, &view.inherited)),

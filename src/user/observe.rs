@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use chrono::TimeDelta;
+use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt;
 use rivven_broker_client::scram::Verifier;
 use rivven_fsm::access::{Confirmation, Proxy};
@@ -18,7 +19,7 @@ use crate::api::{InheritedMetadata, RivvenCluster, RivvenUser};
 use crate::k8s::changes::name_of;
 use crate::k8s::error::ObserveError;
 use crate::k8s::key::ObjectKey;
-use crate::k8s::ownership::{compare_object, has_finalizer, is_foreign};
+use crate::k8s::ownership::{compare_object, has_finalizer, is_controlled};
 use crate::k8s::read_cache::memory_of;
 use crate::k8s::secret::{Texts, texts, without_data};
 use crate::k8s::status::CommonStatus;
@@ -226,11 +227,13 @@ async fn read_secret(
         return Ok(Some(cached));
     }
     let name = names::user_secret(user.name);
-    let Some(found) = reader.json("Secret", user.namespace, &name).await? else {
+    let Some(found) = reader.get::<Secret>(user.namespace, &name).await? else {
         return Ok(None);
     };
     let mut data = texts(&found);
-    if is_foreign(&found, user.uid) && !secret::is_restored(&found, &data, login) {
+    if !is_controlled(&found.metadata, user.uid)
+        && !secret::is_restored(&found.metadata, &data, login)
+    {
         data.clear();
     }
     let live = Arc::new(LiveSecret {

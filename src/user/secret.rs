@@ -1,6 +1,7 @@
 //! The Secret of a user. It has the whole state of a rotation, so that each step is one write.
 
 use chrono::{DateTime, Utc};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use rivven_broker_client::scram::Verifier;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -8,7 +9,8 @@ use serde_json::{Value, json};
 use crate::api::InheritedMetadata;
 use crate::k8s::key::ObjectKey;
 use crate::k8s::metadata::{self, Owner};
-use crate::k8s::secret::Texts;
+use crate::k8s::ownership::has_label;
+use crate::k8s::secret::{Texts, opaque};
 use crate::names;
 use crate::shared::access::logins::{ROUNDS, salt};
 
@@ -129,12 +131,10 @@ impl Passwords {
 
 /// Returns true for a Secret that the operator wrote for this login, and that a restore has brought back
 /// without its owner. One that still names a deleted user must not revive that user's password.
-pub(super) fn is_restored(live: &Value, data: &Texts, login: &str) -> bool {
-    let ((label, operator), metadata) = (names::MANAGED_BY, &live["metadata"]);
-    metadata["ownerReferences"]
-        .as_array()
-        .is_none_or(Vec::is_empty)
-        && metadata["labels"][label] == operator
+pub(super) fn is_restored(live: &ObjectMeta, data: &Texts, login: &str) -> bool {
+    let (label, operator) = names::MANAGED_BY;
+    live.owner_references.as_ref().is_none_or(Vec::is_empty)
+        && has_label(live, label, operator)
         && data.contains_key(STATE_KEY)
         && data.get(names::USERNAME_KEY).is_some_and(|it| it == login)
 }
@@ -151,5 +151,5 @@ pub(super) fn object(user: ObjectKey<'_>, inherited: &InheritedMetadata) -> Valu
     let (label, operator) = names::MANAGED_BY;
     let labels = [(label.to_owned(), operator.to_owned())].into();
     let metadata = metadata::of(&owner, &names::user_secret(user.name), &labels);
-    json!({ "apiVersion": "v1", "kind": "Secret", "metadata": metadata, "type": "Opaque" })
+    opaque(metadata)
 }

@@ -114,7 +114,7 @@ async fn admit(observer: &Observer, pods: &BrokerPods<'_>, revision: &Revision) 
     let set = pods
         .live
         .own_set()
-        .cloned()
+        .map(|it| json!(it))
         .or_else(rendered)
         .unwrap_or_default();
     let pod = dry_run::pod_of(&set, &json!(pods.template(revision)));

@@ -28,6 +28,8 @@ use crate::annotations::{self, Annotations};
 use crate::api::RivvenCluster;
 use crate::broker::{Brokers, Login};
 use crate::k8s::key::ObjectKey;
+use crate::k8s::object;
+use crate::k8s::secret::Texts;
 use crate::k8s::write::apply::{delete_owned, random_hex};
 use crate::k8s::write::error::{StepError, StepResult};
 use crate::k8s::write::executor::Executor;
@@ -261,7 +263,12 @@ async fn apply_object(
     let (stored, message) = executor.store(desired, live, secret).await?;
     if object == Object::AuthSecret {
         // Secrets are not watched, so the next reconcile would read it.
-        cache_auth_secret(&executor.read_cache, &executor.memory, cluster, stored);
+        cache_auth_secret(
+            &executor.read_cache,
+            &executor.memory,
+            cluster,
+            object::typed(&stored),
+        );
     } else if let (Object::StatefulSet, Some(desired)) = (object, desired) {
         Workload {
             executor,
@@ -277,19 +284,19 @@ async fn apply_object(
 /// Returns the fields that were saved from a StatefulSet that is being replaced.
 fn replaced_set(view: &ClusterView) -> Option<Value> {
     let map = view.desired.get(&Object::ConfigMap)?;
-    map["metadata"]["annotations"].load(annotations::REPLACED)
+    object::metadata(map).load(annotations::REPLACED)
 }
 
 /// Returns the auth Secret's data: the token, generated once, and the operator's login, if any.
-fn secret_data(view: &ClusterView) -> Result<Value, StepError> {
+fn secret_data(view: &ClusterView) -> Result<Texts, StepError> {
     let token = view
         .token
         .as_ref()
         .map_or_else(random_hex, |token| Ok(token.text().to_owned()))?;
-    let mut secret_data = json!({ names::TOKEN_KEY: token });
+    let mut secret_data = Texts::from([(names::TOKEN_KEY.into(), token)]);
     if let Some((username, password)) = view.login.as_ref().map(Login::parts) {
-        secret_data[names::USERNAME_KEY] = json!(username);
-        secret_data[names::PASSWORD_KEY] = json!(password);
+        secret_data.insert(names::USERNAME_KEY.into(), username.into());
+        secret_data.insert(names::PASSWORD_KEY.into(), password.into());
     }
     Ok(secret_data)
 }

@@ -10,12 +10,12 @@ use serde_json::Value;
 use crate::annotations::{self, Annotations};
 use crate::api::{RivvenCluster, TlsSpec};
 use crate::cluster::view::ClusterView;
-use crate::k8s::dry_run;
 use crate::k8s::key::ObjectKey;
 use crate::k8s::read::Reader;
 use crate::k8s::read_cache::ReadCache;
 use crate::k8s::write::error::StepError;
 use crate::k8s::write::executor::Executor;
+use crate::k8s::{dry_run, object, stateful_set};
 use crate::names;
 use crate::shared::certificate::read_certificate;
 use crate::shared::pod_check;
@@ -108,7 +108,7 @@ pub(super) async fn ensure_successor_can_start(
 
 /// The running proxy has the last valid certificate, and a new pod has only that of the Secret.
 async fn certificate_problem(reader: &Reader, view: &ClusterView, set: &Value) -> Option<String> {
-    let tls = set["spec"]["template"]["metadata"]["annotations"].load(TlsSpec::OF_PROXY)?;
+    let tls = stateful_set::pod_annotations(&object::typed(set)).load(TlsSpec::OF_PROXY)?;
     let (secret, (_, broker)) = (tls.cert_secret_name.as_ref()?, view.members.first()?);
     let clients = tls.client_ca_secret_name.as_deref();
     let why = match read_certificate(reader, &broker.namespace, secret, clients).await {

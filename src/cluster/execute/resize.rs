@@ -10,9 +10,9 @@ use crate::annotations;
 use crate::cluster::rejections;
 use crate::cluster::resolve::resize;
 use crate::cluster::view::ClusterView;
-use crate::k8s::compare;
 use crate::k8s::write::error::{StepError, StepResult};
 use crate::k8s::write::executor::Executor;
+use crate::k8s::{compare, object};
 use crate::names;
 
 pub(super) async fn resize_pod(
@@ -22,7 +22,11 @@ pub(super) async fn resize_pod(
 ) -> StepResult {
     let [desired, live] = [&view.desired, &view.live]
         .map(|objects| objects.get(&Object::StatefulSet).unwrap_or(&Value::Null));
-    let sizes = resize::sizes(resize::as_admitted(desired, live));
+    let sizes = resize::sizes(resize::as_admitted(
+        &object::typed(desired),
+        &object::typed(live),
+    ));
+    let hash = compare::hash(&json!(sizes));
     let live = executor.api::<Pod>(namespace).get_opt(pod).await?;
     // With a stale cache, the request would be repeated, and could undo that of an autoscaler.
     let Some(live) = live.filter(|it| !resize::was_requested(it, &sizes)) else {
@@ -35,8 +39,8 @@ pub(super) async fn resize_pod(
             json!({ "uid": uid, "annotations": annotations::RESIZED.patch(Some(value)) });
         executor.merge::<Pod>(namespace, pod, json!({ "metadata": metadata }))
     };
-    if compare::contains(&sizes, &resize::resources(&live)) {
-        record(&compare::hash(&sizes)).await?;
+    if resize::has_sizes(&sizes, &resize::resources(&live)) {
+        record(&hash).await?;
         return Ok(format!("recorded that pod {pod} has its CPU and memory"));
     }
     // Before the request, whose reply may be lost: a revert of the spec must then undo it.
@@ -59,7 +63,7 @@ pub(super) async fn resize_pod(
         }
         Err(error) => Err(error.into()),
         Ok(_) => {
-            record(&compare::hash(&sizes)).await?;
+            record(&hash).await?;
             Ok(format!("resize of pod {pod} requested"))
         }
     }

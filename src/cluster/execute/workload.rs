@@ -11,6 +11,7 @@ use crate::annotations::{self, Annotations};
 use crate::cluster::view::ClusterView;
 use crate::k8s::admitted::Admitted;
 use crate::k8s::key::ObjectKey;
+use crate::k8s::object::typed;
 use crate::k8s::write::error::{StepError, StepResult};
 use crate::k8s::write::executor::Executor;
 use crate::k8s::{merge, written};
@@ -131,9 +132,12 @@ impl Workload<'_> {
         let unchanged = before.filter(|it| {
             merge::is_template_written(desired, it) && merge::has_template(desired, it)
         });
-        let Some(admitted) =
-            Admitted::after_write(desired, unchanged, stored, current.map(|it| it.uid.clone()))
-        else {
+        let Some(admitted) = Admitted::after_write(
+            &typed(desired),
+            unchanged.map(typed).as_ref(),
+            &typed(stored),
+            current.map(|it| it.uid.clone()),
+        ) else {
             return Ok(());
         };
         let annotations = Admitted::ANNOTATION.patch(Some(&admitted));

@@ -3,14 +3,13 @@
 use std::sync::Arc;
 
 use k8s_openapi::api::apps::v1::StatefulSet;
-use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
-use kube::ResourceExt;
+use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim, Pod};
+use kube::{Resource, ResourceExt};
 use rivven_fsm::cluster::rebuild::{NO_VOLUME, Stage};
 use rivven_fsm::cluster::{self as fsm, Object};
 use rivven_fsm::{Phase, Reason};
-use serde_json::{Value, json};
 
-use super::live::cached_object;
+use super::live::{cached_config_map, cached_object};
 use crate::annotations::{self, Annotation, Annotations, Encoding};
 use crate::api::{ReclaimPolicy, RivvenCluster, RivvenClusterSpec};
 use crate::broker::Freshness;
@@ -21,10 +20,10 @@ use crate::k8s::caches::Caches;
 use crate::k8s::error::ObserveError;
 use crate::k8s::explain::is_pod_overdue;
 use crate::k8s::key::ObjectKey;
-use crate::k8s::ownership::{has_finalizer, has_label, is_foreign};
-use crate::k8s::pod;
+use crate::k8s::ownership::{has_finalizer, has_label, is_controlled};
 use crate::k8s::read::Reader;
 use crate::k8s::status::CommonStatus;
+use crate::k8s::{pod, stateful_set};
 use crate::names;
 use crate::observer::Observer;
 use crate::shared::brokers::broker_pod;
@@ -38,11 +37,11 @@ pub(crate) struct LiveCluster<'a> {
     /// Objects that no cache has count as missing, and are not read by name.
     pub is_first_attempt: bool,
     /// The live StatefulSet, regardless of its owner.
-    pub live_set: Option<Value>,
+    pub live_set: Option<Arc<StatefulSet>>,
     /// The StatefulSet, if the cluster controls it.
     pub stateful_set: Option<fsm::StatefulSet>,
     /// The live ConfigMap, regardless of its owner.
-    pub config_map: Option<Value>,
+    pub config_map: Option<Arc<ConfigMap>>,
     /// The pod of broker 0.
     pub first_pod: Option<Arc<Pod>>,
     /// The StatefulSet has been without a pod for too long.
@@ -76,23 +75,27 @@ pub(crate) async fn read<'a>(
     let key = ObjectKey::of(cluster);
     let caches = &observer.caches;
     let is_first_attempt = !observer.reader.plan_only && is_first_attempt(caches, cluster);
-    let found = if is_first_attempt {
+    let live_set = if is_first_attempt {
         None
     } else {
         read_stateful_set(caches, &observer.reader, cluster, key).await?
     };
-    let live_set = found.as_deref().map(|set| json!(set));
-    let own_set = live_set.as_ref().filter(|set| !is_foreign(set, key.uid));
-    let stateful_set = own_set.and(found.as_deref()).map(pod::stateful_set);
-    let config_map = cached_object(caches, key, Object::ConfigMap);
-    let own_map = config_map.as_ref().filter(|map| !is_foreign(map, key.uid));
+    let own_set = live_set
+        .as_deref()
+        .filter(|set| is_controlled(&set.metadata, key.uid));
+    let stateful_set = own_set.map(pod::stateful_set);
+    let config_map = cached_config_map(caches, key);
+    let own_map = config_map
+        .as_deref()
+        .filter(|map| is_controlled(&map.metadata, key.uid));
     let is_new = !has_finalizer(cluster) && own_set.is_none() && own_map.is_none();
     let rebuild = rebuild::recorded(cluster).stage;
     let claims = own_claims(caches, key);
     // The ConfigMap has a copy for the time in which the StatefulSet is replaced. If no volume is known
     // to belong to the cluster, no broker ever ran and the history is empty.
     let copy = own_map.filter(|_| !claims.is_empty() || rebuild != Stage::Off);
-    let history = own_set.or(copy).map(history::read).unwrap_or_default();
+    let record = own_set.map(Resource::meta).or(copy.map(Resource::meta));
+    let history = record.map(history::read).unwrap_or_default();
     let moves = cluster.annotations().load(annotations::MOVES);
     let may_correct_storage = match &history.accepted {
         Some(accepted)
@@ -188,15 +191,17 @@ fn is_first_attempt(caches: &Caches, cluster: &RivvenCluster) -> bool {
 }
 
 /// The default class can be written out, and taken out again.
-fn keeps_storage_class(caches: &Caches, cluster: &RivvenCluster, set: Option<&Value>) -> bool {
+fn keeps_storage_class(
+    caches: &Caches,
+    cluster: &RivvenCluster,
+    set: Option<&StatefulSet>,
+) -> bool {
     let (key, requested) = (
         ObjectKey::of(cluster),
         &cluster.spec.storage.storage_class_name,
     );
     if requested.is_empty() {
-        return set.is_some_and(|set| {
-            set["spec"]["volumeClaimTemplates"][0]["spec"]["storageClassName"].is_null()
-        });
+        return set.is_some_and(|set| stateful_set::storage_class(set).is_none());
     }
     let claims = own_claims(caches, key);
     let mut classes = claims
@@ -257,23 +262,27 @@ async fn read_stateful_set(
 }
 
 impl LiveCluster<'_> {
-    /// The StatefulSet as JSON, if the cluster controls it.
-    pub(crate) fn own_set(&self) -> Option<&Value> {
+    /// The StatefulSet, if the cluster controls it.
+    pub(crate) fn own_set(&self) -> Option<&StatefulSet> {
         self.live_set
-            .as_ref()
+            .as_deref()
             .filter(|_| self.stateful_set.is_some())
     }
 
-    pub(crate) fn own_map(&self) -> Option<&Value> {
+    pub(crate) fn own_map(&self) -> Option<&ConfigMap> {
         self.config_map
-            .as_ref()
-            .filter(|map| !is_foreign(map, self.key.uid))
+            .as_deref()
+            .filter(|map| is_controlled(&map.metadata, self.key.uid))
     }
 
     /// Returns an annotation that is kept beside the history.
     pub(crate) fn recorded<E: Encoding>(&self, annotation: Annotation<E>) -> E::Loaded<'_> {
         let copy = self.own_map().filter(|_| self.history.accepted.is_some());
-        self.own_set().or(copy).unwrap_or(&Value::Null)["metadata"]["annotations"].load(annotation)
+        let record = self
+            .own_set()
+            .map(Resource::meta)
+            .or(copy.map(Resource::meta));
+        E::decode(record.and_then(|it| it.text(annotation.key)))
     }
 
     /// Returns the accepted spec, or the requested one if none was accepted yet.
@@ -294,9 +303,9 @@ impl LiveCluster<'_> {
     }
 
     pub(crate) fn creates_placeholders(&self) -> bool {
-        self.own_set().is_some_and(|set| {
-            set["spec"]["volumeClaimTemplates"][0]["spec"]["volumeName"] == NO_VOLUME
-        })
+        self.own_set()
+            .and_then(stateful_set::claim_spec)
+            .is_some_and(|it| it.volume_name.as_deref() == Some(NO_VOLUME))
     }
 
     pub(crate) fn has_confirmed_open(&self, logins_ended: i64) -> bool {

@@ -5,7 +5,7 @@ use rivven_fsm::cluster::{self as fsm, Figures, GuardedDisk, Usage, volume};
 
 use super::cluster::LiveCluster;
 use crate::annotations::{self, Annotations};
-use crate::k8s::pod;
+use crate::k8s::{pod, stateful_set};
 use crate::names;
 use crate::observer::Observer;
 use crate::shared::brokers::broker_address;
@@ -21,8 +21,7 @@ pub(crate) fn observe(
     let key = live.key;
     let is_guarded = match &live.first_pod {
         Some(pod) => pod.annotations().has(annotations::DISK_GUARD),
-        None => live.own_set()?["spec"]["template"]["metadata"]["annotations"]
-            .has(annotations::DISK_GUARD),
+        None => stateful_set::pod_annotations(live.own_set()?).has(annotations::DISK_GUARD),
     };
     let broker = brokers.first_mut().filter(|_| is_guarded)?;
     let mut disk = GuardedDisk::default();

@@ -11,7 +11,7 @@ use serde_json::Value;
 use super::live::cached_object;
 use crate::k8s::caches::Caches;
 use crate::k8s::key::ObjectKey;
-use crate::k8s::ownership;
+use crate::k8s::{object, ownership};
 use crate::names;
 
 /// Returns the external addresses of a broker, if the cluster controls its Service.
@@ -58,8 +58,9 @@ pub(crate) fn surplus_external_objects(
         } else {
             cached_object(caches, cluster, object)
         };
-        let own =
-            found.filter(|found| ownership::ownership(found, cluster.uid) == Presence::Current);
+        let own = found.filter(|found| {
+            ownership::ownership(&object::metadata(found), cluster.uid) == Presence::Current
+        });
         surplus.extend(own.map(|found| (object, found)));
     }
     surplus

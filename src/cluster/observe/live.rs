@@ -1,5 +1,8 @@
 //! Finds the live objects of a cluster.
 
+use std::sync::Arc;
+
+use k8s_openapi::api::core::v1::ConfigMap;
 use rivven_fsm::cluster::Object;
 use serde_json::Value;
 
@@ -22,6 +25,12 @@ pub(crate) async fn live_object(
 
 pub(crate) fn cached_object(caches: &Caches, key: ObjectKey<'_>, object: Object) -> Option<Value> {
     caches.json(object.kind(), key.namespace, &object_name(key.name, object))
+}
+
+pub(crate) fn cached_config_map(caches: &Caches, key: ObjectKey<'_>) -> Option<Arc<ConfigMap>> {
+    caches
+        .config_maps
+        .get(key.namespace, &names::config_map(key.name))
 }
 
 fn object_name(cluster: &str, object: Object) -> String {

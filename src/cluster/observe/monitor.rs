@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use rivven_fsm::cluster::{Object, Presence};
 use serde_json::Value;
 
-use super::live::{cached_object, live_object};
+use super::live::{cached_config_map, live_object};
 use super::objects::ObjectState;
 use crate::annotations::{self, Annotations};
-use crate::k8s::compare;
 use crate::k8s::error::ObserveError;
 use crate::k8s::key::ObjectKey;
 use crate::k8s::ownership::{compare_object, ownership, uid_of};
+use crate::k8s::{compare, object};
 use crate::observer::Observer;
 
 /// Returns the comparison, and whether a monitor that is no longer desired may still exist. A match is
@@ -35,13 +35,15 @@ pub(crate) async fn compare_monitor(
     let Some(monitor) = desired.get(&Object::ServiceMonitor) else {
         reader.cache.remove(&key);
         // It is read only if the live ConfigMap records it.
-        let is_recorded = cached_object(caches, cluster, Object::ConfigMap)
-            .is_some_and(|map| map["metadata"]["annotations"].has(annotations::UNWATCHED));
+        let is_recorded = cached_config_map(caches, cluster)
+            .is_some_and(|map| map.metadata.has(annotations::UNWATCHED));
         if !is_recorded {
             return (ObjectState::default(), false);
         }
         return match read().await {
-            Ok(Some(found)) if ownership(&found, cluster.uid) == Presence::Current => {
+            Ok(Some(found))
+                if ownership(&object::metadata(&found), cluster.uid) == Presence::Current =>
+            {
                 let uid = uid_of(&found);
                 (compared(Presence::Surplus { uid }, Some(found)), true)
             }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use futures::future::join_all;
 use kube::ResourceExt;
 use rivven_fsm::cluster::{Object, Presence};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::brokers::BrokerReports;
 use super::cluster::LiveCluster;
@@ -19,6 +19,7 @@ use crate::broker::{Login, Token};
 use crate::cluster::optional;
 use crate::k8s::caches::Caches;
 use crate::k8s::key::ObjectKey;
+use crate::k8s::object;
 use crate::k8s::ownership::{compare_object, has_label, ownership, uid_of};
 use crate::k8s::read::Reader;
 use crate::memory::Memory;
@@ -154,7 +155,7 @@ async fn compare_others(
         .filter(|(object, _)| !is_compared_apart(object));
     let found = others.map(|(object, rendered)| async move {
         let live = match object {
-            Object::StatefulSet => Ok(owner.live_set.clone()),
+            Object::StatefulSet => Ok(owner.live_set.as_deref().map(|it| json!(it))),
             Object::Certificate => observer.reader.certificate(owner.key, rendered).await,
             // A collision of an optional object would be noticed only after the brokers have started.
             _ if owner.is_first_attempt && !object.is_external_access()
@@ -202,7 +203,7 @@ fn find_surplus(
     let budget = Some(Object::PodDisruptionBudget)
         .filter(|it| !desired.contains_key(it))
         .and_then(|it| Some((it, cached_object(caches, owner.key, it)?)))
-        .filter(|(_, live)| ownership(live, owner.key.uid) == Presence::Current);
+        .filter(|(_, live)| ownership(&object::metadata(live), owner.key.uid) == Presence::Current);
     for (object, live) in budget
         .into_iter()
         .chain(surplus_external_objects(caches, owner.key, desired, stays))

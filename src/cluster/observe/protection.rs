@@ -1,11 +1,11 @@
 //! Observes the check of a single broker's volume, and the proxy that works around its faults.
 
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::ResourceExt;
 use rivven_fsm::Reason;
 use rivven_fsm::change::{Feature, Generation, Need, Optional, Revision as _};
 use rivven_fsm::cluster::diagnosis::{Health, diagnose};
 use rivven_fsm::cluster::{Answer, Findings, Observation, OpenFiles};
-use serde_json::Value;
 
 use super::cluster::has_aborted_records;
 use crate::annotations::{self, Annotations};
@@ -22,12 +22,12 @@ use crate::observer::Observer;
 use crate::shared::brokers::broker_pod;
 use crate::shared::volume_check::{self, CheckResult, Files};
 
-/// `set` is the live StatefulSet.
+/// `set` is the metadata of the live StatefulSet.
 pub(crate) fn observe(
     observer: &Observer,
     cluster: &RivvenCluster,
     seen: &Observation,
-    set: Option<&Value>,
+    set: Option<&ObjectMeta>,
     load: Load,
 ) -> Findings {
     let (key, mut findings) = (ObjectKey::of(cluster), Findings::default());

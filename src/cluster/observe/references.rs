@@ -3,18 +3,19 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::ConfigMap;
+use k8s_openapi::api::apps::v1::StatefulSet;
+use k8s_openapi::api::core::v1::{ConfigMap, Volume};
 use rivven_fsm::cluster::Prerequisite;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::annotations::{self, Annotation, Annotations, Text};
 use crate::api::{RivvenClusterSpec, TlsSpec};
 use crate::broker::Certificate;
-use crate::k8s::compare;
 use crate::k8s::error::ObserveError;
 use crate::k8s::key::ObjectKey;
 use crate::k8s::read::Reader;
 use crate::k8s::read_cache::Key;
+use crate::k8s::{compare, stateful_set};
 use crate::names;
 use crate::shared::certificate::{SecretError, cached_certificate};
 use crate::shared::credentials::{Users, read_users};
@@ -40,7 +41,7 @@ pub(crate) async fn read_references<'a>(
     reader: &Reader,
     cluster: ObjectKey<'_>,
     specs: impl IntoIterator<Item = (&'a RivvenClusterSpec, bool)>,
-    set: Option<&Value>,
+    set: Option<&StatefulSet>,
 ) -> References<'a> {
     let mut read = References {
         assume_present: reader.plan_only,
@@ -132,17 +133,15 @@ impl References<'_> {
 
     /// Returns the hashes of users and rules for the pod template. A missing or unreadable object
     /// keeps its hash from the live template, so that a brief absence restarts no broker.
-    fn hashes_or_those_of(&self, set: Option<&Value>) -> BTreeMap<String, String> {
+    fn hashes_or_those_of(&self, set: Option<&StatefulSet>) -> BTreeMap<String, String> {
         let rules = self.rules.iter().filter_map(|(name, rules)| {
             let hash = rules.as_ref().ok().cloned().flatten();
-            let hash =
-                hash.or_else(|| live_hash(set?, "/configMap/name", name, annotations::RULES))?;
+            let hash = hash.or_else(|| live_hash(set?, config_map_of, name, annotations::RULES))?;
             Some(((*name).to_owned(), hash))
         });
         let users = self.users.iter().filter_map(|(name, users)| {
             let hash = users.as_ref().ok().map(|users| users.hash.clone());
-            let hash =
-                hash.or_else(|| live_hash(set?, "/secret/secretName", name, annotations::USERS))?;
+            let hash = hash.or_else(|| live_hash(set?, secret_of, name, annotations::USERS))?;
             Some((names::users_file(name), hash))
         });
         rules.chain(users).collect()
@@ -151,19 +150,22 @@ impl References<'_> {
 
 /// Returns a hash annotation of the live pod template, if the template mounts the object `name`.
 fn live_hash(
-    set: &Value,
-    source: &str,
+    set: &StatefulSet,
+    source: fn(&Volume) -> Option<&str>,
     name: &str,
     annotation: Annotation<Text>,
 ) -> Option<String> {
-    let template = set.pointer("/spec/template")?;
-    let volumes = template.pointer("/spec/volumes")?.as_array()?;
-    volumes
-        .iter()
-        .find(|volume| volume.pointer(source).is_some_and(|found| found == name))?;
-    template["metadata"]["annotations"]
-        .load(annotation)
-        .cloned()
+    let volumes = stateful_set::pod_spec(set)?.volumes.as_ref()?;
+    volumes.iter().find(|volume| source(volume) == Some(name))?;
+    stateful_set::pod_annotations(set).load(annotation).cloned()
+}
+
+fn config_map_of(volume: &Volume) -> Option<&str> {
+    Some(&volume.config_map.as_ref()?.name)
+}
+
+fn secret_of(volume: &Volume) -> Option<&str> {
+    volume.secret.as_ref()?.secret_name.as_deref()
 }
 
 #[cfg(test)]
@@ -217,7 +219,7 @@ mod tests {
             name: "x",
             uid: "u",
         };
-        let rules = async |set: Option<&Value>| {
+        let rules = async |set: Option<&StatefulSet>| {
             read_references(&observer.reader, cluster, [(&spec, true)], set)
                 .await
                 .hashes
@@ -234,7 +236,8 @@ mod tests {
         let live = |name: &str| {
             let annotations = annotations::RULES.patch(Some(&second["rules"]));
             let volumes = json!([{ "name": "rbac", "configMap": { "name": name } }]);
-            json!({ "spec": { "template": { "metadata": { "annotations": annotations }, "spec": { "volumes": volumes } } } })
+            let set = json!({ "spec": { "template": { "metadata": { "annotations": annotations }, "spec": { "volumes": volumes } } } });
+            serde_json::from_value::<StatefulSet>(set).unwrap()
         };
         let (ours, others) = (live("rules"), live("others"));
         assert_eq!(rules(Some(&ours)).await, second, "away for a moment");

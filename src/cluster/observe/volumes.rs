@@ -18,7 +18,7 @@ use crate::k8s::error::ObserveError;
 use crate::k8s::explain::events_poll_interval;
 use crate::k8s::key::ObjectKey;
 use crate::k8s::read::Reader;
-use crate::k8s::{kubelets, pod};
+use crate::k8s::{kubelets, pod, stateful_set};
 use crate::memory::Memory;
 use crate::names;
 use crate::observer::Observer;
@@ -145,8 +145,7 @@ pub(crate) fn provisioning(
 ) -> fsm::Provisioning {
     let mut found = fsm::Provisioning::default();
     found.has_other_class = live.own_set().is_some_and(|set| {
-        let class = &set["spec"]["volumeClaimTemplates"][0]["spec"]["storageClassName"];
-        class.as_str().unwrap_or_default() != spec.storage.storage_class_name
+        stateful_set::storage_class(set).unwrap_or_default() != spec.storage.storage_class_name
     });
     found.is_edited = live.may_correct_storage && is_storage_edited(&live.running().spec, spec);
     found.unprovisioned = own_claims(caches, live.key)

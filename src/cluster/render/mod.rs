@@ -8,8 +8,8 @@ pub(crate) mod restore;
 pub(crate) mod trimmer;
 
 pub use input::{Input, Material};
+pub(crate) use objects::{Objects, allow_evictions, cluster_with};
 pub use objects::{admit_operator_of, cluster, cluster_of, operator_of};
-pub(crate) use objects::{allow_evictions, cluster_with};
 pub(crate) use pod::broker;
 pub(crate) use pod::run_without_clients;
 pub use pod::{NOTES, template};

@@ -2,6 +2,18 @@
 
 use std::collections::BTreeMap;
 
+use k8s_openapi::api::apps::v1::{StatefulSet, StatefulSetSpec, StatefulSetUpdateStrategy};
+use k8s_openapi::api::core::v1::{
+    ConfigMap, PersistentVolumeClaim, PersistentVolumeClaimSpec, Service, ServiceSpec,
+};
+use k8s_openapi::api::networking::v1::{
+    HTTPIngressPath, HTTPIngressRuleValue, IPBlock, Ingress, IngressBackend, IngressRule,
+    IngressServiceBackend, IngressSpec, IngressTLS, NetworkPolicy, NetworkPolicyIngressRule,
+    NetworkPolicyPeer, ServiceBackendPort,
+};
+use k8s_openapi::api::policy::v1::{PodDisruptionBudget, PodDisruptionBudgetSpec};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
+use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use rivven_fsm::change::Generation;
 use rivven_fsm::cluster::Object;
 use serde_json::{Value, json};
@@ -9,10 +21,12 @@ use serde_json::{Value, json};
 use super::input::Input;
 use super::pod;
 use crate::annotations::{self, Annotations};
-use crate::api::{ExternalAccessSpec, IngressSpec};
-use crate::k8s::metadata::{self, annotate};
-use crate::k8s::network;
-use crate::k8s::pod_spec::Template;
+use crate::api::cluster::{ExternalAccessType, IpFamilyPolicy};
+use crate::api::{self, ExternalAccessSpec};
+use crate::k8s::metadata::{self, annotate, set_label};
+use crate::k8s::network::{self, namespace_peer, pod_peer, rule, service_port};
+use crate::k8s::pod_spec::{Template, non_empty, selector};
+use crate::k8s::{secret, volume};
 use crate::names;
 
 /// The source addresses of kubelet probes in an Istio ambient mesh.
@@ -21,6 +35,43 @@ const ISTIO_PROBES: [&str; 2] = [
     "fd16:9254:7127:1337:ffff:ffff:ffff:ffff/128",
 ];
 
+/// The objects of a cluster, while they are still adapted to its state.
+pub(crate) struct Objects {
+    pub config_map: ConfigMap,
+    pub stateful_set: StatefulSet,
+    pub services: Vec<(Object, Service)>,
+    pub budget: Option<PodDisruptionBudget>,
+    /// The objects that need no further change.
+    finished: BTreeMap<Object, Value>,
+}
+
+impl Objects {
+    /// Returns the metadata of the two objects that record the history. The ConfigMap needs it too,
+    /// because the StatefulSet is recreated after a volume expansion.
+    pub(crate) const fn records(&mut self) -> [&mut ObjectMeta; 2] {
+        [
+            &mut self.config_map.metadata,
+            &mut self.stateful_set.metadata,
+        ]
+    }
+
+    pub(crate) fn into_json(self) -> BTreeMap<Object, Value> {
+        let mut all = self.finished;
+        all.insert(Object::ConfigMap, json!(self.config_map));
+        all.insert(Object::StatefulSet, json!(self.stateful_set));
+        all.extend(
+            self.services
+                .iter()
+                .map(|(object, it)| (*object, json!(it))),
+        );
+        all.extend(
+            self.budget
+                .map(|it| (Object::PodDisruptionBudget, json!(it))),
+        );
+        all
+    }
+}
+
 /// Renders every object of a new cluster.
 pub fn cluster(input: &Input<'_>) -> BTreeMap<Object, Value> {
     cluster_of(Generation::NEWEST, input)
@@ -28,56 +79,50 @@ pub fn cluster(input: &Input<'_>) -> BTreeMap<Object, Value> {
 
 /// Renders every object of a cluster at the given pod generation.
 pub fn cluster_of(generation: Generation, input: &Input<'_>) -> BTreeMap<Object, Value> {
-    cluster_with(&pod::with_additions(generation, input), input)
+    cluster_with(pod::with_additions(generation, input), input).into_json()
 }
 
 /// Renders every object of a cluster whose brokers have this pod.
-pub(crate) fn cluster_with(pod: &Template, input: &Input<'_>) -> BTreeMap<Object, Value> {
-    let mut objects = BTreeMap::from([
-        (Object::AuthSecret, auth_secret(input)),
-        (Object::ConfigMap, config_map(input)),
+pub(crate) fn cluster_with(pod: Template, input: &Input<'_>) -> Objects {
+    let mut services = vec![
         (Object::HeadlessService, headless_service(input)),
         (Object::ClientService, client_service(input)),
-        (Object::PodDisruptionBudget, disruption_budget(input)),
-        (Object::NetworkPolicy, network_policy(input)),
-        (Object::StatefulSet, stateful_set(pod, input)),
-    ]);
-    objects.extend(certificate(input).map(|certificate| (Object::Certificate, certificate)));
+    ];
     if let Some(access) = &input.spec.external_access {
-        let service = |ordinal| {
-            (
-                Object::ExternalService(ordinal),
-                external_service(input, access, ordinal),
-            )
-        };
-        objects.extend((0..input.spec.replicas).map(service));
+        for ordinal in 0..input.spec.replicas {
+            let service = external_service(input, access, ordinal);
+            services.push((Object::ExternalService(ordinal), service));
+        }
     }
-    objects.extend(
-        input
-            .spec
-            .ingress
-            .as_ref()
-            .map(|config| (Object::Ingress, ingress(input, config))),
-    );
+    let auth_secret = secret::opaque(metadata(input, &names::auth_secret(input.name)));
+    let mut finished = BTreeMap::from([
+        (Object::AuthSecret, auth_secret),
+        (Object::NetworkPolicy, json!(network_policy(input))),
+    ]);
+    finished.extend(certificate(input).map(|certificate| (Object::Certificate, certificate)));
+    if let Some(config) = &input.spec.ingress {
+        finished.insert(Object::Ingress, json!(ingress(input, config)));
+    }
     if input.spec.is_monitored() {
-        objects.insert(Object::ServiceMonitor, service_monitor(input));
+        finished.insert(Object::ServiceMonitor, service_monitor(input));
     }
-    objects
+    Objects {
+        config_map: config_map(input),
+        stateful_set: stateful_set(pod, input),
+        services,
+        budget: Some(disruption_budget(input)),
+        finished,
+    }
 }
 
-fn metadata(input: &Input<'_>, name: &str) -> Value {
+fn metadata(input: &Input<'_>, name: &str) -> ObjectMeta {
     let owner = input.owner();
     metadata::of(&owner, name, &names::labels(input.name))
 }
 
-/// Omits the token, which is generated randomly when the Secret is created.
-fn auth_secret(input: &Input<'_>) -> Value {
-    json!({ "apiVersion": "v1", "kind": "Secret", "metadata": metadata(input, &names::auth_secret(input.name)), "type": "Opaque" })
-}
-
 /// Renders `rivven.yaml` as Rivven documents it. The released broker reads no file, and gets the
 /// same settings from environment variables.
-fn config_map(input: &Input<'_>) -> Value {
+fn config_file(input: &Input<'_>) -> String {
     let config = &input.spec.config;
     let mut file = json!({
         "node": { "data_dir": pod::DATA_DIR },
@@ -91,7 +136,8 @@ fn config_map(input: &Input<'_>) -> Value {
         },
         "observability": { "metrics": { "enabled": input.spec.metrics.enabled, "port": input.spec.metrics.port } },
     });
-    let (auth, by_broker) = (&input.spec.auth, !input.proxy_checks_logins());
+    let auth = &input.spec.auth;
+    let by_broker = !input.proxy_checks_logins();
     if by_broker && auth.enabled {
         file["auth"] = json!({ "enabled": true, "mechanism": auth.mechanism });
     }
@@ -103,20 +149,30 @@ fn config_map(input: &Input<'_>) -> Value {
         file["auth"]["rbac"] = json!({ "enabled": true, "path": pod::RULES_DIR });
     }
     // JSON is valid YAML, and avoids YAML's quoting rules.
-    let text = serde_json::to_string_pretty(&file).unwrap_or_default();
-    let mut data = json!({ "rivven.yaml": text });
+    serde_json::to_string_pretty(&file).unwrap_or_default()
+}
+
+fn config_map(input: &Input<'_>) -> ConfigMap {
+    let mut data = BTreeMap::from([("rivven.yaml".to_owned(), config_file(input))]);
     if let Some(certificate) = input.certificate.filter(|_| input.spec.tls.enabled) {
-        data[names::AUTHORITIES_KEY] = json!(certificate.authorities);
-        data[names::CERTIFICATE_KEY] = json!(certificate.shown);
+        data.insert(
+            names::AUTHORITIES_KEY.into(),
+            certificate.authorities.clone(),
+        );
+        data.insert(names::CERTIFICATE_KEY.into(), certificate.shown.clone());
     }
     let mut metadata = metadata(input, &names::config_map(input.name));
     if input.spec.is_monitored() {
-        metadata["annotations"].store(annotations::UNWATCHED, Object::ServiceMonitor.kind());
+        metadata.store(annotations::UNWATCHED, Object::ServiceMonitor.kind());
     }
-    if !by_broker {
-        metadata["annotations"].store(annotations::LOGINS, &json!(auth).to_string());
+    if input.proxy_checks_logins() {
+        metadata.store(annotations::LOGINS, &json!(input.spec.auth).to_string());
     }
-    json!({ "apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": data })
+    ConfigMap {
+        metadata,
+        data: Some(data),
+        ..Default::default()
+    }
 }
 
 /// Renders the cert-manager Certificate for client and inter-broker TLS, if the spec has an issuer.
@@ -158,43 +214,55 @@ fn certificate(input: &Input<'_>) -> Option<Value> {
     ))
 }
 
-fn port(name: &str, port: u16) -> Value {
-    json!({ "name": name, "port": port, "targetPort": name, "protocol": "TCP" })
-}
-
 /// Gives each broker its DNS name, ready or not: brokers must find each other to become ready.
-fn headless_service(input: &Input<'_>) -> Value {
-    let spec = json!({
-        "clusterIP": "None",
-        "publishNotReadyAddresses": true,
-        "selector": names::selector(input.name),
-        "ports": [port("client", names::CLIENT_PORT), port("cluster", names::CLUSTER_PORT), port("metrics", names::API_PORT)],
-    });
+fn headless_service(input: &Input<'_>) -> Service {
+    let spec = ServiceSpec {
+        cluster_ip: Some("None".into()),
+        publish_not_ready_addresses: Some(true),
+        ports: Some(vec![
+            service_port("client", names::CLIENT_PORT),
+            service_port("cluster", names::CLUSTER_PORT),
+            service_port("metrics", names::API_PORT),
+        ]),
+        ..Default::default()
+    };
     service(input, &names::headless_service(input.name), spec)
 }
 
-fn client_service(input: &Input<'_>) -> Value {
-    let mut ports = vec![port("client", names::CLIENT_PORT)];
-    let mut api = port("metrics", names::API_PORT);
+fn client_service(input: &Input<'_>) -> Service {
+    let mut ports = vec![service_port("client", names::CLIENT_PORT)];
+    let mut api = service_port("metrics", names::API_PORT);
     if input.spec.metrics.enabled {
         ports.push(api);
     } else if input.spec.ingress.is_some() {
         // A ServiceMonitor selects by the port's name: under another one, nothing is scraped.
-        api["name"] = json!("api");
+        api.name = Some("api".into());
         ports.push(api);
     }
-    let spec =
-        json!({ "type": "ClusterIP", "selector": names::selector(input.name), "ports": ports });
+    let spec = ServiceSpec {
+        type_: Some("ClusterIP".into()),
+        ports: Some(ports),
+        ..Default::default()
+    };
     service(input, &names::client_service(input.name), spec)
 }
 
 /// Renders an internal Service. It is dual-stack only if the spec says so, because clients would be
 /// refused on an IP family that no broker listens on.
-fn service(input: &Input<'_>, name: &str, mut spec: Value) -> Value {
-    if let Some(policy) = input.spec.ip_family_policy {
-        spec["ipFamilyPolicy"] = json!(policy);
+fn service(input: &Input<'_>, name: &str, spec: ServiceSpec) -> Service {
+    let families = input.spec.ip_family_policy.map(|policy| match policy {
+        IpFamilyPolicy::SingleStack => "SingleStack",
+        IpFamilyPolicy::PreferDualStack => "PreferDualStack",
+    });
+    Service {
+        metadata: metadata(input, name),
+        spec: Some(ServiceSpec {
+            selector: Some(names::selector(input.name)),
+            ip_family_policy: families.map(str::to_owned),
+            ..spec
+        }),
+        status: None,
     }
-    json!({ "apiVersion": "v1", "kind": "Service", "metadata": metadata(input, name), "spec": spec })
 }
 
 /// Both internal Services match the selector. To scrape each broker once, only the headless one is
@@ -232,7 +300,7 @@ fn service_monitor(input: &Input<'_>) -> Value {
 /// Exposes one broker to external clients. An unready broker has no endpoint, so its clients fail
 /// fast and try another. The traffic policy is `Local`: one endpoint needs no balancing, and
 /// brokers count connections by client IP, which a second hop would replace with the node's.
-fn external_service(input: &Input<'_>, access: &ExternalAccessSpec, ordinal: u32) -> Value {
+fn external_service(input: &Input<'_>, access: &ExternalAccessSpec, ordinal: u32) -> Service {
     let mut selector = names::selector(input.name);
     selector.insert(
         "statefulset.kubernetes.io/pod-name".to_owned(),
@@ -240,82 +308,90 @@ fn external_service(input: &Input<'_>, access: &ExternalAccessSpec, ordinal: u32
     );
     let mut metadata = metadata(input, &names::external_service(input.name, ordinal));
     annotate(&mut metadata, &access.annotations);
-    let mut service = json!({
-        "apiVersion": "v1",
-        "kind": "Service",
-        "metadata": metadata,
-        "spec": {
-            "type": access.type_,
-            "externalTrafficPolicy": "Local",
-            "selector": selector,
-            "ports": [port("client", names::CLIENT_PORT)],
-        },
-    });
-    if !access.load_balancer_source_ranges.is_empty() {
-        service["metadata"]["annotations"].store(annotations::SOURCE_RANGES, "spec");
-        service["spec"]["loadBalancerSourceRanges"] = json!(access.load_balancer_source_ranges);
+    let ranges = non_empty(&access.load_balancer_source_ranges);
+    if ranges.is_some() {
+        metadata.store(annotations::SOURCE_RANGES, "spec");
     }
-    service
+    let type_ = match access.type_ {
+        ExternalAccessType::LoadBalancer => "LoadBalancer",
+        ExternalAccessType::NodePort => "NodePort",
+    };
+    Service {
+        metadata,
+        spec: Some(ServiceSpec {
+            type_: Some(type_.into()),
+            external_traffic_policy: Some("Local".into()),
+            selector: Some(selector),
+            ports: Some(vec![service_port("client", names::CLIENT_PORT)]),
+            load_balancer_source_ranges: ranges,
+            ..Default::default()
+        }),
+        status: None,
+    }
 }
 
 /// Refers to the port by number, because its name depends on whether metrics are enabled.
-fn ingress(input: &Input<'_>, config: &IngressSpec) -> Value {
-    let service =
-        json!({ "name": names::client_service(input.name), "port": { "number": names::API_PORT } });
-    let path = json!({ "path": "/", "pathType": "Prefix", "backend": { "service": service } });
-    let mut spec = json!({ "rules": [{ "host": config.host, "http": { "paths": [path] } }] });
-    if let Some(class) = &config.class_name {
-        spec["ingressClassName"] = json!(class);
-    }
-    if let Some(secret) = &config.tls_secret_name {
-        spec["tls"] = json!([{ "hosts": [config.host], "secretName": secret }]);
-    }
+fn ingress(input: &Input<'_>, config: &api::IngressSpec) -> Ingress {
+    let service = IngressServiceBackend {
+        name: names::client_service(input.name),
+        port: Some(ServiceBackendPort {
+            number: Some(names::API_PORT.into()),
+            name: None,
+        }),
+    };
+    let path = HTTPIngressPath {
+        path: Some("/".into()),
+        path_type: "Prefix".into(),
+        backend: IngressBackend {
+            service: Some(service),
+            resource: None,
+        },
+    };
+    let rule = IngressRule {
+        host: Some(config.host.clone()),
+        http: Some(HTTPIngressRuleValue { paths: vec![path] }),
+    };
+    let tls = config.tls_secret_name.clone().map(|secret| IngressTLS {
+        hosts: Some(vec![config.host.clone()]),
+        secret_name: Some(secret),
+    });
     let mut metadata = metadata(input, &names::ingress(input.name));
     annotate(&mut metadata, &config.annotations);
-    json!({
-        "apiVersion": "networking.k8s.io/v1",
-        "kind": "Ingress",
-        "metadata": metadata,
-        "spec": spec,
-    })
+    Ingress {
+        metadata,
+        spec: Some(IngressSpec {
+            ingress_class_name: config.class_name.clone(),
+            rules: Some(vec![rule]),
+            tls: tls.map(|it| vec![it]),
+            default_backend: None,
+        }),
+        status: None,
+    }
 }
 
 /// Node drains and the operator both evict, so together they stop at most one broker at a time.
-fn disruption_budget(input: &Input<'_>) -> Value {
-    let allowed = input
-        .spec
-        .pod_disruption_budget
-        .unwrap_or_default()
-        .max_unavailable;
-    let mut budget = json!({
-        "apiVersion": "policy/v1",
-        "kind": "PodDisruptionBudget",
-        "metadata": metadata(input, &names::disruption_budget(input.name)),
-        "spec": {
-            "unhealthyPodEvictionPolicy": "AlwaysAllow",
-            "selector": { "matchLabels": names::selector(input.name) },
-        },
-    });
-    allow_evictions(&mut budget, allowed, input.spec.replicas);
-    budget
+fn disruption_budget(input: &Input<'_>) -> PodDisruptionBudget {
+    let settings = input.spec.pod_disruption_budget.unwrap_or_default();
+    let mut spec = PodDisruptionBudgetSpec {
+        unhealthy_pod_eviction_policy: Some("AlwaysAllow".into()),
+        selector: Some(selector(names::selector(input.name))),
+        ..Default::default()
+    };
+    allow_evictions(&mut spec, settings.max_unavailable, input.spec.replicas);
+    PodDisruptionBudget {
+        metadata: metadata(input, &names::disruption_budget(input.name)),
+        spec: Some(spec),
+        status: None,
+    }
 }
 
 /// Several brokers get `minAvailable`. With `maxUnavailable`, Kubernetes reads the size of the StatefulSet
 /// only when a pod changes, and so keeps waiting for a broker whose addition was taken back.
-pub(crate) fn allow_evictions(budget: &mut Value, allowed: u32, brokers: u32) {
-    let Some(spec) = budget["spec"].as_object_mut() else {
-        return;
-    };
-    if brokers > 1 && allowed > 0 {
-        spec.remove("maxUnavailable");
-        spec.insert(
-            "minAvailable".to_owned(),
-            json!(brokers.saturating_sub(allowed)),
-        );
-    } else {
-        spec.remove("minAvailable");
-        spec.insert("maxUnavailable".to_owned(), json!(allowed));
-    }
+pub(crate) fn allow_evictions(budget: &mut PodDisruptionBudgetSpec, allowed: u32, brokers: u32) {
+    let pods = |count: u32| IntOrString::Int(count.cast_signed());
+    let has_minimum = brokers > 1 && allowed > 0;
+    budget.min_available = has_minimum.then(|| pods(brokers.saturating_sub(allowed)));
+    budget.max_unavailable = (!has_minimum).then(|| pods(allowed));
 }
 
 /// Opens the client port to the sources in the spec, the cluster port to brokers, and the HTTP API
@@ -324,61 +400,59 @@ pub(crate) fn allow_evictions(budget: &mut Value, allowed: u32, brokers: u32) {
 ///
 /// If the cluster is not `closed`, clients are unrestricted by default, and a disabled policy
 /// allows all traffic.
-fn network_policy(input: &Input<'_>) -> Value {
-    let tcp = |port: u16| json!({ "protocol": "TCP", "port": port });
-    let brokers = json!({ "podSelector": { "matchLabels": names::selector(input.name) } });
-    let operator = network::operator_peer(None);
+fn network_policy(input: &Input<'_>) -> NetworkPolicy {
     let policy = &input.spec.network_policy;
-    let namespace =
-        |name: &str| json!({ "namespaceSelector": { "matchLabels": { names::NAMESPACE: name } } });
-    let mut outside: Vec<Value> = policy
-        .monitoring_from
-        .iter()
-        .chain(&policy.ingress_from)
-        .map(|name| namespace(name))
-        .collect();
+    let mut pods = selector(names::selector(input.name));
+    let brokers = pod_peer(pods.clone());
+    let mut api = vec![brokers.clone(), network::operator_peer(None)];
+    let outside = policy.monitoring_from.iter().chain(&policy.ingress_from);
+    api.extend(outside.map(|name| namespace_peer(Some(name))));
     if policy.istio_ambient {
-        outside.extend(ISTIO_PROBES.map(|cidr| json!({ "ipBlock": { "cidr": cidr } })));
-    }
-    let api: Vec<&Value> = [&brokers, &operator].into_iter().chain(&outside).collect();
-    let mut clients = json!({ "ports": [tcp(names::CLIENT_PORT)] });
-    // External clients have no namespace, and their addresses are unknown.
-    let named = input.closed && input.spec.external_access.is_none();
-    let from = policy.clients_from.as_deref().or(named.then_some(&[]));
-    if let Some(from) = from {
-        let own = json!({ "podSelector": {} });
-        let others = input.spec.allowed_namespaces.iter().chain(from);
-        let others = others.map(|name| match name.as_str() {
-            names::EVERY_NAMESPACE => json!({ "namespaceSelector": {} }),
-            name => namespace(name),
-        });
-        clients["from"] = [own, operator.clone()].into_iter().chain(others).collect();
+        api.extend(ISTIO_PROBES.map(|cidr| NetworkPolicyPeer {
+            ip_block: Some(IPBlock {
+                cidr: cidr.into(),
+                except: None,
+            }),
+            ..Default::default()
+        }));
     }
     let mut rules = vec![
-        clients,
-        json!({ "from": [&brokers], "ports": [tcp(names::CLUSTER_PORT)] }),
-        json!({ "from": api, "ports": [tcp(names::API_PORT)] }),
+        rule(client_peers(input), &[names::CLIENT_PORT]),
+        rule(vec![brokers], &[names::CLUSTER_PORT]),
+        rule(api, &[names::API_PORT]),
     ];
     if policy.istio_ambient {
         // The mesh tunnels all pod-to-pod traffic through this port, so a policy sees no other.
-        rules.push(json!({ "ports": [tcp(names::ISTIO_TUNNEL_PORT)] }));
+        rules.push(rule(Vec::new(), &[names::ISTIO_TUNNEL_PORT]));
     }
-    let mut pods = json!({ "matchLabels": names::selector(input.name) });
     if !policy.enabled && input.closed {
-        pods = network::no_pod(&names::selector(input.name));
+        pods = network::no_pod(names::selector(input.name));
     } else if !policy.enabled {
-        rules = vec![json!({})];
+        rules = vec![NetworkPolicyIngressRule::default()];
     }
-    json!({
-        "apiVersion": "networking.k8s.io/v1",
-        "kind": "NetworkPolicy",
-        "metadata": metadata(input, &names::network_policy(input.name)),
-        "spec": {
-            "podSelector": pods,
-            "policyTypes": ["Ingress"],
-            "ingress": rules,
-        },
-    })
+    let metadata = metadata(input, &names::network_policy(input.name));
+    network::policy(metadata, pods, rules)
+}
+
+/// Returns who may reach the client port. An empty list admits everybody.
+fn client_peers(input: &Input<'_>) -> Vec<NetworkPolicyPeer> {
+    // External clients have no namespace, and their addresses are unknown.
+    let is_restricted = input.closed && input.spec.external_access.is_none();
+    let listed = &input.spec.network_policy.clients_from;
+    if listed.is_none() && !is_restricted {
+        return Vec::new();
+    }
+    let mut peers = vec![
+        pod_peer(LabelSelector::default()),
+        network::operator_peer(None),
+    ];
+    let allowed = &input.spec.allowed_namespaces;
+    for name in allowed.iter().chain(listed.iter().flatten()) {
+        peers.push(namespace_peer(
+            (name != names::EVERY_NAMESPACE).then_some(name),
+        ));
+    }
+    peers
 }
 
 /// Restricts the operator's peer entries to its namespace, because anybody can label a pod.
@@ -409,38 +483,39 @@ fn is_operator(peer: &Value) -> bool {
     peer["podSelector"]["matchLabels"][names::OPERATOR.0] == names::OPERATOR.1
 }
 
-fn stateful_set(pod: &Template, input: &Input<'_>) -> Value {
+fn stateful_set(pod: Template, input: &Input<'_>) -> StatefulSet {
     let mut metadata = metadata(input, &names::stateful_set(input.name));
-    metadata["labels"][names::CLUSTER_UID] = json!(input.uid);
-    let inherited = &input.spec.inherited_metadata;
-    let mut claim_metadata = json!({ "name": "data", "labels": metadata["labels"] });
-    if !inherited.annotations.is_empty() {
-        claim_metadata["annotations"] = json!(inherited.annotations);
-    }
-    let mut claim = json!({
-        "accessModes": ["ReadWriteOnce"],
-        "resources": { "requests": { "storage": input.spec.storage.size } },
-    });
-    if !input.spec.storage.storage_class_name.is_empty() {
-        claim["storageClassName"] = json!(input.spec.storage.storage_class_name);
-    }
-    json!({
-        "apiVersion": "apps/v1",
-        "kind": "StatefulSet",
-        "metadata": metadata,
-        "spec": {
-            "replicas": input.spec.replicas,
-            "serviceName": names::headless_service(input.name),
-            "podManagementPolicy": "Parallel",
-            "updateStrategy": { "type": "OnDelete" },
-            "selector": { "matchLabels": names::selector(input.name) },
-            "template": pod,
-            "volumeClaimTemplates": [{
-                "apiVersion": "v1",
-                "kind": "PersistentVolumeClaim",
-                "metadata": claim_metadata,
-                "spec": claim,
-            }],
+    set_label(&mut metadata, names::CLUSTER_UID, input.uid);
+    let claim = PersistentVolumeClaim {
+        metadata: ObjectMeta {
+            name: Some("data".into()),
+            labels: metadata.labels.clone(),
+            annotations: non_empty(&input.spec.inherited_metadata.annotations),
+            ..Default::default()
         },
-    })
+        spec: Some(PersistentVolumeClaimSpec {
+            access_modes: Some(vec!["ReadWriteOnce".into()]),
+            resources: Some(volume::storage(input.spec.storage.size.clone())),
+            storage_class_name: non_empty(&input.spec.storage.storage_class_name),
+            ..Default::default()
+        }),
+        status: None,
+    };
+    StatefulSet {
+        metadata,
+        spec: Some(StatefulSetSpec {
+            replicas: Some(input.spec.replicas.cast_signed()),
+            service_name: Some(names::headless_service(input.name)),
+            pod_management_policy: Some("Parallel".into()),
+            update_strategy: Some(StatefulSetUpdateStrategy {
+                type_: Some("OnDelete".into()),
+                rolling_update: None,
+            }),
+            selector: selector(names::selector(input.name)),
+            template: pod.into(),
+            volume_claim_templates: Some(vec![claim]),
+            ..Default::default()
+        }),
+        status: None,
+    }
 }

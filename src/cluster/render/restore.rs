@@ -1,74 +1,68 @@
 //! Renders the first broker's volume claim and the Job that restores a backup to it.
 
-use k8s_openapi::api::core::v1::PodSpec;
+use k8s_openapi::api::apps::v1::StatefulSet;
+use k8s_openapi::api::batch::v1::Job;
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use rivven_fsm::cluster::rebuild::Stage;
-use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::input::Input;
 use super::pod;
 use crate::annotations::{self, Annotations};
 use crate::api::backup::RestoreFrom;
 use crate::api::quantity::bytes;
-use crate::k8s::metadata;
 use crate::k8s::pod_spec::{adopt_runtime, push};
+use crate::k8s::{jobs, metadata, stateful_set};
 use crate::names;
 use crate::shared::archive_job::{self, RESULT, Run};
 
 /// A finished Job is kept for this long, so that users can read its log.
-const TTL_SECONDS: u32 = 7 * 24 * 3600;
+const TTL_SECONDS: i32 = 7 * 24 * 3600;
 
 /// Hashes the backup and the claim spec of the desired StatefulSet. A change needs a new volume.
-pub fn fingerprint(from: &RestoreFrom, set: &Value) -> String {
-    let claim = &set["spec"]["volumeClaimTemplates"][0]["spec"];
+pub(crate) fn fingerprint(from: &RestoreFrom, set: &StatefulSet) -> String {
+    let claim = stateful_set::claim_spec(set);
     metadata::hash(&[json!([from, claim]).to_string().as_bytes()])
 }
 
 /// Renders the claim as the StatefulSet would. It has no owner, so records outlive their cluster.
-pub fn volume(input: &Input<'_>, set: &Value, purpose: &str) -> Value {
-    let template = &set["spec"]["volumeClaimTemplates"][0];
-    let mut metadata = json!({
-        "name": names::claim(input.name, 0),
-        "namespace": input.namespace,
-        "labels": template["metadata"]["labels"],
-        "annotations": annotations::RESTORING.patch(Some(purpose)),
-    });
-    let annotations = template["metadata"]["annotations"].as_object();
-    for (key, value) in annotations.into_iter().flatten() {
-        metadata["annotations"][key] = value.clone();
-    }
-    let mut spec = template["spec"].clone();
-    if let Some(spec) = spec.as_object_mut() {
+pub(crate) fn volume(input: &Input<'_>, set: &StatefulSet, purpose: &str) -> PersistentVolumeClaim {
+    let mut claim = stateful_set::claim(set).cloned().unwrap_or_default();
+    claim.metadata.name = Some(names::claim(input.name, 0));
+    claim.metadata.namespace = Some(input.namespace.to_owned());
+    claim.metadata.store(annotations::RESTORING, purpose);
+    claim.status = None;
+    if let Some(spec) = &mut claim.spec {
         // It would make the claim a placeholder.
-        spec.remove("volumeName");
+        spec.volume_name = None;
     }
-    json!({ "apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": metadata, "spec": spec })
+    claim
 }
 
 /// Like [`volume`], and records on the claim if the volumes have grown beyond the spec to `size`.
-pub(crate) fn growing_volume(input: &Input<'_>, set: &Value, purpose: &str, size: u64) -> Value {
+pub(crate) fn growing_volume(
+    input: &Input<'_>,
+    set: &StatefulSet,
+    purpose: &str,
+    size: u64,
+) -> PersistentVolumeClaim {
     let mut claim = volume(input, set, purpose);
     if bytes(&input.spec.storage.size) < Some(size) {
-        claim["metadata"]["annotations"].store(annotations::GROWS_TO, &size);
+        claim.metadata.store(annotations::GROWS_TO, &size);
     }
     claim
 }
 
 /// Renders the Job that restores to the claim with the uid `claim`. Its pod is scheduled like the
 /// broker, because many volumes are bound to the node or zone that first used them.
-pub fn job(input: &Input<'_>, from: &RestoreFrom, set: &Value, claim: &str, image: &str) -> Value {
-    job_at(Stage::Off, input, from, set, claim, image)
-}
-
-/// Like [`job`], for a cluster whose rebuild is at this stage.
-pub(crate) fn job_at(
+pub(crate) fn job(
     stage: Stage,
     input: &Input<'_>,
     from: &RestoreFrom,
-    set: &Value,
+    set: &StatefulSet,
     claim: &str,
     image: &str,
-) -> Value {
+) -> Job {
     let inherited = input
         .spec
         .inherited_metadata
@@ -80,12 +74,12 @@ pub(crate) fn job_at(
     };
     let labels = names::restore_labels(input.name);
     let mut metadata = metadata::of(&owner, &names::restore(input.name), &labels);
-    metadata["annotations"].store(
+    metadata.store(
         annotations::SOURCE,
         &metadata::hash(&[fingerprint(from, set).as_bytes(), claim.as_bytes()]),
     );
 
-    let broker = PodSpec::deserialize(&set["spec"]["template"]["spec"]).unwrap_or_default();
+    let broker = stateful_set::pod_spec(set).cloned().unwrap_or_default();
     let mut options = vec![
         ("--source", Some(archive_job::location(&from.source))),
         ("--point", from.point.clone()),
@@ -122,6 +116,6 @@ pub(crate) fn job_at(
         archive_job::set_env(&mut pod, "RIVVEN_BACKUP_CLUSTER_UID", input.uid);
     }
     let mut spec = archive_job::job_spec(&pod);
-    spec["ttlSecondsAfterFinished"] = json!(TTL_SECONDS);
-    json!({ "apiVersion": "batch/v1", "kind": "Job", "metadata": metadata, "spec": spec })
+    spec.ttl_seconds_after_finished = Some(TTL_SECONDS);
+    jobs::job(metadata, spec)
 }

@@ -1,13 +1,11 @@
 //! The containers that keep the write-ahead log of a released broker empty, and check its volume.
 
-use std::collections::BTreeMap;
-
 use k8s_openapi::api::core::v1::{
     Container, EmptyDirVolumeSource, ResourceRequirements, Volume, VolumeMount,
 };
 use rivven_fsm::cluster::Object;
-use serde_json::{Value, json};
 
+use super::objects::Objects;
 use super::pod::DATA_DIR;
 use crate::api::RivvenClusterSpec;
 use crate::k8s::container::{self, amounts, has_cpu_limit};
@@ -101,10 +99,12 @@ fn program(name: &str, broker: &Container, spec: &RivvenClusterSpec, image: &str
 
 /// Lets clients reach the broker while its pod is not ready because of this container. There is no
 /// other broker to send them to, and one that does not serve refuses the connection itself.
-pub(crate) fn publish_unready_pod(objects: &mut BTreeMap<Object, Value>) {
-    for service in [Object::ClientService, Object::ExternalService(0)] {
-        if let Some(service) = objects.get_mut(&service) {
-            service["spec"]["publishNotReadyAddresses"] = json!(true);
+pub(crate) fn publish_unready_pod(objects: &mut Objects) {
+    for (object, service) in &mut objects.services {
+        if let (Object::ClientService | Object::ExternalService(0), Some(spec)) =
+            (object, &mut service.spec)
+        {
+            spec.publish_not_ready_addresses = Some(true);
         }
     }
 }

@@ -1,11 +1,11 @@
 //! Keeps the network from opening before the brokers check their clients, and notices when logins end.
 
 use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::ResourceExt;
 use rivven_broker_client::access::Mode;
 use rivven_fsm::change::is_proven;
 use rivven_fsm::cluster::Broker;
-use serde_json::Value;
 
 use crate::annotations::{self, Annotations};
 use crate::api::reach::{HELD, Reach};
@@ -101,10 +101,9 @@ fn has_policy(known: Known<'_>, uid: &str, in_force: &Revision) -> bool {
 }
 
 impl Access {
-    pub(crate) fn annotate(&self, object: &mut Value) {
-        let annotations = &mut object["metadata"]["annotations"];
-        annotations.store_any(HELD, self.held.as_ref());
-        annotations.store_any(annotations::LOGINS_ENDED, self.logins_ended.as_ref());
+    pub(crate) fn annotate(&self, object: &mut ObjectMeta) {
+        object.store_any(HELD, self.held.as_ref());
+        object.store_any(annotations::LOGINS_ENDED, self.logins_ended.as_ref());
     }
 
     /// Returns the command that confirms the end of logins, until a person has run it.

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use k8s_openapi::api::core::v1::ConfigMap;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::{Resource, ResourceExt};
-use serde_json::Value;
 use tokio::time::Instant;
 
 use crate::api::{RivvenCluster, RivvenTopic};
@@ -36,7 +36,7 @@ pub(crate) fn add_acls(
     caches: &Caches,
     memory: &Memory,
     cluster: &RivvenCluster,
-    desired: &mut Value,
+    desired: &mut ConfigMap,
 ) {
     let (namespace, name) = (cluster.namespace().unwrap_or_default(), cluster.name_any());
     let live = caches
@@ -45,11 +45,7 @@ pub(crate) fn add_acls(
     let before = live
         .as_ref()
         .and_then(|map| map.data.as_ref()?.get(names::ACLS_KEY));
-    let others = desired["data"]
-        .as_object()
-        .into_iter()
-        .flatten()
-        .filter_map(|(_, text)| text.as_str());
+    let files = desired.data.get_or_insert_default();
     let (uid, generation) = (cluster.uid().unwrap_or_default(), cluster.meta().generation);
     let recent = memory.get(&uid, |state| state.acls.clone());
     let recent =
@@ -61,9 +57,9 @@ pub(crate) fn add_acls(
             at: Instant::now(),
         })
     });
-    let file = acls::file(&collected.rules, others.map(str::len).sum());
+    let file = acls::file(&collected.rules, files.values().map(String::len).sum());
     memory.update(&uid, |state| state.acls = Some(collected));
-    desired["data"][names::ACLS_KEY] = Value::String(file);
+    files.insert(names::ACLS_KEY.to_owned(), file);
 }
 
 /// A topic keeps its `written` ACLs if its spec is refused, unreadable or not reconciled yet: an

@@ -3,15 +3,17 @@
 use std::sync::Arc;
 
 use chrono::{DateTime, TimeDelta, Utc};
+use k8s_openapi::api::apps::v1::StatefulSet;
+use k8s_openapi::api::core::v1::ConfigMap;
 use rivven_fsm::certificate::Validity;
 use rivven_fsm::cluster::Prerequisite;
-use serde_json::Value;
 
 use crate::annotations::{self, Annotations};
 use crate::api::RivvenClusterSpec;
 use crate::broker::expiry::Expiry;
 use crate::broker::{Certificate, tls};
 use crate::cluster::render;
+use crate::k8s::stateful_set;
 use crate::names;
 use crate::shared::certificate::SecretError;
 
@@ -155,9 +157,12 @@ fn trust_error(
 }
 
 /// Returns the certificate of the running brokers, from the live StatefulSet and ConfigMap.
-pub(crate) fn in_use(set: Option<&Value>, map: Option<&Value>) -> Option<render::Material> {
-    let annotations = set?.pointer("/spec/template/metadata/annotations")?;
-    let text = |key: &str| map?["data"].get(key)?.as_str().map(str::to_owned);
+pub(crate) fn in_use(
+    set: Option<&StatefulSet>,
+    map: Option<&ConfigMap>,
+) -> Option<render::Material> {
+    let annotations = stateful_set::pod_annotations(set?);
+    let text = |key: &str| map?.data.as_ref()?.get(key).cloned();
     Some(render::Material {
         // Behind a proxy, the certificate is not part of the pod template.
         hash: annotations

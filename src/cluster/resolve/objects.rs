@@ -4,6 +4,8 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use k8s_openapi::api::apps::v1::StatefulSet;
+use k8s_openapi::api::core::v1::ConfigMap;
 use kube::ResourceExt;
 use rivven_fsm::change::{Choice, Workload};
 use rivven_fsm::cluster::rebuild::{NO_VOLUME, Stage};
@@ -19,14 +21,14 @@ use crate::api::quantity::bytes;
 use crate::api::{RivvenClusterSpec, TlsSpec};
 use crate::cluster::observe::brokers::BrokerReports;
 use crate::cluster::observe::cluster::LiveCluster;
-use crate::cluster::observe::live::cached_object;
+use crate::cluster::observe::live::{cached_config_map, cached_object};
 use crate::cluster::revision::Revision;
 use crate::cluster::{history, render};
 use crate::k8s::caches::Caches;
 use crate::k8s::key::ObjectKey;
-use crate::k8s::merge;
 use crate::k8s::pod::RESTARTED;
 use crate::k8s::pod_spec::Template;
+use crate::k8s::{merge, object, stateful_set, volume};
 use crate::names;
 use crate::observer::Known;
 use crate::shared::brokers::broker_pod;
@@ -46,8 +48,10 @@ impl DesiredObjects {
     /// Keeps a surplus `ServiceMonitor` recorded on the ConfigMap while it `may_exist`.
     pub(crate) fn with_surplus_monitor(mut self, may_exist: bool) -> Self {
         if may_exist && let Some(map) = self.objects.get_mut(&Object::ConfigMap) {
-            map["metadata"]["annotations"]
-                .store(annotations::UNWATCHED, Object::ServiceMonitor.kind());
+            object::edit(map, |map: &mut ConfigMap| {
+                map.metadata
+                    .store(annotations::UNWATCHED, Object::ServiceMonitor.kind());
+            });
         }
         self
     }
@@ -98,34 +102,33 @@ pub(crate) fn render(
             .insert(RESTARTED.to_owned(), at);
     }
     let access = access::resolve(known, live, &reports.brokers, revision);
-    let mut objects = with_access(&access, &pod, &input);
-    objects.retain(|object, _| known.settings.allowed.has(*object));
+    let mut objects = with_access(&access, pod, &input);
     if revision.variant.trimmer_image.is_some() {
         render::trimmer::publish_unready_pod(&mut objects);
     }
-    if let Some(set) = objects.get_mut(&Object::StatefulSet) {
-        adjust(set, revision, live, reports, storage_bytes);
-    }
+    adjust(
+        &mut objects.stateful_set,
+        revision,
+        live,
+        reports,
+        storage_bytes,
+    );
     let resizable = record_history(&mut objects, pods, choice);
+    adjust_budget(&mut objects, &revision.spec, live, reports);
+    let map = &mut objects.config_map;
+    map.metadata
+        .store_any(annotations::REPLACED, carry_over.as_ref());
+    if input.capabilities.acls && input.spec.auth.enabled {
+        add_acls(known.caches, known.memory, live.cluster, map);
+    }
+    keep_served_certificate(known.caches, live.key, &revision.spec.tls, map);
+
+    let mut objects = objects.into_json();
+    objects.retain(|object, _| known.settings.allowed.has(*object));
     if let Some(policy) = objects.get_mut(&Object::NetworkPolicy)
         && let Some(namespace) = operator_namespace(known, live.key)
     {
         render::admit_operator_of(&namespace, policy);
-    }
-    adjust_budget(&mut objects, &revision.spec, live, reports);
-    if let Some(map) = objects.get_mut(&Object::ConfigMap)
-        && let Some(carry_over) = carry_over
-    {
-        map["metadata"]["annotations"].store(annotations::REPLACED, &carry_over);
-    }
-    if let Some(map) = objects.get_mut(&Object::ConfigMap)
-        && input.capabilities.acls
-        && input.spec.auth.enabled
-    {
-        add_acls(known.caches, known.memory, live.cluster, map);
-    }
-    if let Some(map) = objects.get_mut(&Object::ConfigMap) {
-        keep_served_certificate(known.caches, live.key, &revision.spec.tls, map);
     }
     let risks = revision.risks(&input);
     let restart = names::restart_command(input.namespace, input.name);
@@ -138,12 +141,12 @@ pub(crate) fn render(
 }
 
 fn adjust_budget(
-    objects: &mut BTreeMap<Object, Value>,
+    objects: &mut render::Objects,
     spec: &RivvenClusterSpec,
     live: &LiveCluster<'_>,
     reports: &BrokerReports,
 ) {
-    let Some(budget) = objects.get_mut(&Object::PodDisruptionBudget) else {
+    let Some(budget) = objects.budget.as_mut().and_then(|it| it.spec.as_mut()) else {
         return;
     };
     let settings = spec.pod_disruption_budget.unwrap_or_default();
@@ -161,11 +164,11 @@ fn adjust_budget(
         // Stopping the broker would delete its volume, so block node drains too.
         render::allow_evictions(budget, 0, brokers);
         // A pod without its trimmer is not ready either.
-        budget["spec"]["unhealthyPodEvictionPolicy"] = json!("IfHealthyBudget");
+        budget.unhealthy_pod_eviction_policy = Some("IfHealthyBudget".into());
     } else if settings.enabled {
         render::allow_evictions(budget, settings.max_unavailable, brokers);
     } else {
-        objects.remove(&Object::PodDisruptionBudget);
+        objects.budget = None;
     }
 }
 
@@ -177,11 +180,7 @@ fn initial_replicas(spec: &RivvenClusterSpec, reports: &BrokerReports) -> u32 {
         .fold(spec.replicas, u32::max)
 }
 
-fn with_access(
-    access: &Access,
-    pod: &Template,
-    input: &render::Input<'_>,
-) -> BTreeMap<Object, Value> {
+fn with_access(access: &Access, pod: Template, input: &render::Input<'_>) -> render::Objects {
     let mut spec = Cow::Borrowed(input.spec);
     if let Some(held) = &access.held {
         held.apply_to(spec.to_mut(), input.closed);
@@ -193,15 +192,15 @@ fn with_access(
             ..*input
         },
     );
-    for object in [Object::ConfigMap, Object::StatefulSet] {
-        objects.entry(object).and_modify(|it| access.annotate(it));
+    for record in objects.records() {
+        access.annotate(record);
     }
     objects
 }
 
 /// Adds the annotations of the spec history, and returns the revisions that can be resized.
 fn record_history(
-    objects: &mut BTreeMap<Object, Value>,
+    objects: &mut render::Objects,
     pods: &BrokerPods<'_>,
     choice: &Choice<Revision>,
 ) -> Option<Resizable> {
@@ -211,16 +210,16 @@ fn record_history(
     let resizable = Resizable::next(
         recorded.as_ref(),
         live.own_set(),
-        objects.get(&Object::StatefulSet)?,
+        &objects.stateful_set,
         brokers,
-        || json!(pods.template(live.running())),
+        || pods.template(live.running()).into(),
     );
     // A completed resize proves a spec, as a completed rollout does.
     let resized = recorded
         .filter(|_| resizable.is_some())
         .zip(live.own_set())
         .and_then(|(recorded, set)| {
-            let current = set["status"]["updateRevision"].as_str()?;
+            let current = stateful_set::update_revision(set)?;
             let (brokers, pending) =
                 recorded.compare(pods.known, live.key, set, current, brokers.clone());
             pending.is_empty().then_some(brokers)
@@ -230,12 +229,9 @@ fn record_history(
         live.stateful_set.as_ref(),
         resized.as_ref().unwrap_or(brokers),
     );
-    // The ConfigMap needs it too, because the StatefulSet is recreated after a volume expansion.
-    for object in [Object::ConfigMap, Object::StatefulSet] {
-        if let Some(object) = objects.get_mut(&object) {
-            history::write(object, &next);
-            object["metadata"]["annotations"].store_any(Resizable::ANNOTATION, resizable.as_ref());
-        }
+    for record in objects.records() {
+        history::write(record, &next);
+        record.store_any(Resizable::ANNOTATION, resizable.as_ref());
     }
     resizable
 }
@@ -246,16 +242,18 @@ fn keep_served_certificate(
     caches: &Caches,
     key: ObjectKey<'_>,
     desired: &TlsSpec,
-    map: &mut Value,
+    map: &mut ConfigMap,
 ) {
     let served = broker_pod(caches, key, 0).as_deref().and_then(proxy_tls);
     if served.is_none_or(|served| served == desired.resolved(key.name)) {
         return;
     }
-    let live = cached_object(caches, key, Object::ConfigMap).unwrap_or_default();
+    let live = cached_config_map(caches, key);
     for file in [names::AUTHORITIES_KEY, names::CERTIFICATE_KEY] {
-        if let Some(content) = live["data"].get(file) {
-            map["data"][file] = content.clone();
+        if let Some(content) = live.as_ref().and_then(|it| it.data.as_ref()?.get(file)) {
+            map.data
+                .get_or_insert_default()
+                .insert(file.to_owned(), content.clone());
         }
     }
 }
@@ -289,33 +287,35 @@ fn carry_over(live: &LiveCluster<'_>, storage_bytes: u64) -> Option<Value> {
         (Some(own), Some(set)) if !set.deleting => {
             let is_replaced = set.claim_bytes != storage_bytes
                 || live.creates_placeholders() != (live.rebuild != Stage::Off);
-            is_replaced.then(|| merge::carry_over(own))
+            is_replaced.then(|| merge::carry_over(&json!(own)))
         }
-        _ => live.own_map()?["metadata"]["annotations"].load(annotations::REPLACED),
+        _ => live.own_map()?.metadata.load(annotations::REPLACED),
     }
 }
 
 /// Adjusts the desired StatefulSet to the live pods, volume size and template.
 fn adjust(
-    set: &mut Value,
+    set: &mut StatefulSet,
     revision: &Revision,
     live: &LiveCluster<'_>,
     reports: &BrokerReports,
     storage_bytes: u64,
 ) {
-    set["spec"]["replicas"] = json!(initial_replicas(&revision.spec, reports));
-    if storage_bytes != bytes(&revision.spec.storage.size).unwrap_or(0) {
-        let claim = &mut set["spec"]["volumeClaimTemplates"][0]["spec"];
-        claim["resources"]["requests"]["storage"] = json!(fsm::quantity(storage_bytes));
-    }
-    if live.rebuild != Stage::Off {
-        set["spec"]["volumeClaimTemplates"][0]["spec"]["volumeName"] = json!(NO_VOLUME);
+    let spec = set.spec.get_or_insert_default();
+    spec.replicas = Some(initial_replicas(&revision.spec, reports).cast_signed());
+    let claims = spec.volume_claim_templates.iter_mut().flatten();
+    for claim in claims.flat_map(|it| &mut it.spec) {
+        if storage_bytes != bytes(&revision.spec.storage.size).unwrap_or(0) {
+            claim.resources = Some(volume::storage(fsm::quantity(storage_bytes)));
+        }
+        if live.rebuild != Stage::Off {
+            claim.volume_name = Some(NO_VOLUME.to_owned());
+        }
     }
     // The operator was downgraded and cannot render this generation of the template.
-    if let Some(own) = live
-        .own_set()
-        .filter(|_| revision.variant.is_of_a_newer_operator())
+    if revision.variant.is_of_a_newer_operator()
+        && let Some(template) = live.own_set().and_then(stateful_set::template)
     {
-        set["spec"]["template"] = own["spec"]["template"].clone();
+        spec.template.clone_from(template);
     }
 }

@@ -40,7 +40,7 @@ pub(crate) fn request(known: Known<'_>, live: &LiveCluster<'_>) -> Request {
         let copy = live
             .own_map()
             .filter(|_| live.own_set().is_none())
-            .map(history::read);
+            .map(|it| history::read(&it.metadata));
         let history = copy.as_ref().unwrap_or(&live.history);
         default_image::resolve(
             &mut revision.spec,

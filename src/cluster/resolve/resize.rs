@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::apps::v1::StatefulSet;
+use k8s_openapi::api::core::v1::{Pod, PodTemplateSpec, ResourceRequirements};
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use kube::ResourceExt;
 use rivven_fsm::cluster::{Broker, PodResize};
 use serde::{Deserialize, Serialize};
@@ -13,7 +15,8 @@ use crate::api::quantity::nanos;
 use crate::cluster::rejections;
 use crate::k8s::admitted::Admitted;
 use crate::k8s::key::ObjectKey;
-use crate::k8s::{compare, merge, pod};
+use crate::k8s::pod_spec::non_empty;
+use crate::k8s::{compare, merge, pod, stateful_set};
 use crate::names;
 use crate::observer::Known;
 use crate::shared::brokers::broker_pod;
@@ -36,33 +39,36 @@ impl Resizable {
     /// of the spec before it.
     pub(crate) fn next(
         recorded: Option<&Self>,
-        live: Option<&Value>,
-        desired: &Value,
+        live: Option<&StatefulSet>,
+        desired: &StatefulSet,
         brokers: &[Broker],
-        accepted: impl FnOnce() -> Value,
+        accepted: impl FnOnce() -> PodTemplateSpec,
     ) -> Option<Self> {
+        // This is the usual case, and needs no hash of a template.
+        if recorded.is_none() && has_sizes(&sizes(desired), &sizes(live?)) {
+            return None;
+        }
         // Drift of the template is about to be repaired, and the record then applies again.
         let has_drifted = |it| {
             recorded.is_some()
-                && merge::is_template_written(desired, it)
-                && !merge::has_template(desired, it)
+                && is_written(stateful_set::template(desired), it)
+                && !merge::has_template(&json!(desired), &json!(it))
         };
         let Some(live) = live.filter(|it| !has_drifted(*it)) else {
             return recorded.cloned();
         };
-        let (template, wanted) = (
-            without_sizes(&live["spec"]["template"]),
-            without_sizes(&desired["spec"]["template"]),
-        );
+        let template = without_sizes(stateful_set::template(live)?.clone());
+        let wanted = without_sizes(stateful_set::template(desired)?.clone());
         let hash = compare::hash(&template);
         let mut revisions = recorded
             .filter(|recorded| recorded.template == hash)
             .map(|recorded| recorded.revisions.clone())
             .unwrap_or_default();
         // Until the controller has caught up, the revision is that of an earlier template.
-        let is_observed = live["status"]["observedGeneration"] == live["metadata"]["generation"];
-        if is_observed && !compare::contains(&sizes(as_admitted(desired, live)), &sizes(live)) {
-            revisions.extend(live["status"]["updateRevision"].as_str().map(str::to_owned));
+        let is_observed =
+            live.status.as_ref().and_then(|it| it.observed_generation) == live.metadata.generation;
+        if is_observed && !has_sizes(&sizes(as_admitted(desired, live)), &sizes(live)) {
+            revisions.extend(stateful_set::update_revision(live).map(str::to_owned));
         }
         revisions.retain(|revision| {
             brokers
@@ -74,9 +80,8 @@ impl Resizable {
         let is_rewritten = || {
             let before = accepted();
             Admitted::of(live).is_some()
-                && without_sizes(&before) == wanted
-                && live["metadata"]["annotations"].load(annotations::TEMPLATE)
-                    == Some(&compare::hash(&before))
+                && is_written(Some(&before), live)
+                && without_sizes(before) == wanted
         };
         (!revisions.is_empty() && (compare::contains(&wanted, &template) || is_rewritten()))
             .then_some(Self {
@@ -91,11 +96,12 @@ impl Resizable {
         &self,
         known: Known<'_>,
         key: ObjectKey<'_>,
-        desired: &Value,
+        desired: &StatefulSet,
         current: &str,
         mut brokers: Vec<Broker>,
     ) -> (Vec<Broker>, BTreeMap<u32, PodResize>) {
-        let (wanted, mut resizes) = (sizes(desired), BTreeMap::new());
+        let wanted = sizes(desired);
+        let mut resizes = BTreeMap::new();
         for broker in &mut brokers {
             let Some(seen) = broker
                 .pod
@@ -141,30 +147,32 @@ enum Progress {
 }
 
 /// Returns true if the API server has accepted our request for these sizes.
-pub(crate) fn was_requested(live: &Pod, sizes: &Value) -> bool {
-    live.annotations().load(annotations::RESIZED) == Some(&compare::hash(sizes))
+pub(crate) fn was_requested(live: &Pod, sizes: &ResourceRequirements) -> bool {
+    live.annotations().load(annotations::RESIZED) == Some(&compare::hash(&json!(sizes)))
 }
 
 /// Returns the resources in the spec of a broker's container.
-pub(crate) fn resources(live: &Pod) -> Value {
+pub(crate) fn resources(live: &Pod) -> ResourceRequirements {
     let mut containers = live.spec.iter().flat_map(|spec| &spec.containers);
     let broker = containers.find(|container| container.name == names::CONTAINER);
-    json!(broker.map(|container| &container.resources))
+    broker
+        .and_then(|it| it.resources.clone())
+        .unwrap_or_default()
 }
 
-fn progress(live: &Pod, wanted: &Value) -> Progress {
+fn progress(live: &Pod, wanted: &ResourceRequirements) -> Progress {
     let requested = resources(live);
     let actual =
         pod::container_status(live, names::CONTAINER).and_then(|status| status.resources.as_ref());
-    let actual = actual.map_or_else(|| requested.clone(), |actual| json!(actual));
-    let limit = |of: &Value| of["limits"]["memory"].as_str().and_then(nanos);
-    if !compare::contains(wanted, &requested) {
+    let actual = actual.unwrap_or(&requested);
+    let limit = |of: &ResourceRequirements| nanos(&of.limits.as_ref()?.get("memory")?.0);
+    if !has_sizes(wanted, &requested) {
         // A policy has rewritten our request, or an autoscaler has made its own since.
         if was_requested(live, wanted) {
             return Progress::Done;
         }
         // Below its current use, the kernel would kill the broker outside of any maintenance window.
-        let shrinks = limit(wanted).is_some() && limit(wanted) < limit(&actual);
+        let shrinks = limit(wanted).is_some() && limit(wanted) < limit(actual);
         return if shrinks {
             Progress::NeedsRestart
         } else {
@@ -177,7 +185,7 @@ fn progress(live: &Pod, wanted: &Value) -> Progress {
             || condition.observed_generation >= live.metadata.generation
     });
     match pending {
-        _ if compare::contains(wanted, &actual) => Progress::Done,
+        _ if has_sizes(wanted, actual) => Progress::Done,
         Some(pending) if pending.reason.as_deref() == Some("Infeasible") => Progress::NeedsRestart,
         Some(pending) => Progress::Resizing(PodResize::Deferred {
             why: pending.message.clone().unwrap_or_default(),
@@ -200,45 +208,55 @@ fn has_kubelet_finished(live: &Pod) -> bool {
 
 /// Returns the StatefulSet whose sizes the pods should have. That is the live one once it is written,
 /// because an admission policy may change them, as GKE Autopilot does.
-pub(crate) fn as_admitted<'a>(desired: &'a Value, live: &'a Value) -> &'a Value {
-    if merge::is_template_written(desired, live) {
+pub(crate) fn as_admitted<'a>(desired: &'a StatefulSet, live: &'a StatefulSet) -> &'a StatefulSet {
+    if is_written(stateful_set::template(desired), live) {
         live
     } else {
         desired
     }
 }
 
+/// Returns whether the pod template of `live` was written from this one.
+fn is_written(template: Option<&PodTemplateSpec>, live: &StatefulSet) -> bool {
+    live.metadata.load(annotations::TEMPLATE) == Some(&compare::hash(&json!(template)))
+}
+
+/// Returns whether `actual` has each of the `wanted` quantities, in any notation.
+pub(crate) fn has_sizes(wanted: &ResourceRequirements, actual: &ResourceRequirements) -> bool {
+    compare::contains(&json!(wanted), &json!(actual))
+}
+
 /// Returns the CPU and memory of the brokers of a StatefulSet. As in a pod, a request defaults to its limit.
-pub(crate) fn sizes(set: &Value) -> Value {
-    let (resources, mut sizes) = (
-        &set["spec"]["template"]["spec"]["containers"][0]["resources"],
-        json!({}),
-    );
-    for name in RESOURCES {
-        let limit = resources["limits"].get(name);
-        for (kind, size) in [
-            ("limits", limit),
-            ("requests", resources["requests"].get(name).or(limit)),
-        ] {
-            if let Some(size) = size {
-                sizes[kind][name] = size.clone();
-            }
-        }
+pub(crate) fn sizes(set: &StatefulSet) -> ResourceRequirements {
+    let resources = stateful_set::pod_spec(set)
+        .and_then(|it| it.containers.first()?.resources.clone())
+        .unwrap_or_default();
+    let mut limits = resources.limits.unwrap_or_default();
+    let mut requests = limits.clone();
+    requests.extend(resources.requests.unwrap_or_default());
+    for sizes in [&mut limits, &mut requests] {
+        sizes.retain(|name, _| RESOURCES.contains(&name.as_str()));
     }
-    sizes
+    ResourceRequirements {
+        limits: non_empty(&limits),
+        requests: non_empty(&requests),
+        claims: None,
+    }
 }
 
 /// Blanks the values and keeps the keys, because adding or removing one needs a restart.
-pub(crate) fn without_sizes(template: &Value) -> Value {
-    let mut template = template.clone();
-    for kind in ["limits", "requests"] {
-        for name in RESOURCES {
-            if let Some(size) =
-                template.pointer_mut(&format!("/spec/containers/0/resources/{kind}/{name}"))
-            {
-                *size = json!("0");
+pub(crate) fn without_sizes(mut template: PodTemplateSpec) -> Value {
+    let broker = template
+        .spec
+        .as_mut()
+        .and_then(|it| it.containers.first_mut());
+    if let Some(resources) = broker.and_then(|it| it.resources.as_mut()) {
+        let all = resources.limits.iter_mut().chain(&mut resources.requests);
+        for (name, size) in all.flatten() {
+            if RESOURCES.contains(&name.as_str()) {
+                *size = Quantity("0".into());
             }
         }
     }
-    template
+    json!(template)
 }

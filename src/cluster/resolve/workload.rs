@@ -18,8 +18,8 @@ use crate::cluster::observe::cluster::LiveCluster;
 use crate::cluster::observe::references::References;
 use crate::cluster::render;
 use crate::cluster::revision::Revision;
-use crate::k8s::compare;
 use crate::k8s::pod_spec::Template;
+use crate::k8s::{compare, stateful_set};
 use crate::names;
 use crate::observer::Known;
 use crate::shared::pod_check::fields_that_change;
@@ -46,7 +46,7 @@ impl<'a> BrokerPods<'a> {
     ) -> Self {
         let key = live.key;
         let domain = &known.settings.domain;
-        let in_use = certificate::in_use(live.own_set(), live.config_map.as_ref());
+        let in_use = certificate::in_use(live.own_set(), live.config_map.as_deref());
         let host = |ordinal| names::host(key.name, key.namespace, ordinal, domain);
         let mut certificates: Vec<(&TlsSpec, _)> = Vec::new();
         for (spec, _) in live.specs() {
@@ -85,7 +85,7 @@ impl<'a> BrokerPods<'a> {
     /// From now on, renders the request for a restart that the live template has.
     pub(crate) fn hold_restart(&mut self) {
         if let Some(set) = self.live.own_set() {
-            self.base.restarted_at = set["spec"]["template"]["metadata"]["annotations"]
+            self.base.restarted_at = stateful_set::pod_annotations(set)
                 .load(annotations::RESTARTED_AT)
                 .map(String::as_str);
         }
@@ -144,13 +144,13 @@ impl Workload for BrokerPods<'_> {
         if let (Some(set), Some(annotations)) =
             (self.live.own_set(), &mut before.metadata.annotations)
         {
-            let live = &set["spec"]["template"]["metadata"]["annotations"];
+            let live = stateful_set::pod_annotations(set);
             for key in render::NOTES {
                 annotations.remove(key);
-                annotations.extend(live[key].as_str().map(|it| (key.to_owned(), it.to_owned())));
+                annotations.extend(live.get(key).map(|it| (key.to_owned(), it.to_owned())));
             }
         }
-        after != before && without_sizes(&json!(after)) != without_sizes(&json!(before))
+        after != before && without_sizes(after.into()) != without_sizes(before.into())
     }
 
     fn changed_fields(&self, before: &Revision, after: &Revision) -> Vec<String> {

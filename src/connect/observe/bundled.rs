@@ -8,7 +8,7 @@ use crate::api::RivvenConnect;
 use crate::api::connect::BUNDLED;
 use crate::connect::render::translate::{RELEASED_IMAGE, needs_shipped};
 use crate::k8s::key::ObjectKey;
-use crate::k8s::ownership::is_foreign;
+use crate::k8s::ownership::is_controlled;
 use crate::names;
 use crate::observer::Observer;
 
@@ -22,9 +22,8 @@ pub(super) fn resolve(
     let image = observer.settings.backup_image.as_ref()?;
     let recorded = || {
         let name = names::connect_config(key.name);
-        let map = observer.caches.json("ConfigMap", key.namespace, &name)?;
-        let annotations = &map["metadata"]["annotations"];
-        (!is_foreign(&map, key.uid)).then(|| annotations.has(annotations::BUNDLED_WORKER))
+        let map = observer.caches.config_maps.get(key.namespace, &name)?;
+        is_controlled(&map.metadata, key.uid).then(|| map.metadata.has(annotations::BUNDLED_WORKER))
     };
     let by_default =
         || is_bundled_by_default(recorded(), existing.are_bundled(), needs_shipped(spec));

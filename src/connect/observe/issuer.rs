@@ -1,8 +1,8 @@
 //! Observes what workers need for a client certificate from `tls.issuerRef`.
 
+use k8s_openapi::api::core::v1::ConfigMap;
 use rivven_fsm::cluster::{Prerequisite, Presence};
 use rivven_fsm::connect::Object;
-use serde_json::json;
 
 use super::secrets::secret_data;
 use super::view::ConnectView;
@@ -10,6 +10,7 @@ use crate::api::RivvenConnect;
 use crate::k8s::caches::Caches;
 use crate::k8s::error::ObserveError;
 use crate::k8s::key::ObjectKey;
+use crate::k8s::object;
 use crate::names;
 use crate::observer::Observer;
 
@@ -30,7 +31,10 @@ pub(super) fn add_broker_ca(caches: &Caches, connect: &RivvenConnect, view: &mut
         .as_ref()
         .and_then(|map| map.data.as_ref()?.get(names::AUTHORITIES_KEY));
     if let (Some(ca), Some(map)) = (ca, view.desired.get_mut(&Object::ConfigMap)) {
-        map["data"][names::AUTHORITIES_KEY] = json!(ca);
+        object::edit(map, |map: &mut ConfigMap| {
+            let files = map.data.get_or_insert_default();
+            files.insert(names::AUTHORITIES_KEY.to_owned(), ca.clone());
+        });
     }
     view.observation.prerequisites.push(Prerequisite {
         what: format!("the certificate of RivvenCluster {cluster} (its tls.enabled)"),

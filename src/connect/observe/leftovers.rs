@@ -13,6 +13,7 @@ use crate::connect::render::service_ports;
 use crate::k8s::caches::Caches;
 use crate::k8s::error::ObserveError;
 use crate::k8s::key::ObjectKey;
+use crate::k8s::object;
 use crate::k8s::ownership::{ownership, uid_of};
 use crate::k8s::read::Reader;
 use crate::names;
@@ -43,7 +44,7 @@ pub(super) async fn find_leftovers(
     }
     let mut remaining = BTreeSet::new();
     for (object, live) in found {
-        match ownership(&live, connect.uid) {
+        match ownership(&object::metadata(&live), connect.uid) {
             Presence::Current => {
                 let uid = uid_of(&live);
                 view.observation.leftovers.push((object, uid));

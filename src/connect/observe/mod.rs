@@ -23,11 +23,13 @@ mod workers;
 use std::collections::{BTreeMap, BTreeSet};
 
 use chrono::{DateTime, Utc};
+use k8s_openapi::api::apps::v1::Deployment;
+use k8s_openapi::api::batch::v1::Job;
 use kube::ResourceExt;
 use rivven_fsm::Phase;
 use rivven_fsm::connect::{self as fsm, Connector, Object, Topics};
 use rivven_fsm::topic::Cluster;
-use serde_json::Value;
+use serde_json::{Value, json};
 use tokio::task::yield_now;
 
 use self::connectors::translate_connectors;
@@ -49,10 +51,10 @@ use crate::broker::{Brokers, connector_stats};
 use crate::k8s::caches::Caches;
 use crate::k8s::error::ObserveError;
 use crate::k8s::key::ObjectKey;
-use crate::k8s::ownership::{has_finalizer, is_foreign};
-use crate::k8s::pod;
+use crate::k8s::ownership::{has_finalizer, is_controlled};
 use crate::k8s::read::Reading;
 use crate::k8s::status::CommonStatus;
+use crate::k8s::{object, pod};
 use crate::names;
 use crate::observer::{Observer, Settings};
 use crate::shared::cluster_ref::{has_own_users, resolve_cluster};
@@ -109,7 +111,9 @@ pub(crate) async fn observe_connect(
     if can_run(&view.observation) {
         let (caches, reader) = (&observer.caches, &observer.reader);
         let config_map = connect_object(caches, reader, key, Object::ConfigMap, reading).await?;
-        let own = config_map.as_ref().filter(|map| !is_foreign(map, key.uid));
+        let own = config_map
+            .as_ref()
+            .filter(|map| is_controlled(&object::metadata(map), key.uid));
         let mut choice = Box::pin(rollout::choose(observer, connect, &existing, own, now)).await;
         choice.follow_broker(caches, connect);
         let in_force = choice.fallback.as_deref().unwrap_or(connect);
@@ -318,7 +322,9 @@ async fn add_desired(
     .await;
 
     view.slots = slots::current(connect, &translated);
-    let own = config_map.as_ref().filter(|map| !is_foreign(map, key.uid));
+    let own = config_map
+        .as_ref()
+        .filter(|map| is_controlled(&object::metadata(map), key.uid));
     let run = translated
         .iter()
         .map(|(id, connector)| (id, connector.ends));
@@ -412,10 +418,13 @@ async fn render_connect(
     view.desired = render::with_shared_objects(&input, workers);
     let policy = observer
         .caches
-        .json("NetworkPolicy", key.namespace, &names::connect(key.name));
-    if spec.network_policy.is_some() || policy.is_some_and(|live| !is_foreign(&live, key.uid)) {
+        .policies
+        .get(key.namespace, &names::connect(key.name));
+    if spec.network_policy.is_some()
+        || policy.is_some_and(|live| is_controlled(&live.metadata, key.uid))
+    {
         let policy = render::network_policy(&input, observer.settings.namespace.as_deref());
-        view.desired.insert(Object::NetworkPolicy, policy);
+        view.desired.insert(Object::NetworkPolicy, json!(policy));
     }
     if let Monitor::Exists(Some(live)) = monitor {
         view.live.insert(Object::ServiceMonitor, live);
@@ -441,12 +450,16 @@ fn is_accepted(observed: &fsm::Observation) -> bool {
 
 /// Returns the hash of each worker's desired pod template.
 fn templates(desired: &BTreeMap<Object, Value>) -> BTreeMap<u32, String> {
-    let hash = |value: &Value| {
-        let annotations = value.pointer("/spec/template/metadata/annotations")?;
-        annotations.load(annotations::TEMPLATE).cloned()
+    let hash = |index, worker: &Value| {
+        let template = if fsm::is_job(index) {
+            object::typed::<Job>(worker).spec?.template
+        } else {
+            object::typed::<Deployment>(worker).spec?.template
+        };
+        template.metadata?.load(annotations::TEMPLATE).cloned()
     };
     let of = |(object, value): (&Object, &Value)| match object {
-        Object::Worker(index) => Some((*index, hash(value)?)),
+        Object::Worker(index) => Some((*index, hash(*index, value)?)),
         _ => None,
     };
     desired.iter().filter_map(of).collect()

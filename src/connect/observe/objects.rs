@@ -11,6 +11,7 @@ use crate::k8s::caches::Caches;
 use crate::k8s::compare::hash;
 use crate::k8s::error::ObserveError;
 use crate::k8s::key::ObjectKey;
+use crate::k8s::object;
 use crate::k8s::ownership::{compare_object, ownership};
 use crate::k8s::read::{Reader, Reading};
 use crate::k8s::read_cache::Key;
@@ -158,9 +159,9 @@ fn job_presence(desired: &Value, live: Option<&Value>, uid: &str) -> Presence {
     let Some(live) = live else {
         return Presence::Missing;
     };
-    let same_hash =
-        live["metadata"]["annotations"].load(annotations::DESIRED_HASH) == Some(&hash(desired));
-    match ownership(live, uid) {
+    let live = object::metadata(live);
+    let same_hash = live.load(annotations::DESIRED_HASH) == Some(&hash(desired));
+    match ownership(&live, uid) {
         Presence::Current if !same_hash => Presence::Drifted,
         other => other,
     }

@@ -17,11 +17,11 @@ use crate::connect::render::translate::SecretData;
 use crate::connect::render::{self, File};
 use crate::k8s::error::ObserveError;
 use crate::k8s::key::ObjectKey;
-use crate::k8s::ownership::{compare_object, is_foreign, ownership, presence};
+use crate::k8s::ownership::{compare_object, is_controlled, ownership};
 use crate::k8s::permits::Permit;
 use crate::k8s::read::Reader;
 use crate::k8s::read_cache::{Key, OVERHEAD, memory_of};
-use crate::k8s::redact;
+use crate::k8s::{object, redact};
 use crate::memory::Memory;
 use crate::names;
 use crate::observer::Limits;
@@ -208,14 +208,14 @@ pub(super) async fn worker_secrets(
         yield_now().await;
         let found = worker_secret(reader, connect, *index, &file.variables).await?;
         let salt = found
-            .as_ref()
-            .filter(|live| !is_foreign(live, connect.uid))
+            .as_deref()
+            .filter(|live| is_controlled(&live.metadata, connect.uid))
             .and_then(salt);
         if let Some(salt) = &salt {
             hashes.insert(*index, render::secret_hash(salt, &file.variables));
         }
         if let Some(found) = found {
-            view.live.insert(Object::Secret(*index), found);
+            view.live.insert(Object::Secret(*index), json!(*found));
         }
         view.secrets.insert(
             *index,
@@ -257,7 +257,7 @@ pub(super) async fn emptied_secrets(
         };
         if secret_presence(Some(&live), Some(&content), connect.uid) == Presence::Drifted {
             view.secrets.insert(index, content);
-            view.live.insert(*object, live);
+            view.live.insert(*object, json!(*live));
             emptied.insert(index);
         }
     }
@@ -270,24 +270,24 @@ pub(super) async fn worker_secret(
     connect: ObjectKey<'_>,
     index: u32,
     variables: &BTreeMap<String, String>,
-) -> Result<Option<Value>, ObserveError> {
+) -> Result<Option<Arc<Secret>>, ObserveError> {
     let key = worker_key(connect, index);
-    if let Some(live) = reader.cache.get::<Arc<Value>>(&key)
-        && data(&live).is_some_and(|data| holds(&data, variables))
+    if let Some(live) = reader.cache.get::<Arc<Secret>>(&key)
+        && holds(&live, variables)
     {
-        return Ok(Some(live.as_ref().clone()));
+        return Ok(Some(live));
     }
     let secret = reader
         .get::<Secret>(connect.namespace, &names::worker(connect.name, index))
         .await?;
-    let Some(live) = secret.map(|secret| json!(secret)) else {
+    let Some(live) = secret.map(Arc::new) else {
         return Ok(None);
     };
-    let is_ours = ownership(&live, connect.uid) == Presence::Current;
-    if is_ours && data(&live).is_some_and(|data| holds(&data, variables)) {
+    let is_ours = ownership(&live.metadata, connect.uid) == Presence::Current;
+    if is_ours && holds(&live, variables) {
         reader
             .cache
-            .insert(key, Arc::new(live.clone()), memory_of(&live));
+            .insert(key, Arc::clone(&live), memory_of(&json!(*live)));
     }
     Ok(Some(live))
 }
@@ -302,7 +302,7 @@ pub(super) fn compare_worker_secret(
     live: Option<&Value>,
     content: Option<&WorkerSecret>,
 ) -> Presence {
-    let presence = match secret_presence(live, content, connect.uid) {
+    let presence = match secret_presence(live.map(object::typed).as_ref(), content, connect.uid) {
         Presence::Current => compare_object(memory, desired, live, connect.uid),
         other => other,
     };
@@ -316,15 +316,6 @@ pub(super) fn compare_worker_secret(
 /// Returns the key of a worker's Secret in the read cache.
 fn worker_key(connect: ObjectKey<'_>, index: u32) -> Key {
     connect.cache_key(format!("variables of worker {index}"))
-}
-
-fn data(live: &Value) -> Option<SecretData> {
-    let data = serde_json::from_value::<Secret>(live.clone()).ok()?.data?;
-    Some(
-        data.into_iter()
-            .map(|(key, value)| (key, value.0))
-            .collect(),
-    )
 }
 
 /// Returns the values to redact. Skips those under four characters, which would match common words.
@@ -372,32 +363,27 @@ pub(super) fn clear_output(worker: &mut fsm::Worker) {
         .for_each(|exit| exit.log.clear());
 }
 
-fn salt(live: &Value) -> Option<Vec<u8>> {
-    data(live)?.remove(names::SALT_KEY)
+fn salt(live: &Secret) -> Option<Vec<u8>> {
+    Some(live.data.as_ref()?.get(names::SALT_KEY)?.0.clone())
 }
 
 /// Returns true if a worker's Secret holds these variables, a salt, and nothing else.
-fn holds(data: &SecretData, variables: &BTreeMap<String, String>) -> bool {
+fn holds(live: &Secret, variables: &BTreeMap<String, String>) -> bool {
+    let Some(data) = &live.data else { return false };
     data.len() == variables.len() + 1
         && data.contains_key(names::SALT_KEY)
         && variables
             .iter()
-            .all(|(name, value)| data.get(name).map(Vec::as_slice) == Some(value.as_bytes()))
+            .all(|(name, value)| data.get(name).is_some_and(|it| it.0 == value.as_bytes()))
 }
 
 /// Compares a Secret by its content, which is not part of the rendered object.
-fn secret_presence(live: Option<&Value>, content: Option<&WorkerSecret>, uid: &str) -> Presence {
+fn secret_presence(live: Option<&Secret>, content: Option<&WorkerSecret>, uid: &str) -> Presence {
     let (Some(live), Some(content)) = (live, content) else {
         return Presence::Missing;
     };
-    match presence(&Value::Null, Some(live), uid) {
-        Presence::Current | Presence::Drifted => {
-            if data(live).is_some_and(|data| holds(&data, &content.variables)) {
-                Presence::Current
-            } else {
-                Presence::Drifted
-            }
-        }
+    match ownership(&live.metadata, uid) {
+        Presence::Current if !holds(live, &content.variables) => Presence::Drifted,
         other => other,
     }
 }

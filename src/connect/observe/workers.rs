@@ -24,11 +24,11 @@ use crate::k8s::caches::Caches;
 use crate::k8s::caches::lean::Lean;
 use crate::k8s::error::ObserveError;
 use crate::k8s::explain::{explain_start, why_no_pod_of_job};
-use crate::k8s::jobs::{has_stopped, is_held_success};
+use crate::k8s::jobs::{has_stopped, is_complete, is_held_success};
 use crate::k8s::key::{Namespaced, ObjectKey};
 use crate::k8s::ownership::{has_label, is_controlled};
-use crate::k8s::pod;
 use crate::k8s::read::Reader;
+use crate::k8s::{object, pod};
 use crate::names;
 use crate::observer::Observer;
 
@@ -286,8 +286,7 @@ pub(super) fn may_run(existing: &Existing, config_map: Option<&Value>) -> Runs {
             .or_default()
             .extend(pods.iter().flat_map(|pod| runs_of(pod.annotations())));
     }
-    let recorded =
-        config_map.and_then(|map| map["metadata"]["annotations"].load(annotations::PLACEMENT));
+    let recorded = config_map.and_then(|map| object::metadata(map).load(annotations::PLACEMENT));
     for (index, connectors) in recorded.unwrap_or_default() {
         if let Ok(index) = index.parse() {
             may.entry(index)
@@ -356,12 +355,7 @@ fn deployment(found: &Deployment) -> Deployed {
 
 /// A Job always counts as observed, because its pod template is immutable.
 fn job(found: &Job) -> Deployed {
-    let mut conditions = found
-        .status
-        .iter()
-        .flat_map(|status| status.conditions.iter().flatten());
-    let succeeded = found.annotations().load(annotations::COMPLETED)
-        || conditions.any(|condition| condition.type_ == "Complete" && condition.status == "True");
+    let succeeded = found.annotations().load(annotations::COMPLETED) || is_complete(found);
     Deployed {
         succeeded,
         ..deployed(found, found.spec.as_ref().map(|spec| &spec.template), true)

@@ -12,6 +12,11 @@ pub(super) mod webhook;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use k8s_openapi::api::apps::v1::{Deployment, DeploymentSpec, DeploymentStrategy};
+use k8s_openapi::api::batch::v1::{Job, JobSpec};
+use k8s_openapi::api::core::v1::{ConfigMap, Service, ServiceSpec};
+use k8s_openapi::api::networking::v1::NetworkPolicy;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use rivven_fsm::connect::{Connector, Object, Role, Runs, is_job};
 use serde_json::{Map, Value, json};
 
@@ -25,8 +30,8 @@ use crate::api::connect::bundled_image;
 use crate::api::connectors::SourceConnector;
 use crate::k8s::key::ObjectKey;
 use crate::k8s::metadata::{self, Owner, hash};
-use crate::k8s::network;
-use crate::k8s::pod_spec::Template;
+use crate::k8s::pod_spec::{Template, selector};
+use crate::k8s::{jobs, network, object, secret};
 use crate::names;
 pub use input::{File, Input};
 
@@ -147,9 +152,9 @@ pub(crate) fn worker_objects(
     let mut pod = pod::template(input, index, file);
     adapt(&mut pod);
     let worker = if is_job(index) {
-        job(input, index, &pod)
+        json!(job(input, index, pod))
     } else {
-        deployment(input, index, &pod)
+        json!(deployment(input, index, pod))
     };
     objects.push((Object::Worker(index), worker));
     objects
@@ -162,7 +167,7 @@ pub(crate) fn with_shared_objects(
 ) -> BTreeMap<Object, Value> {
     let ports = service_ports(input.spec);
     if !ports.is_empty() {
-        all.insert(Object::Service, service(input, &ports));
+        all.insert(Object::Service, json!(service(input, &ports)));
     }
     all.extend(certificate(input).map(|certificate| (Object::Certificate, certificate)));
     if input.monitors {
@@ -180,7 +185,7 @@ pub(crate) fn with_shared_objects(
         .copied()
         .filter_map(unwatched)
         .collect();
-    all.insert(Object::ConfigMap, config_map(input, &unwatched));
+    all.insert(Object::ConfigMap, json!(config_map(input, &unwatched)));
     all
 }
 
@@ -195,7 +200,8 @@ fn unwatched(object: Object) -> Option<String> {
 
 /// Returns the unwatched objects that a connect's ConfigMap records as created.
 pub fn noted(config_map: &Value) -> BTreeSet<Object> {
-    let text = config_map["metadata"]["annotations"]
+    let metadata = object::metadata(config_map);
+    let text = metadata
         .load(annotations::UNWATCHED)
         .map_or("", String::as_str);
     let object = |noted: &str| match noted.parse() {
@@ -205,7 +211,7 @@ pub fn noted(config_map: &Value) -> BTreeSet<Object> {
     text.split(',').filter_map(object).collect()
 }
 
-fn metadata(input: &Input<'_>, name: &str) -> Value {
+fn metadata(input: &Input<'_>, name: &str) -> ObjectMeta {
     let owner = Owner {
         kind: "RivvenConnect",
         name: input.name,
@@ -219,7 +225,7 @@ fn metadata(input: &Input<'_>, name: &str) -> Value {
 /// Renders the config files and the placement annotation. An assignment of a connector is written
 /// here first, at the observed `resourceVersion`, so that two reconciles with different views
 /// cannot both assign it.
-fn config_map(input: &Input<'_>, unwatched: &BTreeSet<String>) -> Value {
+fn config_map(input: &Input<'_>, unwatched: &BTreeSet<String>) -> ConfigMap {
     let mut metadata = metadata(input, &names::connect_config(input.name));
     let placement: BTreeMap<String, Vec<String>> = input
         .runs
@@ -231,26 +237,28 @@ fn config_map(input: &Input<'_>, unwatched: &BTreeSet<String>) -> Value {
             )
         })
         .collect();
-    metadata["annotations"].store(annotations::PLACEMENT, &placement);
+    metadata.store(annotations::PLACEMENT, &placement);
     if bundled_image(&input.spec.image).is_some() {
-        metadata["annotations"].store(annotations::BUNDLED_WORKER, &true);
+        metadata.store(annotations::BUNDLED_WORKER, &true);
     }
     if !unwatched.is_empty() {
         let all: Vec<&str> = unwatched.iter().map(String::as_str).collect();
-        metadata["annotations"].store(annotations::UNWATCHED, &all.join(","));
+        metadata.store(annotations::UNWATCHED, &all.join(","));
     }
-    let files: BTreeMap<String, &str> = input
+    let files = input
         .files
         .iter()
-        .map(|(index, file)| (file.key(*index), file.text.as_str()))
+        .map(|(index, file)| (file.key(*index), file.text.clone()))
         .collect();
-    json!({ "apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": files })
+    ConfigMap {
+        metadata,
+        data: Some(files),
+        ..Default::default()
+    }
 }
 
-/// Renders a Secret without its data, which is added on write to keep it out of the hash.
 fn secret(input: &Input<'_>, index: u32) -> Value {
-    let metadata = metadata(input, &names::worker(input.name, index));
-    json!({ "apiVersion": "v1", "kind": "Secret", "metadata": metadata, "type": "Opaque" })
+    secret::opaque(metadata(input, &names::worker(input.name, index)))
 }
 
 /// Returns the ports of the Service. They do not depend on where sources run, so that it stays the same
@@ -259,58 +267,47 @@ pub(super) fn service_ports(spec: &RivvenConnectSpec) -> Vec<(String, u16)> {
     [ports(spec), webhook::ports(spec, |_| true)].concat()
 }
 
-fn service(input: &Input<'_>, ports: &[(String, u16)]) -> Value {
-    let port = |(name, port): &(String, u16)| json!({ "name": name, "port": port, "targetPort": name, "protocol": "TCP" });
-    json!({
-        "apiVersion": "v1",
-        "kind": "Service",
-        "metadata": metadata(input, &names::connect(input.name)),
-        "spec": {
-            "type": "ClusterIP",
-            "selector": names::connect_selector(input.name),
-            "ports": ports.iter().map(port).collect::<Vec<_>>(),
-        },
-    })
+fn service(input: &Input<'_>, ports: &[(String, u16)]) -> Service {
+    let ports = ports
+        .iter()
+        .map(|(name, port)| network::service_port(name, *port));
+    Service {
+        metadata: metadata(input, &names::connect(input.name)),
+        spec: Some(ServiceSpec {
+            type_: Some("ClusterIP".into()),
+            selector: Some(names::connect_selector(input.name)),
+            ports: Some(ports.collect()),
+            ..Default::default()
+        }),
+        status: None,
+    }
 }
 
 /// Renders the policy. Without `networkPolicy` it selects no pod, so that the operator needs no
 /// permission to delete it.
-pub(crate) fn network_policy(input: &Input<'_>, operator_namespace: Option<&str>) -> Value {
-    let (selector, settings) = (names::connect_selector(input.name), &input.spec.settings);
-    let rule = |from: Vec<Value>, port: u16| json!({ "from": from, "ports": [{ "protocol": "TCP", "port": port }] });
+pub(crate) fn network_policy(input: &Input<'_>, operator_namespace: Option<&str>) -> NetworkPolicy {
+    let metadata = metadata(input, &names::connect(input.name));
+    let workers = names::connect_selector(input.name);
+    let settings = &input.spec.settings;
     let operator = network::operator_peer(operator_namespace);
-    let mut rules = vec![rule(vec![operator], settings.health.port)];
-    let mut pods = network::no_pod(&selector);
-    if let Some(policy) = &input.spec.network_policy {
-        pods = json!({ "matchLabels": selector });
-        let peer =
-            |name| json!({ "namespaceSelector": { "matchLabels": { names::NAMESPACE: name } } });
-        // A rule without peers would admit everybody.
-        if !policy.monitoring_from.is_empty() {
-            rules.push(rule(
-                policy.monitoring_from.iter().map(peer).collect(),
-                settings.metrics.port,
-            ));
-        }
-        let webhooks = webhook::ports(input.spec, |_| true).into_iter();
-        let ports: Vec<Value> = webhooks
-            .map(|(_, port)| json!({ "protocol": "TCP", "port": port }))
-            .collect();
-        // A rule without ports would open all of them.
-        if !ports.is_empty() {
-            let mut rule = json!({ "ports": ports });
-            if !policy.webhook_from.is_empty() {
-                rule["from"] = policy.webhook_from.iter().map(peer).collect();
-            }
-            rules.push(rule);
-        }
+    let mut rules = vec![network::rule(vec![operator], &[settings.health.port])];
+    let Some(policy) = &input.spec.network_policy else {
+        return network::policy(metadata, network::no_pod(workers), rules);
+    };
+    let peer = |name: &String| network::namespace_peer(Some(name));
+    // A rule without peers would admit everybody.
+    if !policy.monitoring_from.is_empty() {
+        let from = policy.monitoring_from.iter().map(peer).collect();
+        rules.push(network::rule(from, &[settings.metrics.port]));
     }
-    json!({
-        "apiVersion": "networking.k8s.io/v1",
-        "kind": "NetworkPolicy",
-        "metadata": metadata(input, &names::connect(input.name)),
-        "spec": { "podSelector": pods, "policyTypes": ["Ingress"], "ingress": rules },
-    })
+    let webhooks = webhook::ports(input.spec, |_| true).into_iter();
+    let ports: Vec<u16> = webhooks.map(|(_, port)| port).collect();
+    // A rule without ports would open all of them.
+    if !ports.is_empty() {
+        let from = policy.webhook_from.iter().map(peer).collect();
+        rules.push(network::rule(from, &ports));
+    }
+    network::policy(metadata, selector(workers), rules)
 }
 
 /// Renders the pod template of a worker without connectors, which has only the pod settings of `spec`.
@@ -352,9 +349,9 @@ fn service_monitor(input: &Input<'_>) -> Value {
 
 /// Renders the Job of a finite source. It is retried until it succeeds, and then kept as the record
 /// of completion. Its name is deterministic, so a stale cache cannot cause a second Job.
-fn job(input: &Input<'_>, index: u32, pod: &Template) -> Value {
+fn job(input: &Input<'_>, index: u32, pod: Template) -> Job {
     let mut metadata = metadata(input, &names::worker(input.name, index));
-    metadata["labels"][names::WORKER] = json!(index.to_string());
+    metadata::set_label(&mut metadata, names::WORKER, &index.to_string());
     let runs = input.runs.get(&index);
     let source = input.spec.sources.iter().find(|source| {
         runs.is_some_and(|runs| {
@@ -362,38 +359,38 @@ fn job(input: &Input<'_>, index: u32, pod: &Template) -> Value {
                 .any(|id| id.role == Role::Source && id.name == source.name)
         })
     });
-    metadata["annotations"].set_text(annotations::SOURCE.key, source.map(source_hash));
-    json!({
-        "apiVersion": "batch/v1",
-        "kind": "Job",
-        "metadata": metadata,
-        "spec": {
-            "backoffLimit": i32::MAX,
-            // A terminating pod is replaced only after it has stopped.
-            "podReplacementPolicy": "Failed",
-            "template": pod,
-        },
-    })
+    metadata.set_text(annotations::SOURCE.key, source.map(source_hash));
+    let spec = JobSpec {
+        backoff_limit: Some(i32::MAX),
+        // A terminating pod is replaced only after it has stopped.
+        pod_replacement_policy: Some("Failed".into()),
+        template: pod.into(),
+        ..Default::default()
+    };
+    jobs::job(metadata, spec)
 }
 
 /// Uses `Recreate`, so that a connector stops before it starts with another configuration.
-fn deployment(input: &Input<'_>, index: u32, pod: &Template) -> Value {
+fn deployment(input: &Input<'_>, index: u32, pod: Template) -> Deployment {
     let mut metadata = metadata(input, &names::worker(input.name, index));
-    metadata["labels"][names::WORKER] = json!(index.to_string());
-    let mut selector = names::connect_selector(input.name);
-    selector.insert(names::WORKER.to_owned(), index.to_string());
-    json!({
-        "apiVersion": "apps/v1",
-        "kind": "Deployment",
-        "metadata": metadata,
-        "spec": {
-            "replicas": 1,
-            "revisionHistoryLimit": 2,
-            "strategy": { "type": "Recreate" },
-            "selector": { "matchLabels": selector },
-            "template": pod,
-        },
-    })
+    metadata::set_label(&mut metadata, names::WORKER, &index.to_string());
+    let mut labels = names::connect_selector(input.name);
+    labels.insert(names::WORKER.to_owned(), index.to_string());
+    Deployment {
+        metadata,
+        spec: Some(DeploymentSpec {
+            replicas: Some(1),
+            revision_history_limit: Some(2),
+            strategy: Some(DeploymentStrategy {
+                type_: Some("Recreate".into()),
+                rolling_update: None,
+            }),
+            selector: selector(labels),
+            template: pod.into(),
+            ..Default::default()
+        }),
+        status: None,
+    }
 }
 
 /// Renders the cert-manager Certificate that all workers present, if the spec names an issuer.

@@ -1,7 +1,7 @@
 //! Creates, replaces and deletes owned objects.
 
 use kube::api::{DynamicObject, PostParams, PropagationPolicy};
-use kube::core::GroupVersionKind;
+use kube::core::{GroupVersionKind, TypeMeta};
 use kube::{Api, Client, ResourceExt};
 use serde_json::{Value, json};
 
@@ -9,26 +9,19 @@ use super::error::{StepError, StepResult};
 use super::executor::{Executor, MANAGER};
 use super::patch::{conflict_if_gone, only_uid};
 use crate::k8s::merge::{merged, with_hashes};
-use crate::k8s::{compare, written};
+use crate::k8s::secret::Texts;
+use crate::k8s::{compare, object, written};
 
 /// Returns the API for a manifest's kind and namespace.
 fn api_of(client: &Client, manifest: &Value) -> Result<Api<DynamicObject>, StepError> {
-    let text = |pointer: &str| {
-        manifest
-            .pointer(pointer)
-            .and_then(Value::as_str)
-            .unwrap_or_default()
-    };
-    let (group, version) = text("/apiVersion")
-        .split_once('/')
-        .unwrap_or(("", text("/apiVersion")));
-    let kind = GroupVersionKind::gvk(group, version, text("/kind"));
+    let kind = GroupVersionKind::try_from(object::typed::<TypeMeta>(manifest))
+        .map_err(|error| StepError::Internal(error.to_string()))?;
     let resource = kube::core::ApiResource::from_gvk(&kind);
-    match text("/metadata/namespace") {
-        "" => Err(StepError::Internal(
+    match &object::metadata(manifest).namespace {
+        None => Err(StepError::Internal(
             "a rendered object has no namespace".to_owned(),
         )),
-        namespace => Ok(Api::namespaced_with(client.clone(), namespace, &resource)),
+        Some(namespace) => Ok(Api::namespaced_with(client.clone(), namespace, &resource)),
     }
 }
 
@@ -39,7 +32,7 @@ impl Executor {
         &self,
         desired: Option<&Value>,
         live: Option<&Value>,
-        secret: Option<Value>,
+        secret: Option<Texts>,
     ) -> StepResult {
         Ok(self.store(desired, live, secret).await?.1)
     }
@@ -49,21 +42,21 @@ impl Executor {
         &self,
         desired: Option<&Value>,
         live: Option<&Value>,
-        secret: Option<Value>,
+        secret: Option<Texts>,
     ) -> Result<(Value, String), StepError> {
         let Some(desired) = desired else {
             return Err(StepError::Internal(
                 "the object was not rendered".to_owned(),
             ));
         };
-        let exists = live.is_some_and(|live| !live["metadata"]["uid"].is_null());
+        let exists = live.is_some_and(|live| object::metadata(live).uid.is_some());
         let mut object = match live {
             Some(live) => merged(desired, live),
             None => with_hashes(desired),
         };
         // A Secret's data is not hashed, because a digest of a token must stay secret too.
         if let Some(secret) = secret {
-            object["stringData"] = secret;
+            object["stringData"] = json!(secret);
         }
         let api = api_of(&self.client, &object)?;
         let object: DynamicObject = serde_json::from_value(object).map_err(|error| {
@@ -80,8 +73,8 @@ impl Executor {
             json!(api.create(&params, &object).await?)
         };
         written::record(&self.memory, desired, &stored);
-        let text = |pointer| desired.pointer(pointer).and_then(Value::as_str);
-        let [kind, name] = ["/kind", "/metadata/name"].map(|of| text(of).unwrap_or_default());
+        let kind = object::kind(desired);
+        let name = object.name_any();
         let done = match live {
             Some(live) if exists && compare::was_changed_by_others(desired, live) => {
                 "reverted to the desired state"
@@ -100,10 +93,11 @@ pub(crate) async fn delete_owned(
     uid: &str,
 ) -> StepResult {
     let live = live.unwrap_or(&Value::Null);
-    let [kind, name] = [&live["kind"], &live["metadata"]["name"]].map(|v| v.as_str().unwrap_or(""));
+    let kind = object::kind(live);
+    let name = object::metadata(live).name.unwrap_or_default();
     let policy = (kind == "Job").then_some(PropagationPolicy::Foreground);
     let api = api_of(&executor.client, live)?;
-    conflict_if_gone(api.delete(name, &only_uid(uid, policy)).await)?;
+    conflict_if_gone(api.delete(&name, &only_uid(uid, policy)).await)?;
     Ok(format!("{kind} {name} deleted"))
 }
 

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
+use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt;
 use rivven_broker_client::access::{self, User};
 use rivven_broker_client::scram::{Key, hmac};
 use rivven_fsm::access::{Confirmation, Proxy};
-use serde_json::Value;
 use sha2::{Digest, Sha256};
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::Instant;
@@ -16,7 +16,7 @@ use crate::api::security::AuthSpec;
 use crate::broker::{BrokerAddress, Login, proxy_status};
 use crate::k8s::caches::Caches;
 use crate::k8s::key::ObjectKey;
-use crate::k8s::ownership::{is_controlled, is_foreign};
+use crate::k8s::ownership::is_controlled;
 use crate::k8s::{pod, secret};
 use crate::memory::{Access, AccessSecret};
 use crate::names;
@@ -101,9 +101,12 @@ pub(crate) async fn read_secret(
     access: &mut Access,
 ) -> Result<(), String> {
     let name = names::access_secret(cluster.name);
-    let live = observer.reader.json("Secret", cluster.namespace, &name);
+    let live = observer.reader.get::<Secret>(cluster.namespace, &name);
     let live = live.await.map_err(|error| error.to_string())?;
-    if live.as_ref().is_some_and(|it| is_foreign(it, cluster.uid)) {
+    if live
+        .as_ref()
+        .is_some_and(|it| !is_controlled(&it.metadata, cluster.uid))
+    {
         return Err(format!(
             "Secret {name} belongs to another object: delete or rename it"
         ));
@@ -161,7 +164,7 @@ pub(crate) async fn ask_proxy(
 
 impl Access {
     /// Records the Secret as the API server has it.
-    pub(crate) fn set_live(&mut self, live: Option<Value>) {
+    pub(crate) fn set_live(&mut self, live: Option<Secret>) {
         self.read_at = Some(Instant::now());
         let parsed = live.as_ref().and_then(AccessSecret::parse);
         self.is_intact = parsed.is_some();
@@ -198,7 +201,7 @@ impl Access {
 }
 
 impl AccessSecret {
-    fn parse(live: &Value) -> Option<Self> {
+    fn parse(live: &Secret) -> Option<Self> {
         let mut data = secret::texts(live);
         let file = data.remove(names::ACCESS_KEY).unwrap_or_default();
         let operator = password(data.get(SEED_KEY)?, OPERATOR, "");

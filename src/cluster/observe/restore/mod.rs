@@ -4,11 +4,12 @@ mod result;
 
 use std::collections::BTreeSet;
 
+use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt;
 use rivven_fsm::cluster::rebuild::Stage;
 use rivven_fsm::cluster::{self as fsm, Object, Presence};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use self::result::JobResult;
 use super::cluster::LiveCluster;
@@ -20,6 +21,7 @@ use crate::cluster::render;
 use crate::k8s::error::ObserveError;
 use crate::k8s::explain::{explain_attempt, why_no_pod_of_job};
 use crate::k8s::jobs::{Attempt, compare_job, is_complete, outcome, pods_of_jobs};
+use crate::k8s::object;
 use crate::k8s::ownership::uid_of;
 use crate::names;
 use crate::observer::Observer;
@@ -78,11 +80,12 @@ pub(crate) async fn observe_restore_job(
                 .await?
         }
     };
+    let set: Box<StatefulSet> = object::typed(set);
     let spec = input.spec;
     let from = owner
         .rebuild
         .source(spec.restore_from.as_ref(), rebuild_from);
-    let hash = from.map(|from| render::restore::fingerprint(from, set));
+    let hash = from.map(|from| render::restore::fingerprint(from, &set));
     let recorded = claim
         .as_ref()
         .and_then(|claim| claim.annotations().load(annotations::RESTORING));
@@ -97,9 +100,12 @@ pub(crate) async fn observe_restore_job(
         .unwrap_or_default();
     let job = from.zip(claim.filter(|_| is_writing)).map(|(from, claim)| {
         let uid = claim.uid().unwrap_or_default();
-        render::restore::job_at(owner.rebuild, input, from, set, &uid, image)
+        let job = render::restore::job(owner.rebuild, input, from, &set, &uid, image);
+        json!(job)
     });
-    let volume = hash.map(|hash| render::restore::growing_volume(input, set, &hash, storage_bytes));
+    let volume = hash
+        .map(|hash| render::restore::growing_volume(input, &set, &hash, storage_bytes))
+        .map(|claim| json!(claim));
     let live = live_object(&observer.caches, &observer.reader, key, Object::RestoreJob).await?;
     let presence = compare_job(job.as_ref(), live.as_ref(), key.uid);
     let (restore, result) = match (&presence, &live) {
@@ -152,9 +158,9 @@ async fn restore_progress(
     namespace: &str,
     job: &Value,
 ) -> (fsm::Restore, Option<JobResult>) {
-    let uid = job["metadata"]["uid"].as_str().unwrap_or_default();
+    let uid = uid_of(job);
     let (mut done, mut failed, mut running) = (None, None, None);
-    for attempt in pods_of_jobs(&observer.caches, namespace, &BTreeSet::from([uid])) {
+    for attempt in pods_of_jobs(&observer.caches, namespace, &BTreeSet::from([uid.as_str()])) {
         match outcome(&attempt) {
             Attempt::Succeeded(end) => {
                 done = Some(JobResult::parse(end.message.as_deref().unwrap_or_default()));
@@ -171,7 +177,7 @@ async fn restore_progress(
         .await
         .map(Box::new);
     // Somebody may have deleted its pod.
-    let result = done.or_else(|| is_complete(job).then(JobResult::default));
+    let result = done.or_else(|| is_complete(&object::typed(job)).then(JobResult::default));
     let done = result.as_ref().map(JobResult::restored);
     (
         fsm::Restore::Writing {

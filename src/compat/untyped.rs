@@ -1,0 +1,21 @@
+//! Released functions that take and return objects as JSON.
+
+use rivven_fsm::cluster::rebuild::Stage;
+use serde_json::{Value, json};
+
+use crate::api::backup::RestoreFrom;
+use crate::cluster::render::{Input, restore};
+use crate::k8s::object::typed;
+
+pub fn purpose(from: &RestoreFrom, set: &Value) -> String {
+    restore::fingerprint(from, &typed(set))
+}
+
+pub fn volume(input: &Input<'_>, set: &Value, purpose: &str) -> Value {
+    json!(restore::volume(input, &typed(set), purpose))
+}
+
+pub fn job(input: &Input<'_>, from: &RestoreFrom, set: &Value, claim: &str, image: &str) -> Value {
+    let job = restore::job(Stage::Off, input, from, &typed(set), claim, image);
+    json!(job)
+}

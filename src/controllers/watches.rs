@@ -14,7 +14,7 @@ use serde::Serialize;
 
 use super::triggers::{Triggers, owner};
 use crate::k8s::caches::lean::{Lean, name_and_version, outline};
-use crate::k8s::caches::packed::Packed;
+use crate::k8s::caches::packed_store::PackedStore;
 use crate::k8s::caches::progress::Progress;
 use crate::k8s::caches::shallow::Each;
 use crate::k8s::caches::{Cache, Caches};
@@ -126,20 +126,9 @@ impl Watches {
     ) where
         K: Namespaced + Lean + Serialize + Send + Sync + 'static,
     {
-        use watcher::Event::{Apply, Delete, Init, InitApply, InitDone};
-        let (reader, mut writer) = store();
+        let (reader, writer) = PackedStore::with_writer(select_by);
         cache.add_packed(self.namespace.clone(), reader);
-        let pack = move |object: &K| Packed::of(object, select_by(object.meta()));
-        let store = move |event: &watcher::Event<K>| {
-            writer.apply_watcher_event(&match event {
-                Apply(object) => Apply(pack(object)),
-                Delete(object) => Delete(pack(object)),
-                InitApply(object) => InitApply(pack(object)),
-                Init => Init,
-                InitDone => InitDone,
-            });
-        };
-        self.owned(store, on_change);
+        self.owned(writer, on_change);
     }
 
     /// Stores each event before it counts as progress or triggers an owner.

@@ -12,6 +12,8 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::packed::Packed;
+use super::packed_store::PackedStore;
+use super::recent::Recent;
 use crate::k8s::key::Namespaced;
 
 /// The cache of one kind over all watched namespaces.
@@ -21,6 +23,7 @@ where
     K: Resource<DynamicType = ()> + Clone + 'static,
 {
     scopes: Vec<Scope<K>>,
+    recent: Arc<Recent<K>>,
 }
 
 #[derive(Clone)]
@@ -34,7 +37,7 @@ struct Scope<K: Resource<DynamicType = ()> + Clone + 'static> {
 enum Objects<K: Resource<DynamicType = ()> + Clone + 'static> {
     Parsed(Store<K>),
     /// The function is [`Packed::parse`], whose bound the methods of [`Cache`] do not have.
-    Packed(Store<Packed<K>>, fn(&Packed<K>) -> K),
+    Packed(PackedStore<K>, fn(&Packed<K>) -> K),
 }
 
 impl<K> Default for Cache<K>
@@ -42,7 +45,10 @@ where
     K: Resource<DynamicType = ()> + Clone + 'static,
 {
     fn default() -> Self {
-        Self { scopes: Vec::new() }
+        Self {
+            scopes: Vec::new(),
+            recent: Arc::new(Recent::new()),
+        }
     }
 }
 
@@ -58,7 +64,7 @@ where
     }
 
     /// Adds the store of a watch that compresses its objects.
-    pub(crate) fn add_packed(&mut self, namespace: Option<String>, store: Store<Packed<K>>)
+    pub(crate) fn add_packed(&mut self, namespace: Option<String>, store: PackedStore<K>)
     where
         K: DeserializeOwned,
     {
@@ -72,7 +78,7 @@ where
             .find_map(|objects| match objects {
                 Objects::Parsed(store) => get(store, namespace, name),
                 Objects::Packed(store, parse) => {
-                    get(store, namespace, name).map(|object| Arc::new(parse(&object)))
+                    Some(self.recent.unpack(store.get(namespace, name)?, *parse))
                 }
             })
     }
@@ -91,10 +97,8 @@ where
         namespace: &str,
         filter: impl Fn(&ObjectMeta) -> bool,
     ) -> Vec<Arc<K>> {
-        let filter =
-            |meta: &ObjectMeta| meta.namespace.as_deref() == Some(namespace) && filter(meta);
         self.in_namespace(namespace)
-            .flat_map(|objects| objects.select(&filter))
+            .flat_map(|objects| self.select_in(objects, Some(namespace), &filter))
             .collect()
     }
 
@@ -102,7 +106,7 @@ where
     pub fn select_all(&self, filter: impl Fn(&K) -> bool) -> Vec<Arc<K>> {
         self.scopes
             .iter()
-            .flat_map(|scope| scope.objects.select(&|_| true))
+            .flat_map(|scope| self.select_in(&scope.objects, None, &|_| true))
             .filter(|object| filter(object))
             .collect()
     }
@@ -120,15 +124,21 @@ where
         let scopes = self.scopes.iter().filter(covers);
         scopes.map(|scope| &scope.objects)
     }
-}
 
-impl<K: Resource<DynamicType = ()> + Clone + 'static> Objects<K> {
-    fn select(&self, filter: &dyn Fn(&ObjectMeta) -> bool) -> Vec<Arc<K>> {
-        match self {
-            Self::Parsed(store) => store.state_filter(|object| filter(object.meta())),
-            Self::Packed(store, parse) => {
-                let found = store.state_filter(|object| filter(object.meta()));
-                found.iter().map(|object| Arc::new(parse(object))).collect()
+    fn select_in(
+        &self,
+        objects: &Objects<K>,
+        namespace: Option<&str>,
+        filter: &dyn Fn(&ObjectMeta) -> bool,
+    ) -> Vec<Arc<K>> {
+        match objects {
+            Objects::Parsed(store) => store.state_filter(|object| {
+                let meta = object.meta();
+                (namespace.is_none() || meta.namespace.as_deref() == namespace) && filter(meta)
+            }),
+            Objects::Packed(store, parse) => {
+                let found = store.select(namespace, filter).into_iter();
+                found.map(|it| self.recent.unpack(it, *parse)).collect()
             }
         }
     }
@@ -152,7 +162,7 @@ impl<K: Namespaced + Serialize> AnyCache for Cache<K> {
         self.in_namespace(namespace)
             .find_map(|objects| match objects {
                 Objects::Parsed(store) => Some(json!(*get(store, namespace, name)?)),
-                Objects::Packed(store, _) => Some(get(store, namespace, name)?.parse()),
+                Objects::Packed(store, _) => Some(store.get(namespace, name)?.parse()),
             })
     }
 
@@ -161,7 +171,7 @@ impl<K: Namespaced + Serialize> AnyCache for Cache<K> {
             .in_namespace(namespace)
             .find_map(|objects| match objects {
                 Objects::Parsed(store) => get(store, namespace, name)?.resource_version(),
-                Objects::Packed(store, _) => get(store, namespace, name)?.resource_version(),
+                Objects::Packed(store, _) => store.get(namespace, name)?.resource_version(),
             });
         version?.parse().ok()
     }
@@ -193,11 +203,35 @@ mod tests {
     }
 
     #[test]
+    fn an_unpacked_object_is_shared_until_it_changes_or_a_list_lacks_it() {
+        let (store, mut write) = PackedStore::with_writer(outline);
+        let mut cache = Cache::default();
+        cache.add_packed(None, store);
+        write(&Event::Apply(pod("n", "x")));
+        let first = cache.get("n", "x").unwrap();
+        assert!(Arc::ptr_eq(&first, &cache.get("n", "x").unwrap()));
+
+        write(&Event::Apply(Pod {
+            status: None,
+            ..pod("n", "x")
+        }));
+        assert_eq!(cache.get("n", "x").unwrap().status, None);
+
+        write(&Event::Init);
+        write(&Event::InitApply(pod("n", "y")));
+        assert!(cache.get("n", "x").is_some() && cache.get("n", "y").is_none());
+        write(&Event::InitDone);
+        assert!(cache.get("n", "x").is_none() && cache.get("n", "y").is_some());
+        write(&Event::Delete(pod("n", "y")));
+        assert_eq!(cache.get("n", "y"), None);
+    }
+
+    #[test]
     fn a_compressed_cache_answers_like_a_parsed_one() {
-        let ((plain, mut plain_writer), (packed, mut packed_writer)) = (store(), store());
+        let (plain, mut plain_writer) = store();
+        let (packed, mut write) = PackedStore::with_writer(outline);
         for pod in [pod("n", "x"), pod("n", "y"), pod("other", "x")] {
-            let compressed = Packed::of(&pod, outline(&pod.metadata));
-            packed_writer.apply_watcher_event(&Event::Apply(compressed));
+            write(&Event::Apply(pod.clone()));
             plain_writer.apply_watcher_event(&Event::Apply(pod));
         }
         let mut caches = [Cache::default(), Cache::default()];

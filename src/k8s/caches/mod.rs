@@ -4,7 +4,9 @@
 mod cache;
 pub(crate) mod lean;
 pub(crate) mod packed;
+pub(crate) mod packed_store;
 pub(crate) mod progress;
+mod recent;
 pub mod shallow;
 
 use std::collections::BTreeSet;

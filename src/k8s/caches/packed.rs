@@ -9,7 +9,9 @@ use std::sync::Arc;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::Resource;
-use lz4_flex::block::{compress_prepend_size_with_dict, decompress_size_prepended_with_dict};
+use lz4_flex::block::{
+    compress_prepend_size_with_dict, decompress_size_prepended_with_dict, uncompressed_size,
+};
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize};
@@ -73,9 +75,9 @@ where
             return Err(why.to_string());
         }
         let text = self.text()?;
-        let mut object = serde_json::from_slice::<K>(&text).or_else(|_| {
+        let mut object = serde_json::from_str::<K>(&text).or_else(|_| {
             // Parse again, for an error message that names the field.
-            serde_json::from_slice::<Shallow>(&text)
+            serde_json::from_str::<Shallow>(&text)
                 .map_err(|error| error.to_string())?
                 .read()
         })?;
@@ -88,7 +90,7 @@ impl Packed<RivvenTopic> {
     /// Returns a topic with only its metadata, `clusterRef` and `topicName`. A malformed object
     /// still exists, and must be found when the owner of a topic is looked up.
     pub fn outline(&self) -> Option<RivvenTopic> {
-        let Shallow(object) = serde_json::from_slice(&self.text().ok()?).ok()?;
+        let Shallow(object) = serde_json::from_str(&self.text().ok()?).ok()?;
         let text = |pointer| object.pointer(pointer).and_then(Value::as_str);
         let reference = json!({ "name": text("/spec/clusterRef/name")?, "namespace": text("/spec/clusterRef/namespace") });
         let mut topic: RivvenTopic = serde_json::from_value(json!({
@@ -112,12 +114,18 @@ impl<K> Packed<K> {
     #[allow(clippy::expect_used, reason = "this process wrote the text")]
     pub(crate) fn parse<T: DeserializeOwned>(&self) -> T {
         let text = self.text().expect("a cached object decompresses");
-        serde_json::from_slice(&text).expect("a cached object parses")
+        serde_json::from_str(&text).expect("a cached object parses")
     }
 
-    fn text(&self) -> Result<Vec<u8>, String> {
-        decompress_size_prepended_with_dict(&self.compressed, &self.dictionary)
-            .map_err(|error| error.to_string())
+    pub(super) fn unpacked_bytes(&self) -> usize {
+        uncompressed_size(&self.compressed).map_or(0, |(bytes, _)| bytes)
+    }
+
+    /// Checks the encoding once, which the parser would do for each string.
+    fn text(&self) -> Result<String, String> {
+        let bytes = decompress_size_prepended_with_dict(&self.compressed, &self.dictionary)
+            .map_err(|error| error.to_string())?;
+        String::from_utf8(bytes).map_err(|error| error.to_string())
     }
 
     /// Restores the metadata that is stored outside the compressed text.

@@ -44,7 +44,9 @@ fn comparable(desired: &Value) -> Cow<'_, Value> {
 }
 
 fn at<'a>(object: &'a Value, (part, field): (&str, &str)) -> Option<&'a Value> {
-    object.pointer(part)?.get(field)
+    // `pointer` allocates for each segment.
+    let mut path = part.split('/').skip(1).chain([field]);
+    path.try_fold(object, Value::get)
 }
 
 /// Returns whether a ConfigMap differs in the parts that do not come from the spec.
@@ -55,13 +57,15 @@ pub fn is_stale(desired: &Value, live: &Value) -> bool {
 
 /// Hashes a desired object to 16 hex digits. Maps are ordered, so equal objects have equal hashes.
 pub fn hash(desired: &Value) -> String {
-    let digest = Sha256::digest(comparable(desired).to_string());
-    format!("{digest:.16x}")
+    // `to_string` would pass each token through a formatter.
+    let text = serde_json::to_vec(&comparable(desired)).unwrap_or_default();
+    format!("{:.16x}", Sha256::digest(text))
 }
 
 /// Returns whether the live object is up to date. `desired` has no hash annotation itself.
 pub fn is_current(desired: &Value, live: &Value) -> bool {
-    was_written(desired, live) && is_subset(&comparable(desired), live, false)
+    let desired = comparable(desired);
+    hash_matches(&desired, live) && contains(&desired, live)
 }
 
 fn hash_matches(desired: &Value, live: &Value) -> bool {

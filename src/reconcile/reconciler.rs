@@ -37,7 +37,7 @@ pub(crate) struct Pass {
 pub(crate) trait Reconciler:
     Namespaced
     + CommonStatus
-    + HasStatus<Status: Default + Serialize + Send + Sync>
+    + HasStatus<Status: Default + PartialEq + Serialize + Send + Sync>
     + Send
     + Sync
     + 'static

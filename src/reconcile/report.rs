@@ -41,8 +41,7 @@ pub(super) fn status_delay<K: Reconciler>(
     let memory = &ctx.observer.memory;
     let written_at = memory.get(meta.uid.as_deref()?, |state| state.status_written_at)?;
     let wait = K::status_interval(status.phase()).saturating_sub(written_at.elapsed());
-    let has_changed =
-        || json!(object.new_status(observed, status, ctx.now())) != json!(object.status());
+    let has_changed = || object.status() != Some(&object.new_status(observed, status, ctx.now()));
     (!wait.is_zero() && has_changed()).then_some(wait)
 }
 
@@ -59,9 +58,14 @@ pub(super) async fn write<K: Reconciler>(
     let status = object.new_status(observed, decided, ctx.now());
     let before = object.status().unwrap_or(&empty);
     let began = Instant::now();
-    let written = executor
-        .write_status::<K>(object.meta(), before, &status)
-        .await?;
+    // Most reconciles change nothing, and this comparison needs no JSON.
+    let written = if *before == status {
+        None
+    } else {
+        executor
+            .write_status::<K>(object.meta(), before, &status)
+            .await?
+    };
     let before = object.conditions().to_vec();
     *object.status_mut() = Some(status);
     let [namespace, name, uid] = identity(object.meta());

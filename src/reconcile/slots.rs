@@ -66,8 +66,9 @@ impl Slots {
         let (of, now) = ((kind, namespace.to_owned()), Instant::now());
         let mut all = self.0.lock();
         let slow = SLOW.max(all.writes.get(&kind).copied().unwrap_or_default() * REQUESTS);
-        all.running
-            .retain(|_, running| !running.since.is_empty() || running.is_remembered(now));
+        if !all.running.get(&of).is_some_and(|it| it.is_remembered(now)) {
+            all.running.retain(|_, running| running.is_remembered(now));
+        }
         let running = all.running.entry(of.clone()).or_default();
         let share = if running.is_slow(now, slow) {
             SLOW_SHARE
@@ -112,7 +113,7 @@ fn average(average: &mut Duration, last: Duration) {
 
 impl Running {
     fn is_remembered(&self, now: Instant) -> bool {
-        self.last.is_some_and(|last| now - last < EXPIRY)
+        !self.since.is_empty() || self.last.is_some_and(|last| now - last < EXPIRY)
     }
 
     fn is_slow(&self, now: Instant, slow: Duration) -> bool {

@@ -71,22 +71,25 @@ struct Counted {
 
 /// The Events of the last minutes.
 #[derive(Debug, Default)]
-pub(super) struct EventCorrelator(HashMap<Similar, Counted>);
+pub(super) struct EventCorrelator {
+    counts: HashMap<Similar, Counted>,
+    swept_at: Option<Instant>,
+}
 
 impl EventCorrelator {
     /// Counts one more Event.
     pub(super) fn add(&mut self, similar: &Similar, text: Text, now: Instant) -> Written {
         if self
-            .0
+            .counts
             .get(similar)
             .is_none_or(|counted| counted.is_expired(now))
         {
-            self.0.retain(|_, counted| !counted.is_expired(now));
+            self.sweep(now);
             let sum = Sum {
                 count: 0,
                 event: None,
             };
-            self.0.insert(
+            self.counts.insert(
                 similar.clone(),
                 Counted {
                     until: now + WINDOW,
@@ -96,7 +99,7 @@ impl EventCorrelator {
                 },
             );
         }
-        let Some(counted) = self.0.get_mut(similar) else {
+        let Some(counted) = self.counts.get_mut(similar) else {
             return Written::New;
         };
         if let Some(recorded) = counted.recorded.get_mut(&text) {
@@ -115,9 +118,17 @@ impl EventCorrelator {
         }
     }
 
+    /// Removes the expired counts, but not for each new Event, because there may be thousands.
+    fn sweep(&mut self, now: Instant) {
+        if self.swept_at.is_none_or(|at| now >= at + WINDOW / 10) {
+            self.counts.retain(|_, counted| !counted.is_expired(now));
+            self.swept_at = Some(now);
+        }
+    }
+
     /// Records the name of the Event that was written for this text.
     pub(super) fn recorded(&mut self, similar: &Similar, text: Text, event: String) {
-        if let Some(counted) = self.0.get_mut(similar) {
+        if let Some(counted) = self.counts.get_mut(similar) {
             counted
                 .recorded
                 .entry(text)
@@ -127,21 +138,21 @@ impl EventCorrelator {
 
     /// Forgets the Event of this text, which may have been deleted.
     pub(super) fn lost(&mut self, similar: &Similar, text: Text) {
-        if let Some(counted) = self.0.get_mut(similar) {
+        if let Some(counted) = self.counts.get_mut(similar) {
             counted.recorded.remove(&text);
         }
     }
 
     /// Returns the aggregate to write, and marks it as flushed.
     pub(super) fn sum(&mut self, similar: &Similar) -> Option<Sum> {
-        let counted = self.0.get_mut(similar)?;
+        let counted = self.counts.get_mut(similar)?;
         counted.due = false;
         Some(counted.sum.clone())
     }
 
     /// Records the name of the aggregated Event.
     pub(super) fn written(&mut self, similar: &Similar, event: String) {
-        if let Some(counted) = self.0.get_mut(similar) {
+        if let Some(counted) = self.counts.get_mut(similar) {
             counted.sum.event = Some(event);
         }
     }
@@ -253,6 +264,6 @@ mod tests {
             correlator.add(&similar("x"), text(0), now + WINDOW),
             Written::New
         );
-        assert_eq!(correlator.0.len(), 1);
+        assert_eq!(correlator.counts.len(), 1);
     }
 }

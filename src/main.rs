@@ -43,6 +43,8 @@ fn main() -> ExitCode {
     // Two threads suffice because the work is I/O-bound, and they keep idle memory low.
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
+        // Each lookup of a name takes a thread, and a new process dials all brokers at once.
+        .max_blocking_threads(32)
         .enable_all()
         .build();
     let outcome = match (runtime, line.cli.command.clone()) {

@@ -31,15 +31,20 @@ pub(crate) const EXPIRY: Duration = Duration::from_mins(10);
 /// A rejected request is retried after this time, because no watch reports a raised quota.
 const RETRY: Duration = Duration::from_mins(2);
 
+/// Our last writes to a custom resource. Of most topics, nothing else is remembered.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct LastWrite {
+    /// Its `resourceVersion`, until the cache has it.
+    pub version: Option<u64>,
+    /// The time of the last status write.
+    pub status_at: Option<Instant>,
+}
+
 /// The remembered state of one object. Rarely used fields are boxed, because there may be thousands
-/// of topics.
+/// of objects.
 #[derive(Default)]
 pub(crate) struct State {
     // Any custom resource.
-    /// The `resourceVersion` of our last write, until the cache has it.
-    pub written_version: Option<u64>,
-    /// The time of our last status write.
-    pub status_written_at: Option<Instant>,
     /// Our writes to owned objects, until the caches have them.
     pub pending_writes: Vec<PendingWrite>,
     /// The owned objects that an admission policy mutated when we wrote them, by kind and name.
@@ -227,8 +232,11 @@ impl Rejection {
     }
 }
 
-/// The time of the last use, and the state.
-type Entry = (Instant, Box<State>);
+struct Entry {
+    used: Instant,
+    last_write: LastWrite,
+    state: Option<Box<State>>,
+}
 
 /// The remembered state of all objects, by uid. Clones share it.
 #[derive(Clone, Default)]
@@ -238,18 +246,38 @@ impl Memory {
     /// Runs `f` on the state of an object, if there is any. `f` holds the lock of all objects.
     pub(crate) fn get<T>(&self, uid: &str, f: impl FnOnce(&mut State) -> Option<T>) -> Option<T> {
         let mut entries = self.0.lock();
-        let (used, state) = entries.get_mut(uid)?;
-        *used = Instant::now();
-        f(state)
+        let entry = entries.get_mut(uid)?;
+        entry.used = Instant::now();
+        f(entry.state.as_mut()?)
     }
 
     /// Like [`Self::get`], but creates the state if there is none.
     pub(crate) fn update<T>(&self, uid: &str, f: impl FnOnce(&mut State) -> T) -> T {
-        let (mut entries, now) = (self.0.lock(), Instant::now());
-        let entry = entries.entry(uid.to_owned());
-        let (used, state) = entry.or_insert_with(|| (now, Box::default()));
-        *used = now;
-        f(state)
+        self.with_entry(uid, |entry| f(entry.state.get_or_insert_default()))
+    }
+
+    pub(crate) fn last_write(&self, uid: &str) -> LastWrite {
+        self.0
+            .lock()
+            .get(uid)
+            .map(|it| it.last_write)
+            .unwrap_or_default()
+    }
+
+    pub(crate) fn update_last_write(&self, uid: &str, f: impl FnOnce(&mut LastWrite)) {
+        self.with_entry(uid, |entry| f(&mut entry.last_write));
+    }
+
+    fn with_entry<T>(&self, uid: &str, f: impl FnOnce(&mut Entry) -> T) -> T {
+        let used = Instant::now();
+        let mut entries = self.0.lock();
+        let entry = entries.entry(uid.to_owned()).or_insert_with(|| Entry {
+            used,
+            last_write: LastWrite::default(),
+            state: None,
+        });
+        entry.used = used;
+        f(entry)
     }
 
     pub(crate) fn remove(&self, uid: &str) {
@@ -259,9 +287,11 @@ impl Memory {
     /// Removes unused entries, except those of `existing` custom resources. Nothing else removes the
     /// entries of pods and claims, or one that a reconcile wrote after its object was deleted.
     pub(crate) fn sweep(&self, existing: &BTreeSet<String>) {
-        self.0.lock().retain(|uid, (used, state)| {
-            state.acls = None;
-            used.elapsed() < EXPIRY || existing.contains(uid)
+        self.0.lock().retain(|uid, entry| {
+            if let Some(state) = &mut entry.state {
+                state.acls = None;
+            }
+            entry.used.elapsed() < EXPIRY || existing.contains(uid)
         });
     }
 }
@@ -273,13 +303,13 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn sweep_removes_only_unused_entries_of_unknown_objects() {
         let (memory, uids) = (Memory::default(), ["exists", "used", "deleted"]);
-        let version = |uid| memory.get(uid, |state| state.written_version);
+        let kept = |uid| memory.get(uid, |state| state.kept_records.get("t").copied());
         for uid in uids {
-            memory.update(uid, |state| state.written_version = Some(1));
+            memory.update(uid, |state| state.kept_records.insert("t".into(), 1));
         }
         tokio::time::advance(EXPIRY).await;
-        version("used");
+        kept("used");
         memory.sweep(&["exists".to_owned()].into());
-        assert_eq!(uids.map(version), [Some(1), Some(1), None]);
+        assert_eq!(uids.map(kept), [Some(1), Some(1), None]);
     }
 }

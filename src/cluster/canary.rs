@@ -19,10 +19,11 @@ pub(crate) async fn reconcile(
     object: Arc<DeserializeGuard<RivvenCluster>>,
     ctx: Arc<Context>,
 ) -> Reconciled {
+    // The write is boxed, because the futures of all clusters are created at once.
     if let Ok(cluster) = &object.0
         && !cluster.spec.paused
         && cluster.metadata.deletion_timestamp.is_none()
-        && let Err(error) = write(&ctx, cluster).await
+        && let Err(error) = Box::pin(write(&ctx, cluster)).await
     {
         debug!(%error, "the canary topic was not written");
     }

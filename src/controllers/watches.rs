@@ -23,6 +23,9 @@ use crate::k8s::key::Namespaced;
 use crate::names;
 use crate::reconcile::{Cached, Reconciler};
 
+/// A page is parsed whole before its objects are stripped and packed, and all kinds are listed at once.
+const OWNED_PAGE_SIZE: u32 = 50;
+
 /// A namespace, or all of them.
 #[derive(Clone, Debug)]
 pub struct Scope(pub Option<String>);
@@ -140,7 +143,9 @@ impl Watches {
         K: Namespaced + Lean + Send + Sync + 'static,
     {
         let (key, value) = names::MANAGED_BY;
-        let config = watcher::Config::default().labels(&format!("{key}={value}"));
+        let config = watcher::Config::default()
+            .labels(&format!("{key}={value}"))
+            .page_size(OWNED_PAGE_SIZE);
         let events = watcher(self.api::<K>(), config).modify(K::lean);
         let events = events.default_backoff().inspect_ok(store);
         let events = events.inspect(self.progress.register(&self.namespace));

@@ -18,8 +18,8 @@ const CACHE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Records the newest version that we have written of a custom resource.
 pub(crate) fn record_version(memory: &Memory, written: &ObjectMeta) {
     let [.., uid] = identity(written);
-    memory.update(uid, |state| {
-        state.written_version = state.written_version.max(version(written));
+    memory.update_last_write(uid, |last| {
+        last.version = last.version.max(version(written))
     });
 }
 
@@ -57,6 +57,7 @@ pub(crate) fn are_cached(memory: &Memory, caches: &Caches, owner: &str) -> bool 
     };
     let pending = memory.get(owner, |state| {
         state.pending_writes.retain(is_pending);
+        state.pending_writes.shrink_to_fit();
         state.pending_writes.first().map(|write| write.version)
     });
     pending.is_none()

@@ -136,7 +136,7 @@ impl Context {
         if version(meta) < self.written_version(meta) {
             return Some(CACHE_LAG);
         }
-        memory.get(uid, |state| state.written_version.take());
+        memory.update_last_write(uid, |last| last.version = None);
         (!written::are_cached(memory, &self.observer.caches, uid)).then_some(OWNED_LAG)
     }
 
@@ -151,6 +151,6 @@ impl Context {
 
     fn written_version(&self, meta: &ObjectMeta) -> Option<u64> {
         let uid = meta.uid.as_deref()?;
-        self.observer.memory.get(uid, |state| state.written_version)
+        self.observer.memory.last_write(uid).version
     }
 }

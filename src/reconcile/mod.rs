@@ -63,7 +63,8 @@ pub(crate) async fn reconcile<K: Reconciler>(
     }
     let mut run = Run::new(&ctx, object, Reading::Cached);
     loop {
-        if let Some(next) = pass(&mut run, began).await? {
+        // Boxed, so that a reconcile that must wait for a slot or a cache is small.
+        if let Some(next) = Box::pin(pass(&mut run, began)).await? {
             return Ok(next);
         }
     }

@@ -39,7 +39,7 @@ pub(super) fn status_delay<K: Reconciler>(
         return None;
     }
     let memory = &ctx.observer.memory;
-    let written_at = memory.get(meta.uid.as_deref()?, |state| state.status_written_at)?;
+    let written_at = memory.last_write(meta.uid.as_deref()?).status_at?;
     let wait = K::status_interval(status.phase()).saturating_sub(written_at.elapsed());
     let has_changed = || object.status() != Some(&object.new_status(observed, status, ctx.now()));
     (!wait.is_zero() && has_changed()).then_some(wait)
@@ -76,8 +76,8 @@ pub(super) async fn write<K: Reconciler>(
     };
     ctx.slots.record_write_latency(K::KIND, began.elapsed());
     ctx.record_write(&written);
-    ctx.observer.memory.update(uid, |state| {
-        state.status_written_at = Some(tokio::time::Instant::now());
+    ctx.observer.memory.update_last_write(uid, |last| {
+        last.status_at = Some(tokio::time::Instant::now());
     });
     *object.meta_mut() = written;
 

@@ -103,7 +103,7 @@ pub(crate) async fn write(ctx: &Context, cluster: &RivvenCluster) -> Result<(), 
     if !recorded.created {
         return Ok(());
     }
-    let Some(topic) = topic(&ctx.observer, cluster).await else {
+    let Some(topic) = Box::pin(topic(&ctx.observer, cluster)).await else {
         return Ok(());
     };
     if proxy_refuses_records(&ctx.observer, cluster, &topic) {

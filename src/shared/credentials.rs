@@ -117,8 +117,9 @@ pub(crate) async fn running_credentials(
             template.has(annotations::CERTIFICATE_HASH) || template.has(annotations::USERS);
         secured.then(|| set.annotations().load(super::accepted_spec::ACCEPTED))?
     };
-    if let Some(spec) = spec() {
-        return credentials_for(observer, cluster, &spec, previous).await;
+    // Boxed, because both would be part of the future of every topic and canary.
+    if let Some(spec) = spec().map(Box::new) {
+        return Box::pin(credentials_for(observer, cluster, &spec, previous)).await;
     }
     let tls = served_tls(caches, cluster, &TlsSpec::default());
     Credentials {

@@ -89,7 +89,8 @@ impl Access {
     ) -> Result<Box<dyn Stream>, Error> {
         let stream = self.connect(address, port).await?;
         match &address.tls {
-            Some(tls) => Ok(Box::new(tls.over(&address.host, stream).await?)),
+            // Boxed, because the handshake would be part of the future of every call.
+            Some(tls) => Ok(Box::new(Box::pin(tls.over(&address.host, stream)).await?)),
             None => Ok(stream),
         }
     }
@@ -98,7 +99,7 @@ impl Access {
         match self {
             // TLS and the `Host` header use the name without the trailing dot.
             Self::Direct => dial((names::dialled(&address.host), port)).await,
-            Self::PortForward(client) => forward(client, address, port).await,
+            Self::PortForward(client) => Box::pin(forward(client, address, port)).await,
             Self::Nobody => Err(Error::Unreachable("broker access is disabled".to_owned())),
             Self::Mapped(map) => dial(map(address, port)).await,
             Self::Piped(pipes) => Ok(Box::new(pipes(address, port))),

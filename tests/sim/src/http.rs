@@ -336,8 +336,8 @@ fn act(
     call: &Call,
     body: &[u8],
 ) -> Result<(u16, Value), Refusal> {
-    // A watcher's initial list uses pages of 500 and may be stale. Any other list is a quorum read.
-    let view = if call.param("limit") == "500" {
+    // A watcher's initial list uses pages of 50 or 500 and may be stale. Any other list is a quorum read.
+    let view = if call.param("limit") == "50" || call.param("limit") == "500" {
         state.sessions[session].view
     } else {
         View::Latest

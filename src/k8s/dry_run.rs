@@ -3,16 +3,20 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::batch::v1::Job;
-use k8s_openapi::api::core::v1::{Pod, PodSpec};
+use k8s_openapi::api::core::v1::{Pod, PodSpec, PodTemplateSpec};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::api::PostParams;
+use kube::{Resource, ResourceExt};
 use rivven_fsm::change::pod_check::DryRun;
 use serde_json::{Value, json};
 
 use super::container::{self, total};
+use super::pod_spec::push;
 use super::read::Reader;
 use super::read_cache::Key;
-use super::{compare, redact, volume};
+use super::{compare, object, redact, volume};
 use crate::api::quantity::nanos;
 use crate::errors::in_words;
 
@@ -25,36 +29,50 @@ const DRY_RUN: PostParams = PostParams {
     field_manager: None,
 };
 
-/// Returns the pod that the controller of a StatefulSet or Deployment would create from `template`.
-pub(crate) fn pod_of(workload: &Value, template: &Value) -> Value {
-    let (metadata, mut pod) = (&workload["metadata"], template.clone());
-    let name = metadata["name"].as_str().unwrap_or_default();
-    pod["metadata"]["name"] = json!(format!("{name}-dry-run"));
+/// Returns the pod that the controller of `workload` would create from `template`. It is boxed,
+/// because it is held across awaits.
+pub(crate) fn pod_of(
+    workload: &impl Resource<DynamicType = ()>,
+    template: PodTemplateSpec,
+) -> Box<Pod> {
+    let mut metadata = template.metadata.unwrap_or_default();
+    metadata.name = Some(format!("{}-dry-run", workload.name_any()));
     // Some policies refuse pods without a controller.
-    if let Some(uid) = metadata.get("uid") {
-        let owner = json!({ "apiVersion": "apps/v1", "kind": workload["kind"], "name": name, "uid": uid, "controller": true });
-        pod["metadata"]["ownerReferences"] = json!([owner]);
+    metadata.owner_references = workload.owner_ref(&()).map(|owner| {
+        vec![OwnerReference {
+            controller: Some(true),
+            ..owner
+        }]
+    });
+    Box::new(Pod {
+        metadata,
+        spec: template.spec,
+        status: None,
+    })
+}
+
+/// Like [`pod_of`], with the volumes of the first pod of a StatefulSet.
+pub(crate) fn first_pod_of(set: &StatefulSet, mut template: PodTemplateSpec) -> Box<Pod> {
+    let volumes = &mut template.spec.get_or_insert_default().volumes;
+    let claims = set.spec.iter().flat_map(|it| &it.volume_claim_templates);
+    for name in claims.flatten().map(ResourceExt::name_any) {
+        let claim = format!("{name}-{}-0", set.name_any());
+        push(volumes, volume::claim(&name, &claim));
     }
-    let claims = workload["spec"]["volumeClaimTemplates"].as_array();
-    for claim in claims.into_iter().flatten() {
-        let volume = claim["metadata"]["name"].as_str().unwrap_or_default();
-        let volume = json!(volume::claim(volume, &format!("{volume}-{name}-0")));
-        match &mut pod["spec"]["volumes"] {
-            Value::Array(volumes) => volumes.push(volume),
-            none => *none = json!([volume]),
-        }
-    }
-    pod
+    pod_of(set, template)
 }
 
 /// Returns whether `pod` would be admitted once the pod named `replaces` is gone.
 pub(crate) async fn admit(
     reader: &Reader,
     namespace: &str,
-    pod: &Value,
+    pod: &Pod,
     replaces: Option<&str>,
 ) -> DryRun {
-    let key = Key::shared(namespace, format!("dry run of {}", compare::hash(pod)));
+    let key = Key::shared(
+        namespace,
+        format!("dry run of {}", compare::hash(&json!(pod))),
+    );
     if let Some(answer) = reader.cache.newer_than(&key, MAX_AGE) {
         return answer;
     }
@@ -72,12 +90,12 @@ pub(crate) async fn admit(
 async fn create(
     reader: &Reader,
     namespace: &str,
-    pod: &Value,
+    pod: &Pod,
     replaces: Option<&str>,
 ) -> Result<DryRun, kube::Error> {
     let api = reader.api::<Pod>(namespace);
-    let pod: Pod = serde_json::from_value(pod.clone()).map_err(kube::Error::SerdeError)?;
-    let why = match api.create(&DRY_RUN, &pod).await {
+
+    let why = match api.create(&DRY_RUN, pod).await {
         Ok(_) => return Ok(DryRun::Passed),
         // The name is checked after admission.
         Err(kube::Error::Api(status)) if status.reason == "AlreadyExists" => {
@@ -93,9 +111,9 @@ async fn create(
     }
     if let Some(name) = replaces.filter(|_| why.contains("exceeded quota"))
         && let Some(running) = api.get_opt(name).await?
-        && let Some((running, new)) = running.spec.zip(pod.spec)
+        && let Some((running, new)) = running.spec.zip(pod.spec.as_ref())
         // A quota for another priority class does not count the running pod. Without one, both have the default.
-        && new.priority_class_name.is_none_or(|class| running.priority_class_name == Some(class))
+        && (new.priority_class_name.is_none() || new.priority_class_name == running.priority_class_name)
         && fits_instead_of(&why, &running) == Some(true)
     {
         return Ok(DryRun::Passed);
@@ -113,7 +131,7 @@ pub(crate) async fn job_refusal(reader: &Reader, namespace: &str, job: &Value) -
     if let Some(why) = reader.cache.newer_than::<String>(&key, MAX_AGE) {
         return Some(why);
     }
-    let job: Job = serde_json::from_value(job.clone()).ok()?;
+    let job: Job = object::typed(job);
     match reader.api::<Job>(namespace).create(&DRY_RUN, &job).await {
         Err(kube::Error::Api(status)) if matches!(status.code, 400 | 403 | 422) => {
             let why = redact::sanitize(&status.message, &[]);

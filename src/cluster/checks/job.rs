@@ -1,18 +1,18 @@
 //! Renders the Job that shows whether the changed pod of a single broker can start.
 
-use std::collections::BTreeSet;
-
 use chrono::{DateTime, Utc};
+use k8s_openapi::api::batch::v1::Job;
 use rivven_fsm::change::pod_check::DryRun;
 use rivven_fsm::change::{Room, Trial};
 use rivven_fsm::cluster::Presence;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::cluster::resolve::workload::BrokerPods;
 use crate::k8s::jobs::{compare_job, pods_of_jobs};
 use crate::k8s::key::ObjectKey;
+use crate::k8s::ownership::uid_of;
 use crate::k8s::pod_spec::{Template, push};
-use crate::k8s::{dry_run, pod, volume};
+use crate::k8s::{dry_run, object, pod, volume};
 use crate::names;
 use crate::observer::Observer;
 use crate::shared::pod_check::{Change, job_of};
@@ -84,7 +84,7 @@ pub(super) async fn of_change(
         return Some(job(pod));
     }
     // A quota may lack room for a second pod of that size, although the new one would fit.
-    let trial = dry_run::pod_of(&job(&whole), &json!(whole));
+    let trial = dry_run::pod_of(&object::typed::<Job>(&job(&whole)), whole.clone().into());
     Some(
         match dry_run::admit(&observer.reader, key.namespace, &trial, None).await {
             DryRun::Refused(why) if why.contains("exceeded quota") => job(&least),
@@ -94,7 +94,11 @@ pub(super) async fn of_change(
 }
 
 fn is_unschedulable(observer: &Observer, key: ObjectKey<'_>, job: &Value) -> bool {
-    let uids = BTreeSet::from_iter(job["metadata"]["uid"].as_str());
-    let newest = pods_of_jobs(&observer.caches, key.namespace, &uids).pop();
+    let newest = pods_of_jobs(
+        &observer.caches,
+        key.namespace,
+        &[uid_of(job).as_str()].into(),
+    )
+    .pop();
     newest.is_some_and(|it| pod::facts(&it).unschedulable.is_some())
 }

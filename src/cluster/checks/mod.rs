@@ -9,7 +9,7 @@ use rivven_fsm::change::{
     Checks, Choice, Facts, ImageVersion, JobProgress, Workload, check_and_choose,
 };
 use rivven_fsm::cluster::{Object, Presence};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::observe::live::cached_object;
 use super::observe::objects::ObjectState;
@@ -109,15 +109,14 @@ impl Checks<Revision> for BrokerChecks<'_> {
 }
 
 async fn admit(observer: &Observer, pods: &BrokerPods<'_>, revision: &Revision) -> DryRun {
-    // The StatefulSet is absent while it is replaced.
-    let rendered = || render::cluster(&pods.input(revision)).remove(&Object::StatefulSet);
-    let set = pods
-        .live
-        .own_set()
-        .map(|it| json!(it))
-        .or_else(rendered)
-        .unwrap_or_default();
-    let pod = dry_run::pod_of(&set, &json!(pods.template(revision)));
+    let template = pods.template(revision);
+    let pod = if let Some(set) = pods.live.own_set() {
+        dry_run::first_pod_of(set, template.into())
+    } else {
+        // The StatefulSet is absent while it is replaced.
+        let rendered = render::cluster_with(template.clone(), &pods.input(revision));
+        dry_run::first_pod_of(&rendered.stateful_set, template.into())
+    };
     let key = pods.live.key;
     dry_run::admit(
         &observer.reader,

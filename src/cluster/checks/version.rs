@@ -4,11 +4,9 @@
 //! without a volume instead, whose metrics have the version.
 
 use chrono::{DateTime, Utc};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use rivven_fsm::change::image_check::ImageCheck;
 use rivven_fsm::change::version_check;
 use rivven_fsm::change::{ImageVersion, Workload};
-use serde::Deserialize;
 use serde_json::Value;
 
 use crate::annotations::{self, Annotations};
@@ -17,8 +15,8 @@ use crate::cluster::resolve::workload::BrokerPods;
 use crate::cluster::revision::Revision;
 use crate::k8s::jobs::pods_of_jobs;
 use crate::k8s::ownership::uid_of;
-use crate::k8s::pod;
 use crate::k8s::pod_spec::Template;
+use crate::k8s::{object, pod};
 use crate::names;
 use crate::observer::Observer;
 use crate::shared::pod_check::{Change, is_added, job_of, progress};
@@ -40,7 +38,7 @@ pub(super) async fn ask_image(
     let key = pods.live.key;
     let job = render_job(&pods.template(requested), &pods.input(requested));
     let source_of = |job: &Value| {
-        job["metadata"]["annotations"]
+        object::metadata(job)
             .load(annotations::SOURCE)
             .cloned()
             .unwrap_or_default()
@@ -62,7 +60,7 @@ pub(super) async fn ask_image(
         }
         _ => None,
     };
-    let created = live.and_then(|it| Time::deserialize(&it["metadata"]["creationTimestamp"]).ok());
+    let created = live.and_then(|it| object::metadata(it).creation_timestamp);
     let created = created.as_ref().map_or(now, pod::time);
     if version.is_none() && version_check::is_awaited(&state, created, now) {
         return (ImageVersion::Awaited, job);

@@ -1,11 +1,11 @@
 //! Reads objects from the API server before a step that a stale cache must not cause.
 
+use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt;
 use kube::core::Status;
 use rivven_fsm::change::pod_check::DryRun;
 use rivven_fsm::cluster::{Object, Step, quantity};
-use serde_json::Value;
 
 use crate::annotations::{self, Annotations};
 use crate::api::{RivvenCluster, TlsSpec};
@@ -86,14 +86,15 @@ pub(super) async fn ensure_successor_can_start(
     let Some(set) = set.filter(|_| is_planned && seen.replicas == 1) else {
         return Ok(());
     };
+    let set: Box<StatefulSet> = object::typed(set);
     let reader = Reader {
         client: executor.client.clone(),
         cache: ReadCache::default(),
         plan_only: false,
     };
-    let mut problem = certificate_problem(&reader, view, set).await;
+    let mut problem = certificate_problem(&reader, view, &set).await;
     if problem.is_none() && !pod_check::is_skipped(cluster) {
-        problem = admission_problem(&reader, ObjectKey::of(cluster), set).await;
+        problem = admission_problem(&reader, ObjectKey::of(cluster), &set).await;
     }
     match (problem, step) {
         (None, _) => Ok(()),
@@ -107,8 +108,12 @@ pub(super) async fn ensure_successor_can_start(
 }
 
 /// The running proxy has the last valid certificate, and a new pod has only that of the Secret.
-async fn certificate_problem(reader: &Reader, view: &ClusterView, set: &Value) -> Option<String> {
-    let tls = stateful_set::pod_annotations(&object::typed(set)).load(TlsSpec::OF_PROXY)?;
+async fn certificate_problem(
+    reader: &Reader,
+    view: &ClusterView,
+    set: &StatefulSet,
+) -> Option<String> {
+    let tls = stateful_set::pod_annotations(set).load(TlsSpec::OF_PROXY)?;
     let (secret, (_, broker)) = (tls.cert_secret_name.as_ref()?, view.members.first()?);
     let clients = tls.client_ca_secret_name.as_deref();
     let why = match read_certificate(reader, &broker.namespace, secret, clients).await {
@@ -120,8 +125,12 @@ async fn certificate_problem(reader: &Reader, view: &ClusterView, set: &Value) -
     ))
 }
 
-async fn admission_problem(reader: &Reader, cluster: ObjectKey<'_>, set: &Value) -> Option<String> {
-    let pod = dry_run::pod_of(set, &set["spec"]["template"]);
+async fn admission_problem(
+    reader: &Reader,
+    cluster: ObjectKey<'_>,
+    set: &StatefulSet,
+) -> Option<String> {
+    let pod = dry_run::first_pod_of(set, stateful_set::template(set)?.clone());
     let running = names::pod(cluster.name, 0);
     match dry_run::admit(reader, cluster.namespace, &pod, Some(&running)).await {
         DryRun::Refused(why) | DryRun::Failed(why) => Some(format!(

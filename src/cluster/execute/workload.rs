@@ -2,6 +2,7 @@
 
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::api::PropagationPolicy::{Foreground, Orphan};
 use kube::api::{Patch, PatchParams};
 use rivven_fsm::cluster::Object;
@@ -11,7 +12,8 @@ use crate::annotations::{self, Annotations};
 use crate::cluster::view::ClusterView;
 use crate::k8s::admitted::Admitted;
 use crate::k8s::key::ObjectKey;
-use crate::k8s::object::typed;
+use crate::k8s::object::{self, typed};
+use crate::k8s::ownership::uid_of;
 use crate::k8s::write::error::{StepError, StepResult};
 use crate::k8s::write::executor::Executor;
 use crate::k8s::{merge, written};
@@ -39,8 +41,8 @@ impl Workload<'_> {
         };
         // The `resourceVersion` ensures that the template is still the one that failed.
         let patch = json!({ "metadata": {
-            "uid": self.live_metadata()["uid"],
-            "resourceVersion": self.live_metadata()["resourceVersion"],
+            "uid": self.live_metadata().uid,
+            "resourceVersion": self.live_metadata().resource_version,
             "annotations": annotations::HALTED.patch(Some(&halt)),
         } });
         self.executor
@@ -53,7 +55,7 @@ impl Workload<'_> {
         let set = names::stateful_set(self.cluster.name);
         // The `resourceVersion` keeps this from undoing a concurrent scale-out.
         let metadata =
-            json!({ "uid": uid, "resourceVersion": self.live_metadata()["resourceVersion"] });
+            json!({ "uid": uid, "resourceVersion": self.live_metadata().resource_version });
         let patch = json!({ "metadata": metadata, "spec": { "replicas": replicas } });
         self.executor
             .merge::<StatefulSet>(self.cluster.namespace, &set, patch)
@@ -90,7 +92,7 @@ impl Workload<'_> {
 
     pub(super) async fn restart_pod(&self, ordinal: u32, uid: &str) -> StepResult {
         let pod = names::pod(self.cluster.name, ordinal);
-        let spec = self.live_metadata()["annotations"].load(ACCEPTED);
+        let spec = self.live_metadata().load(ACCEPTED);
         // Such a budget refuses every eviction. So no drain can take a second broker meanwhile.
         if spec.is_some_and(|it| it.pod_disruption_budget.unwrap_or_default().blocks_drains())
             && self.view.live.contains_key(&Object::PodDisruptionBudget)
@@ -142,7 +144,7 @@ impl Workload<'_> {
         };
         let annotations = Admitted::ANNOTATION.patch(Some(&admitted));
         let patch = Patch::Merge(
-            json!({ "metadata": { "uid": stored["metadata"]["uid"], "annotations": annotations } }),
+            json!({ "metadata": { "uid": uid_of(stored), "annotations": annotations } }),
         );
         let api = self.executor.api::<StatefulSet>(self.cluster.namespace);
         let stored = api
@@ -157,8 +159,8 @@ impl Workload<'_> {
         Ok(())
     }
 
-    fn live_metadata(&self) -> &Value {
+    fn live_metadata(&self) -> ObjectMeta {
         let live = self.view.live.get(&Object::StatefulSet);
-        &live.unwrap_or(&Value::Null)["metadata"]
+        live.map(object::metadata).unwrap_or_default()
     }
 }

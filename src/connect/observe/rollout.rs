@@ -3,6 +3,8 @@
 use std::sync::Arc;
 
 use chrono::{DateTime, Utc};
+use k8s_openapi::api::apps::v1::Deployment;
+use k8s_openapi::api::core::v1::ConfigMap;
 use kube::ResourceExt;
 use rivven_fsm::change::pod_check::DryRun;
 use rivven_fsm::change::{Checks, Facts, JobProgress, Workload, check_and_choose};
@@ -22,7 +24,7 @@ use crate::k8s::caches::Caches;
 use crate::k8s::jobs::compare_job;
 use crate::k8s::key::ObjectKey;
 use crate::k8s::metadata::Owner;
-use crate::k8s::{compare, dry_run};
+use crate::k8s::{compare, dry_run, object};
 use crate::names;
 use crate::observer::Observer;
 use crate::shared::pod_check::{self, Change};
@@ -64,7 +66,7 @@ pub(super) async fn choose(
     config_map: Option<&Value>,
     now: DateTime<Utc>,
 ) -> SettingsInForce {
-    let record = config_map.and_then(|map| map["metadata"]["annotations"].load(RECORD));
+    let record = config_map.and_then(|map| object::metadata(map).load(RECORD));
     let record = record.unwrap_or_default();
     let mut chosen = SettingsInForce::default();
     chosen.record.tls = transport::remembered(&observer.memory, connect).or(record.tls);
@@ -127,12 +129,13 @@ impl Checks<Revision> for WorkerChecks<'_> {
     async fn dry_run(&mut self, revision: &Revision) -> DryRun {
         let key = self.pods.key;
         let name = names::worker(key.name, 0);
-        let workload = self
-            .observer
-            .caches
-            .json("Deployment", key.namespace, &name);
-        let workload = workload.unwrap_or_else(|| json!({ "metadata": { "name": name } }));
-        let pod = dry_run::pod_of(&workload, &json!(self.pods.template(revision)));
+        let workload = self.observer.caches.deployments.get(key.namespace, &name);
+        let workload = workload.unwrap_or_else(|| {
+            let mut absent = Deployment::default();
+            absent.metadata.name = Some(name);
+            Arc::new(absent)
+        });
+        let pod = dry_run::pod_of(&*workload, self.pods.template(revision).into());
         dry_run::admit(&self.observer.reader, key.namespace, &pod, self.running_pod).await
     }
 
@@ -226,7 +229,9 @@ impl SettingsInForce {
         };
         if self.record.proven.is_some() && json!(self.record).to_string().len() <= MAX_RECORD_BYTES
         {
-            desired["metadata"]["annotations"].store(RECORD, &self.record);
+            object::edit(desired, |map: &mut ConfigMap| {
+                map.metadata.store(RECORD, &self.record);
+            });
         }
         // The comparison did not have the record yet.
         let live = view.live.get(&Object::ConfigMap);

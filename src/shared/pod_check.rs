@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use k8s_openapi::api::batch::v1::{Job, JobSpec};
 use k8s_openapi::api::core::v1::{
     Affinity, Container, EnvVar, PodSpec, ResourceRequirements, Volume,
 };
@@ -26,10 +27,10 @@ use crate::api::pod_template::containers;
 use crate::k8s::container::{amounts, request, total};
 use crate::k8s::dry_run;
 use crate::k8s::explain::{explain_start, why_no_pod_of_job};
-use crate::k8s::jobs::{compare_job, is_complete, pods_of_jobs};
+use crate::k8s::jobs::{self, compare_job, is_complete, pods_of_jobs};
 use crate::k8s::key::ObjectKey;
 use crate::k8s::metadata::{self, Owner};
-use crate::k8s::object::typed;
+use crate::k8s::object::{self, typed};
 use crate::k8s::pod;
 use crate::k8s::pod_spec::{Template, adopt_runtime, non_empty};
 use crate::k8s::read::Reader;
@@ -140,7 +141,12 @@ pub(crate) fn job_of(
 ) -> Value {
     let mut metadata = metadata::of(owner, name, labels);
     metadata.store(annotations::SOURCE, &pod.hash());
-    json!({ "apiVersion": "batch/v1", "kind": "Job", "metadata": metadata, "spec": { "backoffLimit": 2, "template": pod } })
+    let spec = JobSpec {
+        backoff_limit: Some(2),
+        template: pod.clone().into(),
+        ..Default::default()
+    };
+    json!(jobs::job(metadata, spec))
 }
 
 fn is_trimmer(container: &Container) -> bool {
@@ -362,23 +368,25 @@ async fn progress_of(
     desired: &Value,
     live: Option<&Value>,
 ) -> (ImageCheck, bool) {
-    let job = match (compare_job(Some(desired), live, owner.uid), live) {
-        (Some(Presence::Current), Some(job)) if is_complete(&typed(job)) => {
+    let presence = compare_job(Some(desired), live, owner.uid);
+    let job = match (presence, live.map(typed::<Box<Job>>)) {
+        (Some(Presence::Current), Some(job)) if is_complete(&job) => {
             return (ImageCheck::Passed, false);
         }
         (Some(Presence::Current), Some(job)) => job,
         (Some(Presence::Foreign { owner }), _) => {
-            let name = desired["metadata"]["name"].as_str().unwrap_or_default();
+            let name = object::metadata(desired).name.unwrap_or_default();
             let why = format!("Job {name} belongs to {owner}");
             return (ImageCheck::Blocked { why }, false);
         }
         _ => return (ImageCheck::Pending, false),
     };
     let (reader, memory, namespace) = (&observer.reader, &observer.memory, owner.namespace);
-    let uid = job["metadata"]["uid"].as_str().unwrap_or_default();
+    let uid = ObjectKey::of(&*job).uid;
     let Some(newest) = pods_of_jobs(&observer.caches, namespace, &BTreeSet::from([uid])).pop()
     else {
-        let why = if job["status"]["failed"].as_u64() > job["spec"]["backoffLimit"].as_u64() {
+        let failed = job.status.as_ref().and_then(|it| it.failed);
+        let why = if failed > job.spec.as_ref().and_then(|it| it.backoff_limit) {
             Some("its Job has failed, and the pods are gone".to_owned())
         } else {
             why_no_pod_of_job(reader, memory, namespace, uid).await

@@ -8,7 +8,6 @@ mod cluster;
 mod debian;
 mod demo;
 mod download;
-mod fuzz;
 mod generate;
 mod guards;
 mod images;
@@ -76,12 +75,6 @@ enum Task {
     /// Runs the README's quick start on the cluster of `up`. The stock machines call this.
     #[command(hide = true)]
     QuickStart,
-    /// Runs the randomized tests with new seeds, and prints the command that repeats each failure.
-    Fuzz {
-        /// For how many minutes.
-        #[arg(default_value_t = 10)]
-        minutes: u64,
-    },
     /// Switches off one guard at a time, and names the safety property that then fails.
     Guards {
         /// Only the guards whose kind, group or reason contains this, such as `ReplicaOutOfSync`.
@@ -226,7 +219,6 @@ fn run(task: Task) -> Result<()> {
         Task::Test { list: true, .. } => test::list(),
         Task::Test { names, .. } if !names.is_empty() => test::run_named(&names, None),
         Task::Test { only, long, .. } => test::run(only.as_deref(), long),
-        Task::Fuzz { minutes } => fuzz::run(minutes),
         Task::Guards { name } => guards::run(name.as_deref()),
         Task::Mutants { sample, size, only } => mutants::run(sample, size, &only),
         Task::E2e { names, release } => {

@@ -19,7 +19,7 @@ use anyhow::{Result, ensure};
 use crate::{checkout, progress, quick_start};
 pub(crate) use checks::advisories;
 use end_to_end::{CLUSTER, on_new_cluster};
-use mode::Mode;
+use mode::{Mode, SEED};
 use programs::{Needs, Program};
 pub(crate) use suites::{Suite, benchmark};
 use tally::{ONE, Part, Tally};
@@ -73,6 +73,7 @@ pub(crate) fn run(only: Option<&str>, long: Option<Suite>) -> Result<()> {
     let mut parts = long.map_or_else(|| [&checks::PARTS[..], &PARTS].concat(), Suite::parts);
     parts.retain(|(name, _)| name.contains(only.unwrap_or_default()));
     ensure!(!parts.is_empty(), "no part has such a name");
+    print_seed(long)?;
     let (mut table, mut all, began) = (Vec::new(), Tally::default(), Clock::now());
     for (name, part) in parts {
         println!("\n=== {name}");
@@ -96,7 +97,17 @@ pub(crate) fn run(only: Option<&str>, long: Option<Suite>) -> Result<()> {
     for (seconds, name) in all.took.iter().take(SLOWEST) {
         println!("{seconds:>9.1}  {name}");
     }
+    print_seed(long)?;
     conclude(&all)
+}
+
+/// Called before a suite too, because one that times out has no summary.
+fn print_seed(long: Option<Suite>) -> Result<()> {
+    if let Some(suite) = long {
+        let seed = mode::seed()?;
+        println!("\nTo repeat these cases: {SEED}={seed} cargo xtask test --long {suite}");
+    }
+    Ok(())
 }
 
 /// Runs the tests whose name contains one of `names`: the short ones, or the long ones if there is no short one.

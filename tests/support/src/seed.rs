@@ -1,7 +1,7 @@
 //! The seed of randomized tests, and their number of cases.
 
 /// Prints and returns the seed of a test's random cases. It is fixed, so that the same code gives the
-/// same result; `cargo xtask fuzz` sets other seeds.
+/// same result; each run of a long suite sets a new one.
 pub fn seed(cases: u32) -> u64 {
     let given = std::env::var("PROPTEST_RNG_SEED").ok();
     let seed = given.map_or(1, |seed| {

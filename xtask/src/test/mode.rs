@@ -1,8 +1,10 @@
 //! The sizes and bounds with which tests run.
 
 use std::ffi::OsString;
+use std::hash::{BuildHasher, RandomState};
+use std::sync::LazyLock;
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 
 use super::tally::{Tally, count};
 use crate::shell::Run;
@@ -18,6 +20,20 @@ const LONG_FORM: [(&str, &str); 5] = [
     ("RIVVEN_LOSSES", "20"),
 ];
 
+/// The environment variable with the seed of random cases.
+pub(super) const SEED: &str = "PROPTEST_RNG_SEED";
+
+/// The seed of the long suites: the given one, or a new one for each run, so that each tries other cases.
+pub(super) fn seed() -> Result<u64> {
+    // After an odd seed, the generated statements also run the next even one, which publishes other tables.
+    static DRAWN: LazyLock<u64> = LazyLock::new(|| (RandomState::new().hash_one(0) >> 33) | 1);
+    let Ok(given) = std::env::var(SEED) else {
+        return Ok(*DRAWN);
+    };
+    let seed = given.parse::<u32>().map(u64::from);
+    seed.with_context(|| format!("{SEED} must be a number below 2^32"))
+}
+
 /// How the selected tests run.
 #[derive(Clone, Default)]
 pub(super) struct Mode {
@@ -28,11 +44,12 @@ pub(super) struct Mode {
 
 impl Mode {
     /// All tests, each in its long form.
-    pub(super) fn long() -> Self {
-        Self {
+    pub(super) fn long() -> Result<Self> {
+        let mode = Self {
             with_long: true,
             variables: LONG_FORM.map(|(name, value)| (name, value.into())).into(),
-        }
+        };
+        Ok(mode.with(SEED, seed()?.to_string()))
     }
 
     pub(super) fn with(mut self, name: &'static str, value: impl Into<OsString>) -> Self {

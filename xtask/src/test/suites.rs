@@ -6,7 +6,7 @@ use anyhow::{Context, Result};
 use clap::ValueEnum;
 
 use super::end_to_end::{self, ALONE, CLUSTER, SOAK, on_new_cluster};
-use super::mode::{EXACT_BOUNDS, Mode};
+use super::mode::{EXACT_BOUNDS, Mode, SEED, seed};
 use super::programs::{self, Needs, Program, is_in_module};
 use super::tally::{ONE, Part, Tally};
 use super::{optional, selection, systems};
@@ -77,7 +77,7 @@ impl Suite {
     /// Runs its tests, from the programs in which the tests of `like` stand.
     fn tests_like(self, like: Self) -> Result<Tally> {
         let has_program = |program: &Program| Self::of(program, "") == like;
-        selection::run(&Mode::long(), has_program, |program, test| {
+        selection::run(&Mode::long()?, has_program, |program, test| {
             Self::of(program, test) == self
         })
     }
@@ -176,7 +176,7 @@ fn is_worker(program: &Program) -> bool {
 fn on_other_database(mode: Mode, words: [&str; 2]) -> Result<Tally> {
     // The suite `statements` runs more seeds. An even one publishes all tables, which allows more DDL.
     selection::run(
-        &mode.with("PROPTEST_RNG_SEED", "2"),
+        &mode.with(SEED, (seed()? & !1).to_string()),
         is_worker,
         |_, test| {
             // The benchmarks take longest, and measure the worker, not the database's version.
@@ -191,18 +191,18 @@ fn newest_postgres() -> Result<Tally> {
     if !optional::NEWEST_POSTGRES.install()? {
         return Ok(Tally::default());
     }
-    let mode = Mode::long().with("RIVVEN_POSTGRES", tools::newest_postgres()?.join("bin"));
+    let mode = Mode::long()?.with("RIVVEN_POSTGRES", tools::newest_postgres()?.join("bin"));
     on_other_database(mode, ["postgres", "losses::"])
 }
 
 fn newest_mariadb() -> Result<Tally> {
-    let mode = Mode::long().with("RIVVEN_MARIADB", tools::newest_mariadb()?.join("usr"));
+    let mode = Mode::long()?.with("RIVVEN_MARIADB", tools::newest_mariadb()?.join("usr"));
     on_other_database(mode.with("RIVVEN_WITHOUT_MYSQL", "1"), ["mysql", "mariadb"])
 }
 
 fn bounds(has_program: fn(&Program) -> bool) -> Result<Tally> {
     selection::run(
-        &Mode::long().with(EXACT_BOUNDS, "1"),
+        &Mode::long()?.with(EXACT_BOUNDS, "1"),
         |program| has_program(program) && program.may_have(BENCHMARK),
         |_, test| is_in_module(test, BENCHMARK),
     )

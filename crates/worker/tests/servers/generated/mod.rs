@@ -42,14 +42,15 @@ const PATIENCE: Duration = Duration::from_mins(3);
 
 async fn campaign(engine: Engine) {
     let given = std::env::var("PROPTEST_RNG_SEED").ok();
-    let given = given.map(|seed| seed.parse::<u64>().unwrap());
+    let first = given.map_or(1, |seed| seed.parse::<u64>().unwrap());
     let is_long = std::env::var_os("RIVVEN_LONG").is_some();
-    let seeds = match given {
-        Some(seed) => vec![seed],
-        None if is_long => vec![1, 2],
-        None => vec![1],
+    // An even seed publishes all tables, so the long form always includes one.
+    let last = if is_long {
+        first.next_multiple_of(2)
+    } else {
+        first
     };
-    for seed in seeds {
+    for seed in first..=last {
         println!("{engine:?}, PROPTEST_RNG_SEED={seed}");
         let mut run = Run::start(engine, seed).await;
         // Loads the views.

@@ -55,7 +55,7 @@ enum Task {
         /// Runs only the tests of any tier whose name contains one of these, and builds only what they need.
         #[arg(conflicts_with_all = ["long", "only"])]
         names: Vec<String>,
-        /// Runs nothing, and lists every test with its tier.
+        /// Runs nothing, and lists every test with its tier. Fails if a long suite selects no test.
         #[arg(long, conflicts_with_all = ["names", "long", "only"])]
         list: bool,
         /// Runs a suite of long tests instead, or all of them in turn, which takes hours.

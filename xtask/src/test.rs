@@ -65,7 +65,7 @@ const PARTS: [Part; 7] = [
 ];
 
 fn short(has_program: fn(&Program) -> bool) -> Result<Tally> {
-    selection::run(&Mode::default(), has_program, |_, _| true)
+    selection::run(&Mode::default(), has_program, |_, _| true)?.not_empty()
 }
 
 /// Runs the parts whose name contains `only`.
@@ -131,11 +131,12 @@ pub(crate) fn run_named(names: &[String], needs: Option<Needs>) -> Result<()> {
 /// Prints every test with the command of the first tier that runs it, and how many each command adds.
 pub(crate) fn list() -> Result<()> {
     let mut counts = BTreeMap::new();
-    for program in programs::build(|_| true, true)? {
+    let programs = programs::build(|_| true, true)?;
+    for program in &programs {
         for test in program.tests()? {
             let command = match program.needs {
                 _ if programs::is_long(&test) => {
-                    format!("cargo xtask test --long {}", Suite::of(&program, &test))
+                    format!("cargo xtask test --long {}", Suite::of(program, &test))
                 }
                 Needs::Nothing => "cargo test".to_owned(),
                 Needs::Servers | Needs::Kubernetes => "cargo xtask test".to_owned(),
@@ -148,7 +149,7 @@ pub(crate) fn list() -> Result<()> {
     for (command, count) in counts {
         println!("{command:<36} {count:>5}");
     }
-    Ok(())
+    suites::list(&programs)
 }
 
 fn conclude(tally: &Tally) -> Result<()> {

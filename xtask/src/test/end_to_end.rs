@@ -1,12 +1,14 @@
 //! The end-to-end tests, and the other tasks that use the tests' Kubernetes.
 
 use std::path::PathBuf;
+use std::slice;
 
 use anyhow::{Context, Result};
 use clap::ValueEnum;
 
 use super::mode::{EXACT_BOUNDS, Mode};
 use super::programs::{self, Needs, Program, is_in_module, is_long};
+use super::suites::{Selection, Suite};
 use super::tally::Tally;
 use crate::cluster::Cluster;
 use crate::kubernetes::Release;
@@ -22,6 +24,8 @@ pub(super) const ALONE: &str = "alone";
 const FROM_OUTSIDE: &str = "external";
 /// The module of the test that [`soak`] runs with more records.
 pub(super) const SOAK: &str = "soak";
+/// The tests that need only an API server.
+pub(super) const API: Selection = Selection::Named(Suite::Cluster, "api::");
 /// How many of the other tests run at a time. They spend most of their time waiting.
 const SIDE_BY_SIDE: u32 = 8;
 
@@ -142,12 +146,13 @@ pub(crate) fn oldest() -> Result<()> {
         helm uninstall rivven-operator
         kubectl delete -f deploy/crds
         helm install rivven-operator charts/rivven-operator --namespace rivven-system --create-namespace
-        "$0" api::"#;
+        "$0" --exact "$@""#;
     let test = test_program()?;
     tools::for_cluster()?;
     script
         .args(["bash", "-euc", commands])
         .arg(test.run().command().get_program())
+        .args(API.tests(slice::from_ref(&test))?)
         .env(
             "PATH",
             format!("{}:{}", paths::bin()?.display(), std::env::var("PATH")?),
@@ -175,8 +180,7 @@ pub(crate) fn many(topics: u32, only: Option<&str>) -> Result<()> {
 /// Runs the long version of the soak test, and prints its progress.
 pub(crate) fn soak(gigabytes: u32, has_exact_bounds: bool) -> Result<()> {
     let test = test_program()?;
-    let mut names = test.tests()?;
-    names.retain(|name| is_in_module(name, SOAK));
+    let names = Selection::Of(Suite::Soak).tests(slice::from_ref(&test))?;
     CLUSTER.up()?;
     CLUSTER.start_cert_manager()?;
     apply_definitions()?;

@@ -2,10 +2,10 @@
 
 use std::fmt;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use clap::ValueEnum;
 
-use super::end_to_end::{self, ALONE, CLUSTER, SOAK, on_new_cluster};
+use super::end_to_end::{self, ALONE, API, CLUSTER, SOAK, on_new_cluster};
 use super::mode::{EXACT_BOUNDS, Mode, SEED, seed};
 use super::programs::{self, Needs, Program, is_in_module};
 use super::tally::{ONE, Part, Tally};
@@ -14,6 +14,86 @@ use crate::{checkout, debian, guards, quick_start, tools};
 
 /// The module of the tests that have a tight bound.
 const BENCHMARK: &str = "benchmark";
+/// The tests that measure the rate of a source.
+const SOURCE_BENCHMARK: &str = "source_benchmark::";
+const ON_POSTGRES: Selection = Selection::Database(["postgres", "losses::"]);
+const ON_MARIADB: Selection = Selection::Database(["mysql", "mariadb"]);
+
+/// The tests that one part of a suite runs.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Selection {
+    /// Those for which [`Suite::of`] names this suite.
+    Of(Suite),
+    /// The worker's tests whose name contains one of these words.
+    Database([&'static str; 2]),
+    /// Those with a tight bound that need no Kubernetes.
+    Bounds,
+    /// The other tests with a tight bound.
+    ClusterBounds,
+    /// Those whose name contains this, from the programs of a suite.
+    Named(Suite, &'static str),
+}
+
+impl Selection {
+    fn has_program(self, program: &Program) -> bool {
+        let suite = Suite::of(program, "");
+        match self {
+            Self::Of(Suite::Statements) | Self::Database(_) => suite == Suite::Worker,
+            Self::Of(Suite::Serial | Suite::Nodes | Suite::Soak) | Self::ClusterBounds => {
+                suite == Suite::Cluster
+            }
+            Self::Of(wanted) | Self::Named(wanted, _) => suite == wanted,
+            Self::Bounds => suite != Suite::Cluster && program.may_have(BENCHMARK),
+        }
+    }
+
+    fn has_test(self, program: &Program, test: &str) -> bool {
+        match self {
+            Self::Of(suite) => Suite::of(program, test) == suite,
+            // The benchmarks take longest, and measure the worker, not the database's version.
+            Self::Database(words) => {
+                words.iter().any(|word| test.contains(word))
+                    && !is_in_module(test, BENCHMARK)
+                    && !is_in_module(test, optional::MYSQL.module)
+            }
+            Self::Bounds | Self::ClusterBounds => is_in_module(test, BENCHMARK),
+            Self::Named(_, part) => test.contains(part),
+        }
+    }
+
+    fn run(self, mode: &Mode) -> Result<Tally> {
+        let has_test = |program: &Program, test: &str| self.has_test(program, test);
+        selection::run(mode, |program| self.has_program(program), has_test)?.not_empty()
+    }
+
+    /// Returns the names of its tests in these programs. Fails if there is none: a test program
+    /// that is given no name would run every test.
+    pub(super) fn tests(self, programs: &[Program]) -> Result<Vec<String>> {
+        let mut selected = Vec::new();
+        for program in programs.iter().filter(|it| self.has_program(it)) {
+            let tests = program.tests()?.into_iter();
+            selected.extend(tests.filter(|test| self.has_test(program, test)));
+        }
+        ensure!(!selected.is_empty(), "{self:?} selects no test");
+        Ok(selected)
+    }
+}
+
+/// Prints how many tests each suite selects, part by part. Fails if a selection is empty.
+pub(super) fn list(programs: &[Program]) -> Result<()> {
+    println!("\n{:<20} selected tests, short and long", "suite");
+    for suite in Suite::each() {
+        let mut counts = Vec::new();
+        for selection in suite.selections() {
+            counts.push(selection.tests(programs)?.len().to_string());
+        }
+        if counts.is_empty() {
+            counts.push("the quick start".to_owned());
+        }
+        println!("{:<20} {}", suite.to_string(), counts.join(" + "));
+    }
+    Ok(())
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, ValueEnum)]
 pub(crate) enum Suite {
@@ -74,21 +154,33 @@ impl Suite {
         }
     }
 
-    /// Runs its tests, from the programs in which the tests of `like` stand.
-    fn tests_like(self, like: Self) -> Result<Tally> {
-        let has_program = |program: &Program| Self::of(program, "") == like;
-        selection::run(&Mode::long()?, has_program, |program, test| {
-            Self::of(program, test) == self
-        })
+    fn each() -> impl Iterator<Item = Self> {
+        Self::value_variants()
+            .iter()
+            .copied()
+            .filter(|it| *it != Self::All)
+    }
+
+    /// What its [`parts`](Self::parts) select. A part that runs a script selects nothing.
+    fn selections(self) -> Vec<Selection> {
+        match self {
+            Self::Databases => vec![ON_POSTGRES, ON_MARIADB],
+            Self::Serial => vec![Selection::Of(self), API],
+            Self::Machines | Self::Image | Self::Packages => Vec::new(),
+            Self::Benchmarks => vec![
+                Selection::Bounds,
+                Selection::Named(Self::Worker, SOURCE_BENCHMARK),
+            ],
+            Self::ClusterBenchmarks => vec![Selection::ClusterBounds],
+            _ => vec![Selection::Of(self)],
+        }
     }
 
     fn tests(self) -> Result<Tally> {
+        let run = || Selection::Of(self).run(&Mode::long()?);
         match self {
-            Self::Statements => self.tests_like(Self::Worker),
-            Self::Cluster | Self::Serial | Self::Nodes => {
-                on_new_cluster(|| self.tests_like(Self::Cluster))
-            }
-            _ => self.tests_like(self),
+            Self::Cluster | Self::Serial | Self::Nodes => on_new_cluster(run),
+            _ => run(),
         }
     }
 
@@ -133,21 +225,16 @@ impl Suite {
                 ("installed from git", || installed_from("git")),
             ],
             Self::Benchmarks => vec![
-                ("bounds without a cluster", || {
-                    bounds(|it| it.needs != Needs::Kubernetes)
-                }),
+                ("bounds without a cluster", || bounds(Selection::Bounds)),
                 ("benchmark of sources", || {
-                    benchmark("source_benchmark::").map(|()| ONE)
+                    benchmark(SOURCE_BENCHMARK).map(|()| ONE)
                 }),
             ],
             Self::ClusterBenchmarks => vec![("bounds on Kubernetes", || {
                 checkout::use_released()?;
-                on_new_cluster(|| bounds(|it| it.needs == Needs::Kubernetes))
+                on_new_cluster(|| bounds(Selection::ClusterBounds))
             })],
-            Self::All => {
-                let others = Self::value_variants().iter().filter(|it| **it != Self::All);
-                others.flat_map(|suite| suite.parts()).collect()
-            }
+            Self::All => Self::each().flat_map(Self::parts).collect(),
         }
     }
 
@@ -168,23 +255,11 @@ fn installed_from(source: &str) -> Result<Tally> {
     on_new_cluster(|| systems::quick_start_from(source, CLUSTER).map(|()| ONE))
 }
 
-fn is_worker(program: &Program) -> bool {
-    Suite::of(program, "") == Suite::Worker
-}
-
-/// Runs the worker's tests whose name contains one of `words`, on another version of their database.
-fn on_other_database(mode: Mode, words: [&str; 2]) -> Result<Tally> {
+/// Runs tests of the worker on another version of their database.
+fn on_other_database(mode: Mode, tests: Selection) -> Result<Tally> {
     // The suite `statements` runs more seeds. An even one publishes all tables, which allows more DDL.
-    selection::run(
-        &mode.with(SEED, (seed()? & !1).to_string()),
-        is_worker,
-        |_, test| {
-            // The benchmarks take longest, and measure the worker, not the database's version.
-            words.iter().any(|word| test.contains(word))
-                && !is_in_module(test, BENCHMARK)
-                && !is_in_module(test, optional::MYSQL.module)
-        },
-    )
+    let even = seed()? & !1;
+    tests.run(&mode.with(SEED, even.to_string()))
 }
 
 fn newest_postgres() -> Result<Tally> {
@@ -192,32 +267,31 @@ fn newest_postgres() -> Result<Tally> {
         return Ok(Tally::default());
     }
     let mode = Mode::long()?.with("RIVVEN_POSTGRES", tools::newest_postgres()?.join("bin"));
-    on_other_database(mode, ["postgres", "losses::"])
+    on_other_database(mode, ON_POSTGRES)
 }
 
 fn newest_mariadb() -> Result<Tally> {
     let mode = Mode::long()?.with("RIVVEN_MARIADB", tools::newest_mariadb()?.join("usr"));
-    on_other_database(mode.with("RIVVEN_WITHOUT_MYSQL", "1"), ["mysql", "mariadb"])
+    on_other_database(mode.with("RIVVEN_WITHOUT_MYSQL", "1"), ON_MARIADB)
 }
 
-fn bounds(has_program: fn(&Program) -> bool) -> Result<Tally> {
-    selection::run(
-        &Mode::long()?.with(EXACT_BOUNDS, "1"),
-        |program| has_program(program) && program.may_have(BENCHMARK),
-        |_, test| is_in_module(test, BENCHMARK),
-    )
+fn bounds(tests: Selection) -> Result<Tally> {
+    tests.run(&Mode::long()?.with(EXACT_BOUNDS, "1"))
 }
 
 /// Measures the rate of a CDC source, with the release build of the worker and an optimized broker.
-pub(crate) fn benchmark(tests: &str) -> Result<()> {
+pub(crate) fn benchmark(name: &'static str) -> Result<()> {
     let released = checkout::released()?;
     debian::install(debian::FOR_PIPELINES)?;
     tools::for_pipelines()?;
-    programs::build(is_worker, true)?
-        .pop()
+    let selection = Selection::Named(Suite::Worker, name);
+    let programs = programs::build(|it| selection.has_program(it), true)?;
+    programs
+        .last()
         .context("the worker's tests")?
         .run()
-        .args([tests, "--nocapture", "--test-threads=1"])
+        .args(selection.tests(&programs)?)
+        .args(["--exact", "--nocapture", "--test-threads=1"])
         .env("RIVVEN_BENCHMARK", "1")
         .env(EXACT_BOUNDS, "1")
         .env("RIVVEN_RELEASED_BROKER", tools::optimized_broker()?)
@@ -230,6 +304,15 @@ pub(crate) fn benchmark(tests: &str) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_empty_selection_fails() {
+        // No program belongs to this suite, so nothing is built.
+        let empty = Selection::Of(Suite::Image);
+        let error = empty.run(&Mode::default()).err().unwrap();
+        assert_eq!(error.to_string(), "no test was selected");
+        assert!(empty.tests(&programs::all().unwrap()).is_err());
+    }
 
     #[test]
     fn the_nightly_workflow_runs_every_suite_that_needs_no_idle_machine() {

@@ -2,7 +2,7 @@
 
 use std::io::{BufRead, BufReader};
 
-use anyhow::{Result, bail};
+use anyhow::{Result, bail, ensure};
 
 use crate::progress::Progress;
 use crate::shell::Run;
@@ -29,6 +29,12 @@ pub(super) const ONE: Tally = Tally {
 };
 
 impl Tally {
+    /// Fails if no test has run, as after a module was renamed.
+    pub(super) fn not_empty(self) -> Result<Self> {
+        ensure!(self.passed + self.failed > 0, "no test was selected");
+        Ok(self)
+    }
+
     pub(super) fn failure(error: &anyhow::Error) -> Self {
         println!("{error:#}");
         Self {

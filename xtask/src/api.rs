@@ -3,15 +3,17 @@
 use anyhow::Result;
 
 use crate::shell::program;
-use crate::{paths, tools};
-
-/// The commit of the last release.
-const BASELINE: &str = "f06e7a9e";
+use crate::{last_release, paths, tools};
 
 /// It misses changed types and hidden items, which `tests/unit/released_api.rs` covers.
 pub(crate) fn check() -> Result<()> {
     program(tools::cargo_semver_checks()?)
-        .args(["semver-checks", "--workspace", "--baseline-rev", BASELINE])
+        .args([
+            "semver-checks",
+            "--workspace",
+            "--baseline-rev",
+            last_release::COMMIT,
+        ])
         .args(["--release-type", "minor"])
         // The only feature switches guards off, for tests.
         .arg("--default-features")

@@ -38,13 +38,31 @@ pub(crate) fn build(names: &[&str]) -> Result<()> {
         return Ok(());
     }
     let warnings = step(&format!("building {}", names.join(", ")), || {
-        // There are no examples, but the flag enables the features that the tests enable.
-        let build = cargo("build").arg("--examples");
-        let build = build.args(names.iter().flat_map(|name| ["--bin", name]));
-        build.followed()
+        build_command(names).followed()
     })?;
     warnings.lines().for_each(note);
     Ok(())
+}
+
+fn build_command(names: &[&str]) -> Run {
+    // There are no examples, but the flag enables the features that the tests enable.
+    let build = cargo("build").arg("--examples");
+    build.args(names.iter().flat_map(|name| ["--bin", name]))
+}
+
+/// Builds programs from the sources of another commit, and returns their folder. The dependencies
+/// that this checkout has compiled are used again.
+pub(crate) fn build_other(sources: &Path, names: &[&str]) -> Result<PathBuf> {
+    let output = sources.join("target");
+    build_command(names)
+        .dir(sources)
+        .env("CARGO_BUILD_BUILD_DIR", target())
+        .env("CARGO_TARGET_DIR", &output)
+        .env("CARGO_INCREMENTAL", "0")
+        // A wrapper gives the workspace's crates other file names, so they do not replace those of this checkout.
+        .env("RUSTC_WORKSPACE_WRAPPER", "env")
+        .quiet()?;
+    Ok(output.join(folder().strip_prefix(target())?))
 }
 
 /// The folder in which [`build`] puts programs.
@@ -58,9 +76,13 @@ pub(crate) fn folder() -> PathBuf {
 }
 
 fn static_folder(platform: &str, profile: &str) -> PathBuf {
+    target().join(platform).join(profile)
+}
+
+/// Cargo's target folder.
+fn target() -> PathBuf {
     let xtask = std::env::current_exe().unwrap_or_default();
-    let target = xtask.ancestors().nth(2).unwrap_or(&xtask);
-    target.join(platform).join(profile)
+    xtask.ancestors().nth(2).unwrap_or(&xtask).to_owned()
 }
 
 /// The path of a built program.

@@ -12,7 +12,7 @@ use clap::ValueEnum;
 use crate::kubernetes::Release;
 use crate::progress::step;
 use crate::shell::{Run, both, program};
-use crate::{certificates, checkout, images, paths, processes, tools};
+use crate::{certificates, checkout, images, last_release, paths, processes, tools};
 
 /// The local Kubernetes clusters. Both can run at the same time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -165,6 +165,15 @@ impl Cluster {
     }
 
     pub(crate) fn load_operator_with(self, operator: &Path, others: &[&str]) -> Result<()> {
+        self.load_operator_as(&images::operator(), operator, others)
+    }
+
+    pub(crate) fn load_last_release(self) -> Result<()> {
+        let operator = last_release::build()?;
+        self.load_operator_as(&images::last_release(), &operator, &images::BESIDE_OPERATOR)
+    }
+
+    fn load_operator_as(self, image: &str, operator: &Path, others: &[&str]) -> Result<()> {
         let mut files = vec![(operator.to_owned(), "/rivven-operator".to_owned())];
         for name in others {
             files.push((operator.with_file_name(name), format!("/{name}")));
@@ -174,7 +183,7 @@ impl Cluster {
             .iter()
             .map(|(file, place)| (file.as_path(), place.as_str()))
             .collect();
-        self.load(&images::operator(), &files)
+        self.load(image, &files)
     }
 
     pub(crate) fn load_released_worker(self) -> Result<()> {

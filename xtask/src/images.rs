@@ -43,3 +43,8 @@ pub(crate) fn load_generator() -> String {
 pub(crate) fn operator() -> String {
     "localhost/rivven-operator:dev".to_owned()
 }
+
+/// The operator's image, built from the last release.
+pub(crate) fn last_release() -> String {
+    "localhost/rivven-operator:last-release".to_owned()
+}

@@ -12,6 +12,7 @@ mod generate;
 mod guards;
 mod images;
 mod kubernetes;
+mod last_release;
 mod linking;
 mod mutants;
 mod paths;

@@ -14,7 +14,7 @@ use kube::{Api, Client, ResourceExt};
 use tokio::process::Command;
 use tokio::sync::Mutex;
 
-use crate::{client, variable, wait};
+use crate::{client, commands, variable, wait};
 
 /// The namespace of the cluster-wide operator.
 pub const NAMESPACE: &str = "rivven-system";
@@ -63,7 +63,7 @@ pub async fn ensure(values: &[&str]) -> Result<Operator> {
     let mut has = EVERYWHERE.lock().await;
     if has.as_ref().is_none_or(|has| has != values) {
         *has = None;
-        install(NAMESPACE, values).await?;
+        install(&chart()?, NAMESPACE, values).await?;
         *has = Some(values.iter().map(|&value| value.to_owned()).collect());
     }
     let operator = everywhere(&client().await?);
@@ -75,6 +75,20 @@ pub async fn ensure(values: &[&str]) -> Result<Operator> {
 pub async fn install_again() -> Result<Operator> {
     *EVERYWHERE.lock().await = None;
     ensure(&[]).await
+}
+
+/// Like [`ensure`], with the CRDs, the chart and the image of the last release. The next `ensure` upgrades them.
+pub async fn install_last_release(values: &[&str]) -> Result<()> {
+    *EVERYWHERE.lock().await = None;
+    let sources = variable("RIVVEN_E2E_LAST_RELEASE")?;
+    // The CRDs of this checkout exist already, and Helm would adopt them as they are.
+    let mut apply = Command::new(format!("{}/kubectl", variable("RIVVEN_BIN")?));
+    apply.args(["apply", "--server-side", "--force-conflicts", "-f"]);
+    commands::output(apply.arg(format!("{sources}/deploy/crds"))).await?;
+    let chart = format!("{sources}/charts/rivven-operator");
+    let values = [values, &["image.tag=last-release"]].concat();
+    install(&chart, NAMESPACE, &values).await?;
+    everywhere(&client().await?).leading().await
 }
 
 /// The cluster-wide operator.
@@ -93,13 +107,12 @@ pub async fn uninstall() -> Result<()> {
         .map(drop)
 }
 
-async fn install(namespace: &str, values: &[&str]) -> Result<()> {
-    let chart = chart()?;
+async fn install(chart: &str, namespace: &str, values: &[&str]) -> Result<()> {
     let mut args = vec![
         "upgrade",
         "--install",
         RELEASE,
-        &chart,
+        chart,
         "--namespace",
         namespace,
     ];
@@ -155,6 +168,7 @@ impl Operator {
     ) -> Result<Self> {
         let watched = format!("watchNamespaces={{{watched}}}");
         install(
+            &chart()?,
             &namespace,
             &[
                 &[

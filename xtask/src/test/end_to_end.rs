@@ -13,7 +13,7 @@ use super::tally::Tally;
 use crate::cluster::Cluster;
 use crate::kubernetes::Release;
 use crate::shell::{Run, both, program};
-use crate::{checkout, debian, images, paths, tools};
+use crate::{checkout, debian, images, last_release, paths, tools};
 
 pub(super) const CLUSTER: Cluster = Cluster::Test;
 /// The programs that the short tests run, besides those of the operator's image.
@@ -24,6 +24,8 @@ pub(super) const ALONE: &str = "alone";
 const FROM_OUTSIDE: &str = "external";
 /// The module of the test that [`soak`] runs with more records.
 pub(super) const SOAK: &str = "soak";
+/// The module of the tests that begin with the last release.
+const UPGRADE: &str = "upgrade";
 /// The tests that need only an API server.
 pub(super) const API: Selection = Selection::Named(Suite::Cluster, "api::");
 /// How many of the other tests run at a time. They spend most of their time waiting.
@@ -32,6 +34,9 @@ const SIDE_BY_SIDE: u32 = 8;
 /// Runs these tests. The cluster stays up for the next run.
 pub(super) fn run(mode: &Mode, program: &Program, tests: &[String]) -> Result<Tally> {
     prepare(tests.iter().any(|test| is_long(test)))?;
+    if tests.iter().any(|test| is_in_module(test, UPGRADE)) {
+        CLUSTER.load_last_release()?;
+    }
     let (alone, others): (Vec<_>, Vec<_>) = tests
         .iter()
         .cloned()
@@ -260,6 +265,7 @@ fn with_cluster_variables(run: Run) -> Result<Run> {
     let operator = checkout::path("rivven-operator");
     Ok(run
         .env("RIVVEN_E2E_OPERATOR", operator)
+        .env("RIVVEN_E2E_LAST_RELEASE", last_release::folder()?)
         .env("RIVVEN_E2E_MANY", checkout::path("many"))
         .env("RIVVEN_E2E_MEASURE", checkout::path("measure"))
         .env("RIVVEN_E2E_PLUGIN", checkout::path("kubectl-rivven")))

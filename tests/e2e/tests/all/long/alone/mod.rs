@@ -6,3 +6,4 @@ mod many;
 mod network_policies;
 mod nodes;
 mod quiet;
+mod upgrade;

@@ -93,7 +93,36 @@ pub async fn campaign(
     result
 }
 
+/// Runs `action` instead of faults, while rows are written.
+pub async fn keeps_rows_during(
+    place: &Place,
+    action: impl Future<Output = Result<()>>,
+) -> Result<()> {
+    let installation = Box::pin(Installation::install(place, None)).await?;
+    let action = async {
+        installation.recover().await?;
+        action.await
+    };
+    let result = Box::pin(installation.write_and_compare(action)).await;
+    if result.is_err() {
+        installation.describe().await;
+    }
+    result
+}
+
 impl Installation<'_> {
+    /// Writes rows until `action` has ended, and then compares the four stores.
+    async fn write_and_compare(&self, action: impl Future<Output = Result<()>>) -> Result<()> {
+        let action = async {
+            action.await?;
+            self.recover().await?;
+            self.database.sql("INSERT INTO stop DEFAULT VALUES").await
+        };
+        tokio::try_join!(self.write(), action)?;
+        self.recover().await?;
+        Box::pin(self.compare()).await
+    }
+
     async fn run(&self, faults: Vec<Fault>, random: &mut fastrand::Rng) -> Result<()> {
         let faults = async {
             for fault in faults {
@@ -106,12 +135,9 @@ impl Installation<'_> {
                     self.recover().await?;
                 }
             }
-            self.recover().await?;
-            self.database.sql("INSERT INTO stop DEFAULT VALUES").await
+            Ok(())
         };
-        tokio::try_join!(self.write(), faults)?;
-        self.recover().await?;
-        Box::pin(self.compare()).await?;
+        Box::pin(self.write_and_compare(faults)).await?;
         Box::pin(self.lose_slot()).await?;
         let ready = self
             .place

@@ -1,0 +1,80 @@
+//! Replaces the operator of the last release by this one, under an installation with logins, TLS, a
+//! pipeline and a continuous backup. It runs alone, because it replaces the CRDs too.
+
+use anyhow::{Context, Result, ensure};
+use k8s_openapi::api::apps::v1::StatefulSet;
+use k8s_openapi::api::core::v1::Pod;
+use rivven_e2e::{Place, operator, wait};
+use rivven_operator::api::RivvenBackup;
+use serde_json::{Value, json};
+
+use crate::long::installation::{RESYNC, keeps_rows_during};
+
+#[tokio::test]
+async fn an_upgrade_from_the_last_release_restarts_no_broker_and_loses_no_row() -> Result<()> {
+    operator::install_last_release(&[RESYNC]).await?;
+    let place = Place::alone("upgrade").await?;
+    let mut before = Value::Null;
+    let upgrade = async {
+        workers_and_backup_run(&place, ":last-release").await?;
+        before = broker(&place).await?;
+
+        operator::ensure(&[RESYNC]).await?;
+        workers_and_backup_run(&place, ":dev").await?;
+        // This edit changes no pod. Its status shows that the new operator has reconciled the cluster.
+        let edit = json!({ "storage": { "scaleInPolicy": "Retain" } });
+        place.change("x", edit).await?;
+        place.as_wanted("x").await?;
+        backup_advances(&place).await
+    };
+    keeps_rows_during(&place, Box::pin(upgrade)).await?;
+    let after = broker(&place).await?;
+    ensure!(
+        before == after,
+        "the broker has changed from {before:#} to {after:#}"
+    );
+    place.done().await
+}
+
+/// Returns what a restart would change, and the template, whose change would cause one later.
+async fn broker(place: &Place) -> Result<Value> {
+    let set = place.get::<StatefulSet>("rivven-x").await?;
+    let template = set.spec.context("the StatefulSet's spec")?.template;
+    let pod = place.get::<Pod>("rivven-x-0").await?;
+    let status = pod.status.context("the pod's status")?;
+    let containers = [status.init_container_statuses, status.container_statuses];
+    let containers = containers.into_iter().flatten().flatten();
+    let containers: Vec<_> = containers.map(|it| (it.name, it.container_id)).collect();
+    Ok(json!({
+        "uid": pod.metadata.uid, "deleted": pod.metadata.deletion_timestamp,
+        "containers": containers, "template": template,
+    }))
+}
+
+/// Waits until the workers and the continuous backup are ready, all with the image of this tag.
+async fn workers_and_backup_run(place: &Place, tag: &str) -> Result<()> {
+    let runs = |pod: &Pod| {
+        let pod = json!(pod);
+        let image = pod["spec"]["containers"][0]["image"].as_str();
+        image.is_some_and(|it| it.ends_with(tag))
+            && pod["status"]["containerStatuses"][0]["ready"] == true
+    };
+    for selector in ["rivven.io/worker", "app.kubernetes.io/component=follower"] {
+        wait::patiently(&format!("pods {selector} with {tag}"), || async {
+            let pods = place.select::<Pod>(selector).await?;
+            Ok((!pods.is_empty() && pods.iter().all(runs)).then_some(()))
+        })
+        .await?;
+    }
+    Ok(())
+}
+
+/// Waits until the archive has records that are written from now on.
+async fn backup_advances(place: &Place) -> Result<()> {
+    let now = chrono::Utc::now().timestamp();
+    let has_advanced = |backup: Option<RivvenBackup>| {
+        let until = backup?.status?.recoverable_until?;
+        (until.0.as_second() > now).then_some(())
+    };
+    wait::watched("new records in the backup", &place.api(), "x", has_advanced).await
+}

@@ -34,9 +34,18 @@ pub(super) async fn compare_connect(
     reading: Reading,
     view: &mut ConnectView,
 ) -> Result<(), ObserveError> {
+    let cached_monitor = observer.reader.cache.get::<String>(&monitor_key(connect));
     for (object, desired) in &view.desired {
         tokio::task::yield_now().await;
         let found = match object {
+            Object::ServiceMonitor
+                if cached_monitor
+                    .as_ref()
+                    .is_some_and(|it| *it != hash(desired)) =>
+            {
+                observer.reader.cache.remove(&monitor_key(connect));
+                read_object(&observer.reader, connect, *object).await?
+            }
             Object::Secret(_) | Object::ConfigMap | Object::ServiceMonitor => {
                 view.live.get(object).cloned()
             }
@@ -70,14 +79,7 @@ pub(super) async fn compare_connect(
                 view.secrets.get(index),
             ),
             // It was up to date recently, so it was not read again.
-            Object::ServiceMonitor
-                if found.is_none()
-                    && observer
-                        .reader
-                        .cache
-                        .get::<()>(&monitor_key(connect))
-                        .is_some() =>
-            {
+            Object::ServiceMonitor if found.is_none() && cached_monitor == Some(hash(desired)) => {
                 Presence::Current
             }
             Object::Worker(index) if fsm::is_job(*index) => {
@@ -85,8 +87,12 @@ pub(super) async fn compare_connect(
             }
             _ => compare_object(&observer.memory, desired, found.as_ref(), connect.uid),
         };
-        if *object == Object::ServiceMonitor && presence == Presence::Current {
-            observer.reader.cache.insert(monitor_key(connect), (), 0);
+        // Only a read renews the entry. Otherwise it would never expire.
+        if *object == Object::ServiceMonitor && found.is_some() && presence == Presence::Current {
+            observer
+                .reader
+                .cache
+                .insert(monitor_key(connect), hash(desired), 0);
         }
         if let Some(found) = found {
             view.live.insert(*object, found);
@@ -101,7 +107,7 @@ pub(super) async fn read_monitor(
     reader: &Reader,
     connect: ObjectKey<'_>,
 ) -> Result<Monitor, ObserveError> {
-    if reader.cache.get::<()>(&monitor_key(connect)).is_some() {
+    if reader.cache.get::<String>(&monitor_key(connect)).is_some() {
         return Ok(Monitor::Exists(None));
     }
     match read_object(reader, connect, Object::ServiceMonitor).await {
@@ -138,7 +144,7 @@ pub(super) async fn read_object(
     reader.json(object.kind(), connect.namespace, &name).await
 }
 
-/// Returns the key of the `ServiceMonitor` in the read cache.
+/// Returns the key of the `ServiceMonitor` in the read cache. Its entry is the hash that was up to date.
 pub(super) fn monitor_key(connect: ObjectKey<'_>) -> Key {
     connect.cache_key(Object::ServiceMonitor.kind())
 }

@@ -184,7 +184,10 @@ fn owners(ours: &Value, live: &Value) -> Vec<Value> {
 
 fn merge_spec(object: &mut Value, live: &Value) {
     let kind = object["kind"].as_str().unwrap_or_default().to_owned();
-    let had_ranges = live["metadata"]["annotations"].has(annotations::SOURCE_RANGES);
+    let before = &live["metadata"]["annotations"];
+    let had_ranges = before.has(annotations::SOURCE_RANGES);
+    // A Certificate passes inherited metadata on to its Secret. Without any, the template is somebody else's.
+    let had_inherited = before.has(annotations::LABELS) || before.has(annotations::ANNOTATIONS);
     let Some(live) = live["spec"].as_object() else {
         return;
     };
@@ -200,7 +203,8 @@ fn merge_spec(object: &mut Value, live: &Value) {
         let is_separate = kind == "StatefulSet" && MANAGED_SEPARATELY.contains(&field.as_str());
         let is_ours = spec.contains_key(field)
             || ALWAYS_OURS.contains(&(kind.as_str(), field.as_str()))
-            || (had_ranges && field == "loadBalancerSourceRanges");
+            || (had_ranges && field == "loadBalancerSourceRanges")
+            || (had_inherited && field == "secretTemplate");
         if is_separate || !(is_ours || changes_type) {
             spec.insert(field.clone(), value.clone());
         }

@@ -31,6 +31,16 @@ pub fn sampled<T>(all: impl IntoIterator<Item = T>) -> Vec<T> {
     numbered.map(|(_, case)| case).collect()
 }
 
+/// Like [`sampled`], but the sample has at most `most` cases, the last among them.
+pub fn few<T>(most: usize, all: impl IntoIterator<Item = T>) -> Vec<T> {
+    let some = sampled(all);
+    if is_long() {
+        return some;
+    }
+    let step = some.len().div_ceil(most).max(1);
+    some.into_iter().rev().step_by(step).collect()
+}
+
 /// Fails if `plans` cases are too few for a sample of at least `least` cases.
 pub fn assert_enough(plans: u32, least: u32) {
     assert!(plans >= (least / stride()).max(1), "{plans} plans");

@@ -1,7 +1,7 @@
 //! The real operator on a model of Kubernetes, with brokers in the same process. All tests are one
 //! binary, because compiling and linking the controllers takes longer than most of the tests.
 //!
-//! A test that takes more than about two seconds stands in a module `long`.
+//! A slow test stands in a module `long` only if a short one protects the same property.
 #![cfg(test)]
 #![cfg_attr(
     not(feature = "long"),

@@ -2,6 +2,7 @@
 //! order, with the broker up or down, and no deletion hangs (oracle 16).
 
 use rivven_sim::{Behaviour, Sim};
+use rivven_test_support::seed::seed;
 use serde_json::{Value, json};
 
 use crate::support::broker::Fleet;
@@ -23,7 +24,7 @@ const THINGS: [(&str, &str, &str); 5] = [
 /// Returns the step between the deletion orders that are tested. Each order is listed twice, with
 /// the broker up and down. The runs cycle through pauses of 0, 4 and 8 s between deletions.
 fn stride() -> usize {
-    if crate::level::is_long() { 3 } else { 13 }
+    if crate::level::is_long() { 3 } else { 83 }
 }
 
 fn at_home(mut object: Value) -> Value {
@@ -136,42 +137,39 @@ async fn malformed_objects_can_be_deleted_and_volumes_are_kept() {
     );
 }
 
-#[cfg(feature = "long")]
-mod long {
-    use super::*;
-
-    #[tokio::test(start_paused = true)]
-    async fn deletion_completes_in_every_order() {
-        let all: Vec<(Vec<usize>, bool)> = orders()
-            .into_iter()
-            .flat_map(|o| [(o.clone(), false), (o, true)])
-            .collect();
-        let (total, mut plans, mut longest) = (all.len(), 0, 0);
-        for (index, (order, down)) in all.into_iter().enumerate().step_by(stride()) {
-            let pause = (index / stride()) % 3 * 4;
-            let what = format!("{order:?}, broker down: {down}, {pause} s apart");
-            let world = serving(1).await;
-            world.fleet.down(down);
-            for thing in order {
-                let (resource, home, name) = THINGS[thing];
-                if is_there(&world.sim, &THINGS[thing]) {
-                    world.sim.delete(resource, home, name, &json!({})).unwrap();
-                }
-                world.pass(pause as u64).await;
+#[tokio::test(start_paused = true)]
+async fn deletion_completes_in_every_order() {
+    let all: Vec<(Vec<usize>, bool)> = orders()
+        .into_iter()
+        .flat_map(|o| [(o.clone(), false), (o, true)])
+        .collect();
+    let (total, mut plans, mut longest) = (all.len(), 0, 0);
+    let cases = u32::try_from(total.div_ceil(stride())).unwrap();
+    let first = usize::try_from(seed(cases)).unwrap() % stride();
+    for (index, (order, down)) in all.into_iter().enumerate().skip(first).step_by(stride()) {
+        let pause = (index / stride()) % 3 * 4;
+        let what = format!("{order:?}, broker down: {down}, {pause} s apart");
+        let world = serving(1).await;
+        world.fleet.down(down);
+        for thing in order {
+            let (resource, home, name) = THINGS[thing];
+            if is_there(&world.sim, &THINGS[thing]) {
+                world.sim.delete(resource, home, name, &json!({})).unwrap();
             }
-            let mut seconds = 0;
-            while !left(&world.sim).is_empty() {
-                assert!(
-                    seconds < 900,
-                    "{what}: still there after {seconds} s: {:?}",
-                    left(&world.sim)
-                );
-                world.pass(1).await;
-                seconds += 1;
-            }
-            longest = longest.max(seconds);
-            plans += 1;
+            world.pass(pause as u64).await;
         }
-        println!("deletion, oracle 16: plans: {plans} of {total}, longest: {longest} s");
+        let mut seconds = 0;
+        while !left(&world.sim).is_empty() {
+            assert!(
+                seconds < 900,
+                "{what}: still there after {seconds} s: {:?}",
+                left(&world.sim)
+            );
+            world.pass(1).await;
+            seconds += 1;
+        }
+        longest = longest.max(seconds);
+        plans += 1;
     }
+    println!("deletion, oracle 16: plans: {plans} of {total}, longest: {longest} s");
 }

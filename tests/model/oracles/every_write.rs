@@ -7,13 +7,16 @@ use std::collections::BTreeMap;
 use rivven_sim::{Fault, Log, Session, Sim};
 use serde_json::{Value, json};
 
-use crate::level::{assert_enough, cases, sampled};
+use crate::level::{assert_enough, cases, few, sampled};
+use crate::one_broker::lose_volume;
 use crate::restore::{restored, restores_end, written};
 use crate::support::broker::Fleet;
 use crate::support::cluster::CALL_FAULTS;
 use crate::support::play::{
-    CONNECTS_CHANGE, Operation, Played as Run, Stocked, TOPICS_CHANGE, sample,
+    CONNECTS_CHANGE, EXPANSION, OFFLINE_EXPANSION, Operation, Played as Run, ROLLBACK, ROLLOUT,
+    STOCK, Stocked, TOPICS_CHANGE, differ_nowhere,
 };
+use crate::support::records::RECORDS;
 use crate::support::{CLUSTERS, TOPICS, World, cluster, topic};
 
 type Act = fn(&Sim);
@@ -162,18 +165,6 @@ async fn play(scenario: &Scenario, plan: impl FnOnce(&Session)) -> Result<Played
     })
 }
 
-/// Formats the differences between two end states.
-fn differences(reference: &BTreeMap<String, Value>, other: &BTreeMap<String, Value>) -> String {
-    let keys: std::collections::BTreeSet<_> = reference.keys().chain(other.keys()).collect();
-    let differing = keys
-        .into_iter()
-        .filter(|key| reference.get(*key) != other.get(*key));
-    differing
-        .map(|key| format!("{key}\n  {:?}\n  {:?}", reference.get(key), other.get(key)))
-        .collect::<Vec<_>>()
-        .join("\n")
-}
-
 async fn same_end(
     scenario: &Scenario,
     reference: &Played,
@@ -183,25 +174,21 @@ async fn same_end(
     let run = play(scenario, plan)
         .await
         .unwrap_or_else(|why| panic!("{}, {what}: {why}", scenario.name));
-    assert!(
-        run.end == reference.end,
-        "{}, {what}:\n{}\n{:#?}",
-        scenario.name,
-        differences(&reference.end, &run.end),
-        run.log.writes().lines()
+    differ_nowhere(
+        &reference.end,
+        &run.end,
+        &format!("{}, {what}", scenario.name),
     );
     run
 }
 
-/// Injects one fault at each of about `most` writes, cycling through the faults. Then injects every fault
-/// at each broker call. The short level runs a sample of both.
-async fn cut(operation: &Operation, most: u64) {
+/// Injects every fault at each write, and then at each broker call. The short level runs a sample of both.
+async fn cut(operation: &Operation) {
     let reference: Run<Fleet> = operation.play(1, |_, _| {}).await.unwrap();
     let mut plans = 0;
-    let faults = [Fault::CutAfter, Fault::LoseReply, Fault::CutBefore]
-        .into_iter()
-        .cycle();
-    for (fault, nth) in sampled(faults.zip(sample(reference.writes, most))) {
+    let faults = [Fault::CutAfter, Fault::LoseReply, Fault::CutBefore];
+    let all = (1..=reference.writes).flat_map(|nth| faults.map(|fault| (fault, nth)));
+    for (fault, nth) in few(2, all) {
         let what = format!("{fault:?} at write {nth}");
         operation
             .same(&reference, &what, |_, session| session.on_write(nth, fault))
@@ -234,13 +221,43 @@ async fn cut(operation: &Operation, most: u64) {
 #[tokio::test(start_paused = true)]
 async fn topics_converge_after_a_crash_at_any_write_or_call() {
     for operation in &TOPICS_CHANGE {
-        cut(operation, u64::MAX).await;
+        cut(operation).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_only_broker_is_expanded_after_a_crash_at_any_write() {
+    cut(&EXPANSION).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_only_broker_is_rolled_back_after_a_crash_at_any_write() {
+    cut(&ROLLBACK).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_oracles_notice_a_lost_topic_and_a_lost_volume() {
+    let losses: [fn(&World); 2] = [
+        |world| world.fleet.lose(STOCK),
+        |world| lose_volume(world, 0),
+    ];
+    for lose in losses {
+        let (world, _) = ROLLOUT.before::<Fleet>(1).await.unwrap();
+        assert_eq!(Fleet::missing(&world).await, 0);
+        lose(&world);
+        world.settle().await.unwrap();
+        assert_eq!(Fleet::missing(&world).await, RECORDS as usize);
     }
 }
 
 #[cfg(feature = "long")]
 mod long {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stopped_broker_is_expanded_after_a_crash_at_any_write() {
+        cut(&OFFLINE_EXPANSION).await;
+    }
 
     #[tokio::test(start_paused = true)]
     async fn crash_at_any_write_converges_to_the_same_state() {
@@ -272,7 +289,7 @@ mod long {
     #[tokio::test(start_paused = true)]
     async fn connects_converge_after_a_crash_at_any_write_or_call() {
         for operation in &CONNECTS_CHANGE {
-            cut(operation, u64::MAX).await;
+            cut(operation).await;
         }
     }
 }

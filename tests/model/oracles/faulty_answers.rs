@@ -2,11 +2,11 @@
 
 use rivven_sim::{Fault, Matcher};
 
-use crate::level::sampled;
+use crate::level::few;
 use crate::support::broker::Fleet;
 use crate::support::cluster::Clustered;
 use crate::support::play::{
-    ALONE, CLUSTERED, CONNECTS_CHANGE, Operation, Played, Stocked, TOPICS_CHANGE, sample,
+    ALONE, CLUSTERED, CONNECTS_CHANGE, Operation, Played, ROLLOUT, Stocked, TOPICS_CHANGE, sample,
 };
 
 const FAULTS: [Fault; 5] = [
@@ -22,7 +22,7 @@ async fn faulty<B: Stocked>(operation: &Operation, most: u64) {
     let reference: Played<B> = operation.play(1, |_, _| {}).await.unwrap();
     let mut plans = 0;
     let faults = FAULTS.into_iter().cycle();
-    for (fault, nth) in sampled(faults.zip(sample(reference.requests, most))) {
+    for (fault, nth) in few(3, faults.zip(sample(reference.requests, most))) {
         let what = format!("{fault:?} at request {nth}");
         operation
             .same(&reference, &what, |_, session| {
@@ -40,6 +40,11 @@ async fn faulty<B: Stocked>(operation: &Operation, most: u64) {
 #[tokio::test(start_paused = true)]
 async fn a_deletion_completes_after_api_errors() {
     faulty::<Clustered>(&CLUSTERED[4], 5).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rollout_of_the_only_broker_converges_after_an_api_error_at_any_request() {
+    faulty::<Fleet>(&ROLLOUT, u64::MAX).await;
 }
 
 #[cfg(feature = "long")]
@@ -68,7 +73,7 @@ mod long {
 
     #[tokio::test(start_paused = true)]
     async fn a_released_broker_converges_after_an_api_error_at_any_request() {
-        for operation in &ALONE {
+        for operation in &ALONE[1..] {
             faulty::<Fleet>(operation, u64::MAX).await;
         }
     }

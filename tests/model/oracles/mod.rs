@@ -1,15 +1,19 @@
 //! Oracles: properties that must hold under any failure. `docs/dev/tests.md` lists them by number.
+//!
+//! `cargo test` runs each of them for the only broker, because that is what users have.
 
+mod broker_answers;
 mod deletion_order;
+mod edits;
 mod every_write;
 mod faulty_answers;
+mod lost_events;
+mod misoperation;
+
 mod rest;
+mod views_of_the_past;
 
 #[cfg(feature = "long")]
 mod long {
-    mod broker_answers;
-    mod lost_events;
-    mod misoperation;
     mod paths;
-    mod views_of_the_past;
 }

@@ -13,8 +13,8 @@ use crate::support::broker::Fleet;
 use crate::support::cluster::Clustered;
 use crate::support::connects::active_twice;
 use crate::support::play::{
-    ALONE, CLUSTERED, CONNECT, CONNECTS_CHANGE, Operation, Played, Stocked, TOPIC, TOPICS_CHANGE,
-    but_for_restarts, differ_nowhere,
+    ALONE, CLUSTERED, CONNECT, CONNECTS_CHANGE, Operation, Played, ROLLOUT, Stocked, TOPIC,
+    TOPICS_CHANGE, but_for_restarts, differ_nowhere,
 };
 use crate::support::{CLAIMS, CLUSTERS, SETS};
 
@@ -266,6 +266,16 @@ async fn volume_expansion_and_deletion_make_no_mutating_broker_call() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn operator_idles_and_repairs_drift_after_a_rollout_of_the_only_broker() {
+    rests::<Fleet>(&ROLLOUT).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_order_of_the_controllers_does_not_affect_a_rollout_of_the_only_broker() {
+    in_any_order::<Fleet>(&ROLLOUT, 1).await;
+}
+
 #[cfg(feature = "long")]
 mod long {
     use super::*;
@@ -285,7 +295,7 @@ mod long {
 
     #[tokio::test(start_paused = true)]
     async fn operator_idles_and_repairs_drift_with_a_released_broker() {
-        for operation in &ALONE {
+        for operation in &ALONE[1..] {
             rests::<Fleet>(operation).await;
         }
     }

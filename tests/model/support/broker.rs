@@ -33,6 +33,73 @@ pub enum CallFault {
     Disconnect,
 }
 
+/// A kind of nonsensical response.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Nonsense {
+    /// Status 500, or an unknown error message.
+    Refusal,
+    /// An empty body.
+    Empty,
+    /// An HTML page, as a dashboard returns for any path.
+    Html,
+    /// The right fields with wrong types, or a response with the wrong correlation ID.
+    WrongTypes,
+    /// A well-formed response of another kind.
+    AnotherKind,
+    /// No response at all.
+    Silence,
+}
+
+pub const NONSENSE: [Nonsense; 6] = [
+    Nonsense::Refusal,
+    Nonsense::Empty,
+    Nonsense::Html,
+    Nonsense::WrongTypes,
+    Nonsense::AnotherKind,
+    Nonsense::Silence,
+];
+
+impl Nonsense {
+    /// Returns the whole response to an HTTP request.
+    pub async fn http(self) -> String {
+        let body = match self {
+            Self::Refusal => "{\"error\":\"on purpose\"}",
+            Self::Empty => "",
+            Self::Html => "<html></html>",
+            Self::WrongTypes => {
+                "{\"status\":1,\"node_id_str\":[],\"is_leader\":\"no\",\"nodes\":\"none\",\"success\":\"yes\"}"
+            }
+            Self::AnotherKind => "{\"topics\":3}",
+            Self::Silence => std::future::pending().await,
+        };
+        let code = if self == Self::Refusal {
+            "500 Internal Server Error"
+        } else {
+            "200 OK"
+        };
+        format!(
+            "HTTP/1.1 {code}\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{body}",
+            body.len()
+        )
+    }
+
+    /// Returns the response to a request of the client protocol.
+    pub async fn frame(self, correlation: u32) -> Vec<u8> {
+        let wire = |response: Response, id| response.to_wire(WireFormat::Postcard, id).unwrap();
+        match self {
+            Self::Empty => Vec::new(),
+            Self::Html => b"<html></html>".to_vec(),
+            Self::Silence => std::future::pending().await,
+            Self::Refusal => {
+                let message = "on purpose".to_owned();
+                wire(Response::Error { message }, correlation)
+            }
+            Self::WrongTypes => wire(Response::Pong, correlation + 1),
+            Self::AnotherKind => wire(Response::TopicDeleted, correlation),
+        }
+    }
+}
+
 /// A topic's partition count and configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Topic {
@@ -105,6 +172,8 @@ struct Inner {
     /// The number of client protocol requests, both reads and writes.
     asked: Mutex<usize>,
     down: Mutex<bool>,
+    /// The HTTP path or request name that gets a nonsensical response, and how often it got one.
+    garbled: Mutex<Option<(&'static str, Nonsense, u32)>>,
     /// The error with which every write is refused.
     write_error: Mutex<Option<String>>,
     /// Whether the dashboard is disabled.
@@ -135,6 +204,7 @@ impl Fleet {
             calls: Mutex::default(),
             asked: Mutex::default(),
             down: Mutex::default(),
+            garbled: Mutex::default(),
             write_error: Mutex::default(),
             closed: Mutex::default(),
             fault: Mutex::default(),
@@ -297,6 +367,30 @@ impl Fleet {
         )
     }
 
+    /// Returns how many records of a partition are readable on the volume that the only broker has now.
+    pub fn stored(&self, topic: &str, partition: u32) -> usize {
+        let claim = self
+            .0
+            .sim
+            .get("persistentvolumeclaims", "default", "data-rivven-x-0");
+        let disks = self.0.disks.lock().unwrap();
+        let disk = claim.and_then(|claim| disks.get(claim["metadata"]["uid"].as_str()?));
+        disk.filter(|disk| disk.topics.contains_key(topic))
+            .and_then(|disk| disk.logs.get(&(topic.to_owned(), partition)))
+            .map_or(0, |log| log.shown().count())
+    }
+
+    /// Responds with nonsense to this HTTP path or request name from now on.
+    pub fn garble(&self, question: &'static str, nonsense: Nonsense) {
+        *self.0.garbled.lock().unwrap() = Some((question, nonsense, 0));
+    }
+
+    /// Ends [`Self::garble`], and returns how many responses were nonsense.
+    pub fn stop_garbling(&self) -> u32 {
+        let garbled = self.0.garbled.lock().unwrap().take();
+        garbled.map_or(0, |(.., count)| count)
+    }
+
     /// Refuses every write with this error. `None` accepts writes again.
     pub fn refuse_writes(&self, error: Option<&str>) {
         *self.0.write_error.lock().unwrap() = error.map(str::to_owned);
@@ -356,6 +450,13 @@ impl Fleet {
 }
 
 impl Inner {
+    fn nonsense(&self, question: impl FnOnce() -> String) -> Option<Nonsense> {
+        let mut garbled = self.garbled.lock().unwrap();
+        let (_, nonsense, count) = garbled.as_mut().filter(|it| question().starts_with(it.0))?;
+        *count += 1;
+        Some(*nonsense)
+    }
+
     fn pod(&self, address: &BrokerAddress) -> Option<Value> {
         self.sim.get("pods", &address.namespace, &address.pod)
     }
@@ -758,6 +859,12 @@ async fn http(fleet: std::sync::Weak<Inner>, mut stream: DuplexStream, address: 
             Err(_) => return,
         }
     }
+    let path = || String::from_utf8_lossy(&head).replacen("GET ", "", 1);
+    let nonsense = fleet.upgrade().and_then(|fleet| fleet.nonsense(path));
+    if let Some(nonsense) = nonsense {
+        let _ = stream.write_all(nonsense.http().await.as_bytes()).await;
+        return;
+    }
     let body = {
         let Some(fleet) = fleet.upgrade() else { return };
         let Some(pod) = fleet.pod(address) else {
@@ -857,7 +964,11 @@ async fn binary(
         if let Some(answer) = slow {
             tokio::time::sleep(answer).await;
         }
-        let answer = {
+        let name = || format!("{request:?}");
+        let nonsense = fleet.upgrade().and_then(|fleet| fleet.nonsense(name));
+        let answer = if let Some(nonsense) = nonsense {
+            nonsense.frame(correlation).await
+        } else {
             let Some(fleet) = fleet.upgrade() else { return };
             // The container that accepted this connection has ended.
             if fleet.running(address).as_ref() != Some(&container) {

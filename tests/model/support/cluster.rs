@@ -23,7 +23,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio_rustls::TlsConnector;
 
-use super::broker::CallFault;
+use super::broker::{CallFault, Nonsense};
 
 /// How often the brokers are synchronized with the pods, which change once a second.
 const PACE: Duration = Duration::from_millis(500);
@@ -35,32 +35,6 @@ pub const CALL_FAULTS: [CallFault; 4] = [
     CallFault::CutAfter,
     CallFault::LoseReply,
     CallFault::Disconnect,
-];
-
-/// A kind of nonsensical response.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Nonsense {
-    /// Status 500, or an unknown error message.
-    Refusal,
-    /// An empty body.
-    Empty,
-    /// An HTML page, as a dashboard returns for any path.
-    Html,
-    /// The right fields with wrong types, or a response with the wrong correlation ID.
-    WrongTypes,
-    /// A well-formed response of another kind.
-    AnotherKind,
-    /// No response at all.
-    Silence,
-}
-
-pub const NONSENSE: [Nonsense; 6] = [
-    Nonsense::Refusal,
-    Nonsense::Empty,
-    Nonsense::Html,
-    Nonsense::WrongTypes,
-    Nonsense::AnotherKind,
-    Nonsense::Silence,
 ];
 
 /// The addresses of the running brokers, by pod.
@@ -540,7 +514,7 @@ async fn pass(inner: &Weak<Inner>, mut near: TcpStream, pod: &str) -> std::io::R
     let (nonsense, _) = held.nonsense(&path);
     drop(held);
     if let Some(nonsense) = nonsense {
-        return senseless(&mut near, nonsense).await;
+        return near.write_all(nonsense.http().await.as_bytes()).await;
     }
     let mut far = TcpStream::connect(api).await?;
     far.write_all(&request).await?;
@@ -558,29 +532,6 @@ async fn pass(inner: &Weak<Inner>, mut near: TcpStream, pod: &str) -> std::io::R
         _ => near.write_all(&answer).await?,
     }
     Ok(())
-}
-
-async fn senseless(near: &mut TcpStream, nonsense: Nonsense) -> std::io::Result<()> {
-    let body = match nonsense {
-        Nonsense::Refusal => "{\"error\":\"on purpose\"}",
-        Nonsense::Empty => "",
-        Nonsense::Html => "<html></html>",
-        Nonsense::WrongTypes => {
-            "{\"status\":1,\"node_id_str\":[],\"is_leader\":\"no\",\"nodes\":\"none\",\"success\":\"yes\"}"
-        }
-        Nonsense::AnotherKind => "{\"topics\":3}",
-        Nonsense::Silence => std::future::pending().await,
-    };
-    let code = if nonsense == Nonsense::Refusal {
-        "500 Internal Server Error"
-    } else {
-        "200 OK"
-    };
-    let answer = format!(
-        "HTTP/1.1 {code}\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{body}",
-        body.len()
-    );
-    near.write_all(answer.as_bytes()).await
 }
 
 /// Forwards a client protocol connection, request by request.
@@ -608,24 +559,10 @@ async fn relay(inner: &Weak<Inner>, mut near: TcpStream, pod: &str) -> std::io::
                 far.write_all(&framed(&request)).await?;
                 frame(&mut far).await?
             }
-            Some(Nonsense::Empty) => Vec::new(),
-            Some(Nonsense::Html) => b"<html></html>".to_vec(),
-            Some(Nonsense::Silence) => std::future::pending().await,
-            Some(Nonsense::Refusal) => wire(
-                &Response::Error {
-                    message: "on purpose".to_owned(),
-                },
-                correlation,
-            ),
-            Some(Nonsense::WrongTypes) => wire(&Response::Pong, correlation + 1),
-            Some(Nonsense::AnotherKind) => wire(&Response::TopicDeleted, correlation),
+            Some(nonsense) => nonsense.frame(correlation).await,
         };
         near.write_all(&framed(&answer)).await?;
     }
-}
-
-fn wire(response: &Response, correlation: u32) -> Vec<u8> {
-    response.to_wire(WireFormat::Postcard, correlation).unwrap()
 }
 
 async fn frame(stream: &mut TcpStream) -> std::io::Result<Vec<u8>> {

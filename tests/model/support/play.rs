@@ -4,13 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use rivven_sim::{Behaviour, Entry, Key, Log, Session, Verb, VolumeBehaviour};
+use rivven_test_support::commits::FATAL_VARIABLE;
 use serde_json::{Value, json};
 
 use super::broker::CallFault;
 use super::broker::Fleet;
 use super::cluster::Clustered;
 use super::connects::{CONNECTS, active_twice};
-use super::{CLUSTERS, Served, TOPICS, World, cluster, connect, ready, records, status, topic};
+use super::{
+    CLUSTERS, Served, TOPICS, World, cluster, connect, over, ready, records, status, topic,
+};
 
 /// The kind, resource and name of the object that an operation changes.
 pub type Subject = (&'static str, &'static str, &'static str);
@@ -31,6 +34,10 @@ pub struct Operation {
     pub change: fn() -> Option<Value>,
     /// How many brokers there are before and after.
     brokers: (u32, u32),
+    /// How volumes grow, if not as [`Stocked::stock`] sets it.
+    driver: Option<VolumeBehaviour>,
+    /// The changed broker crashes, so the operation ends with the earlier spec.
+    is_rolled_back: bool,
 }
 
 /// Returns an operation on a cluster without other objects.
@@ -47,30 +54,26 @@ const fn to_cluster(
         beside: Vec::new,
         change,
         brokers,
+        driver: None,
+        is_rolled_back: false,
     }
 }
 
 /// Returns an operation on a RivvenConnect that uses a released broker.
 const fn to_connect(name: &'static str, change: fn() -> Option<Value>) -> Operation {
     Operation {
-        name,
         of: CONNECT,
-        spec: one,
         beside: pipeline,
-        change,
-        brokers: (1, 1),
+        ..to_cluster(name, one, change, (1, 1))
     }
 }
 
 /// Returns an operation on a topic of a released broker.
 const fn to_topic(name: &'static str, change: fn() -> Option<Value>) -> Operation {
     Operation {
-        name,
         of: TOPIC,
-        spec: one,
         beside: orders,
-        change,
-        brokers: (1, 1),
+        ..to_cluster(name, one, change, (1, 1))
     }
 }
 
@@ -97,6 +100,25 @@ fn one() -> Value {
 
 fn one_to_delete() -> Value {
     json!({ "replicas": 1, "version": "0.0.22", "storage": { "size": "1Gi", "reclaimPolicy": "Delete" } })
+}
+
+fn one_without_proxy() -> Value {
+    over(one(), &json!({ "sidecars": { "proxyDisabled": true } }))
+}
+
+fn fatal() -> Value {
+    json!({ "env": [{ "name": FATAL_VARIABLE, "value": "0" }] })
+}
+
+/// A pod with [`FATAL_VARIABLE`] passes its check, and then crashes.
+pub fn crashes_if_fatal(pod: &Value) -> Option<Behaviour> {
+    let container = &pod["spec"]["containers"][0];
+    let is_fatal = container["env"]
+        .as_array()?
+        .iter()
+        .any(|it| it["name"] == FATAL_VARIABLE);
+    let is_check = container["args"][0] == "--version";
+    (is_fatal && !is_check).then(|| Behaviour::CrashLoop("no worker threads".to_owned()))
 }
 
 fn louder() -> Value {
@@ -175,10 +197,26 @@ pub const CLUSTERED: [Operation; 5] = [
     of_three("deletion", || None, (3, 0)),
 ];
 
+pub const ROLLOUT: Operation = to_cluster("rollout", one, || Some(louder()), (1, 1));
+pub const EXPANSION: Operation = to_cluster("storage", one, || Some(larger()), (1, 1));
+/// Without the proxy, the broker stops for an expansion.
+pub const OFFLINE_EXPANSION: Operation = Operation {
+    name: "storage, offline",
+    spec: one_without_proxy,
+    driver: Some(VolumeBehaviour::DetachedOnly),
+    ..EXPANSION
+};
+pub const ROLLBACK: Operation = Operation {
+    is_rolled_back: true,
+    ..to_cluster("rollback", one, || Some(fatal()), (1, 1))
+};
+
 /// Operations on a released broker, which runs alone.
-pub const ALONE: [Operation; 4] = [
-    to_cluster("rollout", one, || Some(louder()), (1, 1)),
-    to_cluster("storage", one, || Some(larger()), (1, 1)),
+pub const ALONE: [Operation; 6] = [
+    ROLLOUT,
+    EXPANSION,
+    OFFLINE_EXPANSION,
+    ROLLBACK,
     to_cluster("deletion", one, || None, (1, 0)),
     to_cluster("deletion of all", one_to_delete, || None, (1, 0)),
 ];
@@ -203,7 +241,10 @@ pub struct Played<B: Served> {
 /// The parts of a run that differ between clustered and released brokers.
 #[allow(async_fn_in_trait, reason = "tests")]
 pub trait Stocked: Served {
-    /// Prepares the brokers: writes records, or sets how their volumes grow.
+    /// The interval between checks of the brokers, if not the short one of [`World::new`].
+    const RESYNC: Option<Duration> = None;
+
+    /// Prepares the brokers: writes records, and sets how their volumes grow.
     async fn stock(world: &World<Self>)
     where
         Self: Sized;
@@ -235,13 +276,21 @@ impl Stocked for Clustered {
     }
 }
 
+/// The topic with the records of a released broker. No operation deletes it.
+pub const STOCK: &str = "stock";
+
 impl Stocked for Fleet {
+    // Frequent checks would hide a missing trigger, and take much of the time.
+    const RESYNC: Option<Duration> = Some(Duration::from_mins(1));
+
     async fn stock(world: &World<Self>) {
         world.sim.volumes(VolumeBehaviour::AttachedOnly);
+        world.fleet.create(STOCK, 1);
+        world.fleet.publish(STOCK, 0, records::RECORDS.into(), None);
     }
 
-    async fn missing(_: &World<Self>) -> usize {
-        0
+    async fn missing(world: &World<Self>) -> usize {
+        records::RECORDS as usize - world.fleet.stored(STOCK, 0)
     }
 
     fn changed(&self) -> u64 {
@@ -257,6 +306,7 @@ impl Operation {
     /// Returns the idle test environment in which the operation starts.
     pub async fn before<B: Stocked>(&self, seed: u64) -> Result<(World<B>, Session), String> {
         let mut world = World::<B>::new(seed);
+        world.resync = B::RESYNC.unwrap_or(world.resync);
         let session = world.start(|_| {});
         // Finite sources finish.
         world
@@ -264,6 +314,12 @@ impl Operation {
         world.apply(cluster(&(self.spec)()));
         ready(&world, self.brokers.0).await?;
         B::stock(&world).await;
+        if let Some(driver) = self.driver {
+            world.sim.volumes(driver);
+        }
+        if self.is_rolled_back {
+            world.behave(crashes_if_fatal);
+        }
         for object in (self.beside)() {
             world.apply(object);
         }
@@ -285,6 +341,9 @@ impl Operation {
     /// Waits until the cluster is Ready with the expected brokers and no lost record, or is deleted.
     pub async fn done<B: Stocked>(&self, world: &World<B>) -> Result<(), String> {
         let (_, brokers) = self.brokers;
+        if self.is_rolled_back {
+            rolled_back(world).await?;
+        }
         if brokers > 0 {
             ready(world, brokers).await?;
             let missing = B::missing(world).await;
@@ -386,20 +445,46 @@ impl Operation {
     }
 }
 
+/// Waits until the only broker serves with the earlier spec again.
+async fn rolled_back<B: Served>(world: &World<B>) -> Result<(), String> {
+    for _ in 0..60 {
+        let status = status(world);
+        if status["phase"] == "Ready" && status["reason"] == "RolloutHalted" {
+            return Ok(());
+        }
+        world.pass(10).await;
+    }
+    Err(format!("not rolled back: {:#}", status(world)))
+}
+
+#[track_caller]
 pub fn differ_nowhere(
     reference: &BTreeMap<String, Value>,
     other: &BTreeMap<String, Value>,
     what: &str,
 ) {
-    let keys: BTreeSet<_> = reference.keys().chain(other.keys()).collect();
-    for key in keys {
-        let (expected, found) = (reference.get(key), other.get(key));
-        assert!(
-            expected == found,
-            "{what}: {key}\n{:#}\n{:#}",
-            json!(expected),
-            json!(found)
-        );
+    assert!(
+        reference == other,
+        "{what}:\n{}",
+        differences("", &json!(reference), &json!(other)).join("\n")
+    );
+}
+
+/// Describes each field that differs. A description begins with the field's path.
+pub fn differences(path: &str, expected: &Value, found: &Value) -> Vec<String> {
+    match (expected, found) {
+        _ if expected == found => Vec::new(),
+        (Value::Object(left), Value::Object(right)) => {
+            let keys: BTreeSet<_> = left.keys().chain(right.keys()).collect();
+            let below =
+                |key: &String| differences(&format!("{path}/{key}"), &expected[key], &found[key]);
+            keys.into_iter().flat_map(below).collect()
+        }
+        (Value::Array(left), Value::Array(right)) if left.len() == right.len() => {
+            let below = |nth: usize| differences(&format!("{path}/{nth}"), &left[nth], &right[nth]);
+            (0..left.len()).flat_map(below).collect()
+        }
+        _ => vec![format!("{path}: expected {expected}, found {found}")],
     }
 }
 

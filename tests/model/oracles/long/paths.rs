@@ -1,4 +1,5 @@
 //! The end state depends only on the final spec, not on the specs before it (oracle 11).
+//! `edits` shows that for any field; these tests vary order and timing.
 
 use std::collections::BTreeMap;
 
@@ -8,71 +9,7 @@ use crate::support::broker::Fleet;
 use crate::support::cluster::Clustered;
 use crate::support::connects::active_twice;
 use crate::support::play::{CLUSTERED, CONNECTS_CHANGE, Stocked, but_for_restarts, differ_nowhere};
-use crate::support::{TOPICS, World, change, ready, released, topic_of_x};
-
-/// Returns five valid specs and a refused one. Each sets every field that any of them changes.
-fn specs() -> [(&'static str, Value); 6] {
-    let spec = |level: &str, env: Value, grace: u32, image: &str, version: &str| {
-        json!({
-            "config": { "logLevel": level }, "env": env, "terminationGracePeriodSeconds": grace, "image": image,
-            "version": version,
-        })
-    };
-    let (none, one) = (json!([]), json!([{ "name": "TZ", "value": "UTC" }]));
-    let image = "ghcr.io/hupe1980/rivven";
-    [
-        ("as it was", spec("info", none.clone(), 60, image, "0.0.22")),
-        (
-            "a log level",
-            spec("debug", none.clone(), 60, image, "0.0.22"),
-        ),
-        ("a variable", spec("info", one.clone(), 60, image, "0.0.22")),
-        (
-            "grace and a variable",
-            spec("info", one, 90, image, "0.0.22"),
-        ),
-        (
-            "an image",
-            spec(
-                "info",
-                none.clone(),
-                60,
-                "registry.example/rivven",
-                "0.0.22",
-            ),
-        ),
-        ("refused", spec("info", none, 60, image, "0.0.1")),
-    ]
-}
-
-async fn along(path: &[&Value]) -> BTreeMap<String, Value> {
-    let world = World::<Fleet>::with_ready(released()).await;
-    // The first rollout makes the operator record a working spec to roll back to.
-    let first = specs();
-    for spec in [&first[1].1, &first[0].1].iter().chain(path) {
-        change(&world, spec);
-        ready(&world, 1).await.unwrap();
-    }
-    but_for_restarts(world.end())
-}
-
-#[tokio::test(start_paused = true)]
-async fn intermediate_specs_do_not_affect_the_final_state() {
-    let (specs, mut plans) = (specs(), 0);
-    // A refused spec leaves the previous one in force, so it serves only as an intermediate spec.
-    for (to, last) in specs.iter().filter(|(to, _)| *to != "refused") {
-        let straight = along(&[last]).await;
-        for (by, between) in specs.iter().filter(|(by, _)| by != to) {
-            differ_nowhere(
-                &straight,
-                &along(&[between, last]).await,
-                &format!("by {by:?} to {to:?}"),
-            );
-            plans += 1;
-        }
-    }
-    println!("a released broker, oracle 11: plans: {plans}");
-}
+use crate::support::{TOPICS, World, ready, released, topic_of_x};
 
 #[tokio::test(start_paused = true)]
 async fn a_rollout_and_volume_expansion_reach_the_same_state_in_any_order() {

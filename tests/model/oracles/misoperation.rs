@@ -12,7 +12,7 @@ use rivven_operator::api::{
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use crate::level::sampled;
+use crate::level::few;
 use crate::support::broker::Fleet;
 use crate::support::play::{CLUSTER, CONNECT, Subject, TOPIC, but_for_restarts, differ_nowhere};
 use crate::support::{CLAIMS, World, change, cluster, connect, items, ready, released, topic};
@@ -262,7 +262,7 @@ async fn quarter(which: usize) {
     }
     let all = plans::<RivvenCluster>(&Value::Null);
     let total = all.len();
-    let some = sampled(all.into_iter().skip(which).step_by(4));
+    let some = few(8, all.into_iter().skip(which).step_by(4));
     let counts = misused::<RivvenClusterSpec>(&world, CLUSTER, some.into_iter()).await;
     tell(&format!("a cluster, {which} of 4"), counts, total);
 }
@@ -287,36 +287,41 @@ async fn every<K: CustomResourceExt, Spec: DeserializeOwned>(
 }
 
 #[tokio::test(start_paused = true)]
-async fn every_connect_property_can_be_changed_and_reverted() {
-    let spec = json!({
-        "sources": [{ "name": "a", "connector": "datagen", "topic": "t-a", "datagen": { "eventsPerSecond": 5 } }],
-        "sinks": [{ "name": "out", "connector": "stdout", "topics": ["t-a"], "consumerGroup": "g" }],
-    });
-    every::<RivvenConnect, RivvenConnectSpec>(13, CONNECT, connect(&spec)).await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn every_topic_property_can_be_changed_and_reverted() {
-    let spec = json!({ "clusterRef": { "name": "x" }, "partitions": 2 });
-    every::<RivvenTopic, RivvenTopicSpec>(1, TOPIC, topic("orders", &spec)).await;
-}
-
-#[tokio::test(start_paused = true)]
 async fn every_cluster_property_can_be_changed_and_reverted_part_1() {
     quarter(0).await;
 }
 
-#[tokio::test(start_paused = true)]
-async fn every_cluster_property_can_be_changed_and_reverted_part_2() {
-    quarter(1).await;
-}
+#[cfg(feature = "long")]
+mod long {
+    use super::*;
 
-#[tokio::test(start_paused = true)]
-async fn every_cluster_property_can_be_changed_and_reverted_part_3() {
-    quarter(2).await;
-}
+    #[tokio::test(start_paused = true)]
+    async fn every_connect_property_can_be_changed_and_reverted() {
+        let spec = json!({
+            "sources": [{ "name": "a", "connector": "datagen", "topic": "t-a", "datagen": { "eventsPerSecond": 5 } }],
+            "sinks": [{ "name": "out", "connector": "stdout", "topics": ["t-a"], "consumerGroup": "g" }],
+        });
+        every::<RivvenConnect, RivvenConnectSpec>(13, CONNECT, connect(&spec)).await;
+    }
 
-#[tokio::test(start_paused = true)]
-async fn every_cluster_property_can_be_changed_and_reverted_part_4() {
-    quarter(3).await;
+    #[tokio::test(start_paused = true)]
+    async fn every_topic_property_can_be_changed_and_reverted() {
+        let spec = json!({ "clusterRef": { "name": "x" }, "partitions": 2 });
+        every::<RivvenTopic, RivvenTopicSpec>(1, TOPIC, topic("orders", &spec)).await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn every_cluster_property_can_be_changed_and_reverted_part_2() {
+        quarter(1).await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn every_cluster_property_can_be_changed_and_reverted_part_3() {
+        quarter(2).await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn every_cluster_property_can_be_changed_and_reverted_part_4() {
+        quarter(3).await;
+    }
 }

@@ -9,7 +9,8 @@ use crate::support::broker::Fleet;
 use crate::support::cluster::Clustered;
 use crate::support::connects::active_twice;
 use crate::support::play::{
-    CLUSTERED, CONNECTS_CHANGE, Operation, Stocked, TOPICS_CHANGE, differ_nowhere,
+    ALONE, CLUSTERED, CONNECTS_CHANGE, EXPANSION, Operation, ROLLBACK, Stocked, TOPICS_CHANGE,
+    differ_nowhere,
 };
 
 const BEHIND: [u64; 2] = [2, 13];
@@ -77,40 +78,63 @@ async fn from_the_past<B: Stocked>(operation: &Operation) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn stale_reads_do_not_repeat_a_rollout() {
-    from_the_past::<Clustered>(&CLUSTERED[0]).await;
+async fn stale_reads_do_not_undo_the_expansion_of_the_only_broker() {
+    from_the_past::<Fleet>(&EXPANSION).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn stale_reads_do_not_undo_scaling_out() {
-    from_the_past::<Clustered>(&CLUSTERED[1]).await;
+async fn stale_reads_do_not_undo_the_rollback_of_the_only_broker() {
+    from_the_past::<Fleet>(&ROLLBACK).await;
 }
 
-#[tokio::test(start_paused = true)]
-async fn stale_reads_do_not_undo_scaling_in() {
-    from_the_past::<Clustered>(&CLUSTERED[2]).await;
-}
+#[cfg(feature = "long")]
+mod long {
+    use super::*;
 
-#[tokio::test(start_paused = true)]
-async fn stale_reads_do_not_undo_volume_expansion() {
-    from_the_past::<Clustered>(&CLUSTERED[3]).await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn stale_reads_do_not_recreate_deleted_objects() {
-    from_the_past::<Clustered>(&CLUSTERED[4]).await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn stale_reads_do_not_move_connectors_or_rerun_finished_ones() {
-    for operation in &CONNECTS_CHANGE {
-        from_the_past::<Fleet>(operation).await;
+    #[tokio::test(start_paused = true)]
+    async fn stale_reads_do_not_repeat_a_rollout() {
+        from_the_past::<Clustered>(&CLUSTERED[0]).await;
     }
-}
 
-#[tokio::test(start_paused = true)]
-async fn stale_reads_do_not_undo_topic_changes() {
-    for operation in &TOPICS_CHANGE {
-        from_the_past::<Fleet>(operation).await;
+    #[tokio::test(start_paused = true)]
+    async fn stale_reads_do_not_undo_scaling_out() {
+        from_the_past::<Clustered>(&CLUSTERED[1]).await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn stale_reads_do_not_undo_scaling_in() {
+        from_the_past::<Clustered>(&CLUSTERED[2]).await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn stale_reads_do_not_undo_volume_expansion() {
+        from_the_past::<Clustered>(&CLUSTERED[3]).await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn stale_reads_do_not_recreate_deleted_objects() {
+        from_the_past::<Clustered>(&CLUSTERED[4]).await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn stale_reads_do_not_move_connectors_or_rerun_finished_ones() {
+        for operation in &CONNECTS_CHANGE {
+            from_the_past::<Fleet>(operation).await;
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn stale_reads_do_not_undo_topic_changes() {
+        for operation in &TOPICS_CHANGE {
+            from_the_past::<Fleet>(operation).await;
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn stale_reads_undo_no_other_operation_on_the_only_broker() {
+        let is_other = |it: &&Operation| ![EXPANSION.name, ROLLBACK.name].contains(&it.name);
+        for operation in ALONE.iter().filter(is_other) {
+            from_the_past::<Fleet>(operation).await;
+        }
     }
 }

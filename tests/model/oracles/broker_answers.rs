@@ -2,9 +2,11 @@
 
 use rivven_sim::Verb;
 
-use crate::support::cluster::{Clustered, NONSENSE, Nonsense};
-use crate::support::play::{CLUSTERED, Operation};
-use crate::support::{CLAIMS, SETS, World};
+use crate::level::few;
+use crate::support::broker::{Fleet, NONSENSE, Nonsense};
+use crate::support::cluster::Clustered;
+use crate::support::play::{CLUSTERED, Operation, TOPICS_CHANGE, but_for_restarts, differ_nowhere};
+use crate::support::{CLAIMS, SETS, Served, World};
 
 /// The HTTP paths and client protocol requests that the operator queries before it restarts a broker.
 const QUESTIONS: [&str; 8] = [
@@ -18,8 +20,19 @@ const QUESTIONS: [&str; 8] = [
     "DescribeTopicConfigs",
 ];
 
+/// What the operator asks a released broker that has just started.
+const TO_THE_ONLY_BROKER: [&str; 7] = [
+    "/health",
+    "/metrics",
+    "/dashboard/data",
+    "Handshake",
+    "GetMetadata",
+    "DescribeTopicConfigs",
+    "Publish",
+];
+
 /// Returns the harmful writes: evictions, deletions, and patches that scale the StatefulSet.
-fn hurt(world: &World<Clustered>, since: usize) -> Vec<String> {
+fn hurt<B: Served>(world: &World<B>, since: usize) -> Vec<String> {
     let log = world.log().effective();
     let hurts = |entry: &&rivven_sim::Entry| {
         entry.subresource == "eviction"
@@ -71,16 +84,6 @@ async fn fails_closed(operation: &Operation, questions: &[&'static str]) {
     println!("{}, oracle 19: plans: {plans}", operation.name);
 }
 
-#[tokio::test(start_paused = true)]
-async fn no_broker_is_restarted_after_nonsensical_responses() {
-    fails_closed(&CLUSTERED[0], &QUESTIONS).await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn no_broker_is_removed_after_nonsensical_responses() {
-    fails_closed(&CLUSTERED[2], &QUESTIONS).await;
-}
-
 /// Asserts that `follows` stays false while brokers respond to `request` with nonsense.
 async fn nothing_follows(
     operation: &Operation,
@@ -122,23 +125,70 @@ fn scaled(world: &World<Clustered>) -> bool {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_broker_is_not_removed_until_its_replicas_have_moved() {
-    nothing_follows(&CLUSTERED[2], "/api/v1/propose", scaled).await;
+async fn nonsense_from_the_only_broker_stops_nothing_and_is_not_taken_for_a_loss() {
+    let operation = &TOPICS_CHANGE[0];
+    let played = operation.play::<Fleet>(1, |_, _| {}).await.unwrap();
+    let world = &played.world;
+    let since = world.log().effective().0.len();
+    let all = TO_THE_ONLY_BROKER
+        .into_iter()
+        .flat_map(|question| NONSENSE.map(|nonsense| (question, nonsense)));
+    let plans = few(2, all);
+    for &(question, nonsense) in &plans {
+        let what = format!("{question} answers {nonsense:?}");
+        world.fleet.garble(question, nonsense);
+        // After a restart, the operator asks again for what it has cached.
+        world.sim.restart_containers("default", "rivven-x-0");
+        world.pass(60).await;
+        assert!(world.fleet.stop_garbling() > 0, "{what}: never asked");
+        operation
+            .done(world)
+            .await
+            .unwrap_or_else(|why| panic!("{what}: {why}"));
+        assert_eq!(hurt(world, since), Vec::<String>::new(), "{what}");
+        assert_eq!(world.warnings("RecordsGone"), 0, "{what}");
+        differ_nowhere(
+            &but_for_restarts(played.end.clone()),
+            &but_for_restarts(world.end()),
+            &what,
+        );
+    }
+    println!("the only broker, oracle 19: plans: {}", plans.len());
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_broker_is_not_removed_until_it_has_left_the_membership() {
-    nothing_follows(&CLUSTERED[2], "/api/v1/change-membership", scaled).await;
-}
+#[cfg(feature = "long")]
+mod long {
+    use super::*;
 
-#[tokio::test(start_paused = true)]
-async fn a_leader_is_not_restarted_until_it_has_transferred_leadership() {
-    let all = |world: &World<Clustered>| {
-        hurt(world, 0)
-            .iter()
-            .filter(|line| line.contains("eviction"))
-            .count()
-            > 2
-    };
-    nothing_follows(&CLUSTERED[0], "/api/v1/transfer-leadership", all).await;
+    #[tokio::test(start_paused = true)]
+    async fn no_broker_is_restarted_after_nonsensical_responses() {
+        fails_closed(&CLUSTERED[0], &QUESTIONS).await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn no_broker_is_removed_after_nonsensical_responses() {
+        fails_closed(&CLUSTERED[2], &QUESTIONS).await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_broker_is_not_removed_until_its_replicas_have_moved() {
+        nothing_follows(&CLUSTERED[2], "/api/v1/propose", scaled).await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_broker_is_not_removed_until_it_has_left_the_membership() {
+        nothing_follows(&CLUSTERED[2], "/api/v1/change-membership", scaled).await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_leader_is_not_restarted_until_it_has_transferred_leadership() {
+        let all = |world: &World<Clustered>| {
+            hurt(world, 0)
+                .iter()
+                .filter(|line| line.contains("eviction"))
+                .count()
+                > 2
+        };
+        nothing_follows(&CLUSTERED[0], "/api/v1/transfer-leadership", all).await;
+    }
 }

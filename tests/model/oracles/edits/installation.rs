@@ -1,0 +1,128 @@
+//! A cluster, a connect and a topic, in a model that has everything that the examples refer to.
+
+use std::sync::LazyLock;
+use std::time::Duration;
+
+use rivven_sim::{Behaviour, Kind, VolumeBehaviour};
+use rivven_test_support::certificates::{Ca, Secret};
+use serde_json::{Value, json};
+
+use crate::support::broker::Fleet;
+use crate::support::play::{CLUSTER, CONNECT, Stocked, Subject, TOPIC, crashes_if_fatal};
+use crate::support::{CLUSTERS, SETS, World, status};
+
+pub const KINDS: [(&str, Subject); 3] =
+    [("cluster", CLUSTER), ("connect", CONNECT), ("topic", TOPIC)];
+
+/// Those of the broker and of a worker. All installations share them, because pods have their hashes.
+static CERTIFICATES: LazyLock<[Secret; 2]> = LazyLock::new(|| {
+    let ca = Ca::new("ca");
+    let broker = [
+        "*.rivven-x-headless.default.svc.cluster.local",
+        "rivven-x.default.svc.cluster.local",
+    ];
+    [ca.issue(&broker), ca.issue(&["worker"])].map(|it| it.trusting(&ca.pem()))
+});
+
+/// Installs these specs, and writes records. Fails if they are not accepted and rolled out.
+pub async fn install(specs: &Value) -> Result<World, String> {
+    let mut world = World::new(1);
+    // Resyncs are rare, so that they hide no missing trigger.
+    world.resync = Duration::from_mins(5);
+    world.pod_templates = Some(Vec::new());
+    provide(&world);
+    world.start(|_| {});
+    apply(&world, specs);
+    rolled_out(&world, 3).await?;
+    Fleet::stock(&world).await;
+    // A broker without the proxy stops for an expansion.
+    world.sim.volumes(VolumeBehaviour::default());
+    Ok(world)
+}
+
+fn provide(world: &World) {
+    for (group, plural, kind) in [
+        ("monitoring.coreos.com", "servicemonitors", "ServiceMonitor"),
+        ("cert-manager.io", "certificates", "Certificate"),
+    ] {
+        world.sim.serve(Kind::custom(group, "v1", plural, kind));
+    }
+    let [broker, worker] = &*CERTIFICATES;
+    for (name, certificate) in [
+        ("tls", broker),
+        ("rivven-x-tls", broker),
+        ("client", worker),
+        ("rivven-connect-p-tls", worker),
+    ] {
+        world.secret(name, &certificate.data());
+    }
+    world.secret("pull", &[]);
+    world.secret("users", &[("users.yaml", "users: {}")]);
+    world.secret(
+        "database",
+        &["host", "database", "user", "password"].map(|key| (key, "shop")),
+    );
+    world.secret(
+        "bucket",
+        &[("access_key_id", "a"), ("secret_access_key", "b")],
+    );
+    world.apply(
+        json!({ "apiVersion": "v1", "kind": "ServiceAccount", "metadata": { "name": "own" } }),
+    );
+    world.apply(json!({
+        "apiVersion": "v1", "kind": "ConfigMap", "metadata": { "name": "roles" }, "data": { "rbac.yaml": "roles: {}" },
+    }));
+    world.behave(|pod| (pod["spec"]["restartPolicy"] == "OnFailure").then_some(Behaviour::Ends));
+    world.behave(crashes_if_fatal);
+    world.behave(|pod| {
+        let image = pod["spec"]["containers"][0]["image"].as_str()?;
+        image
+            .contains("missing")
+            .then_some(Behaviour::ImagePullFails)
+    });
+}
+
+/// Creates the objects, or replaces their specs.
+pub fn apply(world: &World, specs: &Value) {
+    for (key, (kind, resource, name)) in KINDS {
+        match world.find(resource, name) {
+            None => world.change(kind, name, &specs[key]),
+            Some(object) if object["spec"] == specs[key] => {}
+            Some(_) => world.edit(resource, name, |object| {
+                object["spec"] = specs[key].clone();
+                let generation = &mut object["metadata"]["generation"];
+                *generation = json!(generation.as_i64().unwrap() + 1);
+            }),
+        }
+    }
+}
+
+/// Waits until every object reports that its spec is in effect, for at most so many quiet periods.
+pub async fn rolled_out(world: &World, periods: u32) -> Result<(), String> {
+    let unfinished = |(_, (kind, resource, name)): (&str, Subject)| {
+        let object = world.get(resource, name);
+        let status = &object["status"];
+        let is_current = status["observedGeneration"] == object["metadata"]["generation"];
+        let is_done = is_current && status["reason"] == "AsWanted";
+        (!is_done).then(|| format!("{kind}: {}: {}", status["reason"], status["message"]))
+    };
+    let mut waiting = Vec::new();
+    for _ in 0..periods {
+        world.settle().await?;
+        confirm_end_of_logins(world);
+        waiting = KINDS.into_iter().filter_map(unfinished).collect();
+        if waiting.is_empty() {
+            return Ok(());
+        }
+    }
+    Err(waiting.join("\n"))
+}
+
+/// The only help that the operator gets: a person must confirm that a cluster is meant to lose its logins.
+fn confirm_end_of_logins(world: &World) {
+    if status(world)["reason"] == "LoginsEnded" {
+        let set = world.get(SETS, "rivven-x");
+        let ended = set["metadata"]["annotations"]["rivven.io/logins-ended"].as_str();
+        world.annotate(CLUSTERS, "x", "rivven.io/confirm-open", ended);
+    }
+}

@@ -20,10 +20,17 @@ async fn lost<B: Stocked>(operation: &Operation, most: u64) {
     for nth in few(2, sample(reference.events, most)) {
         let what = format!("event {nth} lost");
         let plan = |_: &World<B>, session: &Session| {
-            session.drop_event(session.events() + nth);
+            let lost = session.events() + nth;
+            session.drop_event(lost);
             let session = session.clone();
             drop(tokio::spawn(async move {
-                tokio::time::sleep(Duration::from_mins(1)).await;
+                // A rollback takes minutes, and only a relist after the loss can recover from it.
+                for _ in 0..10 {
+                    tokio::time::sleep(Duration::from_mins(1)).await;
+                    if session.events() >= lost {
+                        break;
+                    }
+                }
                 session.expire_watches();
             }));
         };

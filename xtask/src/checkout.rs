@@ -1,4 +1,4 @@
-//! Builds this checkout. Everything shares the build of `cargo test`, except for long suites, which are
+//! Builds this checkout. Everything shares the build of `cargo test`, except for most long suites, which are
 //! optimized and static, and the one release build, which is both published and measured.
 //!
 //! No other build selects a package, because cargo would then choose other features and compile everything again.

@@ -184,8 +184,11 @@ impl Task {
     /// Whether the task compares with the speed of a test program, or runs for long enough that optimizing saves time.
     const fn is_optimized(&self) -> bool {
         match self {
-            // These two suites compile the programs themselves.
-            Self::Test { long, .. } => !matches!(long, None | Some(Suite::Image | Suite::Packages)),
+            // The state machine of `proofs` is optimized in every build. The others compile the programs themselves.
+            Self::Test { long, .. } => !matches!(
+                long,
+                None | Some(Suite::Proofs | Suite::Image | Suite::Packages)
+            ),
             Self::E2e { release, .. } => *release,
             Self::Many { .. } | Self::Soak { .. } => true,
             _ => false,

@@ -9,6 +9,7 @@ use rivven_sim::Sim;
 use rivven_test_support::seed::seed;
 use serde_json::{Value, json};
 
+use crate::level::sampled;
 use crate::support::broker::Fleet;
 use crate::support::cluster::Clustered;
 use crate::support::connects::active_twice;
@@ -188,7 +189,8 @@ async fn rests<B: Stocked>(operation: &Operation) {
         TOPIC => &TO_TOPICS,
         _ => &DISTURBANCES,
     };
-    for (what, disturb) in disturbances {
+    let disturbances = sampled(disturbances);
+    for (what, disturb) in &disturbances {
         let version = world.sim.version();
         disturb(&world.sim);
         if operation.of == CONNECT {

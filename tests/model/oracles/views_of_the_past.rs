@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use rivven_sim::{Verb, View};
 
+use crate::level::sampled;
 use crate::support::broker::Fleet;
 use crate::support::cluster::Clustered;
 use crate::support::connects::active_twice;
@@ -19,7 +20,7 @@ const TRAVELS: u64 = 6;
 async fn from_the_past<B: Stocked>(operation: &Operation) {
     let reference = operation.play::<B>(1, |_, _| {}).await.unwrap();
     let mut plans = 0;
-    for behind in BEHIND {
+    for behind in sampled(BEHIND) {
         let what = format!("{}, {behind} versions behind", operation.name);
         let (world, session) = operation.before::<B>(1).await.unwrap();
         session.view(View::Behind(behind));

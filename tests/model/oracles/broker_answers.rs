@@ -133,6 +133,8 @@ async fn nonsense_from_the_only_broker_stops_nothing_and_is_not_taken_for_a_loss
     let all = TO_THE_ONLY_BROKER
         .into_iter()
         .flat_map(|question| NONSENSE.map(|nonsense| (question, nonsense)));
+    // A refused write is a real answer, which is reported until a restart. `one_broker` tests that.
+    let all = all.filter(|plan| *plan != ("Publish", Nonsense::Refusal));
     let plans = few(2, all);
     for &(question, nonsense) in &plans {
         let what = format!("{question} answers {nonsense:?}");

@@ -1,5 +1,5 @@
 # Three brokers that are one cluster, and a topic with a replica on each. No released broker can do that: the image is the
-# test broker's (tests/broker), which the demo builds.
+# test broker's (testkit/broker), which the demo builds.
 apiVersion: rivven.io/v1alpha1
 kind: RivvenCluster
 metadata:

@@ -1,4 +1,4 @@
-# All are served by tests/volumes, which runs beside the cluster.
+# All are served by testkit/volumes, which runs beside the cluster.
 apiVersion: storage.k8s.io/v1
 kind: StorageClass
 metadata:

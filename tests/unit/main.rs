@@ -1,7 +1,7 @@
 //! Unit tests of the operator: the API types, rendering, and the process around the controllers.
 #![cfg(test)]
 
-#[path = "../generate/mod.rs"]
+#[path = "../../testkit/specs/mod.rs"]
 mod generate;
 
 mod api_requested;

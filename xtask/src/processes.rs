@@ -1,5 +1,5 @@
 //! A Kubernetes without root: etcd, the API server, the controller manager and the operator as processes
-//! of this user, beside the node of `tests/node`. All have one process group, and work in the state folder.
+//! of this user, beside the node of `testkit/node`. All have one process group, and work in the state folder.
 
 use std::fs::{self, DirBuilder, File};
 use std::io::Write;

@@ -11,7 +11,7 @@
 
 mod common;
 // Included by path, so that these tests need none of the dependencies of `rivven-test-support`.
-#[path = "../../../tests/support/src/seed.rs"]
+#[path = "../../../testkit/support/src/seed.rs"]
 #[allow(clippy::expect_used, reason = "a wrong seed ends the test")]
 mod seed;
 

@@ -69,7 +69,7 @@ fn briefly_unready_old_pod_does_not_halt_the_rollout() {
     assert!(halts(&unready(11)));
 }
 
-/// Found by `cargo xtask fuzz`: a failed pod still had the condition `Ready`.
+/// A failed pod can still have the condition `Ready`.
 #[test]
 fn failed_pod_is_unavailable_and_blocks_other_restarts() {
     let observed = upgrading(|o| {

@@ -34,7 +34,7 @@ fn run_program(mode: &Mode, program: &Program, mut tests: Vec<String>) -> Result
             checkout::build(beside(program))?;
             let run = optional::provide(program, &mut tests)?;
             // They mostly wait, so more run at a time than there are cores.
-            let threads = if program.is_in("tests/conformance") {
+            let threads = if program.is_in("testkit/conformance") {
                 6
             } else {
                 3

@@ -428,7 +428,7 @@ fn published_crates_can_be_packaged() {
         let name = package["name"].as_str().unwrap();
         let manifest = Path::new(package["manifest_path"].as_str().unwrap());
         let is_in = |folder| manifest.starts_with(root.join(folder));
-        let is_shipped = !is_in("tests") && !is_in("xtask");
+        let is_shipped = !is_in("tests") && !is_in("testkit") && !is_in("xtask");
         assert_eq!(package["publish"].is_null(), is_shipped, "{name}");
         shipped.extend(is_shipped.then_some(name));
     }

@@ -1,5 +1,5 @@
 //! Workarounds for faults of `rivvend` 0.0.22. Each module names its fault and the bound of its state.
-//! None keeps a record. `tests/conformance` shows which of the faults a broker has.
+//! None keeps a record. `testkit/conformance` shows which of the faults a broker has.
 
 mod clock;
 mod closed;

@@ -1,4 +1,4 @@
-//! The journal of transactions under faults, and its limits. `tests/conformance` has the ordinary cases.
+//! The journal of transactions under faults, and its limits. `testkit/conformance` has the ordinary cases.
 
 use std::fs;
 

@@ -1,4 +1,4 @@
-//! Runs the conformance checks of the API server model (`tests/sim`), which in-process tests use,
+//! Runs the conformance checks of the API server model (`testkit/sim`), which in-process tests use,
 //! against a real API server.
 
 use anyhow::Result;
@@ -7,7 +7,7 @@ use kube::api::{Api, DeleteParams, PostParams};
 use kube::{Client, ResourceExt};
 use rivven_e2e::{Place, wait};
 
-#[path = "../../../sim/tests/all/conformance/mod.rs"]
+#[path = "../../../../testkit/sim/tests/all/conformance/mod.rs"]
 #[allow(
     dead_code,
     unused_imports,

@@ -1,7 +1,7 @@
 //! Generated specs: the API server and the operator agree on them, and Kubernetes accepts the
 //! rendered objects.
 
-#[path = "../../../../generate/mod.rs"]
+#[path = "../../../../../testkit/specs/mod.rs"]
 pub(crate) mod generate;
 
 use std::collections::BTreeMap;

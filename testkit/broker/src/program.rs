@@ -12,7 +12,7 @@ use crate::{Broker, Config, Resolver};
 /// Where the operator puts the users of a cluster.
 const USERS_FILE: &str = "/etc/rivven-users/users.yaml";
 
-/// Finds `POD.SERVICE.NAMESPACE` in the files `NAMESPACE/POD/PORT` that `tests/node` writes instead of DNS.
+/// Finds `POD.SERVICE.NAMESPACE` in the files `NAMESPACE/POD/PORT` that `testkit/node` writes instead of DNS.
 fn listed_in(folder: PathBuf) -> Resolver {
     Arc::new(move |host, port| {
         let listed = || {

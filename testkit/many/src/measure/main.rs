@@ -8,12 +8,12 @@ mod bare;
     clippy::unwrap_used,
     reason = "the model's tests use the rest"
 )]
-#[path = "../../../model/support/broker.rs"]
+#[path = "../../../../tests/model/support/broker.rs"]
 mod broker;
 mod chart;
 mod page;
 #[allow(clippy::unwrap_used, reason = "a part of the model's tests")]
-#[path = "../../../model/support/proxy.rs"]
+#[path = "../../../../tests/model/support/proxy.rs"]
 mod proxy;
 mod requests;
 mod scale;

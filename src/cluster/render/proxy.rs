@@ -15,8 +15,9 @@ use crate::names;
 /// The broker's own ports, on loopback.
 pub(super) const BROKER_CLIENT_PORT: u16 = 19292;
 pub(super) const BROKER_API_PORT: u16 = 19090;
-/// The image until [`set_image`] names the one of this installation.
-const IMAGE: &str = concat!("localhost/rivven-operator:", env!("CARGO_PKG_VERSION"));
+/// The image until [`set_image`] names the one of this installation. It does not follow our version, because
+/// a released template must never change.
+const IMAGE: &str = "localhost/rivven-operator:0.1.0";
 const CERTIFICATE_DIR: &str = "/etc/rivven-tls";
 const CLIENT_CA_DIR: &str = "/etc/rivven-client-ca";
 const ACCESS_DIR: &str = "/etc/rivven-access";

@@ -4,18 +4,24 @@ use super::inputs::Facts;
 use super::workload::{Part, Workload};
 use crate::status::{Finding, Reason};
 
-/// Whether a guard may have refused one of these parts, and not the pod.
+/// The guards that are known to judge none of these parts. Any other, also a new one, holds back the whole spec.
+const OF_PODS: &[Reason] = &[
+    Reason::BrokerCannotAuthenticate,
+    Reason::BrokerCannotCluster,
+    Reason::BrokerCannotServeTls,
+    Reason::CertificateInvalid,
+    Reason::CertificateNotTrusted,
+    Reason::DowngradeRefused,
+    Reason::PrerequisiteMissing,
+    Reason::RolloutHalted,
+    Reason::ScaleRefused,
+    Reason::TlsSwitchRefused,
+    Reason::VersionSkipRefused,
+    Reason::VersionUntested,
+];
+
 pub(super) fn may_be_refused(refusals: &[Finding]) -> bool {
-    refusals.iter().any(|it| {
-        matches!(
-            it.reason(),
-            Reason::InvalidSpec
-                | Reason::NotAllowedByInstallation
-                | Reason::NotSupportedByOperator
-                | Reason::StorageShrinkRefused
-                | Reason::StorageClassChangeRefused
-        )
-    })
+    refusals.iter().any(|it| !OF_PODS.contains(&it.reason()))
 }
 
 /// Returns `kept` with those parts of `requested`.

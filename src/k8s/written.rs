@@ -19,7 +19,7 @@ const CACHE_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) fn record_version(memory: &Memory, written: &ObjectMeta) {
     let [.., uid] = identity(written);
     memory.update_last_write(uid, |last| {
-        last.version = last.version.max(version(written))
+        last.version = last.version.max(version(written));
     });
 }
 

@@ -95,7 +95,7 @@ pub fn choose<W: Workload>(
             accepted,
             facts,
             answers,
-            was_halted: history.halt.as_ref().filter(is_requested).is_some(),
+            was_halted: history.halt.as_ref().is_some_and(|it| is_requested(&it)),
         };
         admission = admission.after_pod_check(check.run(&mut requested)?.as_ref());
     }

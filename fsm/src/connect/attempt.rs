@@ -105,7 +105,7 @@ impl Chosen {
                 }
             }
             (Verdict::Failed { .. }, Some(unproven)) => {
-                outcome.outlook = Some(unproven.outlook(None, false))
+                outcome.outlook = Some(unproven.outlook(None, false));
             }
             (Verdict::Pending { deadline }, Some(unproven)) if has_fault => {
                 outcome.outlook = Some(unproven.outlook(deadline, false));

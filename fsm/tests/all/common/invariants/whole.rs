@@ -77,7 +77,7 @@ fn step_holds(input: &Input<'_>, step: &Step) -> Result<(), String> {
             hold!(
                 seen.broker(0).is_some_and(|it| !it.is_unavailable()),
                 "a canary on a broker that is down"
-            )
+            );
         }
         Step::RecordCanary(state) => hold!(
             input.canary.is_some_and(|it| it.recorded != *state),
@@ -92,7 +92,7 @@ fn step_holds(input: &Input<'_>, step: &Step) -> Result<(), String> {
             "resized twice"
         ),
         Step::RetainVolume { .. } => {
-            hold!(is_node_dead, "a volume is given up on a node that may run")
+            hold!(is_node_dead, "a volume is given up on a node that may run");
         }
         Step::Scale { replicas: 0, .. } if operations.stopped => {}
         Step::DeleteStatefulSet { .. } | Step::DeletePod { .. } | Step::DeleteVolume { .. }
@@ -101,7 +101,7 @@ fn step_holds(input: &Input<'_>, step: &Step) -> Result<(), String> {
         Step::OrphanStatefulSet { .. }
             if rebuild.creates_placeholders != (rebuild.stage != Stage::Off) => {}
         Step::RestartPod { .. } if has_io_error => {
-            hold!(seen.replicas == 1, "one of several is replaced")
+            hold!(seen.replicas == 1, "one of several is replaced");
         }
         Step::RestartPod { .. } if input.canary.and_then(Canary::refusal).is_some() => {
             let mut urgent = seen.clone();

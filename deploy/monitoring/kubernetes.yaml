@@ -10,10 +10,10 @@ metadata:
     app.kubernetes.io/name: rivven-operator
     app.kubernetes.io/instance: rivven-operator
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.1.1"
     app.kubernetes.io/part-of: rivven
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: rivven-operator-0.1.0
+    helm.sh/chart: rivven-operator-0.1.1
 spec:
   selector:
     matchLabels:
@@ -39,10 +39,10 @@ metadata:
     app.kubernetes.io/name: rivven-operator
     app.kubernetes.io/instance: rivven-operator
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.1.1"
     app.kubernetes.io/part-of: rivven
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: rivven-operator-0.1.0
+    helm.sh/chart: rivven-operator-0.1.1
 spec:
   namespaceSelector:
     any: true
@@ -74,10 +74,10 @@ metadata:
     app.kubernetes.io/name: rivven-operator
     app.kubernetes.io/instance: rivven-operator
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.1.1"
     app.kubernetes.io/part-of: rivven
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: rivven-operator-0.1.0
+    helm.sh/chart: rivven-operator-0.1.1
 spec:
   groups:
     - name: rivven-clusters

@@ -1,14 +1,12 @@
 //! The end-to-end tests, and the other tasks that use the tests' Kubernetes.
 
 use std::path::PathBuf;
-use std::slice;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use clap::ValueEnum;
 
 use super::mode::{EXACT_BOUNDS, Mode};
 use super::programs::{self, Needs, Program, is_in_module, is_long};
-use super::suites::{Selection, Suite};
 use super::tally::Tally;
 use crate::cluster::Cluster;
 use crate::kubernetes::Release;
@@ -26,8 +24,8 @@ const FROM_OUTSIDE: &str = "external";
 pub(super) const SOAK: &str = "soak";
 /// The module of the tests that begin with the last release.
 const UPGRADE: &str = "upgrade";
-/// The tests that need only an API server.
-pub(super) const API: Selection = Selection::Named(Suite::Cluster, "api::");
+/// The module of the tests that need only an API server.
+const API: &str = "api";
 /// How many of the other tests run at a time. They spend most of their time waiting.
 const SIDE_BY_SIDE: u32 = 8;
 
@@ -75,6 +73,13 @@ fn prepare(has_long_tests: bool) -> Result<()> {
     // Apply the CRDs first: tests that create them concurrently would conflict.
     apply_definitions()?;
     no_operator_is_left()
+}
+
+fn tests_in(program: &Program, module: &str) -> Result<Vec<String>> {
+    let mut tests = program.tests()?;
+    tests.retain(|test| is_in_module(test, module));
+    ensure!(!tests.is_empty(), "no test was selected");
+    Ok(tests)
 }
 
 /// After a failure, objects are left for inspection.
@@ -157,7 +162,7 @@ pub(crate) fn oldest() -> Result<()> {
     script
         .args(["bash", "-euc", commands])
         .arg(test.run().command().get_program())
-        .args(API.tests(slice::from_ref(&test))?)
+        .args(tests_in(&test, API)?)
         .env(
             "PATH",
             format!("{}:{}", paths::bin()?.display(), std::env::var("PATH")?),
@@ -185,7 +190,7 @@ pub(crate) fn many(topics: u32, only: Option<&str>) -> Result<()> {
 /// Runs the long version of the soak test, and prints its progress.
 pub(crate) fn soak(gigabytes: u32, has_exact_bounds: bool) -> Result<()> {
     let test = test_program()?;
-    let names = Selection::Of(Suite::Soak).tests(slice::from_ref(&test))?;
+    let names = tests_in(&test, SOAK)?;
     CLUSTER.up()?;
     CLUSTER.start_cert_manager()?;
     apply_definitions()?;

@@ -5,7 +5,7 @@ use std::fmt;
 use anyhow::{Context, Result, ensure};
 use clap::ValueEnum;
 
-use super::end_to_end::{self, ALONE, API, CLUSTER, SOAK, on_new_cluster};
+use super::end_to_end::{self, ALONE, CLUSTER, SOAK, on_new_cluster};
 use super::mode::{EXACT_BOUNDS, Mode, SEED, seed};
 use super::programs::{self, Needs, Program, is_in_module};
 use super::tally::{ONE, Part, Tally};
@@ -165,7 +165,10 @@ impl Suite {
     fn selections(self) -> Vec<Selection> {
         match self {
             Self::Databases => vec![ON_POSTGRES, ON_MARIADB],
-            Self::Serial => vec![Selection::Of(self), API],
+            Self::Serial => vec![
+                Selection::Of(self),
+                Selection::Named(Self::Cluster, "api::"),
+            ],
             Self::Machines | Self::Image | Self::Packages => Vec::new(),
             Self::Benchmarks => vec![
                 Selection::Bounds,

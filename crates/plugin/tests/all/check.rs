@@ -58,7 +58,7 @@ async fn checks_use_the_spec_in_effect_instead_of_a_refused_one() {
         before.contains("[x] Prometheus can read the metrics"),
         "{before}"
     );
-    let refused = json!({ "replicas": 3, "networkPolicy": { "monitoringFrom": [] }, "storage": { "reclaimPolicy": "Delete" } });
+    let refused = json!({ "networkPolicy": { "monitoringFrom": [] }, "storage": { "storageClassName": "other", "reclaimPolicy": "Delete" } });
     change(&world, &refused);
     world.settle().await.unwrap();
     let output = terminal.run("check x").out;

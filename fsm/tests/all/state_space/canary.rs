@@ -161,7 +161,10 @@ fn volume_of_a_crashing_broker_expands_outside_the_maintenance_window() {
         (State::Starting, false),
         (State::Well, false),
     ] {
-        let decision = decide(&single(state, [false, true, true, false]), now());
+        let mut observed = single(state, [false, true, true, false]);
+        // A new template that crashes would be rolled back first.
+        observed.stateful_set.as_mut().unwrap().proven = false;
+        let decision = decide(&observed, now());
         assert_eq!(
             decision.steps.iter().any(Step::is_disruptive),
             stops,

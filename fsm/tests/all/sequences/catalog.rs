@@ -377,7 +377,7 @@ const GROUPS: &[Group] = &[
             InvalidSpec => ValidSpec,
             NotSupportedByOperator => ValidSpec,
             PrerequisiteMissing => PodsCanStart,
-            NameCollision => "A better message: the restore would wait for a Job that is never created.",
+            NameCollision => Convergence,
         },
     },
     Group {

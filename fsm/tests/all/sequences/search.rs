@@ -68,7 +68,7 @@ pub fn each_event<W: World>(only: Option<Property>) -> Result<(Coverage, usize),
             }
             let finish = |run: &mut Run<W>, script| {
                 run.script(script);
-                if only.is_none() {
+                if only.is_none_or(|it| it == Property::Convergence) {
                     run.recover();
                 }
             };
@@ -102,7 +102,7 @@ pub fn with_faults<W: World>(cases: u32, only: Option<Property>) -> Result<Cover
                     run.checks.forecast = false;
                 }
             }
-            if only.is_none() {
+            if only.is_none_or(|it| it == Property::Convergence) {
                 run.recover();
             }
         },

@@ -214,7 +214,9 @@ impl<R: Revision> Choice<R> {
             return next;
         };
         let versions = (accepted.release().version, in_force.release().version);
-        next.upgrade_from = UpgradeFrom::next(upgrade_from.as_ref(), versions, brokers);
+        let halted_revision = self.history.halt.as_ref().map(|it| it.revision.as_str());
+        next.upgrade_from = UpgradeFrom::next(upgrade_from.as_ref(), versions, brokers)
+            .filter(|it| !it.is_refuted(halted_revision, brokers));
         let has_same_pods = || {
             accepted.variant().generation == in_force.variant().generation
                 && accepted.release().replicas == in_force.release().replicas

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use chrono::TimeDelta;
 use serde::{Deserialize, Serialize};
 
+use crate::facts::broker::Answer;
 use crate::facts::version::version_key;
 use crate::facts::{Broker, Pod};
 
@@ -132,6 +133,15 @@ impl UpgradeFrom {
             }
         });
         (version_key(&next.version)? < version_key(to)?).then_some(next)
+    }
+
+    /// Returns true if a newer version may have started all the same. After a rollback, a pod from before the
+    /// upgrade can be that of an earlier attempt.
+    pub(super) fn is_refuted(&self, halted_revision: Option<&str>, brokers: &[Broker]) -> bool {
+        let is_newer = |broker: &Broker| matches!(&broker.answer, Answer::Reported { version, .. } if version_key(version) > version_key(&self.version));
+        let is_of_halt =
+            |pod: &Pod| halted_revision == Some(&pod.revision) && pod.has_started() == Some(true);
+        brokers.iter().any(is_newer) || pods(brokers).any(is_of_halt)
     }
 
     /// Returns true if it is certain that nothing newer than `version` has started.

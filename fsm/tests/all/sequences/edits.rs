@@ -194,3 +194,18 @@ fn a_mistyped_version_is_taken_back_at_any_point_of_a_rollout() {
         assert_eq!(run.world.objects.admission.refusals(), [], "{count}");
     }
 }
+
+#[test]
+fn a_version_that_starts_after_its_halt_cannot_be_taken_back() {
+    let mut run = Run::<Cluster>::after(&[
+        SETTLE,
+        ("the version rises to one without an image", 0),
+        rounds(10),
+    ]);
+    assert!(run.world.history.halt.is_some());
+    run.world.obstacles.missing_version = None;
+    (0..3).for_each(|_| run.react());
+    run.script(&[RECONCILE, ("the version falls", 0), RECONCILE]);
+    run.assert_safe("a downgrade");
+    assert_ne!(run.world.objects.admission.refusals(), []);
+}

@@ -70,7 +70,10 @@ impl Cluster {
         Answer::Reported {
             healthy,
             down: !self.works(n),
-            version: String::new(),
+            version: process
+                .template
+                .map(|it| format!("0.{}.0", it.owners.version))
+                .unwrap_or_default(),
             node_id: String::new(),
             leader: healthy && leader == Some(n),
             membership,

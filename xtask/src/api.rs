@@ -1,13 +1,15 @@
 //! Compares the public Rust API of every published library with that of the last release.
 
-use anyhow::Result;
+use std::process::Stdio;
+
+use anyhow::{Result, ensure};
 
 use crate::shell::program;
 use crate::{last_release, paths, tools};
 
 /// It misses changed types and hidden items, which `tests/unit/released_api.rs` covers.
 pub(crate) fn check() -> Result<()> {
-    program(tools::cargo_semver_checks()?)
+    let output = program(tools::cargo_semver_checks()?)
         .args([
             "semver-checks",
             "--workspace",
@@ -20,5 +22,37 @@ pub(crate) fn check() -> Result<()> {
         // Otherwise the dependencies are compiled twice for each library.
         .env("CARGO_BUILD_BUILD_DIR", paths::cache()?.join("api"))
         .dir(paths::root())
-        .show()
+        .command()
+        .stderr(Stdio::inherit())
+        .output()?;
+    let report = String::from_utf8_lossy(&output.stdout);
+    println!("{report}");
+    ensure!(
+        output.status.success(),
+        "the comparison with the last release has failed"
+    );
+    ensure!(
+        !report.lines().any(is_forbidden_field),
+        "a released struct that is no spec or status has a new field"
+    );
+    Ok(())
+}
+
+fn is_forbidden_field(line: &str) -> bool {
+    line.trim_start().starts_with("field ") && !line.contains("/src/api/")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_spec_or_status_may_get_a_field() {
+        assert!(is_forbidden_field(
+            "  field ClusterView.new in /clone/src/cluster/view.rs:30"
+        ));
+        assert!(!is_forbidden_field(
+            "  field RivvenClusterStatus.new in /clone/src/api/status.rs:30"
+        ));
+    }
 }

@@ -246,7 +246,8 @@ mod long {
         // Scaling out takes 7 writes: apply the ConfigMap and StatefulSet, scale, record and clear the
         // moves, and mark both objects as working. Scaling in takes the same 4 object writes. Each removed
         // broker takes 5: record and clear the moves, annotate its claim, scale, and delete the claim.
-        assert_eq!(played.changes, 7 + 4 + 2 * 5);
+        // The disruption budget follows each of the 3 new sizes.
+        assert_eq!(played.changes, 7 + 4 + 2 * 5 + 3);
     }
 
     #[tokio::test(start_paused = true)]

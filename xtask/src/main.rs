@@ -89,9 +89,9 @@ enum Task {
         /// The least number of mutants in a sample.
         #[arg(long, default_value = "40")]
         size: std::num::NonZeroUsize,
-        /// Only the mutants whose name matches this regular expression, such as `change/rollback.rs`.
-        #[arg(long, default_value = ".")]
-        only: String,
+        /// Only the mutants of this file or line, such as `change/rollback.rs:36`. It can be repeated.
+        #[arg(long, value_name = "PLACE")]
+        only: Vec<String>,
     },
     /// Runs the end-to-end tests. The local Kubernetes stays up, so that the next run is quick.
     E2e {

@@ -8,11 +8,12 @@ use crate::shell::program;
 use crate::{paths, tools};
 
 /// A sample takes every nth mutant, so that it has some of each folder.
-pub(crate) fn run(sample: usize, size: NonZeroUsize, only: &str) -> Result<()> {
+pub(crate) fn run(sample: usize, size: NonZeroUsize, only: &[String]) -> Result<()> {
     let tool = tools::cargo_mutants()?;
     let mutants = || {
         program(&tool)
-            .args(["mutants", "--package", "rivven-fsm", "--re", only])
+            .args(["mutants", "--package", "rivven-fsm"])
+            .args(only.iter().flat_map(|place| filters(place)))
             // The operator runs none of the forwarders.
             .args(["--exclude", "fsm/src/compat/*"])
             .dir(paths::root())
@@ -35,4 +36,10 @@ pub(crate) fn run(sample: usize, size: NonZeroUsize, only: &str) -> Result<()> {
         .env("RUSTC_BOOTSTRAP", "1")
         .show()
         .context("target/mutants.out/missed.txt lists the mutants that no test has found")
+}
+
+/// Also filters by file, because `--re` lets every mutant pass that deletes a field.
+fn filters(place: &str) -> [String; 2] {
+    let file = place.split_once(':').map_or(place, |(file, _)| file);
+    [format!("--file=**/{file}"), format!("--re={place}")]
 }

@@ -19,7 +19,6 @@ use serde_json::{Value, json};
 use self::admin::{bootstrap, run_on_leader};
 use self::canary::{create_canary, record_canary};
 use self::claim::Claim;
-use self::races::ensure_claims_not_deleted;
 use self::workload::Workload;
 use super::optional::Optional;
 use super::view::ClusterView;
@@ -50,13 +49,9 @@ pub(crate) async fn cluster_step(
         }
         _ => executor.ensure_sole_leader().await?,
     }
-    ensure_claims_not_deleted(
-        executor,
-        &cluster.namespace().unwrap_or_default(),
-        view,
-        step,
-    )
-    .await?;
+    let key = ObjectKey::of(cluster);
+    Box::pin(races::ensure_claims_are_current(executor, key, view, step)).await?;
+    Box::pin(races::ensure_workload_is_current(executor, key, view, step)).await?;
     let outcome = match Box::pin(races::ensure_successor_can_start(
         executor, cluster, view, step,
     ))

@@ -1,7 +1,8 @@
 //! Reads objects from the API server before a step that a stale cache must not cause.
 
 use k8s_openapi::api::apps::v1::StatefulSet;
-use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::ResourceExt;
 use kube::core::Status;
 use rivven_fsm::change::pod_check::DryRun;
@@ -15,33 +16,92 @@ use crate::k8s::read::Reader;
 use crate::k8s::read_cache::ReadCache;
 use crate::k8s::write::error::StepError;
 use crate::k8s::write::executor::Executor;
-use crate::k8s::{dry_run, object, stateful_set};
+use crate::k8s::{dry_run, object, pod, stateful_set};
 use crate::names;
 use crate::shared::certificate::read_certificate;
 use crate::shared::pod_check;
 
-/// Closes the race between the deletion of a volume claim and a stale cache: stopping the broker
-/// would release the claim and lose its records.
-pub(super) async fn ensure_claims_not_deleted(
+/// Closes two races with a stale cache of volume claims. To stop the broker would release a deleted
+/// claim and lose its records, and a volume that has grown needs no stop.
+pub(super) async fn ensure_claims_are_current(
     executor: &Executor,
-    namespace: &str,
+    cluster: ObjectKey<'_>,
     view: &ClusterView,
     step: &Step,
 ) -> Result<(), StepError> {
     let brokers = view.observation.brokers.iter();
     let stopped = brokers.filter(|broker| broker.pod.is_some() && step.stops(broker.ordinal));
-    let api = executor.api::<PersistentVolumeClaim>(namespace);
+    let api = executor.api::<PersistentVolumeClaim>(cluster.namespace);
     for claim in stopped
         .filter_map(|broker| broker.claim.as_ref())
         .filter(|claim| !claim.deleting)
     {
-        let live = api.get_metadata_opt(&claim.name).await?;
-        if live.is_some_and(|live| live.metadata.deletion_timestamp.is_some()) {
+        let live = api.get_opt(&claim.name).await?;
+        let live = live.map(|it| pod::claim(&it, cluster.uid));
+        if live.is_some_and(|it| it.deleting || it.capacity != claim.capacity) {
             return Err(StepError::conflict(format!(
-                "volume claim {} was deleted",
+                "volume claim {} was deleted or expanded",
                 claim.name
             )));
         }
+    }
+    Ok(())
+}
+
+/// Closes the races between the watch of StatefulSets and that of pods. Either can be stale alone, and the
+/// write of the status checks neither.
+pub(super) async fn ensure_workload_is_current(
+    executor: &Executor,
+    cluster: ObjectKey<'_>,
+    view: &ClusterView,
+    step: &Step,
+) -> Result<(), StepError> {
+    match step {
+        Step::RestartPod { .. } | Step::ResizePod { .. } => {
+            ensure_template_is_current(executor, cluster, view).await?;
+        }
+        // These are written with the StatefulSet's `resourceVersion`.
+        Step::HaltRollout { .. } => {}
+        Step::Apply(Object::StatefulSet) if !view.operations.same_template => {}
+        _ => return Ok(()),
+    }
+    ensure_no_pod_has_recovered(executor, cluster, view).await
+}
+
+/// A stale pod looks stuck, which would roll back a healthy broker or remove its sidecars.
+async fn ensure_no_pod_has_recovered(
+    executor: &Executor,
+    cluster: ObjectKey<'_>,
+    view: &ClusterView,
+) -> Result<(), StepError> {
+    let api = executor.api::<Pod>(cluster.namespace);
+    let brokers = view.observation.brokers.iter();
+    for broker in brokers.filter(|it| it.pod.as_ref().is_some_and(|pod| !pod.ready)) {
+        let name = names::pod(cluster.name, broker.ordinal);
+        let live = api.get_opt(&name).await?;
+        if live.is_some_and(|it| pod::facts(&it).ready) {
+            return Err(StepError::conflict(format!("pod {name} has become ready")));
+        }
+    }
+    Ok(())
+}
+
+/// Beside a stale StatefulSet, a current pod looks outdated, and its broker would restart for nothing.
+async fn ensure_template_is_current(
+    executor: &Executor,
+    cluster: ObjectKey<'_>,
+    view: &ClusterView,
+) -> Result<(), StepError> {
+    // Not the `resourceVersion`, which changes with the status whenever a pod does.
+    let state = |set: ObjectMeta| (set.load(annotations::HALTED), set.uid, set.generation);
+    let seen = view.live.get(&Object::StatefulSet).map(object::metadata);
+    let name = names::stateful_set(cluster.name);
+    let api = executor.api::<StatefulSet>(cluster.namespace);
+    let live = api.get_metadata_opt(&name).await?.map(|it| it.metadata);
+    if seen.map(state) != live.map(state) {
+        return Err(StepError::conflict(format!(
+            "StatefulSet {name} has changed"
+        )));
     }
     Ok(())
 }

@@ -76,14 +76,17 @@ pub enum View {
     Behind(u64),
     /// As of this version, and nothing newer.
     At(u64),
+    /// Like [`Self::At`] for the resource with this plural name, and the latest version for all others.
+    OneAt(&'static str, u64),
 }
 
 impl View {
-    pub(crate) fn version(self, latest: u64) -> u64 {
+    pub(crate) fn version(self, plural: &str, latest: u64) -> u64 {
         match self {
-            Self::Latest => latest,
             Self::Behind(k) => latest.saturating_sub(k),
             Self::At(version) => version.min(latest),
+            Self::OneAt(stale, version) if stale == plural => version.min(latest),
+            Self::Latest | Self::OneAt(..) => latest,
         }
     }
 }

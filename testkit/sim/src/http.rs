@@ -345,7 +345,7 @@ fn act(
     // All pages of a list are served at the same version.
     let visible = match continued(call) {
         Some((version, _)) => version,
-        None => view.version(state.store.version),
+        None => view.version(&call.key.plural, state.store.version),
     };
     if call.param("dryRun") == "All" {
         let pod = serde_json::from_slice(body).unwrap_or_default();

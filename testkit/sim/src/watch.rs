@@ -79,7 +79,7 @@ impl Watch {
         let state = sim.state();
         let visible = state.sessions[self.session.id]
             .view
-            .version(state.store.version);
+            .version(&self.call.key.plural, state.store.version);
         let from: u64 = self.call.param("resourceVersion").parse().unwrap_or(0);
         let initial = self.call.param("sendInitialEvents") == "true";
         if from == 0 || initial {
@@ -108,7 +108,9 @@ impl Watch {
     /// Queues the changes that have become visible since the last call.
     fn gather(&mut self, state: &mut State) {
         let plan = &mut state.sessions[self.session.id];
-        let visible = plan.view.version(state.store.version);
+        let visible = plan
+            .view
+            .version(&self.call.key.plural, state.store.version);
         let start = state
             .store
             .history

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use rivven_sim::{Verb, View};
 
-use crate::level::sampled;
+use crate::level::{is_long, sampled};
+use crate::support::CLUSTERS;
 use crate::support::broker::Fleet;
 use crate::support::cluster::Clustered;
 use crate::support::connects::active_twice;
@@ -16,6 +17,23 @@ use crate::support::play::{
 
 const BEHIND: [u64; 2] = [2, 13];
 const TRAVELS: u64 = 6;
+/// Each resource has a watch of its own, so one cache can be stale while the others are current.
+const WATCHED: [&str; 7] = [
+    "statefulsets",
+    "pods",
+    "persistentvolumeclaims",
+    "configmaps",
+    "jobs",
+    "deployments",
+    CLUSTERS,
+];
+
+/// Returns the views of an operator that reads `version`. Of the single caches, the short form tries two.
+fn views(version: u64) -> impl Iterator<Item = View> {
+    let single = WATCHED.map(|plural| View::OneAt(plural, version));
+    let count = if is_long() { single.len() } else { 2 };
+    single.into_iter().take(count).chain([View::At(version)])
+}
 
 async fn from_the_past<B: Stocked>(operation: &Operation) {
     let reference = operation.play::<B>(1, |_, _| {}).await.unwrap();
@@ -40,20 +58,18 @@ async fn from_the_past<B: Stocked>(operation: &Operation) {
     }
     let (mut world, then, now) = (reference.world, reference.version, reference.end);
     let latest = world.sim.version();
-    for travel in 0..TRAVELS {
-        let version = then + (latest - then) * travel / TRAVELS;
-        let what = format!(
-            "{}, at version {version} of {then} to {latest}",
-            operation.name
-        );
+    let versions = (0..TRAVELS).map(|travel| then + (latest - then) * travel / TRAVELS);
+    for view in versions.flat_map(views) {
+        let what = format!("{}, {view:?} of {then} to {latest}", operation.name);
         let before = world.log().effective().0.len();
         world.stop();
-        let session = world.start(|session| session.view(View::At(version)));
+        let session = world.start(|session| session.view(view));
         // The operator cannot become idle here, because every write that it retries is rejected.
         tokio::time::sleep(Duration::from_secs(20)).await;
         let undone = world.log().effective().0.split_off(before);
         let hurts = |entry: &&rivven_sim::Entry| {
-            entry.verb == Verb::Delete || entry.subresource == "eviction"
+            // An eviction changes the disruption budget even if the pod's uid no longer matches.
+            entry.verb == Verb::Delete || (entry.subresource == "eviction" && entry.code < 300)
         };
         assert_eq!(
             undone
@@ -64,7 +80,10 @@ async fn from_the_past<B: Stocked>(operation: &Operation) {
             Vec::<String>::new(),
             "{what}"
         );
-        differ_nowhere(&now, &world.end(), &what);
+        // A current custom resource accepts the status that was derived from another, stale object.
+        if matches!(view, View::At(_)) {
+            differ_nowhere(&now, &world.end(), &what);
+        }
         session.view(View::Latest);
         session.expire_watches();
         operation

@@ -31,10 +31,7 @@ const SIDE_BY_SIDE: u32 = 8;
 
 /// Runs these tests. The cluster stays up for the next run.
 pub(super) fn run(mode: &Mode, program: &Program, tests: &[String]) -> Result<Tally> {
-    prepare(tests.iter().any(|test| is_long(test)))?;
-    if tests.iter().any(|test| is_in_module(test, UPGRADE)) {
-        CLUSTER.load_last_release()?;
-    }
+    prepare(tests)?;
     let (alone, others): (Vec<_>, Vec<_>) = tests
         .iter()
         .cloned()
@@ -55,7 +52,7 @@ pub(super) fn run(mode: &Mode, program: &Program, tests: &[String]) -> Result<Ta
     finish(&tally).map(|()| tally)
 }
 
-fn prepare(has_long_tests: bool) -> Result<()> {
+fn prepare(tests: &[String]) -> Result<()> {
     xtask_preflight::require(xtask_preflight::Task::Test).map_err(anyhow::Error::msg)?;
     debian::install(debian::FOR_TESTS)?;
     checkout::build(&PROGRAMS)?;
@@ -63,12 +60,19 @@ fn prepare(has_long_tests: bool) -> Result<()> {
     for image in images::mirrored_broker() {
         CLUSTER.load(&image, &[(&tools::broker()?, "/app")])?;
     }
-    if has_long_tests {
-        checkout::build(&["many", "measure"])?;
+    let long = || tests.iter().filter(|test| is_long(test));
+    if long().next().is_some() {
         tools::for_pipelines()?;
+        CLUSTER.start_cert_manager()?;
+    }
+    if long().any(|test| is_in_module(test, UPGRADE)) {
+        CLUSTER.load_last_release()?;
+    }
+    // An upgrade needs none of these, which take many minutes to build.
+    if long().any(|test| !is_in_module(test, UPGRADE)) {
+        checkout::build(&["many", "measure"])?;
         tools::network_policies()?;
         CLUSTER.load_released_worker()?;
-        CLUSTER.start_cert_manager()?;
     }
     // Apply the CRDs first: tests that create them concurrently would conflict.
     apply_definitions()?;

@@ -25,6 +25,7 @@ use rivven_operator::process::shutdown::{self, DRAIN, GRACE, Stop};
 use rivven_operator::process::untouched::untouched;
 use rivven_operator::process::{client, logging, panics, probe, server};
 use rustix::process::{Resource, getrlimit, setrlimit};
+use tokio::runtime::{Builder, Runtime};
 use tracing::{error, info};
 
 /// The caches churn through small allocations. With libc's allocator, 50% more stays resident.
@@ -40,9 +41,9 @@ type Failure = Box<dyn std::error::Error + Send + Sync>;
 
 fn main() -> ExitCode {
     let line = CommandLine::parse();
-    // Two threads suffice because the work is I/O-bound, and they keep idle memory low.
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(2)
+    // One thread suffices because the work is I/O-bound. With several, objects are freed far from where they
+    // were allocated, which costs processor time and memory.
+    let runtime = Builder::new_current_thread()
         // Each lookup of a name takes a thread, and a new process dials all brokers at once.
         .max_blocking_threads(32)
         .enable_all()
@@ -52,10 +53,7 @@ fn main() -> ExitCode {
         (Ok(_), Some(Command::Crd)) => print_crds(),
         (Ok(runtime), Some(Command::Probe(args))) => runtime.block_on(run_probe(args)),
         (Ok(runtime), Some(Command::Exchange(args))) => runtime.block_on(exchange(args)),
-        (Ok(runtime), None) => {
-            raise_file_limit();
-            runtime.block_on(run(&line))
-        }
+        (Ok(runtime), None) => run_supervised(&runtime, &line),
     };
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
@@ -113,17 +111,27 @@ async fn exchange(args: ExchangeArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn run(line: &CommandLine) -> Result<(), Failure> {
+/// Signals, probes and the Lease get a thread of their own, so that no reconcile can delay them.
+fn run_supervised(runtime: &Runtime, line: &CommandLine) -> Result<(), Failure> {
+    raise_file_limit();
+    let supervisor = Builder::new_multi_thread()
+        .worker_threads(1)
+        .enable_all()
+        .build()?;
+    runtime.block_on(run(line, &supervisor))
+}
+
+async fn run(line: &CommandLine, supervisor: &Runtime) -> Result<(), Failure> {
     let args = &line.cli.run;
     logging::init(args.log_format)?;
     panics::exit_unless_caught();
-    let stop = Stop::on_signals()?;
-    shutdown::enforce(&stop, GRACE);
+    let signals = async { Stop::on_signals().inspect(|stop| shutdown::enforce(stop, GRACE)) };
+    let stop = supervisor.spawn(signals).await??;
     let health = Health::new();
     let metrics = Metrics::new(env!("CARGO_PKG_VERSION"));
-    let health_listener = server::bind(args.health_addr).await?;
+    let health_listener = supervisor.spawn(server::bind(args.health_addr)).await??;
     let metrics_listener = server::bind(args.metrics_addr).await?;
-    tokio::spawn(server::serve_health(
+    supervisor.spawn(server::serve_health(
         health_listener,
         health.clone(),
         stop.clone(),
@@ -138,7 +146,7 @@ async fn run(line: &CommandLine) -> Result<(), Failure> {
     let config = Config::infer().await?;
     // The cluster CA also signs the kubelets' certificates.
     let ca_certs = config.root_cert.clone().unwrap_or_default();
-    let client = client::connect(config, client::SILENCE)?;
+    let client = client::connect(config.clone(), client::SILENCE)?;
     check_crds(&client).await?;
     let kubelets = match args.volume_figures_account.as_str() {
         "" => None,
@@ -154,16 +162,23 @@ async fn run(line: &CommandLine) -> Result<(), Failure> {
         operate(client, kubelets, line, leadership, &health, metrics, &stop).await;
         return Ok(());
     }
-    let store = KubeLease::new(client.clone(), &args.lease_namespace, &args.lease_name);
+    // A client's connections are served by the runtime that has opened them.
+    let connect = async { client::connect(config, client::SILENCE) };
+    let lease_client = supervisor.spawn(connect).await??;
+    let store = KubeLease::new(
+        lease_client.clone(),
+        &args.lease_namespace,
+        &args.lease_name,
+    );
     let (elector, leadership) = Elector::new(store, leader::identity(), Timing::default());
-    let (reader, namespaces) = (client.clone(), scopes(args));
+    let namespaces = scopes(args);
     let elector = elector
         .with_heartbeat(health.register("leader election", Timing::default().lease * 4))
-        .at_once_if(move || untouched(reader.clone(), namespaces.clone()).boxed());
+        .at_once_if(move || untouched(lease_client.clone(), namespaces.clone()).boxed());
     tokio::spawn(leadership.clone().show(metrics.clone()));
     let (done, released) = shutdown::pair();
-    let election =
-        tokio::spawn(async move { elector.run(async move { released.requested().await }).await });
+    let election = supervisor
+        .spawn(async move { elector.run(async move { released.requested().await }).await });
     // A standby is ready, so that a rollout of the operator does not wait for the old leader.
     health.set_ready(true);
     tokio::select! {

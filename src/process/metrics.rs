@@ -317,7 +317,9 @@ impl Metrics {
 
     /// Encodes all metrics as [`CONTENT_TYPE`].
     pub fn encode(&self) -> Result<String, fmt::Error> {
-        let mut text = String::new();
+        // A growing text is copied, and so takes twice its size. Unused capacity is not resident.
+        const BYTES_PER_OBJECT: usize = 768;
+        let mut text = String::with_capacity(self.series.objects.count() * BYTES_PER_OBJECT);
         encode(&mut text, &self.registry)?;
         Ok(text)
     }

@@ -9,7 +9,7 @@ use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric, MetricEncoder};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
-use rivven_fsm::status::{ConditionStatus, Finding, Reason, Status};
+use rivven_fsm::status::{ConditionStatus, ConditionType, Finding, Reason, Status};
 use rivven_fsm::{Kind, Phase};
 
 use super::descriptions::{BLOCKED, CONDITION, PHASE};
@@ -23,24 +23,27 @@ pub(super) struct Objects(Mutex<BTreeMap<Key, State>>);
 #[derive(Debug)]
 struct State {
     phase: Phase,
-    blocked: BTreeSet<Reason>,
+    blocked: Box<[Reason]>,
     /// The conditions that need attention.
-    conditions: Vec<(&'static str, ConditionStatus, &'static str)>,
+    conditions: Box<[(ConditionType, ConditionStatus, Reason)]>,
 }
 
 impl Objects {
     pub(super) fn set(&self, kind: Kind, namespace: &str, name: &str, status: &Status) {
         let abnormal = status.conditions().iter().filter(|it| it.needs_attention());
+        let blocked: BTreeSet<_> = status.blocked_by().iter().map(Finding::reason).collect();
         let state = State {
             phase: status.phase(),
-            blocked: status.blocked_by().iter().map(Finding::reason).collect(),
-            conditions: abnormal
-                .map(|it| (it.kind.as_str(), it.status, it.reason.as_str()))
-                .collect(),
+            blocked: blocked.into_iter().collect(),
+            conditions: abnormal.map(|it| (it.kind, it.status, it.reason)).collect(),
         };
         self.0
             .lock()
             .insert((kind, namespace.to_owned(), name.to_owned()), state);
+    }
+
+    pub(super) fn count(&self) -> usize {
+        self.0.lock().len()
     }
 
     pub(super) fn remove(&self, kind: Kind, namespace: &str, name: &str) {
@@ -71,9 +74,9 @@ impl Collector for Objects {
             for (key, state) in objects.iter() {
                 for (condition, status, reason) in &state.conditions {
                     let labels = [
-                        ("type", *condition),
+                        ("type", condition.as_str()),
                         ("status", status.as_str()),
-                        ("reason", *reason),
+                        ("reason", reason.as_str()),
                     ];
                     gauge(&mut conditions, key, &labels)?;
                 }

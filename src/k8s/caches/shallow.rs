@@ -45,9 +45,6 @@ pub struct Shallow(pub Value);
 impl<'de> Deserialize<'de> for Shallow {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let mut object = Levels(LEVELS).deserialize(deserializer)?;
-        if let Some(metadata) = object.get_mut("metadata").and_then(Value::as_object_mut) {
-            metadata.remove("managedFields");
-        }
         restore(&mut object);
         Ok(Self(object))
     }
@@ -224,7 +221,12 @@ impl<'de> Visitor<'de> for Levels {
 
     fn visit_map<A: MapAccess<'de>>(self, mut fields: A) -> Result<Value, A::Error> {
         let mut all = Map::new();
-        while let Some(name) = fields.next_key()? {
+        while let Some(name) = fields.next_key::<String>()? {
+            // They can be half of an object, so they are not even built.
+            if self.0 == LEVELS - 1 && name == "managedFields" {
+                fields.next_value::<IgnoredAny>()?;
+                continue;
+            }
             all.insert(name, fields.next_value_seed(Self(self.0 - 1))?);
         }
         Ok(all.into())

@@ -10,7 +10,7 @@ use crate::chart::{self, Panel};
 use crate::page::{self, number, row};
 use crate::simulation::Outcome;
 
-const MAX_MIB: f64 = 128.0;
+const MAX_MIB: f64 = 96.0;
 const MAX_RESTART_SECONDS: f64 = 60.0;
 /// A curve counts as linear if its second half is at most this many times as steep as its first half.
 const MAX_GROWTH: f64 = 1.5;

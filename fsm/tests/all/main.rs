@@ -16,6 +16,7 @@ mod common;
 mod seed;
 
 mod checks;
+mod choices;
 mod connects;
 mod containers;
 mod deleted_claims;

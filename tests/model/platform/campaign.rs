@@ -48,7 +48,7 @@ struct Platform {
 }
 
 impl Platform {
-    fn drawn(seed: u8) -> Self {
+    fn drawn(seed: u64) -> Self {
         let missing =
             ["containers", "initContainers"].map(|it| Some((it, Behaviour::MISSING_IMAGE)));
         let injected = select([&[None, Some(MESH), Some(MESH)][..], &missing].concat());
@@ -57,7 +57,7 @@ impl Platform {
             proptest::option::of(select(OWNED)),
             any::<[bool; 4]>(),
         );
-        let random = TestRng::from_seed(RngAlgorithm::ChaCha, &[seed; 32]);
+        let random = TestRng::from_seed(RngAlgorithm::ChaCha, &seed.to_le_bytes().repeat(4));
         let mut runner = TestRunner::new_with_rng(proptest::test_runner::Config::default(), random);
         let (injected, forbidden, [rewrites_images, requires_label, autoscales, comes_later]) =
             all.new_tree(&mut runner).unwrap().current();
@@ -130,9 +130,9 @@ async fn install_all(world: &World, platform: Platform) {
     world.pass(40).await;
 }
 
-async fn run(seed: u8, platform: Platform) {
+async fn run(seed: u64, platform: Platform) {
     println!("seed {seed}: {platform:?}");
-    let mut world = started(seed.into());
+    let mut world = started(seed);
     install_all(&world, platform).await;
     assert_names_are_reserved(&world);
     let is_resized = platform.autoscales && world.find("pods", BROKER).is_some();
@@ -218,9 +218,9 @@ mod long {
 
     #[tokio::test(start_paused = true)]
     async fn each_object_works_or_names_the_cause_on_drawn_platforms() {
-        // `RIVVEN_PLATFORM=N` begins with the seed that has failed.
-        let first = std::env::var("RIVVEN_PLATFORM").map_or(1, |it| it.parse().unwrap());
-        for seed in first..=60 {
+        const PLATFORMS: u32 = 60;
+        let first = rivven_test_support::seed::seed(PLATFORMS);
+        for seed in first..first + u64::from(PLATFORMS) {
             run(seed, Platform::drawn(seed)).await;
         }
     }

@@ -8,7 +8,7 @@ mod node;
 mod observe;
 mod refusals;
 mod safety;
-mod spec;
+pub mod spec;
 mod starts;
 pub mod state;
 

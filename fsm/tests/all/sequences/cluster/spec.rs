@@ -290,7 +290,11 @@ impl Workload for BrokerPods<'_> {
     }
 
     fn admit(&self, it: &Proposal<'_, Spec>) -> Admission {
-        admit(&self.candidate(it.requested, it.running, it.halted))
+        let mut candidate = self.candidate(it.requested, it.running, it.halted);
+        if let Some(version) = it.version {
+            candidate.capabilities.clustering = !version.starts_with("0.0.");
+        }
+        admit(&candidate)
     }
 
     fn refusals(&self, it: &Proposal<'_, Spec>) -> Vec<Finding> {

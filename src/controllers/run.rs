@@ -156,7 +156,7 @@ impl Starter {
     fn clusters(&self, mut watch: Watch<Cluster>) -> Task {
         let (store, triggers) = (watch.store.clone(), self.triggers.clone());
         watch.triggers.push(triggers.clusters_with_new_acls());
-        let changes = [&self.ctx.canaries, &self.ctx.access_outcomes];
+        let changes = [&self.ctx.findings, &self.ctx.access_outcomes];
         watch
             .triggers
             .extend(changes.map(|it| changed(it, store.clone())));

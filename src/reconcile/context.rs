@@ -33,8 +33,8 @@ pub struct Context {
     /// The interval at which unchanged objects are reconciled.
     pub resync: Duration,
 
-    /// The clusters whose canary state has changed.
-    pub(crate) canaries: Changes,
+    /// The clusters whose canary or retention has something new for their status.
+    pub(crate) findings: Changes,
     /// The clusters whose logins or rules may have to change.
     pub(crate) access_inputs: Changes,
     /// The clusters whose logins or rules were written or confirmed.
@@ -97,7 +97,7 @@ impl Context {
             resync,
 
             slots: Slots::default(),
-            canaries: Changes::new(),
+            findings: Changes::new(),
             access_inputs: Changes::new(),
             access_outcomes: Changes::new(),
             injects_panics: false,

@@ -26,10 +26,12 @@ use self::observe::{
     target, topics_and_time,
 };
 use crate::api::RivvenCluster;
+use crate::k8s::changes::name_of;
 use crate::k8s::key::ObjectKey;
 use crate::k8s::write::error::StepError;
 use crate::memory::{Memory, SinkRisks};
 use crate::reconcile::{Context, Reconciled};
+use crate::shared::retention::hold;
 use crate::shared::sinks::Readers;
 
 /// The number of pages to read before deleting expired records and yielding to other clusters.
@@ -48,7 +50,7 @@ pub(crate) async fn reconcile(
     let (memory, uid) = (&ctx.observer.memory, ObjectKey::of(cluster).uid);
     let permission = permission(&ctx.observer.caches, cluster);
     if permission == Permission::Off {
-        remember_holds(memory, uid, Holds::default());
+        remember_holds(&ctx, cluster, Holds::default());
         remember_risks(memory, uid, BTreeMap::new());
     }
     let Some(scope) = permission.scope() else {
@@ -70,7 +72,7 @@ pub(crate) async fn reconcile(
         .await;
         schedule.wait(ctx.now().timestamp_millis(), ctx.resync)
     } else {
-        remember_holds(memory, uid, Holds::default());
+        remember_holds(&ctx, cluster, Holds::default());
         ctx.resync
     };
     Box::pin(check_sinks(&ctx, cluster, &target, &schedule)).await;
@@ -98,7 +100,7 @@ async fn enforce_if_due(
         remember_retention(memory, uid, &target.rules, failure);
     }
     if let Some(holds) = schedule.holds() {
-        remember_holds(memory, uid, holds.clone());
+        remember_holds(ctx, cluster, holds.clone());
     }
 }
 
@@ -188,8 +190,14 @@ async fn check_sinks(
     }
 }
 
-fn remember_holds(memory: &Memory, uid: &str, holds: Holds) {
+fn remember_holds(ctx: &Context, cluster: &RivvenCluster, holds: Holds) {
+    let (memory, uid) = (&ctx.observer.memory, ObjectKey::of(cluster).uid);
+    let reported = || hold(memory, cluster, (uid, None), ctx.now());
+    let before = reported();
     memory.update(uid, |state| state.retention_holds = Some(Arc::new(holds)));
+    if reported() != before {
+        ctx.findings.send(name_of(cluster.meta()));
+    }
 }
 
 fn remember_risks(memory: &Memory, uid: &str, by_connect: BTreeMap<String, Risks>) {

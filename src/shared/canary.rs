@@ -120,7 +120,7 @@ pub(crate) async fn write(ctx: &Context, cluster: &RivvenCluster) -> Result<(), 
     if topic.find().await != before {
         // The proxy's cached report would not yet say that it has stopped the writes.
         topic.brokers.invalidate([&topic.address].into_iter()).await;
-        ctx.canaries.send(name_of(&cluster.metadata));
+        ctx.findings.send(name_of(&cluster.metadata));
     }
     written
 }

@@ -45,7 +45,11 @@ const DISTURBANCES: [Disturbance; 10] = [
             "poddisruptionbudgets.policy",
             "default",
             "rivven-x-pdb",
-            |o| o["spec"]["maxUnavailable"] = json!(3),
+            |o| {
+                // The API server refuses a budget with both.
+                o["spec"].as_object_mut().unwrap().remove("minAvailable");
+                o["spec"]["maxUnavailable"] = json!(3);
+            },
         );
     }),
     ("the policy is deleted", |sim| {

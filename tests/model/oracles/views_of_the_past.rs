@@ -11,8 +11,8 @@ use crate::support::broker::Fleet;
 use crate::support::cluster::Clustered;
 use crate::support::connects::active_twice;
 use crate::support::play::{
-    ALONE, CLUSTERED, CONNECTS_CHANGE, EXPANSION, Operation, ROLLBACK, Stocked, TOPICS_CHANGE,
-    differ_nowhere,
+    ALONE, CLUSTERED, CONNECTS_CHANGE, EXPANSION, Operation, ROLLBACK_OF_SIDECARS, Stocked,
+    TOPICS_CHANGE, differ_nowhere,
 };
 
 const BEHIND: [u64; 2] = [2, 13];
@@ -104,7 +104,7 @@ async fn stale_reads_do_not_undo_the_expansion_of_the_only_broker() {
 
 #[tokio::test(start_paused = true)]
 async fn stale_reads_do_not_undo_the_rollback_of_the_only_broker() {
-    from_the_past::<Fleet>(&ROLLBACK).await;
+    from_the_past::<Fleet>(&ROLLBACK_OF_SIDECARS).await;
 }
 
 #[cfg(feature = "long")]
@@ -152,8 +152,7 @@ mod long {
 
     #[tokio::test(start_paused = true)]
     async fn stale_reads_undo_no_other_operation_on_the_only_broker() {
-        let is_other = |it: &&Operation| ![EXPANSION.name, ROLLBACK.name].contains(&it.name);
-        for operation in ALONE.iter().filter(is_other) {
+        for operation in ALONE.iter().filter(|it| it.name != EXPANSION.name) {
             from_the_past::<Fleet>(operation).await;
         }
     }

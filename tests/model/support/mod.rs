@@ -136,6 +136,8 @@ impl<B: Served> Drop for World<B> {
 
 impl<B: Served> World<B> {
     pub fn new(seed: u64) -> Self {
+        // The jitter of back-offs decides the order in which watches recover.
+        fastrand::seed(seed);
         let sim = Sim::new(seed);
         for crd in definitions() {
             sim.apply(crd.clone());

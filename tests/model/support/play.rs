@@ -36,8 +36,8 @@ pub struct Operation {
     brokers: (u32, u32),
     /// How volumes grow, if not as [`Stocked::stock`] sets it.
     driver: Option<VolumeBehaviour>,
-    /// The changed broker crashes, so the operation ends with the earlier spec.
-    is_rolled_back: bool,
+    /// How the changed pod crashes. The operation then ends with the earlier spec.
+    crash: Option<fn(&Value) -> Option<Behaviour>>,
 }
 
 /// Returns an operation on a cluster without other objects.
@@ -55,7 +55,7 @@ const fn to_cluster(
         change,
         brokers,
         driver: None,
-        is_rolled_back: false,
+        crash: None,
     }
 }
 
@@ -110,7 +110,7 @@ fn fatal() -> Value {
     json!({ "env": [{ "name": FATAL_VARIABLE, "value": "0" }] })
 }
 
-/// A pod with [`FATAL_VARIABLE`] passes its check, and then crashes.
+/// A pod with [`FATAL_VARIABLE`] passes its check, and then its first container crashes.
 pub fn crashes_if_fatal(pod: &Value) -> Option<Behaviour> {
     let container = &pod["spec"]["containers"][0];
     let is_fatal = container["env"]
@@ -118,7 +118,7 @@ pub fn crashes_if_fatal(pod: &Value) -> Option<Behaviour> {
         .iter()
         .any(|it| it["name"] == FATAL_VARIABLE);
     let is_check = container["args"][0] == "--version";
-    (is_fatal && !is_check).then(|| Behaviour::CrashLoop("no worker threads".to_owned()))
+    (is_fatal && !is_check).then(|| Behaviour::FirstCrashes("no worker threads".to_owned()))
 }
 
 fn louder() -> Value {
@@ -207,8 +207,14 @@ pub const OFFLINE_EXPANSION: Operation = Operation {
     ..EXPANSION
 };
 pub const ROLLBACK: Operation = Operation {
-    is_rolled_back: true,
+    crash: Some(crashes_if_fatal),
     ..to_cluster("rollback", one, || Some(fatal()), (1, 1))
+};
+/// The sidecars crash too, so the operator first tries the pod without its proxy.
+pub const ROLLBACK_OF_SIDECARS: Operation = Operation {
+    name: "rollback, with crashing sidecars",
+    crash: Some(|pod| crashes_if_fatal(pod).map(|_| Behaviour::CrashLoop("failed".to_owned()))),
+    ..ROLLBACK
 };
 
 /// Operations on a released broker, which runs alone.
@@ -317,8 +323,8 @@ impl Operation {
         if let Some(driver) = self.driver {
             world.sim.volumes(driver);
         }
-        if self.is_rolled_back {
-            world.behave(crashes_if_fatal);
+        if let Some(crash) = self.crash {
+            world.behave(crash);
         }
         for object in (self.beside)() {
             world.apply(object);
@@ -341,7 +347,7 @@ impl Operation {
     /// Waits until the cluster is Ready with the expected brokers and no lost record, or is deleted.
     pub async fn done<B: Stocked>(&self, world: &World<B>) -> Result<(), String> {
         let (_, brokers) = self.brokers;
-        if self.is_rolled_back {
+        if self.crash.is_some() {
             rolled_back(world).await?;
         }
         if brokers > 0 {

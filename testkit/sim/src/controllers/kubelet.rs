@@ -20,6 +20,8 @@ pub enum Behaviour {
     NeverReady,
     /// Exits with an error soon after each start; the text is the end of its log.
     CrashLoop(String),
+    /// The same for the first container only; the others run.
+    FirstCrashes(String),
     /// Is OOM-killed soon after each start.
     OomKilled,
     /// The pod's image cannot be pulled.
@@ -341,7 +343,7 @@ fn hold_container(pod: &mut Value, behaviour: &Behaviour, now: &str) -> bool {
 fn exit<'a>(pod: &Value, behaviour: &'a Behaviour) -> Option<(i32, &'static str, &'a str)> {
     let has_run = pod["status"]["containerStatuses"][0]["ready"] == true;
     match behaviour {
-        Behaviour::CrashLoop(log) => Some((1, "Error", log)),
+        Behaviour::CrashLoop(log) | Behaviour::FirstCrashes(log) => Some((1, "Error", log)),
         Behaviour::OomKilled => Some((137, "OOMKilled", "")),
         Behaviour::Ends if has_run => Some((0, "Completed", "")),
         Behaviour::EndsWith(code, words) if has_run => {
@@ -430,11 +432,14 @@ fn advance(
     }
     let mut starts = 0;
     let stuck = stuck_sidecar(pod, behaviour);
+    let first = pod["spec"]["containers"][0]["name"].clone();
     each_status(pod, |s| {
         if let Some((_, waiting)) = stuck.as_ref().filter(|(name, _)| *name == s["name"]) {
             s["state"] = json!({ "waiting": waiting });
             return;
         }
+        let is_spared = matches!(behaviour, Behaviour::FirstCrashes(_)) && s["name"] != first;
+        let crash = crash.filter(|_| !is_spared);
         let running = s["state"].get("running").is_some();
         if let (true, Some((code, reason, log))) = (running, crash) {
             let started = s["state"]["running"]["startedAt"].clone();

@@ -5,10 +5,10 @@ use rivven_fsm::change::image_check::ImageCheck;
 use rivven_fsm::change::optional_containers::{Change, Start};
 use rivven_fsm::change::pod_check::{DryRun, PodCheck};
 use rivven_fsm::change::{Feature, Generation, Room, Trial, Variant, version_check};
-use rivven_fsm::cluster::{Admission, Pod, Unschedulable};
+use rivven_fsm::cluster::{Admission, Container, Pod, Unschedulable};
 use rivven_fsm::{Cause, Reason};
 
-use crate::common::values::{text, waiting};
+use crate::common::values::{exit, text, waiting};
 use crate::common::{now, pod};
 
 fn waiting_pod(reason: &str) -> Pod {
@@ -181,5 +181,33 @@ fn a_generation_has_the_features_of_its_release_and_no_later_ones() {
         let mut variant = Variant::default();
         variant.generation = generation;
         assert!(!variant.is_of_a_newer_operator());
+    }
+}
+
+#[test]
+fn only_a_container_that_is_down_after_a_kill_counts_as_killed_at_its_start() {
+    for (container, is_down, is_backing_off) in [
+        (Container::Running, false, false),
+        (Container::Terminated, true, false),
+        (waiting("CrashLoopBackOff"), true, true),
+        (waiting("ContainersNotReady"), false, false),
+    ] {
+        for (last_exit, is_killed) in [
+            (None, false),
+            (Some(exit(1, "Error", "")), false),
+            (Some(exit(137, "Error", "")), is_backing_off),
+            (Some(exit(137, "OOMKilled", "")), true),
+        ] {
+            for (ready, terminating) in [(false, false), (true, false), (false, true)] {
+                let pod = Pod {
+                    container: container.clone(),
+                    last_exit: last_exit.clone(),
+                    terminating,
+                    ..pod(0, "", ready)
+                };
+                let expected = is_down && is_killed && !ready && !terminating;
+                assert_eq!(pod.is_killed_at_start(), expected, "{pod:?}");
+            }
+        }
     }
 }

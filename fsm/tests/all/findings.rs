@@ -7,7 +7,7 @@ use rivven_fsm::certificate::Validity;
 use rivven_fsm::cluster::{MissingPod, Trimmer};
 use rivven_fsm::reconcile::Decision;
 use rivven_fsm::status::Reason;
-use rivven_fsm::{Subject, backup};
+use rivven_fsm::{Cause, Subject, backup};
 
 use crate::common::backups::a_backup;
 use crate::common::values::text;
@@ -153,4 +153,15 @@ fn a_cluster_polls_only_for_what_no_watch_reports() {
         seconds(|w| certificate(w).expires = Some(w.objects.seen_at + TimeDelta::seconds(30))),
         Some(30)
     );
+}
+
+#[test]
+fn a_cluster_says_that_retention_waits_only_while_it_does() {
+    use rivven_fsm::Reason::{UnsavedRecordsDeleted, WaitingForBackup};
+    for reason in [WaitingForBackup, UnsavedRecordsDeleted] {
+        let decision = of_cluster(&|w| w.findings.hold = Some(Cause::new(reason, text())));
+        let mut findings = decision.findings().iter();
+        let waits = findings.any(|it| it.summary().contains("retention waits"));
+        assert_eq!(waits, reason == WaitingForBackup, "{reason}");
+    }
 }

@@ -137,3 +137,23 @@ fn sinks_share_offsets_if_their_group_and_a_topic_are_the_same() {
         assert_eq!(decision.phase, Phase::Ready);
     }
 }
+
+#[test]
+fn other_losses_are_mentioned_only_if_they_are_not_listed() {
+    let mut losses = Losses::default();
+    for topics in 0..12 {
+        let decision = losses.report(ready());
+        let message = &decision
+            .condition(ConditionType::RecordsDelivered)
+            .unwrap()
+            .message;
+        let listed = message.matches("that sink s").count();
+        assert_eq!(
+            message.contains("other sinks"),
+            listed < topics,
+            "{message}"
+        );
+        assert_eq!(message.contains("cannot be read"), topics == 0, "{message}");
+        losses.add(("s", &format!("t{topics}")), (0, 1), 1);
+    }
+}

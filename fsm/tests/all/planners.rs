@@ -11,8 +11,8 @@ use chrono::Duration;
 use rivven_fsm::cluster::plan::rollout::NextRestart;
 use rivven_fsm::cluster::plan::{formation, rollout, scaling, storage};
 use rivven_fsm::cluster::{
-    Answer, Broker, Certificate, Container, External, Leadership, Membership, MissingPod, Object,
-    Observation, Partition, Partitions, Plan, Presence, Step, decide,
+    Answer, Broker, Certificate, Container, Deletion, External, Leadership, Membership, MissingPod,
+    Object, Observation, Partition, Partitions, Plan, Presence, ReclaimPolicy, Step, decide,
 };
 use rivven_fsm::{ConditionStatus, ConditionType, Phase, Reason};
 
@@ -670,4 +670,44 @@ fn expiring_certificate_is_reported_and_the_cluster_stays_ready() {
         reported(&refused),
         Some((ConditionStatus::False, Reason::CertificateInvalid))
     );
+}
+
+#[test]
+fn without_a_leader_a_scale_in_waits_only_if_a_surplus_broker_runs() {
+    for replicas in 1..=4 {
+        let mut observed = Observation {
+            replicas,
+            ..cluster(&[State::Well; 3])
+        };
+        for broker in &mut observed.brokers {
+            broker.answer = electing();
+        }
+        let waits = matches!(scaling::plan_in(&observed, now()), Plan::Wait { .. });
+        assert_eq!(waits, replicas < 3, "{replicas}");
+    }
+}
+
+#[test]
+fn a_deletion_goes_on_only_when_the_restore_job_is_gone() {
+    for reclaim in [ReclaimPolicy::Retain, ReclaimPolicy::Delete] {
+        for (job, is_deleted, goes_on) in [
+            (Presence::Surplus { uid: text() }, true, false),
+            (Presence::Deleting, false, false),
+            (Presence::Missing, false, true),
+        ] {
+            let mut observed = cluster(&[State::Well]);
+            observed.deletion = Some(Deletion {
+                requested_at: now(),
+                reclaim,
+            });
+            observed.objects.push((Object::RestoreJob, job));
+            let steps = decide(&observed, now()).steps;
+            let delete = Step::DeleteObject {
+                object: Object::RestoreJob,
+                uid: text(),
+            };
+            assert_eq!(steps.contains(&delete), is_deleted, "{steps:?}");
+            assert_eq!(steps.iter().any(|it| it.stops(0)), goes_on, "{steps:?}");
+        }
+    }
 }

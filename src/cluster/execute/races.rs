@@ -48,7 +48,7 @@ pub(super) async fn ensure_claims_are_current(
     Ok(())
 }
 
-/// Closes the races between the watch of StatefulSets and that of pods. Either can be stale alone, and the
+/// Closes the races between the caches of the StatefulSet and its pods. Either can be stale alone, and the
 /// write of the status checks neither.
 pub(super) async fn ensure_workload_is_current(
     executor: &Executor,

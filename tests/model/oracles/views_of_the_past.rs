@@ -6,7 +6,6 @@ use std::time::Duration;
 use rivven_sim::{Verb, View};
 
 use crate::level::{is_long, sampled};
-use crate::support::CLUSTERS;
 use crate::support::broker::Fleet;
 use crate::support::cluster::Clustered;
 use crate::support::connects::active_twice;
@@ -25,7 +24,7 @@ const WATCHED: [&str; 7] = [
     "configmaps",
     "jobs",
     "deployments",
-    CLUSTERS,
+    "rivvenclusters",
 ];
 
 /// Returns the views of an operator that reads `version`. Of the single caches, the short form tries two.

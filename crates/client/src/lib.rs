@@ -2,6 +2,7 @@
 
 pub mod access;
 mod connection;
+pub mod disk;
 mod error;
 mod login;
 pub mod net;

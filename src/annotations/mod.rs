@@ -66,7 +66,7 @@ annotations! {
     ADOPTABLE_TOPICS: Text = "rivven.io/adoptable-topics", on "RivvenCluster", Request,
         "the only topics that other namespaces may adopt";
     CANARY: Json = "rivven.io/canary", on "RivvenCluster", ConfirmedByDeletion, copied,
-        "that the [canary topic](controllers.md#the-canary-topic) was created, since when it is gone, which container refused a write, and which pod was replaced for that";
+        "that the [canary topic](controllers.md#the-canary-topic) was created or came with an adopted volume, since when it is gone, which container refused a write, and which pod was replaced for that";
     CAPABILITIES: Text = "rivven.io/capabilities", on "RivvenCluster", Request,
         "what a build of its own can do";
     CLIENTS: Text = "rivven.io/clients", on "RivvenCluster", Record, copied,
@@ -75,6 +75,8 @@ annotations! {
         "the id of the damage to its volume that a person has accepted";
     CONFIRM_OPEN: Number<i64> = "rivven.io/confirm-open", on "RivvenCluster", Confirmation,
         "the value of `rivven.io/logins-ended` that a person has accepted";
+    CONNECT_TOPICS: Json = "rivven.io/connect-topics", on "RivvenCluster", Record,
+        "the topics that were lately created for connects, each with the connect's namespace and the time";
     FORCE_VERSION: Text = "rivven.io/force-version", on "RivvenCluster", Request,
         "a version to accept although it is older, untested or skips a release";
     FORMED: Text = "rivven.io/formed", on "RivvenCluster", ConfirmedByDeletion, copied,
@@ -95,12 +97,18 @@ annotations! {
         "the restore point of `restoreFrom`, followed by `(no records)` if it had none; no record expires while it is there";
     SKIP_IMAGE_CHECK: Text = "rivven.io/skip-image-check", on "RivvenCluster", Request,
         "the image that the broker may get without a check";
+    USED_BY: Text = "rivven.io/used-by", on "RivvenCluster", Record, copied,
+        "the other namespaces that have objects on it, separated by commas";
     SKIP_POD_CHECK: Flag = "rivven.io/skip-pod-check", on "RivvenCluster, RivvenConnect", Request,
         "a changed pod gets no check";
     RESTARTED_AT: Text = "rivven.io/restarted-at", on "RivvenCluster, RivvenConnect, and their pods", Request, copied,
         "a changed value restarts the pods";
     RESTART_NOW: Text = "rivven.io/restart-now", on "RivvenCluster, pod of a broker", Request,
         "this restart ignores maintenance windows";
+    CONFIRM_MOVE: Number<i64> = "rivven.io/confirm-move", on "RivvenConnect", Confirmation,
+        "the generation whose `clusterRef` applies although sinks have not delivered all records";
+    CONFIRM_SLOTS: Text = "rivven.io/confirm-slots", on "RivvenConnect", Confirmation,
+        "the ids of the unread replication slots that are no longer reported";
     UNDELIVERED: Json = "rivven.io/undelivered", on "RivvenConnect", ConfirmedByDeletion, copied,
         "the unacknowledged records that each sink has lost to retention, and the offsets that were counted. Retention writes it before it deletes them";
     LAST_RESTORE: Json = "rivven.io/last-restore", on "RivvenRestore", Record, copied,
@@ -109,6 +117,10 @@ annotations! {
         "it may adopt a topic that it did not create";
     TOPIC_MARK: Text = "rivven.io/topic-cluster-uid", on "RivvenTopic", Record, copied,
         "cluster on which this object created or adopted its topic";
+    TOPIC_CLAIMED_AT: Number<i64> = "rivven.io/topic-claimed-at", on "RivvenTopic", Record, copied,
+        "time by the broker's clock (milliseconds since 1970) just before the object created its topic";
+    TOPIC_GROWN_FROM: Number<u32> = "rivven.io/topic-grown-from", on "RivvenTopic", Record, copied,
+        "first partition that the object has added. From it on, records from before that time are those of a deleted topic";
     TOPIC_MADE_AT: Number<i64> = "rivven.io/topic-made-at", on "RivvenTopic", Record, copied,
         "time by the broker's clock (milliseconds since 1970) at which the topic was made, if it then held records of a deleted topic of its name";
     ROTATE: Text = "rivven.io/rotate", on "RivvenUser", Request,
@@ -123,6 +135,8 @@ annotations! {
         "which worker may run which connectors";
     ROLLOUT: Json = "rivven.io/rollout", on "ConfigMap of a connect", Record,
         "the last pod settings that ran, the ones being tried and since when, and why a rollout was halted";
+    SLOTS: Json = "rivven.io/slots", on "ConfigMap of a connect", Record,
+        "the replication slots that its sources read or have left, each with a short hash of its server and name";
     SINCE: Time = "rivven.io/since", on "CronJob of a backup", Record,
         "time (RFC 3339) since when it has had its schedule. What was due before is not overdue";
     SOURCE: Text = "rivven.io/source", on "Job of a worker, a backup or a restore", Record,
@@ -177,6 +191,8 @@ annotations! {
         "the Secrets of its TLS proxy";
     USERS: Text = "rivven.io/users-hash", on "pod of a broker", Record,
         "`users.yaml` of the Secret `auth.scramSecretName` that the broker was started with";
+    COMPACTION_GUARD: Flag = "rivven.io/compaction-guard", on "pod of a broker", Record,
+        "its proxy lets the broker compact only what fits, and its volume check closes large last segments";
     DISK_GUARD: Flag = "rivven.io/disk-guard", on "pod of a broker", Record,
         "its proxy keeps a reserve of free space, so its volume may grow while it runs";
     WORKAROUNDS: Flag = "rivven.io/workarounds", on "pod of a broker", Record,

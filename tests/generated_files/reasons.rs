@@ -37,7 +37,7 @@ const SUBJECTS: &[(&str, &str)] = &[
     (
         "General",
         "Accepted Applying AsWanted Deleting Paused ReconcilePanicked StepFailed Stopped \
-         Unreadable WaitingForDeletion",
+         Unreadable NamespaceUnwatched AllowedNamespaceUnwatched WaitingForDeletion",
     ),
     (
         "Spec and prerequisites",
@@ -66,6 +66,7 @@ const SUBJECTS: &[(&str, &str)] = &[
          StaleVolume StoppedToGrow StorageClassChangeRefused \
          StorageShrinkRefused VolumeCannotExpand VolumeClaimDeleted VolumeFiguresMissing \
          VolumeNotBound VolumeResizeFailed VolumesAtMaximum VolumesFilling VolumesGrowing \
+         CompactionNearLimit CompactionUnguarded CompactionWithheld \
          DiskFull WriteFailed VolumeNotAdopted VolumeRepaired VolumeUnchecked WritesRefused",
     ),
     (
@@ -94,7 +95,7 @@ const SUBJECTS: &[(&str, &str)] = &[
     (
         "Connectors",
         "ChangesMissing ConnectorFailing ConnectorMoving ConnectorRefused ConnectorWarning ConnectorsUnknown ConsumerGroupShared \
-         CredentialsInSpec ReplicationSlotKept SinkBehindRetention SinkLosesRecords TablesStale TopicMissing \
+         CredentialsInSpec ReplicationSlotKept SinksDraining TopicConfigIgnored TopicNeverExpires SinkBehindRetention SinkLosesRecords TablesStale TopicMissing \
          UndeliveredRecordsDeleted WorkerExited WorkerNotReady \
          WorkersChanging WorkersStarting",
     ),

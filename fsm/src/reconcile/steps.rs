@@ -94,6 +94,8 @@ pub enum CommonStep {
     RecordLosses { losses: Vec<String> },
     /// Records on the cluster to which topics a connect writes packed changes.
     RecordPacks,
+    /// Creates the Job in which the worker validates the changed connectors of a connect.
+    ValidateConnectors,
     /// Gives an existing claim the cluster's inherited labels and annotations.
     LabelClaim { claim: String, uid: String },
     /// Stops the other containers of a pod whose attempt has failed, so that its Job can retry.
@@ -111,6 +113,7 @@ impl CommonStep {
             Self::RecordAborted { .. } => "RecordAborted",
             Self::RecordLosses { .. } => "RecordLosses",
             Self::RecordPacks => "RecordPacks",
+            Self::ValidateConnectors => "ValidateConnectors",
             Self::LabelClaim { .. } => "LabelClaim",
             Self::StopAttempt { .. } => "StopAttempt",
             Self::DeleteJob { .. } => "DeleteJob",

@@ -109,7 +109,8 @@ condition_types! {
     ArchiveSeparate with event => Some(True),
     /// No sink is known to lose records. Absent if none is.
     SinksReliable with event => Some(True),
-    /// No source has just left its PostgreSQL replication slot behind. Absent if none has.
+    /// A source reads each PostgreSQL replication slot that the connect has used. Absent if that is so, or once
+    /// you have confirmed the others.
     SlotsInUse with event => Some(True),
     /// No client address can have reached its connection limit. Absent if none can.
     ConnectionsAvailable with event => Some(True),
@@ -180,4 +181,19 @@ condition_types! {
     RecordsAccepted with event => Some(True),
     /// The claims that the brokers use are marked as this cluster's. Absent if they are.
     VolumesAdopted with event => Some(True),
+    /// Compaction fits into the broker's memory and free space. Absent if it does, or if no topic is
+    /// compacted.
+    CompactionSafe with event => Some(True),
+    /// The topics of sources have the settings of their `topicConfig`. Absent if they have.
+    TopicConfigApplied with event => Some(True),
+    /// With `ManagedTopics`, a RivvenTopic manages each topic that a connector writes to. Absent if that is so.
+    TopicsExpire with event => Some(True),
+    /// The brokers take requests. Backups run only then.
+    Serving => None,
+    /// Topics may be changed and expired records deleted, while the brokers take requests. Absent if they may.
+    SafeToChange => None,
+    /// The brokers are stopped on request, so backups are suspended. Absent otherwise.
+    Stopped => None,
+    /// The operator watches every namespace that may use the cluster. Absent if it does.
+    NamespacesWatched with event => Some(True),
 }

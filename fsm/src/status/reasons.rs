@@ -212,7 +212,7 @@ reasons! {
     /// records, when the broker stops.
     VolumeClaimDeleted needs person [Emergency] => "Do not stop the broker. Follow docs/on-call.md#a-volume-claim-was-deleted. To give up all its records instead, delete the broker's pod and confirm the loss.",
     /// The storage driver failed to expand the volume.
-    VolumeResizeFailed needs person => "Fix the storage error in the message. Or lower `storage.size` to any size above the current capacity, or remove `storage.autoExpand`. If the error lasts 15 minutes, a single broker is stopped once, in case the storage needs a detached volume.",
+    VolumeResizeFailed needs person => "Fix the storage error in the message. Or lower `storage.size` to any size above the current capacity, or remove `storage.autoExpand`. See docs/run/storage.md#expand-the-volume.",
     /// A broker's volume is nearly full. When it is full, the broker accepts no more records.
     VolumesFilling [Notice, VolumesFilling] => "Raise `storage.size`. A shorter retention deletes the oldest records instead; first read docs/on-call.md#a-disk-is-full.",
     /// A broker's volume is nearly full, and the volumes have grown as far as
@@ -392,7 +392,7 @@ reasons! {
     RecordsGone needs person [Gone, RecordsPresent] => "Restore the records or confirm the loss: see docs/on-call.md#records-are-lost.",
     /// The broker accepts no records, because its disk is full or fails. Unless its proxy refuses them, what it
     /// writes before its next restart can be lost.
-    WritesRefused needs person [Outage] => "Raise `storage.size`, or do what the message says. Before you delete records, see docs/on-call.md#a-disk-is-full.",
+    WritesRefused needs person [Outage] => "Do what the message says. Before you delete records, see docs/on-call.md#a-disk-is-full.",
     /// A Job runs an image before the only broker stops for it, or before several new brokers start with it.
     CheckingImage => "Wait; a running broker keeps its current image until the Job has succeeded.",
     /// The new image did not run, so the broker keeps its current one.
@@ -417,7 +417,7 @@ reasons! {
     /// filling.
     UnsavedRecordsDeleted [Notice, ExpiredRecordsSaved] => "Fix the backup, which may lack these records. Raise `storage.size`, so that retention can wait again.",
     /// A source no longer reads its PostgreSQL replication slot. The operator never drops a slot.
-    ReplicationSlotKept [Advice, SlotsInUse] => "Bring the source back, because the slot holds back WAL and fills the database's disk. If it will not return, run `SELECT pg_drop_replication_slot('NAME')`, which discards the changes that it has not read.",
+    ReplicationSlotKept [Risk, SlotsInUse] => "Bring the source back, because the slot holds back WAL and fills the database's disk. If it will not return, run `SELECT pg_drop_replication_slot('NAME')`, which discards the changes that it has not read. Then run `kubectl rivven confirm`.",
     /// The brokers are stopped, because `spec.stopped` is set. Their volumes are kept.
     Stopped => "Set `spec.stopped` to false to start them.",
     /// The referenced cluster is stopped.
@@ -511,11 +511,29 @@ reasons! {
     /// With `onNodeLoss`, a reboot of the node can outlast the delay before its volume is given up.
     RebuildDelayShort [Advice, RebootTolerated] => "Set `storage.rebuild.delaySeconds` to 900 or more.",
     /// The disk has less free space than its reserve, so the proxy refuses records. None is lost.
-    DiskFull [Normal, RecordsAccepted] => "Raise `storage.size`. Or shorten the retention, which deletes the oldest records. Writes resume without a restart.",
+    DiskFull [Normal, RecordsAccepted] => "Make room as `status.message` says. See docs/on-call.md#a-disk-is-full.",
     /// The broker has met an I/O error, so the proxy refuses records until a new pod has checked the volume.
     WriteFailed [Normal, RecordsAccepted] => "Expand or fix the disk. The operator replaces the pod once, when the disk has space. See docs/on-call.md#a-disk-is-full.",
     /// A broker uses a volume claim that somebody else has created, so the operator does not expand it.
     VolumeNotAdopted [Notice, VolumesAdopted] => "Adopt it with the annotation `rivven.io/adopt-volumes: \"true\"` on the cluster. `storage.reclaimPolicy` then applies to it.",
     /// The new version would take safeguards from the broker, because they are not tested with it.
     VersionUntested needs person => "Set `version` back, or upgrade to an operator that is tested with it. To run without the safeguards, name the version in the annotation `rivven.io/force-version` of the cluster.",
+    /// The proxy keeps the broker from compacting a topic, because that would kill the broker or lose
+    /// records. The topic keeps all its records, and grows.
+    CompactionWithheld [Risk, CompactionSafe] => "Do what the message says, and compaction resumes by itself. See docs/run/topics.md#compaction.",
+    /// The compaction of a topic will soon need more memory or free space than the broker has.
+    CompactionNearLimit [Notice, CompactionSafe] => "Raise what the message names before compaction stops. See docs/run/topics.md#compaction.",
+    /// The broker compacts a topic, and no proxy checks that this fits into its memory and its disk.
+    CompactionUnguarded [Notice, CompactionSafe] => "Until the broker has a current proxy, keep each partition well below its memory limit, and a segment's size free on its disk. See docs/run/topics.md#compaction.",
+    /// `clusterRef` has changed. The sources are stopped, and the sinks deliver what the previous cluster still has.
+    SinksDraining => "Wait, or set `clusterRef` back. To leave the records undelivered, run `kubectl rivven confirm`. See docs/pipelines/edits.md#move-to-another-cluster.",
+    /// A source's `topicConfig` has no effect, because its topic exists with other settings.
+    TopicConfigIgnored [Advice, TopicConfigApplied] => "`topicConfig` applies only when the topic is created. Remove it, and change the topic with a RivvenTopic.",
+    /// A connector writes to a topic whose records never expire, because no RivvenTopic manages it.
+    TopicNeverExpires [Advice, TopicsExpire] => "Create a RivvenTopic for it with the annotation `rivven.io/adopt: \"true\"`, or set `storage.deleteExpired` of the cluster to `AllTopics`. Either deletes the records that are older than the retention.",
+    /// A namespace has objects on this cluster, and the operator no longer watches it. Their logins, rules
+    /// and records are kept.
+    NamespaceUnwatched [Risk, NamespacesWatched] => "See docs/run/teams.md#a-namespace-that-is-not-watched.",
+    /// `allowedNamespaces` allows namespaces that the operator does not watch, so their objects have no effect.
+    AllowedNamespaceUnwatched [Advice, NamespacesWatched] => "Add them to the chart's `watchNamespaces`, or list only watched namespaces in `allowedNamespaces`.",
 }

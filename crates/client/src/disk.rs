@@ -71,7 +71,7 @@ pub struct Limited {
     pub withheld: bool,
     /// The memory limit that the broker needs to compact the topic's largest partition.
     pub needed_memory_bytes: u64,
-    /// The free space that it needs to copy the topic's largest segment, including the reserve.
+    /// The free space that it needs to copy the topic's largest segment, and keep half of the reserve.
     pub needed_free_bytes: u64,
 }
 

@@ -118,7 +118,7 @@ const SUBJECTS: &[(&str, &str)] = &[
 /// Every reason with its meaning and remedy.
 pub fn page() -> Result<String, Box<dyn Error>> {
     let mut text = format!(
-        "{NOTE}# Reasons\n\nReasons appear in the status, in [conditions](conditions.md), in Events and in metrics. While an object is blocked by one that needs manual action, its condition `Stalled` is True, and [deployment tools](../run/gitops.md) report a failure.\n"
+        "{NOTE}# Reasons\n\nReasons appear in the status, in [conditions](conditions.md), in Events and in metrics. While an object is blocked by one that needs manual action, its condition `Stalled` is True, and [deployment tools](../run/gitops.md) report a failure. The last column has the least severe [alert](../run/monitoring.md#alerts) that a reason raises if it lasts.\n"
     );
     text.push_str("\n## Twenty to know\n\nThese are the most likely to need you, the most urgent first. The sections below have all reasons by subject, and [What can be lost](../understand/losses.md) tells those about lost records apart.\n\n| Reason | Meaning | What to do |\n|---|---|---|\n");
     for reason in COMMON {
@@ -132,7 +132,7 @@ pub fn page() -> Result<String, Box<dyn Error>> {
     for (subject, codes) in SUBJECTS {
         write!(
             text,
-            "\n## {subject}\n\n| Reason | Meaning | What to do | Needs manual action |\n|---|---|---|---|\n"
+            "\n## {subject}\n\n| Reason | Meaning | What to do | Needs manual action | Alert |\n|---|---|---|---|---|\n"
         )?;
         for code in codes.split(' ') {
             let reason = unlisted
@@ -140,7 +140,11 @@ pub fn page() -> Result<String, Box<dyn Error>> {
                 .ok_or_else(|| format!("{code} is not a reason, or is listed twice"))?;
             let (meaning, remedy) = (reason.meaning().trim(), with_links(reason.remedy()));
             let manual = if reason.needs_person() { "yes" } else { "" };
-            writeln!(text, "| `{code}` | {meaning} | {remedy} | {manual} |")?;
+            let alert = reason.severity().label().unwrap_or_default();
+            writeln!(
+                text,
+                "| `{code}` | {meaning} | {remedy} | {manual} | {alert} |"
+            )?;
         }
     }
     if !unlisted.is_empty() {

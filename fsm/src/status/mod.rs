@@ -17,4 +17,4 @@ pub use conditions::{ConditionStatus, ConditionType};
 pub use confirmation::Confirmation;
 pub use finding::{Condition, Finding};
 pub(crate) use reasons::Rank;
-pub use reasons::Reason;
+pub use reasons::{Reason, Severity};

@@ -1,6 +1,7 @@
 //! The table of all reasons. Conditions, Events, metrics and the manual take their codes from it.
 //!
-//! A row has the meaning, the code, `needs person` if nothing goes on until somebody acts, and the remedy.
+//! A row has the meaning, the [`Severity`], the code, `needs person` if nothing goes on until somebody acts,
+//! and the remedy.
 //! If a [`Finding`](super::Finding) reports the reason beside the phase, the row also has `[rank]` or
 //! `[rank, condition]`. Add a new row at the end.
 
@@ -31,6 +32,33 @@ pub(crate) enum Rank {
     Emergency,
 }
 
+/// The least severe alert that a reason raises if it lasts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum Severity {
+    /// It needs no alert of its own, because it is normal, was chosen, or follows from another object's fault.
+    /// An object that stays unready or blocked raises an alert whatever its reason is.
+    NoAlert,
+    /// A person should act when it is convenient.
+    Info,
+    /// A person should act within a day.
+    Warning,
+    /// Records are refused, lost, or about to be lost.
+    Critical,
+}
+
+impl Severity {
+    /// The value of the label `severity` in metrics and alerts.
+    pub const fn label(self) -> Option<&'static str> {
+        match self {
+            Self::NoAlert => None,
+            Self::Info => Some("info"),
+            Self::Warning => Some("warning"),
+            Self::Critical => Some("critical"),
+        }
+    }
+}
+
 /// The first of the arguments: a column of the table, or else its default.
 macro_rules! first {
     ($first:expr $(, $default:expr)?) => {
@@ -41,7 +69,7 @@ macro_rules! first {
 macro_rules! reasons {
     ($(
         $(#[doc = $doc:literal])+
-        $name:ident $(needs $person:ident)? $([$rank:ident $(, $condition:ident)?])? => $remedy:literal,
+        $severity:ident: $name:ident $(needs $person:ident)? $([$rank:ident $(, $condition:ident)?])? => $remedy:literal,
     )+) => {
         /// Why an object has its status. The code is also the label in metrics.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -74,6 +102,11 @@ macro_rules! reasons {
                 match self { $(Self::$name => !stringify!($($person)?).is_empty(),)+ }
             }
 
+            /// The least severe alert that it raises if it lasts.
+            pub const fn severity(self) -> Severity {
+                match self { $(Self::$name => Severity::$severity,)+ }
+            }
+
             pub(crate) const fn rank(self) -> Rank {
                 match self { $(Self::$name => first!($(Rank::$rank,)? Rank::Normal),)+ }
             }
@@ -99,441 +132,455 @@ impl std::fmt::Display for Reason {
     }
 }
 
+// A general warning can be silenced, and a loss must not be. `RecordsLost` has an alert of its own.
+const _: () = {
+    let mut rest = Reason::ALL;
+    while let [reason, others @ ..] = rest {
+        let is_loss = matches!(reason.rank(), Rank::Loss | Rank::Gone);
+        let is_critical = matches!(reason.severity(), Severity::Critical);
+        assert!(
+            !is_loss || is_critical || matches!(reason, Reason::RecordsLost),
+            "a loss needs the severity Critical"
+        );
+        rest = others;
+    }
+};
+
 reasons! {
     /// The operator has seen the object and has not acted yet.
-    Accepted => "Nothing to do.",
+    NoAlert: Accepted => "Nothing to do.",
     /// The observed state matches the spec.
-    AsWanted => "Nothing to do.",
+    NoAlert: AsWanted => "Nothing to do.",
     /// Objects are being created or updated.
-    Applying => "Nothing to do; the message names the objects.",
+    NoAlert: Applying => "Nothing to do; the message names the objects.",
     /// Brokers are starting.
-    BrokersStarting => "Wait; `kubectl get pods` shows their progress. The condition changes when one fails.",
+    NoAlert: BrokersStarting => "Wait; `kubectl get pods` shows their progress. The condition changes when one fails.",
     /// A broker that was serving is not ready.
-    BrokerNotReady => "Wait; Kubernetes restarts it. If it cannot start, a more specific reason follows.",
+    Warning: BrokerNotReady => "Wait; Kubernetes restarts it. If it cannot start, a more specific reason follows.",
     /// A broker's pod is ready but the broker does not answer the operator.
-    BrokerSilent => "Check that the operator can reach the broker's API port 9090 and client port 9292 (NetworkPolicy, mesh).",
+    Warning: BrokerSilent => "Check that the operator can reach the broker's API port 9090 and client port 9292 (NetworkPolicy, mesh).",
     /// Reconciliation is paused by `spec.paused`.
-    Paused needs person [Risk] => "Set `spec.paused` to false.",
+    Warning: Paused needs person [Risk] => "Set `spec.paused` to false.",
     /// A step failed. The operator retries with back-off.
-    StepFailed => "The operator retries. If it persists, fix what the message names: often a permission that the operator lacks, or a policy of the namespace.",
+    Warning: StepFailed => "The operator retries. If it persists, fix what the message names: often a permission that the operator lacks, or a policy of the namespace.",
     /// An object that must be replaced is still being deleted.
-    WaitingForDeletion => "Wait; if it hangs, look for another controller's finalizer on the object that the message names.",
+    NoAlert: WaitingForDeletion => "Wait; if it hangs, look for another controller's finalizer on the object that the message names.",
     /// The StatefulSet controller has not yet acted on the newest template.
-    RevisionUnknown => "Wait; if it persists, check that the Kubernetes controller manager runs.",
+    NoAlert: RevisionUnknown => "Wait; if it persists, check that the Kubernetes controller manager runs.",
     /// Another broker is down, and the operator disrupts only one at a time.
-    AnotherBrokerDown => "Wait; see the broker that the message names.",
+    NoAlert: AnotherBrokerDown => "Wait; see the broker that the message names.",
     /// The brokers are forming a cluster.
-    Forming => "Wait; the message shows the progress.",
+    NoAlert: Forming => "Wait; the message shows the progress.",
     /// The cluster's voters do not match the brokers in the spec.
-    MembershipDiffers => "Wait; if it persists, see the log of the broker that the message names.",
+    Warning: MembershipDiffers => "Wait; if it persists, see the log of the broker that the message names.",
     /// The cluster has no leader, so topics cannot be created or changed.
-    NoLeader => "Wait for an election. It needs more than half of the brokers up, and able to reach each other on ports 9393 and 9090.",
+    Warning: NoLeader => "Wait for an election. It needs more than half of the brokers up, and able to reach each other on ports 9393 and 9090.",
     /// The cluster was formed before, but no broker has its membership: all volumes are new or
     /// empty.
-    MembershipLost needs person [Gone, MembershipKept] => "Restore the volumes. To start again without their records, delete the annotation `rivven.io/formed` of the cluster.",
+    Critical: MembershipLost needs person [Gone, MembershipKept] => "Restore the volumes. To start again without their records, delete the annotation `rivven.io/formed` of the cluster.",
     /// The state of the partitions could not be read from the brokers.
-    PartitionsUnknown => "Wait; no broker is restarted until it is known. If it persists, check that the operator can reach port 9292 of the brokers (NetworkPolicy, mesh).",
+    Warning: PartitionsUnknown => "Wait; no broker is restarted until it is known. If it persists, check that the operator can reach port 9292 of the brokers (NetworkPolicy, mesh).",
     /// The brokers reject the operator's login, so it cannot see their partitions.
-    LoginRefused needs person => "Set `username` and `password` in the Secret that `auth.scramSecretName` names to a user in its `users.yaml` with full permissions. If `users.yaml` was wrong, delete the pod of one broker: it starts with the corrected file, and the others follow in order.",
+    Warning: LoginRefused needs person => "Set `username` and `password` in the Secret that `auth.scramSecretName` names to a user in its `users.yaml` with full permissions. If `users.yaml` was wrong, delete the pod of one broker: it starts with the corrected file, and the others follow in order.",
     /// The Secret `rivven-NAME-auth` was deleted and recreated with a new token, while brokers
     /// still run with the old one.
-    TokenRefused needs person => "Restore the old Secret, or restart all brokers at once with the command in the message: brokers with different tokens reject each other. The cluster is unavailable until they are back.",
+    Warning: TokenRefused needs person => "Restore the old Secret, or restart all brokers at once with the command in the message: brokers with different tokens reject each other. The cluster is unavailable until they are back.",
     /// A partition has no leader: neither reads nor writes are possible.
-    PartitionOffline => "Bring back the brokers that hold the partition's in-sync replicas; the message names the partition.",
+    Warning: PartitionOffline => "Bring back the brokers that hold the partition's in-sync replicas; the message names the partition.",
     /// A replica does not hold every acknowledged record yet.
-    ReplicaOutOfSync => "Wait; if it persists, see the log of the broker that is behind, and its disk.",
+    NoAlert: ReplicaOutOfSync => "Wait; if it persists, see the log of the broker that is behind, and its disk.",
     /// The operator cannot read an object that it needs.
-    Unreadable => "The operator retries. If it persists, grant the operator the permission that the message names, or see docs/run/teams.md#namespaces-that-cannot-be-read.",
+    Warning: Unreadable => "The operator retries. If it persists, grant the operator the permission that the message names, or see docs/run/teams.md#namespaces-that-cannot-be-read.",
     /// The object is being deleted.
-    Deleting => "Wait; the message names what is deleted next.",
+    NoAlert: Deleting => "Wait; the message names what is deleted next.",
 
     /// The object could not be parsed.
-    Malformed needs person => "Correct the object; the message names the field. It happens when the CRD is older or newer than the operator: install the CRDs of this release.",
+    Warning: Malformed needs person => "Correct the object; the message names the field. It happens when the CRD is older or newer than the operator: install the CRDs of this release.",
     /// The spec has conflicting or invalid values.
-    InvalidSpec needs person => "Correct the field that the message names.",
+    Warning: InvalidSpec needs person => "Correct the field that the message names.",
     /// A name would be too long for an object or a label.
-    NameTooLong needs person => "Create the object under a shorter name.",
+    Warning: NameTooLong needs person => "Create the object under a shorter name.",
     /// The spec uses a feature that this release of the operator does not support.
-    NotSupportedByOperator needs person => "Remove the field, or use a release of the operator that supports it.",
+    Warning: NotSupportedByOperator needs person => "Remove the field, or use a release of the operator that supports it.",
     /// The spec uses something that this installation of the operator does not allow.
-    NotAllowedByInstallation needs person [Advice, SpecAllowed] => "Remove what the message names, or ask your administrator to allow it in the operator's chart; the message names the value.",
+    Info: NotAllowedByInstallation needs person [Advice, SpecAllowed] => "Remove what the message names, or ask your administrator to allow it in the operator's chart; the message names the value.",
     /// The spec has more than one broker, but this broker version runs standalone only.
-    BrokerCannotCluster needs person => "Set `replicas: 1`. Clustering needs Rivven 0.1.0, which is not released: see docs/run/several-brokers.md.",
+    Warning: BrokerCannotCluster needs person => "Set `replicas: 1`. Clustering needs Rivven 0.1.0, which is not released: see docs/run/several-brokers.md.",
     /// TLS is enabled, but this broker version is not known to support it between brokers.
-    BrokerCannotServeTls needs person => "Set `replicas: 1`, for which a proxy terminates TLS, or use `version` 0.1.0 or later.",
+    Warning: BrokerCannotServeTls needs person => "Set `replicas: 1`, for which a proxy terminates TLS, or use `version` 0.1.0 or later.",
     /// The brokers do not support the requested authentication mechanism.
-    BrokerCannotAuthenticate needs person => "Use `auth.mechanism: scram` or `mtls`, with `version: 0.0.22`. Or set `auth.enabled: false`, and restrict clients with `networkPolicy.clientsFrom`.",
+    Warning: BrokerCannotAuthenticate needs person => "Use `auth.mechanism: scram` or `mtls`, with `version: 0.0.22`. Or set `auth.enabled: false`, and restrict clients with `networkPolicy.clientsFrom`.",
     /// The certificate of the brokers or of the workers cannot be used.
-    CertificateInvalid needs person [Risk, CertificateValid] => "Correct the Secret that the message names. Running brokers keep the last valid certificate.",
+    Warning: CertificateInvalid needs person [Risk, CertificateValid] => "Correct the Secret that the message names. Running brokers keep the last valid certificate.",
     /// Brokers with the new certificate and brokers with the old one would not trust each other.
-    CertificateNotTrusted needs person => "Rotate the CA in three rollouts: add the new CA to `ca.crt`, then change the certificate, then remove the old CA.",
+    Warning: CertificateNotTrusted needs person => "Rotate the CA in three rollouts: add the new CA to `ca.crt`, then change the certificate, then remove the old CA.",
     /// The certificate was requested and has not been issued yet.
-    CertificateNotIssued => "See `kubectl describe certificate`: the issuer may be missing, or may have denied the request.",
+    Warning: CertificateNotIssued => "See `kubectl describe certificate`: the issuer may be missing, or may have denied the request.",
     /// A certificate or its CA expires within two weeks.
-    CertificateEnding [Advice, CertificateValid] => "Put a newer certificate into the Secret that the spec names.",
+    Warning: CertificateEnding [Advice, CertificateValid] => "Put a newer certificate into the Secret that the spec names.",
     /// TLS between brokers cannot be turned on or off in a running cluster.
-    TlsSwitchRefused needs person => "Set `tls.enabled` back, or create a new cluster with the setting that you need.",
+    Warning: TlsSwitchRefused needs person => "Set `tls.enabled` back, or create a new cluster with the setting that you need.",
     /// Something the spec refers to is missing.
-    PrerequisiteMissing [Risk] => "Create what the message names; the operator retries.",
+    Warning: PrerequisiteMissing [Risk] => "Create what the message names; the operator retries.",
     /// An object with the required name exists and has another owner.
-    NameCollision needs person => "Give this object another name; the operator never takes over objects that it does not own. Delete the other one only if its owner no longer needs it or its contents.",
+    Warning: NameCollision needs person => "Give this object another name; the operator never takes over objects that it does not own. Delete the other one only if its owner no longer needs it or its contents.",
     /// `storage.size` was reduced, but volumes cannot shrink.
-    StorageShrinkRefused needs person => "Set `storage.size` back to at least the size in use.",
+    Warning: StorageShrinkRefused needs person => "Set `storage.size` back to at least the size in use.",
     /// The storage class was changed, which does not move data.
-    StorageClassChangeRefused needs person => "Set `storage.storageClassName` back. To move the records, see docs/run/move-volume.md.",
+    Warning: StorageClassChangeRefused needs person => "Set `storage.storageClassName` back. To move the records, see docs/run/move-volume.md.",
     /// The requested number of brokers is too small for the partitions' replicas, or their
     /// placement is not known.
-    ScaleRefused needs person => "Set `replicas` to at least the number that the message names, or give the topics that it names fewer replicas.",
+    Warning: ScaleRefused needs person => "Set `replicas` to at least the number that the message names, or give the topics that it names fewer replicas.",
     /// The version was lowered.
-    DowngradeRefused needs person => "Set `version` back to the version in force, which the message names. If the release notes allow it, name the version in the annotation `rivven.io/force-version` of the cluster.",
+    Warning: DowngradeRefused needs person => "Set `version` back to the version in force, which the message names. If the release notes allow it, name the version in the annotation `rivven.io/force-version` of the cluster.",
     /// The upgrade skips a minor release, which is untested.
-    VersionSkipRefused needs person => "Upgrade one minor release at a time, or name the version in the annotation `rivven.io/force-version` of the cluster.",
+    Warning: VersionSkipRefused needs person => "Upgrade one minor release at a time, or name the version in the annotation `rivven.io/force-version` of the cluster.",
     /// The rollout was halted because a broker or a worker did not come back. The last spec with
     /// which all of them ran is in force.
-    RolloutHalted needs person => "Revert or correct the spec; the message says what failed. To retry the same spec, change the annotation `rivven.io/restarted-at`. See docs/on-call.md#a-rollout-has-stopped.",
+    Warning: RolloutHalted needs person => "Revert or correct the spec; the message says what failed. To retry the same spec, change the annotation `rivven.io/restarted-at`. See docs/on-call.md#a-rollout-has-stopped.",
     /// A broker that was restarted has not been ready for `minReadySeconds` yet.
-    BrokerSettling => "Wait; the message says how long.",
+    NoAlert: BrokerSettling => "Wait; the message says how long.",
     /// No maintenance window is open.
-    OutsideMaintenanceWindow => "Wait for the window, which the message names, or change `maintenanceWindows`; `kubectl rivven restart --now` ignores them.",
+    NoAlert: OutsideMaintenanceWindow => "Wait for the window, which the message names, or change `maintenanceWindows`; `kubectl rivven restart --now` ignores them.",
     /// Volumes are being expanded.
-    VolumesGrowing => "Wait; `kubectl describe pvc` shows the progress.",
+    NoAlert: VolumesGrowing => "Wait; `kubectl describe pvc` shows the progress.",
     /// The StatefulSet is being recreated, because its claim template is immutable. The brokers
     /// keep running.
-    ReplacingStatefulSet => "Wait.",
+    NoAlert: ReplacingStatefulSet => "Wait.",
     /// A broker is stopped while its volume is expanded, because no proxy guards its disk, or because
     /// the volume did not grow while it was in use.
-    StoppedToGrow => "Wait; it starts again when the volume has grown.",
+    NoAlert: StoppedToGrow => "Wait; it starts again when the volume has grown.",
     /// The API server rejects the volume expansion, or the storage does not carry it out. The
     /// brokers run with the old size.
-    VolumeCannotExpand needs person => "Set `storage.size` back, or remove `storage.autoExpand`. Or set `allowVolumeExpansion: true` on the storage class if its driver supports expansion.",
+    Warning: VolumeCannotExpand needs person => "Set `storage.size` back, or remove `storage.autoExpand`. Or set `allowVolumeExpansion: true` on the storage class if its driver supports expansion.",
     /// The larger volume exceeds a quota of the namespace.
-    QuotaExceeded needs person => "Raise the quota, or set `storage.size` back, or lower `storage.autoExpand.max`.",
+    Warning: QuotaExceeded needs person => "Raise the quota, or set `storage.size` back, or lower `storage.autoExpand.max`.",
     /// The volume claim of a running broker was deleted. Kubernetes removes it, with all its
     /// records, when the broker stops.
-    VolumeClaimDeleted needs person [Emergency] => "Do not stop the broker. Follow docs/on-call.md#a-volume-claim-was-deleted. To give up all its records instead, delete the broker's pod and confirm the loss.",
+    Critical: VolumeClaimDeleted needs person [Emergency] => "Do not stop the broker. Follow docs/on-call.md#a-volume-claim-was-deleted. To give up all its records instead, delete the broker's pod and confirm the loss.",
     /// The storage driver failed to expand the volume.
-    VolumeResizeFailed needs person => "Fix the storage error in the message. Or lower `storage.size` to any size above the current capacity, or remove `storage.autoExpand`. See docs/run/storage.md#expand-the-volume.",
+    Warning: VolumeResizeFailed needs person => "Fix the storage error in the message. Or lower `storage.size` to any size above the current capacity, or remove `storage.autoExpand`. See docs/run/storage.md#expand-the-volume.",
     /// A broker's volume is nearly full. When it is full, the broker accepts no more records.
-    VolumesFilling [Notice, VolumesFilling] => "Raise `storage.size`. A shorter retention deletes the oldest records instead; first read docs/on-call.md#a-disk-is-full.",
+    Info: VolumesFilling [Notice, VolumesFilling] => "Raise `storage.size`. A shorter retention deletes the oldest records instead; first read docs/on-call.md#a-disk-is-full.",
     /// A broker's volume is nearly full, and the volumes have grown as far as
     /// `storage.autoExpand.max` allows.
-    VolumesAtMaximum [Notice, VolumesFilling] => "Raise `storage.autoExpand.max`. A shorter retention deletes the oldest records instead; first read docs/on-call.md#a-disk-is-full.",
+    Info: VolumesAtMaximum [Notice, VolumesFilling] => "Raise `storage.autoExpand.max`. A shorter retention deletes the oldest records instead; first read docs/on-call.md#a-disk-is-full.",
     /// Volume usage could not be read from the kubelet or the proxy.
-    VolumeFiguresMissing => "Fix what the message names: see docs/run/monitoring.md#disk-usage.",
+    Warning: VolumeFiguresMissing => "Fix what the message names: see docs/run/monitoring.md#disk-usage.",
     /// Partition leadership is moving away from a broker that is about to restart.
-    HandingOver => "Wait.",
+    NoAlert: HandingOver => "Wait.",
     /// A broker is not restarted, because a disruption budget blocks it or its next pod could not
     /// start.
-    EvictionHeld => "Fix what the message names. For a budget, see `kubectl get pdb`: a second one may select the brokers, or a broker is down. The operator retries with back-off.",
+    NoAlert: EvictionHeld => "Fix what the message names. For a budget, see `kubectl get pdb`: a second one may select the brokers, or a broker is down. The operator retries with back-off.",
     /// A broker did not become ready in time.
-    BrokerNotBack needs person => "See the log of the broker that the message names, and `kubectl describe pod`; revert the spec if a change caused it.",
+    Warning: BrokerNotBack needs person => "See the log of the broker that the message names, and `kubectl describe pod`; revert the spec if a change caused it.",
     /// A broker's pod is stuck terminating.
-    BrokerNotStopped needs person => "If the message names a finalizer, repair its controller, or remove it from the pod. Otherwise see `kubectl get nodes`. If its node is gone for good, delete the node: Kubernetes then starts the broker elsewhere, but some storage deletes a local volume with its node. Do not force-delete the pod while its node may be alive: two brokers could write to one volume. See docs/on-call.md#a-node-is-lost.",
+    Warning: BrokerNotStopped needs person => "If the message names a finalizer, repair its controller, or remove it from the pod. Otherwise see `kubectl get nodes`. If its node is gone for good, delete the node: Kubernetes then starts the broker elsewhere, but some storage deletes a local volume with its node. Do not force-delete the pod while its node may be alive: two brokers could write to one volume. See docs/on-call.md#a-node-is-lost.",
     /// A volume claim with the required name exists, but is not marked as this cluster's.
-    StaleVolume needs person => "To keep its records, adopt the claim with the annotation `rivven.io/adopt-volumes: \"true\"` on the cluster. Deleting the claim instead destroys them, and they may be the only copy.",
+    Warning: StaleVolume needs person => "To keep its records, adopt the claim with the annotation `rivven.io/adopt-volumes: \"true\"` on the cluster. Deleting the claim instead destroys them, and they may be the only copy.",
 
     /// A backup is being restored to the volume of a new cluster, or into a running cluster.
-    Restoring => "Wait; the log of the Job shows the progress: `rivven-{name}-restore` for a cluster, `rivven-restore-{name}` for a RivvenRestore.",
+    NoAlert: Restoring => "Wait; the log of the Job shows the progress: `rivven-{name}-restore` for a cluster, `rivven-restore-{name}` for a RivvenRestore.",
     /// A backup could not be restored.
-    RestoreFailed => "Fix what the message names. To retry, change the spec or delete the Job.",
+    Warning: RestoreFailed => "Fix what the message names. To retry, change the spec or delete the Job.",
     /// `restoreFrom` was removed before the restore had finished.
-    RestoreAbandoned needs person => "Set `restoreFrom` again. To start with an empty volume instead, delete the claim that the message names, which discards what was restored so far; the archive stays.",
+    Warning: RestoreAbandoned needs person => "Set `restoreFrom` again. To start with an empty volume instead, delete the claim that the message names, which discards what was restored so far; the archive stays.",
 
     /// The scheduler finds no node for the pod.
-    Unschedulable => "Add nodes, or relax `resources`, `affinity` or `nodeSelector`: the message quotes the scheduler.",
+    Warning: Unschedulable => "Add nodes, or relax `resources`, `affinity` or `nodeSelector`: the message quotes the scheduler.",
     /// The pod's volume claim is not bound.
-    VolumeNotBound => "Check the storage class, its provisioner and quotas: `kubectl describe pvc`. A wrong `storage.storageClassName` can still be corrected.",
+    Warning: VolumeNotBound => "Check the storage class, its provisioner and quotas: `kubectl describe pvc`. A wrong `storage.storageClassName` can still be corrected.",
     /// The image cannot be pulled.
-    ImagePullFailed needs person => "Check `image`, `version` and `imagePullSecrets`; Rivven publishes its broker as `ghcr.io/hupe1980/rivvend`, and its worker as `ghcr.io/hupe1980/rivven-connect`. The image of `rivven-worker` must be built: docs/pipelines/connectors.md#choose-a-worker.",
+    Warning: ImagePullFailed needs person => "Check `image`, `version` and `imagePullSecrets`; Rivven publishes its broker as `ghcr.io/hupe1980/rivvend`, and its worker as `ghcr.io/hupe1980/rivven-connect`. The image of `rivven-worker` must be built: docs/pipelines/connectors.md#choose-a-worker.",
     /// The container cannot be configured: a Secret, ConfigMap or user is wrong.
-    ContainerConfigError needs person => "Correct what the kubelet names in the message: usually a Secret, a ConfigMap or the user of `securityContext`.",
+    Warning: ContainerConfigError needs person => "Correct what the kubelet names in the message: usually a Secret, a ConfigMap or the user of `securityContext`.",
     /// The broker exited, and the kubelet restarts it.
-    BrokerExited => "Nothing to do if it stays up. The message has the command that shows its log.",
+    Warning: BrokerExited => "Nothing to do if it stays up. The message has the command that shows its log.",
     /// The container exits repeatedly.
-    CrashLoop needs person => "Read its log with the command in the message, and correct what it names.",
+    Warning: CrashLoop needs person => "Read its log with the command in the message, and correct what it names.",
     /// The broker was killed because it used more memory than its limit.
-    OutOfMemory needs person => "Raise `resources.limits.memory`.",
+    Warning: OutOfMemory needs person => "Raise `resources.limits.memory`.",
     /// The pod has failed and is being replaced.
-    PodFailed => "Nothing to do; the pod is replaced. The message says why it failed.",
+    Warning: PodFailed => "Nothing to do; the pod is replaced. The message says why it failed.",
     /// Records are unavailable while this broker restarts, because it has the only copy.
-    NoOtherCopy [Advice, DowntimeExpected] => "Expect a short downtime; with a broker version that replicates, use three brokers and replication.",
+    NoAlert: NoOtherCopy [Advice, DowntimeExpected] => "Expect a short downtime; with a broker version that replicates, use three brokers and replication.",
     /// Brokers are being added.
-    ScalingOut => "Wait; the message says which broker joins.",
+    NoAlert: ScalingOut => "Wait; the message says which broker joins.",
     /// Brokers are being removed: each is drained, leaves the cluster, and stops.
-    ScalingIn => "Wait; the message says which broker leaves.",
+    NoAlert: ScalingIn => "Wait; the message says which broker leaves.",
     /// Replicas of partitions are moving between brokers.
-    ReplicasMoving => "Wait; if it persists, see the log of the broker that the replicas move to.",
+    NoAlert: ReplicasMoving => "Wait; if it persists, see the log of the broker that the replicas move to.",
     /// A broker that is being removed does not answer and has the only in-sync replica of a
     /// partition.
-    LastReplica needs person => "Bring the broker back, or set `replicas` back; the message names the partition.",
+    Warning: LastReplica needs person => "Bring the broker back, or set `replicas` back; the message names the partition.",
     /// A broker's external Service has no load balancer address yet.
-    ExternalAddressPending => "Wait; if it persists, see `kubectl describe service` for the Service `rivven-{name}-{ordinal}-ext`: it needs a controller that provides load balancers. `externalAccess.type: NodePort` needs none.",
+    Warning: ExternalAddressPending => "Wait; if it persists, see `kubectl describe service` for the Service `rivven-{name}-{ordinal}-ext`: it needs a controller that provides load balancers. `externalAccess.type: NodePort` needs none.",
     /// A broker runs an outdated revision.
-    RevisionOutdated => "Wait; brokers restart one at a time.",
+    NoAlert: RevisionOutdated => "Wait; brokers restart one at a time.",
     /// A broker restarts in a maintenance window that has `freeDisk`.
-    FreeingDisk => "Wait.",
+    NoAlert: FreeingDisk => "Wait.",
     /// The brokers' pods were created by an earlier release of the operator and lack an important
     /// fix.
-    PodsOutdated [Advice, RestartAdvised] => "Restart the brokers at a convenient time, with the command in the message. Any change of the spec that restarts them does the same.",
+    Info: PodsOutdated [Advice, RestartAdvised] => "Restart the brokers at a convenient time, with the command in the message. Any change of the spec that restarts them does the same.",
     /// A broker is being restarted onto the new revision.
-    BrokerRestarting => "Wait; the next broker follows when this one is back.",
+    NoAlert: BrokerRestarting => "Wait; the next broker follows when this one is back.",
 
     /// The referenced cluster does not exist.
-    ClusterNotFound => "Create the RivvenCluster, or correct `clusterRef`.",
+    Warning: ClusterNotFound => "Create the RivvenCluster, or correct `clusterRef`.",
     /// The referenced cluster is not Ready.
-    ClusterNotReady => "Wait; this object continues when its RivvenCluster is Ready. The cluster's status says what it waits for.",
+    NoAlert: ClusterNotReady => "Wait; this object continues when its RivvenCluster is Ready. The cluster's status says what it waits for.",
     /// The referenced cluster is being deleted.
-    ClusterTerminating => "Delete this object, or refer to another cluster.",
+    Warning: ClusterTerminating => "Delete this object, or refer to another cluster.",
     /// The cluster does not allow objects from this namespace.
-    NamespaceNotAllowed needs person => "Add the namespace to `spec.allowedNamespaces` of the cluster.",
+    Warning: NamespaceNotAllowed needs person => "Add the namespace to `spec.allowedNamespaces` of the cluster.",
     /// An older object manages the same topic.
-    TopicConflict needs person => "Delete the newer object, which leaves the topic as it is. Deleting the older one can delete the topic and its records, if it has `deleteOnRemove`.",
+    Warning: TopicConflict needs person => "Delete the newer object, which leaves the topic as it is. Deleting the older one can delete the topic and its records, if it has `deleteOnRemove`.",
     /// A topic with this name exists and was not created by this object.
-    TopicExists needs person => "Set the annotation `rivven.io/adopt: \"true\"` to manage it, or choose another `topicName`.",
+    Warning: TopicExists needs person => "Set the annotation `rivven.io/adopt: \"true\"` to manage it, or choose another `topicName`.",
     /// A topic with this name exists, and an object outside the cluster's namespace may not adopt
     /// it.
-    AdoptionNotAllowed needs person => "Name the topic in the annotation `rivven.io/adoptable-topics` of the RivvenCluster, or choose another `topicName`.",
+    Warning: AdoptionNotAllowed needs person => "Name the topic in the annotation `rivven.io/adoptable-topics` of the RivvenCluster, or choose another `topicName`.",
     /// The topic is being created.
-    TopicCreating => "Wait.",
+    NoAlert: TopicCreating => "Wait.",
     /// The released broker kept the records of a deleted topic with the same name. They are being
     /// deleted.
-    OldRecords => "Wait.",
+    NoAlert: OldRecords => "Wait.",
     /// Partitions are being added.
-    PartitionsGrowing => "Wait.",
+    NoAlert: PartitionsGrowing => "Wait.",
     /// Configuration is being altered.
-    ConfigAltering => "Wait.",
+    NoAlert: ConfigAltering => "Wait.",
     /// The topic has more partitions than the spec, and partitions cannot be removed.
-    PartitionShrinkRefused needs person => "Set `partitions` to at least the number in the status.",
+    Warning: PartitionShrinkRefused needs person => "Set `partitions` to at least the number in the status.",
     /// The topic's replication factor differs from the spec, and this release of the operator
     /// cannot change it.
-    ReplicationChangeRefused needs person => "Set `replicationFactor` to the number that the message names.",
+    Warning: ReplicationChangeRefused needs person => "Set `replicationFactor` to the number that the message names.",
     /// More than one replica is requested, but this broker version does not replicate.
-    BrokerCannotReplicate needs person => "Set `replicationFactor: 1`, or use a broker version that replicates.",
+    Warning: BrokerCannotReplicate needs person => "Set `replicationFactor: 1`, or use a broker version that replicates.",
     /// More replicas are requested than the cluster has brokers.
-    NotEnoughBrokers needs person => "Set `replicationFactor` to at most the number of brokers, which the message names.",
+    Warning: NotEnoughBrokers needs person => "Set `replicationFactor` to at most the number of brokers, which the message names.",
     /// The broker refused a request.
-    BrokerRefused => "Correct what the broker names in the message. The operator retries.",
+    Warning: BrokerRefused => "Correct what the broker names in the message. The operator retries.",
     /// The broker cannot be reached.
-    BrokerUnreachable => "Wait; the operator retries. If it persists, see the status of the RivvenCluster.",
+    Warning: BrokerUnreachable => "Wait; the operator retries. If it persists, see the status of the RivvenCluster.",
     /// The topic stays on the broker although its object is gone.
-    TopicKept => "Nothing to do. With `deleteOnRemove: true`, deleting an object also deletes its topic and all its records.",
+    NoAlert: TopicKept => "Nothing to do. With `deleteOnRemove: true`, deleting an object also deletes its topic and all its records.",
     /// The topic was deleted on the broker.
-    TopicDeleted => "Nothing to do. A released broker keeps the last segment of each partition on its disk. A client that publishes again creates the topic anew and sees those records; a new RivvenTopic deletes them.",
+    NoAlert: TopicDeleted => "Nothing to do. A released broker keeps the last segment of each partition on its disk. A client that publishes again creates the topic anew and sees those records; a new RivvenTopic deletes them.",
     /// The first backup is running.
-    BackupRunning => "Wait; the log of its pod shows the progress.",
+    NoAlert: BackupRunning => "Wait; the log of its pod shows the progress.",
     /// The last backup failed.
-    BackupFailed => "Fix what the message names. A scheduled backup runs again at its next time. To retry a one-time backup, change its spec or delete its Job.",
+    Warning: BackupFailed => "Fix what the message names. A scheduled backup runs again at its next time. To retry a one-time backup, change its spec or delete its Job.",
     /// A scheduled backup did not start, or has completed no run for two intervals.
-    BackupOverdue [Risk] => "If a run hangs, read its log and delete its pod. Otherwise see `kubectl describe cronjob` for the CronJob `rivven-backup-{name}`, and whether the Kubernetes controller manager runs.",
+    Warning: BackupOverdue [Risk] => "If a run hangs, read its log and delete its pod. Otherwise see `kubectl describe cronjob` for the CronJob `rivven-backup-{name}`, and whether the Kubernetes controller manager runs.",
     /// The last backup has gaps: the broker assigned offsets to records and then lost them.
-    RecordsMissing => "See docs/on-call.md#records-are-lost. The next backup without new gaps is Ready again.",
+    Critical: RecordsMissing => "See docs/on-call.md#records-are-lost. The next backup without new gaps is Ready again.",
     /// The backup was suspended before its first run.
-    BackupSuspended needs person => "Set `spec.suspend` to false.",
+    Warning: BackupSuspended needs person => "Set `spec.suspend` to false.",
     /// Workers are starting.
-    WorkersStarting => "Wait; `kubectl get pods` shows their progress. The condition changes when one fails.",
+    NoAlert: WorkersStarting => "Wait; `kubectl get pods` shows their progress. The condition changes when one fails.",
     /// Workers are being added or removed.
-    WorkersChanging => "Wait; the message names the workers.",
+    NoAlert: WorkersChanging => "Wait; the message names the workers.",
     /// A connector must stop on its old worker before it starts on the new one.
-    ConnectorMoving => "Wait; if it persists, the old worker's pod is stuck terminating: check its node.",
+    NoAlert: ConnectorMoving => "Wait; if it persists, the old worker's pod is stuck terminating: check its node.",
     /// A worker that was running is not ready.
-    WorkerNotReady => "See the pod of the worker that the message names; Kubernetes starts it again.",
+    Warning: WorkerNotReady => "See the pod of the worker that the message names; Kubernetes starts it again.",
     /// The API server refuses the pod of a broker or of a worker.
-    PodRefused needs person [Emergency] => "Raise the quota, or fit the pod into the limit or policy that the message quotes. Kubernetes retries.",
+    Warning: PodRefused needs person [Emergency] => "Raise the quota, or fit the pod into the limit or policy that the message quotes. Kubernetes retries.",
     /// The worker exited, and the kubelet restarts it.
-    WorkerExited => "Nothing to do if it stays up. The message has the command that shows its log.",
+    Warning: WorkerExited => "Nothing to do if it stays up. The message has the command that shows its log.",
     /// A connector failed recently. Its worker restarts it, with a back-off of up to a minute.
-    ConnectorFailing => "Fix the connector or the system that it connects to; the message quotes the worker. A corrected Secret applies within a minute. To restart the workers, change the annotation `rivven.io/restarted-at`.",
+    Warning: ConnectorFailing => "Fix the connector or the system that it connects to; the message quotes the worker. A corrected Secret applies within a minute. To restart the workers, change the annotation `rivven.io/restarted-at`.",
     /// The worker does not support a connector's settings, or a prerequisite is missing. The other
     /// connectors run.
-    ConnectorRefused needs person => "Correct the field that the message names for the connector, or use a worker image that supports it.",
+    Warning: ConnectorRefused needs person => "Correct the field that the message names for the connector, or use a worker image that supports it.",
     /// The state of the connectors could not be read from the workers.
-    ConnectorsUnknown => "Check that the operator can reach the workers' health port (NetworkPolicy, mesh).",
+    Warning: ConnectorsUnknown => "Check that the operator can reach the workers' health port (NetworkPolicy, mesh).",
     /// A topic that a connector needs does not exist, and is not created automatically.
-    TopicMissing => "Create the topic, or set `settings.topic.autoCreate: true`; for a pattern, create a topic that it matches.",
+    Warning: TopicMissing => "Create the topic, or set `settings.topic.autoCreate: true`; for a pattern, create a topic that it matches.",
     /// A `ServiceMonitor` is requested, but its CRD is not installed, or the operator lacks the
     /// permission.
-    NoServiceMonitors [Advice, Monitored] => "Install the Prometheus operator, or switch `serviceMonitor` off; the message quotes the API server.",
+    Info: NoServiceMonitors [Advice, Monitored] => "Install the Prometheus operator, or switch `serviceMonitor` off; the message quotes the API server.",
 
     /// No record is ever deleted, because this broker version does not enforce retention and
     /// `storage.deleteExpired` is not set.
-    NothingExpires => "Set `storage.deleteExpired` before the volumes are full. For what it deletes, see docs/run/topics.md#retention.",
+    Info: NothingExpires => "Set `storage.deleteExpired` before the volumes are full. For what it deletes, see docs/run/topics.md#retention.",
     /// Expired records could not be found or deleted.
-    ExpiryFailed => "See the message; the operator retries.",
+    Warning: ExpiryFailed => "See the message; the operator retries.",
     /// Deleting expired records frees little space: only whole segments are freed, and they are
     /// large compared with the volume or the retention.
-    SegmentsTooLarge => "Set `config.logSegmentBytes` to the size that the message names. It restarts the brokers.",
+    Info: SegmentsTooLarge => "Set `config.logSegmentBytes` to the size that the message names. It restarts the brokers.",
     /// The retention time or size was reduced.
-    RetentionShortened => "Nothing to do if this is intended. Otherwise set the retention back within the time that the message names.",
+    NoAlert: RetentionShortened => "Nothing to do if this is intended. Otherwise set the retention back within the time that the message names.",
 
     /// Brokers without authentication can be reached from every namespace.
-    OpenToAllNamespaces [Advice, ClientsRestricted] => "List the namespaces of clients in `networkPolicy.clientsFrom`; `[\"*\"]` allows all.",
+    NoAlert: OpenToAllNamespaces [Advice, ClientsRestricted] => "List the namespaces of clients in `networkPolicy.clientsFrom`; `[\"*\"]` allows all.",
     /// Brokers without authentication can be reached from outside the Kubernetes cluster.
-    OpenToOutside [Advice, ClientsRestricted] => "Restrict access with `externalAccess.loadBalancerSourceRanges` or at the load balancer, then set `externalAccess.withoutLogin: true`. Or remove `externalAccess`.",
+    Info: OpenToOutside [Advice, ClientsRestricted] => "Restrict access with `externalAccess.loadBalancerSourceRanges` or at the load balancer, then set `externalAccess.withoutLogin: true`. Or remove `externalAccess`.",
 
     /// This broker version does not support access rules.
-    NotSupportedByBroker => "Use a broker version that enforces access rules. Until then, restrict clients with `networkPolicy.clientsFrom`.",
+    NoAlert: NotSupportedByBroker => "Use a broker version that enforces access rules. Until then, restrict clients with `networkPolicy.clientsFrom`.",
     /// The cluster does not check logins, so users and access rules have no effect.
-    AuthenticationOff => "Set `auth.enabled` of the RivvenCluster, and for access rules also `auth.rbac.enabled`.",
+    NoAlert: AuthenticationOff => "Set `auth.enabled` of the RivvenCluster, and for access rules also `auth.rbac.enabled`.",
     /// The access rules are not in the brokers' ConfigMap yet.
-    AclsNotWritten => "Wait; if it persists, check whether the RivvenCluster is paused or this topic's spec is refused. The previous rules stay meanwhile.",
+    Warning: AclsNotWritten => "Wait; if it persists, check whether the RivvenCluster is paused or this topic's spec is refused. The previous rules stay meanwhile.",
     /// The access rules of all topics do not fit into the cluster's ConfigMap or Secret. The largest rule
     /// sets of the namespace that uses most space are left out.
-    TooManyAcls => "Remove rules from this topic or others in its namespace, or define them as roles in the ConfigMap that `auth.rbac` names.",
+    Warning: TooManyAcls => "Remove rules from this topic or others in its namespace, or define them as roles in the ConfigMap that `auth.rbac` names.",
     /// The access rules are in the brokers' ConfigMap. Brokers do not report whether they enforce
     /// them.
-    EnforcementUnknown => "Test the rules with a client, and restrict clients with `networkPolicy.clientsFrom`.",
+    NoAlert: EnforcementUnknown => "Test the rules with a client, and restrict clients with `networkPolicy.clientsFrom`.",
     /// The operator panicked while it reconciled this object. Other objects are not affected.
-    ReconcilePanicked => "Report this bug with the operator's log. The operator retries with back-off; if the panic followed a change of the object, revert that change.",
+    Warning: ReconcilePanicked => "Report this bug with the operator's log. The operator retries with back-off; if the panic followed a change of the object, revert that change.",
     /// A connector has a password or key in its spec, which everybody with the role `view` can read.
-    CredentialsInSpec [Advice, CredentialsProtected] => "Move the values into the Secret that `configSecretRef` names, and rotate them.",
+    Info: CredentialsInSpec [Advice, CredentialsProtected] => "Move the values into the Secret that `configSecretRef` names, and rotate them.",
     /// The archive is on a broker's volume, so it is lost together with the records.
-    ArchiveOnBrokerVolume [Advice, ArchiveSeparate] => "Use a bucket, or set `claimName` to a volume claim that no broker uses.",
+    Info: ArchiveOnBrokerVolume [Advice, ArchiveSeparate] => "Use a bucket, or set `claimName` to a volume claim that no broker uses.",
     /// The broker no longer has records that it had acknowledged.
-    RecordsGone needs person [Gone, RecordsPresent] => "Restore the records or confirm the loss: see docs/on-call.md#records-are-lost.",
+    Critical: RecordsGone needs person [Gone, RecordsPresent] => "Restore the records or confirm the loss: see docs/on-call.md#records-are-lost.",
     /// The broker accepts no records, because its disk is full or fails. Unless its proxy refuses them, what it
     /// writes before its next restart can be lost.
-    WritesRefused needs person [Outage] => "Do what the message says. Before you delete records, see docs/on-call.md#a-disk-is-full.",
+    Critical: WritesRefused needs person [Outage] => "Do what the message says. Before you delete records, see docs/on-call.md#a-disk-is-full.",
     /// A Job runs an image before the only broker stops for it, or before several new brokers start with it.
-    CheckingImage => "Wait; a running broker keeps its current image until the Job has succeeded.",
+    NoAlert: CheckingImage => "Wait; a running broker keeps its current image until the Job has succeeded.",
     /// The new image did not run, so the broker keeps its current one.
-    ImageCheckFailed needs person => "Correct `version` or `image`. To repeat the check, delete its Job; to skip it, name the image in the annotation `rivven.io/skip-image-check`.",
+    Warning: ImageCheckFailed needs person => "Correct `version` or `image`. To repeat the check, delete its Job; to skip it, name the image in the annotation `rivven.io/skip-image-check`.",
     /// A pod cannot start, for example because of a volume or of an injected container.
-    PodCannotStart => "Fix what the kubelet names in the message; `kubectl describe pod` shows all its Events.",
+    Warning: PodCannotStart => "Fix what the kubelet names in the message; `kubectl describe pod` shows all its Events.",
     /// The released worker loses records with this sink or setting.
-    SinkLosesRecords [Advice, SinksReliable] => "Keep the records in their topics, and see docs/pipelines/connectors.md#sinks-that-lose-records.",
+    Info: SinkLosesRecords [Advice, SinksReliable] => "Keep the records in their topics, and see docs/pipelines/connectors.md#sinks-that-lose-records.",
     /// A sink is so far behind that retention may soon delete records that it has not delivered.
-    SinkBehindRetention [Notice, SinksKeepUp] => "Fix or start the sink, or raise the topic's retention. Remove a sink that you no longer need. See docs/on-call.md#a-sink-loses-records.",
+    Warning: SinkBehindRetention [Notice, SinksKeepUp] => "Fix or start the sink, or raise the topic's retention. Remove a sink that you no longer need. See docs/on-call.md#a-sink-loses-records.",
     /// Retention deleted records that a sink had not delivered.
-    UndeliveredRecordsDeleted [Loss, RecordsDelivered] => "Deliver them from a backup or from their source if you can, then run `kubectl rivven confirm`, or delete the annotation `rivven.io/undelivered` of the RivvenConnect. See docs/on-call.md#a-sink-loses-records.",
+    Critical: UndeliveredRecordsDeleted [Loss, RecordsDelivered] => "Deliver them from a backup or from their source if you can, then run `kubectl rivven confirm`, or delete the annotation `rivven.io/undelivered` of the RivvenConnect. See docs/on-call.md#a-sink-loses-records.",
     /// A CDC source has stopped, because the database no longer has changes that the topic lacks.
-    ChangesMissing => "Run the command in the connector's message, or set `snapshotMode: when_needed`. See docs/pipelines/cdc.md#when-changes-are-lost.",
+    Warning: ChangesMissing => "Run the command in the connector's message, or set `snapshotMode: when_needed`. See docs/pipelines/cdc.md#when-changes-are-lost.",
     /// A table in the database or in a bucket differs from its topic.
-    TablesStale [Risk, TablesInSync] => "Readers of the topic have wrong rows until the table is copied again. See docs/on-call.md#a-table-differs-from-its-topic.",
+    Warning: TablesStale [Risk, TablesInSync] => "Readers of the topic have wrong rows until the table is copied again. See docs/on-call.md#a-table-differs-from-its-topic.",
     /// Two sinks read a topic as the same consumer group.
-    ConsumerGroupShared [Risk, ConsumerGroupsDistinct] => "After a restart, each continues at the offsets of the other and can skip records. Give one of them another `consumerGroup`, with `startOffset: earliest`.",
+    Warning: ConsumerGroupShared [Risk, ConsumerGroupsDistinct] => "After a restart, each continues at the offsets of the other and can skip records. Give one of them another `consumerGroup`, with `startOffset: earliest`.",
     /// Expired records are kept, because a continuous backup has not saved them.
-    WaitingForBackup [Notice, ExpiredRecordsSaved] => "Fix the backup; its status has the cause. Setting `spec.suspend` of the RivvenBackup instead deletes the expired records, and no restore will have them.",
+    Warning: WaitingForBackup [Notice, ExpiredRecordsSaved] => "Fix the backup; its status has the cause. Setting `spec.suspend` of the RivvenBackup instead deletes the expired records, and no restore will have them.",
     /// Expired records were deleted before a continuous backup saved them, because the volume is
     /// filling.
-    UnsavedRecordsDeleted [Notice, ExpiredRecordsSaved] => "Fix the backup, which may lack these records. Raise `storage.size`, so that retention can wait again.",
+    Critical: UnsavedRecordsDeleted [Notice, ExpiredRecordsSaved] => "Fix the backup, which may lack these records. Raise `storage.size`, so that retention can wait again.",
     /// A source no longer reads its PostgreSQL replication slot. The operator never drops a slot.
-    ReplicationSlotKept [Risk, SlotsInUse] => "Bring the source back, because the slot holds back WAL and fills the database's disk. If it will not return, run `SELECT pg_drop_replication_slot('NAME')`, which discards the changes that it has not read. Then run `kubectl rivven confirm`.",
+    Warning: ReplicationSlotKept [Risk, SlotsInUse] => "Bring the source back, because the slot holds back WAL and fills the database's disk. If it will not return, run `SELECT pg_drop_replication_slot('NAME')`, which discards the changes that it has not read. Then run `kubectl rivven confirm`.",
     /// The brokers are stopped, because `spec.stopped` is set. Their volumes are kept.
-    Stopped => "Set `spec.stopped` to false to start them.",
+    NoAlert: Stopped => "Set `spec.stopped` to false to start them.",
     /// The referenced cluster is stopped.
-    ClusterStopped => "Wait; this object continues when `spec.stopped` of its RivvenCluster is false.",
+    NoAlert: ClusterStopped => "Wait; this object continues when `spec.stopped` of its RivvenCluster is false.",
     /// The CPU or memory of a running broker is being changed, without a restart.
-    ResizingPod => "Wait; to restart the broker instead, run `kubectl rivven restart`.",
+    NoAlert: ResizingPod => "Wait; to restart the broker instead, run `kubectl rivven restart`.",
     /// The node has no room yet for the new CPU or memory of a running broker.
-    ResizeDeferred => "Wait, free resources on the node, or run `kubectl rivven restart` to schedule the pod again.",
+    NoAlert: ResizeDeferred => "Wait, free resources on the node, or run `kubectl rivven restart` to schedule the pod again.",
     /// The broker has as many connections as one client address may have.
-    ConnectionLimitReached [Advice, ConnectionsAvailable] => "Raise `config.maxConnectionsPerIp` if clients share an address, as behind a service mesh or NAT.",
+    Warning: ConnectionLimitReached [Advice, ConnectionsAvailable] => "Raise `config.maxConnectionsPerIp` if clients share an address, as behind a service mesh or NAT.",
     /// The archive belongs to another cluster.
-    ArchiveOwnedByAnotherCluster needs person => "Use another path in `destination.url`. If this cluster replaces the other one, set the annotation `rivven.io/take-over-archive` as the message says.",
+    Warning: ArchiveOwnedByAnotherCluster needs person => "Use another path in `destination.url`. If this cluster replaces the other one, set the annotation `rivven.io/take-over-archive` as the message says.",
     /// The records are saved, but something else is missing from the backup.
-    BackupIncomplete [Failure] => "Fix what the message names; the next complete backup is Ready again.",
+    Warning: BackupIncomplete [Failure] => "Fix what the message names; the next complete backup is Ready again.",
     /// The backup succeeded, but old restore points could not be deleted.
-    PruningFailed [Advice, ArchivePruned] => "Allow the credentials to delete objects, or remove `retention`.",
+    Warning: PruningFailed [Advice, ArchivePruned] => "Allow the credentials to delete objects, or remove `retention`.",
     /// The continuous backup does not keep up with the broker, or does not report.
-    BackupBehind [Outage] => "Fix what the message names, and see the log of the Deployment `rivven-backup-{name}`. It retries by itself.",
+    Warning: BackupBehind [Outage] => "Fix what the message names, and see the log of the Deployment `rivven-backup-{name}`. It retries by itself.",
     /// Restored records are older than their retention, and no record is deleted until you confirm
     /// it.
-    RestoredRecordsKept [Notice, RetentionEnforced] => "Raise the retention of the topics that you need. Then delete the annotation `rivven.io/restored` of the cluster, after which all expired records are deleted.",
+    Info: RestoredRecordsKept [Notice, RetentionEnforced] => "Raise the retention of the topics that you need. Then delete the annotation `rivven.io/restored` of the cluster, after which all expired records are deleted.",
     /// The volume claim of the only broker is gone. No broker starts until the volume is rebuilt.
-    VolumeLost => "Run `kubectl rivven rebuild`, or see docs/repair/rebuild.md#rebuild-a-lost-volume.",
+    Critical: VolumeLost => "Run `kubectl rivven rebuild`, or see docs/repair/rebuild.md#rebuild-a-lost-volume.",
     /// A new volume is being written from the backup.
-    Rebuilding => "Wait; the log of the Job `rivven-{name}-restore` shows the progress.",
+    NoAlert: Rebuilding => "Wait; the log of the Job `rivven-{name}-restore` shows the progress.",
     /// The backup that `storage.rebuild` names cannot be used for a rebuild.
-    RebuildImpossible [Advice, RebuildPossible] => "Set `storage.rebuild.backupRef` to a RivvenBackup of this cluster that has succeeded.",
+    Warning: RebuildImpossible [Advice, RebuildPossible] => "Set `storage.rebuild.backupRef` to a RivvenBackup of this cluster that has succeeded.",
     /// The volume was rebuilt from the backup, which may lack the last records. Or the proxy has found
     /// records that the broker cannot read.
-    RecordsLost [Loss, RecordsLost] => "Publish the missing records again if you can, then run `kubectl rivven confirm`, or delete the annotation `rivven.io/records-lost` of the cluster. Until then no record expires and no restore point is deleted.",
+    Warning: RecordsLost [Loss, RecordsLost] => "Publish the missing records again if you can, then run `kubectl rivven confirm`, or delete the annotation `rivven.io/records-lost` of the cluster. Until then no record expires and no restore point is deleted.",
     /// The broker deleted records before the backup had saved them.
-    RecordsNotSaved needs person [Loss, ArchiveComplete] => "Keep records longer, back up more often, or set `continuous`. Then confirm the loss with the annotation `rivven.io/confirm-gaps`, as the message shows.",
+    Critical: RecordsNotSaved needs person [Loss, ArchiveComplete] => "Keep records longer, back up more often, or set `continuous`. Then confirm the loss with the annotation `rivven.io/confirm-gaps`, as the message shows.",
     /// A rebuild from the backup that `storage.rebuild` names would not bring everything back.
-    RebuildIncomplete [Advice, RebuildComplete] => "Unless that is intended, change the setting that the message names. `storage.rebuild.backupRef` chooses the RivvenBackup.",
+    Info: RebuildIncomplete [Advice, RebuildComplete] => "Unless that is intended, change the setting that the message names. `storage.rebuild.backupRef` chooses the RivvenBackup.",
     /// The restored backup lacks records or topics that were never saved.
-    RestoreIncomplete [Notice, RestoreComplete] => "Publish the missing records again if you can. Then delete the RivvenRestore, or the annotation `rivven.io/restored` of the cluster. Without that annotation, restored records expire.",
+    Warning: RestoreIncomplete [Notice, RestoreComplete] => "Publish the missing records again if you can. Then delete the RivvenRestore, or the annotation `rivven.io/restored` of the cluster. Without that annotation, restored records expire.",
     /// The cluster started empty, because the state that `restoreFrom` names has no records.
-    NothingRestored [Notice, RecordsRestored] => "If you expected records, restore an earlier state before clients publish: docs/protect/restore.md#recover-from-a-disaster. Otherwise delete the annotation `rivven.io/restored` of the cluster. Without that annotation, restored records expire.",
+    Warning: NothingRestored [Notice, RecordsRestored] => "If you expected records, restore an earlier state before clients publish: docs/protect/restore.md#recover-from-a-disaster. Otherwise delete the annotation `rivven.io/restored` of the cluster. Without that annotation, restored records expire.",
     /// The operator checks that a changed pod can start, before the running one stops for it.
-    CheckingPod => "Wait; the running pod stays until the check has passed.",
+    NoAlert: CheckingPod => "Wait; the running pod stays until the check has passed.",
     /// Kubernetes would refuse the changed pod, or could not start it, so the running one stays.
-    PodCheckFailed needs person => "Correct the field that the message names, or create what it refers to. To apply the change anyway, set the annotation `rivven.io/skip-pod-check: \"true\"`.",
+    Warning: PodCheckFailed needs person => "Correct the field that the message names, or create what it refers to. To apply the change anyway, set the annotation `rivven.io/skip-pod-check: \"true\"`.",
     /// No node fits the changed pod, so the running one stays.
-    NoNodeFits => "Correct the field that the message names, or add a node. To apply the change anyway, set the annotation `rivven.io/skip-pod-check: \"true\"`.",
+    Warning: NoNodeFits => "Correct the field that the message names, or add a node. To apply the change anyway, set the annotation `rivven.io/skip-pod-check: \"true\"`.",
     /// The sidecar that keeps the broker's write-ahead log empty does not run. The broker serves
     /// without it.
-    WalNotTrimmed [Risk, WalTrimmed] => "Until the sidecar runs, the log doubles the use of the disk, and a broker that is killed reads all of it and may run out of memory. See docs/understand/broker-pod.md#the-trimmer.",
+    Warning: WalNotTrimmed [Risk, WalTrimmed] => "Until the sidecar runs, the log doubles the use of the disk, and a broker that is killed reads all of it and may run out of memory. See docs/understand/broker-pod.md#the-trimmer.",
     /// `storage.size` has no unit, so it is a few bytes.
-    SizeWithoutUnit [Notice, SizePlausible] => "Add the unit to `storage.size`.",
+    Info: SizeWithoutUnit [Notice, SizePlausible] => "Add the unit to `storage.size`.",
     /// The broker's proxy has not confirmed a login or a rule yet.
-    WaitingForProxy => "Wait some seconds, or for the restart that the message names; if it persists, see the condition `AccessApplied` of the RivvenCluster.",
+    NoAlert: WaitingForProxy => "Wait some seconds, or for the restart that the message names; if it persists, see the condition `AccessApplied` of the RivvenCluster.",
     /// A user's password is being replaced. Both passwords are valid meanwhile.
-    PasswordRotating => "Wait, then let the user's applications read their Secret again before `rotationGraceSeconds` are over.",
+    NoAlert: PasswordRotating => "Wait, then let the user's applications read their Secret again before `rotationGraceSeconds` are over.",
     /// Clients log in, but access rules are not enabled.
-    RulesOff => "Set `auth.rbac.enabled` of the RivvenCluster, at first with `auth.mode: Audit`.",
+    NoAlert: RulesOff => "Set `auth.rbac.enabled` of the RivvenCluster, at first with `auth.mode: Audit`.",
     /// The proxy logs and counts requests without a login or a right, and serves them.
-    AuditMode [Notice, ClientsRestricted] => "When `kubectl rivven refusals` lists no new requests, set `auth.mode: Enforce`.",
+    Info: AuditMode [Notice, ClientsRestricted] => "When `kubectl rivven refusals` lists no new requests, set `auth.mode: Enforce`.",
     /// The cluster does not give this topic or group name to the object's namespace.
-    NameNotAllowed needs person => "Use a name that begins with `NAMESPACE.`, or add the name to `auth.rbac.names` of the RivvenCluster.",
+    Warning: NameNotAllowed needs person => "Use a name that begins with `NAMESPACE.`, or add the name to `auth.rbac.names` of the RivvenCluster.",
     /// Some logins, roles or rules have not reached the proxy, which keeps the previous ones.
-    AccessNotApplied [Risk, AccessApplied] => "Correct what the message names. See docs/run/logins.md#when-something-fails.",
+    Warning: AccessNotApplied [Risk, AccessApplied] => "Correct what the message names. See docs/run/logins.md#when-something-fails.",
     /// The node of the only broker does not report to Kubernetes. The broker may still run there.
-    NodeUnreachable [Emergency] => "Bring the node back. Or turn its machine off, and then declare it dead as the message shows. See docs/repair/rebuild.md.",
+    Warning: NodeUnreachable [Emergency] => "Bring the node back. Or turn its machine off, and then declare it dead as the message shows. See docs/repair/rebuild.md.",
     /// The node of the only broker is deleted, or is unreachable and tainted as out of service.
-    NodeLost [Emergency] => "A network volume moves to another node. A local one is rebuilt if `storage.rebuild.onNodeLoss` is set. See docs/repair/rebuild.md.",
+    Warning: NodeLost [Emergency] => "A network volume moves to another node. A local one is rebuilt if `storage.rebuild.onNodeLoss` is set. See docs/repair/rebuild.md.",
     /// The broker's volume was not checked before it started.
-    VolumeUnchecked [Risk, VolumeChecked] => "Without the check, a power cut can hide acknowledged records. See docs/repair/power-cuts.md.",
+    Warning: VolumeUnchecked [Risk, VolumeChecked] => "Without the check, a power cut can hide acknowledged records. See docs/repair/power-cuts.md.",
     /// The check before the broker's start has repaired what a power cut left on its volume.
-    VolumeRepaired => "Nothing to do.",
+    NoAlert: VolumeRepaired => "Nothing to do.",
     /// The broker has started unchecked after a power cut, and has hidden records or reused offsets.
-    VolumeDamaged [Loss, VolumeIntact] => "See docs/repair/power-cuts.md. Then confirm the damage with the annotation `rivven.io/confirm-damage`, as the message shows.",
+    Critical: VolumeDamaged [Loss, VolumeIntact] => "See docs/repair/power-cuts.md. Then confirm the damage with the annotation `rivven.io/confirm-damage`, as the message shows.",
     /// No proxy works around the broker's faults.
-    ClientsUnprotected [Risk, ClientsProtected] => "Idempotent producers can lose acknowledged records, and consumers can hang. See docs/run/applications.md.",
+    Warning: ClientsUnprotected [Risk, ClientsProtected] => "Idempotent producers can lose acknowledged records, and consumers can hang. See docs/run/applications.md.",
     /// A backup of the broker from before a rebuild has uploaded records after it.
-    UploadsSuperseded [Advice, ArchiveHasOneWriter] => "See docs/repair/rebuild.md#limits.",
+    Info: UploadsSuperseded [Advice, ArchiveHasOneWriter] => "See docs/repair/rebuild.md#limits.",
     /// A change has turned off the logins of a running cluster.
-    LoginsEnded [Risk, LoginsKept] => "If that was a mistake, put `auth` back as it was. Otherwise confirm it with the annotation `rivven.io/confirm-open`, as the message shows.",
+    Warning: LoginsEnded [Risk, LoginsKept] => "If that was a mistake, put `auth` back as it was. Otherwise confirm it with the annotation `rivven.io/confirm-open`, as the message shows.",
     /// Clients use transactions, which have limits on the released broker.
-    TransactionsInUse [Advice, TransactionsAtomic] => "If you rely on them, set `sidecars.proxyEnabled`. To refuse them, set `sidecars.proxyRefusesTransactions`. See docs/run/applications.md#transactions.",
+    NoAlert: TransactionsInUse [Advice, TransactionsAtomic] => "If you rely on them, set `sidecars.proxyEnabled`. To refuse them, set `sidecars.proxyRefusesTransactions`. See docs/run/applications.md#transactions.",
     /// A connector runs, but waits for its database, falls behind, or refuses every request.
-    ConnectorWarning [Risk, ConnectorsHealthy] => "Follow the advice in the message. See docs/on-call.md#a-connector-reports-a-warning.",
+    Warning: ConnectorWarning [Risk, ConnectorsHealthy] => "Follow the advice in the message. See docs/on-call.md#a-connector-reports-a-warning.",
     /// The broker may need more than half of the files that it may open.
-    FileLimitLow [Advice, FilesAvailable] => "Raise the limit, or `config.logSegmentBytes`. See docs/run/storage.md#open-files.",
+    Warning: FileLimitLow [Advice, FilesAvailable] => "Raise the limit, or `config.logSegmentBytes`. See docs/run/storage.md#open-files.",
     /// The broker runs without some topics, because it may not open all their files. Their records are
     /// kept.
-    TopicsNotOpened needs person [Risk, FilesAvailable] => "Raise the limit of open files, and restart the broker. See docs/run/storage.md#open-files.",
+    Warning: TopicsNotOpened needs person [Risk, FilesAvailable] => "Raise the limit of open files, and restart the broker. See docs/run/storage.md#open-files.",
     /// The proxy remembers more than half of the aborted ranges of records that it can.
-    ManyAbortedRecords [Advice, TransactionsAvailable] => "Abort fewer transactions, and let old records of the topic in the message expire. Deleting them earlier also deletes the committed records among them. Above the limit, clients that abort much must wait before they begin again.",
+    Warning: ManyAbortedRecords [Advice, TransactionsAvailable] => "Abort fewer transactions, and let old records of the topic in the message expire. Deleting them earlier also deletes the committed records among them. Above the limit, clients that abort much must wait before they begin again.",
     /// Kubernetes refuses a write of the disruption budget. The brokers run regardless.
-    BudgetRefused [Notice, BudgetAdmitted] => "Allow the budget, or set `podDisruptionBudget.enabled` to false. The operator tries again when the spec changes.",
+    Info: BudgetRefused [Notice, BudgetAdmitted] => "Allow the budget, or set `podDisruptionBudget.enabled` to false. The operator tries again when the spec changes.",
     /// With `onNodeLoss`, a reboot of the node can outlast the delay before its volume is given up.
-    RebuildDelayShort [Advice, RebootTolerated] => "Set `storage.rebuild.delaySeconds` to 900 or more.",
+    Info: RebuildDelayShort [Advice, RebootTolerated] => "Set `storage.rebuild.delaySeconds` to 900 or more.",
     /// The disk has less free space than its reserve, so the proxy refuses records. None is lost.
-    DiskFull [Normal, RecordsAccepted] => "Make room as `status.message` says. See docs/on-call.md#a-disk-is-full.",
+    Critical: DiskFull [Normal, RecordsAccepted] => "Make room as `status.message` says. See docs/on-call.md#a-disk-is-full.",
     /// The broker has met an I/O error, so the proxy refuses records until a new pod has checked the volume.
-    WriteFailed [Normal, RecordsAccepted] => "Expand or fix the disk. The operator replaces the pod once, when the disk has space. See docs/on-call.md#a-disk-is-full.",
+    Critical: WriteFailed [Normal, RecordsAccepted] => "Expand or fix the disk. The operator replaces the pod once, when the disk has space. See docs/on-call.md#a-disk-is-full.",
     /// A broker uses a volume claim that somebody else has created, so the operator does not expand it.
-    VolumeNotAdopted [Notice, VolumesAdopted] => "Adopt it with the annotation `rivven.io/adopt-volumes: \"true\"` on the cluster. `storage.reclaimPolicy` then applies to it.",
+    Info: VolumeNotAdopted [Notice, VolumesAdopted] => "Adopt it with the annotation `rivven.io/adopt-volumes: \"true\"` on the cluster. `storage.reclaimPolicy` then applies to it.",
     /// The new version would take safeguards from the broker, because they are not tested with it.
-    VersionUntested needs person => "Set `version` back, or upgrade to an operator that is tested with it. To run without the safeguards, name the version in the annotation `rivven.io/force-version` of the cluster.",
+    Warning: VersionUntested needs person => "Set `version` back, or upgrade to an operator that is tested with it. To run without the safeguards, name the version in the annotation `rivven.io/force-version` of the cluster.",
     /// The proxy keeps the broker from compacting a topic, because that would kill the broker or lose
     /// records. The topic keeps all its records, and grows.
-    CompactionWithheld [Risk, CompactionSafe] => "Do what the message says, and compaction resumes by itself. See docs/run/topics.md#compaction.",
+    Warning: CompactionWithheld [Risk, CompactionSafe] => "Do what the message says, and compaction resumes by itself. See docs/run/topics.md#compaction.",
     /// The compaction of a topic will soon need more memory or free space than the broker has.
-    CompactionNearLimit [Notice, CompactionSafe] => "Raise what the message names before compaction stops. See docs/run/topics.md#compaction.",
+    Warning: CompactionNearLimit [Notice, CompactionSafe] => "Raise what the message names before compaction stops. See docs/run/topics.md#compaction.",
     /// The broker compacts a topic, and no proxy checks that this fits into its memory and its disk.
-    CompactionUnguarded [Notice, CompactionSafe] => "Until the broker has a current proxy, keep each partition well below its memory limit, and a segment's size free on its disk. See docs/run/topics.md#compaction.",
+    Warning: CompactionUnguarded [Notice, CompactionSafe] => "Until the broker has a current proxy, keep each partition well below its memory limit, and a segment's size free on its disk. See docs/run/topics.md#compaction.",
     /// `clusterRef` has changed. The sources are stopped, and the sinks deliver what the previous cluster still has.
-    SinksDraining => "Wait, or set `clusterRef` back. To leave the records undelivered, run `kubectl rivven confirm`. See docs/pipelines/edits.md#move-to-another-cluster.",
+    Warning: SinksDraining => "Wait, or set `clusterRef` back. To leave the records undelivered, run `kubectl rivven confirm`. See docs/pipelines/edits.md#move-to-another-cluster.",
     /// A source's `topicConfig` has no effect, because its topic exists with other settings.
-    TopicConfigIgnored [Advice, TopicConfigApplied] => "`topicConfig` applies only when the topic is created. Remove it, and change the topic with a RivvenTopic.",
+    Warning: TopicConfigIgnored [Advice, TopicConfigApplied] => "`topicConfig` applies only when the topic is created. Remove it, and change the topic with a RivvenTopic.",
     /// A connector writes to a topic whose records never expire, because no RivvenTopic manages it.
-    TopicNeverExpires [Advice, TopicsExpire] => "Create a RivvenTopic for it with the annotation `rivven.io/adopt: \"true\"`, or set `storage.deleteExpired` of the cluster to `AllTopics`. Either deletes the records that are older than the retention.",
+    Warning: TopicNeverExpires [Advice, TopicsExpire] => "Create a RivvenTopic for it with the annotation `rivven.io/adopt: \"true\"`, or set `storage.deleteExpired` of the cluster to `AllTopics`. Either deletes the records that are older than the retention.",
     /// A namespace has objects on this cluster, and the operator no longer watches it. Their logins, rules
     /// and records are kept.
-    NamespaceUnwatched [Risk, NamespacesWatched] => "See docs/run/teams.md#a-namespace-that-is-not-watched.",
+    Warning: NamespaceUnwatched [Risk, NamespacesWatched] => "See docs/run/teams.md#a-namespace-that-is-not-watched.",
     /// `allowedNamespaces` allows namespaces that the operator does not watch, so their objects have no effect.
-    AllowedNamespaceUnwatched [Advice, NamespacesWatched] => "Add them to the chart's `watchNamespaces`, or list only watched namespaces in `allowedNamespaces`.",
+    Warning: AllowedNamespaceUnwatched [Advice, NamespacesWatched] => "Add them to the chart's `watchNamespaces`, or list only watched namespaces in `allowedNamespaces`.",
 }

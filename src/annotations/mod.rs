@@ -199,6 +199,10 @@ annotations! {
         "its proxy works around the broker's faults";
     LOGINS: Text = "rivven.io/logins", on "pod of a broker, ConfigMap of a cluster", Record,
         "on the pod: its proxy checks logins. On the ConfigMap: `auth` of the spec in force, as JSON";
+    BACKUP_UID: Text = "rivven.io/backup-uid", on "pod of a backup", Record,
+        "uid of the RivvenBackup whose template it has. Only that object vouches for it";
+    VOUCHED_UID: Text = "rivven.io/vouched-uid", on "pod of a backup", Record,
+        "its own uid, with which the operator vouches that it is no copy";
     STORE_SECRET: Text = "rivven.io/store-secret", on "pod of a continuous backup", Record,
         "version of the store's Secret that it was started with";
     CONNECTORS: Text = "rivven.io/connectors", on "pod of a worker", Record,

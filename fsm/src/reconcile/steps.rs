@@ -100,6 +100,12 @@ pub enum CommonStep {
     LabelClaim { claim: String, uid: String },
     /// Stops the other containers of a pod whose attempt has failed, so that its Job can retry.
     StopAttempt { pod: String, uid: String },
+    /// Tells a backup's pod that it is no copy, and so may rewrite the history of its archive.
+    VouchForPod { pod: String, uid: String },
+    /// Replaces a scheduled run that waits with an outdated pod template.
+    ReplaceJob { job: String, uid: String },
+    /// Suspends the objects of a backup whose spec cannot be applied, and changes nothing else.
+    SuspendBackup,
     /// Deletes a Job whose work is done and stored.
     DeleteJob { job: String, uid: String },
     /// Records on a Job that its work is done, and suspends it, which removes its pod.
@@ -116,6 +122,9 @@ impl CommonStep {
             Self::ValidateConnectors => "ValidateConnectors",
             Self::LabelClaim { .. } => "LabelClaim",
             Self::StopAttempt { .. } => "StopAttempt",
+            Self::VouchForPod { .. } => "VouchForPod",
+            Self::ReplaceJob { .. } => "ReplaceJob",
+            Self::SuspendBackup => "SuspendBackup",
             Self::DeleteJob { .. } => "DeleteJob",
             Self::SuspendJob { .. } => "SuspendJob",
         }
@@ -126,6 +135,7 @@ impl HasRules for CommonStep {
     fn rules(&self) -> Rules {
         Rules {
             runs_first: true,
+            reports_success: !matches!(self, Self::VouchForPod { .. }),
             blocks_nothing: true,
             runs_without_status: matches!(
                 self,

@@ -227,7 +227,7 @@ reasons! {
     /// `storage.size` was reduced, but volumes cannot shrink.
     Warning: StorageShrinkRefused needs person => "Set `storage.size` back to at least the size in use.",
     /// The storage class was changed, which does not move data.
-    Warning: StorageClassChangeRefused needs person => "Set `storage.storageClassName` back. To move the records, see docs/run/move-volume.md.",
+    Warning: StorageClassChangeRefused needs person => "If a volume exists, set `storage.storageClassName` back. To move the records, see docs/run/move-volume.md.",
     /// The requested number of brokers is too small for the partitions' replicas, or their
     /// placement is not known.
     Warning: ScaleRefused needs person => "Set `replicas` to at least the number that the message names, or give the topics that it names fewer replicas.",
@@ -261,10 +261,10 @@ reasons! {
     /// The storage driver failed to expand the volume.
     Warning: VolumeResizeFailed needs person => "Fix the storage error in the message. Or lower `storage.size` to any size above the current capacity, or remove `storage.autoExpand`. See docs/run/storage.md#expand-the-volume.",
     /// A broker's volume is nearly full. When it is full, the broker accepts no more records.
-    Info: VolumesFilling [Notice, VolumesFilling] => "Raise `storage.size`. A shorter retention deletes the oldest records instead; first read docs/on-call.md#a-disk-is-full.",
+    Info: VolumesFilling [Notice, VolumesFilling] => "Raise `storage.size`. Before you delete records instead, read docs/on-call.md#a-disk-is-full.",
     /// A broker's volume is nearly full, and the volumes have grown as far as
     /// `storage.autoExpand.max` allows.
-    Info: VolumesAtMaximum [Notice, VolumesFilling] => "Raise `storage.autoExpand.max`. A shorter retention deletes the oldest records instead; first read docs/on-call.md#a-disk-is-full.",
+    Info: VolumesAtMaximum [Notice, VolumesFilling] => "Raise `storage.autoExpand.max`. Before you delete records instead, read docs/on-call.md#a-disk-is-full.",
     /// Volume usage could not be read from the kubelet or the proxy.
     Warning: VolumeFiguresMissing => "Fix what the message names: see docs/run/monitoring.md#disk-usage.",
     /// Partition leadership is moving away from a broker that is about to restart.

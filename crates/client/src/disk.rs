@@ -17,6 +17,8 @@ pub const PREALLOCATED: &str = ".preallocated";
 pub struct Contents {
     /// The segments and indexes of all topics, including deleted ones.
     pub topic_bytes: u64,
+    /// The number of partitions, without those of deleted topics and of the operator's canary.
+    pub partitions: u64,
     /// The 20 largest topics, the largest first.
     pub largest: Vec<TopicSize>,
     /// The copies of failed compactions, which a restart deletes.

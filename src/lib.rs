@@ -27,6 +27,7 @@ pub mod controllers;
 pub mod errors;
 #[doc(hidden)]
 pub mod k8s;
+mod lag;
 mod memory;
 pub mod names;
 mod observer;

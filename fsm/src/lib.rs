@@ -21,6 +21,7 @@ pub mod decision;
 mod facts;
 pub mod guard;
 mod input;
+pub mod lag;
 pub mod pattern;
 pub mod phase;
 pub mod reason;

@@ -32,6 +32,7 @@ mod wire;
 
 pub use self::cache::brokers::Brokers;
 pub(crate) use self::cache::brokers::connector_stats;
+pub use self::cache::groups::{Lags, TopicLag};
 pub use self::cache::listing::Listing;
 pub use self::calls::access::{Access, BrokerAddress};
 pub use self::calls::caller::CallObserver;
@@ -42,6 +43,7 @@ pub(crate) use self::http::worker::{ConnectorStats, ReportedTable, Verdict};
 pub(crate) use self::operations::canary::CanaryTopic;
 pub use self::operations::exchange::{exchange, exchange_with_tls, first_records};
 pub use self::operations::health::Inquiry;
+pub(crate) use self::operations::lag::{SinkTopics, current_lag, measure_lags};
 pub(crate) use self::operations::offsets::{Start, commit_start_offsets};
 pub(crate) use self::operations::positions::{GroupOffsets, committed_offsets, next_record};
 pub(crate) use self::operations::reports::{ProxyStatus, follower_status, load, proxy_status};

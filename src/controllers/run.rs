@@ -12,8 +12,8 @@
 //! | a login is missing, outdated or no longer needed; the roles change | the cluster's access policy |
 //! | an access policy is written or confirmed | the cluster, and the objects that refer to it |
 //!
-//! The dependents of a cluster are its retention, its canary, its access policy and the objects that
-//! refer to it.
+//! The dependents of a cluster are its retention, its canary, its lag, its access policy and the objects
+//! that refer to it.
 
 use std::future::ready;
 use std::sync::Arc;
@@ -46,7 +46,7 @@ use crate::process::shutdown::Stop;
 use crate::reconcile::isolation::isolate;
 use crate::reconcile::slots::CONCURRENT_RECONCILES;
 use crate::reconcile::{Cached, Context, Reconciled, Reconciler, back_off, forget, reconcile};
-use crate::{access, retention};
+use crate::{access, lag, retention};
 
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_mins(1);
@@ -190,6 +190,9 @@ impl Starter {
             // No concurrency limit, so that slow brokers do not delay the checks of others.
             self.controller("canaries", 0, periodic(), |cluster, ctx| {
                 canary::reconcile(cluster, ctx).boxed()
+            }),
+            self.controller("lag", 0, periodic(), |cluster, ctx| {
+                lag::reconcile(cluster, ctx).boxed()
             }),
             self.reconciler(watch),
         ];

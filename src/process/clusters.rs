@@ -12,10 +12,11 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use rivven_fsm::cluster::{Broker, Figures, Observation, Partitions};
 
 use super::descriptions::{
-    BROKER_READY, CONSUMER_LAG, Description, OFFLINE, PARTITIONS, UNDER_REPLICATED,
-    VOLUME_CAPACITY, VOLUME_USED,
+    BROKER_READY, CONSUMER_LAG, Description, OFFLINE, PARTITIONS, RESTARTS, TOPIC_COMMITTED,
+    TOPIC_LAG, UNDER_REPLICATED, VOLUME_CAPACITY, VOLUME_USED, VOLUME_WRITABLE,
 };
 use crate::api::BrokerStatus;
+use crate::broker::{Lags, TopicLag};
 
 /// The last observed state of a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -92,54 +93,98 @@ impl PartitionCounts {
     }
 }
 
-/// The extra label of a series, if it has one, and its value.
-type Sample = (Option<(&'static str, String)>, u64);
+/// All that is exported of a cluster. [`ClusterFacts`] is released, and cannot grow.
+#[derive(Debug, Default)]
+pub(super) struct Cluster {
+    facts: ClusterFacts,
+    /// The restarts within each broker's pod, by ordinal.
+    pub(super) restarts: Vec<(u32, u32)>,
+    /// The bytes that clients can still write to the only broker.
+    pub(super) writable: Option<u64>,
+    /// The last measurement, which replaces the lags of `facts`.
+    pub(super) lags: Option<Arc<Lags>>,
+}
 
-impl ClusterFacts {
-    fn samples(&self, metric: &Description) -> Vec<Sample> {
-        match metric.name {
-            name if name == BROKER_READY.name => by_broker(&self.ready, |ready| u64::from(*ready)),
-            name if name == VOLUME_USED.name => by_broker(&self.volumes, |usage| usage.used),
-            name if name == VOLUME_CAPACITY.name => {
-                by_broker(&self.volumes, |usage| usage.capacity)
-            }
-            name if name == PARTITIONS.name => self.partitions(|partitions| partitions.all),
-            name if name == OFFLINE.name => self.partitions(|partitions| partitions.offline),
-            name if name == UNDER_REPLICATED.name => {
-                self.partitions(|partitions| partitions.under_replicated)
-            }
-            _ => self
-                .lags
-                .iter()
-                .map(|(group, lag)| (Some(("group", group.clone())), *lag))
-                .collect(),
-        }
+/// The values of a series' labels after `namespace` and `name`, and its value.
+type Sample = (Vec<String>, u64);
+type Samples = fn(&Cluster) -> Vec<Sample>;
+
+const GAUGES: [(Description, Samples); 11] = [
+    (BROKER_READY, |it| {
+        by_broker(&it.facts.ready, |ready| u64::from(*ready))
+    }),
+    (RESTARTS, |it| {
+        by_broker(it.restarts.iter().copied(), u64::from)
+    }),
+    (VOLUME_USED, |it| {
+        by_broker(&it.facts.volumes, |usage| usage.used)
+    }),
+    (VOLUME_CAPACITY, |it| {
+        by_broker(&it.facts.volumes, |usage| usage.capacity)
+    }),
+    (VOLUME_WRITABLE, |it| {
+        by_broker(it.writable.map(|bytes| (0, bytes)), |bytes| bytes)
+    }),
+    (PARTITIONS, |it| it.partitions(|counts| counts.all)),
+    (OFFLINE, |it| it.partitions(|counts| counts.offline)),
+    (UNDER_REPLICATED, |it| {
+        it.partitions(|counts| counts.under_replicated)
+    }),
+    (CONSUMER_LAG, Cluster::by_group),
+    (TOPIC_LAG, |it| it.by_group_and_topic(|lag| lag.records)),
+    (TOPIC_COMMITTED, |it| {
+        it.by_group_and_topic(|lag| lag.committed)
+    }),
+];
+
+impl Cluster {
+    fn partitions(&self, count: fn(PartitionCounts) -> usize) -> Vec<Sample> {
+        let sample = |counts| (Vec::new(), count(counts) as u64);
+        self.facts.partitions.map(sample).into_iter().collect()
     }
 
-    fn partitions(&self, count: impl Fn(PartitionCounts) -> usize) -> Vec<Sample> {
-        let count = self
-            .partitions
-            .map(|partitions| u64::try_from(count(partitions)).unwrap_or(u64::MAX));
-        count.map(|count| (None, count)).into_iter().collect()
+    fn by_group(&self) -> Vec<Sample> {
+        let groups = self
+            .lags
+            .as_ref()
+            .map_or(&*self.facts.lags, |it| &it.groups);
+        groups
+            .iter()
+            .map(|(group, lag)| (vec![group.clone()], *lag))
+            .collect()
+    }
+
+    fn by_group_and_topic(&self, value: fn(&TopicLag) -> u64) -> Vec<Sample> {
+        let lags = self.lags.iter().flat_map(|it| &it.topics);
+        lags.map(|lag| (vec![lag.group.clone(), lag.topic.clone()], value(lag)))
+            .collect()
     }
 }
 
-fn by_broker<T>(brokers: &BTreeMap<u32, T>, value: impl Fn(&T) -> u64) -> Vec<Sample> {
+fn by_broker<T>(
+    brokers: impl IntoIterator<Item = (impl ToString, T)>,
+    value: impl Fn(T) -> u64,
+) -> Vec<Sample> {
     brokers
-        .iter()
-        .map(|(broker, fact)| (Some(("broker", broker.to_string())), value(fact)))
+        .into_iter()
+        .map(|(broker, fact)| (vec![broker.to_string()], value(fact)))
         .collect()
 }
 
 /// The metric values, by namespace and name of the cluster.
 #[derive(Debug, Default)]
-pub(super) struct Clusters(Mutex<BTreeMap<(String, String), ClusterFacts>>);
+pub(super) struct Clusters(Mutex<BTreeMap<(String, String), Cluster>>);
 
 impl Clusters {
     pub(super) fn set(&self, namespace: &str, name: &str, facts: ClusterFacts) {
-        self.0
-            .lock()
-            .insert((namespace.to_owned(), name.to_owned()), facts);
+        let key = (namespace.to_owned(), name.to_owned());
+        self.0.lock().entry(key).or_default().facts = facts;
+    }
+
+    /// Changes only a known cluster, so that a late measurement does not bring back a deleted one.
+    pub(super) fn update(&self, namespace: &str, name: &str, change: impl FnOnce(&mut Cluster)) {
+        let key = (namespace.to_owned(), name.to_owned());
+        self.0.lock().entry(key).and_modify(change);
     }
 
     pub(super) fn remove(&self, namespace: &str, name: &str) {
@@ -152,18 +197,10 @@ impl Clusters {
 impl Collector for Clusters {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let clusters = self.0.lock();
-        for metric in [
-            &BROKER_READY,
-            &VOLUME_USED,
-            &VOLUME_CAPACITY,
-            &PARTITIONS,
-            &OFFLINE,
-            &UNDER_REPLICATED,
-            &CONSUMER_LAG,
-        ] {
-            let samples = clusters
-                .iter()
-                .flat_map(|(of, facts)| facts.samples(metric).into_iter().map(move |s| (of, s)));
+        for (metric, samples_of) in GAUGES {
+            let samples = clusters.iter().flat_map(|(key, cluster)| {
+                samples_of(cluster).into_iter().map(move |it| (key, it))
+            });
             let mut samples = samples.peekable();
             // Omit metrics that have no series.
             if samples.peek().is_none() {
@@ -171,13 +208,12 @@ impl Collector for Clusters {
             }
             let mut series =
                 encoder.encode_descriptor(metric.name, metric.help, None, MetricType::Gauge)?;
-            for ((namespace, name), (extra, value)) in samples {
-                let mut labels = vec![("namespace", namespace.as_str()), ("name", name.as_str())];
-                labels.extend(
-                    extra
-                        .as_ref()
-                        .map(|(label, value)| (*label, value.as_str())),
-                );
+            for ((namespace, name), (more, value)) in samples {
+                let values = [namespace, name]
+                    .into_iter()
+                    .chain(&more)
+                    .map(String::as_str);
+                let labels: Vec<_> = metric.labels.iter().copied().zip(values).collect();
                 ConstGauge::new(i64::try_from(value).unwrap_or(i64::MAX))
                     .encode(series.encode_family(&labels)?)?;
             }

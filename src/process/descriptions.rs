@@ -83,6 +83,24 @@ pub(super) const BLOCKED: Description = describe(
     &["kind", "namespace", "name", "reason"],
     "1 for each reason an object is waiting for",
 );
+pub(super) const REASON: Description = describe(
+    "rivven_operator_reason",
+    "gauge",
+    &["kind", "namespace", "name", "reason", "severity"],
+    "1 for each reason in an object's status or unhealthy conditions that has a severity: info, warning or critical",
+);
+pub(super) const OBJECT_CLUSTER: Description = describe(
+    "rivven_operator_object_cluster",
+    "gauge",
+    &[
+        "kind",
+        "namespace",
+        "name",
+        "cluster_namespace",
+        "cluster_name",
+    ],
+    "1 for the cluster that an object belongs to; for a topic only while it needs attention",
+);
 pub(super) const CALLS: Description = describe(
     "rivven_operator_broker_calls_total",
     "counter",
@@ -146,6 +164,14 @@ pub(super) const VOLUME_CAPACITY: Description = broker(
     "rivven_broker_volume_capacity_bytes",
     "Capacity of a broker's volume in bytes; needs its proxy, or volumeFigures in the chart",
 );
+pub(super) const VOLUME_WRITABLE: Description = broker(
+    "rivven_broker_volume_writable_bytes",
+    "Bytes that clients can still write before the proxy refuses records; needs its proxy",
+);
+pub(super) const RESTARTS: Description = broker(
+    "rivven_broker_restarts",
+    "How often a broker has exited and was restarted in its current pod; a planned restart replaces the pod",
+);
 
 const fn broker(name: &'static str, help: &'static str) -> Description {
     describe(name, "gauge", &["namespace", "name", "broker"], help)
@@ -197,7 +223,19 @@ pub(super) const CONSUMER_LAG: Description = describe(
     "rivven_consumer_lag_records",
     "gauge",
     &["namespace", "name", "group"],
-    "Records that a consumer group has yet to read, for topics with a RivvenTopic on a released broker; up to two resyncs old. Limited to the 1000 groups per cluster with the highest lag",
+    "Records that a consumer group of a single broker has yet to read, at most a minute old; limited to the 1000 largest per cluster",
+);
+pub(super) const TOPIC_LAG: Description = describe(
+    "rivven_consumer_topic_lag_records",
+    "gauge",
+    &["namespace", "name", "group", "topic"],
+    "Records that a consumer group has yet to read in one topic, at most a minute old; limited to the 1000 largest per cluster",
+);
+pub(super) const TOPIC_COMMITTED: Description = describe(
+    "rivven_consumer_topic_committed_offsets",
+    "gauge",
+    &["namespace", "name", "group", "topic"],
+    "Sum of the offsets that a consumer group has committed in one topic, for the pairs whose lag is reported",
 );
 
 /// Every metric, in the order of the documentation.
@@ -211,6 +249,8 @@ pub const METRICS: &[Description] = &[
     ILLEGAL,
     STEPS,
     BLOCKED,
+    REASON,
+    OBJECT_CLUSTER,
     CALLS,
     CALL_DURATION,
     LEADER,
@@ -221,12 +261,16 @@ pub const METRICS: &[Description] = &[
     TOPIC_IN_SYNC,
     TOPIC_RECORDS,
     BROKER_READY,
+    RESTARTS,
     VOLUME_USED,
     VOLUME_CAPACITY,
+    VOLUME_WRITABLE,
     PARTITIONS,
     OFFLINE,
     UNDER_REPLICATED,
     CONSUMER_LAG,
+    TOPIC_LAG,
+    TOPIC_COMMITTED,
     BACKUPS[0],
     BACKUPS[1],
     BACKUPS[2],

@@ -25,6 +25,7 @@ use super::descriptions::{
 };
 use super::objects::Objects;
 use super::topics::{TopicFacts, Topics};
+use crate::broker::Lags;
 
 pub use super::descriptions::{Description, METRICS, reference};
 
@@ -210,6 +211,21 @@ impl Metrics {
         self.series.objects.set(kind, namespace, name, status);
     }
 
+    /// Records the cluster that an object refers to, after its status. A cluster refers to none, and belongs
+    /// to itself.
+    pub fn object_cluster(
+        &self,
+        kind: Kind,
+        namespace: &str,
+        name: &str,
+        cluster: Option<(&str, &str)>,
+    ) {
+        let cluster = cluster.unwrap_or((namespace, name));
+        self.series
+            .objects
+            .set_cluster(kind, namespace, name, cluster);
+    }
+
     /// Removes the series of a deleted object.
     pub fn forget(&self, kind: Kind, namespace: &str, name: &str) {
         self.series.objects.remove(kind, namespace, name);
@@ -253,6 +269,27 @@ impl Metrics {
     /// Replaces the metric values of a cluster.
     pub fn cluster(&self, namespace: &str, name: &str, facts: ClusterFacts) {
         self.series.clusters.set(namespace, name, facts);
+    }
+
+    /// Adds the restarts of a cluster's brokers by ordinal, and the bytes that clients can still write.
+    pub fn brokers(
+        &self,
+        namespace: &str,
+        name: &str,
+        restarts: Vec<(u32, u32)>,
+        writable: Option<u64>,
+    ) {
+        self.series.clusters.update(namespace, name, |cluster| {
+            cluster.restarts = restarts;
+            cluster.writable = writable;
+        });
+    }
+
+    /// Replaces the lags of a cluster's consumer groups.
+    pub fn lags(&self, namespace: &str, name: &str, lags: Arc<Lags>) {
+        self.series
+            .clusters
+            .update(namespace, name, |cluster| cluster.lags = Some(lags));
     }
 
     /// Replaces the metric values of a topic.

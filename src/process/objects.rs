@@ -6,13 +6,13 @@ use std::fmt;
 
 use parking_lot::Mutex;
 use prometheus_client::collector::Collector;
-use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric, MetricEncoder};
+use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
 use rivven_fsm::status::{ConditionStatus, ConditionType, Finding, Reason, Status};
 use rivven_fsm::{Kind, Phase};
 
-use super::descriptions::{BLOCKED, CONDITION, PHASE};
+use super::descriptions::{BLOCKED, CONDITION, Description, OBJECT_CLUSTER, PHASE, REASON};
 
 /// Kind, namespace, name.
 type Key = (Kind, String, String);
@@ -23,23 +23,78 @@ pub(super) struct Objects(Mutex<BTreeMap<Key, State>>);
 #[derive(Debug)]
 struct State {
     phase: Phase,
+    reason: Reason,
     blocked: Box<[Reason]>,
     /// The conditions that need attention.
     conditions: Box<[(ConditionType, ConditionStatus, Reason)]>,
+    /// The namespace and name of its cluster.
+    cluster: Option<Box<(String, String)>>,
+}
+
+/// Returns the values of the labels after `kind`, `namespace` and `name`, for each series of an object.
+type Series = fn(&State) -> Vec<Vec<&str>>;
+
+const GAUGES: [(Description, Series); 5] = [
+    (PHASE, |it| vec![vec![it.phase.as_str()]]),
+    (CONDITION, State::conditions),
+    (BLOCKED, |it| {
+        it.blocked.iter().map(|it| vec![it.as_str()]).collect()
+    }),
+    (REASON, State::reasons),
+    (OBJECT_CLUSTER, |it| {
+        it.cluster.iter().map(|it| vec![&*it.0, &*it.1]).collect()
+    }),
+];
+
+impl State {
+    fn conditions(&self) -> Vec<Vec<&str>> {
+        self.conditions
+            .iter()
+            .map(|(kind, status, reason)| vec![kind.as_str(), status.as_str(), reason.as_str()])
+            .collect()
+    }
+
+    /// The reasons that have a severity. That of the status may be in no condition, as `Paused` is.
+    fn reasons(&self) -> Vec<Vec<&str>> {
+        let of_conditions = self.conditions.iter().map(|(.., reason)| *reason);
+        let reasons: BTreeSet<_> = of_conditions.chain([self.reason]).collect();
+        reasons
+            .into_iter()
+            .filter_map(|reason| Some(vec![reason.as_str(), reason.severity().label()?]))
+            .collect()
+    }
 }
 
 impl Objects {
     pub(super) fn set(&self, kind: Kind, namespace: &str, name: &str, status: &Status) {
         let abnormal = status.conditions().iter().filter(|it| it.needs_attention());
         let blocked: BTreeSet<_> = status.blocked_by().iter().map(Finding::reason).collect();
+        let key = (kind, namespace.to_owned(), name.to_owned());
+        let mut objects = self.0.lock();
         let state = State {
             phase: status.phase(),
+            reason: status.reason(),
             blocked: blocked.into_iter().collect(),
             conditions: abnormal.map(|it| (it.kind, it.status, it.reason)).collect(),
+            cluster: objects.get_mut(&key).and_then(|it| it.cluster.take()),
         };
-        self.0
-            .lock()
-            .insert((kind, namespace.to_owned(), name.to_owned()), state);
+        objects.insert(key, state);
+    }
+
+    pub(super) fn set_cluster(
+        &self,
+        kind: Kind,
+        namespace: &str,
+        name: &str,
+        cluster: (&str, &str),
+    ) {
+        let key = (kind, namespace.to_owned(), name.to_owned());
+        if let Some(state) = self.0.lock().get_mut(&key) {
+            // There may be thousands of healthy topics, whose cluster no alert or panel needs.
+            let is_needed = kind != Kind::Topic || !state.conditions.is_empty();
+            state.cluster =
+                is_needed.then(|| Box::new((cluster.0.to_owned(), cluster.1.to_owned())));
+        }
     }
 
     pub(super) fn count(&self) -> usize {
@@ -56,54 +111,22 @@ impl Objects {
 impl Collector for Objects {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let objects = self.0.lock();
-        if objects.is_empty() {
-            return Ok(());
-        }
-        let mut phases =
-            encoder.encode_descriptor(PHASE.name, PHASE.help, None, MetricType::Gauge)?;
-        for (key, state) in objects.iter() {
-            gauge(&mut phases, key, &[("phase", state.phase.as_str())])?;
-        }
-        if objects.values().any(|state| !state.conditions.is_empty()) {
-            let mut conditions = encoder.encode_descriptor(
-                CONDITION.name,
-                CONDITION.help,
-                None,
-                MetricType::Gauge,
-            )?;
-            for (key, state) in objects.iter() {
-                for (condition, status, reason) in &state.conditions {
-                    let labels = [
-                        ("type", condition.as_str()),
-                        ("status", status.as_str()),
-                        ("reason", reason.as_str()),
-                    ];
-                    gauge(&mut conditions, key, &labels)?;
-                }
+        for (metric, series_of) in GAUGES {
+            let mut all = objects
+                .iter()
+                .flat_map(|(key, state)| series_of(state).into_iter().map(move |it| (key, it)))
+                .peekable();
+            if all.peek().is_none() {
+                continue;
             }
-        }
-        if objects.values().any(|state| !state.blocked.is_empty()) {
-            let mut blocked =
-                encoder.encode_descriptor(BLOCKED.name, BLOCKED.help, None, MetricType::Gauge)?;
-            for (key, state) in objects.iter() {
-                for reason in &state.blocked {
-                    gauge(&mut blocked, key, &[("reason", reason.as_str())])?;
-                }
+            let mut series =
+                encoder.encode_descriptor(metric.name, metric.help, None, MetricType::Gauge)?;
+            for ((kind, namespace, name), more) in all {
+                let values = [kind.as_str(), namespace, name].into_iter().chain(more);
+                let labels: Vec<_> = metric.labels.iter().copied().zip(values).collect();
+                ConstGauge::new(1_i64).encode(series.encode_family(&labels)?)?;
             }
         }
         Ok(())
     }
-}
-
-fn gauge(
-    series: &mut MetricEncoder<'_>,
-    (kind, namespace, name): &Key,
-    more: &[(&str, &str)],
-) -> fmt::Result {
-    let object = [
-        ("kind", kind.as_str()),
-        ("namespace", namespace.as_str()),
-        ("name", name.as_str()),
-    ];
-    ConstGauge::new(1_i64).encode(series.encode_family(&[&object[..], more].concat())?)
 }

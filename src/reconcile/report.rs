@@ -70,6 +70,8 @@ pub(super) async fn write<K: Reconciler>(
     *object.status_mut() = Some(status);
     let [namespace, name, uid] = identity(object.meta());
     ctx.metrics.status(K::KIND, namespace, name, decided);
+    ctx.metrics
+        .object_cluster(K::KIND, namespace, name, object.cluster());
     object.export_metrics(ctx, observed);
     let Some(written) = written else {
         return Ok(());

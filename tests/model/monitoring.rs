@@ -29,13 +29,23 @@ async fn broker_and_lag_metrics_are_exported_and_removed_with_the_cluster() {
     world.apply(released());
     world.apply(topic_of_x("orders", &json!({})));
     ready(&world, 1).await.unwrap();
-    tokio::time::sleep(3 * world.resync).await;
+    world.fleet.create("events", 2);
+    world.fleet.publish("events", 0, 3, None);
+    world.fleet.publish("events", 1, 300, None);
+    world.fleet.commit("billing", "events", 0, 1);
+    tokio::time::sleep(Duration::from_mins(1)).await;
     assert_eq!(
         shown(&world, "rivven_broker_ready{"),
         [r#"rivven_broker_ready{namespace="default",name="x",broker="0"} 1"#]
     );
-    let lag = r#"rivven_consumer_lag_records{namespace="default",name="x",group="billing"} 12"#;
-    assert_eq!(shown(&world, "rivven_consumer_lag_records{"), [lag]);
+    assert_eq!(
+        shown(&world, "rivven_consumer_"),
+        [
+            r#"rivven_consumer_lag_records{namespace="default",name="x",group="billing"} 302"#,
+            r#"rivven_consumer_topic_lag_records{namespace="default",name="x",group="billing",topic="events"} 302"#,
+            r#"rivven_consumer_topic_committed_offsets{namespace="default",name="x",group="billing",topic="events"} 1"#,
+        ]
+    );
     assert!(
         shown(&world, "rivven_cluster_partitions").is_empty(),
         "nobody told of any"
@@ -53,6 +63,57 @@ async fn broker_and_lag_metrics_are_exported_and_removed_with_the_cluster() {
         .filter(|line| line.contains(r#"name="x""#))
         .collect();
     assert!(left.is_empty(), "{left:#?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_largest_lags_cost_one_request_for_each_group_and_end_with_the_broker() {
+    let world = World::<Fleet>::with_ready(released()).await;
+    for records in 1..=110 {
+        let topic = format!("t{records}");
+        world.fleet.create(&topic, 3);
+        world.fleet.publish(&topic, 2, records, None);
+        for group in 0..20 {
+            world.fleet.commit(&format!("g{group}"), &topic, 0, 0);
+        }
+    }
+    let before = world.fleet.asked();
+    tokio::time::sleep(Duration::from_secs(46)).await;
+    let requests = world.fleet.asked() - before;
+    assert!((20..60).contains(&requests), "{requests}");
+    let pairs = shown(&world, "rivven_consumer_topic_lag_records{");
+    assert_eq!(pairs.len(), 1000);
+    assert!(pairs[999].ends_with(" 61"), "{}", pairs[999]);
+    let groups = shown(&world, "rivven_consumer_lag_records{");
+    assert_eq!(groups.iter().filter(|it| it.ends_with(" 6105")).count(), 20);
+
+    world.fleet.down(true);
+    tokio::time::sleep(Duration::from_mins(1)).await;
+    assert_eq!(shown(&world, "rivven_consumer_"), [""; 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_sink_that_never_ran_has_lag_and_a_paused_cluster_has_a_severity() {
+    let world = World::<Fleet>::with_ready(released()).await;
+    for topic in ["orders", "cdc.users", "other"] {
+        world.fleet.create(topic, 1);
+        world.fleet.publish(topic, 0, 5, None);
+    }
+    let sink = json!({ "name": "out", "connector": "stdout", "topics": ["orders", "cdc.*"], "consumerGroup": "out", "startOffset": "earliest" });
+    world.apply(json!({
+        "apiVersion": "rivven.io/v1alpha1", "kind": "RivvenConnect",
+        "metadata": { "name": "flow", "namespace": "default" },
+        "spec": { "clusterRef": { "name": "x" }, "replicas": 0, "sinks": [sink] },
+    }));
+    changed(&world, json!({ "paused": true })).await;
+    tokio::time::sleep(Duration::from_mins(1)).await;
+    for series in [
+        r#"rivven_consumer_lag_records{namespace="default",name="x",group="out"} 10"#,
+        r#"rivven_broker_restarts{namespace="default",name="x",broker="0"} 0"#,
+        r#"rivven_operator_reason{kind="RivvenCluster",namespace="default",name="x",reason="Paused",severity="warning"} 1"#,
+        r#"rivven_operator_object_cluster{kind="RivvenConnect",namespace="default",name="flow",cluster_namespace="default",cluster_name="x"} 1"#,
+    ] {
+        assert_eq!(shown(&world, series), [series], "{}", world.scrape());
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -22,6 +22,7 @@ const OPERATOR: Layers = &[
         "backup",
         "cluster",
         "connect",
+        "lag",
         "restore",
         "retention",
         "topic",
@@ -44,7 +45,7 @@ const BROKER: Layers = &[
 ];
 
 const FSM: Layers = &[
-    &["pattern", "phase", "schedule", "versions"],
+    &["lag", "pattern", "phase", "schedule", "versions"],
     &["status", "window"],
     &["reason"],
     &["decision", "guard"],

@@ -19,6 +19,7 @@ use rivven_fsm::backup::Success;
 use rivven_fsm::cluster::partitions::Partition;
 use rivven_fsm::cluster::{Figures, Partitions};
 use rivven_fsm::{Blocked, ConditionType, Decision, IllegalTransition, Kind, Phase, Reason};
+use rivven_operator::broker::{Lags, TopicLag};
 use rivven_operator::process::clusters::{ClusterFacts, PartitionCounts};
 use rivven_operator::process::health::Health;
 use rivven_operator::process::metrics::{
@@ -471,6 +472,11 @@ fn everything_counted() -> Metrics {
             lags,
         },
     );
+    metrics.brokers("a", "x", vec![(0, 2)], Some(1));
+    let mut lags = Lags::default();
+    lags.add("billing", vec![TopicLag::default()]);
+    metrics.lags("a", "x", Arc::new(lags));
+    metrics.object_cluster(Kind::Cluster, "a", "x", None);
     metrics.unreadable(std::iter::once((
         "team-b".to_owned(),
         "RivvenCluster".to_owned(),

@@ -18,7 +18,6 @@ use crate::broker::http::admin;
 use crate::broker::http::worker::{ConnectorStats, Workers};
 use crate::broker::remembered::{Cached, Freshness, RESPONSE_TTL};
 use crate::broker::requests::canary::Answers;
-use crate::broker::requests::records::GroupLag;
 use crate::broker::requests::request::Request;
 
 /// The brokers, by address. Cheap to clone.
@@ -114,30 +113,6 @@ impl Brokers {
     pub fn forget(&self, namespace: &str, gone: impl Fn(&str) -> bool) {
         let mut known = self.shared.known.lock();
         known.retain(|address, _| address.namespace != namespace || !gone(&address.pod));
-    }
-
-    /// Returns a group's lag on these topics, if known. It is cached for the full TTL, because it
-    /// changes with every record and is written to a status.
-    pub async fn lag(
-        &self,
-        address: &BrokerAddress,
-        container_id: &str,
-        group: &str,
-        topics: &[String],
-    ) -> Option<u64> {
-        let ask = || async {
-            self.call(address, container_id, &GroupLag { group, topics })
-                .await
-        };
-        self.known(address)
-            .groups
-            .lag(container_id, group, topics, ask)
-            .await
-    }
-
-    /// Returns the group lags from the last topic listing, largest first, without a request.
-    pub fn cached_lags(&self, address: &BrokerAddress) -> Arc<[(String, u64)]> {
-        self.known(address).groups.lags()
     }
 
     /// Returns the connector health that a Connect worker reports, cached per container.

@@ -4,6 +4,7 @@ pub(super) mod canary;
 pub(super) mod controller;
 pub(super) mod exchange;
 pub(super) mod health;
+pub(super) mod lag;
 pub(super) mod offsets;
 pub(super) mod positions;
 pub(super) mod reports;

@@ -68,7 +68,7 @@ pub(crate) async fn commit_start_offsets(
     Ok(count)
 }
 
-struct Offsets<'a>(&'a str);
+pub(super) struct Offsets<'a>(pub(super) &'a str);
 
 impl Request for Offsets<'_> {
     type Answer = HashMap<String, HashMap<u32, u64>>;
@@ -80,7 +80,7 @@ impl Request for Offsets<'_> {
     }
 }
 
-struct Partitions<'a>(&'a str);
+pub(super) struct Partitions<'a>(pub(super) &'a str);
 
 impl Request for Partitions<'_> {
     type Answer = u32;

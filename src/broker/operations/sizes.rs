@@ -101,7 +101,7 @@ impl Request for WeighRecords<'_> {
     }
 }
 
-fn logs(mut offsets: Vec<PartitionOffsets>) -> Vec<Log> {
+pub(super) fn logs(mut offsets: Vec<PartitionOffsets>) -> Vec<Log> {
     offsets.sort_by_key(|of| of.partition);
     let in_order = (0..)
         .zip(offsets)

@@ -7,7 +7,7 @@ use serde_json::json;
 use tokio::time::Instant;
 
 use super::controller::propose;
-use crate::broker::cache::brokers::{BrokerState, Brokers};
+use crate::broker::cache::brokers::Brokers;
 use crate::broker::cache::listing::Listing;
 use crate::broker::calls::access::BrokerAddress;
 use crate::broker::error::Error;
@@ -41,7 +41,7 @@ impl Brokers {
         let listing = if replicates {
             list_replicated(self, address, container_id).await
         } else {
-            list_standalone(self, address, container_id, &known, token).await
+            list_standalone(self, address, container_id, token).await
         };
         let cached = match listing {
             Ok(listing) => {
@@ -190,7 +190,6 @@ async fn list_standalone(
     brokers: &Brokers,
     address: &BrokerAddress,
     container_id: &str,
-    known: &BrokerState,
     token: Option<&Token>,
 ) -> Result<Listing, Error> {
     let caller = &brokers.shared.caller;
@@ -203,11 +202,6 @@ async fn list_standalone(
             .flatten(),
         None => None,
     };
-    known.groups.set_lags(
-        dashboard
-            .as_ref()
-            .map_or(&[][..], |dashboard| &dashboard.consumer_groups),
-    );
     let Some(Dashboard {
         topics, timestamp, ..
     }) = dashboard

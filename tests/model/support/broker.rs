@@ -501,8 +501,12 @@ impl Inner {
         };
         let now = self.sim.now().timestamp_millis();
         let connections = self.reports.lock().unwrap().get("connections").cloned();
-        let group = json!({ "group_id": "billing", "state": "Empty", "member_count": 0, "topics": [], "total_lag": 12 });
-        json!({ "topics": topics.map(topic).collect::<Vec<_>>(), "consumer_groups": [group], "active_connections": connections, "timestamp": now })
+        let commits = disks.get(&uid).into_iter().flat_map(|it| it.offsets.keys());
+        let groups: BTreeSet<_> = commits.map(|(group, ..)| group).collect();
+        // The broker's own figure is wrong, so the operator must not report it.
+        let group = |name| json!({ "group_id": name, "state": "Empty", "member_count": 0, "topics": [], "total_lag": 12 });
+        let groups: Vec<_> = groups.into_iter().map(group).collect();
+        json!({ "topics": topics.map(topic).collect::<Vec<_>>(), "consumer_groups": groups, "active_connections": connections, "timestamp": now })
     }
 
     fn answer(

@@ -460,6 +460,7 @@ pub fn is_of_connect(connect: &str, object: &str) -> bool {
     object == self::connect(connect)
         || object == connect_config(connect)
         || object == connect_check(connect)
+        || object == connect_validation(connect)
         || nth.is_some_and(|nth| nth > 0 && worker(connect, nth) == object)
 }
 
@@ -481,6 +482,14 @@ pub(crate) fn connect_check_labels(connect: &str) -> BTreeMap<String, String> {
         connect,
     )
 }
+
+/// Job in which the bundled worker validates changed connectors.
+pub(crate) fn connect_validation(connect: &str) -> String {
+    format!("rivven-connect-{connect}-valid")
+}
+
+/// Key of the accepted spec in the ConfigMap of a connect.
+pub(crate) const ACCEPTED_KEY: &str = "accepted.json";
 
 /// Secret that cert-manager puts the workers' client certificate into.
 pub(crate) fn connect_certificate_secret(connect: &str) -> String {

@@ -66,7 +66,8 @@ pub(crate) fn behaviour(nodes: &Nodes, pod: &Value) -> Behaviour {
         .rev()
         .find_map(|rule| rule(pod))
         .or_else(|| {
-            (pod["spec"]["containers"][0]["args"][0] == "--version").then_some(Behaviour::Ends)
+            let args = &pod["spec"]["containers"][0]["args"];
+            (args[0] == "--version" || args[2] == "validate").then_some(Behaviour::Ends)
         })
         .unwrap_or_default()
 }

@@ -5,12 +5,31 @@ use std::time::Duration;
 use chrono::{DateTime, SecondsFormat};
 use clap::{Args, ValueEnum};
 
+use crate::server::{Error, Server, name_of};
+
 /// Which cluster.
 #[derive(Clone, Debug, Args)]
 pub struct NameArgs {
     /// The cluster.
     #[arg(value_parser = crate::name::object)]
     pub name: String,
+}
+
+/// Which cluster a command reads.
+#[derive(Clone, Debug, Args)]
+pub struct ClusterArgs {
+    /// The cluster. Default: the only one in the namespace.
+    #[arg(value_parser = crate::name::object)]
+    name: Option<String>,
+}
+
+impl ClusterArgs {
+    pub async fn name(&self, server: &Server) -> Result<String, Error> {
+        match &self.name {
+            Some(name) => Ok(name.clone()),
+            None => Ok(name_of(&server.only_cluster("name a cluster").await?).to_owned()),
+        }
+    }
 }
 
 /// Of which clusters there shall be a table.
@@ -37,15 +56,18 @@ pub fn time(text: &str) -> Result<String, &'static str> {
     Ok(time.to_utc().to_rfc3339_opts(SecondsFormat::AutoSi, true))
 }
 
-/// Parses a number of seconds, minutes, hours or days.
+/// Parses numbers of seconds, minutes, hours or days, such as `1h30m`.
 pub fn duration(text: &str) -> Result<Duration, &'static str> {
-    let parse = |(unit, seconds)| {
-        Some(Duration::from_secs(seconds) * text.strip_suffix(unit)?.parse::<u32>().ok()?)
+    let part = |part: &str| {
+        let parse = |(unit, seconds)| {
+            Some(Duration::from_secs(seconds) * part.strip_suffix(unit)?.parse::<u32>().ok()?)
+        };
+        [('s', 1), ('m', 60), ('h', 3600), ('d', 86_400)]
+            .into_iter()
+            .find_map(parse)
     };
-    let duration = [('s', 1), ('m', 60), ('h', 3600), ('d', 86_400)]
-        .into_iter()
-        .find_map(parse);
-    duration
+    text.split_inclusive(char::is_alphabetic)
+        .try_fold(Duration::ZERO, |sum, text| sum.checked_add(part(text)?))
         .filter(|duration| !duration.is_zero())
         .ok_or("write it like 90s, 30m or 2h")
 }

@@ -82,7 +82,7 @@ pub async fn complete(root: &Command, words: &[String]) -> Result<ExitCode, Erro
             match command.get_name() {
                 "backup" | "restore" => names::<RivvenBackup>(before, true).await,
                 // Only the broker knows its topics and groups.
-                "produce" | "consume" | "groups" | "rewind" => Vec::new(),
+                "produce" | "consume" | "groups" | "rewind" | "delete-group" => Vec::new(),
                 "copy" => names::<RivvenConnect>(before, true).await,
                 "confirm" => [
                     ("cluster", names::<RivvenCluster>(before, true).await),

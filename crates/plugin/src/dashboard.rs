@@ -16,7 +16,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpListener;
 
-use crate::name;
+use crate::args::ClusterArgs;
 use crate::server::{Error, Server, Target};
 use crate::text::say;
 use crate::upstream::Upstream;
@@ -30,9 +30,8 @@ const POLICY: &str = "default-src 'self' 'unsafe-inline'; img-src 'self' data:; 
 /// Whose page to serve, and where.
 #[derive(Clone, Debug, Args)]
 pub struct DashboardArgs {
-    /// The cluster.
-    #[arg(value_parser = name::object)]
-    name: String,
+    #[command(flatten)]
+    cluster: ClusterArgs,
     /// The broker whose page is shown.
     #[arg(long, value_name = "NUMBER", default_value_t = 0)]
     broker: u32,
@@ -44,8 +43,9 @@ pub struct DashboardArgs {
 /// Serves the page until the process is interrupted.
 pub async fn run(args: &DashboardArgs, target: &Target) -> Result<ExitCode, Error> {
     let server = Server::connect(target).await?;
-    server.cluster(&args.name).await?;
-    let upstream = Arc::new(Upstream::find(&server, &args.name, args.broker).await?);
+    let name = args.cluster.name(&server).await?;
+    server.cluster(&name).await?;
+    let upstream = Arc::new(Upstream::find(&server, &name, args.broker).await?);
     // Query the broker first, because after a failure the dashboard would only show "Disconnected".
     let problem = match upstream.get(DATA).await.map(|response| response.status()) {
         Ok(StatusCode::OK) => None,
@@ -58,8 +58,7 @@ pub async fn run(args: &DashboardArgs, target: &Target) -> Result<ExitCode, Erro
     };
     if let Some(problem) = problem {
         return Err(Error::Usage(format!(
-            "{problem}; see: kubectl rivven status {}",
-            args.name
+            "{problem}; see: kubectl rivven status {name}"
         )));
     }
     let port = args.port.unwrap_or(0);
@@ -74,7 +73,7 @@ pub async fn run(args: &DashboardArgs, target: &Target) -> Result<ExitCode, Erro
         "http://{}/\nThis is the dashboard of broker {} of {}. Ctrl-C closes it.",
         listener.local_addr()?,
         args.broker,
-        args.name
+        name
     ))?;
     loop {
         let (stream, _) = listener.accept().await?;

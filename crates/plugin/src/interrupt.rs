@@ -1,4 +1,4 @@
-//! The signals that would otherwise end the process before it has cleaned up.
+//! The signals that would otherwise end the process before it has cleaned up, and a closed output.
 
 use futures::StreamExt;
 use futures::stream::{BoxStream, poll_fn};
@@ -18,6 +18,26 @@ pub fn catch() -> std::io::Result<BoxStream<'static, ()>> {
         all.push(poll_fn(move |context| signal.poll_recv(context)));
     }
     Ok(futures::stream::select_all(all).boxed())
+}
+
+/// Waits until the reader of the output has gone, which otherwise only the next write shows.
+pub async fn closed_output() {
+    #[cfg(target_os = "linux")]
+    {
+        use std::os::fd::AsFd;
+
+        use tokio::io::Interest;
+        use tokio::net::unix::pipe::Sender;
+
+        // The checked constructor would make the output non-blocking.
+        let copy = std::io::stdout().as_fd().try_clone_to_owned();
+        if let Ok(output) = copy.and_then(Sender::from_owned_fd_unchecked)
+            && output.ready(Interest::ERROR).await.is_ok()
+        {
+            return;
+        }
+    }
+    std::future::pending::<()>().await;
 }
 
 /// Catches Ctrl-C from now on.

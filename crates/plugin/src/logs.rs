@@ -16,6 +16,7 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 use unicode_width::UnicodeWidthChar;
 
+use crate::args::ClusterArgs;
 use crate::brokers;
 use crate::server::{Error, Server, Target};
 use crate::text::{complain, plain, print, room};
@@ -30,9 +31,8 @@ const AHEAD: usize = 1_000;
 /// Which lines.
 #[derive(Clone, Debug, Args)]
 pub struct LogsArgs {
-    /// The cluster.
-    #[arg(value_parser = crate::name::object)]
-    name: String,
+    #[command(flatten)]
+    cluster: ClusterArgs,
     /// Only this broker.
     #[arg(long, value_name = "NUMBER")]
     broker: Option<u32>,
@@ -98,23 +98,24 @@ fn fold(mut text: &str, width: usize) -> Vec<&str> {
 /// Runs the command.
 pub async fn run(args: &LogsArgs, target: &Target) -> Result<ExitCode, Error> {
     let server = Server::connect(target).await?;
+    let name = args.cluster.name(&server).await?;
     let pods = server.api::<Pod>();
-    let found = brokers::pods(&server, Some(&server.namespace), Some(&args.name)).await?;
+    let found = brokers::pods(&server, Some(&server.namespace), Some(&name)).await?;
     let ordinals = found
         .iter()
-        .filter_map(|pod| names::ordinal(&args.name, &pod.name_any()));
+        .filter_map(|pod| names::ordinal(&name, &pod.name_any()));
     let ordinals: Vec<u32> = ordinals
         .filter(|ordinal| args.broker.is_none_or(|only| only == *ordinal))
         .collect();
     if ordinals.is_empty() {
-        server.cluster(&args.name).await?;
+        server.cluster(&name).await?;
         let which = args.broker.map_or_else(
             || "no broker".to_owned(),
             |broker| format!("no broker {broker}"),
         );
         return Err(Error::Usage(format!(
             "{which} of {} runs in namespace {}",
-            args.name, server.namespace
+            name, server.namespace
         )));
     }
     // Validate the container name, because the API server's error would be mistaken for "not started".
@@ -124,7 +125,7 @@ pub async fn run(args: &LogsArgs, target: &Target) -> Result<ExitCode, Error> {
     {
         return Err(Error::Usage(format!(
             "the brokers of {} have no container {}",
-            args.name, args.container
+            name, args.container
         )));
     }
     let params = LogParams {
@@ -136,7 +137,7 @@ pub async fn run(args: &LogsArgs, target: &Target) -> Result<ExitCode, Error> {
     let (mut lines, mut missing) = (Vec::new(), Vec::new());
     let read = ordinals
         .iter()
-        .map(|ordinal| read(&pods, names::pod(&args.name, *ordinal), &params));
+        .map(|ordinal| read(&pods, names::pod(&name, *ordinal), &params));
     for (ordinal, log) in ordinals.iter().zip(join_all(read).await) {
         match log {
             Ok(text) => lines.extend(text.lines().filter_map(|line| Line::read(*ordinal, line))),
@@ -162,7 +163,7 @@ pub async fn run(args: &LogsArgs, target: &Target) -> Result<ExitCode, Error> {
             .rev()
             .find(|line| line.broker == ordinal)
             .map(|line| line.at);
-        let pod = names::pod(&args.name, ordinal);
+        let pod = names::pod(&name, ordinal);
         tokio::spawn(follow(
             pods.clone(),
             pod,

@@ -9,9 +9,11 @@ mod commands;
 mod complete;
 mod confirm;
 mod dashboard;
+mod help;
 mod interrupt;
 mod kubeconfig;
 mod logs;
+mod metrics;
 mod name;
 mod nodes;
 mod plan;
@@ -27,15 +29,16 @@ mod sources;
 mod status;
 mod text;
 mod tls;
+mod top;
 mod topics;
 mod upstream;
 
 use std::process::ExitCode;
 
-use args::{NameArgs, TableArgs};
+use args::{ClusterArgs, NameArgs, TableArgs};
 use backup::{BackupArgs, RestoreArgs};
 use change::RestartArgs;
-use clap::{CommandFactory, Parser, Subcommand};
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use confirm::ConfirmArgs;
 use dashboard::DashboardArgs;
 use logs::LogsArgs;
@@ -48,7 +51,7 @@ use report::ReportArgs;
 use server::{Error, Target};
 use sources::{CopyArgs, VerifyArgs};
 use status::StatusArgs;
-use topics::{consume, groups, produce, rewind};
+use topics::{consume, delete_group, groups, list, produce, rewind};
 
 /// Inspect and operate Rivven clusters.
 #[derive(Debug, Parser)]
@@ -60,15 +63,17 @@ struct Cli {
     target: Target,
 }
 
-// Help is printed as it is written here. A test keeps it within 80 columns.
+// Help is printed as it is written here, under the headings of `help.rs`. A test keeps it within 80 columns.
 #[derive(Debug, Subcommand)]
 enum Command {
     /// Show clusters: their state, its cause, and what to do.
     #[command(after_help = "Exit code: 0 if all is healthy, 1 if not, 2 if unknown.")]
     Status(StatusArgs),
-    /// Show what the operator would do with a change. Nothing is sent.
-    #[command(after_help = "Exit code: 0 if the change can be applied, 1 if not, 2 if unknown.")]
-    Plan(PlanArgs),
+    /// Watch traffic, errors, lag and the disk of a cluster.
+    #[command(
+        after_help = "Ctrl-C ends it. Into a pipe it prints once, and exits with 2 if a part could\nnot be read."
+    )]
+    Top(top::TopArgs),
     /// Show each broker with its pod, its node and its volume.
     #[command(after_help = "Exit code: 0 if every broker is ready, 1 if not, 2 if unknown.")]
     Nodes(NodesArgs),
@@ -79,24 +84,9 @@ enum Command {
     Raft(TableArgs),
     /// Check whether a cluster is ready for production.
     #[command(after_help = "Exit code: 0 if nothing is open, 1 if something is, 2 if unknown.")]
-    Check(NameArgs),
+    Check(ClusterArgs),
     /// Show the logs of a cluster's brokers, merged by time.
     Logs(LogsArgs),
-    /// Publish each line of the standard input to a topic.
-    #[command(after_help = "Exit code: 0 if every line is acknowledged, 2 if not.")]
-    Produce(produce::ProduceArgs),
-    /// Print the records of a topic. No offset is committed.
-    #[command(
-        after_help = "Exit code: 0 if all is read, 1 if a record is too large, 2 after an error."
-    )]
-    Consume(consume::ConsumeArgs),
-    /// Show the offsets and the lag of consumer groups.
-    Groups(groups::GroupsArgs),
-    /// Move the offsets of a consumer group, after a confirmation.
-    #[command(
-        after_help = "Exit code: 0 if it is moved, 1 if you decline, 2 if it is refused or fails."
-    )]
-    Rewind(rewind::RewindArgs),
     /// List the requests that lack a login or a right.
     #[command(after_help = "Exit code: 0 if there are none, 1 if there are some, 2 if unknown.")]
     Refusals(RefusalsArgs),
@@ -107,6 +97,33 @@ enum Command {
         after_help = "Exit code: 0 if it is written, 2 if not.\nThe file lists what could not be read."
     )]
     Report(ReportArgs),
+    /// List every topic with its records, size, retention and object.
+    Topics(list::TopicsArgs),
+    /// Publish each line of the standard input to a topic.
+    #[command(
+        after_help = "Examples:\n  echo ada:19.90 | kubectl rivven produce orders -K :\n  kubectl rivven consume rejected -J | kubectl rivven produce orders -J\n\nExit code: 0 if every line is acknowledged, 2 if not."
+    )]
+    Produce(produce::ProduceArgs),
+    /// Print the records of a topic. No offset is committed.
+    #[command(
+        after_help = "Examples:\n  kubectl rivven consume orders --tail 10 -f\n  kubectl rivven consume orders --offset 2026-01-31 --until 1h30m -J\n\nExit code: 0 if all is read, 1 if a record is too large, 2 after an error."
+    )]
+    Consume(consume::ConsumeArgs),
+    /// Show the offsets and the lag of consumer groups.
+    Groups(groups::GroupsArgs),
+    /// Move the offsets of a consumer group, after a confirmation.
+    #[command(
+        after_help = "Example:\n  kubectl rivven rewind billing --to 1h --dry-run\n\nExit code: 0 if it is moved, 1 if you decline, 2 if it is refused or fails."
+    )]
+    Rewind(rewind::RewindArgs),
+    /// Delete the offsets of a retired group, after a confirmation.
+    #[command(
+        after_help = "Exit code: 0 if it is deleted, 1 if you decline, 2 if it is refused or fails."
+    )]
+    DeleteGroup(delete_group::DeleteGroupArgs),
+    /// Show what the operator would do with a change. Nothing is sent.
+    #[command(after_help = "Exit code: 0 if the change can be applied, 1 if not, 2 if unknown.")]
+    Plan(PlanArgs),
     /// Restart all brokers, or one, with the checks of a rollout.
     Restart(RestartArgs),
     /// Pause reconciliation of a cluster; its status is still updated.
@@ -134,7 +151,7 @@ enum Command {
     /// Restore records into a running cluster, with a RivvenRestore.
     #[command(after_help = "Exit code: 0 if they are written, 1 if not, 2 if it did not start.")]
     Restore(RestoreArgs),
-    /// Restore a backup into a temporary cluster, and compare the records.
+    /// Restore a backup into a temporary cluster, and compare records.
     #[command(
         after_help = "Exit code: 0 if they are equal, 1 if the restore or the comparison failed,\n2 if the rehearsal or its cleanup did not finish."
     )]
@@ -180,7 +197,8 @@ async fn run() -> Result<ExitCode, Error> {
     if words.next().as_deref() == Some(complete::QUESTION) {
         return complete::complete(&Cli::command(), &words.collect::<Vec<_>>()).await;
     }
-    let cli = Cli::parse();
+    let matches = help::with_headings(Cli::command()).get_matches();
+    let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     commands::aim(&cli.target);
     match cli.command {
         Command::Status(args) => status::run(&args, &cli.target).await,
@@ -193,6 +211,9 @@ async fn run() -> Result<ExitCode, Error> {
         Command::Consume(args) => Ok(Box::pin(consume::run(&args, &cli.target)).await?),
         Command::Groups(args) => Ok(Box::pin(groups::run(&args, &cli.target)).await?),
         Command::Rewind(args) => Ok(Box::pin(rewind::run(&args, &cli.target)).await?),
+        Command::DeleteGroup(args) => Ok(Box::pin(delete_group::run(&args, &cli.target)).await?),
+        Command::Topics(args) => Ok(Box::pin(list::run(&args, &cli.target)).await?),
+        Command::Top(args) => Ok(Box::pin(top::run(&args, &cli.target)).await?),
         Command::Report(args) => Box::pin(report::run(&args, &cli.target)).await,
         Command::Restart(args) => change::restart(&args, &cli.target).await,
         Command::Pause(args) => change::pause(&args, &cli.target, true).await,

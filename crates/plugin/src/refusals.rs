@@ -8,11 +8,11 @@ use http::StatusCode;
 use kube::ResourceExt;
 use rivven_broker_client::access::{Mode, Refusal};
 
-use crate::args::{self, Format};
+use crate::args::{self, ClusterArgs, Format};
+use crate::brokers;
 use crate::server::{Error, Server, Target};
 use crate::text::{self, Cell, age, plain};
 use crate::upstream::Upstream;
-use crate::{brokers, name};
 
 /// The annotation of a pod whose proxy checks logins.
 const LOGINS: &str = "rivven.io/logins";
@@ -20,9 +20,8 @@ const LOGINS: &str = "rivven.io/logins";
 /// Whose refusals to list.
 #[derive(Clone, Debug, Args)]
 pub struct RefusalsArgs {
-    /// The cluster.
-    #[arg(value_parser = name::object)]
-    name: String,
+    #[command(flatten)]
+    cluster: ClusterArgs,
     /// Only those that recurred within this time, such as 30m.
     #[arg(long, value_name = "TIME", value_parser = args::duration)]
     since: Option<std::time::Duration>,
@@ -34,15 +33,16 @@ pub struct RefusalsArgs {
 /// Prints the list. The exit code says whether it is empty.
 pub async fn run(args: &RefusalsArgs, target: &Target) -> Result<ExitCode, Error> {
     let server = Server::connect(target).await?;
-    server.cluster(&args.name).await?;
-    let pod = brokers::pod(&server, &args.name, 0).await?;
+    let name = args.cluster.name(&server).await?;
+    server.cluster(&name).await?;
+    let pod = brokers::pod(&server, &name, 0).await?;
     if !pod.annotations().contains_key(LOGINS) {
         return Err(Error::Usage(format!(
             "no proxy checks logins in pod {}: set auth.enabled, auth.mechanism: scram and auth.mode: Audit",
             pod.name_any()
         )));
     }
-    let proxy = Upstream::find(&server, &args.name, 0).await?;
+    let proxy = Upstream::find(&server, &name, 0).await?;
     let response = proxy.get("/proxy/refusals").await.map_err(Error::Usage)?;
     if response.status() != StatusCode::OK {
         return Err(Error::Usage(format!(

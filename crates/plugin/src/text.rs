@@ -4,12 +4,14 @@ use std::fmt::{Display, Write as _};
 use std::io::{IsTerminal, Write as _};
 
 use anstyle::Style;
-use chrono::{DateTime, Utc};
+use chrono::{DateTime, TimeDelta, Utc};
 use serde::Serialize;
-use unicode_width::UnicodeWidthStr;
+use unicode_width::{UnicodeWidthChar, UnicodeWidthStr};
 
 use crate::commands::{self, aimed};
 
+/// What stands in place of a figure that could not be read.
+pub const UNKNOWN: &str = "unknown";
 /// The default width.
 const WIDTH: usize = 80;
 /// The maximum width, because wider lines are hard to read.
@@ -80,6 +82,27 @@ pub fn complain(error: &str) {
         usize::MAX
     };
     let _ = out.write_all(wrapped("kubectl rivven: ", &plain(error), width).as_bytes());
+}
+
+/// Prints each warning only once.
+#[derive(Default)]
+pub struct Warnings(Vec<&'static str>);
+
+impl Warnings {
+    pub fn warn(&mut self, warning: &'static str) {
+        if !self.0.contains(&warning) {
+            self.0.push(warning);
+            complain(warning);
+        }
+    }
+}
+
+/// Asks a question. Any answer but a yes is a no, and so is a closed input.
+pub async fn ask(question: &str) -> std::io::Result<bool> {
+    print(&format!("{question} [y/N] "))?;
+    let answer = tokio::task::spawn_blocking(|| std::io::stdin().lines().next()).await?;
+    let answer = answer.transpose()?.unwrap_or_default().to_lowercase();
+    Ok(matches!(answer.trim(), "y" | "yes"))
 }
 
 /// Whether this is a control character or a bidirectional override.
@@ -244,13 +267,44 @@ pub fn age(since: Option<DateTime<Utc>>, now: DateTime<Utc>) -> String {
     let Some(since) = since else {
         return "-".to_owned();
     };
-    let passed = (now - since).max(chrono::TimeDelta::zero());
+    span((now - since).max(TimeDelta::zero()))
+}
+
+/// Formats a time in one unit, rounded down.
+pub fn span(passed: TimeDelta) -> String {
     match (passed.num_days(), passed.num_hours(), passed.num_minutes()) {
         (0, 0, 0) => format!("{}s", passed.num_seconds()),
         (0, 0, minutes) => format!("{minutes}m"),
         (0..=1, hours, _) => format!("{hours}h"),
         (days, ..) => format!("{days}d"),
     }
+}
+
+/// Formats a size in Kubernetes' units, such as `1.5Gi`.
+pub fn bytes(size: u64) -> String {
+    let units = [(40, "Ti"), (30, "Gi"), (20, "Mi"), (10, "Ki")];
+    let Some((bits, unit)) = units.into_iter().find(|(bits, _)| size >> bits > 0) else {
+        return size.to_string();
+    };
+    let tenths = (u128::from(size) * 10) >> bits;
+    format!("{}.{}{unit}", tenths / 10, tenths % 10)
+}
+
+/// Leaves out the middle of a text that is too wide, because similar names differ at their start or their end.
+pub fn shortened(text: &str, width: usize) -> String {
+    fn fitting(chars: impl Iterator<Item = char>, width: usize) -> usize {
+        let lengths = chars.scan(width, |room, c| {
+            *room = room.checked_sub(c.width().unwrap_or(0))?;
+            Some(c.len_utf8())
+        });
+        lengths.sum()
+    }
+    if text.width() <= width {
+        return text.to_owned();
+    }
+    let start = fitting(text.chars(), width.saturating_sub(1) / 2);
+    let end = text.len() - fitting(text.chars().rev(), width / 2);
+    format!("{}…{}", &text[..start], &text[end..])
 }
 
 /// `1 topic`, `2 topics`.

@@ -27,24 +27,35 @@ type Failure = Box<dyn std::error::Error + Send + Sync>;
 pub struct Upstream {
     pods: Api<Pod>,
     pod: String,
-    token: String,
+    token: Option<String>,
     tls: Option<Tls>,
 }
 
 impl Upstream {
     /// Reads the token of the cluster, and its CA if the broker serves TLS.
     pub async fn find(server: &Server, cluster: &str, ordinal: u32) -> Result<Self, Error> {
-        let pod = brokers::pod(server, cluster, ordinal).await?;
+        let mut upstream = Self::without_token(server, cluster, ordinal).await?;
         let secret = names::auth_secret(cluster);
         let data = server.api::<Secret>().get(&secret).await?.data;
         let token = data
             .and_then(|mut data| String::from_utf8(data.remove(names::TOKEN_KEY)?.0).ok())
             .ok_or_else(|| Error::Usage(format!("Secret {secret} has no token")))?;
+        upstream.token = Some(token.trim().to_owned());
+        Ok(upstream)
+    }
+
+    /// Reads no Secret, and so reaches only the health and the metrics.
+    pub async fn without_token(
+        server: &Server,
+        cluster: &str,
+        ordinal: u32,
+    ) -> Result<Self, Error> {
+        let pod = brokers::pod(server, cluster, ordinal).await?;
         let tls = Tls::of(server, cluster, &pod, None).await?;
         Ok(Self {
             pods: server.api(),
             pod: pod.name_any(),
-            token: token.trim().to_owned(),
+            token: None,
             tls,
         })
     }
@@ -58,10 +69,11 @@ impl Upstream {
     }
 
     async fn forward(&self, path: &str) -> Result<Response<Bytes>, Failure> {
-        let request = Request::get(path)
-            .header(HOST, &self.pod)
-            .header(AUTHORIZATION, format!("Bearer {}", self.token))
-            .body(Empty::new())?;
+        let mut request = Request::get(path).header(HOST, &self.pod);
+        if let Some(token) = &self.token {
+            request = request.header(AUTHORIZATION, format!("Bearer {token}"));
+        }
+        let request = request.body(Empty::new())?;
         let forwarder = self.pods.portforward(&self.pod, &[names::API_PORT]).await;
         let mut forwarder = forwarder.map_err(Error::from)?;
         let stream = forwarder

@@ -20,7 +20,7 @@ use rivven_operator::names;
 use serde_json::Value;
 
 use self::workers::Workers;
-use crate::args::NameArgs;
+use crate::args::ClusterArgs;
 use crate::rehearsal::last_rehearsal;
 use crate::server::{Error, Server, Target, typed};
 use crate::text::{age, plain, print, width, wrapped};
@@ -136,9 +136,10 @@ impl Seen {
 }
 
 /// Runs the command. Exit code 0: no check failed; 1: a check failed; 2: unknown.
-pub async fn run(args: &NameArgs, target: &Target) -> Result<ExitCode, Error> {
+pub async fn run(args: &ClusterArgs, target: &Target) -> Result<ExitCode, Error> {
     let server = Server::connect(target).await?;
-    let seen = look(&server, &args.name).await?;
+    let name = args.name(&server).await?;
+    let seen = look(&server, &name).await?;
     let groups = [
         availability,
         storage,
@@ -152,7 +153,7 @@ pub async fn run(args: &NameArgs, target: &Target) -> Result<ExitCode, Error> {
     let strong = Style::new().bold();
     let mut text = format!(
         "{strong}{}{strong:#} in {}: {} done, {} open, {} to check yourself\n\n",
-        plain(&args.name),
+        plain(&name),
         plain(&server.namespace),
         count(Mark::Done),
         count(Mark::Open),

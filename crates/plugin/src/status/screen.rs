@@ -24,7 +24,7 @@ const WAITS_WIDTH: usize = 36;
 const STRONG: Style = Style::new().bold();
 
 /// The style of a phase. It sets both colours, so that it is readable on any terminal background.
-fn badge(phase: &str) -> Style {
+pub fn badge(phase: &str) -> Style {
     let (text, colour) = match phase {
         "Ready" => (AnsiColor::Black, AnsiColor::Green),
         "Degraded" => (AnsiColor::BrightWhite, AnsiColor::Red),

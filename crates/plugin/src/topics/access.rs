@@ -5,15 +5,16 @@ use std::path::PathBuf;
 use anyhow::{Context, Result, bail};
 use clap::Args;
 use k8s_openapi::api::core::v1::Secret;
+use kube::Resource;
 use kube::api::ListParams;
 use rivven_broker_client::Login;
 use rivven_operator::api::RivvenUser;
 use rivven_operator::names;
 use serde_json::Value;
 
+use crate::name;
 use crate::server::{Error, Server, Target, existing, invalid, name_of};
 use crate::tls::Identity;
-use crate::{name, text};
 
 /// Which cluster, and as whom.
 #[derive(Clone, Debug, Args)]
@@ -33,6 +34,31 @@ pub struct AccessArgs {
     tls_key: Option<PathBuf>,
 }
 
+/// The same for a command about a whole cluster, which also takes it as an argument.
+#[derive(Clone, Debug, Args)]
+pub struct ClusterAccessArgs {
+    /// The cluster. Default: the only one in the namespace.
+    #[arg(value_parser = name::object, conflicts_with = "cluster")]
+    name: Option<String>,
+    #[command(flatten)]
+    access: AccessArgs,
+}
+
+impl ClusterAccessArgs {
+    pub fn merged(&self) -> AccessArgs {
+        let mut access = self.access.clone();
+        access.cluster = self.name.clone().or(access.cluster);
+        access
+    }
+}
+
+/// The objects of one kind that refer to a cluster.
+pub struct Dependents {
+    pub found: Vec<Value>,
+    /// The entries of `allowedNamespaces` whose objects the caller may not list.
+    pub unread: Vec<String>,
+}
+
 /// A cluster, and the caller's credentials for it.
 pub struct Access {
     pub server: Server,
@@ -44,16 +70,9 @@ pub struct Access {
 impl Access {
     pub async fn find(args: &AccessArgs, target: &Target) -> Result<Self> {
         let server = Server::connect(target).await?;
-        let clusters = server
-            .clusters(Some(&server.namespace), args.cluster.as_deref())
-            .await?;
-        let cluster = match clusters.as_slice() {
-            [] => bail!(text::no_cluster(Some(&server.namespace))),
-            [only] => only.clone(),
-            several => {
-                let names: Vec<_> = several.iter().map(name_of).collect();
-                bail!("name a cluster with --cluster; {}", existing(&names))
-            }
+        let cluster = match &args.cluster {
+            Some(name) => server.cluster(name).await?,
+            None => server.only_cluster("name a cluster with --cluster").await?,
         };
         let identity = match (&args.tls_cert, &args.tls_key) {
             (Some(certificate), Some(key)) => Some(Identity::read(certificate, key)?),
@@ -82,6 +101,35 @@ impl Access {
             .get("namespace")
             .unwrap_or(&object["metadata"]["namespace"]);
         reference["name"] == self.cluster_name() && *namespace == self.server.namespace
+    }
+
+    /// Lists a kind in the cluster's namespace, and in those that it allows.
+    pub async fn dependents<K: Resource<DynamicType = ()>>(&self) -> Result<Dependents, Error> {
+        let all = ListParams::default();
+        let list = |namespace| self.server.list::<K>(namespace, &all);
+        let mut found = list(Some(&self.server.namespace)).await?;
+        let mut unread = Vec::new();
+        let allowed = self.cluster["spec"]["allowedNamespaces"].as_array();
+        for namespace in allowed.into_iter().flatten().filter_map(Value::as_str) {
+            match list((namespace != names::EVERY_NAMESPACE).then_some(namespace)).await {
+                Err(kube::Error::Api(status)) if status.code == 403 => {
+                    unread.push(namespace.to_owned());
+                }
+                listed => found.extend(listed?),
+            }
+        }
+        found.retain(|it| self.is_cluster_of(it));
+        found.sort_by_cached_key(|it| self.name_of_dependent(it));
+        found.dedup_by_key(|it| self.name_of_dependent(it));
+        Ok(Dependents { found, unread })
+    }
+
+    /// The name of an object, with its namespace if that is not the cluster's.
+    pub fn name_of_dependent(&self, object: &Value) -> String {
+        match object["metadata"]["namespace"].as_str() {
+            Some(other) if other != self.server.namespace => format!("{other}/{}", name_of(object)),
+            _ => name_of(object).to_owned(),
+        }
     }
 
     /// The cluster's users in a namespace.

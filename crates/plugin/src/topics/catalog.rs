@@ -7,13 +7,15 @@ use std::ops::Range;
 use anyhow::{Result, anyhow, bail};
 use rivven_broker_client::{Class, Denied, Partition, Refused, UNEXPECTED};
 use rivven_fsm::cluster::canary;
+use rivven_fsm::lag::{Commits, Logs};
 use rivven_protocol::{Request, Response};
+use serde::Deserialize;
 
+use super::access::Access;
+use super::sinks::Sinks;
 use super::tunnel::Broker;
-use crate::server::existing;
-
-/// The committed offsets of a group, by topic and partition.
-pub type Offsets = BTreeMap<String, BTreeMap<u32, u64>>;
+use crate::server::{Error, existing};
+use crate::upstream::Upstream;
 
 /// Where a group stands in one partition.
 pub struct Standing {
@@ -27,6 +29,94 @@ impl Standing {
     pub fn next(&self) -> u64 {
         self.committed.unwrap_or_default().max(self.bounds.start)
     }
+}
+
+/// The topics on which the caller has a right, without the operator's own.
+async fn topics(broker: &mut Broker) -> Result<Vec<String>> {
+    let mut topics = broker.topics().await?;
+    topics.retain(|topic| !canary::is_reserved(topic));
+    Ok(topics)
+}
+
+/// The offsets of all those topics. Without the broker's listing, each partition costs a request.
+pub async fn logs(broker: &mut Broker) -> Result<Logs> {
+    let topics = topics(broker).await?;
+    let mut listed = Box::pin(listing(&broker.transport.access))
+        .await
+        .unwrap_or_default();
+    let mut logs = Logs::new();
+    for topic in topics {
+        let mut ranges = listed.remove(&topic).unwrap_or_default();
+        if ranges.is_empty() {
+            for partition in partitions(broker, &topic, None).await? {
+                ranges.push(bounds(broker, &partition).await?);
+            }
+        }
+        logs.insert(topic, ranges);
+    }
+    Ok(logs)
+}
+
+/// Returns `None` if the broker has no dashboard, or if the caller may not read the cluster's token.
+async fn listing(access: &Access) -> Option<Logs> {
+    #[derive(Deserialize)]
+    struct Listing {
+        topics: Vec<Topic>,
+    }
+    #[derive(Deserialize)]
+    struct Topic {
+        name: String,
+        partition_offsets: Vec<Log>,
+    }
+    #[derive(Deserialize)]
+    struct Log {
+        earliest: u64,
+        latest: u64,
+    }
+    let broker = Upstream::find(&access.server, access.cluster_name(), 0)
+        .await
+        .ok()?;
+    let response = broker.get("/dashboard/data").await.ok()?;
+    let listing: Listing = serde_json::from_slice(response.body()).ok()?;
+    let ranges = |topic: Topic| {
+        let logs = topic.partition_offsets.iter();
+        (topic.name, logs.map(|it| it.earliest..it.latest).collect())
+    };
+    Some(listing.topics.into_iter().map(ranges).collect())
+}
+
+/// The commits of all groups, or of `only` one, with an entry for each topic that a group's sink reads.
+pub async fn commits(broker: &mut Broker, only: Option<&str>) -> Result<BTreeMap<String, Commits>> {
+    let topics = topics(broker).await?;
+    let sinks = match Sinks::of(&broker.transport.access, only).await {
+        Err(Error::Kubernetes(kube::Error::Api(status))) if status.code == 403 => None,
+        sinks => Some(sinks?),
+    };
+    let mut named = BTreeMap::<String, Commits>::new();
+    for (group, topic) in sinks.iter().flat_map(|it| it.reading(&topics)) {
+        named
+            .entry(group.to_owned())
+            .or_default()
+            .entry(topic.clone())
+            .or_default();
+    }
+    if only.is_none() || named.is_empty() {
+        for group in groups(broker, only).await? {
+            named.entry(group).or_default();
+        }
+    }
+    let mut all = BTreeMap::new();
+    for (group, mut commits) in named {
+        match offsets(broker, &group).await {
+            Err(error) if error.is::<Denied>() && only.is_none() => continue,
+            // The broker knows a group only from its first commit on.
+            Err(error) if matches!(error.downcast_ref(), Some(Refused(why)) if why.starts_with("Consumer group")) =>
+                {}
+            offsets => commits.extend(offsets?),
+        }
+        all.insert(group, commits);
+    }
+    Ok(all)
 }
 
 /// All partitions of a topic, or `only` one. The list is never empty.
@@ -46,8 +136,7 @@ pub async fn partitions(
             return Err(error);
         }
         _ => {
-            let mut topics = broker.topics().await?;
-            topics.retain(|topic| !canary::is_reserved(topic));
+            let topics = topics(broker).await?;
             return Err(unknown(broker, "topic", topic, topics));
         }
     };
@@ -86,7 +175,7 @@ pub async fn groups(broker: &mut Broker, only: Option<&str>) -> Result<Vec<Strin
     }
 }
 
-pub async fn offsets(broker: &mut Broker, group: &str) -> Result<Offsets> {
+pub async fn offsets(broker: &mut Broker, group: &str) -> Result<Commits> {
     let request = Request::DescribeGroup {
         consumer_group: group.to_owned(),
     };
@@ -100,7 +189,7 @@ pub async fn offsets(broker: &mut Broker, group: &str) -> Result<Offsets> {
 }
 
 /// Every partition of the topics in `offsets`. The broker keeps the offsets of deleted topics, which are left out.
-pub async fn standings(broker: &mut Broker, offsets: &Offsets) -> Result<Vec<Standing>> {
+pub async fn standings(broker: &mut Broker, offsets: &Commits) -> Result<Vec<Standing>> {
     let topics = broker.topics().await?;
     let mut standings = Vec::new();
     for (topic, offsets) in offsets.iter().filter(|(topic, _)| topics.contains(topic)) {

@@ -16,8 +16,9 @@ use super::position::Position;
 use super::tunnel::{self, Broker, Unavailable};
 use super::{catalog, format};
 use crate::args::Format;
+use crate::interrupt;
 use crate::server::{Error, Target};
-use crate::text::complain;
+use crate::text::{Warnings, complain};
 
 const PAGE: usize = 1000;
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -40,6 +41,9 @@ pub struct ConsumeArgs {
     /// Begin at the last N records of each partition.
     #[arg(long, value_name = "N", group = "begin")]
     tail: Option<usize>,
+    /// End before this position.
+    #[arg(long, value_name = "POSITION", value_parser = Position::parse, conflicts_with = "follow")]
+    until: Option<Position>,
     /// Wait for new records.
     #[arg(short, long)]
     follow: bool,
@@ -110,14 +114,32 @@ struct Consumer<'a> {
     /// The number of records that may still be printed.
     left: usize,
     has_omitted_records: bool,
+    warnings: Warnings,
 }
 
 /// Prints up to the end that each partition has now, and then follows if that is requested.
 pub async fn run(args: &ConsumeArgs, target: &Target) -> Result<ExitCode> {
     let mut broker = tunnel::connect(&args.access, target).await?;
-    let mut cursors = Vec::new();
+    // These ends are read first, so that a new record is not taken for one that is held back.
+    let mut ends = Vec::new();
     for partition in catalog::partitions(&mut broker, &args.topic, args.partition).await? {
-        let bounds = catalog::bounds(&mut broker, &partition).await?;
+        ends.push((broker.bounds(&partition).await?.end, partition));
+    }
+    broker.transport.end_before_open_transactions();
+    let mut cursors = Vec::new();
+    for (stored_end, partition) in ends {
+        let mut bounds = catalog::bounds(&mut broker, &partition).await?;
+        if bounds.end < stored_end {
+            complain(&format!(
+                "an open transaction holds back the records of {partition} from offset {} on",
+                bounds.end
+            ));
+        }
+        bounds.end = match args.until {
+            Some(Position::Offset(offset)) => offset.clamp(bounds.start, bounds.end),
+            Some(until) => until.find(&mut broker, &partition, &bounds).await?,
+            None => bounds.end,
+        };
         if cursors.is_empty() {
             // Otherwise a user without the right to read would see an empty topic as a success.
             broker.first_offset(&partition, bounds.end).await?;
@@ -136,9 +158,13 @@ pub async fn run(args: &ConsumeArgs, target: &Target) -> Result<ExitCode> {
         cursors,
         left: args.max_messages.unwrap_or(usize::MAX),
         has_omitted_records: false,
+        warnings: Warnings::default(),
     };
     if args.follow {
-        consumer.follow().await?;
+        tokio::select! {
+            followed = consumer.follow() => followed?,
+            () = interrupt::closed_output() => {}
+        }
     } else {
         consumer.print_rest().await?;
     }
@@ -200,7 +226,8 @@ impl Consumer<'_> {
                 *surplus -= records.drain(..records.len().min(*surplus)).count();
                 records.truncate(self.left);
                 self.left -= records.len();
-                print(self.args, &reader.partition, &records).map_err(Error::Output)?;
+                print(self.args, &reader.partition, &records, &mut self.warnings)
+                    .map_err(Error::Output)?;
                 for offset in reader.too_large.drain(..) {
                     complain(&format!(
                         "the record at offset {offset} of {} is omitted: it is too large for the broker to send",
@@ -214,9 +241,27 @@ impl Consumer<'_> {
     }
 }
 
-fn print(args: &ConsumeArgs, partition: &Partition, records: &[MessageData]) -> io::Result<()> {
+/// Whether `produce` would split the record's line in another place.
+fn is_ambiguous(args: &ConsumeArgs, record: &MessageData) -> bool {
+    let printed_key = record.key.as_ref().zip(args.separator.as_ref());
+    record.value.contains(&b'\n')
+        || printed_key.is_some_and(|(key, separator)| {
+            key.contains(&b'\n')
+                || key
+                    .windows(separator.len())
+                    .any(|it| it == separator.as_bytes())
+        })
+}
+
+fn print(
+    args: &ConsumeArgs,
+    partition: &Partition,
+    records: &[MessageData],
+    warnings: &mut Warnings,
+) -> io::Result<()> {
     let mut out = BufWriter::new(stdout().lock());
-    let write_text = if stdout().is_terminal() {
+    let is_terminal = stdout().is_terminal();
+    let write_text = if is_terminal {
         format::escaped
     } else {
         BufWriter::write_all
@@ -225,6 +270,9 @@ fn print(args: &ConsumeArgs, partition: &Partition, records: &[MessageData]) -> 
         if args.json || args.output == Some(Format::Json) {
             format::json(&mut out, partition, record)?;
         } else {
+            if !is_terminal && is_ambiguous(args, record) {
+                warnings.warn("a record has a line break, or its key has the separator, so these lines cannot be read back as the same records; use -J");
+            }
             if let Some(separator) = &args.separator {
                 write_text(&mut out, record.key.as_deref().unwrap_or_default())?;
                 write_text(&mut out, separator.as_bytes())?;

@@ -2,13 +2,19 @@
 
 use std::io::{self, Write};
 
+use anyhow::{Context, Result, bail};
 use base64::prelude::{BASE64_STANDARD, Engine};
+use hyper::body::Bytes;
 use rivven_broker_client::Partition;
 use rivven_broker_client::pack::Id;
-use rivven_protocol::MessageData;
+use rivven_protocol::{BatchRecord, MessageData};
+use serde::Deserialize;
+use serde::de::IgnoredAny;
 use serde_json::json;
 
-use crate::text::controls_terminal;
+use crate::text::{Warnings, controls_terminal};
+
+const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
 /// Parses the text between a key and its value. `\t` is a tab, which is hard to type in a shell.
 pub fn delimiter(text: &str) -> Result<String, &'static str> {
@@ -63,6 +69,68 @@ pub fn json(out: &mut impl Write, partition: &Partition, record: &MessageData) -
         }
     }
     Ok(())
+}
+
+/// Reads a line that [`json`] has written. The broker chooses a new offset and time.
+pub fn from_json(line: &[u8], warnings: &mut Warnings) -> Result<BatchRecord> {
+    #[derive(Deserialize)]
+    struct Line {
+        key: Option<String>,
+        key_base64: Option<String>,
+        value: Option<String>,
+        value_base64: Option<String>,
+        headers: Option<Vec<IgnoredAny>>,
+    }
+    let bytes = |name, text: Option<String>, base64: Option<String>| match (text, base64) {
+        (text, None) => Ok(text.map(Bytes::from)),
+        (None, Some(base64)) => {
+            let decoded = BASE64_STANDARD.decode(base64);
+            Ok(Some(
+                decoded
+                    .with_context(|| format!("{name}_base64 is not Base64"))?
+                    .into(),
+            ))
+        }
+        _ => bail!("it has both {name} and {name}_base64"),
+    };
+    if is_utf16(line) {
+        bail!("it is UTF-16; convert the input with iconv -f UTF-16 -t UTF-8");
+    }
+    let line: Line = serde_json::from_slice(line.strip_prefix(BYTE_ORDER_MARK).unwrap_or(line))?;
+    if line.headers.is_some_and(|headers| !headers.is_empty()) {
+        warnings.warn("headers are dropped, because the broker's protocol cannot publish them");
+    }
+    Ok(BatchRecord {
+        key: bytes("key", line.key, line.key_base64)?,
+        // An empty value would delete its key from a compacted topic, so it is no default.
+        value: bytes("value", line.value, line.value_base64)?.context("it has no value")?,
+    })
+}
+
+/// Warns of the bytes that an editor adds without showing them.
+pub fn check_text(line: &[u8], is_first: bool, warnings: &mut Warnings) {
+    if is_first && is_utf16(line) {
+        warnings.warn("the input looks like UTF-16, and is published byte for byte; convert it with iconv -f UTF-16 -t UTF-8");
+    }
+    if line.starts_with(BYTE_ORDER_MARK) {
+        warnings.warn("the input has a byte-order mark, which becomes a part of its record; save it as UTF-8 without one");
+    }
+    if line.ends_with(b"\r") {
+        warnings.warn(
+            "lines end in CRLF, so their values end in a carriage return; remove it with dos2unix",
+        );
+    }
+}
+
+/// Whether a text begins with the mark of UTF-16, or with two of its ASCII characters.
+const fn is_utf16(text: &[u8]) -> bool {
+    matches!(
+        text,
+        [0xff, 0xfe, ..]
+            | [0xfe, 0xff, ..]
+            | [32..127, 0, 32..127, 0, ..]
+            | [0, 32..127, 0, 32..127, ..]
+    )
 }
 
 #[cfg(test)]

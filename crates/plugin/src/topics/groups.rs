@@ -4,10 +4,12 @@ use std::process::ExitCode;
 
 use anyhow::Result;
 use clap::Args;
+use rivven_fsm::lag::{self, Commits};
 use serde::Serialize;
 
 use super::access::AccessArgs;
-use super::{catalog, tunnel};
+use super::catalog::{self, Standing};
+use super::tunnel::{self, Broker};
 use crate::args::Format;
 use crate::server::{Error, Target};
 use crate::text::{self, Cell, plain};
@@ -25,7 +27,7 @@ pub struct GroupsArgs {
 }
 
 #[derive(Serialize)]
-struct Row {
+pub struct Row {
     group: String,
     topic: String,
     partition: u32,
@@ -33,51 +35,66 @@ struct Row {
     offset: Option<u64>,
     end: u64,
     lag: u64,
+    /// The records after the commit that were deleted.
+    deleted: u64,
 }
 
 /// Prints a row for each group and partition.
 pub async fn run(args: &GroupsArgs, target: &Target) -> Result<ExitCode> {
     let mut broker = tunnel::connect(&args.access, target).await?;
     let mut rows = Vec::new();
-    for group in catalog::groups(&mut broker, args.group.as_deref()).await? {
-        let offsets = catalog::offsets(&mut broker, &group).await?;
-        for standing in catalog::standings(&mut broker, &offsets).await? {
-            rows.push(Row {
-                group: group.clone(),
-                lag: standing.bounds.end.saturating_sub(standing.next()),
-                topic: standing.partition.topic,
-                partition: standing.partition.index,
-                start: standing.bounds.start,
-                offset: standing.committed,
-                end: standing.bounds.end,
-            });
-        }
+    for (group, commits) in catalog::commits(&mut broker, args.group.as_deref()).await? {
+        rows.extend(self::rows(&mut broker, &group, &commits).await?);
     }
     let shown = match args.output {
         Some(Format::Json) => text::json(&rows)?,
         None if rows.is_empty() => {
             "No committed offsets found in the groups and topics that you may see.\n".to_owned()
         }
-        None => {
-            let head = [
-                "GROUP",
-                "TOPIC",
-                "PARTITION",
-                "START",
-                "OFFSET",
-                "END",
-                "LAG",
-            ];
-            text::table(
-                0,
-                &head,
-                &rows.iter().map(cells).collect::<Vec<_>>(),
-                text::room(),
-            )
-        }
+        None => table(&rows),
     };
     text::print(&shown).map_err(Error::Output)?;
     Ok(ExitCode::SUCCESS)
+}
+
+pub async fn rows(broker: &mut Broker, group: &str, commits: &Commits) -> Result<Vec<Row>> {
+    let row = |it: Standing| Row {
+        group: group.to_owned(),
+        topic: it.partition.topic,
+        partition: it.partition.index,
+        start: it.bounds.start,
+        offset: it.committed,
+        end: it.bounds.end,
+        lag: lag::of_partition(&it.bounds, it.committed),
+        deleted: it
+            .committed
+            .map_or(0, |offset| it.bounds.start.saturating_sub(offset)),
+    };
+    Ok(catalog::standings(broker, commits)
+        .await?
+        .into_iter()
+        .map(row)
+        .collect())
+}
+
+pub fn table(rows: &[Row]) -> String {
+    let mut head = vec![
+        "GROUP",
+        "TOPIC",
+        "PARTITION",
+        "START",
+        "OFFSET",
+        "END",
+        "LAG",
+    ];
+    if rows.iter().any(|row| row.deleted > 0) {
+        head.push("DELETED UNREAD");
+    }
+    let rows: Vec<_> = rows
+        .iter()
+        .map(|row| cells(row)[..head.len()].to_vec())
+        .collect();
+    text::table(0, &head, &rows, text::room())
 }
 
 fn cells(row: &Row) -> Vec<Cell> {
@@ -90,6 +107,7 @@ fn cells(row: &Row) -> Vec<Cell> {
             .map_or_else(|| "-".to_owned(), |offset| offset.to_string()),
         row.end.to_string(),
         row.lag.to_string(),
+        row.deleted.to_string(),
     ];
     texts.map(Cell::from).to_vec()
 }

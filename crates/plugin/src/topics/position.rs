@@ -56,10 +56,13 @@ impl Position {
     }
 }
 
-/// Parses a time in RFC 3339, or an age.
+/// Parses a time in RFC 3339, a date in UTC, or an age.
 fn time(text: &str) -> Option<DateTime<Utc>> {
     match args::duration(text) {
         Ok(age) => Utc::now().checked_sub_signed(TimeDelta::from_std(age).ok()?),
-        Err(_) => text.parse().ok(),
+        Err(_) => text
+            .parse()
+            .or_else(|_| format!("{text}T00:00:00Z").parse())
+            .ok(),
     }
 }

@@ -1,8 +1,10 @@
-//! `kubectl rivven produce`: publishes the lines of the standard input.
+//! `kubectl rivven produce`: publishes the lines of a file or of the standard input.
 
 use std::collections::BTreeMap;
+use std::fs::File;
 use std::hash::{BuildHasher, RandomState};
 use std::io::{BufRead, BufReader, IsTerminal, Read, stdin};
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
@@ -19,18 +21,22 @@ use super::tunnel::{self, Broker};
 use super::{catalog, format};
 use crate::interrupt;
 use crate::server::{Error, Target};
-use crate::text::{complain, count, say};
+use crate::text::{Warnings, complain, count, say};
 
 const BATCH_BYTES: usize = 64 << 10;
 const BATCH_LINES: usize = 500;
 /// Leaves room for the rest of a request.
-const MAX_LINE_BYTES: usize = MAX_MESSAGE_SIZE - 1024;
+const MAX_RECORD_BYTES: usize = MAX_MESSAGE_SIZE - 1024;
+/// JSON needs six bytes for a control character.
+const MAX_JSON_BYTES: usize = 6 * MAX_MESSAGE_SIZE;
 
 /// Where to publish, and with which keys.
 #[derive(Clone, Debug, Args)]
 pub struct ProduceArgs {
     /// The topic. It must exist.
     topic: String,
+    /// A file with the lines. Default: the standard input.
+    file: Option<PathBuf>,
     /// Default: by the key, or one for all lines.
     #[arg(short, long, value_name = "NUMBER")]
     partition: Option<u32>,
@@ -40,6 +46,9 @@ pub struct ProduceArgs {
     /// Split each line into key and value at this text.
     #[arg(short = 'K', long, value_name = "TEXT", value_parser = format::delimiter)]
     separator: Option<String>,
+    /// Read the lines of JSON that consume -J writes.
+    #[arg(short = 'J', long, conflicts_with_all = ["key", "separator"])]
+    json: bool,
     #[command(flatten)]
     access: AccessArgs,
 }
@@ -83,16 +92,24 @@ async fn publish(args: &ProduceArgs, target: &Target, progress: &mut Progress) -
     let mut broker = tunnel::connect(&args.access, target).await?;
     let partitions = catalog::partitions(&mut broker, &args.topic, args.partition).await?;
     check_name(&args.topic).map_err(Error::Usage)?;
-    if stdin().is_terminal() {
-        complain("type one record per line, and end with Ctrl-D");
-    }
     // Lines without a key go to one partition, so that they keep their order.
     let keyless = usize::try_from(RandomState::new().hash_one(0) % partitions.len() as u64)?;
-    let mut batches = read_input();
+    let mut batches = read_input(args)?;
+    let mut warnings = Warnings::default();
     while let Some(lines) = batches.recv().await {
         let lines =
             lines.with_context(|| format!("line {} cannot be read", progress.complete + 1))?;
-        publish_batch(&mut broker, args, lines, keyless, progress).await?;
+        let records = (progress.complete + 1..)
+            .zip(lines)
+            .map(|(number, line)| record(args, number, line, &mut warnings));
+        publish_batch(
+            &mut broker,
+            args,
+            records.collect::<Result<_>>()?,
+            keyless,
+            progress,
+        )
+        .await?;
     }
     Ok(())
 }
@@ -100,17 +117,16 @@ async fn publish(args: &ProduceArgs, target: &Target, progress: &mut Progress) -
 async fn publish_batch(
     broker: &mut Broker,
     args: &ProduceArgs,
-    lines: Vec<Bytes>,
+    records: Vec<BatchRecord>,
     keyless: usize,
     progress: &mut Progress,
 ) -> Result<()> {
     // Asked each time, because publishing would create a topic that was deleted while the input paused.
     // It also replaces a connection that was closed meanwhile.
     let partitions = catalog::partitions(broker, &args.topic, args.partition).await?;
-    progress.sent += lines.len();
+    progress.sent += records.len();
     let mut batches: BTreeMap<usize, Vec<BatchRecord>> = BTreeMap::new();
-    for line in lines {
-        let record = record(args, line);
+    for record in records {
         let choice = record.key.as_deref().map_or(keyless, hash);
         batches
             .entry(choice % partitions.len())
@@ -137,7 +153,26 @@ fn hash(key: &[u8]) -> usize {
     (murmur2::murmur2(key, murmur2::KAFKA_SEED) & 0x7fff_ffff) as usize
 }
 
-fn record(args: &ProduceArgs, line: Bytes) -> BatchRecord {
+fn record(
+    args: &ProduceArgs,
+    number: usize,
+    line: Bytes,
+    warnings: &mut Warnings,
+) -> Result<BatchRecord> {
+    if !args.json {
+        format::check_text(&line, number == 1, warnings);
+        return Ok(split(args, line));
+    }
+    let record = format::from_json(&line, warnings)
+        .with_context(|| format!("line {number} is not a record as consume -J writes it"))?;
+    ensure!(
+        record.key.as_ref().map_or(0, Bytes::len) + record.value.len() <= MAX_RECORD_BYTES,
+        "the record in line {number} has more than {MAX_RECORD_BYTES} bytes"
+    );
+    Ok(record)
+}
+
+fn split(args: &ProduceArgs, line: Bytes) -> BatchRecord {
     if let Some(separator) = args.separator.as_deref().map(str::as_bytes)
         && let Some(at) = line.windows(separator.len()).position(|it| it == separator)
     {
@@ -153,35 +188,45 @@ fn record(args: &ProduceArgs, line: Bytes) -> BatchRecord {
 }
 
 /// Reads in a thread of its own, because the runtime would wait for a blocked read before it exits.
-fn read_input() -> mpsc::Receiver<Result<Vec<Bytes>>> {
+fn read_input(args: &ProduceArgs) -> Result<mpsc::Receiver<Result<Vec<Bytes>>>> {
+    let input: Box<dyn Read + Send> = if let Some(path) =
+        args.file.as_ref().filter(|it| it.as_os_str() != "-")
+    {
+        Box::new(File::open(path).with_context(|| format!("{} cannot be read", path.display()))?)
+    } else {
+        if stdin().is_terminal() {
+            complain("type one record per line, and end with Ctrl-D");
+        }
+        Box::new(stdin())
+    };
+    let limit = if args.json {
+        MAX_JSON_BYTES
+    } else {
+        MAX_RECORD_BYTES
+    };
     let (sender, receiver) = mpsc::channel(1);
     std::thread::spawn(move || {
-        let mut input = BufReader::with_capacity(BATCH_BYTES, stdin());
-        while let Some(batch) = read_batch(&mut input).transpose() {
+        let mut input = BufReader::with_capacity(BATCH_BYTES, input);
+        while let Some(batch) = read_batch(&mut input, limit).transpose() {
             if sender.blocking_send(batch).is_err() {
                 break;
             }
         }
     });
-    receiver
+    Ok(receiver)
 }
 
 /// Waits for one line, and adds those that have arrived with it.
-fn read_batch(input: &mut BufReader<impl Read>) -> Result<Option<Vec<Bytes>>> {
+fn read_batch(input: &mut BufReader<impl Read>, limit: usize) -> Result<Option<Vec<Bytes>>> {
     let mut lines = Vec::new();
     loop {
         let mut line = Vec::new();
-        let length = input
-            .take(MAX_LINE_BYTES as u64 + 1)
-            .read_until(b'\n', &mut line)?;
+        let length = input.take(limit as u64 + 1).read_until(b'\n', &mut line)?;
         if length == 0 {
             return Ok(None);
         }
         line.pop_if(|last| *last == b'\n');
-        ensure!(
-            line.len() <= MAX_LINE_BYTES,
-            "it has more than {MAX_LINE_BYTES} bytes"
-        );
+        ensure!(line.len() <= limit, "it has more than {limit} bytes");
         lines.push(line.into());
         if lines.len() == BATCH_LINES || length > BATCH_BYTES || !input.buffer().contains(&b'\n') {
             return Ok(Some(lines));

@@ -6,9 +6,10 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use clap::Args;
 use rivven_broker_client::COMMITS_PER_FLUSH;
+use rivven_fsm::lag::Commits;
 
 use super::access::AccessArgs;
-use super::catalog::{self, Offsets, Standing};
+use super::catalog::{self, Standing};
 use super::position::Position;
 use super::sinks::Sinks;
 use super::tunnel::{self, Broker};
@@ -63,6 +64,7 @@ impl Move {
 pub async fn run(args: &RewindArgs, target: &Target) -> Result<ExitCode> {
     let group = &args.group;
     let broker = &mut tunnel::connect(&args.access, target).await?;
+    broker.transport.end_before_open_transactions();
     catalog::groups(broker, Some(group)).await?;
     let offsets = catalog::offsets(broker, group).await?;
     if args.dry_run {
@@ -79,12 +81,7 @@ pub async fn run(args: &RewindArgs, target: &Target) -> Result<ExitCode> {
     say(
         "Idle members of the group cannot be seen, and their next commit undoes the move. Stop them first.",
     )?;
-    if !sinks.unread.is_empty() {
-        say(&format!(
-            "You may not list the sinks in these allowedNamespaces: {}.",
-            plain(&sinks.unread.join(", "))
-        ))?;
-    }
+    sinks.name_unread()?;
     say(&format!(
         "Watching for commits for {}s.",
         args.watch.as_secs()
@@ -92,7 +89,7 @@ pub async fn run(args: &RewindArgs, target: &Target) -> Result<ExitCode> {
     tokio::time::sleep(args.watch).await;
     ensure_unused(broker, group, &offsets).await?;
     if !args.yes {
-        if !is_confirmed(group).await? {
+        if !text::ask(&format!("Move {}?", plain(group))).await? {
             say("Nothing was moved. A script confirms with --yes.")?;
             return Ok(ExitCode::FAILURE);
         }
@@ -109,7 +106,7 @@ pub async fn run(args: &RewindArgs, target: &Target) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-async fn plan(broker: &mut Broker, args: &RewindArgs, offsets: &Offsets) -> Result<Vec<Move>> {
+async fn plan(broker: &mut Broker, args: &RewindArgs, offsets: &Commits) -> Result<Vec<Move>> {
     let group = &args.group;
     let topics: Vec<_> = offsets.keys().map(String::as_str).collect();
     for topic in &args.topics {
@@ -170,20 +167,13 @@ fn show(moves: &[Move]) -> std::io::Result<()> {
     ))
 }
 
-async fn ensure_unused(broker: &mut Broker, group: &str, before: &Offsets) -> Result<()> {
+async fn ensure_unused(broker: &mut Broker, group: &str, before: &Commits) -> Result<()> {
     Sinks::stopped(&broker.transport.access, group).await?;
     ensure!(
         catalog::offsets(broker, group).await? == *before,
         "a consumer is committing offsets for {group}, so nothing was moved; stop it first"
     );
     Ok(())
-}
-
-async fn is_confirmed(group: &str) -> Result<bool> {
-    text::print(&format!("Move {}? [y/N] ", plain(group)))?;
-    let answer = tokio::task::spawn_blocking(|| std::io::stdin().lines().next()).await?;
-    let answer = answer.transpose()?.unwrap_or_default().to_lowercase();
-    Ok(matches!(answer.trim(), "y" | "yes"))
 }
 
 async fn commit(broker: &mut Broker, group: &str, moves: &[Move]) -> Result<()> {

@@ -3,13 +3,15 @@
 use anyhow::{Result, bail, ensure};
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::ListParams;
+use rivven_fsm::connect::Subscription;
 use rivven_fsm::pattern;
 use rivven_operator::api::RivvenConnect;
 use rivven_operator::names;
 use serde_json::Value;
 
-use super::access::Access;
+use super::access::{Access, Dependents};
 use crate::server::{Error, Server, name_of};
+use crate::text::{plain, say};
 
 /// A sink as raw JSON, so that a malformed RivvenConnect, whose workers keep running, counts too.
 struct Sink {
@@ -20,7 +22,7 @@ struct Sink {
 pub struct Sinks {
     found: Vec<Sink>,
     /// The entries of `allowedNamespaces` whose connects the caller may not list.
-    pub unread: Vec<String>,
+    unread: Vec<String>,
 }
 
 fn items(list: &Value) -> impl Iterator<Item = &Value> {
@@ -30,37 +32,73 @@ fn items(list: &Value) -> impl Iterator<Item = &Value> {
 impl Sinks {
     /// Fails if a sink of the group runs or is about to, because its next commit would undo a move.
     pub async fn stopped(access: &Access, group: &str) -> Result<Self> {
-        let sinks = Self::of(access, group).await?;
+        let sinks = Self::of(access, Some(group)).await?;
         for sink in &sinks.found {
             sink.ensure_stopped(&access.server).await?;
         }
         Ok(sinks)
     }
 
-    async fn of(access: &Access, group: &str) -> Result<Self, Error> {
-        let all = ListParams::default();
-        let list = |namespace| access.server.list::<RivvenConnect>(namespace, &all);
-        let mut connects = list(Some(&access.server.namespace)).await?;
-        let mut unread = Vec::new();
-        for namespace in
-            items(&access.cluster["spec"]["allowedNamespaces"]).filter_map(Value::as_str)
-        {
-            match list((namespace != names::EVERY_NAMESPACE).then_some(namespace)).await {
-                Err(kube::Error::Api(status)) if status.code == 403 => {
-                    unread.push(namespace.to_owned());
-                }
-                listed => connects.extend(listed?),
-            }
+    /// Fails if a sink names the group. Without its offsets, even a stopped one would skip or repeat records.
+    pub async fn none(access: &Access, group: &str) -> Result<Self> {
+        let sinks = Self::of(access, Some(group)).await?;
+        if let Some(sink) = sinks.found.first() {
+            bail!(
+                "sink {} of {} uses this group; first remove the sink, or give it another consumerGroup",
+                sink.name(),
+                access.name_of_dependent(&sink.connect)
+            );
         }
+        Ok(sinks)
+    }
+
+    /// The sinks of one group, or of all.
+    pub async fn of(access: &Access, group: Option<&str>) -> Result<Self, Error> {
+        let Dependents {
+            found: connects,
+            unread,
+        } = access.dependents::<RivvenConnect>().await?;
         let mut found = Vec::new();
-        for connect in connects.iter().filter(|it| access.is_cluster_of(it)) {
-            let sinks = items(&connect["spec"]["sinks"]).filter(|it| it["consumerGroup"] == group);
+        for connect in &connects {
+            let sinks = items(&connect["spec"]["sinks"])
+                .filter(|it| group.is_none_or(|group| it["consumerGroup"] == group));
             found.extend(sinks.map(|spec| Sink {
                 connect: connect.clone(),
                 spec: spec.clone(),
             }));
         }
         Ok(Self { found, unread })
+    }
+
+    /// Tells the user where sinks may have been overlooked.
+    pub fn name_unread(&self) -> std::io::Result<()> {
+        if self.unread.is_empty() {
+            return Ok(());
+        }
+        say(&format!(
+            "You may not list the sinks in these allowedNamespaces: {}.",
+            plain(&self.unread.join(", "))
+        ))
+    }
+
+    /// The group of each enabled sink, with each of these topics that it reads.
+    pub fn reading<'a>(&'a self, topics: &'a [String]) -> Vec<(&'a str, &'a String)> {
+        let mut pairs = Vec::new();
+        for Sink { spec, .. } in self.found.iter().filter(|it| it.spec["enabled"] != false) {
+            let group = spec["consumerGroup"].as_str().unwrap_or_default();
+            let named: Vec<_> = items(&spec["topics"])
+                .filter_map(Value::as_str)
+                .map(str::to_owned)
+                .collect();
+            let subscription = Subscription::new(group, &named, spec["deadLetterTopic"].as_str());
+            pairs.extend(
+                topics
+                    .iter()
+                    .filter(|it| subscription.reads(it))
+                    .map(|it| (group, it)),
+            );
+        }
+        pairs
     }
 
     /// Fails if a sink would ignore a move forward in this topic.

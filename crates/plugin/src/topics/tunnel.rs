@@ -22,7 +22,8 @@ use crate::tls::Tls;
 const TIMEOUT: Duration = Duration::from_mins(1);
 /// The name of sinks, which every released proxy knows. It grants no right. For this name a partition ends
 /// before an open transaction; otherwise a reader would pass the records that are held back as a gap.
-const CLIENT_ID: &str = "rivven-worker";
+const SINK_ID: &str = "rivven-worker";
+const OWN_ID: &str = "kubectl-rivven";
 
 pub type Broker = Client<Tunnel>;
 
@@ -38,9 +39,10 @@ pub struct Tunnel {
     leaders: HashMap<Partition, u32>,
     /// The broker that gets a request unless a leader is known.
     first: u32,
+    client_id: &'static str,
 }
 
-/// Connects to a broker of the cluster, and logs in.
+/// Chooses a broker of the cluster. The first request connects to it, and logs in.
 pub async fn connect(args: &AccessArgs, target: &Target) -> Result<Broker> {
     let access = Access::find(args, target).await?;
     let cluster = access.cluster_name();
@@ -54,10 +56,10 @@ pub async fn connect(args: &AccessArgs, target: &Target) -> Result<Broker> {
     let first = ready
         .and_then(|pod| names::ordinal(cluster, &pod.name_any()))
         .unwrap_or_default();
-    let connections = [(first, open(&access, first).await?)].into();
     Ok(Client::new(Tunnel {
         access,
-        connections,
+        connections: HashMap::new(),
+        client_id: OWN_ID,
         leaders: HashMap::new(),
         first,
     }))
@@ -100,6 +102,12 @@ impl Transport for Tunnel {
 }
 
 impl Tunnel {
+    /// From now on, a partition ends before its first open transaction.
+    pub fn end_before_open_transactions(&mut self) {
+        self.client_id = SINK_ID;
+        self.connections.clear();
+    }
+
     async fn find_leader(&mut self, partition: &Partition) -> Result<u32> {
         let request = Request::GetClusterMetadata {
             topics: vec![partition.topic.clone()],
@@ -147,7 +155,7 @@ impl Tunnel {
     async fn exchange(&mut self, ordinal: u32, request: &Request) -> Result<Response> {
         let mut connection = match self.connections.remove(&ordinal) {
             Some(connection) => connection,
-            None => Box::pin(open(&self.access, ordinal)).await?,
+            None => Box::pin(open(&self.access, ordinal, self.client_id)).await?,
         };
         let response = connection.exchange(request, TIMEOUT).await;
         let response = response.map_err(|error| explained(&self.access, ordinal, &error))?;
@@ -156,7 +164,7 @@ impl Tunnel {
     }
 }
 
-async fn open(access: &Access, ordinal: u32) -> Result<Connection> {
+async fn open(access: &Access, ordinal: u32, client_id: &str) -> Result<Connection> {
     let server = &access.server;
     let pod = brokers::pod(server, access.cluster_name(), ordinal).await?;
     let tls = Tls::of(server, access.cluster_name(), &pod, access.identity.clone()).await?;
@@ -170,8 +178,8 @@ async fn open(access: &Access, ordinal: u32) -> Result<Connection> {
             .take_stream(CLIENT_PORT)
             .context("its port was not forwarded")?;
         match tls {
-            Some(tls) => Connection::through(tls.start(stream).await?, CLIENT_ID, TIMEOUT).await,
-            None => Connection::through(stream, CLIENT_ID, TIMEOUT).await,
+            Some(tls) => Connection::through(tls.start(stream).await?, client_id, TIMEOUT).await,
+            None => Connection::through(stream, client_id, TIMEOUT).await,
         }
     };
     let mut connection = timeout(TIMEOUT, Box::pin(handshake))

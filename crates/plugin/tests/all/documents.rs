@@ -76,13 +76,16 @@ async fn the_commands_of_the_manual_work_verbatim() {
 fn every_command_is_in_the_manual_and_its_help_fits_80_columns() {
     let terminal = Terminal::at(&rivven_sim::Sim::new(1));
     let help = terminal.run("--help");
-    let lines = help
-        .out
-        .lines()
-        .skip_while(|line| *line != "Commands:")
-        .skip(1);
-    let commands = lines.map_while(|line| line.split_whitespace().next());
-    for command in commands.filter(|command| *command != "help").chain([""]) {
+    help.assert(
+        0,
+        &["Records and groups: topics", "Examples:", "--namespace"],
+    );
+    let lines = help.out.lines().take_while(|line| *line != "Options:");
+    let commands: Vec<_> = lines
+        .filter_map(|line| line.strip_prefix("  ")?.split(' ').next())
+        .collect();
+    assert!(commands.len() >= 30, "{commands:?}");
+    for command in commands.into_iter().chain([""]) {
         assert!(MANUAL.contains(&format!("`{command}")), "{command}");
         for flag in ["-h", "--help"] {
             terminal

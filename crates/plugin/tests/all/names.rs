@@ -49,6 +49,25 @@ fn the_error_for_an_unknown_name_lists_existing_clusters() {
 }
 
 #[test]
+fn the_only_cluster_is_the_default_of_commands_that_only_read() {
+    let sim = model();
+    let terminal = Terminal::at(&sim);
+    let mut object = released();
+    sim.apply(object.clone());
+    let commands = ["check", "logs", "dashboard", "refusals", "topics"];
+    for command in commands {
+        let [unnamed, named] = ["", "x"].map(|name| terminal.run(&format!("{command} {name}")));
+        assert_eq!((unnamed.out, unnamed.err), (named.out, named.err));
+    }
+    terminal.run("stop").assert_error("<NAME>");
+    object["metadata"]["name"] = json!("y");
+    sim.apply(object);
+    for command in commands {
+        terminal.run(command).assert_error("there are x, y");
+    }
+}
+
+#[test]
 fn an_invalid_name_is_rejected_before_any_request() {
     let sim = model();
     let terminal = Terminal::at(&sim);

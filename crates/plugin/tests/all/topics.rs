@@ -1,4 +1,4 @@
-//! `produce`, `consume`, `groups` and `rewind`, against the test broker and against scripted answers.
+//! The commands for records and groups, against the test broker and against scripted answers.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::SocketAddr;
@@ -18,8 +18,8 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::status::model;
-use crate::support::{cluster, connect};
-use crate::terminal::{Running, Terminal};
+use crate::support::{cluster, connect, topic};
+use crate::terminal::{Running, Terminal, request_head};
 
 fn pod(sim: &Sim, metadata: &Value) {
     let spec = json!({ "containers": [{ "name": "rivven", "image": "localhost/rivven" }] });
@@ -119,6 +119,25 @@ impl Site {
             .collect()
     }
 
+    /// Answers the nth request to the broker's HTTP port with these metrics.
+    fn serve_metrics(&self, metrics: fn(u64) -> String) {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        self.terminal
+            .forward_to("rivven-x-0:9090", listener.local_addr().unwrap());
+        std::thread::spawn(move || {
+            for (nth, mut stream) in (0..).zip(listener.incoming().flatten()) {
+                request_head(&stream);
+                let body = metrics(nth);
+                let length = body.len();
+                write!(
+                    stream,
+                    "HTTP/1.1 200 OK\r\ncontent-length: {length}\r\n\r\n{body}"
+                )
+                .unwrap();
+            }
+        });
+    }
+
     fn start_with_input(&self, arguments: &str) -> Running {
         let mut command = self.terminal.command(arguments);
         command
@@ -142,7 +161,7 @@ async fn a_file_comes_back_unchanged_and_json_keeps_every_byte() {
     let mut site = Site::new(3).await;
     let printed = site.shell(
         r"{ printf ' a\tb \r\n\n\xff\x00\n\x1b[2J\xc2\x9b\x7f\n%0200000d\n' 0; seq 1200; } >file
-        kubectl rivven produce orders <file
+        kubectl rivven produce orders file 2>warnings
         kubectl rivven consume orders | cmp - file
         kubectl rivven consume orders -f | head -1",
     );
@@ -151,6 +170,173 @@ async fn a_file_comes_back_unchanged_and_json_keeps_every_byte() {
     assert_eq!(records[2]["value_base64"], "/wA=");
     assert_eq!(records[3]["value"], "\x1b[2J\u{9b}\x7f");
     assert_eq!(site.client.list_groups().await.unwrap(), [""; 0]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn json_is_copied_exactly_and_text_warns_once() {
+    let site = Site::new(1).await;
+    let lines = [
+        json!({ "key": "order:1", "value": "{\n  \"id\": 1\n}", "headers": [["a", ""]] }),
+        json!({ "key_base64": "/w==", "value_base64": "Cv8=", "headers": [["a", ""]] }),
+        json!({ "key": "", "value": "" }),
+        json!({ "value": "\r\n" }),
+    ];
+    site.terminal
+        .file("lines", &lines.each_ref().map(Value::to_string).join("\n"));
+    let warns_once = |command: &str, warning: &str| {
+        let output = site.terminal.shell(command);
+        assert!(
+            output.code == 0 && output.err.matches(warning).count() == 1,
+            "{output:?}"
+        );
+    };
+    warns_once(
+        "kubectl rivven produce orders -J lines",
+        "headers are dropped",
+    );
+    site.shell("kubectl rivven consume orders -J | kubectl rivven produce orders -J");
+    for wrong in ["text", "{}", r#"{"value":{}}"#, r#"{"value_base64":"?"}"#] {
+        site.terminal
+            .shell(&format!(
+                "echo '{wrong}' | kubectl rivven produce orders -J"
+            ))
+            .assert_error("line 1 is not a record");
+    }
+    let records = site.records();
+    assert_eq!(records.len(), 8);
+    for (record, line) in records.iter().zip(lines.iter().cycle()) {
+        for field in ["key", "key_base64", "value", "value_base64"] {
+            assert_eq!(record[field], line[field]);
+        }
+    }
+    warns_once("kubectl rivven consume orders -K : >text", "use -J");
+    for (line, warning) in [
+        (r"\xef\xbb\xbfa", "byte-order mark"),
+        (r"a\r", "CRLF"),
+        (r"\xff\xfea\x00", "looks like UTF-16"),
+    ] {
+        warns_once(
+            &format!(r"printf '{line}\n{line}\n' | tee text | kubectl rivven produce orders"),
+            warning,
+        );
+        site.shell("kubectl rivven consume orders --tail 2 | cmp - text");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn topics_are_listed_with_their_object_and_the_retention_that_is_enforced() {
+    let mut site = Site::with_group().await;
+    site.client.create_topic("loose", Some(2)).await.unwrap();
+    site.serve_metrics(|_| r#"rivven_proxy_topic_disk_bytes{topic="orders"} 1536"#.to_owned());
+    let mut object = topic(
+        "sales",
+        &json!({ "clusterRef": { "name": "x" }, "topicName": "orders" }),
+    );
+    let live = site
+        .sim
+        .get("rivvenclusters.rivven.io", "default", "x")
+        .unwrap();
+    object["metadata"]["annotations"] =
+        json!({ "rivven.io/topic-cluster-uid": live["metadata"]["uid"] });
+    site.sim.apply(object);
+    site.terminal.run("topics").assert(
+        0,
+        &["loose 2 0 unknown forever - orders 1 5 1.5Ki forever sales"],
+    );
+    site.sim.apply(cluster(
+        &json!({ "storage": { "deleteExpired": "ManagedTopics" } }),
+    ));
+    site.terminal
+        .run("topics x")
+        .assert(0, &["unknown forever - orders 1 5 1.5Ki 7d sales"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn top_prints_once_into_a_pipe_and_says_what_is_unknown() {
+    let site = Site::with_group().await;
+    site.serve_metrics(|_| "rivven_proxy_logins_total 0".to_owned());
+    let top = || site.terminal.run("top --interval 1s");
+    top().assert(
+        0,
+        &[
+            "Disk unknown",
+            "Errors unknown",
+            "orders unknown unknown",
+            "billing orders 2",
+        ],
+    );
+    site.serve_metrics(|nth| {
+        format!(
+            "rivven_proxy_connections 3\nrivven_proxy_disk_used_bytes 2048\nrivven_proxy_disk_writable_bytes 0\n\
+             rivven_proxy_operations_total{{operation=\"Publish\",outcome=\"disk_full\"}} {nth}\n\
+             rivven_proxy_operations_total{{operation=\"CreateTopic\",outcome=\"already_exists\"}} {nth}\n"
+        )
+    });
+    site.broker.kill().await;
+    site.terminal.run("top --interval 1s").assert(
+        2,
+        &[
+            "(100%), full: records are refused",
+            "Errors disk_full",
+            "Problem the connection",
+            "LAG unknown",
+        ],
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_group_is_deleted_only_without_a_sink_and_without_commits_and_after_a_yes() {
+    let mut site = Site::with_group().await;
+    let sink_of = |group| {
+        let sink = json!({ "name": "out", "connector": "stdout", "topics": ["ord*"], "consumerGroup": group });
+        connect(&json!({ "clusterRef": { "name": "x" }, "replicas": 0, "sinks": [sink] }))
+    };
+    site.sim.apply(sink_of("billing"));
+    site.terminal
+        .run("delete-group billing -y")
+        .assert_error("first remove the sink");
+    site.sim.apply(sink_of("fresh"));
+    site.terminal
+        .run("delete-group billing --watch 1s")
+        .assert(1, &["billing orders 0 0 3 5 2", "--yes"]);
+
+    let mut deletion = site.start_with_input("delete-group billing --watch 1s");
+    read_up_to(deletion.0.stdout.as_mut(), b'?');
+    site.client
+        .commit_offset("billing", "orders", 0, 4)
+        .await
+        .unwrap();
+    writeln!(deletion.0.stdin.take().unwrap(), "y").unwrap();
+    deletion.finish().assert_error("nothing was deleted");
+    assert_eq!(site.committed().await, 4);
+
+    site.shell("echo y | kubectl rivven delete-group billing --watch 1s");
+    site.terminal
+        .run("groups")
+        .assert(0, &["LAG fresh orders 0 0 - 5 5"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn records_that_are_held_back_or_were_deleted_unread_are_named() {
+    let mut is_sink = false;
+    let broker = serve(move |request| match &request {
+        Request::Handshake { client_id, .. } => {
+            is_sink = client_id == "rivven-worker";
+            scripted(request)
+        }
+        Request::GetOffsetBounds { .. } => Response::OffsetBounds {
+            earliest: 7,
+            latest: if is_sink { 7 } else { 9 },
+        },
+        _ => scripted(request),
+    });
+    let terminal = terminal(&model(), &[broker.await]);
+    terminal
+        .run("consume orders")
+        .assert(0, &["holds back the records of orders/0 from offset 7"]);
+    terminal
+        .run("groups")
+        .assert(0, &["LAG DELETED UNREAD billing orders 0 7 3 9 2 4"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -187,6 +373,9 @@ async fn reading_begins_at_any_position_and_counts_packed_changes() {
     for (flags, expected) in [
         ("--offset 2 -K :", "k:3 9:4 :5 "),
         ("--offset end", ""),
+        ("--offset 1h30m --until 2", "1 2 "),
+        ("--until 2020-01-31", ""),
+        ("--tail 1 -f | head -1", "5 "),
         ("--offset 2d -c 4", "1 2 3 4 "),
         (&format!("--offset {}", time.to_rfc3339()), "4 5 "),
         ("--offset 2200-01-01T00:00:00Z", ""),

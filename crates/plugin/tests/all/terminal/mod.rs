@@ -48,7 +48,7 @@ pub struct Terminal {
     home: TempDir,
     /// The address of the simulated API server.
     pub server: SocketAddr,
-    /// The targets of port-forwards, by pod.
+    /// The targets of port-forwards, by `POD` or `POD:PORT`.
     forwarded: Arc<Mutex<BTreeMap<String, SocketAddr>>>,
     /// Container logs by `POD` or `POD/CONTAINER`, because the simulated API server has none.
     logs: Logs,
@@ -170,7 +170,9 @@ impl Terminal {
                         let read = |log: &str| logged.lock().unwrap().get(log).cloned();
                         let log = log.map(|log| read(&format!("{log}/{container}")).or(read(&log)).unwrap_or_default());
                         let pod = path.strip_suffix("/portforward").and_then(|path| path.rsplit('/').next());
-                        let target = pod.and_then(|pod| target.lock().unwrap().get(pod).copied());
+                        let port = request.uri().query().unwrap_or_default().rsplit("ports=").next().unwrap();
+                        let find = |key: &str| target.lock().unwrap().get(key).copied();
+                        let target = pod.and_then(|pod| find(&format!("{pod}:{port}")).or(find(pod)));
                         let is_closed = closed.lock().unwrap().iter().any(|closed| path.starts_with(closed));
                         async move {
                             if is_closed {

@@ -106,7 +106,7 @@ metrics:
     labels: {}
     interval: 30s
     scrapeTimeout: 10s
-  # Scrapes the brokers.
+  # Scrapes the brokers with their proxies, and the workers.
   podMonitor:
     enabled: false
     labels: {}

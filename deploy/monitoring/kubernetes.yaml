@@ -64,6 +64,38 @@ spec:
         - sourceLabels: [__meta_kubernetes_pod_label_rivven_io_cluster]
           targetLabel: name
 ---
+# Source: rivven-operator/templates/podmonitor.yaml
+# The workers of all connects that this operator looks after.
+apiVersion: monitoring.coreos.com/v1
+kind: PodMonitor
+metadata:
+  name: rivven-operator-workers
+  namespace: rivven-system
+  labels:
+    app.kubernetes.io/name: rivven-operator
+    app.kubernetes.io/instance: rivven-operator
+    app.kubernetes.io/component: operator
+    app.kubernetes.io/version: "0.1.1"
+    app.kubernetes.io/part-of: rivven
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: rivven-operator-0.1.1
+spec:
+  namespaceSelector:
+    any: true
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: rivven-connect
+      app.kubernetes.io/component: worker
+      app.kubernetes.io/managed-by: rivven-operator
+  podMetricsEndpoints:
+    - port: metrics
+      path: /metrics
+      interval: 30s
+      relabelings:
+        # As in the metrics of the operator.
+        - sourceLabels: [__meta_kubernetes_pod_label_rivven_io_connect]
+          targetLabel: name
+---
 # Source: rivven-operator/templates/prometheusrule.yaml
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
@@ -89,10 +121,21 @@ spec:
             runbook_url: docs/on-call.md#no-records-are-accepted
             summary: Broker {{ $labels.broker }} of cluster {{ $labels.namespace }}/{{ $labels.name
               }} is down
-          expr: max by (namespace, name, broker) (rivven_broker_ready) == 0
-          for: 5m
+          expr: max by (namespace, name, broker) (max_over_time((rivven_broker_ready == 0)[2m:15s]))
+          for: 6m
           labels:
             severity: critical
+        - alert: RivvenBrokerCrashing
+          annotations:
+            description: Read its previous log, and check whether it was out of memory.
+            runbook_url: docs/on-call.md#a-program-crashes-repeatedly
+            summary: Broker {{ $labels.broker }} of cluster {{ $labels.namespace }}/{{ $labels.name
+              }} has crashed three times in 30 minutes
+          expr: max by (namespace, name, broker) (max_over_time((increase((max by (namespace,
+            name, broker) (rivven_broker_restarts))[30m:15s]) > 2.9)[2m:15s]))
+          for: 0m
+          labels:
+            severity: warning
         - alert: RivvenPartitionOffline
           annotations:
             description: They cannot be read or written. Bring back the brokers that hold their
@@ -100,8 +143,9 @@ spec:
             runbook_url: docs/on-call.md#no-records-are-accepted
             summary: Partitions of cluster {{ $labels.namespace }}/{{ $labels.name }} have no
               leader
-          expr: max by (namespace, name) (rivven_cluster_partitions_offline) > 0
-          for: 2m
+          expr: max by (namespace, name) (max_over_time((rivven_cluster_partitions_offline >
+            0)[2m:15s]))
+          for: 4m
           labels:
             severity: critical
         - alert: RivvenPartitionUnderReplicated
@@ -111,7 +155,8 @@ spec:
             runbook_url: docs/on-call.md#no-records-are-accepted
             summary: Replicas of cluster {{ $labels.namespace }}/{{ $labels.name }} are out
               of sync
-          expr: max by (namespace, name) (rivven_cluster_partitions_under_replicated) > 0
+          expr: max by (namespace, name) (max_over_time((rivven_cluster_partitions_under_replicated
+            > 0)[5m:15s]))
           for: 15m
           labels:
             severity: warning
@@ -121,56 +166,91 @@ spec:
             runbook_url: docs/on-call.md#records-are-lost
             summary: Cluster {{ $labels.namespace }}/{{ $labels.name }} has started without
               its records
-          expr: max by (namespace, name) (rivven_operator_condition{kind="RivvenCluster",type="Ready",reason=~"RecordsGone|MembershipLost"})
-            == 1
+          expr: max by (namespace, name) (max_over_time((rivven_operator_condition{kind="RivvenCluster",reason=~"MembershipLost|RecordsGone"})[2m:15s]))
+          for: 0m
+          labels:
+            severity: critical
+        - alert: RivvenVolumeClaimDeleted
+          annotations:
+            description: 'Do not stop the broker: its records are deleted with its pod. Follow
+              the runbook to keep the volume.'
+            runbook_url: docs/on-call.md#a-volume-claim-was-deleted
+            summary: A volume claim of cluster {{ $labels.namespace }}/{{ $labels.name }} was
+              deleted
+          expr: max by (namespace, name) (max_over_time((rivven_operator_condition{kind="RivvenCluster",reason=~"VolumeClaimDeleted"})[2m:15s]))
           for: 0m
           labels:
             severity: critical
         - alert: RivvenWritesRefused
           annotations:
-            description: Its disk is full or fails. Raise storage.size, and read the cluster's
-              status before you delete records.
+            description: Its disk is full or fails. The cluster's status says how to make room;
+              read it before you delete records.
             runbook_url: docs/on-call.md#a-disk-is-full
             summary: Cluster {{ $labels.namespace }}/{{ $labels.name }} refuses writes
-          expr: max by (namespace, name) (rivven_operator_condition{kind="RivvenCluster",type="Ready",reason=~"WritesRefused"})
-            == 1
+          expr: max by (namespace, name) (max_over_time((rivven_operator_condition{kind="RivvenCluster",reason=~"DiskFull|WriteFailed|WritesRefused"})[2m:15s]))
           for: 0m
           labels:
             severity: critical
         - alert: RivvenDiskUsageHigh
           annotations:
-            description: Raise storage.size, or shorten the retention before the disk is full.
+            description: Make room before the disk is full. `kubectl rivven topics` shows what
+              fills it.
             runbook_url: docs/on-call.md#a-disk-is-full
             summary: The volume of broker {{ $labels.broker }} of cluster {{ $labels.namespace
               }}/{{ $labels.name }} is more than 85 % full
-          expr: max by (namespace, name, broker) (rivven_broker_volume_used_bytes / rivven_broker_volume_capacity_bytes)
-            > 0.85
+          expr: max by (namespace, name, broker) (max_over_time(((max by (namespace, name, broker)
+            (rivven_broker_volume_used_bytes) / (max by (namespace, name, broker) (rivven_broker_volume_used_bytes)
+            + (min by (namespace, name, broker) (rivven_broker_volume_writable_bytes or rivven_broker_volume_capacity_bytes
+            - rivven_broker_volume_used_bytes)))) > 0.85)[2m:15s]))
           for: 10m
           labels:
             severity: warning
         - alert: RivvenDiskAlmostFull
           annotations:
-            description: Raise storage.size now. A broker with a full disk refuses writes.
+            description: Make room now. A broker with a full disk refuses writes.
             runbook_url: docs/on-call.md#a-disk-is-full
             summary: The volume of broker {{ $labels.broker }} of cluster {{ $labels.namespace
               }}/{{ $labels.name }} is more than 95 % full
-          expr: max by (namespace, name, broker) (rivven_broker_volume_used_bytes / rivven_broker_volume_capacity_bytes)
-            > 0.95
+          expr: max by (namespace, name, broker) (max_over_time(((max by (namespace, name, broker)
+            (rivven_broker_volume_used_bytes) / (max by (namespace, name, broker) (rivven_broker_volume_used_bytes)
+            + (min by (namespace, name, broker) (rivven_broker_volume_writable_bytes or rivven_broker_volume_capacity_bytes
+            - rivven_broker_volume_used_bytes)))) > 0.95)[2m:15s]))
           for: 5m
           labels:
             severity: critical
-        - alert: RivvenDiskUsageUnknown
+        - alert: RivvenDiskFillingUp
           annotations:
-            description: A disk may fill without an alert. The condition VolumesFilling of the
-              cluster says what cannot be read.
+            description: Make room, as the runbook says. `kubectl rivven top` shows which topic
+              grows.
             runbook_url: docs/on-call.md#a-disk-is-full
-            summary: The disk usage of cluster {{ $labels.namespace }}/{{ $labels.name }} is
-              unknown
-          expr: max by (namespace, name, reason) (rivven_operator_condition{type="VolumesFilling",status="Unknown"})
-            == 1
-          for: 30m
+            summary: The volume of broker {{ $labels.broker }} of cluster {{ $labels.namespace
+              }}/{{ $labels.name }} will be full within four hours
+          expr: max by (namespace, name, broker) (max_over_time((predict_linear((min by (namespace,
+            name, broker) (rivven_broker_volume_writable_bytes or rivven_broker_volume_capacity_bytes
+            - rivven_broker_volume_used_bytes))[30m:1m], 4 * 3600) < 0 and (max by (namespace,
+            name, broker) (rivven_broker_volume_used_bytes) / (max by (namespace, name, broker)
+            (rivven_broker_volume_used_bytes) + (min by (namespace, name, broker) (rivven_broker_volume_writable_bytes
+            or rivven_broker_volume_capacity_bytes - rivven_broker_volume_used_bytes)))) > 0.4
+            < 1)[2m:15s]))
+          for: 10m
           labels:
             severity: warning
+        - alert: RivvenDiskFullSoon
+          annotations:
+            description: Make room now, or stop the producer. `kubectl rivven top` shows which
+              topic grows.
+            runbook_url: docs/on-call.md#a-disk-is-full
+            summary: The volume of broker {{ $labels.broker }} of cluster {{ $labels.namespace
+              }}/{{ $labels.name }} will be full within 30 minutes
+          expr: max by (namespace, name, broker) (max_over_time((predict_linear((min by (namespace,
+            name, broker) (rivven_broker_volume_writable_bytes or rivven_broker_volume_capacity_bytes
+            - rivven_broker_volume_used_bytes))[10m:1m], 1800) < 0 and (max by (namespace, name,
+            broker) (rivven_broker_volume_used_bytes) / (max by (namespace, name, broker) (rivven_broker_volume_used_bytes)
+            + (min by (namespace, name, broker) (rivven_broker_volume_writable_bytes or rivven_broker_volume_capacity_bytes
+            - rivven_broker_volume_used_bytes)))) > 0.6 < 1)[2m:15s]))
+          for: 5m
+          labels:
+            severity: critical
         - alert: RivvenHighLag
           annotations:
             description: Check that its consumers are running. If they are, add more, up to
@@ -178,33 +258,27 @@ spec:
             runbook_url: docs/on-call.md#consumers-are-behind
             summary: Consumer group {{ $labels.group }} of cluster {{ $labels.namespace }}/{{
               $labels.name }} is more than 10000 records behind
-          expr: max by (namespace, name, group) (rivven_consumer_lag_records) > 10000 unless
-            on (namespace, name) rivven_operator_condition{type="RecordsLost"}
+          expr: max by (namespace, name, group) (max_over_time((rivven_consumer_lag_records
+            > 10000 unless on (namespace, name) rivven_operator_condition{type="RecordsLost"})[2m:15s]))
           for: 5m
           labels:
             severity: warning
-        - alert: RivvenNotReady
+        - alert: RivvenConsumerStalled
           annotations:
-            description: Run `kubectl get rivven --namespace {{ $labels.namespace }} -o wide`
-              for the cause.
-            runbook_url: docs/on-call.md#something-is-not-ready
-            summary: '{{ $labels.kind }} {{ $labels.namespace }}/{{ $labels.name }} is not Ready'
-          expr: max by (kind, namespace, name) (rivven_operator_object_phase{kind!~"RivvenTopic|RivvenBackup|RivvenRestore",phase=~"Pending|Provisioning|Degraded"}
-            unless on (kind, namespace, name) rivven_operator_condition{type="Ready",reason=~"Stopped|ClusterStopped"})
-            == 1
-          for: 15m
-          labels:
-            severity: warning
-        - alert: RivvenTopicsNotReady
-          annotations:
-            description: Run `kubectl get rivventopics --namespace {{ $labels.namespace }} -o
-              wide` for the cause.
-            runbook_url: docs/on-call.md#something-is-not-ready
-            summary: Topics in namespace {{ $labels.namespace }} are not Ready
-          expr: count by (namespace) (rivven_operator_object_phase{kind="RivvenTopic",phase=~"Pending|Provisioning|Degraded"}
-            unless on (kind, namespace, name) rivven_operator_condition{type="Ready",reason=~"Stopped|ClusterStopped"})
-            > 0
-          for: 15m
+            description: Start or fix its consumers, or delete the group if it is retired. `kubectl
+              rivven groups` names the topic.
+            runbook_url: docs/on-call.md#consumers-are-behind
+            summary: Consumer group {{ $labels.group }} of cluster {{ $labels.namespace }}/{{
+              $labels.name }} has records to read, but has not advanced for an hour
+          expr: max by (namespace, name, group) (max_over_time((min_over_time((max by (namespace,
+            name, group, topic) (rivven_consumer_topic_lag_records))[1h:1m]) > 0 and count_over_time((max
+            by (namespace, name, group, topic) (rivven_consumer_topic_lag_records))[10m:1m]
+            offset 1h) and (max by (namespace, name, group, topic) (rivven_consumer_topic_lag_records))
+            and changes((max by (namespace, name, group, topic) (rivven_consumer_topic_committed_offsets))[1h:1m])
+            == 0 unless ((max by (namespace, name, group, topic) (rivven_consumer_topic_lag_records))
+            <= 100 and on (namespace, name) rivven_operator_condition{type="TransactionsAtomic"})
+            unless on (namespace, name) rivven_operator_condition{type="RecordsLost"})[2m:15s]))
+          for: 0m
           labels:
             severity: warning
         - alert: RivvenBackupFailed
@@ -213,9 +287,11 @@ spec:
             runbook_url: docs/on-call.md#a-backup-is-missing
             summary: 'Backup {{ $labels.namespace }}/{{ $labels.name }} has failed or cannot
               start: {{ $labels.reason }}'
-          expr: max by (namespace, name, reason) (rivven_operator_condition{kind="RivvenBackup",type="Ready",reason!~"BackupBehind|ClusterStopped|BackupRunning|BackupOverdue|RecordsMissing|RecordsGone"})
-            == 1
-          for: 15m
+          expr: max by (namespace, name, reason) (max_over_time(((rivven_operator_condition{kind="RivvenBackup",type="Ready",reason!~"BackupBehind|ClusterStopped|BackupRunning|BackupOverdue|RecordsMissing|RecordsGone"})
+            and on (kind, namespace, name) count_over_time(max_over_time((max by (kind, namespace,
+            name) (rivven_operator_condition{kind="RivvenBackup",type="Ready",reason!~"BackupBehind|ClusterStopped|BackupRunning|BackupOverdue|RecordsMissing|RecordsGone"}))[5m:15s])[15m:1m])
+            >= 15)[5m:15s]))
+          for: 0m
           labels:
             severity: warning
         - alert: RivvenBackupMissing
@@ -224,8 +300,7 @@ spec:
               or none has started.
             runbook_url: docs/on-call.md#a-backup-is-missing
             summary: Backup {{ $labels.namespace }}/{{ $labels.name }} is overdue
-          expr: max by (namespace, name) (rivven_operator_condition{kind="RivvenBackup",type="Ready",reason="BackupOverdue"})
-            == 1
+          expr: max by (namespace, name) (max_over_time((rivven_operator_condition{kind="RivvenBackup",reason=~"BackupOverdue"})[2m:15s]))
           for: 5m
           labels:
             severity: warning
@@ -236,8 +311,7 @@ spec:
             runbook_url: docs/on-call.md#a-backup-is-missing
             summary: Backup {{ $labels.namespace }}/{{ $labels.name }} lacks records that the
               broker has lost
-          expr: max by (namespace, name) (rivven_operator_condition{kind="RivvenBackup",type="Ready",reason=~"RecordsMissing|RecordsGone"})
-            == 1
+          expr: max by (namespace, name) (max_over_time((rivven_operator_condition{kind="RivvenBackup",reason=~"RecordsGone|RecordsMissing"})[2m:15s]))
           for: 0m
           labels:
             severity: critical
@@ -248,8 +322,7 @@ spec:
             runbook_url: docs/on-call.md#a-backup-is-missing
             summary: Records expired before backup {{ $labels.namespace }}/{{ $labels.name }}
               had saved them
-          expr: max by (namespace, name) (rivven_operator_condition{type="ArchiveComplete",status="False"})
-            == 1
+          expr: max by (namespace, name) (max_over_time((rivven_operator_condition{type=~"ArchiveComplete"})[2m:15s]))
           for: 0m
           labels:
             severity: critical
@@ -260,8 +333,8 @@ spec:
             runbook_url: docs/on-call.md#a-backup-is-missing
             summary: Continuous backup {{ $labels.namespace }}/{{ $labels.name }} is more than
               two minutes behind
-          expr: max by (namespace, name) (rivven_backup_behind_seconds) > 120
-          for: 2m
+          expr: max by (namespace, name) (max_over_time((rivven_backup_behind_seconds > 120)[2m:15s]))
+          for: 4m
           labels:
             severity: warning
         - alert: RivvenRecordsLost
@@ -271,32 +344,8 @@ spec:
             runbook_url: docs/on-call.md#records-are-lost
             summary: Cluster {{ $labels.namespace }}/{{ $labels.name }} was rebuilt from its
               backup, or has unreadable records
-          expr: max by (namespace, name) (rivven_operator_condition{type="RecordsLost"}) ==
-            1
+          expr: max by (namespace, name) (max_over_time((rivven_operator_condition{type=~"RecordsLost"})[2m:15s]))
           for: 0m
-          labels:
-            severity: warning
-        - alert: RivvenSpecRefused
-          annotations:
-            description: The last accepted spec stays in force. The condition SpecAccepted says
-              what to fix.
-            runbook_url: docs/on-call.md#a-rollout-has-stopped
-            summary: 'A change of {{ $labels.kind }} {{ $labels.namespace }}/{{ $labels.name
-              }} is refused: {{ $labels.reason }}'
-          expr: max by (kind, namespace, name, reason) (rivven_operator_condition{type="SpecAccepted",status="False"})
-            == 1
-          for: 15m
-          labels:
-            severity: warning
-        - alert: RivvenChangeStuck
-          annotations:
-            description: status.blockedBy says what it is waiting for.
-            runbook_url: docs/on-call.md#a-rollout-has-stopped
-            summary: 'A change of cluster {{ $labels.namespace }}/{{ $labels.name }} has waited
-              for an hour: {{ $labels.reason }}'
-          expr: max by (namespace, name, reason) (rivven_operator_blocked{kind="RivvenCluster",reason!="OutsideMaintenanceWindow"})
-            == 1
-          for: 1h
           labels:
             severity: warning
         - alert: RivvenCertificateInvalid
@@ -305,9 +354,11 @@ spec:
             runbook_url: docs/on-call.md#something-is-not-ready
             summary: 'The certificate of cluster {{ $labels.namespace }}/{{ $labels.name }}
               expires soon or is invalid: {{ $labels.reason }}'
-          expr: max by (namespace, name, reason) (rivven_operator_condition{type="CertificateValid"})
-            == 1
-          for: 1h
+          expr: max by (namespace, name, reason) (max_over_time(((rivven_operator_condition{type=~"CertificateValid"})
+            and on (kind, namespace, name) count_over_time(max_over_time((max by (kind, namespace,
+            name) (rivven_operator_condition{type=~"CertificateValid"}))[2m:15s])[10m:1m]) >=
+            10)[2m:15s]))
+          for: 0m
           labels:
             severity: warning
         - alert: RivvenRetentionOff
@@ -317,9 +368,11 @@ spec:
             runbook_url: docs/on-call.md#a-disk-is-full
             summary: 'Retention frees no disk space in cluster {{ $labels.namespace }}/{{ $labels.name
               }}: {{ $labels.reason }}'
-          expr: max by (namespace, name, reason) (rivven_operator_condition{type="RetentionEnforced"})
-            == 1
-          for: 1h
+          expr: max by (namespace, name, reason) (max_over_time(((rivven_operator_condition{type=~"RetentionEnforced"})
+            and on (kind, namespace, name) count_over_time(max_over_time((max by (kind, namespace,
+            name) (rivven_operator_condition{type=~"RetentionEnforced"}))[5m:15s])[60m:1m])
+            >= 60)[5m:15s]))
+          for: 0m
           labels:
             severity: info
         - alert: RivvenSinkBehind
@@ -329,8 +382,7 @@ spec:
             runbook_url: docs/on-call.md#a-sink-loses-records
             summary: A sink of RivvenConnect {{ $labels.namespace }}/{{ $labels.name }} is about
               to lose records to retention
-          expr: max by (namespace, name) (rivven_operator_condition{type="SinksKeepUp"}) ==
-            1
+          expr: max by (namespace, name) (max_over_time((rivven_operator_condition{type=~"SinksKeepUp"})[2m:15s]))
           for: 0m
           labels:
             severity: warning
@@ -341,8 +393,7 @@ spec:
             runbook_url: docs/on-call.md#a-sink-loses-records
             summary: Retention deleted records that a sink of RivvenConnect {{ $labels.namespace
               }}/{{ $labels.name }} had not delivered
-          expr: max by (namespace, name) (rivven_operator_condition{type="RecordsDelivered"})
-            == 1
+          expr: max by (namespace, name) (max_over_time((rivven_operator_condition{type=~"RecordsDelivered"})[2m:15s]))
           for: 0m
           labels:
             severity: critical
@@ -353,8 +404,7 @@ spec:
             runbook_url: docs/on-call.md#a-sink-loses-records
             summary: A sink of RivvenConnect {{ $labels.namespace }}/{{ $labels.name }} shares
               its consumer group and a topic with another sink
-          expr: max by (namespace, name) (rivven_operator_condition{type="ConsumerGroupsDistinct"})
-            == 1
+          expr: max by (namespace, name) (max_over_time((rivven_operator_condition{type=~"ConsumerGroupsDistinct"})[5m:15s]))
           for: 15m
           labels:
             severity: warning
@@ -365,8 +415,7 @@ spec:
             runbook_url: docs/on-call.md#a-table-differs-from-its-topic
             summary: A table of RivvenConnect {{ $labels.namespace }}/{{ $labels.name }} differs
               from its topic
-          expr: max by (namespace, name) (rivven_operator_condition{type="TablesInSync"}) ==
-            1
+          expr: max by (namespace, name) (max_over_time((rivven_operator_condition{type=~"TablesInSync"})[2m:15s]))
           for: 0m
           labels:
             severity: warning
@@ -377,8 +426,30 @@ spec:
             runbook_url: docs/on-call.md#a-table-differs-from-its-topic
             summary: The scheduled comparison of source {{ $labels.source }} in {{ $labels.namespace
               }} has found a difference
-          expr: max by (namespace, source) (increase(rivven_connect_source_verify_differences_total[1h]))
-            > 0
+          expr: max by (namespace, source) (max_over_time((increase(rivven_connect_source_verify_differences_total[1h])
+            > 0)[2m:15s]))
+          for: 0m
+          labels:
+            severity: warning
+        - alert: RivvenConnectorFailing
+          annotations:
+            description: Its records do not flow. The status names the connector, and quotes
+              its error.
+            runbook_url: docs/on-call.md#a-connector-fails
+            summary: A connector of RivvenConnect {{ $labels.namespace }}/{{ $labels.name }}
+              fails
+          expr: max by (namespace, name) (max_over_time((rivven_operator_condition{kind="RivvenConnect",reason=~"ChangesMissing|ConnectorFailing"})[2m:15s]))
+          for: 10m
+          labels:
+            severity: warning
+        - alert: RivvenWorkerCrashing
+          annotations:
+            description: Read its previous log, and check whether it was out of memory.
+            runbook_url: docs/on-call.md#a-program-crashes-repeatedly
+            summary: A worker of RivvenConnect {{ $labels.namespace }}/{{ $labels.name }} has
+              crashed three times in 30 minutes
+          expr: max by (namespace, name) (max_over_time((resets(rivven_connect_uptime_seconds[30m])
+            >= 3)[2m:15s]))
           for: 0m
           labels:
             severity: warning
@@ -389,8 +460,7 @@ spec:
             runbook_url: docs/on-call.md#a-connector-reports-a-warning
             summary: A connector of RivvenConnect {{ $labels.namespace }}/{{ $labels.name }}
               reports a warning
-          expr: max by (namespace, name) (rivven_operator_condition{type="ConnectorsHealthy"})
-            == 1
+          expr: max by (namespace, name) (max_over_time((rivven_operator_condition{type=~"ConnectorsHealthy"})[2m:15s]))
           for: 5m
           labels:
             severity: warning
@@ -401,8 +471,7 @@ spec:
             runbook_url: docs/on-call.md#a-backup-is-missing
             summary: Retention in cluster {{ $labels.namespace }}/{{ $labels.name }} waits for
               a continuous backup
-          expr: max by (namespace, name) (rivven_operator_condition{kind="RivvenCluster",reason="WaitingForBackup"})
-            == 1
+          expr: max by (namespace, name) (max_over_time((rivven_operator_condition{kind="RivvenCluster",reason=~"WaitingForBackup"})[5m:15s]))
           for: 15m
           labels:
             severity: warning
@@ -413,8 +482,7 @@ spec:
             runbook_url: docs/on-call.md#a-backup-is-missing
             summary: Retention in cluster {{ $labels.namespace }}/{{ $labels.name }} deletes
               records that its continuous backup has not saved
-          expr: max by (namespace, name) (rivven_operator_condition{kind="RivvenCluster",reason="UnsavedRecordsDeleted"})
-            == 1
+          expr: max by (namespace, name) (max_over_time((rivven_operator_condition{kind="RivvenCluster",reason=~"UnsavedRecordsDeleted"})[2m:15s]))
           for: 0m
           labels:
             severity: critical
@@ -425,8 +493,7 @@ spec:
             runbook_url: docs/on-call.md#something-is-not-ready
             summary: The write-ahead log of cluster {{ $labels.namespace }}/{{ $labels.name
               }} grows
-          expr: max by (namespace, name) (rivven_operator_condition{type="WalTrimmed",status="False"})
-            == 1
+          expr: max by (namespace, name) (max_over_time((rivven_operator_condition{type=~"WalTrimmed"})[5m:15s]))
           for: 15m
           labels:
             severity: warning
@@ -437,8 +504,7 @@ spec:
             runbook_url: docs/on-call.md#something-is-not-ready
             summary: A power cut has hidden records or reused offsets in cluster {{ $labels.namespace
               }}/{{ $labels.name }}
-          expr: max by (namespace, name) (rivven_operator_condition{type="VolumeIntact",status="False"})
-            == 1
+          expr: max by (namespace, name) (max_over_time((rivven_operator_condition{type=~"VolumeIntact"})[2m:15s]))
           for: 0m
           labels:
             severity: critical
@@ -449,8 +515,7 @@ spec:
             runbook_url: docs/on-call.md#something-is-not-ready
             summary: The broker of cluster {{ $labels.namespace }}/{{ $labels.name }} runs without
               a protection
-          expr: max by (namespace, name) (rivven_operator_condition{reason=~"VolumeUnchecked|ClientsUnprotected"})
-            == 1
+          expr: max by (namespace, name) (max_over_time((rivven_operator_condition{kind="RivvenCluster",reason=~"ClientsUnprotected|VolumeUnchecked"})[5m:15s]))
           for: 15m
           labels:
             severity: warning
@@ -461,9 +526,11 @@ spec:
             runbook_url: docs/on-call.md#something-is-not-ready
             summary: 'The broker of cluster {{ $labels.namespace }}/{{ $labels.name }} nears
               or exceeds a limit: {{ $labels.reason }}'
-          expr: max by (namespace, name, reason) (rivven_operator_condition{type=~"FilesAvailable|TransactionsAvailable"})
-            == 1
-          for: 15m
+          expr: max by (namespace, name, reason) (max_over_time(((rivven_operator_condition{type=~"FilesAvailable|TransactionsAvailable"})
+            and on (kind, namespace, name) count_over_time(max_over_time((max by (kind, namespace,
+            name) (rivven_operator_condition{type=~"FilesAvailable|TransactionsAvailable"}))[5m:15s])[15m:1m])
+            >= 15)[5m:15s]))
+          for: 0m
           labels:
             severity: warning
         - alert: RivvenRestartAdvised
@@ -473,9 +540,150 @@ spec:
             runbook_url: docs/on-call.md#something-is-not-ready
             summary: The brokers of cluster {{ $labels.namespace }}/{{ $labels.name }} need
               a restart to get a fix
-          expr: max by (namespace, name) (rivven_operator_condition{type="RestartAdvised"})
-            == 1
-          for: 1h
+          expr: max by (namespace, name) (max_over_time((rivven_operator_condition{type=~"RestartAdvised"})[5m:15s]))
+          for: 60m
+          labels:
+            severity: info
+        - alert: RivvenPaused
+          annotations:
+            description: No record expires, and nothing is repaired. Set spec.paused to false.
+            runbook_url: docs/on-call.md#something-is-not-ready
+            summary: Cluster {{ $labels.namespace }}/{{ $labels.name }} has been paused for
+              an hour
+          expr: max by (namespace, name) (max_over_time((rivven_operator_reason{kind="RivvenCluster",reason="Paused"})[5m:15s]))
+          for: 60m
+          labels:
+            severity: warning
+        - alert: RivvenRecordsAtRisk
+          annotations:
+            description: Run `kubectl rivven status --namespace {{ $labels.namespace }}` for
+              the cause and the remedy.
+            runbook_url: docs/on-call.md#something-is-not-ready
+            summary: '{{ $labels.kind }} {{ $labels.namespace }}/{{ $labels.name }} reports
+              {{ $labels.reason }}'
+          expr: max by (kind, namespace, name, reason) (label_replace(label_join(max_over_time((rivven_operator_reason{severity="critical",reason!~"DiskFull|MembershipLost|RecordsGone|RecordsMissing|UnsavedRecordsDeleted|VolumeClaimDeleted|WriteFailed|WritesRefused"}
+            unless on (kind, namespace, name, reason) rivven_operator_condition{type=~"ArchiveComplete|RecordsDelivered|VolumeIntact"})[2m:15s]),
+            "object", "", "name"), "name", "*", "kind", "RivvenTopic"))
+          for: 0m
+          labels:
+            severity: critical
+        - expr: max by (kind, namespace, name) (max_over_time(rivven_operator_object_cluster[5m])
+            and on (cluster_namespace, cluster_name) (max_over_time(rivven_operator_object_cluster{kind="RivvenBackup"}[5m])
+            and on (namespace, name) ALERTS{alertstate="firing",alertname=~"RivvenBackupBehind|RivvenBackupFailed|RivvenBackupGaps|RivvenBackupMissing|RivvenRecordsNotSaved"}
+            or max_over_time(rivven_operator_object_cluster{kind="RivvenCluster"}[5m]) and on
+            (namespace, name) ALERTS{alertstate="firing",alertname=~"RivvenBrokerCrashing|RivvenBrokerNearLimit|RivvenBrokerUnprotected|RivvenCertificateInvalid|RivvenConsumerStalled|RivvenDiskAlmostFull|RivvenDiskFillingUp|RivvenDiskFullSoon|RivvenDiskUsageHigh|RivvenHighLag|RivvenNodeDown|RivvenPartitionOffline|RivvenPartitionUnderReplicated|RivvenPaused|RivvenRecordsGone|RivvenRecordsLost|RivvenRetentionWaits|RivvenUnsavedRecordsDeleted|RivvenVolumeClaimDeleted|RivvenVolumeDamaged|RivvenWalNotTrimmed|RivvenWritesRefused"}
+            or max_over_time(rivven_operator_object_cluster{kind="RivvenConnect"}[5m]) and on
+            (namespace, name) ALERTS{alertstate="firing",alertname=~"RivvenConnectorFailing|RivvenConnectorWarning|RivvenSinkBehind|RivvenSinkLostRecords|RivvenSinksShareGroup|RivvenTablesStale|RivvenWorkerCrashing"}
+            or max_over_time(rivven_operator_object_cluster[5m]) and on (kind, namespace, name)
+            ALERTS{alertstate="firing",alertname=~"RivvenRecordsAtRisk"}))
+          record: object:rivven_cluster_alerting:max
+        - alert: RivvenDiskUsageUnknown
+          annotations:
+            description: A disk may fill without an alert. The condition VolumesFilling of the
+              cluster says what cannot be read.
+            runbook_url: docs/on-call.md#a-disk-is-full
+            summary: The disk usage of cluster {{ $labels.namespace }}/{{ $labels.name }} is
+              unknown
+          expr: max by (namespace, name, reason) (max_over_time(((rivven_operator_condition{kind="RivvenCluster",reason=~"VolumeFiguresMissing"})
+            and on (kind, namespace, name) count_over_time(max_over_time((max by (kind, namespace,
+            name) (rivven_operator_condition{kind="RivvenCluster",reason=~"VolumeFiguresMissing"}))[5m:15s])[30m:1m])
+            >= 30)[5m:15s]) unless on (kind, namespace, name) max_over_time(object:rivven_cluster_alerting:max[5m]))
+          for: 0m
+          labels:
+            severity: warning
+        - alert: RivvenNotReady
+          annotations:
+            description: Run `kubectl get rivven --namespace {{ $labels.namespace }} -o wide`
+              for the cause.
+            runbook_url: docs/on-call.md#something-is-not-ready
+            summary: '{{ $labels.kind }} {{ $labels.namespace }}/{{ $labels.name }} is not Ready'
+          expr: max by (kind, namespace, name) (max_over_time(((rivven_operator_object_phase{kind!~"RivvenTopic|RivvenBackup|RivvenRestore",phase=~"Pending|Provisioning|Degraded"}
+            unless on (kind, namespace, name) rivven_operator_condition{type="Ready",reason=~"Stopped|ClusterStopped"})
+            and on (kind, namespace, name) count_over_time(max_over_time((max by (kind, namespace,
+            name) (rivven_operator_object_phase{kind!~"RivvenTopic|RivvenBackup|RivvenRestore",phase=~"Pending|Provisioning|Degraded"}
+            unless on (kind, namespace, name) rivven_operator_condition{type="Ready",reason=~"Stopped|ClusterStopped"}))[5m:15s])[15m:1m])
+            >= 15)[5m:15s]) unless on (kind, namespace, name) max_over_time(object:rivven_cluster_alerting:max[5m]))
+          for: 0m
+          labels:
+            severity: warning
+        - alert: RivvenTopicsNotReady
+          annotations:
+            description: Run `kubectl get rivventopics --namespace {{ $labels.namespace }} -o
+              wide` for the cause.
+            runbook_url: docs/on-call.md#something-is-not-ready
+            summary: Topics in namespace {{ $labels.namespace }} are not Ready
+          expr: count by (namespace) (max by (kind, namespace, name) (max_over_time(((rivven_operator_object_phase{kind="RivvenTopic",phase=~"Pending|Provisioning|Degraded"}
+            unless on (kind, namespace, name) rivven_operator_condition{type="Ready",reason=~"Stopped|ClusterStopped"})
+            and on (kind, namespace, name) count_over_time(max_over_time((max by (kind, namespace,
+            name) (rivven_operator_object_phase{kind="RivvenTopic",phase=~"Pending|Provisioning|Degraded"}
+            unless on (kind, namespace, name) rivven_operator_condition{type="Ready",reason=~"Stopped|ClusterStopped"}))[5m:15s])[15m:1m])
+            >= 15)[5m:15s]) unless on (kind, namespace, name) max_over_time(object:rivven_cluster_alerting:max[5m])))
+          for: 0m
+          labels:
+            severity: warning
+        - alert: RivvenSpecRefused
+          annotations:
+            description: The last accepted spec stays in force. The condition SpecAccepted says
+              what to fix.
+            runbook_url: docs/on-call.md#a-rollout-has-stopped
+            summary: 'A change of {{ $labels.kind }} {{ $labels.namespace }}/{{ $labels.name
+              }} is refused: {{ $labels.reason }}'
+          expr: max by (kind, namespace, name, reason) (max_over_time(((rivven_operator_condition{type=~"SpecAccepted"})
+            and on (kind, namespace, name) count_over_time(max_over_time((max by (kind, namespace,
+            name) (rivven_operator_condition{type=~"SpecAccepted"}))[5m:15s])[15m:1m]) >= 15)[5m:15s])
+            unless on (kind, namespace, name) max_over_time(object:rivven_cluster_alerting:max[5m]))
+          for: 0m
+          labels:
+            severity: warning
+        - alert: RivvenChangeStuck
+          annotations:
+            description: status.blockedBy says what it is waiting for.
+            runbook_url: docs/on-call.md#a-rollout-has-stopped
+            summary: 'A change of cluster {{ $labels.namespace }}/{{ $labels.name }} has waited
+              for an hour: {{ $labels.reason }}'
+          expr: max by (namespace, name, reason) (max_over_time(((rivven_operator_blocked{kind="RivvenCluster",reason!="OutsideMaintenanceWindow"})
+            and on (kind, namespace, name) count_over_time(max_over_time((max by (kind, namespace,
+            name) (rivven_operator_blocked{kind="RivvenCluster",reason!="OutsideMaintenanceWindow"}))[5m:15s])[60m:1m])
+            >= 60)[5m:15s]) unless on (kind, namespace, name) max_over_time(object:rivven_cluster_alerting:max[5m]))
+          for: 0m
+          labels:
+            severity: warning
+        - alert: RivvenNeedsAttention
+          annotations:
+            description: Run `kubectl rivven status --namespace {{ $labels.namespace }}` for
+              the cause and the remedy.
+            runbook_url: docs/on-call.md#something-is-not-ready
+            summary: '{{ $labels.kind }} {{ $labels.namespace }}/{{ $labels.name }} reports
+              {{ $labels.reason }}'
+          expr: max by (kind, namespace, name, reason) (label_replace(label_join(max_over_time(((rivven_operator_reason{severity="warning",reason!~"BackupOverdue|ChangesMissing|ClientsUnprotected|ConnectorFailing|DiskFull|MembershipLost|Paused|RecordsGone|RecordsMissing|UnsavedRecordsDeleted|VolumeClaimDeleted|VolumeFiguresMissing|VolumeUnchecked|WaitingForBackup|WriteFailed|WritesRefused"}
+            unless on (kind, namespace, name, reason) rivven_operator_condition{type=~"ArchiveComplete|CertificateValid|ConnectorsHealthy|ConsumerGroupsDistinct|FilesAvailable|RecordsDelivered|RecordsLost|SinksKeepUp|SpecAccepted|TablesInSync|TransactionsAvailable|VolumeIntact|WalTrimmed"}
+            unless on (kind, namespace, name) rivven_operator_object_phase{kind!="RivvenRestore",phase=~"Pending|Provisioning|Degraded"})
+            and on (kind, namespace, name) count_over_time(max_over_time((max by (kind, namespace,
+            name) (rivven_operator_reason{severity="warning",reason!~"BackupOverdue|ChangesMissing|ClientsUnprotected|ConnectorFailing|DiskFull|MembershipLost|Paused|RecordsGone|RecordsMissing|UnsavedRecordsDeleted|VolumeClaimDeleted|VolumeFiguresMissing|VolumeUnchecked|WaitingForBackup|WriteFailed|WritesRefused"}
+            unless on (kind, namespace, name, reason) rivven_operator_condition{type=~"ArchiveComplete|CertificateValid|ConnectorsHealthy|ConsumerGroupsDistinct|FilesAvailable|RecordsDelivered|RecordsLost|SinksKeepUp|SpecAccepted|TablesInSync|TransactionsAvailable|VolumeIntact|WalTrimmed"}
+            unless on (kind, namespace, name) rivven_operator_object_phase{kind!="RivvenRestore",phase=~"Pending|Provisioning|Degraded"}))[5m:15s])[15m:1m])
+            >= 15)[5m:15s]) unless on (kind, namespace, name) max_over_time(object:rivven_cluster_alerting:max[5m]),
+            "object", "", "name"), "name", "*", "kind", "RivvenTopic"))
+          for: 0m
+          labels:
+            severity: warning
+        - alert: RivvenAdvice
+          annotations:
+            description: Run `kubectl rivven status --namespace {{ $labels.namespace }}` for
+              the cause and the remedy.
+            runbook_url: docs/on-call.md#something-is-not-ready
+            summary: '{{ $labels.kind }} {{ $labels.namespace }}/{{ $labels.name }} reports
+              {{ $labels.reason }}'
+          expr: max by (kind, namespace, name, reason) (label_replace(label_join(max_over_time(((rivven_operator_reason{severity="info",reason!~"BackupOverdue|ChangesMissing|ClientsUnprotected|ConnectorFailing|DiskFull|MembershipLost|Paused|RecordsGone|RecordsMissing|UnsavedRecordsDeleted|VolumeClaimDeleted|VolumeFiguresMissing|VolumeUnchecked|WaitingForBackup|WriteFailed|WritesRefused"}
+            unless on (kind, namespace, name, reason) rivven_operator_condition{type=~"ArchiveComplete|CertificateValid|ConnectorsHealthy|ConsumerGroupsDistinct|FilesAvailable|RecordsDelivered|RecordsLost|RestartAdvised|RetentionEnforced|SinksKeepUp|SpecAccepted|TablesInSync|TransactionsAvailable|VolumeIntact|WalTrimmed"}
+            unless on (kind, namespace, name) rivven_operator_object_phase{kind!="RivvenRestore",phase=~"Pending|Provisioning|Degraded"})
+            and on (kind, namespace, name) count_over_time(max_over_time((max by (kind, namespace,
+            name) (rivven_operator_reason{severity="info",reason!~"BackupOverdue|ChangesMissing|ClientsUnprotected|ConnectorFailing|DiskFull|MembershipLost|Paused|RecordsGone|RecordsMissing|UnsavedRecordsDeleted|VolumeClaimDeleted|VolumeFiguresMissing|VolumeUnchecked|WaitingForBackup|WriteFailed|WritesRefused"}
+            unless on (kind, namespace, name, reason) rivven_operator_condition{type=~"ArchiveComplete|CertificateValid|ConnectorsHealthy|ConsumerGroupsDistinct|FilesAvailable|RecordsDelivered|RecordsLost|RestartAdvised|RetentionEnforced|SinksKeepUp|SpecAccepted|TablesInSync|TransactionsAvailable|VolumeIntact|WalTrimmed"}
+            unless on (kind, namespace, name) rivven_operator_object_phase{kind!="RivvenRestore",phase=~"Pending|Provisioning|Degraded"}))[5m:15s])[60m:1m])
+            >= 60)[5m:15s]) unless on (kind, namespace, name) max_over_time(object:rivven_cluster_alerting:max[5m]),
+            "object", "", "name"), "name", "*", "kind", "RivvenTopic"))
+          for: 0m
           labels:
             severity: info
     - name: rivven-operator
@@ -486,7 +694,7 @@ spec:
               can fire. Check the operator pods.
             runbook_url: docs/on-call.md#the-operator-is-down
             summary: No Rivven operator is active, or Prometheus cannot scrape it
-          expr: absent(rivven_operator_leader == 1)
+          expr: max by () (max_over_time((absent(rivven_operator_leader == 1))[2m:15s]))
           for: 10m
           labels:
             severity: critical
@@ -497,7 +705,7 @@ spec:
             runbook_url: docs/on-call.md#the-operator-is-down
             summary: The Rivven operator cannot read {{ $labels.kind }} objects in namespace
               {{ $labels.namespace }}
-          expr: max by (namespace, kind) (rivven_operator_blind) == 1
+          expr: max by (namespace, kind) (max_over_time((rivven_operator_blind == 1)[2m:15s]))
           for: 10m
           labels:
             severity: warning
@@ -507,8 +715,8 @@ spec:
             runbook_url: docs/on-call.md#the-operator-is-down
             summary: 'The Rivven operator keeps failing to reconcile {{ $labels.kind }} objects:
               {{ $labels.category }}'
-          expr: sum by (kind, category) (increase(rivven_operator_reconcile_errors_total{category!="conflict"}[30m]))
-            > 10
+          expr: max by (kind, category) (max_over_time((sum by (kind, category) (increase(rivven_operator_reconcile_errors_total{category!="conflict"}[30m]))
+            > 10)[5m:15s]))
           for: 15m
           labels:
             severity: warning
@@ -518,7 +726,8 @@ spec:
             runbook_url: docs/on-call.md#the-operator-is-down
             summary: The Rivven operator refused a phase transition of a {{ $labels.kind }}
               from {{ $labels.from }} to {{ $labels.to }}
-          expr: max by (kind, from, to) (rivven_operator_illegal_transitions_total) > 0
+          expr: max by (kind, from, to) (max_over_time((rivven_operator_illegal_transitions_total
+            > 0)[2m:15s]))
           for: 0m
           labels:
             severity: info

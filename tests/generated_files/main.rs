@@ -5,6 +5,7 @@ mod alerts;
 mod dashboards;
 mod fields;
 mod guards;
+mod queries;
 mod reasons;
 mod reference;
 mod restarts;
@@ -17,6 +18,8 @@ use std::path::Path;
 
 use rivven_operator::api;
 use rivven_operator::process::metrics::METRICS;
+
+use crate::dashboards::checks;
 
 /// Every generated file, as path and content.
 fn files() -> Result<Vec<(String, String)>, Box<dyn Error>> {
@@ -47,9 +50,13 @@ fn files() -> Result<Vec<(String, String)>, Box<dyn Error>> {
     ));
     files.push((
         "deploy/monitoring/rules_test.yaml".to_owned(),
-        alerts::cases(),
+        alerts::cases::file(),
     ));
-    let mut monitoring = vec![("rules.yaml".to_owned(), alerts::rules())];
+    files.push((
+        "deploy/monitoring/incidents_test.yaml".to_owned(),
+        alerts::incidents::file(),
+    ));
+    let mut monitoring = vec![("rules.yaml".to_owned(), alerts::rules::file())];
     monitoring.extend(
         dashboards::DASHBOARDS
             .iter()
@@ -92,30 +99,30 @@ fn generated_files_are_up_to_date() -> Result<(), Box<dyn Error>> {
 #[test]
 fn alerts_and_dashboards_query_only_existing_metrics() {
     assert_eq!(
-        dashboards::unknown("rate(rivven_gone[5m]) / rivven_operator_leader_bucket"),
+        checks::unknown("rate(rivven_gone[5m]) / rivven_operator_leader_bucket"),
         ["rivven_gone", "rivven_operator_leader_bucket"]
     );
-    let alerts = alerts::ALERTS.iter().flat_map(|(_, alerts)| *alerts);
+    let alerts = alerts::rules::all();
     for query in alerts
         .clone()
-        .map(|alert| alert.expr.to_owned())
-        .chain(dashboards::queries())
+        .map(alerts::rules::fault)
+        .chain(checks::queries(".*"))
     {
         assert!(
-            dashboards::unknown(&query).is_empty(),
+            checks::unknown(&query).is_empty(),
             "{:?} in {query}",
-            dashboards::unknown(&query)
+            checks::unknown(&query)
         );
     }
     // The test cases also use only series that the operator exports.
-    for series in alerts.flat_map(|alert| [alert.fires, alert.silent].concat()) {
+    for series in alerts.flat_map(|alert| alerts::cases::series(alert).concat()) {
         let name = series.split(['{', ' ']).next().unwrap_or_default();
         if name.starts_with("rivven_connect_") {
             // The worker's tests check the labels of its metrics.
             continue;
         }
         let metric = METRICS.iter().find(|metric| metric.name == name);
-        let labels: Vec<&str> = alerts::labels(series)
+        let labels: Vec<&str> = alerts::labels(&series)
             .into_iter()
             .map(|(name, _)| name)
             .collect();
@@ -137,7 +144,7 @@ fn every_alert_links_to_a_manual_section_that_names_it() -> Result<(), Box<dyn E
     let sections: BTreeMap<String, &str> = sections
         .map(|(title, text)| (title.to_lowercase().replace(' ', "-"), text))
         .collect();
-    for alert in alerts::ALERTS.iter().flat_map(|(_, alerts)| *alerts) {
+    for alert in alerts::rules::all() {
         let section = sections.get(alert.section).ok_or(alert.section)?;
         assert!(
             section.contains(&format!("`{}`", alert.name)),

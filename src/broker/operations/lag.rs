@@ -103,7 +103,7 @@ pub(crate) async fn measure_lags(
 }
 
 /// Asks for a group's lag on these topics. It needs no listing, but a request for each partition.
-pub(crate) async fn current_lag(
+async fn current_lag(
     brokers: &Brokers,
     broker @ (address, container_id): (&BrokerAddress, &str),
     group: &str,

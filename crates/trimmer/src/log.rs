@@ -12,8 +12,10 @@ use std::fs::{self, File, Metadata};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::{Context, Result};
+use rivven_broker_client::disk::PREALLOCATED;
 
 const LOG: &str = "wal";
 const TRIMMED: &str = "trimmed";
@@ -30,6 +32,8 @@ const TRUNCATE_FROM: u64 = 1 << 20;
 const RESERVE: u64 = 32 << 20;
 /// With less free space, XFS may refuse to create a file.
 const FULL: u64 = 1 << 20;
+/// A running proxy renews its figure of preallocated space more often.
+const MAX_AGE: Duration = Duration::from_secs(30);
 
 struct LogFile {
     path: PathBuf,
@@ -138,6 +142,17 @@ pub(crate) fn available(dir: &Path) -> Result<u64> {
     Ok(volume.f_bavail.saturating_mul(volume.f_frsize))
 }
 
+/// Returns the bytes that XFS has only preallocated, and that the proxy therefore counts as free.
+pub(crate) fn preallocated(dir: &Path) -> u64 {
+    let read = || {
+        let file = File::open(dir.join(PREALLOCATED)).ok()?;
+        let age = file.metadata().ok()?.modified().ok()?.elapsed().ok()?;
+        let bytes = io::read_to_string(file).ok()?.parse().ok()?;
+        (age < MAX_AGE).then_some(bytes)
+    };
+    read().unwrap_or(0)
+}
+
 /// Renames the files that a broker has used, and returns them, the one that was written last at the end.
 fn hide(dir: &Path) -> Result<Vec<LogFile>> {
     let is_used = |file: &LogFile| file.metadata.len() > 0;
@@ -224,7 +239,7 @@ fn unless_gone<T>(result: io::Result<T>) -> io::Result<Option<T>> {
 #[cfg(target_os = "linux")]
 mod tests {
     use std::io::Write;
-    use std::time::{Duration, UNIX_EPOCH};
+    use std::time::UNIX_EPOCH;
 
     use tempfile::TempDir;
 

@@ -55,6 +55,9 @@ enum Command {
     },
     /// Raises the soft limit of open files to the hard one, and replaces itself with a program.
     Launch {
+        /// First deletes the copies of unfinished compactions in this data directory of a stopped broker.
+        #[arg(long, value_name = "DIR", env = "RIVVEN_DATA_DIR")]
+        data_dir: Option<PathBuf>,
         /// The program.
         program: PathBuf,
         /// Its arguments.
@@ -67,7 +70,15 @@ enum Command {
 async fn main() -> ExitCode {
     let Arguments { dir, command } = Arguments::parse();
     match command {
-        Some(Command::Launch { program, arguments }) => {
+        Some(Command::Launch {
+            data_dir,
+            program,
+            arguments,
+        }) => {
+            // Kubernetes runs no check when only the broker restarts.
+            if let Some(data) = data_dir.filter(|it| it.is_dir()) {
+                check::delete_copies(&data);
+            }
             return launcher::launch(&program, &arguments);
         }
         Some(Command::Check {
@@ -114,7 +125,8 @@ async fn run(dir: &Path) -> Result<()> {
     let _lock = File::open(dir).and_then(|dir| dir.lock_shared().map(|()| dir));
     println!("trimming the write-ahead log in {}", dir.display());
     loop {
-        log::trim(dir, log::reserve(dir)?, || log::available(dir))?;
+        let available = || Ok(log::available(dir)?.saturating_add(log::preallocated(dir)));
+        log::trim(dir, log::reserve(dir)?, available)?;
         tokio::select! {
             _ = terminate.recv() => return Ok(()),
             () = tokio::time::sleep(INTERVAL) => {}

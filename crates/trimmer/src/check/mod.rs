@@ -5,6 +5,7 @@
 
 mod index;
 mod json;
+mod last_segments;
 mod open_files;
 mod partition;
 mod reader;
@@ -35,6 +36,19 @@ pub(crate) fn run(data: &Path, file_limit: Option<u64>) -> String {
     report.summary(&data.join(removed::FOLDER))
 }
 
+/// Deletes the copies of unfinished compactions, and checks nothing else. No broker may run.
+pub(crate) fn delete_copies(data: &Path) {
+    Report::default().about(&data.to_string_lossy(), |report| {
+        let removed = Removed::new(data);
+        for partition in partitions(&topics(data)?, report) {
+            report.about(&partition.name, |report| {
+                partition.delete_copy(&removed, report)
+            });
+        }
+        Ok(())
+    });
+}
+
 fn check(data: &Path, file_limit: Option<u64>, report: &mut Report) -> Result<()> {
     let wal = data.join("wal");
     let lock = File::open(&wal);
@@ -51,6 +65,11 @@ fn check(data: &Path, file_limit: Option<u64>, report: &mut Report) -> Result<()
     let mut partitions = partitions(&topics, report);
     // Only those that were written last can have had many unsynced records.
     partitions.sort_by_cached_key(|partition| Reverse(partition.modified()));
+    for partition in &partitions {
+        report.about(&partition.name, |report| {
+            partition.free_space(&removed, report)
+        });
+    }
     let mut budget = Budget::default();
     for partition in &partitions {
         report.about(&partition.name, |report| {
@@ -66,6 +85,9 @@ fn check(data: &Path, file_limit: Option<u64>, report: &mut Report) -> Result<()
     for (topic, folder) in &topics {
         report.about(topic, |_| open_files::reopen(data, folder));
     }
+    report.about("last segments", |report| {
+        last_segments::close_large(data, &partitions, file_limit, report)
+    });
     report.files = file_limit.map(|limit| open_files::fit(data, &topics, limit, report));
     log::prepare_start(&wal, log::available(data)?);
     Ok(())

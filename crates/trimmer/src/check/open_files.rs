@@ -71,6 +71,11 @@ fn unused(mark: &Path) -> PathBuf {
     mark.with_file_name(".closing")
 }
 
+/// Returns how many segments the broker can open with this limit of files.
+pub(super) fn most_segments(limit: u64) -> u64 {
+    limit.saturating_sub(RESERVE) / 2
+}
+
 /// Closes the largest topics, until the others fit into `limit`. `folders` has all topics of the volume.
 pub(super) fn fit(
     data: &Path,
@@ -102,7 +107,7 @@ pub(super) fn fit(
     for (segments, topic) in topics {
         files.segments += segments;
         let folder = data.join(&topic.name);
-        if 2 * files.segments + RESERVE > limit && !is_closed(&folder) {
+        if files.segments > most_segments(limit) && !is_closed(&folder) {
             println!(
                 "closed: {}: its {segments} segments exceed the limit of {limit} open files",
                 topic.name

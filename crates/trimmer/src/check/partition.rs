@@ -5,9 +5,10 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use anyhow::{Context, Result};
+use rivven_broker_client::disk::COMPACTING;
 use serde::{Deserialize, Serialize};
 
-use super::removed::{Removed, remark};
+use super::removed::Removed;
 use super::report::Report;
 use super::scan::{Reused, Scan};
 use super::segment::Segment;
@@ -17,8 +18,6 @@ use super::{records, write};
 const DEPTH: u64 = 32 << 20;
 /// The same after the budget is spent.
 const LEAST_DEPTH: u64 = 1 << 20;
-/// Where the broker writes a compacted segment, before it renames first the log and then the index.
-const COMPACTING: &str = ".compacting";
 /// The extension of the note that holds a segment's [`Damage`].
 const DAMAGE: &str = "damaged";
 
@@ -61,8 +60,14 @@ impl Partition {
         })
     }
 
+    pub fn segments(&self) -> impl DoubleEndedIterator<Item = Segment> {
+        self.bases
+            .iter()
+            .map(|base| Segment::new(&self.folder, *base))
+    }
+
     pub fn modified(&self) -> Option<SystemTime> {
-        let last = Segment::new(&self.folder, *self.bases.last()?);
+        let last = self.segments().next_back()?;
         fs::metadata(last.log).ok()?.modified().ok()
     }
 
@@ -97,34 +102,35 @@ impl Partition {
                 highest + 1
             ));
         }
-        self.remove_unfinished_compaction(removed, report)
-            .context(COMPACTING)
+        Ok(())
     }
 
-    /// The next compaction would append to these files, and then replace a segment with them.
-    fn remove_unfinished_compaction(&self, removed: &Removed, report: &mut Report) -> Result<()> {
+    /// Deletes the copy of an unfinished compaction. The next one would append to it, and then replace
+    /// a segment with it.
+    pub fn delete_copy(&self, removed: &Removed, report: &mut Report) -> Result<()> {
         let folder = self.folder.join(COMPACTING);
         if !folder.try_exists()? || fs::read_dir(&folder)?.next().is_none() {
             return Ok(());
         }
         let logs = bases(&folder, "log")?;
         for base in bases(&folder, "index")? {
-            // Between the two renames, the new log has the old index.
+            // The broker renames the log and then the index. In between, the new log has the old index.
             if !logs.contains(&base) && self.bases.contains(&base) {
                 Segment::new(&self.folder, base).repair(0, 0, removed, report)?;
             }
         }
-        let is_kept = removed.take(&folder)?;
-        if !is_kept {
-            // The segments still have each of its records.
-            fs::remove_dir_all(&folder)?;
-        }
+        // The segments still have each of its records.
+        fs::remove_dir_all(&folder)?;
         write::sync_parent(&folder)?;
-        report.repaired(format!(
-            "removed the files of an unfinished compaction{}",
-            remark(is_kept)
-        ));
+        report.repaired("removed the files of an unfinished compaction".to_owned());
         Ok(())
+    }
+
+    /// Frees the space that holds no record.
+    pub fn free_space(&self, removed: &Removed, report: &mut Report) -> Result<()> {
+        self.delete_copy(removed, report).context(COMPACTING)?;
+        removed.delete_copies(&self.folder)?;
+        self.segments().try_for_each(|it| it.free_preallocation())
     }
 }
 

@@ -2,10 +2,10 @@
 
 use std::fs;
 use std::ops::Range;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
+use rivven_broker_client::disk::COMPACTING;
 
 use super::reader::Reader;
 use super::write;
@@ -31,11 +31,16 @@ impl<'a> Removed<'a> {
         write::if_room(copied).with_context(|| format!("cannot write {}", to.display()))
     }
 
-    /// Moves a folder here. Returns false if the volume has no room for that.
-    pub fn take(&self, folder: &Path) -> Result<bool> {
-        let to = self.path(folder, &fs::metadata(folder)?.ino().to_string())?;
-        let moved = write::create_parents(&to).and_then(|()| fs::rename(folder, &to));
-        write::if_room(moved).with_context(|| format!("cannot create {}", to.display()))
+    /// Deletes the copies of a partition's unfinished compactions, which earlier releases moved here.
+    pub fn delete_copies(&self, partition: &Path) -> Result<()> {
+        let folder = self.path(partition, "")?;
+        for entry in fs::read_dir(folder).into_iter().flatten() {
+            let entry = entry?;
+            if entry.file_name().to_string_lossy().starts_with(COMPACTING) {
+                fs::remove_dir_all(entry.path())?;
+            }
+        }
+        Ok(())
     }
 
     fn path(&self, original: &Path, suffix: &str) -> Result<PathBuf> {

@@ -66,6 +66,12 @@ impl Report {
         self.add("failed", text);
     }
 
+    pub fn has_failed(&self, subject: &str) -> bool {
+        self.findings
+            .get("failed")
+            .is_some_and(|it| it.contains_key(subject))
+    }
+
     fn add(&mut self, kind: &'static str, text: String) {
         println!("{kind}: {}: {text}", self.subject);
         let subjects = self.findings.entry(kind).or_default();

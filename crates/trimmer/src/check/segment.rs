@@ -4,6 +4,7 @@
 //! that are no record, and continues at the segment's first offset if it has found none.
 
 use std::fs;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::Result;
@@ -52,6 +53,17 @@ impl Segment {
     pub fn write_note(&self, extension: &str, note: &impl Serialize) -> Result<()> {
         let path = self.log.with_extension(extension);
         write::if_room(write::replace(&path, &serde_json::to_vec(note)?[..]))?;
+        Ok(())
+    }
+
+    /// After a power cut, XFS no longer takes back the space that it had allocated behind the end of a
+    /// file. The proxy would still count it as free.
+    pub fn free_preallocation(&self) -> Result<()> {
+        let file = fs::metadata(&self.log)?;
+        if file.blocks() * 512 > file.len() + file.len() / 256 + 2 * file.blksize() {
+            let log = fs::File::options().write(true).open(&self.log)?;
+            write::if_room(log.set_len(file.len()))?;
+        }
         Ok(())
     }
 

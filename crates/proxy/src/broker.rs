@@ -14,6 +14,8 @@ use tokio::time::{sleep, timeout};
 
 /// The source of probes and HTTP requests. No client gets it, so none can use up its limits.
 pub(crate) const OWN_SOURCE: Ipv4Addr = Ipv4Addr::LOCALHOST;
+/// The source of work in the background, whose lasting connections must not use up the limits of probes.
+pub(crate) const BACKGROUND_SOURCE: Ipv4Addr = Ipv4Addr::new(127, 0, 255, 1);
 /// For one HTTP connection.
 pub(crate) const MAX_BUFFER: usize = 32 * 1024;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);

@@ -59,6 +59,7 @@ impl ClientPort {
         client: IpAddr,
         mut slot: Slot,
     ) -> Result<()> {
+        let _connected = self.inspector.as_ref().map(|it| it.metrics.connect());
         let mut login = None;
         let stream: Box<dyn Stream> = if let Some((certificates, name)) = &self.tls {
             let acceptor = certificates.borrow().tls.clients.clone();

@@ -128,10 +128,15 @@ impl<S: Stream> Frames<S> {
         self.consume(self.buffered().len());
     }
 
-    /// Passes on the rest of this frame as it arrives.
-    pub(crate) async fn copy_to(&mut self, other: &mut Frames<impl Stream>) -> io::Result<()> {
+    /// Passes on the rest of this frame as it arrives, and shows each part to `observe`.
+    pub(crate) async fn copy_to(
+        &mut self,
+        other: &mut Frames<impl Stream>,
+        mut observe: impl FnMut(&[u8]),
+    ) -> io::Result<()> {
         while self.remaining > 0 {
             other.write(self.fill(1).await?).await?;
+            observe(self.buffered());
             self.discard();
         }
         Ok(())

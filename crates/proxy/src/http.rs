@@ -26,7 +26,7 @@ use crate::access::Gate;
 use crate::broker::{self, MAX_BUFFER, OWN_SOURCE};
 use crate::certificates::{self, Current};
 use crate::listener::{self, Connection, HANDSHAKE_TIMEOUT};
-use crate::metrics::Metrics;
+use crate::metrics::{DiskSizes, Metrics};
 use crate::shutdown::Shutdown;
 use crate::version::Version;
 use crate::workarounds::Workarounds;
@@ -37,7 +37,7 @@ const NEEDS_TLS: &str = "This request needs TLS: use https:// on the same port. 
 const NEEDS_TOKEN: &str =
     "This request needs the cluster's token: send Authorization: Bearer TOKEN.";
 
-type Body = Either<UnsyncBoxBody<Bytes, hyper::Error>, String>;
+type Body = Either<UnsyncBoxBody<Bytes, anyhow::Error>, String>;
 
 /// The answer of `/proxy/status`.
 #[derive(Serialize)]
@@ -123,7 +123,7 @@ impl HttpPort {
             }
             (&Method::GET, "/proxy/refusals") if serves_all => self.refusals(&request),
             (&Method::GET, "/metrics") if let Some(metrics) = &self.metrics => {
-                Ok(append(self.get(&target).await?, metrics.clone()))
+                self.metrics(metrics).await
             }
             (&Method::GET, "/health") if let Some(workarounds) = &self.workarounds => {
                 self.health(workarounds).await
@@ -166,6 +166,24 @@ impl HttpPort {
         broker::get(self.broker_http, path).await
     }
 
+    /// Appends the proxy's metrics to the broker's.
+    async fn metrics(&self, metrics: &Arc<Metrics>) -> Result<Response<Body>> {
+        let mut response = self.get("/metrics").await?;
+        if response.status() != StatusCode::OK {
+            return Ok(response.map(streamed));
+        }
+        response.headers_mut().remove(CONTENT_LENGTH);
+        let disk = match &self.workarounds {
+            Some(workarounds) => workarounds.disk_sizes().await,
+            None => DiskSizes::default(),
+        };
+        let own = metrics.scrape(disk)?.map(|it| Ok(Frame::data(it?.into())));
+        Ok(response.map(|body| {
+            let both = BodyStream::new(body.map_err(Into::into)).chain(stream::iter(own));
+            Either::Left(StreamBody::new(both).boxed_unsync())
+        }))
+    }
+
     /// Adds what the operator reports about the proxy to the broker's answer.
     async fn health(&self, workarounds: &Workarounds) -> Result<Response<Body>> {
         let (mut head, body) = self.get("/health").await?.into_parts();
@@ -186,20 +204,7 @@ impl HttpPort {
 }
 
 fn streamed(body: Incoming) -> Body {
-    Either::Left(body.boxed_unsync())
-}
-
-/// Appends the proxy's metrics to the broker's.
-fn append(mut response: Response<Incoming>, metrics: Arc<Metrics>) -> Response<Body> {
-    if response.status() != StatusCode::OK {
-        return response.map(streamed);
-    }
-    response.headers_mut().remove(CONTENT_LENGTH);
-    // The broker's last line may lack its end.
-    let chunks = ["\n".to_owned()].into_iter().chain(metrics.text());
-    let own = stream::iter(chunks.map(|chunk| Ok(Frame::data(chunk.into()))));
-    response
-        .map(|body| Either::Left(StreamBody::new(BodyStream::new(body).chain(own)).boxed_unsync()))
+    Either::Left(body.map_err(Into::into).boxed_unsync())
 }
 
 fn text(status: StatusCode, line: &str) -> Response<Body> {

@@ -167,11 +167,18 @@ async fn serve(
     });
     let inspects = arguments.inspect || gate.is_some();
     let shutdown = Shutdown::default();
-    let load = || Workarounds::new(options, &arguments.state_dir, arguments.broker, &shutdown);
+    let version = Arc::new(Version::new(arguments.broker, arguments.broker_http));
+    let load = || {
+        Workarounds::new(
+            options,
+            &arguments.state_dir,
+            arguments.broker,
+            version.clone(),
+            &shutdown,
+        )
+    };
     let workarounds = inspects.then(load).transpose()?.map(Arc::new);
-    if let Some(workarounds) = &workarounds {
-        watchers.spawn(workarounds.clone().maintain());
-    }
+    let maintenance = workarounds.clone().map(|it| watchers.spawn(it.maintain()));
     let inspector = |workarounds| {
         Inspector::new(
             arguments.max_request_bytes,
@@ -181,7 +188,6 @@ async fn serve(
         )
     };
     let token = std::env::var("RIVVEN_CLUSTER_AUTH_TOKEN").ok();
-    let version = Arc::new(Version::new(arguments.broker, arguments.broker_http));
     let clients = Arc::new(ClientPort {
         broker: arguments.broker,
         addresses: Addresses::new(arguments.max_connections_per_ip),
@@ -217,6 +223,10 @@ async fn serve(
         () = http.serve(http_listener) => {}
         Some(ended) = watchers.join_next() => ended?,
         () = broker_stopped => {}
+    }
+    // The broker would wait for the connections of the work in the background.
+    if let Some(maintenance) = maintenance {
+        maintenance.abort();
     }
     shutdown.drain().await;
     info!("exiting, because the broker has stopped");

@@ -9,12 +9,12 @@ use rivven_broker_client::wire;
 use rivven_protocol::{Request, Response};
 use tokio::net::TcpStream;
 
-use crate::broker::{self, OWN_SOURCE};
+use crate::broker::{self, BACKGROUND_SOURCE, OWN_SOURCE};
 use crate::budget::Budget;
-use crate::frames::{Frames, HEADER, LENGTH, Stream};
+use crate::frames::{CHUNK, Frames, HEADER, LENGTH, Stream};
 
 // Responses are numbered by their position in `Response`.
-const MESSAGES: u8 = 4;
+pub(crate) const MESSAGES: u8 = 4;
 const ERROR: u8 = 18;
 const THROTTLED: u8 = 30;
 
@@ -53,6 +53,11 @@ impl Upstream {
         Self::connect(OWN_SOURCE, address, Budget::in_broker()).await
     }
 
+    /// The same for work that no client waits for.
+    pub(crate) async fn in_background(address: SocketAddrV4) -> Result<Self> {
+        Self::connect(BACKGROUND_SOURCE, address, Budget::in_broker()).await
+    }
+
     /// Passes on the rest of the client's frame.
     pub(crate) async fn forward(&mut self, client: &mut Frames<impl Stream>) -> io::Result<()> {
         while client.remaining() > 0 {
@@ -87,6 +92,20 @@ impl Upstream {
         self.frames.next().await?;
         let start = self.frames.fill(HEADER + 1).await?;
         Ok(!matches!(start.get(HEADER), Some(&(ERROR | THROTTLED))))
+    }
+
+    /// Returns the answer that has started if it reports a failure, and leaves it unread.
+    pub(crate) async fn peek_failure(&mut self) -> io::Result<Option<Response>> {
+        if !matches!(
+            self.frames.buffered().get(HEADER),
+            Some(&(ERROR | THROTTLED))
+        ) {
+            return Ok(None);
+        }
+        let start = self.frames.fill(CHUNK).await?;
+        Ok(wire::decode(&start[LENGTH..])
+            .ok()
+            .map(|(answer, _)| answer))
     }
 
     /// Reads the whole answer that has started.

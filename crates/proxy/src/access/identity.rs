@@ -175,13 +175,13 @@ impl<'a> Identity<'a> {
 
     fn accept(&self, gate: &Gate, user: &str, password: Verifier) {
         tracing::info!(user, address = %self.address, "logged in");
-        gate.metrics.logins.increment();
+        gate.metrics.logins.inc();
         *self.login.lock() = Some((user.into(), password));
     }
 
     fn reject(&self, gate: &Gate, user: &str) {
         gate.failures.add(self.address);
-        gate.metrics.failed_logins.increment();
+        gate.metrics.failed_logins.inc();
         // An unknown name may be a password in the wrong field.
         let is_known = gate.in_force().policy.users.contains_key(user);
         let user = if is_known { user } else { "an unknown user" };

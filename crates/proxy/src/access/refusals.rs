@@ -65,7 +65,7 @@ impl Refusals {
             Some(user) => self.users.lock().add(user, refusal),
             None => self.strangers.lock().add(address, refusal),
         };
-        self.metrics.dropped_refusals.add(dropped);
+        self.metrics.dropped_refusals.inc_by(dropped as u64);
     }
 
     pub(super) fn list(&self) -> Vec<Refusal> {

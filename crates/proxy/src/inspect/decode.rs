@@ -101,6 +101,7 @@ pub(super) fn head(frame: &[u8]) -> Result<Head> {
             partition,
             batch: is_batch.then_some(records.try_into()?),
             largest: 0,
+            content_bytes: 0,
             bytes: 0,
             transaction,
             sequence: None,
@@ -165,6 +166,7 @@ impl Publish {
             } else {
                 let size = self.skip.saturating_add(self.key_bytes);
                 self.records.largest = self.records.largest.max(size);
+                self.records.content_bytes = self.records.content_bytes.saturating_add(size);
             }
         }
         let passed = bytes.len() - rest.len();

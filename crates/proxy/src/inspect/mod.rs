@@ -4,9 +4,11 @@ mod answers;
 mod decode;
 #[cfg(test)]
 mod fuzz;
+mod operation;
 mod publish;
 mod session;
 mod shared;
+mod tally;
 mod topics;
 
 pub(crate) use answers::Advertised;

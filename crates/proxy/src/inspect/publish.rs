@@ -4,6 +4,7 @@
 use std::io;
 
 use anyhow::{Result, ensure};
+use futures::FutureExt;
 use rivven_broker_client::access::Right::{Create, Write};
 use rivven_protocol::Response;
 
@@ -13,6 +14,7 @@ use super::topics::{self, Topics};
 use crate::access::{Identity, Need};
 use crate::budget::in_time;
 use crate::frames::{Frames, Stream};
+use crate::metrics::{Amount, Traffic};
 use crate::upstream::Upstream;
 use crate::workarounds::{Records, Workarounds};
 
@@ -22,8 +24,8 @@ pub(super) struct Publishing<'a, S> {
     pub(super) workarounds: Option<&'a Workarounds>,
     pub(super) client: &'a mut Frames<S>,
     pub(super) broker: &'a mut Upstream,
-    /// Gets the topic if the request succeeds.
-    pub(super) written: &'a mut Option<String>,
+    /// Gets the topic and its new records if the request succeeds.
+    pub(super) traffic: &'a mut Traffic,
 }
 
 impl<S: Stream> Publishing<'_, S> {
@@ -105,18 +107,35 @@ impl<S: Stream> Publishing<'_, S> {
         }
         let Some(workarounds) = self.workarounds else {
             broker.forward(client).await?;
-            *self.written = broker.answer().await?.then_some(records.topic);
+            if broker.answer().await? {
+                self.count(records);
+            }
             return Ok(Outcome::Relay);
         };
-        let store = std::pin::pin!(async {
+        let store = async {
             broker.forward(client).await?;
             broker.answer().await?;
             broker.decode().await
-        });
-        let answer = workarounds.write(&records, store).await?;
-        let failed = matches!(answer, Response::Error { .. } | Response::Throttled { .. });
-        *self.written = (!failed).then_some(records.topic);
+        };
+        // A duplicate is acknowledged without being stored.
+        let mut is_new = false;
+        let answer = workarounds
+            .write(&records, std::pin::pin!(store.inspect(|_| is_new = true)))
+            .await?;
+        match answer {
+            Response::Error { .. } | Response::Throttled { .. } => {}
+            _ if is_new => self.count(records),
+            _ => self.traffic.topic = Some(records.topic),
+        }
         Ok(Outcome::Answer(answer))
+    }
+
+    fn count(&mut self, records: Records) {
+        self.traffic.stored = Amount {
+            records: records.batch.unwrap_or(1).into(),
+            bytes: records.content_bytes as u64,
+        };
+        self.traffic.topic = Some(records.topic);
     }
 }
 

@@ -13,13 +13,15 @@ use tokio::time::sleep;
 
 use super::answers;
 use super::decode::{self, Decoded, HEAD, Head};
+use super::operation;
 use super::publish::{Publishing, check_end};
 use super::shared::{Inspector, Outcome};
+use super::tally::Tally;
 use super::topics::{self, reserved_name};
 use crate::access::{Caller, Identity, LOGIN_REQUIRED, Need, needs};
 use crate::budget::in_time;
 use crate::frames::{self, Frames, LENGTH, Stream, error};
-use crate::metrics::Counter;
+use crate::metrics::{Counter, Ending, Timer, Traffic};
 use crate::shutdown::Running;
 use crate::upstream::Upstream;
 use crate::workarounds::{Assignment, Fetch, Page, Peer, Workarounds};
@@ -41,6 +43,7 @@ enum Plan {
     CreateReserved(String),
     Delete(String),
     List,
+    Describe,
     ClusterMetadata,
 }
 
@@ -51,8 +54,8 @@ pub(crate) struct Session<'a, S> {
     /// The size of a request that has started to arrive, and is not served yet.
     pending: Option<usize>,
     correlation: u32,
-    /// The topic that this request has written to or read from.
-    topic: Option<String>,
+    /// What this request has written or read.
+    traffic: Traffic,
     workarounds: Option<&'a Workarounds>,
     peer: Peer,
     assignment: Assignment,
@@ -66,7 +69,7 @@ impl<'a, S: Stream> Session<'a, S> {
             client: Frames::new(stream, |_| {}),
             pending: None,
             correlation: 0,
-            topic: None,
+            traffic: Traffic::default(),
             workarounds: None,
             peer: Peer::Application,
             assignment: Assignment::default(),
@@ -83,8 +86,9 @@ impl<'a, S: Stream> Session<'a, S> {
                 break;
             }
             self.check_size(size).await?;
+            let timer = self.start_timer();
             let outcome = self.without_login(&caller).await?;
-            let sent = self.answer(outcome).await?;
+            let sent = self.answer(outcome, timer).await?;
             self.count(&caller, size, sent);
         }
         Ok(())
@@ -118,16 +122,9 @@ impl<'a, S: Stream> Session<'a, S> {
             }
             let size = broker.while_open(self.next()).await?;
             self.check_size(size).await?;
-            let sent = match Box::pin(self.dispatch(&mut broker)).await? {
-                Outcome::Relay => {
-                    let sent = broker.frames.remaining();
-                    broker.frames.copy_to(&mut self.client).await?;
-                    sent
-                }
-                Outcome::Rewrite => self.rewrite(&mut broker).await?,
-                Outcome::Page(page) => self.deliver(page, &mut broker).await?,
-                outcome => self.answer(outcome).await?,
-            };
+            let timer = self.start_timer();
+            let outcome = Box::pin(self.dispatch(&mut broker)).await?;
+            let sent = self.respond(outcome, timer, &mut broker).await?;
             self.count(&self.identity.caller(), size, sent);
             if may_reconnect && size > MAX_BYTES_KEPT {
                 broker.frames.close().await;
@@ -163,7 +160,8 @@ impl<'a, S: Stream> Session<'a, S> {
     async fn check_size(&mut self, size: usize) -> Result<()> {
         let (length, limit) = (size - LENGTH, self.inspector.max_request_bytes);
         if length > limit {
-            self.inspector.metrics.invalid_requests.increment();
+            self.inspector.metrics.invalid_requests.inc();
+            self.start_timer().finish(Ending::INVALID);
             let message = format!("MESSAGE_TOO_LARGE: {length} bytes exceeds limit of {limit}");
             self.send(&error(&message)).await?;
             bail!(message);
@@ -185,7 +183,7 @@ impl<'a, S: Stream> Session<'a, S> {
                     workarounds: self.workarounds,
                     client: &mut self.client,
                     broker,
-                    written: &mut self.topic,
+                    traffic: &mut self.traffic,
                 };
                 publishing.serve(*publish).await
             }
@@ -294,7 +292,12 @@ impl<'a, S: Stream> Session<'a, S> {
         let caller = self.identity.caller();
         Ok(match plan {
             Plan::ClusterMetadata if inspector.advertised.is_some() => Outcome::Rewrite,
-            Plan::List | Plan::ClusterMetadata if !caller.sees_everything() => Outcome::Rewrite,
+            Plan::Describe if self.workarounds.is_some_and(Workarounds::keeps_policies) => {
+                Outcome::Rewrite
+            }
+            Plan::List | Plan::Describe | Plan::ClusterMetadata if !caller.sees_everything() => {
+                Outcome::Rewrite
+            }
             _ => Outcome::Relay,
         })
     }
@@ -318,7 +321,7 @@ impl<'a, S: Stream> Session<'a, S> {
             broker.frames.skip().await?;
             return Ok(Outcome::Answer(refusal));
         }
-        self.topic = succeeded.then_some(topic);
+        self.traffic.topic = succeeded.then_some(topic);
         Ok(outcome)
     }
 
@@ -362,10 +365,8 @@ impl<'a, S: Stream> Session<'a, S> {
             }),
             Request::DeleteTopic { name } => Plan::Delete(name),
             Request::GetClusterMetadata { .. } => Plan::ClusterMetadata,
-            Request::ListTopics
-            | Request::ListGroups
-            | Request::DescribeGroup { .. }
-            | Request::DescribeTopicConfigs { .. } => Plan::List,
+            Request::ListTopics | Request::ListGroups | Request::DescribeGroup { .. } => Plan::List,
+            Request::DescribeTopicConfigs { .. } => Plan::Describe,
             _ => Plan::Forward,
         })
     }
@@ -379,17 +380,56 @@ impl<'a, S: Stream> Session<'a, S> {
         Ok(decoded)
     }
 
-    async fn deliver(&mut self, page: Page, broker: &mut Upstream) -> Result<usize> {
+    /// Sends the answer, and returns its size.
+    async fn respond(
+        &mut self,
+        outcome: Outcome,
+        timer: Timer<'_>,
+        broker: &mut Upstream,
+    ) -> Result<usize> {
+        let ending = match outcome.ending() {
+            Some(ending) => ending,
+            None => broker
+                .peek_failure()
+                .await?
+                .as_ref()
+                .map_or(Ending::OK, Ending::of),
+        };
+        let mut tally = Tally::new();
+        let sent = match outcome {
+            Outcome::Relay => {
+                let sent = broker.frames.remaining();
+                let observe = |bytes: &[u8]| tally.scan(bytes);
+                broker.frames.copy_to(&mut self.client, observe).await?;
+                sent
+            }
+            Outcome::Rewrite => self.rewrite(broker).await?,
+            Outcome::Page(page) => self.deliver(page, &mut tally, broker).await?,
+            outcome => return self.answer(outcome, timer).await,
+        };
+        self.traffic.sent = tally.amount;
+        timer.finish(ending);
+        Ok(sent)
+    }
+
+    async fn deliver(
+        &mut self,
+        page: Page,
+        tally: &mut Tally,
+        broker: &mut Upstream,
+    ) -> Result<usize> {
         match page {
             Page::Started(_share) => {
                 let sent = broker.frames.remaining();
                 while broker.frames.remaining() > 0 {
                     in_time(self.client.write(broker.frames.fill(1).await?)).await?;
+                    tally.scan(broker.frames.buffered());
                     broker.frames.discard();
                 }
                 Ok(sent)
             }
             Page::Frame(frame, _reserved) => {
+                tally.scan(&frame);
                 in_time(self.client.write(&frame)).await?;
                 Ok(frame.len())
             }
@@ -404,6 +444,9 @@ impl<'a, S: Stream> Session<'a, S> {
             .reserve(broker.frames.remaining())
             .await?;
         let mut response = broker.decode().await?;
+        if let Some(workarounds) = self.workarounds {
+            workarounds.show_policies(&mut response);
+        }
         answers::filter(&mut response, &self.identity.caller());
         if let Some(advertised) = &self.inspector.advertised {
             advertised.replace_loopback(&mut response);
@@ -414,11 +457,16 @@ impl<'a, S: Stream> Session<'a, S> {
         Ok(frame.len())
     }
 
-    async fn answer(&mut self, outcome: Outcome) -> Result<usize> {
+    async fn answer(&mut self, outcome: Outcome, timer: Timer<'_>) -> Result<usize> {
         match outcome {
-            Outcome::Answer(response) => self.send(&response).await,
+            Outcome::Answer(response) => {
+                let sent = self.send(&response).await?;
+                timer.finish(Ending::of(&response));
+                Ok(sent)
+            }
             Outcome::Invalid(reason) => {
-                self.inspector.metrics.invalid_requests.increment();
+                self.inspector.metrics.invalid_requests.inc();
+                timer.finish(Ending::INVALID);
                 let message = format!("INVALID_REQUEST: {reason}");
                 let sent = self.send(&error(&message)).await?;
                 // Without logins the connection stays open, as at the broker.
@@ -439,16 +487,21 @@ impl<'a, S: Stream> Session<'a, S> {
         Ok(frame.len())
     }
 
+    fn start_timer(&self) -> Timer<'a> {
+        let operation = operation::name(self.client.buffered());
+        self.inspector.metrics.operations.start(operation)
+    }
+
     fn count(&mut self, caller: &Caller, received: usize, sent: usize) {
         let amounts = [
             (Counter::Requests, 1),
             (Counter::Received, received),
             (Counter::Sent, sent),
         ];
-        let topic = self.topic.take().unwrap_or_default();
-        self.inspector
-            .metrics
-            .add(caller.name(), &topic, true, &amounts);
+        let (metrics, traffic) = (&self.inspector.metrics, std::mem::take(&mut self.traffic));
+        let topic = traffic.topic.as_deref().unwrap_or_default();
+        metrics.add(caller.name(), topic, true, &amounts);
+        metrics.add_traffic(traffic);
     }
 }
 

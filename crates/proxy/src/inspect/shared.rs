@@ -9,13 +9,13 @@ use super::answers::Advertised;
 use super::topics::Topics;
 use crate::access::ProducerIds;
 use crate::budget::Budget;
-use crate::metrics::Metrics;
+use crate::metrics::{Ending, Metrics};
 use crate::workarounds::{Page, Workarounds};
 
 pub(crate) struct Inspector {
     pub(super) max_request_bytes: usize,
     pub(super) advertised: Option<Advertised>,
-    pub(super) metrics: Arc<Metrics>,
+    pub(crate) metrics: Arc<Metrics>,
     pub(super) producers: ProducerIds,
     pub(super) topics: Topics,
     pub(super) requests: Budget,
@@ -53,4 +53,16 @@ pub(super) enum Outcome {
     Answer(Response),
     Page(Page),
     Invalid(anyhow::Error),
+}
+
+impl Outcome {
+    /// Returns `None` if the broker's answer decides.
+    pub(super) fn ending(&self) -> Option<Ending> {
+        match self {
+            Self::Relay | Self::Rewrite => None,
+            Self::Answer(answer) | Self::Page(Page::Answer(answer)) => Some(Ending::of(answer)),
+            Self::Page(_) => Some(Ending::OK),
+            Self::Invalid(_) => Some(Ending::INVALID),
+        }
+    }
 }

@@ -1,6 +1,7 @@
 //! Fault: the broker answers "not found" for a topic that it could not open, so a backup would record
 //! its deletion. The proxy adds the cause to that answer. It keeps no state.
 
+use std::collections::HashSet;
 use std::fs;
 use std::path::Path;
 
@@ -38,7 +39,15 @@ pub(super) async fn explain(answer: &mut Response, data: &Path, topic: &str) -> 
 
 /// The folder alone proves nothing, because that of a deleted topic stays too.
 fn is_on_volume(data: &Path, topic: &str) -> bool {
-    let list = fs::read(data.join(LIST)).unwrap_or_default();
-    let list: Vec<Listed> = serde_json::from_slice(&list).unwrap_or_default();
-    list.iter().any(|it| it.name == topic) || data.join(topic).join(MARK).is_dir()
+    listed(data).is_some_and(|it| it.contains(topic)) || is_closed(data, topic)
+}
+
+/// Returns the topics in the broker's list, if that can be read.
+pub(super) fn listed(data: &Path) -> Option<HashSet<String>> {
+    let list: Vec<Listed> = serde_json::from_slice(&fs::read(data.join(LIST)).ok()?).ok()?;
+    Some(list.into_iter().map(|it| it.name).collect())
+}
+
+pub(super) fn is_closed(data: &Path, topic: &str) -> bool {
+    data.join(topic).join(MARK).is_dir()
 }

@@ -3,11 +3,15 @@
 
 mod clock;
 mod closed;
+mod compaction;
+mod disk;
 mod gaps;
 mod groups;
 mod idempotence;
 mod io_error;
+mod loss;
 mod peer;
+mod preallocation;
 mod reads;
 mod records;
 mod requests;
@@ -18,6 +22,7 @@ mod skips;
 mod table;
 mod transactions;
 mod unsynced;
+mod volume;
 mod writes;
 
 pub(crate) use groups::Assignment;

@@ -10,32 +10,36 @@ use rivven_broker_client::Partition;
 use rivven_protocol::{Request, Response, TopicConfigEntry};
 use serde_json::{Value, json};
 use tokio::sync::OwnedMutexGuard;
-use tokio::time::timeout;
 
 use super::closed;
+use super::compaction::{CLEANUP_POLICY, Guard, compacts};
+use super::disk::Disk;
 use super::groups::{Assignment, Groups};
 use super::idempotence::{Producer, Producers};
-use super::io_error::IoError;
 use super::peer::Peer;
 use super::reads::{Fetch, Page, Reading, Reads};
-use super::reserve::{Reserve, Usage};
-use super::settings::{self, CLEANUP_POLICY, Settings};
+use super::settings::Settings;
 use super::table::Table;
 use super::transactions::Transactions;
 use crate::budget::Budget;
 use crate::frames::error;
+use crate::metrics::DiskSizes;
 use crate::shutdown::Shutdown;
 use crate::upstream::Upstream;
-
-/// A volume that hangs must not fail the probes of the pod.
-const USAGE_TIMEOUT: Duration = Duration::from_secs(1);
+use crate::version::Version;
 
 #[derive(clap::Args)]
 pub(crate) struct Options {
     /// Keeps the offsets of aborted records. Use a folder in the broker's data directory, where the proxy
-    /// also looks up the ends of gaps and keeps a reserve of free space. Default: --state-dir.
+    /// also looks up the ends of gaps, keeps a reserve of free space, and checks that compaction fits.
+    /// Default: --state-dir.
     #[arg(long, value_name = "DIR", requires = "frames")]
     data_dir: Option<PathBuf>,
+    /// Holds the broker's memory limit in bytes, and may change. With --data-dir, compaction is withheld
+    /// from topics that need more.
+    // The operator sets the variable, because an older image would refuse the flag.
+    #[arg(long, value_name = "FILE", env = "RIVVEN_MEMORY_LIMIT_FILE")]
+    memory_limit_file: Option<PathBuf>,
     /// Refuses to begin transactions.
     #[arg(long, requires = "frames")]
     refuse_transactions: bool,
@@ -44,13 +48,8 @@ pub(crate) struct Options {
     pub(super) enforce_max_message_bytes: bool,
 }
 
-/// What protects the broker's volume, if the proxy has a folder on it.
-pub(super) struct Disk {
-    pub(super) reserve: Reserve,
-    pub(super) io_error: IoError,
-}
-
 pub(crate) struct Workarounds {
+    /// `None`: the proxy has no folder on the broker's volume.
     pub(super) disk: Option<Disk>,
     pub(super) options: Options,
     pub(super) producers: Producers,
@@ -68,23 +67,26 @@ impl Workarounds {
         options: Options,
         state_dir: &Path,
         broker: SocketAddrV4,
+        version: Arc<Version>,
         shutdown: &Shutdown,
     ) -> Result<Self> {
         let on_volume = options.data_dir.as_deref();
         let disk = match on_volume {
-            Some(folder) => Some(Disk {
-                reserve: Reserve::new(folder),
-                io_error: IoError::load(state_dir, broker)?,
-            }),
+            Some(folder) => {
+                let limit_file = options.memory_limit_file.clone();
+                let compaction = Guard::new(state_dir, limit_file, broker, version)?;
+                Some(Disk::new(folder, state_dir, broker, compaction)?)
+            }
             None => None,
         };
+        let policies = disk.as_ref().map(|it| it.compaction.policies.clone());
         Ok(Self {
             disk,
             transactions: Transactions::load(on_volume.unwrap_or(state_dir), on_volume.is_some())?,
             reads: Reads::new(on_volume, shutdown.clone()),
             options,
             producers: Producers::default(),
-            settings: Settings::new(broker),
+            settings: Settings::new(broker, policies),
             broker,
             groups: Groups::new(shutdown.clone()),
             waiting: Table::default(),
@@ -95,26 +97,45 @@ impl Workarounds {
     pub(crate) fn health(&self) -> Value {
         let mut losses = self.reads.gaps.skips.list(Instant::now());
         losses.extend(self.transactions.damage());
+        let (ids, losses): (Vec<_>, Vec<_>) =
+            losses.into_iter().map(|it| (it.id, it.message)).unzip();
         json!({
             "transactions": self.transactions.are_used(),
             "abortedRanges": self.transactions.aborted_ranges(),
             "losses": losses,
+            "lossIds": ids,
         })
     }
 
     /// What the operator reports about the broker's volume.
     pub(crate) async fn disk_health(&self) -> Option<Value> {
-        let disk = self.disk.as_ref()?;
-        let usage = timeout(USAGE_TIMEOUT, disk.reserve.usage()).await;
-        let usage = usage.ok().flatten();
-        Some(json!({
-            "full": usage.is_some_and(Usage::is_full),
-            "ioError": disk.io_error.message(),
-            "usage": usage,
-        }))
+        Some(self.disk.as_ref()?.health().await)
     }
 
-    /// Aborts overdue transactions, and forgets aborted records that are deleted. Never returns.
+    pub(crate) async fn disk_sizes(&self) -> DiskSizes {
+        match &self.disk {
+            Some(disk) => disk.sizes().await,
+            None => DiskSizes::default(),
+        }
+    }
+
+    /// Whether a description of topics needs [`Self::show_policies`].
+    pub(crate) fn keeps_policies(&self) -> bool {
+        self.settings
+            .policies
+            .as_ref()
+            .is_some_and(|it| !it.is_empty())
+    }
+
+    /// Puts the requested cleanup policies into a description of topics.
+    pub(crate) fn show_policies(&self, answer: &mut Response) {
+        if let Some(policies) = &self.settings.policies {
+            policies.show(answer);
+        }
+    }
+
+    /// Watches the volume, aborts overdue transactions, and forgets aborted records that are deleted.
+    /// Never returns.
     pub(crate) async fn maintain(self: Arc<Self>) {
         let expire = async {
             loop {
@@ -130,7 +151,12 @@ impl Workarounds {
                 }
             }
         };
-        tokio::join!(expire, prune);
+        let watch = async {
+            if let Some(disk) = &self.disk {
+                disk.maintain().await;
+            }
+        };
+        tokio::join!(watch, expire, prune);
     }
 
     pub(crate) async fn read(&self, fetch: &Fetch, broker: &mut Upstream) -> Result<Page> {
@@ -254,7 +280,7 @@ impl Workarounds {
                 if configs.iter().any(turns_on_compaction) {
                     self.reads.gaps.skips.explain(topic);
                 }
-                self.settings.change(topic, &request, broker).await
+                self.settings.change(topic, configs.clone(), broker).await
             }
             Request::GetOffsetBounds { topic, partition } => {
                 let mut answer = broker.ask(&request).await?;
@@ -314,5 +340,5 @@ fn transactional(request: &Request) -> Option<(u64, u16)> {
 }
 
 fn turns_on_compaction(entry: &TopicConfigEntry) -> bool {
-    entry.key == CLEANUP_POLICY && entry.value.as_deref().is_some_and(settings::compacts)
+    entry.key == CLEANUP_POLICY && entry.value.as_deref().is_some_and(compacts)
 }

@@ -31,24 +31,43 @@ pub(super) fn after(data: &Path, of: &Partition, offset: u64) -> io::Result<Afte
     let own = bases.iter().copied().filter(|base| *base <= offset).max();
     let base = own.ok_or(io::ErrorKind::NotFound)?;
     let open = |extension| File::open(folder.join(format!("{base:020}.{extension}")));
+    let (_, next) = search(&open("index")?, |it| it.offset > offset - base)?;
     Ok(After {
-        indexed: first_indexed_after(&open("index")?, offset - base)?.map(|it| base + it),
+        indexed: next.map(|it| base + it.offset),
         next_segment: bases.into_iter().filter(|base| *base > offset).min(),
         ends_with_marker: ends_with_marker(&open("log")?)?,
     })
 }
 
-fn first_indexed_after(index: &File, offset: u64) -> io::Result<Option<u64>> {
-    let (mut entries, mut found) = (0..index.metadata()?.len() / INDEX_ENTRY, None);
+#[derive(Clone, Copy)]
+pub(super) struct IndexEntry {
+    /// Relative to the segment's first offset.
+    offset: u64,
+    pub(super) position: u64,
+}
+
+/// Returns the last entry for which `is_after` is false, and the first for which it is true.
+pub(super) fn search(
+    index: &File,
+    is_after: impl Fn(IndexEntry) -> bool,
+) -> io::Result<(Option<IndexEntry>, Option<IndexEntry>)> {
+    let mut entries = 0..index.metadata()?.len() / INDEX_ENTRY;
+    let (mut before, mut after) = (None, None);
     while !entries.is_empty() {
-        let (middle, mut bytes) = (entries.start.midpoint(entries.end), [0; 4]);
-        index.read_exact_at(&mut bytes, middle * INDEX_ENTRY)?;
-        match u64::from(u32::from_be_bytes(bytes)) {
-            indexed if indexed > offset => (entries.end, found) = (middle, Some(indexed)),
-            _ => entries.start = middle + 1,
+        let (middle, mut words) = (entries.start.midpoint(entries.end), [[0; 4]; 3]);
+        index.read_exact_at(words.as_flattened_mut(), middle * INDEX_ENTRY)?;
+        let [offset, high, low] = words.map(u32::from_be_bytes).map(u64::from);
+        let entry = IndexEntry {
+            offset,
+            position: high << 32 | low,
+        };
+        if is_after(entry) {
+            (entries.end, after) = (middle, Some(entry));
+        } else {
+            (entries.start, before) = (middle + 1, Some(entry));
         }
     }
-    Ok(found)
+    Ok((before, after))
 }
 
 /// The last fields of a message are its marker, which is optional, and whether it is transactional.

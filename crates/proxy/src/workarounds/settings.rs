@@ -1,16 +1,17 @@
 //! The settings of topics that the proxy acts on. Bound: a [`Table`] of topics.
 
 use std::net::SocketAddrV4;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
-use rivven_protocol::{Request, Response};
+use rivven_protocol::{Request, Response, TopicConfigEntry};
 use tokio::sync::Mutex;
 
+use super::compaction::{CLEANUP_POLICY, Policies, compacts};
 use super::table::Table;
 use crate::upstream::Upstream;
 
-pub(super) const CLEANUP_POLICY: &str = "cleanup.policy";
 /// Every topic has this limit unless somebody chose another, and CDC records are larger.
 const DEFAULT_MAX_MESSAGE_BYTES: usize = 1 << 20;
 /// How late a change is noticed that did not pass through the proxy.
@@ -26,17 +27,16 @@ pub(super) struct Settings {
     /// Locked during a lookup, to stay within the broker's limit of connections.
     broker: Mutex<SocketAddrV4>,
     topics: Table<String, Option<(Topic, Instant)>>,
-}
-
-pub(super) fn compacts(policy: &str) -> bool {
-    policy.to_ascii_lowercase().contains("compact")
+    /// `None`: the proxy does not see the volume, and leaves the policies to the broker.
+    pub(super) policies: Option<Arc<Policies>>,
 }
 
 impl Settings {
-    pub(super) fn new(broker: SocketAddrV4) -> Self {
+    pub(super) fn new(broker: SocketAddrV4, policies: Option<Arc<Policies>>) -> Self {
         Self {
             broker: broker.into(),
             topics: Table::default(),
+            policies,
         }
     }
 
@@ -57,7 +57,8 @@ impl Settings {
         };
         let value = |key| Some(configs.first()?.configs.get(key)?.value.as_str());
         let topic = Topic {
-            is_compacted: value(CLEANUP_POLICY).is_some_and(compacts),
+            is_compacted: value(CLEANUP_POLICY).is_some_and(compacts)
+                || self.policies.as_ref().is_some_and(|it| it.has(name)),
             max_message_bytes: value("max.message.bytes")
                 .and_then(|bytes| bytes.parse().ok())
                 .filter(|bytes| *bytes != DEFAULT_MAX_MESSAGE_BYTES),
@@ -66,15 +67,21 @@ impl Settings {
         Ok(topic)
     }
 
-    /// Sends a request that changes the settings. No lookup can store the old ones meanwhile.
+    /// Changes the settings. No lookup can store the old ones meanwhile.
     pub(super) async fn change(
         &self,
         name: &str,
-        request: &Request,
+        configs: Vec<TopicConfigEntry>,
         broker: &mut Upstream,
     ) -> Result<Response> {
         let mut known = self.topics.lock(name.to_owned()).await;
         *known = None;
-        broker.ask(request).await
+        if let Some(policies) = &self.policies {
+            return policies.alter(name, configs, broker).await;
+        }
+        let topic = name.to_owned();
+        broker
+            .ask(&Request::AlterTopicConfig { topic, configs })
+            .await
     }
 }

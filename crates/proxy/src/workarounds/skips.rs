@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use rivven_broker_client::Partition;
 
+use super::loss::Loss;
 use crate::log;
 
 const REMEMBERED: usize = 16;
@@ -50,7 +51,7 @@ impl Skips {
             cause,
             found: Instant::now(),
         };
-        log::limited(skip.describe());
+        log::limited(skip.describe().message);
         if skips.len() < REMEMBERED {
             skips.push(skip);
         }
@@ -62,7 +63,7 @@ impl Skips {
         self.0.lock().retain(|skip| !is_explained(skip));
     }
 
-    pub(super) fn list(&self, now: Instant) -> Vec<String> {
+    pub(super) fn list(&self, now: Instant) -> Vec<Loss> {
         let is_certain =
             |it: &&Skip| it.cause == Cause::Damage || now >= it.found + SETTINGS_RETURN_WITHIN;
         let skips = self.0.lock();
@@ -72,13 +73,19 @@ impl Skips {
 }
 
 impl Skip {
-    fn describe(&self) -> String {
-        let why = match self.cause {
-            Cause::Damage => "the broker cannot read them",
-            Cause::Absence => "their records are gone although the topic is not compacted",
+    fn describe(&self) -> Loss {
+        let (kind, why) = match self.cause {
+            Cause::Damage => ("unreadable", "the broker cannot read them"),
+            Cause::Absence => (
+                "missing",
+                "their records are gone although the topic is not compacted",
+            ),
         };
         let (offsets, partition) = (&self.offsets, &self.partition);
-        format!("readers skip the offsets {offsets:?} of {partition}, because {why}")
+        Loss {
+            id: format!("{kind}:{partition}:{offsets:?}"),
+            message: format!("readers skip the offsets {offsets:?} of {partition}, because {why}"),
+        }
     }
 }
 
@@ -96,6 +103,6 @@ mod tests {
         assert!(skips.list(Instant::now()).is_empty());
         skips.explain("prices");
         let reported = skips.list(Instant::now() + SETTINGS_RETURN_WITHIN);
-        assert!(matches!(&reported[..], [only] if only.contains("5..90 of orders/0")));
+        assert!(matches!(&reported[..], [only] if only.id == "missing:orders/0:5..90"));
     }
 }

@@ -29,6 +29,8 @@ pub(crate) struct Records {
     pub(crate) batch: Option<u32>,
     /// The bytes of key and value of the largest record.
     pub(crate) largest: usize,
+    /// The same for all records.
+    pub(crate) content_bytes: usize,
     /// The size of the whole request.
     pub(crate) bytes: usize,
     pub(crate) transaction: Option<String>,
@@ -51,14 +53,15 @@ impl Workarounds {
         records: &Records,
         store: impl Future<Output = Result<Response>>,
     ) -> Result<Response> {
-        if let Some(refusal) = self.check_size(records).await? {
-            return Ok(refusal);
-        }
+        let too_large = self.check_size(records).await?;
         let (topic, transactions) = (records.topic.as_str(), &self.transactions);
         let store = self.reads.unsynced.track(topic, records.partition, store);
         let store = std::pin::pin!(self.protect_disk(records, store));
         let Some(sequence) = records.sequence else {
-            return transactions.write_outside(topic, store).await;
+            return match too_large {
+                Some(refusal) => Ok(refusal),
+                None => transactions.write_outside(topic, store).await,
+            };
         };
         let mut producer = match self.admit(sequence.producer, sequence.epoch).await {
             Ok(producer) => producer,
@@ -66,7 +69,9 @@ impl Workarounds {
         };
         let is_inside = transactions.includes(sequence.producer, records.transaction.as_deref());
         let request = records.fingerprint(sequence);
+        let is_part = matches!(is_inside, Ok(true));
         let answer = match (is_inside, producer.find(request)) {
+            _ if let Some(refusal) = too_large => refusal,
             (Err(refusal), _) => refusal,
             (_, Some(position)) => return Ok(records.receipt(sequence, position, true)),
             (Ok(false), _) => transactions.write_outside(topic, store).await?,
@@ -83,6 +88,17 @@ impl Workarounds {
                     .await?
             }
         };
+        if is_part {
+            // The published clients send a record again with a new number.
+            let record = records.fingerprint(Sequence {
+                number: 0,
+                ..sequence
+            });
+            let is_stored = matches!(answer, Response::Published { .. });
+            transactions
+                .account(sequence.producer, record, is_stored)
+                .await;
+        }
         let (Response::Published { offset, partition }
         | Response::PublishedBatch {
             base_offset: offset,

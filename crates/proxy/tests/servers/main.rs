@@ -12,6 +12,7 @@ mod frames;
 mod http;
 mod limits;
 mod logins;
+mod metrics;
 mod policies;
 mod producers;
 mod published;

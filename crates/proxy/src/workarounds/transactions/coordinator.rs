@@ -22,6 +22,7 @@ use crate::log;
 use crate::upstream::Upstream;
 use crate::workarounds::clock::{Millis, now};
 use crate::workarounds::idempotence::Producers;
+use crate::workarounds::loss::Loss;
 use crate::workarounds::records::{self, Filtered};
 
 const MAX_OPEN: usize = 256;
@@ -30,11 +31,14 @@ const MAX_OPEN_PER_CLIENT: usize = 64;
 const PRUNE_FROM: usize = 12_500;
 /// For the consumer offsets of one transaction.
 const MAX_OFFSET_BYTES: usize = 128 << 10;
+/// A transaction with more refused records is aborted.
+const MAX_REFUSED: usize = 1000;
 const DEFAULT_TIMEOUT: Duration = Duration::from_mins(1);
 /// An open transaction holds back readers and backups.
 const MAX_TIMEOUT: Duration = Duration::from_mins(15);
 
 const INTERRUPTED: &str = "INVALID_TXN_STATE: the transaction was aborted by its timeout, a restart or a failed write: begin it again";
+const INCOMPLETE: &str = "TRANSACTION_ERROR: a record of the transaction was refused, so nothing is committed: send that record again, or abort the transaction";
 const NOT_FOUND: &str = "INVALID_TXN_ID: the producer has no open transaction of this name: it has ended, or was never begun";
 
 pub(crate) struct Transactions {
@@ -72,7 +76,7 @@ impl Transactions {
         json!({"count": ledger.size(), "limit": LARGE, "topic": most.map(|(topic, _)| topic)})
     }
 
-    pub(crate) fn damage(&self) -> Option<String> {
+    pub(crate) fn damage(&self) -> Option<Loss> {
         self.journal.damage.clone()
     }
 
@@ -109,6 +113,7 @@ impl Transactions {
                     client,
                     deadline: Instant::now() + timeout.min(MAX_TIMEOUT),
                     offsets: BTreeMap::new(),
+                    refused: Vec::new(),
                 };
                 let begun = self.begin(producer, producer_epoch, terms).await;
                 begun.map(|()| Response::TransactionStarted { txn_id })
@@ -222,6 +227,9 @@ impl Transactions {
         broker: &mut Upstream,
     ) -> Result<Response> {
         let committed = async {
+            if self.with_terms(producer, &txn_id, |it| !it.refused.is_empty())? {
+                return Err(error(INCOMPLETE));
+            }
             let offsets =
                 self.with_terms(producer, &txn_id, |it| std::mem::take(&mut it.offsets))?;
             self.step(producer, Step::Commit).await.map(|()| offsets)
@@ -303,7 +311,7 @@ impl Transactions {
         let ranges = self.journal.ledger().open.get(&producer).map(Open::ranges);
         if ranges >= Some(MAX_RANGES_PER_TRANSACTION as usize) {
             return Ok(error(format!(
-                "TRANSACTION_ERROR: the transaction has {MAX_RANGES_PER_TRANSACTION} ranges of consecutive records, between those of other producers: commit or abort it, and use smaller ones"
+                "TRANSACTION_ERROR: the transaction has {MAX_RANGES_PER_TRANSACTION} ranges of consecutive records, between those of other producers: abort it, and use smaller ones"
             )));
         }
         let write = async {
@@ -345,6 +353,23 @@ impl Transactions {
             Ok(noted.err().unwrap_or(answer))
         };
         self.in_flight.guard(topic, write).await
+    }
+
+    /// Notes the outcome of a record, so that its transaction cannot commit without it.
+    pub(crate) async fn account(&self, producer: u64, record: u128, is_stored: bool) {
+        let refused = {
+            let mut ledger = self.journal.ledger();
+            let open = ledger.open.get_mut(&producer);
+            let Some(terms) = open.and_then(|it| it.terms.as_mut()) else {
+                return;
+            };
+            terms.refused.retain(|it| *it != record);
+            terms.refused.extend((!is_stored).then_some(record));
+            terms.refused.len()
+        };
+        if refused > MAX_REFUSED {
+            let _ = self.step(producer, Step::Interrupt { until: now() }).await;
+        }
     }
 
     /// Call this after the broker has answered, so that it covers all records of the answer.

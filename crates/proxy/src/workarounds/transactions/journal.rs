@@ -17,6 +17,7 @@ use tokio::sync::{oneshot, watch};
 use super::ledger::{Event, Ledger, Step, VERSION};
 use crate::log;
 use crate::workarounds::clock::{Millis, now};
+use crate::workarounds::loss::Loss;
 
 const FILE: &str = "transactions.jsonl";
 /// A new snapshot replaces so many bytes of events.
@@ -40,7 +41,7 @@ pub(super) struct Journal {
     events: mpsc::Sender<Entry>,
     pub(super) changes: watch::Receiver<()>,
     /// What was wrong with the file.
-    pub(super) damage: Option<String>,
+    pub(super) damage: Option<Loss>,
 }
 
 impl Journal {
@@ -105,7 +106,7 @@ struct Versioned {
 }
 
 /// Also describes the first damaged line.
-fn read(path: &Path) -> io::Result<(Ledger, Option<String>)> {
+fn read(path: &Path) -> io::Result<(Ledger, Option<Loss>)> {
     let (mut ledger, mut damage) = (Ledger::default(), None);
     let mut file = match File::open(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok((ledger, None)),
@@ -136,7 +137,10 @@ fn read(path: &Path) -> io::Result<(Ledger, Option<String>)> {
                 "line {number} of the proxy's {FILE} is damaged, so read_committed may return aborted records of that time"
             );
             tracing::error!("{text}: check the volume");
-            damage.get_or_insert(text);
+            damage.get_or_insert(Loss {
+                id: format!("journal:{number}"),
+                message: text,
+            });
         }
     }
     Ok((ledger, damage))

@@ -58,6 +58,8 @@ pub(super) struct Terms {
     pub(super) deadline: Instant,
     /// By group, topic and partition.
     pub(super) offsets: BTreeMap<(String, String, u32), u64>,
+    /// The fingerprints of records that were refused, and not stored since.
+    pub(super) refused: Vec<u128>,
 }
 
 #[derive(Serialize, Deserialize)]

@@ -1,15 +1,17 @@
 //! States that a power cut can leave, written directly into the files.
 
 use std::fs;
+use std::process::Command;
 
 use fastrand::Rng;
+use rivven_test_support::process::output;
 use rivven_test_support::seed::seed;
 
 use crate::support::files::written;
 use crate::support::files::{
     INDEX, LOG, ONE_SEGMENT, Volume, length, overwrite, resize, snapshot, zero,
 };
-use crate::support::pod::{Pod, Summary, check, repair};
+use crate::support::pod::{PROGRAM, Pod, Summary, check, repair};
 
 #[tokio::test]
 async fn whichever_sectors_are_lost_every_intact_record_can_be_read() {
@@ -88,7 +90,9 @@ async fn a_wrong_length_costs_only_its_own_record() {
 
 #[tokio::test]
 async fn an_interrupted_compaction_loses_nothing_then_or_later() {
-    for has_renamed_log in [false, true] {
+    for (has_renamed_log, is_launched) in
+        [(false, false), (true, false), (false, true), (true, true)]
+    {
         let volume = Volume::new(40_000);
         volume.append(40, &[1; 1500]).await;
         let old = snapshot(volume.path());
@@ -110,7 +114,26 @@ async fn an_interrupted_compaction_loses_nothing_then_or_later() {
             resize(&unfinished, 24);
             fs::write(&file, &old[&file]).unwrap();
         }
-        assert!(repair(volume.path()).contains("unfinished compaction"));
+        let said = if is_launched {
+            let mut launcher = Command::new(PROGRAM);
+            output(
+                launcher
+                    .args(["launch", "true"])
+                    .env("RIVVEN_DATA_DIR", volume.path()),
+            )
+        } else {
+            let of_earlier_release = volume.file(".removed/orders/partition-0/.compacting.17");
+            fs::create_dir_all(&of_earlier_release).unwrap();
+            fs::write(of_earlier_release.join("0.log"), "copy").unwrap();
+            repair(volume.path())
+        };
+        assert!(said.contains("unfinished compaction"));
+        let files = snapshot(volume.path());
+        assert!(
+            !files
+                .keys()
+                .any(|it| it.to_string_lossy().contains(".compacting"))
+        );
         volume.start().await.0.compact().await.unwrap();
         volume
             .assert_has(records.iter().map(|record| record.offset))

@@ -5,10 +5,13 @@
     reason = "helpers of tests fail as tests do"
 )]
 
+mod campaign;
+mod compaction;
 mod full_volume;
 mod healthy;
 mod open_files;
 mod power_cuts;
 mod repairs;
 mod reserve;
+mod space;
 mod support;

@@ -8,7 +8,6 @@ use rivven_test_support::disk::Disk;
 use rivven_test_support::proxy::Proxy;
 use rivven_test_support::wait::{eventually, in_time};
 use rivven_test_support::wire;
-use serde_json::json;
 
 use crate::support::client::{Client, Records, TOPIC};
 use crate::support::pod::{Pod, repair};
@@ -73,26 +72,25 @@ async fn producers_cannot_fill_a_small_volume_and_go_on_after_retention() {
 }
 
 #[tokio::test]
-async fn a_transaction_outlasts_a_full_disk() {
-    let request = |kind: &str| -> Request {
-        let fields = json!({
-            "txn_id": "job", "producer_id": 1, "producer_epoch": 0, "sequence": 0, "timeout_ms": 600_000,
-            "topic": TOPIC, "key": null, "value": b"order",
-        });
-        serde_json::from_value(json!({ kind: fields })).unwrap()
-    };
+async fn a_transaction_outlasts_a_full_disk_and_commits_only_with_the_refused_record() {
     let disk = Disk::new("ext4");
     let pod = Pod::new(&disk.path);
     let _broker = pod.broker().await;
     Client::with_topic(&pod, 1).await;
     let proxy = pod.proxy().await;
     let mut client = Client::at(proxy.address).await;
-    client.send(request("BeginTransaction")).await.unwrap();
+    client.transact("BeginTransaction").await.unwrap();
     disk.leave(60 << 20);
-    assert_refused(&mut client, request("IdempotentPublish"), "DISK_FULL").await;
+    for (kind, code) in [
+        ("IdempotentPublish", "DISK_FULL"),
+        ("CommitTransaction", "TRANSACTION_ERROR: a record"),
+    ] {
+        let error = client.transact(kind).await.unwrap_err().to_string();
+        assert!(error.starts_with(code), "{error}");
+    }
     disk.free(u64::MAX);
-    client.send(request("IdempotentPublish")).await.unwrap();
-    client.send(request("CommitTransaction")).await.unwrap();
+    client.transact("IdempotentPublish").await.unwrap();
+    client.transact("CommitTransaction").await.unwrap();
     assert_eq!(client.read(0).await, [(0, b"order".to_vec())].into());
 }
 

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use rivven_protocol::{PROTOCOL_VERSION, Request, Response};
 use rivven_test_support::wait::in_time;
 use rivven_test_support::wire;
+use serde_json::json;
 use tokio::net::TcpStream;
 
 use super::pod::Pod;
@@ -84,6 +85,18 @@ impl Client {
             } => Ok((offset..).zip(values).collect()),
             other => panic!("{other:?}"),
         }
+    }
+
+    /// Sends a request of this kind for one transaction, whose only record is `order`.
+    pub async fn transact(&mut self, kind: &str) -> io::Result<Response> {
+        // The published clients skip a number at each failure.
+        static SEQUENCE: AtomicU64 = AtomicU64::new(0);
+        let fields = json!({
+            "txn_id": "job", "producer_id": 1, "producer_epoch": 0, "timeout_ms": 600_000,
+            "sequence": SEQUENCE.fetch_add(1, Ordering::Relaxed), "topic": TOPIC, "key": null, "value": b"order",
+        });
+        self.send(serde_json::from_value(json!({ kind: fields })).unwrap())
+            .await
     }
 
     pub async fn delete_before(&mut self, partition: u32, offset: u64) -> io::Result<Response> {

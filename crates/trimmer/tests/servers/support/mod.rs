@@ -1,3 +1,4 @@
 pub mod client;
 pub mod files;
+pub mod keys;
 pub mod pod;

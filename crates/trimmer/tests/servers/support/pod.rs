@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use rivven_broker_client::disk::{Compaction, Contents};
 use rivven_test_support::process::{Process, Signal, address, output};
 use rivven_test_support::proxy::Proxy;
 use rivven_test_support::servers::{Addresses, configure_broker, released_broker};
@@ -48,10 +49,32 @@ pub fn repair(data: &Path) -> String {
     summary.repaired
 }
 
+/// What the proxy reports about the volume.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct DiskReport {
+    pub full: bool,
+    pub io_error: Option<String>,
+    pub contents: Option<Contents>,
+    pub compaction: Compaction,
+}
+
+impl DiskReport {
+    pub async fn of(proxy: &Proxy) -> Self {
+        serde_json::from_value(proxy.health().await["disk"].take()).unwrap()
+    }
+
+    pub fn contents(&self) -> Contents {
+        self.contents.clone().unwrap_or_default()
+    }
+}
+
 pub struct Pod {
     data: PathBuf,
     pub addresses: Addresses,
     pub segment_bytes: u64,
+    pub has_launcher: bool,
+    memory_limit: NamedTempFile,
 }
 
 impl Pod {
@@ -60,27 +83,47 @@ impl Pod {
         fs::write(data.join("wal/.last_replayed_lsn"), u64::MAX.to_string()).unwrap();
         #[cfg(target_os = "linux")]
         rustix::fs::syncfs(fs::File::open(data).unwrap()).unwrap();
-        Self {
+        let pod = Self {
             data: data.to_owned(),
             addresses: [address(), address()],
             segment_bytes: 1 << 30,
-        }
+            has_launcher: false,
+            memory_limit: NamedTempFile::new().unwrap(),
+        };
+        pod.limit_memory(1 << 30);
+        pod
+    }
+
+    /// Sets the limit that the proxy reads.
+    pub fn limit_memory(&self, bytes: u64) {
+        fs::write(&self.memory_limit, bytes.to_string()).unwrap();
     }
 
     pub fn address(&self) -> SocketAddr {
         self.addresses[0]
     }
 
-    /// Starts the broker, and again whenever it exits, as the kubelet does.
     pub async fn broker(&self) -> Process {
         let mut command = Command::new(released_broker());
+        if self.has_launcher {
+            command = Command::new(PROGRAM);
+            command.arg("launch").arg(released_broker());
+        }
         configure_broker(
-            command.env_clear().env("RUST_LOG", "warn"),
+            command
+                .env_clear()
+                .env("RUST_LOG", "warn,rivven_core::topic=info"),
             self.addresses,
             &self.data,
         );
         command.env("RIVVEN_MAX_SEGMENT_SIZE", self.segment_bytes.to_string());
         let mut broker = Process::start(command, Signal::KILL);
+        self.keep_starting(&mut broker).await;
+        broker
+    }
+
+    /// Starts the broker again whenever it exits, as the kubelet does, until it serves.
+    pub async fn keep_starting(&self, broker: &mut Process) {
         until("the broker", async || {
             if !broker.is_running() {
                 broker.restart();
@@ -88,11 +131,11 @@ impl Pod {
             TcpStream::connect(self.address()).await.ok()
         })
         .await;
-        broker
     }
 
     pub async fn proxy(&self) -> Proxy {
-        Proxy::start_before(PROGRAM, self.addresses, &self.data, &[]).await
+        let limit = format!("--memory-limit-file={}", self.memory_limit.path().display());
+        Proxy::start_before(PROGRAM, self.addresses, &self.data, &[&limit]).await
     }
 
     pub async fn trimmer(&self) -> Process {

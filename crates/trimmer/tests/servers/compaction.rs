@@ -1,0 +1,192 @@
+//! When the proxy lets the broker compact. `campaign` waits for real compactions.
+
+use std::fs;
+use std::time::Duration;
+
+use rivven_broker_client::disk::{Cause, Limited};
+use rivven_test_support::disk::Disk;
+use rivven_test_support::process::data_directory;
+use rivven_test_support::proxy::Proxy;
+use rivven_test_support::wait::{eventually, until};
+use rivven_test_support::wire;
+
+use crate::support::client::{Client, TOPIC};
+use crate::support::pod::{DiskReport, Pod};
+
+async fn broker_gets(pod: &Pod, policy: &str) {
+    let mut direct = Client::new(pod).await;
+    eventually(policy, async || direct.policy(TOPIC).await == policy).await;
+}
+
+async fn reported(proxy: &Proxy, cause: Cause, withheld: bool) -> Limited {
+    until(&format!("{cause:?}"), async || {
+        let limited = DiskReport::of(proxy).await.compaction.limited.pop();
+        limited.filter(|it| (it.cause, it.withheld) == (cause, withheld))
+    })
+    .await
+}
+
+/// Clients must see the requested policy all the same.
+async fn assert_withheld(pod: &Pod, proxy: &Proxy, cause: Cause) -> Limited {
+    let limited = reported(proxy, cause, true).await;
+    broker_gets(pod, "delete").await;
+    let mut client = Client::at(proxy.address).await;
+    assert_eq!(client.policy(TOPIC).await, "compact,delete");
+    limited
+}
+
+#[tokio::test]
+async fn the_broker_compacts_only_what_fits_and_never_beside_a_copy() {
+    let disk = Disk::new("ext4");
+    let mut pod = Pod::new(&disk.path);
+    pod.limit_memory(36 << 20);
+    let broker = pod.broker().await;
+    Client::with_topic(&pod, 1).await;
+    let mut proxy = pod.proxy().await;
+    let mut client = Client::at(proxy.address).await;
+    client.set_policy(TOPIC, "compacted").await.unwrap_err();
+    client.set_policy(TOPIC, "delete,Compact").await.unwrap();
+    broker_gets(&pod, "compact,delete").await;
+
+    // These bytes would fit, but not as so many records.
+    client.publish(0, 10_000, 1).await.unwrap();
+    assert_withheld(&pod, &proxy, Cause::Memory).await;
+    proxy.restart().await;
+    let limited = assert_withheld(&pod, &proxy, Cause::Memory).await;
+    let mut job = Client::at(proxy.address).await;
+    job.transact("BeginTransaction").await.unwrap();
+    let refusal = job.transact("IdempotentPublish").await.unwrap_err();
+    assert!(refusal.to_string().contains("is compacted"), "{refusal}");
+    pod.limit_memory(limited.needed_memory_bytes);
+    reported(&proxy, Cause::Memory, false).await;
+    broker_gets(&pod, "compact,delete").await;
+
+    disk.leave(limited.needed_free_bytes - 100_000);
+    assert_withheld(&pod, &proxy, Cause::Space).await;
+
+    let copy = disk.path.join("orders/partition-0/.compacting");
+    fs::create_dir(&copy).unwrap();
+    fs::write(copy.join(format!("{:020}.log", 0)), "torn").unwrap();
+    disk.free(u64::MAX);
+    assert_withheld(&pod, &proxy, Cause::AbandonedCopy).await;
+    assert_eq!(DiskReport::of(&proxy).await.contents().abandoned_bytes, 4);
+
+    drop(broker);
+    pod.has_launcher = true;
+    let _broker = pod.broker().await;
+    assert!(!copy.exists());
+    broker_gets(&pod, "compact,delete").await;
+}
+
+#[tokio::test]
+async fn compaction_that_was_turned_off_stays_off() {
+    let data = data_directory();
+    let pod = Pod::new(data.path());
+    let _broker = pod.broker().await;
+    let mut direct = Client::with_topic(&pod, 1).await;
+    let proxy = pod.proxy().await;
+    let mut client = Client::at(proxy.address).await;
+    // A refused request leaves no policy behind.
+    client.set_policy("later", "compact").await.unwrap_err();
+    client.send(wire::create_topic("later", 1)).await.unwrap();
+    assert_eq!(client.policy("later").await, "delete");
+    for address in [proxy.address, pod.address()] {
+        client.set_policy(TOPIC, "compact").await.unwrap();
+        broker_gets(&pod, "compact").await;
+        let mut other = Client::at(address).await;
+        other.set_policy(TOPIC, "delete").await.unwrap();
+        eventually("the policy", async || {
+            client.policy(TOPIC).await == "delete"
+        })
+        .await;
+        assert_eq!(direct.policy(TOPIC).await, "delete");
+    }
+}
+
+mod long {
+    use futures::future::join_all;
+    use rivven_core::Message;
+    use rivven_test_support::process::Process;
+
+    use super::*;
+    use crate::support::files::Volume;
+
+    /// Leaves out mapped files, which the kernel can drop.
+    fn heap(process: &Process) -> u64 {
+        let status = fs::read_to_string(process.proc("status")).unwrap();
+        let (_, rest) = status.split_once("RssAnon:").unwrap();
+        rest.split_whitespace()
+            .next()
+            .unwrap()
+            .parse::<u64>()
+            .unwrap()
+            << 10
+    }
+
+    /// This is the worst case: each segment is copied, and keeps nearly all of its records.
+    async fn nearly_unique(records: u64, key_bytes: usize, value_bytes: usize) -> Volume {
+        let volume = Volume::new(8 << 20);
+        let message = |offset: u64| Message {
+            key: Some(format!("{:0key_bytes$}", offset - u64::from(offset % 50 == 1)).into()),
+            ..Message::new(vec![1; value_bytes].into())
+        };
+        let (mut log, _) = volume.start().await;
+        log.append_batch((0..records).map(|it| (it, message(it))).collect())
+            .await
+            .unwrap();
+        log.flush().await.unwrap();
+        let last = format!("orders/partition-0/{records:020}.log");
+        fs::write(volume.file(&last), "").unwrap();
+        volume
+    }
+
+    /// Returns the limit that the proxy asks for, and the broker's peak.
+    async fn measure(volume: &Volume) -> (u64, u64) {
+        let pod = Pod::new(volume.path());
+        pod.limit_memory(1);
+        let broker = pod.broker().await;
+        let proxy = pod.proxy().await;
+        let mut client = Client::at(proxy.address).await;
+        client.set_policy(TOPIC, "compact").await.unwrap();
+        let needed = reported(&proxy, Cause::Memory, true)
+            .await
+            .needed_memory_bytes;
+        pod.limit_memory(needed);
+        let mut peak = 0;
+        let watch = async {
+            loop {
+                peak = peak.max(heap(&broker));
+                tokio::time::sleep(Duration::from_millis(2)).await;
+            }
+        };
+        tokio::select! {
+            () = broker.logs("Log compaction completed") => {}
+            () = watch => {}
+        }
+        (needed, peak)
+    }
+
+    #[tokio::test]
+    async fn the_estimate_covers_the_memory_of_a_compaction() {
+        // The broker's map has just doubled at 229,377 keys.
+        let shapes = [
+            (235_000, 8, 8),
+            (60_000, 1000, 8),
+            (60_000, 16, 1010),
+            (800, 16, 100_000),
+        ];
+        let volumes =
+            join_all(shapes.map(|(records, key, value)| nearly_unique(records, key, value))).await;
+        let results = join_all(volumes.iter().map(measure)).await;
+        for ((records, key, value), (needed, peak)) in shapes.into_iter().zip(&results) {
+            println!(
+                "{records} records with keys of {key} and values of {value} bytes: the broker took {} MiB, or {} bytes a record; the proxy asked for {} MiB",
+                peak >> 20,
+                peak / records,
+                needed >> 20
+            );
+        }
+        let is_close = |(needed, peak): &(u64, u64)| (needed / 3..needed * 3 / 4).contains(peak);
+        assert!(results.iter().all(is_close));
+    }
+}

@@ -72,7 +72,8 @@ impl<'a> Collector<'a> {
         let caches = &self.observer.caches;
         let roles = Roles::of(&self.data);
         self.add_imported(&roles);
-        for found in self.referring(&caches.users, "") {
+        let target = Some((self.key.namespace, self.key.name));
+        for found in self.allowed(&caches.users, "", |it| it.cluster() == target) {
             if let Ok(user) = &found.0 {
                 self.add_user(user, &roles);
             }
@@ -119,9 +120,10 @@ impl<'a> Collector<'a> {
     }
 
     async fn add_clients<K: Client + Reconciler>(&mut self, cache: &Cache<DeserializeGuard<K>>) {
-        for found in self.referring(cache, K::PREFIX) {
+        // The pods of a connect can use another cluster than its spec names.
+        for found in self.allowed(cache, K::PREFIX, |_| true) {
             let Ok(object) = &found.0 else { continue };
-            let Some(mut user) = object.rights(self.cluster) else {
+            let Some(mut user) = object.rights_on(&self.observer.caches, self.cluster) else {
                 continue;
             };
             let (key, login) = (ObjectKey::of(object), object.login());
@@ -137,10 +139,11 @@ impl<'a> Collector<'a> {
 
     /// Returns the objects of a kind that may use the cluster. Where they cannot be read, it keeps
     /// their written logins, which have this prefix.
-    fn referring<K: Reconciler>(
+    fn allowed<K: Reconciler>(
         &mut self,
         cache: &Cache<DeserializeGuard<K>>,
         prefix: &str,
+        is_wanted: impl Fn(&K) -> bool,
     ) -> Vec<Arc<DeserializeGuard<K>>> {
         let (cluster, key) = (self.cluster, self.key);
         for scope in self.unreadable::<K>() {
@@ -154,10 +157,8 @@ impl<'a> Collector<'a> {
                 }
             }
         }
-        let refers = |object: &K| {
-            object.cluster() == Some((key.namespace, key.name))
-                && allows(cluster, ObjectKey::of(object).namespace)
-        };
+        let refers =
+            |object: &K| is_wanted(object) && allows(cluster, ObjectKey::of(object).namespace);
         cache.select_all(|found| found.0.as_ref().is_ok_and(refers))
     }
 

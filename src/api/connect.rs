@@ -41,14 +41,17 @@ use super::security::TlsSpec;
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
     printcolumn(name = "Reason", type_ = "string", json_path = ".status.reason", priority = "1"),
     printcolumn(name = "Message", type_ = "string", json_path = ".status.message", priority = "1"),
+    printcolumn(name = "Rate", type_ = "integer", json_path = ".status.recordsPerSecond"),
+    printcolumn(name = "Lag", type_ = "integer", json_path = ".status.lag"),
     validation = Rule::new("!self.metadata.name.contains('.')").message("metadata.name must have no dot: Service names cannot contain one"),
     validation = Rule::new("self.metadata.name.size() <= 42").message("metadata.name must have at most 42 characters: the names of pods and services are derived from it")
 )]
 #[serde(rename_all = "camelCase")]
 pub struct RivvenConnectSpec {
-    /// The cluster to connect to.
+    /// The cluster to connect to. A change waits until the sinks have delivered the records of the
+    /// previous one.
     pub cluster_ref: ClusterRef,
-    /// Number of workers.
+    /// Number of workers, up to the number of connectors. 0 stops them, even if the spec is refused.
     #[serde(default = "replicas")]
     #[schemars(range(min = 0, max = 99))]
     pub replicas: u32,
@@ -378,6 +381,12 @@ pub struct RivvenConnectStatus {
     /// Running and enabled connectors, such as `4/5`. Completed ones are not counted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub running: Option<String>,
+    /// Records per second that the sinks deliver. Without sinks, those that the sources publish.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub records_per_second: Option<u64>,
+    /// Records that the sinks have yet to read, as far as that is known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lag: Option<u64>,
     /// Label selector of the workers' pods, for autoscalers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub selector: Option<String>,
@@ -409,13 +418,13 @@ pub struct ConnectorStatus {
     /// Source or sink.
     #[serde(rename = "type")]
     pub type_: ConnectorType,
-    /// Its state: `Running`, `Completed`, `Failing`, `Waiting`, `Refused` or `Unknown`.
+    /// Its state: `Running`, `Completed`, `Failing`, `Waiting`, `Stopped`, `Refused` or `Unknown`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub state: Option<String>,
-    /// Machine-readable reason why it is `Refused`, or `ChangesMissing` if a CDC source has stopped.
+    /// Machine-readable reason why its settings are refused, or `ChangesMissing` if a CDC source has stopped.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
-    /// Why it is not running. While it runs: its warnings, and the result of its scheduled comparison.
+    /// Why it is refused or not running. While it runs: its warnings, and the result of its scheduled comparison.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
     /// Pod that runs it.
@@ -436,6 +445,9 @@ pub struct ConnectorStatus {
     /// Records per second between the last two checks, rounded up. Only `rivven-worker` reports it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub records_per_second: Option<u64>,
+    /// Records that a sink has sent to its `deadLetterTopic` since its worker started, if any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dead_letters: Option<u64>,
     /// The PostgreSQL replication slot of a source.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replication_slot: Option<String>,

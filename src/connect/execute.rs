@@ -22,6 +22,7 @@ use crate::k8s::write::error::{StepError, StepResult};
 use crate::k8s::write::executor::Executor;
 use crate::memory::{Memory, Rejection};
 use crate::names;
+use crate::shared::connect_topics;
 
 /// Runs one step of a connect, and returns a description of the result.
 pub(crate) async fn connect_step(
@@ -39,7 +40,7 @@ pub(crate) async fn connect_step(
         Step::AddFinalizer => executor.set_finalizer(connect, true).await,
         Step::RemoveFinalizer => executor.set_finalizer(connect, false).await,
         Step::CreateTopic { topic, assignments } => {
-            let outcome = create_topic(view, brokers, topic, assignments).await;
+            let outcome = create_topic(executor, view, brokers, topic, assignments).await;
             match (&view.observation.cluster, outcome) {
                 // A rejected topic blocks only the connectors that need it.
                 (Cluster::Ready { uid, .. }, Err(error)) if error.is_refusal() => {
@@ -49,7 +50,9 @@ pub(crate) async fn connect_step(
                 (_, outcome) => outcome,
             }
         }
-        Step::CommitStartOffsets { sinks } => start_sinks(connect, view, brokers, sinks).await,
+        Step::CommitStartOffsets { sinks } => {
+            start_sinks(&view.in_force, view, brokers, sinks).await
+        }
         Step::Apply(object) => apply_connect(executor, view, *object).await,
         Step::DeleteWorker { index, uid } => {
             // Foreground deletion keeps the worker's connectors visible until its pods are gone.
@@ -104,6 +107,7 @@ fn secret_data(view: &ConnectView, index: u32) -> Result<Texts, StepError> {
 
 /// Creates a topic that a connector needs. Succeeds if the topic already exists.
 async fn create_topic(
+    executor: &Executor,
     view: &ConnectView,
     brokers: &Brokers,
     topic: &NewTopic,
@@ -131,6 +135,9 @@ async fn create_topic(
             .create_replicated_topic(address, token, &topic.topic, &BTreeMap::new(), &nodes)
             .await
     };
+    if outcome.is_ok() {
+        connect_topics::record(executor, &view.in_force, &topic.topic, view.observed_at).await?;
+    }
     match outcome {
         Ok(()) => Ok(format!(
             "topic {} created with {}",
@@ -171,7 +178,7 @@ async fn start_sinks(
         let mut deployments = view.observation.workers.iter().flat_map(|w| &w.deployment);
         let is_running = deployments.any(|deployment| deployment.runs.contains(id));
         let existed =
-            is_running || view.unmatched.contains(id) || connect.metadata.generation == Some(1);
+            is_running || view.earlier_sinks.contains(id) || connect.metadata.generation == Some(1);
         let start = |topic: &str, committed| {
             let by_pattern = sink.topics.iter().all(|name| name != topic);
             let is_newer = may_be_newer_than_sink(committed, by_pattern, existed);

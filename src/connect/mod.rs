@@ -15,7 +15,7 @@ use rivven_fsm::status::Status;
 use rivven_fsm::{Kind, Subject};
 
 use self::execute::connect_step;
-use self::observe::{ConnectView, observe_connect, slots, tables};
+use self::observe::{ConnectView, observe_connect, tables};
 use self::render::risks;
 use crate::api::RivvenConnect;
 use crate::k8s::error::ObserveError;
@@ -42,11 +42,11 @@ impl Reconciler for RivvenConnect {
 
     async fn observe(&self, ctx: &Context, pass: Pass) -> Result<ConnectView, ObserveError> {
         let mut view = observe_connect(&ctx.observer, self, pass.reading, ctx.now()).await?;
-        view.findings.login = logins::confirmation(ctx, self).await;
+        view.findings.login = logins::confirmation_on(ctx, self, view.in_force.cluster()).await;
         view.findings.undelivered = sinks::losses(self);
         view.findings.stale_tables = tables::with_commands(self, &view);
-        view.findings.connector_warnings = tables::warnings(&view);
-        view.findings.abandoned_slots = slots::abandoned(self, &view.slots);
+        let reported = tables::warnings(&view);
+        view.findings.connector_warnings.splice(0..0, reported);
         view.findings.credentials_in_spec = risks::credentials(&self.spec);
         let caches = &ctx.observer.caches;
         let [namespace, _, uid] = identity(&self.metadata);
@@ -55,14 +55,15 @@ impl Reconciler for RivvenConnect {
         // Without its Job, a source that has completed would run again.
         view.findings.jobs = observe_jobs(caches, &jobs, |_| true);
         view.findings.newest_broker =
-            newest_broker(caches, self.spec.cluster_ref.target(namespace));
+            newest_broker(caches, view.in_force.spec.cluster_ref.target(namespace));
         for (id, stats) in &view.stats {
             let mut error = LastError::default();
             error.at = stats.last_error_at.map(|at| ctx.now() - at.elapsed());
             error.has_other_cause = stats.changes_missing;
             view.findings.last_errors.insert(id.clone(), error);
         }
-        view.findings.has_unrecorded_packs = packs::missing_record(caches, self).is_some();
+        view.findings.has_unrecorded_packs =
+            packs::missing_record(caches, &view.in_force).is_some();
         Ok(view)
     }
 
@@ -87,13 +88,23 @@ impl Reconciler for RivvenConnect {
     async fn execute_common(
         &mut self,
         ctx: &Context,
-        _: &ConnectView,
+        view: &ConnectView,
         step: &CommonStep,
     ) -> StepResult {
-        let [namespace, ..] = identity(&self.metadata);
+        let [namespace, name, _] = identity(&self.metadata);
         match step {
             CommonStep::RecordPacks => {
-                packs::record(&ctx.executor, &ctx.observer.caches, self).await
+                packs::record(&ctx.executor, &ctx.observer.caches, &view.in_force).await
+            }
+            CommonStep::ValidateConnectors => {
+                ctx.executor.ensure_leader()?;
+                ctx.executor
+                    .write(view.validation_job.as_ref(), None, None)
+                    .await
+            }
+            CommonStep::DeleteJob { job, .. } if *job == names::connect_validation(name) => {
+                ctx.executor.end_job(namespace, step).await?;
+                Ok(format!("Job {job} deleted"))
             }
             _ => ctx.executor.end_job(namespace, step).await,
         }

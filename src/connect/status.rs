@@ -43,7 +43,8 @@ pub(crate) fn build(
         .iter()
         .filter(|worker| !connect::is_job(worker.index));
     let pods: usize = scaled.map(|worker| worker.pods.len()).sum();
-    let up = seen.workers.iter().filter(|worker| worker.is_up()).count();
+    let desired = seen.placement.runs.keys().filter_map(|it| seen.worker(*it));
+    let up = desired.filter(|worker| worker.is_up()).count();
     let pairs = names::connect_selector(&name)
         .into_iter()
         .map(|(key, value)| format!("{key}={value}"))
@@ -57,6 +58,8 @@ pub(crate) fn build(
         replicas: Some(u32::try_from(pods).unwrap_or(u32::MAX)),
         ready: Some(format!("{up}/{}", seen.placement.runs.len())),
         running: Some(format!("{running}/{}", states.len() - completed)),
+        records_per_second: None,
+        lag: None,
         selector: Some(pairs.collect::<Vec<_>>().join(",")),
         conditions: new_conditions(object, decided, now),
         connectors: states
@@ -79,17 +82,35 @@ fn connector(seen: &connect::Observation, state: connect::ConnectorState) -> Con
     let restarts = report
         .as_ref()
         .map(|report| u32::try_from(report.errors).unwrap_or(u32::MAX));
+    let requested = seen
+        .requested
+        .connectors
+        .iter()
+        .find(|it| it.id == state.id);
+    let refusal = requested.and_then(|it| it.refusal.as_ref());
+    let is_stopped = seen.requested.replicas == 0
+        && seen.workers.is_empty()
+        && state.state != connect::State::Completed;
     let message = match &state.state {
-        connect::State::Refused(refusal) => Some(refusal.message.clone()),
-        connect::State::Waiting(why) | connect::State::Unknown(why) => Some(why.clone()),
+        _ if is_stopped => Some("replicas is 0"),
+        connect::State::Waiting(why) | connect::State::Unknown(why) => Some(why.as_str()),
         connect::State::Completed => {
-            Some("it has completed; to run it again, change it or delete its Job".to_owned())
+            Some("it has completed; to run it again, change it or delete its Job")
         }
-        connect::State::Running | connect::State::Failing(_) => None,
-    };
-    let reason = match &state.state {
-        connect::State::Refused(refusal) => Some(refusal.reason.as_str().to_owned()),
+        connect::State::Running if !seen.health => {
+            Some("not checked, because settings.health.enabled is false")
+        }
         _ => None,
+    };
+    let message = refusal
+        .map(|it| it.message.as_str())
+        .or(message)
+        .map(str::to_owned);
+    let reason = refusal.map(|it| it.reason.as_str().to_owned());
+    let name_of_state = if is_stopped {
+        "Stopped"
+    } else {
+        state.state.as_str()
     };
     ConnectorStatus {
         name: state.id.name,
@@ -97,7 +118,7 @@ fn connector(seen: &connect::Observation, state: connect::ConnectorState) -> Con
             connect::Role::Source => ConnectorType::Source,
             connect::Role::Sink => ConnectorType::Sink,
         },
-        state: Some(state.state.as_str().to_owned()),
+        state: Some(name_of_state.to_owned()),
         reason,
         message,
         worker: pod.map(|pod| pod.name.clone()),
@@ -108,6 +129,7 @@ fn connector(seen: &connect::Observation, state: connect::ConnectorState) -> Con
         last_error: report.and_then(|report| report.last_error),
         lag,
         records_per_second: None,
+        dead_letters: None,
         replication_slot: None,
         retained_wal_bytes: None,
         address: None,
@@ -121,7 +143,8 @@ pub(super) fn add_stats(status: &mut RivvenConnectStatus, view: &ConnectView, na
     for connector in &mut status.connectors {
         let role = match connector.type_ {
             ConnectorType::Source => {
-                connector.replication_slot = view.slots.get(&connector.name).cloned();
+                let slot = view.slots.iter().find(|it| it.source == connector.name);
+                connector.replication_slot = slot.map(|it| it.name.clone());
                 connector.address = view.addresses.get(&connector.name).cloned();
                 connect::Role::Source
             }
@@ -143,6 +166,7 @@ pub(super) fn add_stats(status: &mut RivvenConnectStatus, view: &ConnectView, na
         let fits = |number: &u64| i64::try_from(*number).is_ok();
         connector.lag = figures.lag.filter(fits).or(connector.lag);
         connector.records_per_second = figures.records_per_second.filter(fits);
+        connector.dead_letters = figures.dead_letters.filter(|it| *it > 0).filter(fits);
         connector.retained_wal_bytes = figures.retained_wal_bytes.filter(fits).map(coarse);
         connector.copy = figures.copy.as_ref().and_then(|copy| {
             Some(CopyProgress {
@@ -165,6 +189,23 @@ pub(super) fn add_stats(status: &mut RivvenConnectStatus, view: &ConnectView, na
             ));
         }
     }
+    add_totals(status);
+}
+
+/// A record that passes a source and a sink counts once: where there are sinks, only they count.
+fn add_totals(status: &mut RivvenConnectStatus) {
+    let is_sink = |it: &ConnectorStatus| it.type_ == ConnectorType::Sink;
+    let has_sinks = status.connectors.iter().any(is_sink);
+    let total = |figure: fn(&ConnectorStatus) -> Option<u64>| {
+        let counted = status
+            .connectors
+            .iter()
+            .filter(|it| is_sink(it) == has_sinks);
+        let sum = counted.filter_map(figure).reduce(u64::saturating_add);
+        sum.filter(|it| i64::try_from(*it).is_ok())
+    };
+    (status.records_per_second, status.lag) =
+        (total(|it| it.records_per_second), total(|it| it.lag));
 }
 
 /// An idle database also writes WAL, which must not cause writes of the status.

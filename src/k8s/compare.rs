@@ -10,14 +10,16 @@ use sha2::{Digest, Sha256};
 
 use crate::annotations::{self, Annotations};
 use crate::api::quantity::nanos;
-use crate::names::ACLS_KEY;
+use crate::names::{ACCEPTED_KEY, ACLS_KEY};
 
 /// The annotation with the hash of the desired object at its last write.
 pub const DESIRED_HASH: &str = annotations::DESIRED_HASH.key;
 
 /// The parts of a ConfigMap that do not come from the spec: the ACLs of topics, the fields that
-/// others set on a StatefulSet that is being replaced, and the progress of the workers' rollout.
-const NON_SPEC: [(&str, &str); 3] = [
+/// others set on a StatefulSet that is being replaced, and the records of a connect.
+const NON_SPEC: [(&str, &str); 5] = [
+    ("/data", ACCEPTED_KEY),
+    ("/metadata/annotations", annotations::SLOTS.key),
     ("/data", ACLS_KEY),
     ("/metadata/annotations", annotations::REPLACED.key),
     ("/metadata/annotations", annotations::ROLLOUT.key),

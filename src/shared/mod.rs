@@ -1,6 +1,7 @@
 //! Code that several kinds need, above all to use the cluster that they refer to. No kind imports
 //! another.
 
+pub(crate) mod accepted_connect;
 pub(crate) mod accepted_spec;
 pub(crate) mod access;
 pub(crate) mod acls;
@@ -12,6 +13,7 @@ pub(crate) mod canary;
 pub(crate) mod certificate;
 pub(crate) mod cluster_client;
 pub(crate) mod cluster_ref;
+pub(crate) mod connect_topics;
 pub(crate) mod credentials;
 pub(crate) mod last_backup;
 pub(crate) mod packs;

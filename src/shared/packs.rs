@@ -9,6 +9,7 @@ use kube::ResourceExt;
 use rivven_fsm::connect::Subscription;
 use serde_json::{Value, json};
 
+use super::accepted_connect::in_force;
 use super::cluster_ref::{allows, may_manage};
 use crate::annotations::{self, Annotation, Annotations, Json};
 use crate::api::connectors::SourceConnector;
@@ -54,7 +55,8 @@ pub(crate) fn in_topic(caches: &Caches, target: (&str, &str), topic: &str) -> Op
     let connects = caches.connects.select_all(|_| true);
     let removals = connects
         .iter()
-        .filter_map(|it| removal(it.0.as_ref().ok()?));
+        .filter_map(|it| it.0.as_ref().ok())
+        .filter_map(|it| removal(it).or_else(|| removal(&in_force(caches, it)?)));
     let is_recorded = recorded(cluster)
         .iter()
         .any(|(namespace, topics)| writes(namespace, topics));

@@ -7,6 +7,7 @@ use kube::core::DeserializeGuard;
 use rivven_fsm::connect::Subscription;
 use rivven_fsm::retention::Losses;
 
+use super::accepted_connect::in_force;
 use super::cluster_ref::may_refer;
 use crate::annotations::{self, Annotation, Annotations, Json};
 use crate::api::RivvenConnect;
@@ -14,7 +15,8 @@ use crate::api::connectors::SinkConnector;
 use crate::k8s::caches::Caches;
 use crate::k8s::key::ObjectKey;
 
-/// The connects that have sinks on one cluster, ordered by namespace and name.
+/// The connects that have sinks on one cluster, ordered by namespace and name. They have the cluster and
+/// the sinks that are in force.
 pub(crate) struct Readers(Vec<Arc<DeserializeGuard<RivvenConnect>>>);
 
 impl Readers {
@@ -29,9 +31,13 @@ impl Readers {
                 && connect.metadata.deletion_timestamp.is_none()
                 && !connect.spec.sinks.is_empty()
         };
-        let mut found = caches
-            .connects
-            .select_all(|found| found.0.as_ref().is_ok_and(refers));
+        let mut found = caches.connects.select_all(|_| true);
+        for found in &mut found {
+            if let Some(accepted) = found.0.as_ref().ok().and_then(|it| in_force(caches, it)) {
+                *found = Arc::new(DeserializeGuard(Ok(accepted)));
+            }
+        }
+        found.retain(|found| found.0.as_ref().is_ok_and(refers));
         found.retain(|found| {
             may_refer(
                 caches,

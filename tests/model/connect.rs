@@ -1,6 +1,8 @@
 //! RivvenConnect objects, with the real operator on the Kubernetes model: no connector runs twice while
 //! workers scale, secret values stay in Secrets, and a failing connector does not affect the others.
 
+mod edits;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

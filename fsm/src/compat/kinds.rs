@@ -200,7 +200,7 @@ pub mod connect_rollout {
         released(
             Kind::Connect,
             observed.recorded,
-            rollout.intent(&at(now), observed),
+            rollout.intent(&at(now), observed, false),
         )
     }
 }

@@ -8,6 +8,7 @@ pub mod guards;
 pub mod kinds;
 pub mod later;
 mod paths;
+pub mod placement;
 pub mod reports;
 pub mod warning;
 

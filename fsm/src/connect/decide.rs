@@ -29,7 +29,7 @@ pub use crate::compat::kinds::connect::*;
 /// How often to poll workers, because nothing in Kubernetes reports a failing connector.
 pub const ASK_AGAIN: Duration = Duration::from_secs(30);
 /// The requeue delay during a change that no watch reports.
-const SOON: Duration = Duration::from_secs(2);
+pub(super) const SOON: Duration = Duration::from_secs(2);
 /// The requeue delay while a prerequisite is missing.
 const PREREQUISITE_RETRY: Duration = Duration::from_secs(10);
 
@@ -76,7 +76,7 @@ fn stop_if_not_allowed(observed: &Observation) -> Vec<Step> {
 
 /// Whether a worker is a finished Job. Without that Job, its source would start again and publish every
 /// record twice.
-fn tells_of_completion(worker: &Worker, observed: &Observation) -> bool {
+pub(super) fn tells_of_completion(worker: &Worker, observed: &Observation) -> bool {
     let is_completed = |id: &Connector| {
         let connectors = observed.requested.connectors.iter();
         connectors
@@ -213,7 +213,8 @@ fn unreachable_broker(observed: &Observation, message: &str) -> Intent<Step> {
 fn nothing_can_run(observed: &Observation) -> Option<Cause> {
     let messages = refused_connectors(observed);
     let all_refused = messages.len() == observed.requested.connectors.len();
-    let none_ran = !observed.workers.iter().any(Worker::exists);
+    let none_ran =
+        observed.placement.runs.is_empty() && !observed.workers.iter().any(Worker::exists);
     let first = observed.requested.connectors.first()?.refusal.as_ref()?;
     (all_refused && none_ran).then(|| Cause::new(first.reason, messages.join("; ")))
 }
@@ -281,13 +282,7 @@ fn by_connectors(observed: &Observation) -> Intent<Step> {
             None
         }
     });
-    let refused = messages(&states, |state| {
-        if let State::Refused(refusal) = state {
-            Some(&refusal.message)
-        } else {
-            None
-        }
-    });
+    let refused = refused_connectors(observed);
     let unknown = messages(&states, |state| {
         if let State::Unknown(why) = state {
             Some(why)
@@ -342,15 +337,28 @@ fn summary(observed: &Observation, states: &[ConnectorState]) -> String {
     } else {
         String::new()
     };
+    if observed.requested.replicas == 0 {
+        return format!("stopped, because replicas is 0{ended}");
+    }
+    let state = if observed.health {
+        "running"
+    } else {
+        "deployed"
+    };
+    let unchecked = if observed.health {
+        ""
+    } else {
+        "; not checked, because settings.health.enabled is false"
+    };
     format!(
-        "{} running on {}{ended}",
+        "{} {state} on {}{ended}{unchecked}",
         guard::count(running, "connector"),
         guard::count(workers, "worker")
     )
 }
 
 /// The name of each refused connector, with the reason.
-fn refused_connectors(observed: &Observation) -> Vec<String> {
+pub(super) fn refused_connectors(observed: &Observation) -> Vec<String> {
     let message = |wanted: &RequestedConnector| {
         Some(format!(
             "{}: {}",

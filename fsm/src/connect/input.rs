@@ -1,8 +1,12 @@
 //! The whole decision for a connect, as the operator calls it.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
+
+use chrono::{DateTime, Utc};
 
 use super::connector::Connector;
+use super::edit::Edit;
 use super::observation::Observation;
 use super::reconnect::{LastError, are_reconnecting, awaits_first_report};
 use super::rollout::Rollout;
@@ -15,13 +19,18 @@ use crate::phase::{Kind, Phase};
 use crate::reason::Cause;
 use crate::reconcile::{CommonStep, Decision, Intent};
 use crate::retention::{Losses, risk_finding};
-use crate::status::{Finding, Reason};
+use crate::status::{self, Finding, Reason};
+
+/// How long a new connect leaves its topics to the `RivvenTopic` objects of the same `kubectl apply`. A later
+/// one adopts its topic, but cannot take partitions away.
+const TOPIC_GRACE: Duration = Duration::from_secs(3);
 
 /// What was found besides the [`Observation`].
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Findings {
     pub rollout: Rollout,
+    pub edit: Edit,
     /// Whether the proxy has the workers' login and rights.
     pub login: Confirmation,
     /// The records that sinks have lost to retention.
@@ -35,6 +44,12 @@ pub struct Findings {
     /// The sinks with which the worker loses records.
     pub unreliable_sinks: Vec<String>,
     pub abandoned_slots: Vec<String>,
+    /// The ids that confirm these slots.
+    pub slot_ids: Vec<String>,
+    pub ignored_topic_configs: Vec<String>,
+    pub unexpiring_topics: Vec<String>,
+    /// When the object was created.
+    pub created: Option<DateTime<Utc>>,
     pub credentials_in_spec: Vec<String>,
     /// The Jobs of finite sources.
     pub jobs: Jobs,
@@ -51,13 +66,29 @@ impl Findings {
         let mut steps = if observed.paused {
             Vec::new()
         } else {
-            self.jobs.steps(true)
+            let steps = self.jobs.steps(true).into_iter();
+            steps.chain(self.edit.job_step()).collect()
         };
         steps.extend(self.has_unrecorded_packs.then_some(CommonStep::RecordPacks));
         steps
     }
 
-    fn warnings(&self) -> impl Iterator<Item = Finding> {
+    fn unread_slots(&self, key: (&str, &str)) -> Option<Finding> {
+        let finding = Finding::warning(Reason::ReplicationSlotKept, &self.abandoned_slots)?;
+        if self.slot_ids.is_empty() {
+            return Some(finding);
+        }
+        let confirmation =
+            status::Confirmation::set(status::Confirmation::SLOTS, &self.slot_ids.join(","));
+        let command = confirmation.command(Kind::Connect, key);
+        Some(
+            finding
+                .with_action(format!("`{command}` ends this report"))
+                .confirmed_by(confirmation),
+        )
+    }
+
+    fn warnings(&self, key: (&str, &str)) -> impl Iterator<Item = Finding> {
         let of_connectors = self.connector_warnings.first().and_then(|first| {
             Some(
                 Finding::warning(Reason::ConnectorWarning, &self.connector_warnings)?
@@ -71,7 +102,9 @@ impl Findings {
             of_connectors,
             self.shared_groups.finding(),
             Finding::warning(Reason::SinkLosesRecords, &self.unreliable_sinks),
-            Finding::warning(Reason::ReplicationSlotKept, &self.abandoned_slots),
+            self.unread_slots(key),
+            Finding::warning(Reason::TopicConfigIgnored, &self.ignored_topic_configs),
+            Finding::warning(Reason::TopicNeverExpires, &self.unexpiring_topics),
             Finding::warning(Reason::CredentialsInSpec, &self.credentials_in_spec),
         ];
         warnings.into_iter().flatten()
@@ -88,20 +121,52 @@ impl Input<'_> {
         let needs_login = observed.deletion.is_none() && observed.cluster != Cluster::NotAllowed;
         let missing_login = self.findings.login.missing_login().filter(|_| needs_login);
         let common_steps = self.findings.common_steps(observed);
-        let intent = self
-            .intent()
-            .unless(missing_login, LOGIN_POLL)
-            .with_findings(self.findings.warnings())
+        let edit = &self.findings.edit;
+        let mut intent = self
+            .after_topic_grace(self.intent())
+            .unless(missing_login, LOGIN_POLL);
+        intent = edit.report(intent, self.subject, observed);
+        let intent = edit
+            .with_stops(
+                intent,
+                observed,
+                self.findings.login == Confirmation::LeftOut,
+            )
+            .with_findings(self.findings.warnings(self.subject.key))
             .with_findings(self.subject.refusal_of(&common_steps))
             .with_common_steps(common_steps);
         Decision::new(Kind::Connect, observed.recorded, intent)
+    }
+
+    fn after_topic_grace(&self, intent: Intent<Step>) -> Intent<Step> {
+        let age = self
+            .findings
+            .created
+            .and_then(|it| (self.subject.now - it).to_std().ok());
+        let creates_topic = intent
+            .steps
+            .iter()
+            .any(|it| matches!(it, Step::CreateTopic { .. }));
+        match age {
+            Some(age) if creates_topic && age < TOPIC_GRACE => intent
+                .postponed()
+                .look_again_in(TOPIC_GRACE.saturating_sub(age)),
+            _ => intent,
+        }
     }
 
     /// What looks like a fault just after a planned restart is still a part of that change.
     fn intent(&self) -> Intent<Step> {
         let observed = self.observed;
         let now = self.subject.now;
-        let intent = self.findings.rollout.intent(self.subject, observed);
+        let is_urgent = observed
+            .workers
+            .iter()
+            .any(|it| self.findings.edit.forbids(it));
+        let intent = self
+            .findings
+            .rollout
+            .intent(self.subject, observed, is_urgent);
         let broker = self.findings.newest_broker.as_ref();
         if intent.reason() == Reason::ConnectorFailing
             && are_reconnecting(observed, &self.findings.last_errors, broker, now)

@@ -4,12 +4,14 @@
 //! [`topics`] finds their topics, [`observation`] holds the input, [`state`] derives their states,
 //! [`guards`] checks the spec, [`Input::decision`] chooses steps, and [`rollout`] guards pod changes.
 
+mod assignment;
 pub mod attempt;
 mod bundled;
 mod changes;
 pub mod connector;
 pub mod decide;
 mod deletion;
+mod edit;
 pub mod guards;
 mod input;
 mod latest;
@@ -17,26 +19,33 @@ pub mod observation;
 pub mod placement;
 mod reconnect;
 pub mod rollout;
+mod slots;
 mod stale;
 pub mod state;
 mod step;
 mod subscription;
 pub mod topics;
+mod validation;
 mod workers;
 
+pub use assignment::Assignment;
 pub use bundled::is_bundled_by_default;
 pub use connector::{Connector, Role};
 pub use decide::ASK_AGAIN;
 pub use deletion::RELEASE_AFTER;
+pub use edit::{Edit, Hold, has_active_source};
 pub use input::{Findings, Input};
 pub use latest::{Committed, may_be_newer_than_sink};
 pub use observation::*;
-pub use placement::{Placement, Runs, is_job, place, worker_of};
+pub use placement::{Placement, Runs, is_job};
 pub use reconnect::LastError;
+pub use slots::Slot;
 pub use stale::StaleTables;
 pub use state::{ConnectorState, State, states};
 pub use step::Step;
 pub use subscription::{SharedGroups, Subscription};
 pub use topics::{Asked, NewTopic, TopicRules};
+pub use validation::Unvalidated;
 
 pub use crate::compat::kinds::connect::*;
+pub use crate::compat::placement::*;

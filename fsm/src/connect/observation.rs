@@ -20,7 +20,7 @@ pub use crate::compat::connect_observation::*;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RequestedConnector {
     pub id: Connector,
-    /// Why the connector is refused, if it is. The other connectors still run.
+    /// Why the connector is refused, if it is. It may still run with its last accepted settings.
     pub refusal: Option<Cause>,
     /// The connector has finished its work and does not run again.
     pub completed: bool,

@@ -5,6 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::connector::Connector;
 
+pub use crate::compat::placement::*;
+
 /// The connectors of each worker, by its index.
 pub type Runs = BTreeMap<u32, BTreeSet<Connector>>;
 
@@ -38,23 +40,6 @@ pub struct Placement {
     pub waiting: Vec<Waiting>,
 }
 
-/// The worker of a connector, by rendezvous hashing: when a worker is added or removed, only the
-/// connectors that go to it or come from it move. `None`: there is no worker.
-pub fn worker_of(connector: &Connector, workers: u32) -> Option<u32> {
-    (0..workers).max_by_key(|worker| weight(connector, *worker))
-}
-
-/// FNV-1a of connector and worker, with a final mix that spreads similar names across workers.
-fn weight(connector: &Connector, worker: u32) -> u64 {
-    let text = format!("{connector}#{worker}");
-    let hash = text.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
-        (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
-    });
-    let hash = (hash ^ (hash >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    let hash = (hash ^ (hash >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    hash ^ (hash >> 31)
-}
-
 /// The Job for a finite source: the Job that may already run it, or else a free index.
 fn job_of(connector: &Connector, taken: &Runs, may_run: &Runs) -> Option<u32> {
     let own = may_run
@@ -65,27 +50,22 @@ fn job_of(connector: &Connector, taken: &Runs, may_run: &Runs) -> Option<u32> {
         .or_else(|| (FIRST_JOB..=LAST_JOB).find(is_free))
 }
 
-/// Places connectors on workers. The flag marks a finite source, which gets a worker of its own.
+/// Places connectors on their workers. A finite source has none, and gets a Job of its own.
 ///
 /// `may_run` is what each worker may be running, according to the stored assignments, the template of
 /// its Deployment and its pods, including terminating ones. A connector waits while another worker may
 /// run it. `unsettled` means that a controller has not processed the last change of a Deployment. A pod
 /// of the old template may then still start, so nothing moves.
-pub fn place<'a>(
-    connectors: impl IntoIterator<Item = (&'a Connector, bool)>,
-    workers: u32,
+pub(crate) fn place_on<'a>(
+    connectors: impl IntoIterator<Item = (&'a Connector, Option<u32>)>,
     may_run: &Runs,
     unsettled: bool,
 ) -> Placement {
     let mut placement = Placement::default();
-    for (connector, ends) in connectors {
-        let worker = worker_of(connector, workers);
-        let to = if ends {
-            worker.and_then(|_| job_of(connector, &placement.runs, may_run))
-        } else {
-            worker
+    for (connector, worker) in connectors {
+        let Some(to) = worker.or_else(|| job_of(connector, &placement.runs, may_run)) else {
+            continue;
         };
-        let Some(to) = to else { continue };
         let may_run_on = |worker: &u32| {
             may_run
                 .get(worker)

@@ -40,8 +40,13 @@ pub struct Rollout {
 }
 
 impl Rollout {
-    /// Decides from the observation and the state of the rollout.
-    pub(crate) fn intent(&self, subject: &Subject<'_>, observed: &Observation) -> Intent<Step> {
+    /// Decides from the observation and the state of the rollout. An edit `is_urgent` if it stops a connector.
+    pub(crate) fn intent(
+        &self,
+        subject: &Subject<'_>,
+        observed: &Observation,
+        is_urgent: bool,
+    ) -> Intent<Step> {
         let by_spec = super::decide::intent(GUARD_TABLE, subject, observed);
         // No check may hold back the stop of workers that the cluster no longer allows.
         let is_ending = observed.deletion.is_some() || observed.cluster == Cluster::NotAllowed;
@@ -58,7 +63,9 @@ impl Rollout {
             .filter(|it| it.reason != Reason::RolloutHalted);
         let mut pods = observed.workers.iter().flat_map(|worker| &worker.pods);
         let intent = match check {
-            Some(check) if !by_spec.steps.is_empty() && pods.any(|it| it.pod.is_up()) => {
+            Some(check)
+                if !is_urgent && !by_spec.steps.is_empty() && pods.any(|it| it.pod.is_up()) =>
+            {
                 Intent::waiting(Phase::Upgrading.if_served(observed.recorded), check.clone())
                     .with_findings(by_spec.findings)
             }

@@ -86,8 +86,9 @@ fn state(observed: &Observation, wanted: &RequestedConnector, worker: Option<u32
         return State::Completed;
     }
     match (&wanted.refusal, worker) {
-        (Some(refusal), _) => State::Refused(refusal.clone()),
-        (None, Some(worker)) => state_on_worker(observed, &wanted.id, worker),
+        (Some(refusal), None) => State::Refused(refusal.clone()),
+        // A refused connector that has a worker runs with its last accepted settings.
+        (_, Some(worker)) => state_on_worker(observed, &wanted.id, worker),
         (None, None) if !matches!(observed.topics, Topics::Known { .. }) => {
             State::Unknown("not checked; see the message of the RivvenConnect".to_owned())
         }
@@ -102,7 +103,12 @@ fn what_it_waits_for(observed: &Observation, id: &Connector) -> String {
         .iter()
         .find(|waiting| waiting.connector == *id)
     else {
-        return "replicas is 0".to_owned();
+        let why = if observed.requested.replicas == 0 {
+            "replicas is 0"
+        } else {
+            "it waits until the spec is in force; see the message of the RivvenConnect"
+        };
+        return why.to_owned();
     };
     let to = waiting.to;
     match waiting.on {

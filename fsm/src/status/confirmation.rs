@@ -21,6 +21,8 @@ impl Confirmation {
     pub const OPEN: &str = "rivven.io/confirm-open";
     pub const LOSS: &str = "rivven.io/confirm-loss";
     pub const GAPS: &str = "rivven.io/confirm-gaps";
+    pub const MOVE: &str = "rivven.io/confirm-move";
+    pub const SLOTS: &str = "rivven.io/confirm-slots";
 
     pub(crate) const fn delete(annotation: &'static str) -> Self {
         Self {

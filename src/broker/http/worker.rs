@@ -46,6 +46,7 @@ struct ConnectorHealth {
     #[serde(default)]
     status: String,
     events_processed: Option<u64>,
+    dead_letters: Option<u64>,
     lag: Option<u64>,
     retained_wal_bytes: Option<u64>,
     changes_missing: Option<String>,
@@ -124,6 +125,7 @@ pub(crate) struct ConnectorStats {
     records: Option<u64>,
     pub records_per_second: Option<u64>,
     pub lag: Option<u64>,
+    pub dead_letters: Option<u64>,
     pub retained_wal_bytes: Option<u64>,
     /// A CDC source has stopped, and waits for a person to let it start over.
     pub changes_missing: bool,
@@ -258,6 +260,7 @@ fn stats_since(health: &WorkerHealth, last: Option<&(Instant, Stats)>) -> Stats 
                 records,
                 records_per_second,
                 lag: connector.lag,
+                dead_letters: connector.dead_letters,
                 retained_wal_bytes: connector.retained_wal_bytes,
                 changes_missing: connector.changes_missing.is_some(),
                 last_error_at: None,

@@ -1,144 +1,172 @@
 //! Validates and translates the connectors of a spec. Yields to other tasks between connectors.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
-use rivven_fsm::cluster::RejectedRequest;
-use rivven_fsm::connect::{Connector, NewTopic, Runs, TopicRules, Topics};
-use rivven_fsm::topic::Cluster;
+use kube::ResourceExt;
+use rivven_fsm::connect::{Connector, Observation, Slot, TopicRules};
 use rivven_fsm::{Cause, Reason};
 use tokio::task::yield_now;
 
+use super::accepted::Entry;
+use super::login::Observed;
+use super::scope::Scope;
 use super::secrets::Secrets;
-use super::topics::{check_name, managed_topics, missing_topics, read_by, requested_topics, rules};
-use super::view::{ConnectView, sink_id, source_id};
-use super::{slots, webhooks};
+use super::slots::Claims;
+use super::topics::{TopicFacts, check_name, read_by};
+use super::view::{enabled_connectors, source_id};
+use super::{server_ids, webhooks};
 use crate::api::RivvenConnect;
 use crate::api::connectors::{SinkConnector, SourceConnector};
 use crate::connect::render::image::is_shipped;
-use crate::connect::render::translate::{self, Translated};
-use crate::k8s::caches::Caches;
+use crate::connect::render::translate::{self, SecretData, Translated};
 use crate::k8s::key::ObjectKey;
-use crate::memory::Memory;
+use crate::k8s::pod;
 use crate::shared::packs;
 
-/// Returns the worker configuration of the connectors that can run. Records in the view why the
-/// others cannot, the topics that sinks read, and the topics to create.
-pub(super) async fn translate_connectors(
-    caches: &Caches,
-    memory: &Memory,
-    connect: &RivvenConnect,
-    (topics, matched): (&BTreeSet<String>, &BTreeMap<String, Vec<String>>),
-    forbidden: &BTreeMap<Connector, Cause>,
-    secrets: &Secrets,
-    view: &mut ConnectView,
-) -> BTreeMap<Connector, Translated> {
-    let observation = &mut view.observation;
-    let managed = managed_topics(caches, connect);
-    let refused_topics = match &observation.cluster {
-        Cluster::Ready { uid, .. } => rejected_topics(memory, uid),
-        _ => BTreeMap::new(),
-    };
-    let requested = requested_topics(connect);
-    let rules = rules(
-        connect,
-        &observation.cluster,
-        topics,
-        &managed,
-        &requested,
-        &refused_topics,
-    );
-    let completed = |id: &Connector| {
-        observation
-            .requested
-            .connectors
-            .iter()
-            .any(|w| w.completed && w.id == *id)
-    };
-    let (translated, refused) = translate_each(
-        (caches, connect),
-        (&rules, matched),
-        forbidden,
-        secrets,
-        &observation.placement.runs,
-        completed,
-        &mut view.reads,
-    )
-    .await;
-    let runs = |id: &Connector| translated.contains_key(id);
-    let waits = |id: &Connector| {
-        refused
-            .get(id)
-            .is_some_and(|refusal| refusal.reason == Reason::BrokerRefused)
-    };
-    let again = missing_topics(connect, &rules, waits).into_iter();
-    observation.topics = Topics::Known {
-        missing: missing_topics(connect, &rules, runs),
-        again: again
-            .filter(|topic| {
-                rules
-                    .refused
-                    .get(topic)
-                    .is_some_and(|rejection| rejection.retry)
-            })
-            .collect(),
-    };
-    for requested in &mut observation.requested.connectors {
-        requested.refusal = refused.get(&requested.id).cloned();
-    }
-    translated
+/// The connectors that have their last accepted settings, each with the values of its Secret.
+pub(super) type Kept = BTreeMap<Connector, Option<Arc<SecretData>>>;
+
+pub(super) struct Checks<'a> {
+    pub scope: &'a Scope<'a>,
+    pub connect: &'a RivvenConnect,
+    /// The topics that the patterns of each sink match.
+    pub matched: &'a BTreeMap<String, Vec<String>>,
+    pub secrets: &'a Secrets,
+    pub kept: &'a Kept,
 }
 
-/// Translates or refuses each enabled connector that has not completed.
-async fn translate_each(
-    (caches, connect): (&Caches, &RivvenConnect),
-    (rules, matched): (&TopicRules<'_>, &BTreeMap<String, Vec<String>>),
-    forbidden: &BTreeMap<Connector, Cause>,
-    secrets: &Secrets,
-    running: &Runs,
-    completed: impl Fn(&Connector) -> bool,
-    reads: &mut BTreeMap<Connector, Vec<String>>,
-) -> (BTreeMap<Connector, Translated>, BTreeMap<Connector, Cause>) {
-    let spec = &connect.spec;
-    let secret = |name: Option<&String>| match name {
-        None => Ok(None),
-        Some(name) => match secrets.get(name) {
-            Some(Some(data)) => Ok(Some(data.as_ref())),
-            _ => Err(Cause {
-                reason: Reason::PrerequisiteMissing,
-                message: format!("configSecretRef: Secret {name} does not exist"),
-            }),
-        },
-    };
-    let permitted = |id| forbidden.get(&id).cloned().map_or(Ok(()), Err);
-    let source = |source: &SourceConnector| {
-        permitted(source_id(source))?;
-        check_name(&source.topic)?;
-        rules.check(&source.topic)?;
-        if is_shipped(&spec.image) {
-            slots::check_unique(connect, source)?;
-            let secret = secret(source.config_secret_ref.as_ref());
-            slots::check_server_id(connect, source, secret.ok().flatten(), running)?;
+#[derive(Default)]
+pub(super) struct Outcome {
+    pub translated: BTreeMap<Connector, Translated>,
+    pub refused: BTreeMap<Connector, Cause>,
+    /// The topics that each sink reads.
+    pub reads: BTreeMap<Connector, Vec<String>>,
+    pub slots: Vec<Slot>,
+}
+
+impl Checks<'_> {
+    /// Translates or refuses each enabled connector that has not completed.
+    pub(super) async fn run(
+        &self,
+        observed: &Observation,
+        topics: &BTreeSet<String>,
+        access: &Observed,
+    ) -> Outcome {
+        let (connect, spec) = (self.connect, &self.connect.spec);
+        let facts = TopicFacts::of(self.scope.observer, connect, &observed.cluster);
+        let rules = facts.rules(connect, &observed.cluster, topics);
+        let mut forbidden = access.forbidden(connect);
+        let completed = self.scope.existing.completed(spec);
+        let claims = Claims::of(self.scope, connect, |it| self.secret(&source_id(it)).ok());
+        let mut outcome = Outcome::default();
+        for id in enabled_connectors(spec).filter(|id| !completed.contains_key(id)) {
+            yield_now().await;
+            let Some(entry) = Entry::of(spec, &id) else {
+                continue;
+            };
+            let translated = match (forbidden.remove(&id), entry) {
+                (Some(refusal), _) => Err(refusal),
+                (None, Entry::Source(source)) => self.source(&id, source, &rules, &claims),
+                (None, Entry::Sink(sink)) => self.sink(&id, sink, &rules, &mut outcome.reads),
+            };
+            match translated {
+                Ok(mut translated) => {
+                    if let Some(name) = entry.secret().filter(|_| self.scope.has_own_worker(spec)) {
+                        translated.name_secret(name);
+                    }
+                    outcome.translated.insert(id, translated);
+                }
+                Err(refusal) => drop(outcome.refused.insert(id, refusal)),
+            }
         }
-        webhooks::own_port(connect, source)?;
+        outcome.slots = claims.wanted;
+        outcome
+    }
+
+    fn secret(&self, id: &Connector) -> Result<Option<&SecretData>, Cause> {
+        let Some(name) = Entry::of(&self.connect.spec, id).and_then(Entry::secret) else {
+            return Ok(None);
+        };
+        match self.kept.get(id).or_else(|| self.secrets.get(name)) {
+            Some(Some(data)) => Ok(Some(data)),
+            _ => Err(Cause::new(
+                Reason::PrerequisiteMissing,
+                format!("configSecretRef: Secret {name} does not exist"),
+            )),
+        }
+    }
+
+    /// A missing topic keeps a connector from starting, but stops none.
+    fn check_topic(
+        &self,
+        id: &Connector,
+        topic: &str,
+        rules: &TopicRules<'_>,
+    ) -> Result<(), Cause> {
+        check_name(topic)?;
+        if self.kept.contains_key(id) {
+            Ok(())
+        } else {
+            rules.check(topic)
+        }
+    }
+
+    fn source(
+        &self,
+        id: &Connector,
+        source: &SourceConnector,
+        rules: &TopicRules<'_>,
+        claims: &Claims<'_>,
+    ) -> Result<Translated, Cause> {
+        let (spec, secret) = (&self.connect.spec, self.secret(id));
+        self.check_topic(id, &source.topic, rules)?;
+        if is_shipped(&spec.image) {
+            claims.check(source)?;
+            server_ids::check(
+                self.connect,
+                source,
+                secret.clone().ok().flatten(),
+                self.scope.accepted,
+            )?;
+        }
+        webhooks::own_port(self.connect, source)?;
         translate::check_source(source, &spec.image, &spec.version)?;
-        translate::source(
-            source,
-            &spec.image,
-            secret(source.config_secret_ref.as_ref())?,
-        )
-    };
-    let mut sink = |sink: &SinkConnector| {
-        permitted(sink_id(sink))?;
+        translate::source(source, &spec.image, secret?)
+    }
+
+    fn sink(
+        &self,
+        id: &Connector,
+        sink: &SinkConnector,
+        rules: &TopicRules<'_>,
+        reads: &mut BTreeMap<Connector, Vec<String>>,
+    ) -> Result<Translated, Cause> {
+        let spec = &self.connect.spec;
         if rules.replicates && sink.start_time.is_some() && !is_shipped(&spec.image) {
             return Err(Cause::new(
                 Reason::NotSupportedByOperator,
                 "startTime: with brokers that replicate, only rivven-worker starts at a time; set image to bundled",
             ));
         }
+        for topic in sink.topics.iter().filter(|topic| !topic.contains('*')) {
+            self.check_topic(id, topic, rules)?;
+        }
         let read = reads
-            .entry(sink_id(sink))
-            .or_insert(read_by(sink, rules, matched)?);
-        let cluster = spec.cluster_ref.target(ObjectKey::of(connect).namespace);
+            .entry(id.clone())
+            .or_insert(read_by(sink, self.matched));
+        if self.scope.has_own_worker(spec) {
+            let created = self.connect.creation_timestamp().map(|it| pod::time(&it));
+            return translate::sink_with_patterns(sink, &spec.image, created, self.secret(id)?);
+        }
+        if read.is_empty() {
+            let message = format!("topics: no topic matches {}", sink.topics.join(", "));
+            return Err(Cause::new(Reason::TopicMissing, message));
+        }
+        let cluster = spec
+            .cluster_ref
+            .target(ObjectKey::of(self.connect).namespace);
+        let caches = &self.scope.observer.caches;
         if !is_shipped(&spec.image)
             && let Some(why) = read
                 .iter()
@@ -146,36 +174,6 @@ async fn translate_each(
         {
             return Err(translate::cannot_unpack(&why));
         }
-        translate::sink(
-            sink,
-            &spec.image,
-            read,
-            secret(sink.config_secret_ref.as_ref())?,
-        )
-    };
-    let (mut translated, mut refused) = (BTreeMap::new(), BTreeMap::new());
-    let mut add = |id, outcome| match outcome {
-        _ if completed(&id) => {}
-        Ok(entry) => drop(translated.insert(id, entry)),
-        Err(refusal) => drop(refused.insert(id, refusal)),
-    };
-    for connector in spec.sources.iter().filter(|source| source.enabled) {
-        yield_now().await;
-        add(source_id(connector), source(connector));
+        translate::sink(sink, &spec.image, read, self.secret(id)?)
     }
-    for connector in spec.sinks.iter().filter(|sink| sink.enabled) {
-        yield_now().await;
-        add(sink_id(connector), sink(connector));
-    }
-    (translated, refused)
-}
-
-fn rejected_topics(memory: &Memory, cluster: &str) -> BTreeMap<NewTopic, RejectedRequest> {
-    memory.update(cluster, |state| {
-        let rejected = state.rejected_topics.iter();
-        rejected
-            .filter(|(_, rejection)| !rejection.is_expired())
-            .map(|(topic, rejection)| (topic.clone(), rejection.observed()))
-            .collect()
-    })
 }

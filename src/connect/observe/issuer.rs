@@ -4,6 +4,7 @@ use k8s_openapi::api::core::v1::ConfigMap;
 use rivven_fsm::cluster::{Prerequisite, Presence};
 use rivven_fsm::connect::Object;
 
+use super::scope::Scope;
 use super::secrets::secret_data;
 use super::view::ConnectView;
 use crate::api::RivvenConnect;
@@ -12,7 +13,6 @@ use crate::k8s::error::ObserveError;
 use crate::k8s::key::ObjectKey;
 use crate::k8s::object;
 use crate::names;
-use crate::observer::Observer;
 
 /// Copies the brokers' CAs to the workers' ConfigMap. The workers may be in another namespace, and
 /// their issuer may have another CA.
@@ -45,20 +45,35 @@ pub(super) fn add_broker_ca(caches: &Caches, connect: &RivvenConnect, view: &mut
 /// Requires the issued Secret once the Certificate is up to date. Before that, a missing prerequisite
 /// would keep the Certificate from being written.
 pub(super) async fn require_secret(
-    observer: &Observer,
+    scope: &Scope<'_>,
     connect: ObjectKey<'_>,
     view: &mut ConnectView,
 ) -> Result<(), ObserveError> {
-    if view.observation.presence(Object::Certificate) == Some(&Presence::Current) {
-        let name = names::connect_certificate_secret(connect.name);
-        let secret =
-            secret_data(&observer.reader, &observer.limits, connect.namespace, &name).await?;
+    let Some(certificate) = view.observation.presence(Object::Certificate) else {
+        return Ok(());
+    };
+    let (observer, name) = (
+        scope.observer,
+        names::connect_certificate_secret(connect.name),
+    );
+    let secret = secret_data(&observer.reader, &observer.limits, connect.namespace, &name).await?;
+    let is_first_issuer = scope
+        .accepted
+        .spec
+        .as_ref()
+        .is_some_and(|it| it.tls.issuer_ref.is_none());
+    if *certificate == Presence::Current {
         view.observation.prerequisites.push(Prerequisite {
             what: format!(
                 "Secret {name}, which cert-manager issues (see kubectl describe certificate),"
             ),
             present: Some(secret.is_some()),
         });
+    } else if secret.is_none() && is_first_issuer {
+        // No worker restarts for a Secret that may never be issued.
+        view.observation
+            .objects
+            .retain(|(object, _)| *object == Object::Certificate);
     }
     Ok(())
 }

@@ -1,6 +1,7 @@
 //! Observes the login of a connect's workers, and the connectors that its rights do not cover.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use rivven_broker_client::access::{Policy, Right, User};
 use rivven_fsm::Cause;
@@ -11,6 +12,7 @@ use crate::api::{RivvenCluster, RivvenConnect};
 use crate::connect::render::image::is_shipped;
 use crate::connect::render::login::Login;
 use crate::k8s::key::ObjectKey;
+use crate::memory::AccessSecret;
 use crate::observer::Observer;
 use crate::shared::access::logins::{Client, add_sink, add_source};
 use crate::shared::access::{state, tenants};
@@ -19,7 +21,17 @@ use crate::shared::access::{state, tenants};
 pub(super) struct Observed {
     /// `None`: the cluster needs none.
     pub login: Option<Login>,
-    pub forbidden: BTreeMap<Connector, Cause>,
+    /// The cluster and its policy, if they confine the connect's namespace.
+    confinement: Option<(Box<RivvenCluster>, Arc<AccessSecret>)>,
+}
+
+impl Observed {
+    pub(super) fn forbidden(&self, connect: &RivvenConnect) -> BTreeMap<Connector, Cause> {
+        let confinement = self.confinement.as_ref();
+        confinement.map_or_else(BTreeMap::new, |(cluster, written)| {
+            forbidden(connect, cluster, &written.policy)
+        })
+    }
 }
 
 pub(super) async fn observe(
@@ -46,7 +58,7 @@ pub(super) async fn observe(
         None => return Err("this worker logs in through a container of the operator's image: start the operator with --backup-image, as its chart does".to_owned()),
     };
     if tenants::is_confined(caches, cluster, key.namespace) {
-        seen.forbidden = forbidden(connect, cluster, &written.policy);
+        seen.confinement = Some((Box::new(cluster.clone()), Arc::clone(written)));
     }
     seen.login = Some(Login {
         password: state::password(written.seed(), &connect.login(), key.uid),

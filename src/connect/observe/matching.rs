@@ -10,8 +10,7 @@ use tokio::task::yield_now;
 
 use crate::api::RivvenConnect;
 use crate::k8s::key::ObjectKey;
-use crate::k8s::read::Reader;
-use crate::observer::Limits;
+use crate::observer::{Limits, Observer};
 
 pub(super) const MAX_CONFIG_MAP_BYTES: usize = 1 << 20;
 /// The overhead of a topic in a worker's config file, in addition to its name.
@@ -21,12 +20,14 @@ const MATCHES_PER_YIELD: usize = 1000;
 /// The matched topics by sink name, or an error message if there are too many.
 pub(super) type Matched = Result<Arc<BTreeMap<String, Vec<String>>>, String>;
 
+/// The requested sinks and those in force have a cache entry each.
 pub(super) async fn matched(
-    reader: &Reader,
-    limits: &Limits,
+    observer: &Observer,
     connect: &RivvenConnect,
     topics: &BTreeSet<String>,
+    is_requested: bool,
 ) -> Matched {
+    let (reader, limits) = (&observer.reader, &observer.limits);
     let mut sinks = BTreeMap::<&String, Vec<&String>>::new();
     for sink in connect.spec.sinks.iter().filter(|sink| sink.enabled) {
         for pattern in sink.topics.iter().filter(|topic| topic.contains('*')) {
@@ -39,7 +40,10 @@ pub(super) async fn matched(
     let connect = ObjectKey::of(connect);
     let mut input = DefaultHasher::new();
     (&sinks, topics).hash(&mut input);
-    let (key, input) = (connect.cache_key("matched topics"), input.finish());
+    let (key, input) = (
+        connect.cache_key(format!("matched topics {is_requested}")),
+        input.finish(),
+    );
     let matched = match reader.cache.get::<(u64, Matched)>(&key) {
         Some((before, matched)) if before == input => matched,
         _ => match_all(limits, connect.namespace, &sinks, topics).await,

@@ -29,6 +29,9 @@ use crate::observer::Limits;
 /// The content of the Secrets that connectors refer to. `None` if a Secret does not exist.
 pub(super) type Secrets = BTreeMap<String, Option<Arc<SecretData>>>;
 
+/// The content of a Secret, and its `resourceVersion`.
+type Versioned = (Arc<SecretData>, String);
+
 /// The limit for all Secrets of one connect, because they are cached.
 const MAX_TOTAL_BYTES: usize = 4 * 1024 * 1024;
 /// The limit with each Secret counted once per connector that uses it, because each gets a copy.
@@ -155,7 +158,7 @@ pub(super) fn expire_secrets(reader: &Reader, connect: &RivvenConnect) {
         .flatten()
     {
         let key = data_key(ObjectKey::of(connect).namespace, name);
-        let recent: Option<Arc<SecretData>> = reader.cache.newer_than(&key, MAX_AGE_WHILE_FAILING);
+        let recent: Option<Versioned> = reader.cache.newer_than(&key, MAX_AGE_WHILE_FAILING);
         if recent.is_none() {
             reader.cache.remove(&key);
         }
@@ -173,6 +176,24 @@ pub(super) async fn secret_data(
     namespace: &str,
     name: &str,
 ) -> Result<Option<Arc<SecretData>>, ObserveError> {
+    let found = versioned_secret(reader, limits, namespace, name).await?;
+    Ok(found.map(|(data, _)| data))
+}
+
+pub(super) async fn versioned_secret(
+    reader: &Reader,
+    limits: &Limits,
+    namespace: &str,
+    name: &str,
+) -> Result<Option<Versioned>, ObserveError> {
+    // The API server answers a request for such a name with an error, which would end the whole reconcile.
+    if name.starts_with('.')
+        || !name
+            .chars()
+            .all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '.'))
+    {
+        return Ok(None);
+    }
     let key = data_key(namespace, name);
     if let Some(data) = reader.cache.get(&key) {
         return Ok(Some(data));
@@ -192,8 +213,12 @@ pub(super) async fn secret_data(
     let bytes = data
         .iter()
         .map(|(key, value)| key.len() + value.len() + OVERHEAD);
-    reader.cache.insert(key, Arc::clone(&data), bytes.sum());
-    Ok(Some(data))
+    let found = (
+        Arc::clone(&data),
+        secret.metadata.resource_version.unwrap_or_default(),
+    );
+    reader.cache.insert(key, found.clone(), bytes.sum());
+    Ok(Some(found))
 }
 
 /// Adds the workers' Secrets to the view, and returns the salted hashes of their desired content.
@@ -264,32 +289,48 @@ pub(super) async fn emptied_secrets(
     Ok(emptied)
 }
 
-/// Reads a worker's Secret, and caches it if it has the desired content.
-pub(super) async fn worker_secret(
+/// Returns a worker's Secret with any content. Its cache entry is removed before each write.
+pub(super) async fn stored_secret(
+    reader: &Reader,
+    connect: ObjectKey<'_>,
+    index: u32,
+) -> Result<Option<Arc<Secret>>, ObserveError> {
+    let key = worker_key(connect, index);
+    if let Some(live) = reader.cache.get(&key) {
+        return Ok(Some(live));
+    }
+    let name = names::worker(connect.name, index);
+    let live = reader
+        .get::<Secret>(connect.namespace, &name)
+        .await?
+        .map(Arc::new);
+    if let Some(live) = live
+        .as_ref()
+        .filter(|it| ownership(&it.metadata, connect.uid) == Presence::Current)
+    {
+        reader
+            .cache
+            .insert(key, Arc::clone(live), memory_of(&json!(**live)));
+    }
+    Ok(live)
+}
+
+/// Returns a worker's Secret. One without the desired content is read again, because a write follows.
+async fn worker_secret(
     reader: &Reader,
     connect: ObjectKey<'_>,
     index: u32,
     variables: &BTreeMap<String, String>,
 ) -> Result<Option<Arc<Secret>>, ObserveError> {
     let key = worker_key(connect, index);
-    if let Some(live) = reader.cache.get::<Arc<Secret>>(&key)
-        && holds(&live, variables)
+    if reader
+        .cache
+        .get::<Arc<Secret>>(&key)
+        .is_some_and(|live| !holds(&live, variables))
     {
-        return Ok(Some(live));
+        reader.cache.remove(&key);
     }
-    let secret = reader
-        .get::<Secret>(connect.namespace, &names::worker(connect.name, index))
-        .await?;
-    let Some(live) = secret.map(Arc::new) else {
-        return Ok(None);
-    };
-    let is_ours = ownership(&live.metadata, connect.uid) == Presence::Current;
-    if is_ours && holds(&live, variables) {
-        reader
-            .cache
-            .insert(key, Arc::clone(&live), memory_of(&json!(*live)));
-    }
-    Ok(Some(live))
+    stored_secret(reader, connect, index).await
 }
 
 /// Compares the content and then the metadata, which may still be that of an earlier spec.
@@ -319,8 +360,8 @@ fn worker_key(connect: ObjectKey<'_>, index: u32) -> Key {
 }
 
 /// Returns the values to redact. Skips those under four characters, which would match common words.
-pub(super) fn secret_values(secrets: &Secrets) -> Vec<String> {
-    let data = secrets.values().flatten().flat_map(|data| data.values());
+pub(super) fn secret_values<'a>(secrets: impl Iterator<Item = &'a Arc<SecretData>>) -> Vec<String> {
+    let data = secrets.flat_map(|data| data.values());
     let mut values: Vec<String> = data
         .filter_map(|value| std::str::from_utf8(value).ok())
         .map(|value| value.trim().to_owned())

@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use rivven_fsm::cluster::RejectedRequest;
-use rivven_fsm::connect::{Asked, Connector, NewTopic, TopicRules};
+use rivven_fsm::connect::topics::is_checkpoint;
+use rivven_fsm::connect::{Asked, Connector, NewTopic, TopicRules, Topics};
 use rivven_fsm::topic::Cluster;
 use rivven_fsm::{Cause, Reason};
 
@@ -65,13 +66,12 @@ pub(super) async fn list_topics(
         .map_err(|error| error.to_string())
 }
 
-/// Returns the topics of this connect that a permitted `RivvenTopic` manages, each with a message.
-/// If `RivvenTopic` objects cannot be read in some scope, every topic counts as managed.
-pub(super) fn managed_topics(caches: &Caches, connect: &RivvenConnect) -> BTreeMap<String, String> {
-    let (cluster_ns, cluster) = connect
-        .spec
-        .cluster_ref
-        .target(ObjectKey::of(connect).namespace);
+/// Returns the namespace and name of a permitted `RivvenTopic` for this topic.
+pub(super) fn topic_owner(
+    caches: &Caches,
+    (cluster_ns, cluster): (&str, &str),
+    topic: &str,
+) -> Option<(String, String)> {
     let manages = |(namespace, name): &(String, String)| {
         let found = caches
             .topics
@@ -85,13 +85,21 @@ pub(super) fn managed_topics(caches: &Caches, connect: &RivvenConnect) -> BTreeM
                 })
         })
     };
-    let owner = |topic: &str| {
-        caches
-            .topic_names
-            .of_topic(cluster_ns, cluster, topic)
-            .into_iter()
-            .find(manages)
-    };
+    caches
+        .topic_names
+        .of_topic(cluster_ns, cluster, topic)
+        .into_iter()
+        .find(manages)
+}
+
+/// Returns the topics of this connect that a permitted `RivvenTopic` manages, each with a message.
+/// If `RivvenTopic` objects cannot be read in some scope, every topic counts as managed.
+fn managed_topics(caches: &Caches, connect: &RivvenConnect) -> BTreeMap<String, String> {
+    let (cluster_ns, cluster) = connect
+        .spec
+        .cluster_ref
+        .target(ObjectKey::of(connect).namespace);
+    let owner = |topic| topic_owner(caches, (cluster_ns, cluster), topic);
     let sources = connect
         .spec
         .sources
@@ -120,39 +128,68 @@ pub(super) fn managed_topics(caches: &Caches, connect: &RivvenConnect) -> BTreeM
     promised.collect()
 }
 
-/// Builds the rules for topic creation from the spec and the cluster.
-pub(super) fn rules<'a>(
-    connect: &RivvenConnect,
-    cluster: &Cluster,
-    exist: &'a BTreeSet<String>,
-    promised: &'a BTreeMap<String, String>,
-    asked: &'a BTreeMap<String, Asked>,
-    refused: &'a BTreeMap<NewTopic, RejectedRequest>,
-) -> TopicRules<'a> {
-    let settings = &connect.spec.settings.topic;
-    let (replicates, brokers) = match cluster {
-        Cluster::Ready {
-            replicates,
+/// What decides whether and how the topics of a spec are created.
+pub(super) struct TopicFacts {
+    promised: BTreeMap<String, String>,
+    asked: BTreeMap<String, Asked>,
+    refused: BTreeMap<NewTopic, RejectedRequest>,
+}
+
+impl TopicFacts {
+    pub(super) fn of(observer: &Observer, connect: &RivvenConnect, cluster: &Cluster) -> Self {
+        let refused = match cluster {
+            Cluster::Ready { uid, .. } => observer.memory.update(uid, |state| {
+                let rejected = state.rejected_topics.iter();
+                rejected
+                    .filter(|(_, rejection)| !rejection.is_expired())
+                    .map(|(topic, rejection)| (topic.clone(), rejection.observed()))
+                    .collect()
+            }),
+            _ => BTreeMap::new(),
+        };
+        Self {
+            promised: managed_topics(&observer.caches, connect),
+            asked: requested_topics(connect),
+            refused,
+        }
+    }
+
+    pub(super) fn rules<'a>(
+        &'a self,
+        connect: &RivvenConnect,
+        cluster: &Cluster,
+        exist: &'a BTreeSet<String>,
+    ) -> TopicRules<'a> {
+        let Self {
+            promised,
+            asked,
+            refused,
+        } = self;
+        let settings = &connect.spec.settings.topic;
+        let (replicates, brokers) = match cluster {
+            Cluster::Ready {
+                replicates,
+                brokers,
+                ..
+            } => (*replicates, *brokers),
+            _ => (false, 0),
+        };
+        TopicRules {
+            exist,
+            promised,
+            asked,
+            refused,
+            auto_create: settings.auto_create,
+            partitions: settings.default_partitions,
+            replication: settings.default_replication_factor,
             brokers,
-            ..
-        } => (*replicates, *brokers),
-        _ => (false, 0),
-    };
-    TopicRules {
-        exist,
-        promised,
-        asked,
-        refused,
-        auto_create: settings.auto_create,
-        partitions: settings.default_partitions,
-        replication: settings.default_replication_factor,
-        brokers,
-        replicates,
+            replicates,
+        }
     }
 }
 
 /// Returns the partitions and replicas that sources request. The last source of a topic wins.
-pub(super) fn requested_topics(connect: &RivvenConnect) -> BTreeMap<String, Asked> {
+fn requested_topics(connect: &RivvenConnect) -> BTreeMap<String, Asked> {
     let asked = |source: &SourceConnector| {
         let topic = source.topic_config.as_ref()?;
         let asked = Asked {
@@ -177,24 +214,46 @@ pub(super) fn check_name(topic: &str) -> Result<(), Cause> {
     })
 }
 
-/// Returns the topics of a sink with patterns expanded, because the worker takes them literally.
+/// Returns the topics of a sink with its patterns expanded.
 pub(super) fn read_by(
     sink: &SinkConnector,
-    rules: &TopicRules<'_>,
     matched: &BTreeMap<String, Vec<String>>,
-) -> Result<Vec<String>, Cause> {
-    sink.topics
-        .iter()
-        .filter(|topic| !topic.contains('*'))
-        .try_for_each(|topic| check_name(topic))?;
+) -> Vec<String> {
     // A sink that read its own dead letters would reject them for ever.
-    let matched = matched.get(&sink.name).into_iter().flatten().cloned();
-    let matched = matched.filter(|topic| sink.dead_letter_topic.as_ref() != Some(topic));
-    rules.read_matched(&sink.topics, matched)
+    let matched = matched.get(&sink.name).into_iter().flatten();
+    let matched = matched
+        .filter(|topic| sink.dead_letter_topic.as_ref() != Some(topic) && !is_checkpoint(topic));
+    let named = sink.topics.iter().filter(|topic| !topic.contains('*'));
+    let all: BTreeSet<_> = named.chain(matched).collect();
+    all.into_iter().cloned().collect()
+}
+
+/// Returns the topics to create for each connector that `starts`, and the rejected ones that are due for a retry.
+pub(super) fn to_create(
+    observer: &Observer,
+    connect: &RivvenConnect,
+    cluster: &Cluster,
+    exist: &BTreeSet<String>,
+    starts: impl Fn(&Connector) -> bool,
+    refusals: &BTreeMap<Connector, Cause>,
+) -> Topics {
+    let facts = TopicFacts::of(observer, connect, cluster);
+    let rules = facts.rules(connect, cluster, exist);
+    let waits = |id: &Connector| {
+        refusals
+            .get(id)
+            .is_some_and(|it| it.reason == Reason::BrokerRefused)
+    };
+    let mut again = missing_topics(connect, &rules, waits);
+    again.retain(|topic| rules.refused.get(topic).is_some_and(|it| it.retry));
+    Topics::Known {
+        missing: missing_topics(connect, &rules, starts),
+        again,
+    }
 }
 
 /// Returns the topics that the included connectors need and that do not exist.
-pub(super) fn missing_topics(
+fn missing_topics(
     connect: &RivvenConnect,
     rules: &TopicRules<'_>,
     include: impl Fn(&Connector) -> bool,

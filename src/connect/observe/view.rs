@@ -1,15 +1,18 @@
 //! The view that the stages of observing a connect fill in.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
+use chrono::{DateTime, Utc};
 use rivven_fsm::Reason;
 use rivven_fsm::connect::{self as fsm, Connector, Object, Role};
 use serde_json::Value;
 
-use crate::api::RivvenConnect;
 use crate::api::connect::{ConnectorStatus, ConnectorType, StaleTable};
 use crate::api::connectors::{SinkConnector, SourceConnector};
+use crate::api::{RivvenConnect, RivvenConnectSpec};
 use crate::broker::{BrokerAddress, ConnectorStats, Token};
+use crate::connect::render::translate::SecretData;
 
 /// The observed state of a connect, and the data that its steps write.
 pub struct ConnectView {
@@ -27,13 +30,20 @@ pub struct ConnectView {
     pub cluster: String,
     /// The token of the brokers' admin API, if the cluster replicates.
     pub token: Option<Token>,
+    /// The connect with the cluster and the connectors that are in force.
+    pub(crate) in_force: Box<RivvenConnect>,
+    pub(crate) observed_at: DateTime<Utc>,
+    /// The desired Job that validates changed connectors.
+    pub(crate) validation_job: Option<Value>,
+    /// The accepted values that refused connectors run with, until they are redacted from the workers' output.
+    pub(crate) kept_secrets: Vec<Arc<SecretData>>,
     /// The topics that each sink reads.
     pub(crate) reads: BTreeMap<Connector, Vec<String>>,
-    /// The sinks whose patterns matched no topic in the previous reconcile of the same spec.
-    pub(crate) unmatched: BTreeSet<Connector>,
+    /// The sinks that were accepted before, or have been waiting for a first topic.
+    pub(crate) earlier_sinks: BTreeSet<Connector>,
     pub(crate) stats: BTreeMap<Connector, ConnectorStats>,
-    /// The replication slot of each PostgreSQL source, by its name.
-    pub(crate) slots: BTreeMap<String, String>,
+    /// The replication slot of each PostgreSQL source.
+    pub(crate) slots: Vec<fsm::Slot>,
     /// The address of each webhook source, by its name.
     pub(crate) addresses: BTreeMap<String, String>,
     /// The tables of each connector that differ from their topic.
@@ -50,21 +60,9 @@ pub struct WorkerSecret {
     pub salt: Option<Vec<u8>>,
 }
 
-pub(super) fn enabled_connectors(connect: &RivvenConnect) -> impl Iterator<Item = Connector> {
-    let sources = connect
-        .spec
-        .sources
-        .iter()
-        .filter(|source| source.enabled)
-        .map(source_id);
-    sources.chain(
-        connect
-            .spec
-            .sinks
-            .iter()
-            .filter(|sink| sink.enabled)
-            .map(sink_id),
-    )
+pub(super) fn enabled_connectors(spec: &RivvenConnectSpec) -> impl Iterator<Item = Connector> {
+    let sources = spec.sources.iter().filter(|it| it.enabled).map(source_id);
+    sources.chain(spec.sinks.iter().filter(|it| it.enabled).map(sink_id))
 }
 
 /// Returns the sinks that the status reports as waiting for a first matching topic. The status is

@@ -286,15 +286,20 @@ pub(super) fn may_run(existing: &Existing, config_map: Option<&Value>) -> Runs {
             .or_default()
             .extend(pods.iter().flat_map(|pod| runs_of(pod.annotations())));
     }
-    let recorded = config_map.and_then(|map| object::metadata(map).load(annotations::PLACEMENT));
-    for (index, connectors) in recorded.unwrap_or_default() {
-        if let Ok(index) = index.parse() {
-            may.entry(index)
-                .or_default()
-                .extend(connectors.iter().filter_map(|text| Connector::parse(text)));
-        }
+    for (index, connectors) in config_map.map(recorded_runs).unwrap_or_default() {
+        may.entry(index).or_default().extend(connectors);
     }
     may
+}
+
+/// Returns the placement that the ConfigMap has.
+pub(super) fn recorded_runs(config_map: &Value) -> Runs {
+    let recorded = object::metadata(config_map).load(annotations::PLACEMENT);
+    let parse = |(index, connectors): (String, Vec<String>)| {
+        let connectors = connectors.iter().filter_map(|text| Connector::parse(text));
+        Some((index.parse().ok()?, connectors.collect()))
+    };
+    recorded.into_iter().flatten().filter_map(parse).collect()
 }
 
 /// The connectors that the Deployments and Jobs run.

@@ -8,6 +8,7 @@ pub(crate) mod risks;
 mod tables;
 pub mod text;
 pub mod translate;
+pub(super) mod validation;
 pub(super) mod webhook;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -334,7 +335,7 @@ pub(crate) fn bare_template(key: ObjectKey<'_>, spec: &RivvenConnectSpec) -> Tem
 
 fn service_monitor(input: &Input<'_>) -> Value {
     let metrics = &input.spec.settings.metrics;
-    let mut endpoint = json!({ "port": "metrics" });
+    let mut endpoint = json!({ "port": "metrics", "relabelings": [{ "targetLabel": "name", "replacement": input.name }] });
     if let Some(interval) = &metrics.scrape_interval {
         endpoint["interval"] = json!(interval);
     }

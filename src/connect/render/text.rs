@@ -48,6 +48,14 @@ impl Node {
         })
     }
 
+    pub(super) fn has_variable(&self) -> bool {
+        match self {
+            Self::Plain(_) => false,
+            Self::Variable { .. } => true,
+            Self::Map(map) => map.values().any(Self::has_variable),
+        }
+    }
+
     /// Sets the value at a path, replacing any node on the path that is not a map.
     pub fn put(&mut self, path: &[&str], value: Self) {
         let Some((first, rest)) = path.split_first() else {
@@ -104,6 +112,26 @@ pub fn escaped(text: &str) -> String {
         };
     }
     out
+}
+
+/// Reverses [`escaped`].
+pub(crate) fn unescaped(text: &[u8]) -> Option<String> {
+    let (mut chars, mut out) = (str::from_utf8(text).ok()?.chars(), String::new());
+    while let Some(c) = chars.next() {
+        let escape = if c == '\\' { chars.next() } else { None };
+        let mut hex = |digits| {
+            let code: String = chars.by_ref().take(digits).collect();
+            char::from_u32(u32::from_str_radix(&code, 16).ok()?)
+        };
+        out.push(match escape {
+            Some('n') => '\n',
+            Some('x') => hex(2)?,
+            Some('u') => hex(4)?,
+            Some('U') => hex(8)?,
+            other => other.unwrap_or(c),
+        });
+    }
+    Some(out)
 }
 
 /// Estimates the length of a value after [`escaped`].

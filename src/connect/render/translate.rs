@@ -31,6 +31,20 @@ pub struct Translated {
     pub ends: bool,
 }
 
+impl Translated {
+    /// Tells the bundled worker which settings come from this Secret, so that its errors can say so.
+    pub(crate) fn name_secret(&mut self, name: &str) {
+        let Some(Node::Map(config)) = self.entry.at(&["config"]) else {
+            return;
+        };
+        let keys = config
+            .iter()
+            .filter_map(|(key, node)| node.has_variable().then_some(key));
+        let origin = json!({ "name": name, "keys": keys.collect::<Vec<_>>() });
+        self.entry.put(&["from_secret"], origin.into());
+    }
+}
+
 /// The connectors of the released worker (0.0.22), built with all features.
 const SOURCES: &[&str] = &[
     "datagen",
@@ -263,6 +277,26 @@ pub fn sink(
         variables,
         ends: false,
     })
+}
+
+/// Translates a sink for the bundled worker, which matches patterns itself. With `latest`, a topic that is
+/// newer than the connect, which was `created` then, starts at its first record.
+pub(crate) fn sink_with_patterns(
+    connector: &SinkConnector,
+    image: &str,
+    created: Option<DateTime<Utc>>,
+    secret: Option<&SecretData>,
+) -> Result<Translated, Cause> {
+    let mut topics = connector.topics.clone();
+    topics.sort();
+    topics.dedup();
+    let mut translated = sink(connector, image, &topics, secret)?;
+    if connector.start_offset == StartOffset::Latest && topics.iter().any(|it| it.contains('*')) {
+        translated
+            .entry
+            .put(&["new_topics_since"], json!(created).into());
+    }
+    Ok(translated)
 }
 
 /// Returns where a key of a sink's Secret goes in its configuration.
@@ -595,6 +629,23 @@ pub fn variable(id: &Connector, key: &str) -> String {
     )
 }
 
+/// Reverses [`variable`]. `prefix` is the connector's variable for the empty key.
+pub(crate) fn key_of_variable(prefix: &str, name: &str) -> Option<String> {
+    let (mut rest, mut key) = (name.strip_prefix(prefix)?, String::new());
+    while let Some((plain, escape)) = rest.split_once('_') {
+        key.push_str(plain);
+        if let Some(after) = escape.strip_prefix('_') {
+            key.push('_');
+            rest = after;
+        } else {
+            let (hex, after) = escape.split_at_checked(2)?;
+            key.push(u8::from_str_radix(hex, 16).ok()?.into());
+            rest = after;
+        }
+    }
+    Some(key + rest)
+}
+
 fn is_finite(source: &SourceConnector, config: &Node) -> bool {
     let set = |path: &[&str]| match config.at(path) {
         Some(Node::Plain(value)) => value.clone(),
@@ -634,7 +685,7 @@ fn sink_needs(connector: &str) -> &'static [&'static str] {
     }
 }
 
-pub(super) fn is_credential(key: &str) -> bool {
+pub(crate) fn is_credential(key: &str) -> bool {
     let key = key.to_ascii_lowercase().replace(['_', '-', '.'], "");
     CREDENTIALS.iter().any(|ending| key.ends_with(ending))
 }

@@ -9,7 +9,7 @@ use super::image::is_shipped;
 use crate::api::RivvenConnectSpec;
 use crate::api::connectors::SourceConnector;
 
-pub(super) const CONNECTOR: &str = "webhook";
+pub(crate) const CONNECTOR: &str = "webhook";
 /// The same as the worker's.
 const DEFAULT_PORT: u16 = 8090;
 /// Workers have no capability to listen on lower ports.

@@ -13,9 +13,11 @@ use super::{state, tenants};
 use crate::api::backup::TopicChoice;
 use crate::api::connectors::{SinkConnector, SourceConnector};
 use crate::api::{RivvenBackup, RivvenCluster, RivvenConnect, RivvenRestore, RivvenUser};
+use crate::k8s::caches::Caches;
 use crate::k8s::changes::name_of;
 use crate::k8s::key::ObjectKey;
 use crate::reconcile::{Context, Reconciler};
+use crate::shared::accepted_connect::in_force;
 use crate::shared::cluster_ref::allows;
 
 /// The fewest that clients accept. More would slow down each connection, and protect no generated
@@ -92,6 +94,35 @@ pub(crate) trait Client: Resource + Sized {
 
     /// Returns the least rights with which it works, or `None` if it no longer needs a login.
     fn rights(&self, cluster: &RivvenCluster) -> Option<User>;
+
+    /// Returns the object as its pods run, if that may differ from its spec.
+    fn in_force(&self, _: &Caches) -> Option<Self> {
+        None
+    }
+
+    /// Returns its rights on this cluster: those of the running pods, and those of the pods that the spec asks
+    /// for, which need theirs before they start.
+    fn rights_on(&self, caches: &Caches, cluster: &RivvenCluster) -> Option<User>
+    where
+        Self: Reconciler,
+    {
+        let (key, running) = (ObjectKey::of(cluster), self.in_force(caches));
+        let forms = running.iter().chain([self]);
+        let using = forms.filter(|it| it.cluster() == Some((key.namespace, key.name)));
+        using
+            .filter_map(|it| it.rights(cluster))
+            .reduce(|mut all, more| {
+                for (grants, more) in [
+                    (&mut all.topics, more.topics),
+                    (&mut all.groups, more.groups),
+                ] {
+                    for (name, rights) in more {
+                        grant(grants, &name, &Vec::from_iter(rights));
+                    }
+                }
+                all
+            })
+    }
 }
 
 /// Returns the key of a generated password in the access Secret.
@@ -109,10 +140,17 @@ pub(crate) async fn confirmation<K: Client + Reconciler>(
     ctx: &Context,
     object: &K,
 ) -> Confirmation {
+    confirmation_on(ctx, object, object.cluster()).await
+}
+
+/// Like [`confirmation`], for an object whose pods may use another `cluster` than its spec names.
+pub(crate) async fn confirmation_on<K: Client + Reconciler>(
+    ctx: &Context,
+    object: &K,
+    cluster: Option<(&str, &str)>,
+) -> Confirmation {
     let (caches, key) = (&ctx.observer.caches, ObjectKey::of(object));
-    let found = object
-        .cluster()
-        .and_then(|(namespace, name)| caches.clusters.get(namespace, name));
+    let found = cluster.and_then(|(namespace, name)| caches.clusters.get(namespace, name));
     let cluster = found.as_ref().and_then(|found| found.0.as_ref().ok());
     let applies = |cluster: &&RivvenCluster| {
         object.meta().deletion_timestamp.is_none()
@@ -125,7 +163,7 @@ pub(crate) async fn confirmation<K: Client + Reconciler>(
     let access = state::current(&ctx.observer, ObjectKey::of(cluster)).await;
     let (login, rights, written) = (
         object.login(),
-        object.rights(cluster),
+        object.rights_on(caches, cluster),
         access.written.as_ref(),
     );
     let salt = written.map(|it| generated_salt(it.seed(), &login, key.uid));
@@ -194,6 +232,10 @@ impl Client for RivvenRestore {
 impl Client for RivvenConnect {
     const PREFIX: &str = "connect";
     const MOUNTS_PASSWORD: bool = false;
+
+    fn in_force(&self, caches: &Caches) -> Option<Self> {
+        in_force(caches, self)
+    }
 
     fn login(&self) -> String {
         let ObjectKey {

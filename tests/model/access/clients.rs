@@ -61,6 +61,26 @@ async fn the_connectors_of_a_team_use_only_its_names_and_what_others_grant_it() 
     assert!(world.fleet.flushed_offsets("billing", "team.a").is_empty());
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_refused_edit_keeps_the_rights_of_what_runs() {
+    let world = secured(&json!({})).await;
+    let reading = |topic| json!([sink("s", topic, "team.g")]);
+    for (cluster, sinks, topics) in [
+        ("x", reading("team.a"), &["team.a"][..]),
+        ("x", reading("private"), &["team.a"]),
+        ("typo", reading("team.b"), &["team.a"]),
+        ("x", reading("team.b"), &["team.b"]),
+        ("typo", json!([]), &[]),
+    ] {
+        let mut object = of_team(connect(&json!({ "image": "bundled", "sinks": sinks })));
+        object["spec"]["clusterRef"]["name"] = json!(cluster);
+        world.apply_and_settle(object).await;
+        let rules = policy(&world);
+        let granted: Vec<_> = rules.users["connect:team.p"].topics.keys().collect();
+        assert_eq!(granted, topics, "{cluster} {sinks}");
+    }
+}
+
 #[cfg(feature = "long")]
 mod long {
     use super::*;

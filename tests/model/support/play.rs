@@ -117,7 +117,7 @@ pub fn crashes_if_fatal(pod: &Value) -> Option<Behaviour> {
         .as_array()?
         .iter()
         .any(|it| it["name"] == FATAL_VARIABLE);
-    let is_check = container["args"][0] == "--version";
+    let is_check = container["args"][0] == "--version" || container["args"][2] == "validate";
     (is_fatal && !is_check).then(|| Behaviour::FirstCrashes("no worker threads".to_owned()))
 }
 

@@ -109,6 +109,22 @@ const RULES: &[Rule] = &[
         before: "Fix the sink, and deliver the records from a backup if you can: docs/on-call.md#a-sink-loses-records",
         effect: "These records are no longer reported.",
     },
+    Rule {
+        kind: Kind::Connect,
+        reasons: &[Reason::ReplicationSlotKept],
+        annotation: Confirmation::SLOTS,
+        method: Method::Append,
+        before: "Drop the slot in PostgreSQL, unless its source will return: docs/pipelines/connectors.md#replication-slots",
+        effect: "These slots are no longer reported. One that still exists keeps filling the database's disk.",
+    },
+    Rule {
+        kind: Kind::Connect,
+        reasons: &[Reason::SinksDraining],
+        annotation: Confirmation::MOVE,
+        method: Method::Set,
+        before: "Wait for the sinks, or set `clusterRef` back and fix them.",
+        effect: "The workers move to the new cluster. The remaining records of the previous one are not delivered.",
+    },
 ];
 
 /// A report that waits for its confirmation.

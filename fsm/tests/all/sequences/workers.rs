@@ -163,8 +163,11 @@ impl Workers {
             .map(|w| (w.id.clone(), self.ends.contains_key(&w.id)))
             .collect();
         let run = run.iter().map(|(id, ends)| (id, *ends));
-        self.o.placement =
-            connect::place(run, self.o.requested.replicas, &self.may_run(), unsettled);
+        let mut assignment = connect::Assignment::default();
+        assignment.replicas = self.o.requested.replicas;
+        assignment.current = self.ledger.clone().unwrap_or_default();
+        assignment.is_edited = true;
+        self.o.placement = assignment.place(run, &self.may_run(), unsettled);
         let runs = self.o.placement.runs.clone();
         let mut objects = Vec::new();
         let ledger = match &self.ledger {

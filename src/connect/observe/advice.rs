@@ -1,0 +1,152 @@
+//! Finds the settings that do not do what their owner expects. None of them stops a connector.
+
+use std::collections::BTreeSet;
+
+use chrono::{DateTime, Utc};
+use rivven_fsm::connect::Subscription;
+use rivven_fsm::topic::Cluster;
+
+use super::topics::topic_owner;
+use super::view::ConnectView;
+use crate::api::connectors::{SinkConnector, SourceConnector};
+use crate::api::{DeleteExpired, RivvenConnect};
+use crate::connect::render::translate::start_time;
+use crate::k8s::caches::Caches;
+use crate::k8s::key::ObjectKey;
+use crate::observer::Observer;
+use crate::shared::sinks::{Readers, subscription};
+
+/// More would not fit into the message of a condition.
+const MAX_LISTED: usize = 8;
+
+/// Describes each `topicConfig` that differs from its existing topic.
+pub(super) async fn ignored_topic_configs(observer: &Observer, view: &ConnectView) -> Vec<String> {
+    let mut found = Vec::new();
+    let (Some((address, container)), Cluster::Ready { replicates, .. }) =
+        (&view.broker, &view.observation.cluster)
+    else {
+        return found;
+    };
+    for source in &view.in_force.spec.sources {
+        let (Some(config), topic) = (&source.topic_config, &source.topic) else {
+            continue;
+        };
+        let state = observer.brokers.describe_topic(
+            address,
+            container,
+            topic,
+            *replicates,
+            false,
+            view.token.as_ref(),
+        );
+        let Ok(Some(state)) = state.await else {
+            continue;
+        };
+        for (field, wanted, actual) in [
+            ("partitions", config.partitions, state.partitions),
+            (
+                "replicationFactor",
+                config.replication_factor,
+                state.replication.unwrap_or(1),
+            ),
+        ] {
+            found.extend(wanted.filter(|it| *it != actual).map(|wanted| {
+                format!(
+                    "source {}: topicConfig.{field} is {wanted}, but topic {topic} has {actual}",
+                    source.name
+                )
+            }));
+        }
+    }
+    found.truncate(MAX_LISTED);
+    found
+}
+
+/// Describes the existing `topics` that the connect writes to, and that retention leaves out.
+pub(super) async fn unexpiring_topics(
+    caches: &Caches,
+    connect: &RivvenConnect,
+    topics: &BTreeSet<String>,
+) -> Vec<String> {
+    let (spec, mut found) = (&connect.spec, Vec::new());
+    let cluster = spec.cluster_ref.target(ObjectKey::of(connect).namespace);
+    let scope = Some(DeleteExpired::ManagedTopics);
+    if !caches.is_cluster(cluster.0, cluster.1, |it| {
+        it.spec.storage.delete_expired == scope
+    }) {
+        return found;
+    }
+    let dead_letters = spec
+        .sinks
+        .iter()
+        .filter_map(|it| it.dead_letter_topic.clone());
+    let written: BTreeSet<_> = spec
+        .sources
+        .iter()
+        .flat_map(SourceConnector::destinations)
+        .chain(dead_letters)
+        .collect();
+    let patterns: Vec<_> = written
+        .iter()
+        .filter(|it| it.contains('*'))
+        .cloned()
+        .collect();
+    for topic in topics {
+        tokio::task::coop::consume_budget().await;
+        if found.len() < MAX_LISTED
+            && (written.contains(topic) || Subscription::new("", &patterns, None).reads(topic))
+            && topic_owner(caches, cluster, topic).is_none()
+        {
+            found.push(format!(
+                "topic {topic} has no RivvenTopic, so its records never expire"
+            ));
+        }
+    }
+    found
+}
+
+/// Describes the sinks that would pass a rejected record back and forth for ever.
+pub(super) async fn dead_letter_loops(caches: &Caches, connect: &RivvenConnect) -> Vec<String> {
+    let has_dead_letters = |it: &&SinkConnector| it.enabled && it.dead_letter_topic.is_some();
+    let reads = |sink: &SinkConnector, other: &SinkConnector| {
+        other
+            .dead_letter_topic
+            .as_ref()
+            .is_some_and(|it| subscription(sink).reads(it))
+    };
+    let (key, mut found) = (ObjectKey::of(connect), Vec::new());
+    let own: Vec<_> = connect.spec.sinks.iter().filter(has_dead_letters).collect();
+    if own.is_empty() {
+        return found;
+    }
+    let readers = Readers::of(caches, connect.spec.cluster_ref.target(key.namespace));
+    for peer in readers.iter() {
+        let peer_key = ObjectKey::of(peer);
+        for other in peer.spec.sinks.iter().filter(has_dead_letters) {
+            tokio::task::yield_now().await;
+            let is_new = |sink: &SinkConnector| peer_key.uid != key.uid || sink.name < other.name;
+            if let Some(sink) = own
+                .iter()
+                .find(|it| is_new(it) && reads(it, other) && reads(other, it))
+            {
+                found.push(format!(
+                    "sink {} and sink {} of RivvenConnect {}/{} read each other's dead letters, so a record that both reject circles for ever: choose a deadLetterTopic that their topics do not match",
+                    sink.name, other.name, peer_key.namespace, peer_key.name
+                ));
+            }
+        }
+    }
+    found.truncate(MAX_LISTED);
+    found
+}
+
+pub(super) fn future_starts(
+    connect: &RivvenConnect,
+    now: DateTime<Utc>,
+) -> impl Iterator<Item = String> {
+    let sinks = connect.spec.sinks.iter();
+    let future = sinks.filter(move |sink| matches!(start_time(sink), Ok(Some(time)) if time > now));
+    future.take(MAX_LISTED).map(|sink| {
+        format!("sink {}: startTime is in the future, but the sink does not wait for it and delivers new records now; correct it, or disable the sink", sink.name)
+    })
+}

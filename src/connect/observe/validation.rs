@@ -1,0 +1,178 @@
+//! Has the bundled worker validate changed connectors in a Job, before a worker stops for them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use rivven_fsm::cluster::Presence;
+use rivven_fsm::connect::{Connector, Role, Unvalidated};
+use rivven_fsm::{Cause, Reason};
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::accepted::Entry;
+use super::scope::Scope;
+use super::secrets::{Secrets, secret_values, versioned_secret};
+use super::view::{ConnectView, enabled_connectors};
+use crate::api::RivvenConnect;
+use crate::connect::render::login::FORWARDER_ADDRESS;
+use crate::connect::render::translate::{Translated, variable};
+use crate::connect::render::validation::{Variables, job};
+use crate::connect::render::{bare_template, files};
+use crate::k8s::error::ObserveError;
+use crate::k8s::jobs::{Attempt, compare_job, outcome, pods_of_jobs};
+use crate::k8s::key::ObjectKey;
+use crate::k8s::ownership::uid_of;
+use crate::k8s::redact::sanitize;
+use crate::k8s::{container, object, pod};
+use crate::names;
+use crate::shared::pod_check;
+
+/// The termination message of the Job's pod: the errors of the invalid connectors, or one of the whole file.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Errors {
+    sources: BTreeMap<String, String>,
+    sinks: BTreeMap<String, String>,
+    error: Option<String>,
+}
+
+impl Errors {
+    fn of(&self, id: &Connector) -> Option<&String> {
+        let errors = if id.role == Role::Source {
+            &self.sources
+        } else {
+            &self.sinks
+        };
+        errors.get(&id.name).or(self.error.as_ref())
+    }
+}
+
+/// Returns the refusals of changed connectors, or `None` until the Job has a result. The Job stays for as
+/// long as one is refused, because its pod has the only record of that.
+pub(super) async fn refusals(
+    scope: &Scope<'_>,
+    connect: &RivvenConnect,
+    translated: &BTreeMap<Connector, Translated>,
+    secrets: &Secrets,
+    view: &mut ConnectView,
+) -> Result<Option<BTreeMap<Connector, Cause>>, ObserveError> {
+    let (key, caches) = (ObjectKey::of(connect), &scope.observer.caches);
+    let changed = to_validate(scope, connect, translated, secrets);
+    let mut desired = None;
+    if !changed.is_empty() {
+        desired = desired_job(scope, connect, translated).await?;
+    }
+    let name = names::connect_validation(key.name);
+    let live = caches.json("Job", key.namespace, &name);
+    let progress = pod_check::progress(scope.observer, key, &mut desired, live.as_ref()).await;
+    let mut presence = compare_job(desired.as_ref(), live.as_ref(), key.uid);
+    let current = live.filter(|_| presence == Some(Presence::Current));
+    let uid = current.as_ref().map(uid_of).unwrap_or_default();
+    let created = current
+        .as_ref()
+        .and_then(|it| object::metadata(it).creation_timestamp);
+    let created = created.as_ref().map_or(scope.now, pod::time);
+
+    let refuse = |refusal: &dyn Fn(&Connector) -> Option<Cause>| {
+        let values = secret_values(secrets.values().flatten());
+        let redacted = |it: Cause| Cause::new(it.reason, sanitize(&it.message, &values));
+        let refused = changed
+            .iter()
+            .filter_map(|id| Some(((*id).clone(), redacted(refusal(id)?))));
+        Some(refused.collect())
+    };
+    let errors = current.and_then(|_| result(scope, key.namespace, &uid));
+    let state = progress
+        .state
+        .map(|it| Unvalidated::of(&it, created, scope.now));
+    let refusals = match (errors, state) {
+        (Some(errors), _) => {
+            refuse(&|id| Some(Cause::new(Reason::ConnectorRefused, errors.of(id)?)))
+        }
+        (_, None | Some(Unvalidated::Accept)) => Some(BTreeMap::new()),
+        (_, Some(Unvalidated::Refuse(cause))) => refuse(&|_| Some(cause.clone())),
+        (_, Some(Unvalidated::Repeat)) => {
+            presence = Some(Presence::Surplus { uid });
+            None
+        }
+        _ => None,
+    };
+    view.findings.edit.job = presence.map(|it| (name, it));
+    view.findings.edit.is_validating = refusals.is_none();
+    view.validation_job = desired;
+    Ok(refusals)
+}
+
+/// Returns the connectors that differ from their accepted settings. A new connect has nothing to protect.
+fn to_validate<'a>(
+    scope: &Scope<'_>,
+    connect: &RivvenConnect,
+    translated: &'a BTreeMap<Connector, Translated>,
+    secrets: &Secrets,
+) -> Vec<&'a Connector> {
+    let is_checked = scope.accepted.spec.is_some()
+        && scope.has_own_worker(&connect.spec)
+        && !pod_check::is_skipped(connect);
+    let is_changed = |id: &&Connector| {
+        let entry = Entry::of(&connect.spec, id);
+        let data = entry.and_then(|it| secrets.get(it.secret()?)?.as_deref());
+        entry != scope.accepted.entry(id)
+            || scope
+                .accepted
+                .values(id)
+                .is_some_and(|it| Some(&it) != data)
+    };
+    translated
+        .keys()
+        .filter(|id| is_checked && is_changed(id))
+        .collect()
+}
+
+/// The Job gets all connectors, so that it stays the same when the valid ones have been accepted.
+async fn desired_job(
+    scope: &Scope<'_>,
+    connect: &RivvenConnect,
+    translated: &BTreeMap<Connector, Translated>,
+) -> Result<Option<Value>, ObserveError> {
+    let (key, spec, observer) = (ObjectKey::of(connect), &connect.spec, scope.observer);
+    let mut variables = Variables::default();
+    for id in translated.keys() {
+        if let Some(name) = Entry::of(spec, id).and_then(Entry::secret)
+            && let Some((data, version)) =
+                versioned_secret(&observer.reader, &observer.limits, key.namespace, name).await?
+        {
+            let reference =
+                |key: &String| container::env_from_secret(&variable(id, key), name, key);
+            variables.references.extend(data.keys().map(reference));
+            variables.versions.insert(name.clone(), version);
+        }
+    }
+    let all: BTreeSet<_> = enabled_connectors(spec).collect();
+    // The file needs the address of a broker, which the Job never uses.
+    let file = files(
+        spec,
+        FORWARDER_ADDRESS,
+        None,
+        &[(0, all)].into(),
+        translated,
+    )
+    .remove(&0);
+    Ok(file.and_then(|file| job(key, spec, &bare_template(key, spec), &file.text, variables)))
+}
+
+fn result(scope: &Scope<'_>, namespace: &str, job: &str) -> Option<Errors> {
+    let pods = pods_of_jobs(&scope.observer.caches, namespace, &[job].into());
+    pods.iter().find_map(|pod| {
+        let Attempt::Succeeded(end) = outcome(pod) else {
+            return None;
+        };
+        let message = end.message.as_deref().unwrap_or_default();
+        if message.is_empty() {
+            return Some(Errors::default());
+        }
+        // The kubelet cuts the messages of a pod with many containers, and only errors are that long.
+        Some(serde_json::from_str(message).unwrap_or_else(|_| Errors {
+            error: Some(format!("the worker's validation has reported: {message}")),
+            ..Errors::default()
+        }))
+    })
+}

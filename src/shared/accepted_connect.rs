@@ -1,0 +1,72 @@
+//! Reads the spec that the workers of a connect run with. Its ConfigMap has it, beside the placement.
+
+use k8s_openapi::api::core::v1::ConfigMap;
+use rivven_fsm::status::ConditionType;
+
+use crate::api::connect::{BUNDLED, bundled_image};
+use crate::api::{RivvenConnect, RivvenConnectSpec};
+use crate::k8s::caches::Caches;
+use crate::k8s::key::ObjectKey;
+use crate::k8s::ownership::is_controlled;
+use crate::k8s::status::CommonStatus;
+use crate::names;
+
+/// The schema's limit for sources, for sinks, and for the topics of a sink. No schema checks a ConfigMap.
+const MAX_ITEMS: usize = 100;
+
+/// Returns the form in which a spec is recorded. It does not name the operator's image, which changes with
+/// an upgrade and which `allowed.images` does not restrict.
+pub(crate) fn normalized(mut spec: RivvenConnectSpec) -> RivvenConnectSpec {
+    if bundled_image(&spec.image).is_some() {
+        BUNDLED.clone_into(&mut spec.image);
+    }
+    spec.paused = false;
+    spec
+}
+
+pub(crate) fn recorded(map: &ConfigMap) -> Option<RivvenConnectSpec> {
+    let text = map.data.as_ref()?.get(names::ACCEPTED_KEY)?;
+    let spec: RivvenConnectSpec = serde_json::from_str(text).ok()?;
+    let topics = spec.sinks.iter().map(|sink| sink.topics.len());
+    let longest = topics.chain([spec.sources.len(), spec.sinks.len()]).max();
+    (longest <= Some(MAX_ITEMS)).then(|| normalized(spec))
+}
+
+/// Returns the connect with the accepted `clusterRef`, and with the accepted settings of each enabled
+/// connector that has some.
+pub(crate) fn overlaid(connect: &RivvenConnect, accepted: &RivvenConnectSpec) -> RivvenConnect {
+    let mut connect = connect.clone();
+    connect.spec.cluster_ref = accepted.cluster_ref.clone();
+    for source in connect.spec.sources.iter_mut().filter(|it| it.enabled) {
+        if let Some(accepted) = accepted.sources.iter().find(|it| it.name == source.name) {
+            source.clone_from(accepted);
+        }
+    }
+    for sink in connect.spec.sinks.iter_mut().filter(|it| it.enabled) {
+        if let Some(accepted) = accepted.sinks.iter().find(|it| it.name == sink.name) {
+            sink.clone_from(accepted);
+        }
+    }
+    connect
+}
+
+/// Returns [`overlaid`] for the cached record. `None`: the connect's own spec is in force, or none is.
+pub(crate) fn in_force(caches: &Caches, connect: &RivvenConnect) -> Option<RivvenConnect> {
+    let holds = |kind: ConditionType| {
+        connect.conditions().iter().any(|it| {
+            it.type_ == kind.as_str()
+                && it.status == "True"
+                && it.observed_generation == connect.metadata.generation
+        })
+    };
+    // Callers go through all connects, so the record is parsed only for those that may differ from it.
+    if holds(ConditionType::Ready) && holds(ConditionType::SpecAccepted) {
+        return None;
+    }
+    let key = ObjectKey::of(connect);
+    let map = caches
+        .config_maps
+        .get(key.namespace, &names::connect_config(key.name))?;
+    let accepted = recorded(&map).filter(|_| is_controlled(&map.metadata, key.uid))?;
+    Some(overlaid(connect, &accepted))
+}

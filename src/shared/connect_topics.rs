@@ -1,0 +1,83 @@
+//! Records which topics were created for connects, so that a `RivvenTopic` of the same `kubectl apply` can
+//! adopt its topic. The record is on the cluster, where another namespace cannot forge it.
+
+use chrono::{DateTime, SubsecRound, TimeDelta, Utc};
+use kube::ResourceExt;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use crate::annotations::{self, Annotation, Annotations, Json};
+use crate::api::{RivvenCluster, RivvenConnect, RivvenTopic};
+use crate::k8s::caches::Caches;
+use crate::k8s::key::ObjectKey;
+use crate::k8s::pod;
+use crate::k8s::write::error::StepError;
+use crate::k8s::write::executor::Executor;
+
+/// Adoption brings retention, so only a topic that has no old records is adopted without a request.
+const WINDOW: TimeDelta = TimeDelta::minutes(5);
+/// All annotations of the cluster share 256 KiB.
+const MAX_RECORDED: usize = 100;
+const MAX_CONFLICTS: usize = 5;
+
+#[derive(Serialize, Deserialize)]
+struct Created {
+    topic: String,
+    namespace: String,
+    at: DateTime<Utc>,
+}
+
+const CREATED: Annotation<Json<Vec<Created>>> = annotations::CONNECT_TOPICS.holding();
+
+/// Returns true if the topic was created for a connect of the object's namespace, at about the time of the object.
+pub(crate) fn may_adopt(caches: &Caches, topic: &RivvenTopic) -> bool {
+    let (own, name) = (ObjectKey::of(topic).namespace, topic.topic_name());
+    let (namespace, cluster) = topic.spec.cluster_ref.target(own);
+    let since = topic.creation_timestamp().map(|it| pod::time(&it));
+    let is_own = |it: &Created| {
+        it.topic == name
+            && it.namespace == own
+            && since.is_some_and(|since| since - it.at <= WINDOW)
+    };
+    caches.is_cluster(namespace, cluster, |cluster| {
+        cluster
+            .annotations()
+            .load(CREATED)
+            .is_some_and(|all| all.iter().any(is_own))
+    })
+}
+
+/// Records that the broker has just created this topic for the connect.
+pub(crate) async fn record(
+    executor: &Executor,
+    connect: &RivvenConnect,
+    topic: &str,
+    now: DateTime<Utc>,
+) -> Result<(), StepError> {
+    let own = ObjectKey::of(connect).namespace;
+    let (namespace, name) = connect.spec.cluster_ref.target(own);
+    let mut conflicts = 0;
+    loop {
+        let cluster = executor.api::<RivvenCluster>(namespace).get(name).await?;
+        let mut all = cluster.annotations().load(CREATED).unwrap_or_default();
+        all.retain(|it| it.topic != topic);
+        all.insert(
+            0,
+            Created {
+                topic: topic.to_owned(),
+                namespace: own.to_owned(),
+                at: now.trunc_subsecs(0),
+            },
+        );
+        all.truncate(MAX_RECORDED);
+        let metadata = json!({ "resourceVersion": cluster.resource_version(), "annotations": CREATED.patch(Some(&all)) });
+        match executor
+            .merge::<RivvenCluster>(namespace, name, json!({ "metadata": metadata }))
+            .await
+        {
+            // The next reconcile could no longer tell who has created the topic.
+            Err(StepError::Moved(_)) if conflicts < MAX_CONFLICTS => conflicts += 1,
+            outcome => return outcome,
+        }
+    }
+}

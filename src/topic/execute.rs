@@ -3,10 +3,12 @@
 use kube::ResourceExt;
 use kube::api::{Patch, PatchParams};
 use rivven_fsm::guard::count;
+use rivven_fsm::retention::Millis;
 use rivven_fsm::topic::{Cluster, Heir, Step};
 use serde_json::json;
 use tokio::time::Instant;
 
+use super::leftovers;
 use super::observe::TopicView;
 use crate::annotations::{self, Annotations};
 use crate::api::RivvenTopic;
@@ -34,29 +36,43 @@ pub(crate) async fn topic_step(
     }
     let name = &view.observation.requested.topic;
     match step {
-        Step::RemoveFinalizer { reason } => {
-            return executor
-                .set_finalizer(topic, false)
-                .await
-                .map(|removed| format!("{removed}: {}", reason.meaning().trim()));
-        }
+        Step::RemoveFinalizer { reason } => executor
+            .set_finalizer(topic, false)
+            .await
+            .map(|removed| format!("{removed}: {}", reason.meaning().trim())),
         Step::Claim { cluster_uid } => {
-            claim_topic(executor, topic, cluster_uid).await?;
-            return Ok(format!("topic {name} marked as owned by this object"));
+            let absent_at = match &view.broker {
+                Some((address, _)) if !view.observation.exists() => {
+                    brokers.listed_time(address).await
+                }
+                _ => None,
+            };
+            claim_topic(executor, topic, cluster_uid, absent_at).await?;
+            Ok(format!("topic {name} marked as owned by this object"))
         }
         Step::HandOver { to } => {
             hand_over(executor, topic, to).await?;
-            return Ok(format!(
+            Ok(format!(
                 "topic {name} marked as owned by RivvenTopic {}",
                 to.name
-            ));
+            ))
         }
         Step::Create { .. }
         | Step::Empty { .. }
         | Step::Grow { .. }
         | Step::Configure { .. }
-        | Step::DeleteTopic => {}
+        | Step::DeleteTopic => broker_step(executor, topic, view, brokers, step).await,
     }
+}
+
+async fn broker_step(
+    executor: &Executor,
+    topic: &mut RivvenTopic,
+    view: &TopicView,
+    brokers: &Brokers,
+    step: &Step,
+) -> StepResult {
+    let name = &view.observation.requested.topic;
     let Some((address, container)) = &view.broker else {
         return Err(StepError::Internal(
             "a step for a broker was decided without a broker".to_owned(),
@@ -114,6 +130,11 @@ pub(crate) async fn topic_step(
             Ok(format!("records left by a previous topic {name} deleted"))
         }
         Step::Grow { partitions } => {
+            if let Some(first) = leftovers::first_added(topic, &view.observation.reported) {
+                executor
+                    .annotate(topic, annotations::TOPIC_GROWN_FROM, &first)
+                    .await?;
+            }
             brokers
                 .grow_topic(address, container, name, *partitions)
                 .await?;
@@ -180,11 +201,13 @@ pub(super) async fn ensure_safe_to_free_space(
     }
 }
 
-/// Adds the ownership annotation and the finalizer in one write.
+/// Adds the ownership annotation and the finalizer in one write. `absent_at` is the broker's time, if the
+/// topic has yet to be created.
 async fn claim_topic(
     executor: &Executor,
     topic: &mut RivvenTopic,
     cluster_uid: &str,
+    absent_at: Option<Millis>,
 ) -> Result<(), StepError> {
     let mut finalizers = topic.finalizers().to_vec();
     if !finalizers.iter().any(|name| name == names::FINALIZER) {
@@ -197,7 +220,12 @@ async fn claim_topic(
         .load(annotations::TOPIC_MARK)
         .is_none_or(|mark| mark != cluster_uid)
     {
-        annotations.erase(annotations::TOPIC_MADE_AT);
+        for key in leftovers::ANNOTATIONS {
+            annotations.set_text(key, None);
+        }
+        if let Some(at) = absent_at {
+            annotations.store(annotations::TOPIC_CLAIMED_AT, &at);
+        }
     }
     // A merge patch replaces the whole list. The `resourceVersion` protects concurrent writes.
     let version = topic.resource_version();
@@ -211,7 +239,10 @@ async fn claim_topic(
 /// Copies the ownership annotations to the successor.
 async fn hand_over(executor: &Executor, topic: &RivvenTopic, to: &Heir) -> Result<(), StepError> {
     let mut annotations = json!({});
-    for key in [annotations::TOPIC_MARK.key, annotations::TOPIC_MADE_AT.key] {
+    for key in leftovers::ANNOTATIONS
+        .into_iter()
+        .chain([annotations::TOPIC_MARK.key])
+    {
         annotations.set_text(key, topic.annotations().text(key).cloned());
     }
     let api = executor.api::<RivvenTopic>(&topic.namespace().unwrap_or_default());

@@ -2,6 +2,7 @@
 
 pub(crate) mod execute;
 mod ignored;
+mod leftovers;
 pub(crate) mod observe;
 mod packs;
 pub(crate) mod status;

@@ -189,7 +189,7 @@ async fn describe_topic(
             );
         }
     };
-    let created_at = topic.annotations().load(annotations::TOPIC_MADE_AT);
+    let bounds = super::leftovers::bounds(topic);
     let is_ours = mark.is_some_and(|mark| mark == cluster.uid);
     // A rebuilt volume has only the records that were chosen for it, whatever their age.
     let is_rebuilt = |since: &i64| {
@@ -203,11 +203,16 @@ async fn describe_topic(
             },
         )
     };
-    let left_over = match created_at.filter(|at| is_ours && !replicates && !is_rebuilt(at)) {
-        Some(created_at) => {
+    let left_over = match bounds.filter(|(_, at)| is_ours && !replicates && !is_rebuilt(at)) {
+        Some((first, created_at)) => {
             observer
                 .brokers
-                .leftover_records(address, container, (name, state.partitions), created_at)
+                .leftover_records_in(
+                    address,
+                    container,
+                    (name, first..state.partitions),
+                    created_at,
+                )
                 .await
         }
         None => Ok(Vec::new()),

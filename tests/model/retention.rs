@@ -416,16 +416,25 @@ async fn recreated_topic_is_empty_and_stays_empty() {
 
 #[tokio::test(start_paused = true)]
 async fn added_partitions_show_no_records_of_a_deleted_topic() {
-    let world = world(None).await;
-    world.fleet.publish("orders", 0, 5, None);
-    world.fleet.publish("orders", 1, 5, None);
-    world.delete(TOPICS, "orders");
-    world.settle().await.unwrap();
-    let mut smaller = orders(HOUR);
-    smaller["spec"]["partitions"] = json!(1);
-    world.apply_and_settle(smaller).await;
-    world.apply_and_settle(orders(HOUR)).await;
-    assert_eq!(world.fleet.read("orders", 1).0, offsets(0..0));
+    for in_first_partition in [5, 0] {
+        let world = world(None).await;
+        world.fleet.publish("orders", 0, in_first_partition, None);
+        world.fleet.publish("orders", 1, 5, None);
+        world.delete(TOPICS, "orders");
+        world.settle().await.unwrap();
+        let mut smaller = orders(HOUR);
+        smaller["spec"]["partitions"] = json!(1);
+        world.apply_and_settle(smaller).await;
+        world.apply_and_settle(orders(HOUR)).await;
+        assert_eq!(world.fleet.read("orders", 1).0, offsets(0..0));
+
+        // A client replaces the topic by a smaller one. The partition returns with this object's records.
+        world.fleet.publish("orders", 1, 3, None);
+        world.fleet.lose("orders");
+        world.fleet.create("orders", 1);
+        pass(&world, 0).await;
+        assert_eq!(world.fleet.read("orders", 1).0, offsets(5..8));
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,6 +1,7 @@
 //! Finds and deletes old records.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 use futures::{StreamExt, TryStreamExt};
 use rivven_fsm::retention::{Aged, Millis};
@@ -80,6 +81,18 @@ impl Brokers {
         (topic, partitions): (&str, u32),
         created_at: Millis,
     ) -> Result<Vec<(u32, u64)>, Error> {
+        self.leftover_records_in(address, container_id, (topic, 0..partitions), created_at)
+            .await
+    }
+
+    /// Like [`Self::leftover_records`], for the only partitions that can have such records.
+    pub(crate) async fn leftover_records_in(
+        &self,
+        address: &BrokerAddress,
+        container_id: &str,
+        (topic, partitions): (&str, Range<u32>),
+        created_at: Millis,
+    ) -> Result<Vec<(u32, u64)>, Error> {
         let known = self.known(address);
         if matches!(&*known.clean(), (start, topics) if start == container_id && topics.contains(topic))
         {
@@ -91,7 +104,7 @@ impl Brokers {
                 .await?;
             Ok::<_, Error>(aged.until(created_at).map(|until| (partition, until)))
         };
-        let found: Vec<_> = futures::stream::iter(0..partitions)
+        let found: Vec<_> = futures::stream::iter(partitions)
             .map(find)
             .buffered(CONCURRENT_PARTITIONS)
             .try_collect()
@@ -105,6 +118,11 @@ impl Brokers {
             clean.1.insert(topic.to_owned());
         }
         Ok(left)
+    }
+
+    /// Returns a close lower bound of the broker's time, without a request.
+    pub(crate) async fn listed_time(&self, address: &BrokerAddress) -> Option<Millis> {
+        listed(self, address).await?.now()
     }
 
     /// Returns a close lower bound, on the broker's clock, for a successful topic creation that
@@ -135,10 +153,7 @@ impl Brokers {
                 ..
             })) => now.checked_sub(since(began)?),
             // Only a fallback: if the clock was set back since the listing, new records seem old.
-            _ => listed(self, address)
-                .await?
-                .now()?
-                .checked_sub(since(began)?),
+            _ => self.listed_time(address).await?.checked_sub(since(began)?),
         }
     }
 }

@@ -56,7 +56,12 @@ pub(crate) async fn topic(observer: &Observer, cluster: &RivvenCluster) -> Optio
         brokers: observer.brokers.clone(),
         address: broker_address(&observer.settings, key, 0, &credentials),
         container_id: pod::container_id(&pod)?.to_owned(),
-        name: canary::topic(key.uid),
+        name: canary::topic(
+            recorded(cluster)
+                .inherited_from
+                .as_deref()
+                .unwrap_or(key.uid),
+        ),
     })
 }
 

@@ -51,7 +51,7 @@ impl CanaryTopic {
             .call(&self.address, &self.container_id, &WriteCanary(&self.name))
             .await;
         let mut answers = known.canary.lock().await;
-        if answers.container_id == self.container_id {
+        if answers.container_id == self.container_id && answers.name == self.name {
             answers.record(&outcome);
         }
         outcome
@@ -83,6 +83,7 @@ impl CanaryTopic {
         if answers.container_id != self.container_id {
             *answers = Answers::of(&self.container_id);
         }
+        answers.select(&self.name);
         answers
     }
 }

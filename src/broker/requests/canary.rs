@@ -68,6 +68,8 @@ impl Request for WriteCanary<'_> {
 #[derive(Default)]
 pub(in crate::broker) struct Answers {
     pub(in crate::broker) container_id: String,
+    /// The topic that was looked up. It changes when an inherited canary is replaced.
+    pub(in crate::broker) name: String,
     pub(in crate::broker) topic: Option<Topic>,
     pub(in crate::broker) refusal: Option<String>,
     was_found: bool,
@@ -82,6 +84,17 @@ impl Answers {
         Self {
             container_id: container_id.to_owned(),
             ..Self::default()
+        }
+    }
+
+    /// Forgets the lookup of another topic. A refused write concerns the whole container, and stays.
+    pub(in crate::broker) fn select(&mut self, name: &str) {
+        if self.name != name {
+            *self = Self {
+                name: name.to_owned(),
+                refusal: self.refusal.take(),
+                ..Self::of(&self.container_id)
+            };
         }
     }
 

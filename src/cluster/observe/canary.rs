@@ -4,12 +4,15 @@ use kube::{Resource, ResourceExt};
 use rivven_fsm::cluster::canary::{Canary, Probe};
 use rivven_fsm::cluster::{Observation, Partitions};
 
+use crate::annotations::Annotations;
 use crate::api::{RivvenBackup, RivvenCluster};
 use crate::k8s::key::ObjectKey;
+use crate::k8s::ownership::has_label;
 use crate::k8s::pod;
+use crate::names;
 use crate::observer::Observer;
 use crate::shared::brokers::broker_pod;
-use crate::shared::canary::{recorded, topic};
+use crate::shared::canary::{RECORD, recorded, topic};
 use crate::shared::last_backup::LastBackup;
 
 pub(crate) async fn observe(
@@ -21,6 +24,7 @@ pub(crate) async fn observe(
     let mut canary = Canary::default();
     (canary.namespace, canary.name) = (key.namespace.to_owned(), key.name.to_owned());
     canary.recorded = recorded(cluster);
+    canary.inheritable = inheritable(observer, cluster).filter(|_| seen.restore.is_none());
     // Clustered brokers report data loss through their membership.
     let is_standalone =
         !seen.capabilities.clustering && seen.partitions == Partitions::Unreplicated;
@@ -60,4 +64,19 @@ pub(crate) async fn observe(
         .filter_map(|backup| point(backup.0.as_ref().ok()?));
     canary.restore_point = points.max_by_key(|(backup, point)| (point.clone(), backup.clone()));
     canary
+}
+
+/// A copied annotation alone proves nothing, so the claim's label must name the same earlier cluster.
+fn inheritable(observer: &Observer, cluster: &RivvenCluster) -> Option<String> {
+    let key = ObjectKey::of(cluster);
+    let record = cluster.annotations().load(RECORD)?;
+    let earlier = record
+        .cluster
+        .filter(|uid| uid != key.uid && record.state.created)?;
+    let claim = observer
+        .caches
+        .claims
+        .get(key.namespace, &names::claim(key.name, 0))?;
+    has_label(&claim.metadata, names::CLUSTER_UID, &earlier)
+        .then(|| record.state.inherited_from.unwrap_or(earlier))
 }

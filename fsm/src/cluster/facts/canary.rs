@@ -35,6 +35,10 @@ pub struct State {
     /// The uid of the pod that was replaced after an I/O error, until another one has worked for a while.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub replaced_pod: Option<String>,
+    /// The uid of the earlier cluster whose canary came with an adopted volume. That topic is probed until
+    /// it was found and this cluster has its own.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub inherited_from: Option<String>,
 }
 
 /// The first write that a container of the broker refused.
@@ -76,6 +80,8 @@ pub struct Canary {
     pub namespace: String,
     pub name: String,
     pub recorded: State,
+    /// The uid of the earlier cluster whose canary must be on the volume that awaits its adoption.
+    pub inheritable: Option<String>,
     /// `None`: the broker is not up, or the cluster has no canary.
     pub probe: Option<Probe>,
     /// The newest restore point from before the data loss, as (backup name, restore point).
@@ -109,6 +115,7 @@ impl Canary {
             lost_at,
             refusal: earlier.or(new),
             replaced_pod: recorded.replaced_pod,
+            inherited_from: recorded.inherited_from,
         }
     }
 

@@ -12,6 +12,10 @@ pub fn steps(
     canary: &Canary,
     others: &[Step],
 ) -> Vec<Step> {
+    // A restored pod may run before the adoption. Its probe must not replace the earlier cluster's record.
+    if let Some(earlier) = &canary.inheritable {
+        return Vec::from_iter(inherit(earlier, others));
+    }
     let Some(probe) = canary
         .probe
         .as_ref()
@@ -20,20 +24,38 @@ pub fn steps(
         return Vec::new();
     };
     let state = canary.state();
+    let lacks_own = match probe.topic {
+        Topic::Missing | Topic::Deleted => true,
+        Topic::Found => state.inherited_from.is_some(),
+        Topic::Unknown { .. } => false,
+    };
     // Recreating the topic would hide a data loss, and a failed creation must not block a repair.
-    let creates = matches!(probe.topic, Topic::Missing | Topic::Deleted)
-        && state.lost_at.is_none()
-        && state.refusal.is_none()
-        && others.is_empty();
+    let creates =
+        lacks_own && state.lost_at.is_none() && state.refusal.is_none() && others.is_empty();
     let create = creates.then(|| Step::CreateCanary {
         container: probe.container.clone(),
     });
     let state = State {
         created: state.created || creates,
         replaced_pod: recovery::replaced_pod(observed, operations.disk.as_ref(), canary),
+        inherited_from: state.inherited_from.filter(|_| !creates),
         ..state
     };
     // Record after creating, because a recorded topic that is missing counts as a data loss.
     let record = (state != canary.recorded).then_some(Step::RecordCanary(state));
     create.into_iter().chain(record).collect()
+}
+
+/// Records the canary before the adoption replaces the claim's label, which proves whose volume it was.
+fn inherit(earlier: &str, others: &[Step]) -> Option<Step> {
+    let adopts = others
+        .iter()
+        .any(|it| matches!(it, Step::AdoptVolume { .. }));
+    adopts.then(|| {
+        Step::RecordCanary(State {
+            created: true,
+            inherited_from: Some(earlier.to_owned()),
+            ..State::default()
+        })
+    })
 }

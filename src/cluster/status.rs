@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use chrono::{DateTime, Utc};
 use kube::ResourceExt;
 use rivven_fsm::Reason;
-use rivven_fsm::cluster::diagnosis::{Health, diagnose};
+use rivven_fsm::cluster::diagnosis::{Health, diagnose, ready_brokers};
 use rivven_fsm::cluster::members::serving_members;
 use rivven_fsm::cluster::{self, Answer, Broker, quantity};
 use rivven_fsm::status::{Condition, ConditionType, Status};
@@ -33,12 +33,7 @@ pub(crate) fn build(
         .iter()
         .map(|b| broker(&name, b, is_desired(b), decided, now))
         .collect();
-    let is_desired = |b: &&BrokerStatus| b.ordinal < seen.replicas;
-    let ready = brokers
-        .iter()
-        .filter(is_desired)
-        .filter(|b| b.ready)
-        .count();
+    let ready = ready_brokers(seen, now);
     let versions: BTreeSet<&str> = brokers
         .iter()
         .filter_map(|b| b.version.as_deref())

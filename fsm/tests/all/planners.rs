@@ -8,6 +8,7 @@ use crate::common::{
     one_partition, partition, standalone, steps_of,
 };
 use chrono::Duration;
+use rivven_fsm::cluster::diagnosis::ready_brokers;
 use rivven_fsm::cluster::plan::rollout::NextRestart;
 use rivven_fsm::cluster::plan::{formation, rollout, scaling, storage};
 use rivven_fsm::cluster::{
@@ -709,5 +710,20 @@ fn a_deletion_goes_on_only_when_the_restore_job_is_gone() {
             assert_eq!(steps.contains(&delete), is_deleted, "{steps:?}");
             assert_eq!(steps.iter().any(|it| it.stops(0)), goes_on, "{steps:?}");
         }
+    }
+}
+
+#[test]
+fn only_the_election_of_a_rollout_leaves_the_brokers_ready() {
+    for (phase, answer, ready) in [
+        (Phase::Upgrading, electing(), 3),
+        (Phase::Upgrading, crate::common::health(false, false), 0),
+        (Phase::Ready, electing(), 0),
+    ] {
+        let mut observed = upgrading(|o| o.recorded = Some(phase));
+        for broker in &mut observed.brokers {
+            broker.answer = answer.clone();
+        }
+        assert_eq!(ready_brokers(&observed, now()), ready);
     }
 }

@@ -2,9 +2,11 @@
 
 use chrono::{DateTime, Utc};
 
+use super::observation::Observation;
 use crate::facts::broker::{Answer, Broker};
 use crate::facts::pod::{Container, MissingPod, Pod, READY_WITHIN};
 pub use crate::facts::pod_fault::{SCHEDULING_GRACE, pod_fault};
+use crate::phase::Phase;
 use crate::reason::Reason;
 
 #[doc(hidden)]
@@ -41,6 +43,21 @@ pub fn diagnose(broker: &Broker, now: DateTime<Utc>) -> Health {
         );
     }
     diagnose_answer(name, &broker.answer)
+}
+
+/// Counts the brokers that the status shows as ready. All are briefly unhealthy while a rollout hands over
+/// the controller, which is no fault. No guard uses this count.
+pub fn ready_brokers(observed: &Observation, now: DateTime<Utc>) -> usize {
+    let may_hand_over =
+        observed.capabilities.clustering && observed.recorded == Some(Phase::Upgrading);
+    let is_electing = |broker: &Broker| {
+        broker.pod.as_ref().is_some_and(Pod::is_up)
+            && matches!(broker.answer, Answer::Reported { down: false, .. })
+    };
+    observed
+        .desired_brokers()
+        .filter(|it| diagnose(it, now) == Health::Available || (may_hand_over && is_electing(it)))
+        .count()
 }
 
 fn diagnose_missing(name: u32, missing: &MissingPod) -> Health {

@@ -93,7 +93,7 @@ fn restart(next: &NextRestart<'_>) -> Plan {
     Plan::act(
         step,
         Reason::RevisionOutdated,
-        "brokers restart one at a time onto the new revision",
+        format!("broker {ordinal} is next to restart onto the new revision"),
     )
 }
 

@@ -6,7 +6,7 @@ use rivven_operator::api::Allowed;
 use rivven_sim::Behaviour;
 use serde_json::{Value, json};
 
-use crate::one_broker::{force_version, reports, restart_operator, running};
+use crate::one_broker::{close_windows, force_version, reports, restart_operator, running};
 use crate::support::{
     CLUSTERS, World, assert_message, assert_phase, change, changed, cluster, condition, pods,
     status, text, until_reason,
@@ -35,6 +35,23 @@ async fn a_new_cluster_of_an_untested_version_runs_and_warns() {
     );
     changed(&world, json!({ "sidecars": { "proxyDisabled": true } })).await;
     assert_phase(&status(&world), "Ready", "VolumeUnchecked");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_upgrade_that_waits_for_its_window_lets_no_later_one_skip_it() {
+    let mut standalone = cluster(&json!({ "replicas": 1, "version": "0.1.0" }));
+    standalone["metadata"]["annotations"]["rivven.io/capabilities"] =
+        json!("clustering=false,partition_metadata=false");
+    let world: World = World::with(standalone).await;
+    close_windows(&world).await;
+    for (version, reason) in [
+        ("0.2.0", "Accepted"),
+        ("0.2.1", "Accepted"),
+        ("0.3.0", "VersionSkipRefused"),
+    ] {
+        changed(&world, json!({ "version": version })).await;
+        assert_eq!(condition(&status(&world), "SpecAccepted")["reason"], reason);
+    }
 }
 
 fn tag(world: &World) -> String {

@@ -76,6 +76,21 @@ impl Candidate {
         self
     }
 
+    /// A further upgrade starts from `oldest`, the version that last ran on all brokers, because the accepted
+    /// one may still wait for its window. A downgrade is still compared with the accepted version.
+    #[must_use]
+    pub fn upgrading_from(mut self, oldest: Option<&str>) -> Self {
+        if let Some((accepted, oldest)) = self.accepted.as_mut().zip(oldest)
+            && let [Some(from), Some(via), Some(to)] =
+                [oldest, &accepted.version, &self.requested.version].map(version_key)
+            && from < via
+            && via < to
+        {
+            oldest.clone_into(&mut accepted.version);
+        }
+        self
+    }
+
     /// A cluster that has never formed has no records, so a single broker of any version may replace
     /// it. Only its volumes still restrict the spec. `has_history`: an annotation or a pod shows that the
     /// volumes may have served.
@@ -247,27 +262,38 @@ fn tls_switched(c: &Candidate) -> Option<String> {
     })
 }
 
+/// The end of a refusal for a claim that the operator does not replace itself, because a provisioner has been
+/// asked for its volume, or because a user has created it.
+const WITHOUT_VOLUME: &str = "; no volume of this cluster exists, but its claim may be getting one: set spec.stopped, delete the claim only if it is still Pending, and unset spec.stopped; otherwise undo the change";
+
 fn storage_shrinks(c: &Candidate) -> Option<String> {
     // The user may lower a requested size that was never provisioned.
     let provisioned = c.provisioned_bytes.unwrap_or(u64::MAX);
     let now = c.accepted.as_ref()?.storage_bytes.min(provisioned);
     (c.requested.storage_bytes < now).then(|| {
-        format!(
-            "storage.size was reduced to {}, but the volumes have {} and cannot shrink: set it back",
-            quantity(c.requested.storage_bytes),
-            quantity(now)
-        )
+        let change = format!(
+            "storage.size was reduced to {}",
+            quantity(c.requested.storage_bytes)
+        );
+        match c.provisioned_bytes {
+            Some(_) => format!(
+                "{change}, but the volumes have {} and cannot shrink: set it back",
+                quantity(now)
+            ),
+            None => format!("{change} from {}{WITHOUT_VOLUME}", quantity(now)),
+        }
     })
 }
 
 fn storage_class_changes(c: &Candidate) -> Option<String> {
-    changed(c, |now, requested| {
-        (requested.storage_class != now.storage_class).then(|| {
-            format!(
-                "storage.storageClassName was changed from {:?} to {:?}, which does not move data: set it back, or see docs/run/move-volume.md",
-                now.storage_class, requested.storage_class
-            )
-        })
+    let now = &c.accepted.as_ref()?.storage_class;
+    let requested = &c.requested.storage_class;
+    let rest = match c.provisioned_bytes {
+        Some(_) => ", which does not move data: set it back, or see docs/run/move-volume.md",
+        None => WITHOUT_VOLUME,
+    };
+    (requested != now).then(|| {
+        format!("storage.storageClassName was changed from {now:?} to {requested:?}{rest}")
     })
 }
 

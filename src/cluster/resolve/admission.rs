@@ -103,6 +103,7 @@ pub(crate) fn candidate(
         },
         ..fsm::Candidate::first(spec, can)
     }
+    .upgrading_from(live.history.proven.as_ref().map(|it| it.spec.release()))
 }
 
 /// Returns the reasons why the brokers or this operator cannot carry out the requested spec.

@@ -123,7 +123,7 @@ pub(crate) const CONTAINERS: [&str; 5] = [
     FORWARDER_CONTAINER,
 ];
 /// Every volume of the operator, in any pod.
-pub(crate) const VOLUMES: [&str; 13] = [
+pub(crate) const VOLUMES: [&str; 15] = [
     "access",
     "archives",
     "client-ca",
@@ -133,6 +133,8 @@ pub(crate) const VOLUMES: [&str; 13] = [
     "login",
     "rbac",
     "replayed",
+    "rivven-limits",
+    "rivven-voucher",
     "store",
     "tls",
     "tls-state",

@@ -8,6 +8,8 @@ spec:
   version: "0.0.22"
   storage:
     size: 1Gi
+  config:
+    logSegmentBytes: 16777216
   auth:
     enabled: true
     mechanism: scram

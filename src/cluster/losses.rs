@@ -1,7 +1,7 @@
 //! The losses that a cluster reports until a person acknowledges them, by deleting their annotation.
 //!
 //! The proxy repeats a loss for as long as it runs, and may find it again after a restart. So a second
-//! annotation, which stays, has the hash of each one that was recorded.
+//! annotation, which stays, has the hashed id of each one that was recorded.
 
 use kube::ResourceExt;
 use serde_json::Value;
@@ -50,28 +50,68 @@ fn hash(cluster: &RivvenCluster, loss: &str) -> String {
     format!("{:.12}", metadata::hash(&[uid.as_bytes(), loss.as_bytes()]))
 }
 
-/// Returns those of the proxy's losses that were never recorded. Those without room wait for the next
+/// A loss that the proxy reports.
+pub(crate) struct Loss {
+    text: String,
+    /// It stays the same if the text is reworded. An older proxy sends none.
+    id: Option<String>,
+}
+
+impl Loss {
+    pub(crate) fn list(texts: Vec<String>, ids: Vec<String>) -> Vec<Self> {
+        let mut ids = ids.into_iter();
+        texts
+            .into_iter()
+            .map(|text| Self {
+                text,
+                id: ids.next(),
+            })
+            .collect()
+    }
+
+    fn key(&self) -> &str {
+        self.id.as_ref().unwrap_or(&self.text)
+    }
+
+    /// Returns true if an earlier release has recorded the loss by its text, and its id is still missing.
+    pub(crate) fn lacks_recorded_id(&self, cluster: &RivvenCluster) -> bool {
+        is_seen(cluster, &self.text) && !is_seen(cluster, self.key())
+    }
+}
+
+fn is_seen(cluster: &RivvenCluster, key: &str) -> bool {
+    let hash = hash(cluster, key);
+    lines(cluster, annotations::LOSSES_SEEN).any(|seen| seen == hash)
+}
+
+/// Returns the texts of the losses that were never recorded. Those without room wait for the next
 /// acknowledgement.
-pub(crate) fn unseen(cluster: &RivvenCluster, mut losses: Vec<String>) -> Vec<String> {
+pub(crate) fn unseen(cluster: &RivvenCluster, reported: &[Loss]) -> Vec<String> {
     let mut bytes: usize = lines(cluster, annotations::RECORDS_LOST)
         .map(str::len)
         .sum();
-    losses.retain(|it| {
-        lines(cluster, annotations::LOSSES_SEEN).all(|seen| seen != hash(cluster, it))
-    });
-    losses.retain(|it| {
-        bytes += it.len();
-        bytes <= MAX_PROXY_BYTES
-    });
-    losses
+    reported
+        .iter()
+        .filter(|it| !is_seen(cluster, it.key()) && !is_seen(cluster, &it.text))
+        .map(|it| it.text.clone())
+        .take_while(|text| {
+            bytes += text.len();
+            bytes <= MAX_PROXY_BYTES
+        })
+        .collect()
 }
 
-/// Returns the annotations that record these losses of the proxy.
-pub(crate) fn patch(cluster: &RivvenCluster, losses: &[String]) -> Value {
+/// Returns the annotations that record the `new` ones among the `reported` losses, and any missing id.
+pub(crate) fn patch(cluster: &RivvenCluster, reported: &[Loss], new: &[String]) -> Value {
     let earlier = lines(cluster, annotations::LOSSES_SEEN).map(str::to_owned);
-    let seen = losses.iter().map(|it| hash(cluster, it)).chain(earlier);
+    let added = reported
+        .iter()
+        .filter(|it| new.contains(&it.text) || it.lacks_recorded_id(cluster));
+    let seen = added.map(|it| hash(cluster, it.key())).chain(earlier);
     let seen: Vec<_> = seen.take(MAX_SEEN).collect();
-    let mut patch = annotations::RECORDS_LOST.patch(Some(&with(cluster, losses)));
-    patch.store(annotations::LOSSES_SEEN, &seen.join("\n"));
+    let mut patch = annotations::LOSSES_SEEN.patch(Some(&seen.join("\n")));
+    if !new.is_empty() {
+        patch.store(annotations::RECORDS_LOST, &with(cluster, new));
+    }
     patch
 }

@@ -32,6 +32,7 @@ use serde_json::Value;
 
 use self::execute::canary::record_canary;
 use self::execute::cluster_step;
+use self::losses::Loss;
 use self::observe::conditions::{self, not_allowed_in_force, retention_status};
 use self::observe::volumes::poll_interval;
 use self::view::{ClusterView, observe_cluster};
@@ -57,6 +58,8 @@ pub(crate) struct Observed {
     findings: Findings,
     /// The metadata that claims lack, by their names.
     claim_patches: BTreeMap<String, Value>,
+    /// The losses that the proxy reports.
+    losses: Vec<Loss>,
 }
 
 impl Reconciler for RivvenCluster {
@@ -86,12 +89,24 @@ impl Reconciler for RivvenCluster {
         findings.connection_limit =
             load.and_then(|it| conditions::connection_limit(caches, self, it));
         let available = first.filter(|_| seen.broker(0).is_some_and(Broker::serves));
-        if let Some(health) = available.and_then(|it| observer.brokers.proxy_health(it)) {
+        let health = available.and_then(|it| observer.brokers.proxy_health(it));
+        let disk = health.as_ref().and_then(|it| it.disk.as_ref());
+        let memory_limit = disk.and_then(|it| it.compaction.as_ref()?.memory_limit_bytes);
+        let is_measured = available.map(|_| memory_limit.is_some());
+        let topics = observe::topics::unmeasured(caches, self, seen, is_measured);
+        findings.unguarded_compactions = topics.compacted;
+        findings.partitions = disk
+            .and_then(|it| it.contents.as_ref())
+            .map_or(topics.partitions, |it| it.partitions);
+        let mut losses = Vec::new();
+        if let Some(health) = health {
+            losses = Loss::list(health.losses, health.loss_ids);
             let proxy = findings.proxy.insert(ProxyReport::default());
             proxy.has_transactions = health.transactions;
             proxy.disk.clone_from(&view.operations.disk);
             proxy.aborted = health.aborted_ranges;
-            proxy.new_losses = losses::unseen(self, health.losses);
+            proxy.new_losses = losses::unseen(self, &losses);
+            proxy.has_unrecorded_ids = losses.iter().any(|it| it.lacks_recorded_id(self));
             findings.has_transactions = health.transactions;
         }
         findings.retention = retention_status(caches, memory, self, seen);
@@ -133,6 +148,7 @@ impl Reconciler for RivvenCluster {
             canary,
             findings,
             claim_patches,
+            losses,
         })
     }
 
@@ -162,13 +178,10 @@ impl Reconciler for RivvenCluster {
 
     fn export_metrics(&self, ctx: &Context, Observed { view, .. }: &Observed) {
         let Some(status) = &self.status else { return };
-        // Only a standalone broker reports consumer groups.
-        let first = view.members.first();
-        let lags = first.map(|(_, broker)| ctx.observer.brokers.cached_lags(broker));
         let mut facts = if has_reason(self, &[Reason::Stopped]) {
             ClusterFacts::default()
         } else {
-            ClusterFacts::of(&view.observation, &status.brokers, lags.unwrap_or_default())
+            ClusterFacts::of(&view.observation, &status.brokers, [].into())
         };
         if facts.volumes.is_empty()
             && let Some(figures) = view.operations.disk.as_ref().and_then(|it| it.figures)
@@ -178,6 +191,17 @@ impl Reconciler for RivvenCluster {
         }
         let [namespace, name, _] = identity(&self.metadata);
         ctx.metrics.cluster(namespace, name, facts);
+        let restarts = |it: &Broker| Some((it.ordinal, it.pod.as_ref()?.restarts));
+        let restarts = view.observation.brokers.iter().filter_map(restarts);
+        let writable = || {
+            // Without figures, the proxy's last report may be that of an earlier pod.
+            view.operations.disk.as_ref()?.figures?;
+            let (_, broker) = view.members.first()?;
+            let health = ctx.observer.brokers.proxy_health(broker)?;
+            health.disk?.usage?.writable_bytes
+        };
+        ctx.metrics
+            .brokers(namespace, name, restarts.collect(), writable());
     }
 
     async fn execute(&mut self, ctx: &Context, observed: &Observed, step: &Step) -> StepResult {
@@ -201,7 +225,14 @@ impl Reconciler for RivvenCluster {
         observed: &Observed,
         step: &CommonStep,
     ) -> StepResult {
-        execute::common_step(&ctx.executor, self, &observed.claim_patches, step).await
+        execute::common_step(
+            &ctx.executor,
+            self,
+            &observed.claim_patches,
+            &observed.losses,
+            step,
+        )
+        .await
     }
 
     fn forget(observer: &Observer, meta: &ObjectMeta) {

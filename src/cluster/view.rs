@@ -180,6 +180,8 @@ async fn observe_in_stages(
     if let Some(set) = &mut observation.stateful_set {
         set.outdated = desired.outdated;
     }
+    operations.provisioning.overdue =
+        volumes::overdue_claims(observer, key.namespace, &observation).await;
     Ok(ClusterView {
         members: list_members(
             &observer.settings,

@@ -3,9 +3,11 @@
 
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::Pod;
+use chrono::{DateTime, TimeDelta, Utc};
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use k8s_openapi::api::events::v1::Event;
 use k8s_openapi::jiff::Timestamp;
+use kube::ResourceExt;
 use kube::api::ListParams;
 use rivven_fsm::cluster as fsm;
 use tokio::time::Instant;
@@ -25,6 +27,8 @@ const GRACE: Duration = Duration::from_secs(3);
 const PERMANENT: Duration = Duration::from_secs(10);
 /// The time that the kubelet has to create a container before the pod's Events are read.
 const CREATING: Duration = Duration::from_secs(30);
+/// The time that a claim has to get its volume before its Events are read.
+const PROVISIONING: TimeDelta = TimeDelta::seconds(40);
 /// The time that an added container has to finish or to become ready.
 const SLOW_CONTAINER: Duration = Duration::from_mins(2);
 /// The interval at which Events are read.
@@ -120,9 +124,37 @@ pub(crate) async fn explain_brokers(
                     unschedulable.message = format!("{}; its volume: {why}", unschedulable.message);
                 }
             }
-            _ => stop_waiting(memory, &claim.uid),
+            _ if claim.bound => stop_waiting(memory, &claim.uid),
+            _ => {}
         }
     }
+}
+
+/// Returns why a claim has no volume, once that is overdue. `None` also if it only waits for its pod to be
+/// scheduled.
+pub(crate) async fn explain_claim(
+    reader: &Reader,
+    memory: &Memory,
+    claim: &PersistentVolumeClaim,
+    now: DateTime<Utc>,
+) -> Option<String> {
+    let key = ObjectKey::of(claim);
+    record_waiting(memory, key.uid);
+    if now - pod::time(&claim.creation_timestamp()?) < PROVISIONING {
+        return None;
+    }
+    let explained = read_events(reader, memory, key.namespace, key.uid).await;
+    explained
+        .and_then(|it| why_no_volume(&it.events.ok()?))
+        .or_else(|| {
+            let provisioner = pod::PROVISIONER
+                .iter()
+                .find_map(|it| claim.annotations().get(*it))?;
+            Some(format!(
+                "it waits for the provisioner {}",
+                redact::sanitize(provisioner, &[])
+            ))
+        })
 }
 
 /// Returns the observation of a Job's pod. Once its own container has started, no other one matters.
@@ -278,10 +310,13 @@ fn is_creating(pod: &fsm::Pod) -> bool {
 
 /// Returns the newest Warning, unless the pod has made progress since.
 fn why_no_container(events: &[Event]) -> Option<String> {
-    let is_warning = |event: &Event| event.type_.as_deref() == Some("Warning");
+    // A failed probe shows that the container runs, although the pod's status does not say so yet.
+    let is_warning = |event: &Event| {
+        event.type_.as_deref() == Some("Warning") && event.reason.as_deref() != Some("Unhealthy")
+    };
     let is_relevant = |event: &Event| match event.reason.as_deref() {
         Some("FailedScheduling") => false,
-        Some("SuccessfulAttachVolume" | "Pulling" | "Pulled") => true,
+        Some("SuccessfulAttachVolume" | "Pulling" | "Pulled" | "Unhealthy") => true,
         _ => is_warning(event),
     };
     let event = newest(events, is_relevant).filter(|event| is_warning(event))?;
@@ -377,6 +412,17 @@ mod tests {
             "it was made since, and is gone for another reason"
         );
         assert_eq!(why_no_pod(&[failed], "rivven-x-10"), None);
+    }
+
+    #[test]
+    fn a_failed_probe_shows_that_the_container_has_started() {
+        let warning = |reason, second| Event {
+            type_: Some("Warning".to_owned()),
+            ..event(reason, second, "503")
+        };
+        let events = [warning("FailedMount", 1), warning("Unhealthy", 2)];
+        assert!(why_no_container(&events[..1]).is_some());
+        assert_eq!(why_no_container(&events), None);
     }
 
     #[test]

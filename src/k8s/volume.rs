@@ -3,8 +3,8 @@
 use k8s_openapi::api::core::v1::{
     ConfigMapProjection, ConfigMapVolumeSource, DownwardAPIVolumeFile, DownwardAPIVolumeSource,
     EmptyDirVolumeSource, KeyToPath, PersistentVolumeClaimVolumeSource, ProjectedVolumeSource,
-    SecretProjection, SecretVolumeSource, Volume, VolumeMount, VolumeProjection,
-    VolumeResourceRequirements,
+    ResourceFieldSelector, SecretProjection, SecretVolumeSource, Volume, VolumeMount,
+    VolumeProjection, VolumeResourceRequirements,
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
@@ -114,6 +114,25 @@ pub(crate) fn annotation(name: &str, key: &str, path: &str) -> Volume {
         field_ref: Some(field(&format!("metadata.annotations['{key}']"))),
         ..Default::default()
     };
+    downward_api(name, file)
+}
+
+/// Returns a volume whose file `path` holds the memory limit of the main container in bytes, or without one
+/// the node's allocatable memory. Unlike a variable, it follows a resize in place.
+pub(crate) fn memory_limit(name: &str, path: &str) -> Volume {
+    let file = DownwardAPIVolumeFile {
+        path: path.into(),
+        resource_field_ref: Some(ResourceFieldSelector {
+            container_name: Some(names::CONTAINER.into()),
+            resource: "limits.memory".into(),
+            divisor: Some(Quantity("1".into())),
+        }),
+        ..Default::default()
+    };
+    downward_api(name, file)
+}
+
+fn downward_api(name: &str, file: DownwardAPIVolumeFile) -> Volume {
     Volume {
         downward_api: Some(DownwardAPIVolumeSource {
             items: Some(vec![file]),

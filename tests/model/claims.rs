@@ -1,5 +1,7 @@
 //! Storage settings are compared with the claims that exist.
 
+use std::time::Duration;
+
 use rivven_sim::{Session, Verb, VolumeBehaviour};
 use serde_json::{Value, json};
 
@@ -136,4 +138,66 @@ async fn the_advice_for_a_retained_claim_begins_with_its_adoption() {
     reports(&world, "StaleVolume").await;
     assert_message(&status(&world), "cluster's; to keep the records, adopt");
     assert_message(&status(&world), "deleting a claim destroys its records");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_missing_driver_is_named_within_a_minute_and_the_advice_leads_to_another_class() {
+    let world: World = World::with_resync(Duration::from_mins(5));
+    world.sim.volumes(VolumeBehaviour::NoDriver);
+    world.apply(released());
+    world.pass(30).await;
+    assert_reason(&status(&world), "BrokersStarting");
+    world.pass(30).await;
+    assert_reason(&status(&world), "VolumeNotBound");
+    assert_message(&status(&world), "external provisioner 'model'");
+
+    changed(&world, correction("fixed")).await;
+    assert_message(
+        &condition(&status(&world), "SpecAccepted"),
+        "set spec.stopped, delete the claim",
+    );
+    changed(&world, json!({ "stopped": true })).await;
+    world.delete(CLAIMS, CLAIM);
+    world.sim.volumes(VolumeBehaviour::Online);
+    change(&world, &json!({ "stopped": false }));
+    reports(&world, "AsWanted").await;
+    assert_eq!(
+        world.get(CLAIMS, CLAIM)["spec"]["storageClassName"],
+        "fixed"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_adopted_volume_must_have_the_canary_of_the_cluster_that_its_label_names() {
+    const CANARY: &str = "rivven.io/canary";
+    for (has_records, is_same_cluster, reason) in [
+        (true, true, "AsWanted"),
+        (false, true, "RecordsGone"),
+        (false, false, "AsWanted"),
+    ] {
+        let world = running().await;
+        let recorded = || world.get(CLUSTERS, "x")["metadata"]["annotations"][CANARY].take();
+        let mut restored = released();
+        restored["metadata"]["annotations"][CANARY] = if is_same_cluster {
+            recorded()
+        } else {
+            json!(r#"{"cluster":"other","created":true}"#)
+        };
+        world.delete(CLUSTERS, "x");
+        world.settle().await.unwrap();
+        if !has_records {
+            world.fleet.wipe();
+        }
+        world.apply(restored);
+        reports(&world, "StaleVolume").await;
+        world.annotate(CLUSTERS, "x", "rivven.io/adopt-volumes", Some("true"));
+        reports(&world, reason).await;
+
+        if reason == "RecordsGone" {
+            world.annotate(CLUSTERS, "x", CANARY, None);
+            reports(&world, "AsWanted").await;
+        }
+        let own = json!({ "cluster": world.uid(CLUSTERS, "x"), "created": true });
+        assert_eq!(recorded(), own.to_string());
+    }
 }

@@ -1,11 +1,12 @@
-//! A full disk is a pause, and an I/O error replaces the pod once.
+//! A full disk is a pause, and an I/O error replaces the pod once. The status says what helps, also for
+//! compaction.
 
 use std::time::Duration;
 
 use rivven_sim::Verb;
-use serde_json::json;
+use serde_json::{Value, json};
 
-use crate::one_broker::{close_windows, reports, restart_operator, running};
+use crate::one_broker::{close_windows, message, reports, restart_operator, running};
 use crate::support::{
     TOPICS, World, assert_message, assert_phase, change, changed, condition, grown, pods,
     restarted, status, topic_of_x, until,
@@ -137,4 +138,107 @@ async fn usage_from_the_proxy_reaches_the_metrics_and_causes_no_request_while_id
         }
         assert_eq!(requests(), before);
     }
+}
+
+async fn report_contents(world: &World, contents: Value) -> String {
+    world.fleet.proxy().disk.lock().unwrap().contents = contents;
+    world.pass(70).await;
+    message(world)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_full_disk_names_its_largest_topics_and_only_what_makes_room() {
+    let world = running().await;
+    fill(&world, GIB);
+    let with = async |mut topic: Value| {
+        topic["topic"] = json!("orders");
+        topic["bytes"] = json!(GIB / 2 + 5);
+        report_contents(&world, json!({ "largest": [topic] })).await
+    };
+    let closed = json!({ "closedBytes": GIB / 2 });
+    for (topic, end) in [
+        (
+            closed.clone(),
+            "topic orders in a RivvenTopic, which deletes its oldest records",
+        ),
+        (json!({ "closableBytes": GIB / 2 }), "then names a restart"),
+        (
+            json!({ "closedBytes": GIB / 2, "deleted": true }),
+            "its leftover records",
+        ),
+        (
+            json!({ "closedBytes": GIB / 2, "compacted": true }),
+            "raise storage.size",
+        ),
+        (json!({}), "raise storage.size"),
+    ] {
+        let message = with(topic).await;
+        assert!(
+            message.contains("orders (512Mi") && message.ends_with(end),
+            "{message}"
+        );
+    }
+
+    report_contents(&world, json!({ "restartMakesRoom": true })).await;
+    assert_message(&status(&world), "kubectl rivven restart x -n default --now");
+
+    change(&world, &json!({ "storage": { "deleteExpired": null } }));
+    with(closed).await;
+    assert_message(&status(&world), "or set storage.deleteExpired");
+
+    world.fleet.proxy().disk.lock().unwrap().shared = Some(9 * GIB);
+    fill(&world, 9 * GIB);
+    let message = with(json!({})).await;
+    assert!(
+        message.ends_with("the node's disk") && !message.contains("storage.size"),
+        "{message}"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_segment_size_is_compared_with_the_real_partitions() {
+    let world = running().await;
+    changed(&world, json!({ "config": { "logSegmentBytes": GIB / 32 } })).await;
+    for (partitions, reason) in [(16, "AsWanted"), (17, "SegmentsTooLarge")] {
+        report_contents(&world, json!({ "partitions": partitions })).await;
+        assert_eq!(
+            condition(&status(&world), "RetentionEnforced")["reason"],
+            reason
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_limit_of_compaction_names_the_topic_and_its_remedy_and_restarts_nothing() {
+    let world = running().await;
+    let before = pods(&world);
+    for (cause, is_withheld, remedy) in [
+        ("Memory", false, "raise resources.limits.memory to 192Mi"),
+        ("Memory", true, "raise resources.limits.memory to 192Mi"),
+        ("Space", true, "raise storage.size, so that 256Mi are free"),
+        ("AbandonedCopy", true, "kubectl rivven restart x -n default"),
+    ] {
+        let report = async |bytes: u64| {
+            world.fleet.proxy().disk.lock().unwrap().limited = vec![json!({
+                "topic": "prices", "cause": cause, "withheld": is_withheld,
+                "neededMemoryBytes": bytes, "neededFreeBytes": bytes,
+            })];
+            world.pass(70).await;
+            status(&world)
+        };
+        let reported = report(100 << 20).await;
+        assert_phase(
+            &reported,
+            "Ready",
+            if is_withheld {
+                "CompactionWithheld"
+            } else {
+                "AsWanted"
+            },
+        );
+        assert_message(&reported, remedy);
+        assert_message(&condition(&reported, "CompactionSafe"), "topic prices");
+        assert_eq!(report(110 << 20).await, reported);
+    }
+    assert_eq!(pods(&world), before);
 }

@@ -7,8 +7,8 @@
 use crate::support::broker::Fleet;
 use crate::support::cluster::Clustered;
 use crate::support::{
-    CLUSTERS, SETS, Served, World, assert_in_phase, assert_reason, change, changed, cluster, items,
-    pods, status, text,
+    CLUSTERS, SETS, Served, TOPICS, World, assert_in_phase, assert_message, assert_reason, change,
+    changed, cluster, condition, items, pods, restarted, status, text, topic_of_x, until_reason,
 };
 use rivven_sim::{Behaviour, Verb};
 use serde_json::{Value, json};
@@ -213,7 +213,37 @@ async fn a_restart_is_advised_for_the_disk_guard_but_not_for_the_autoscaler() {
     let spec = json!({ "replicas": 1, "version": "0.0.22" });
     let advised = advice(&of_generation(8, &spec).await).unwrap();
     assert!(advised.starts_with("a full disk can lose"), "{advised}");
-    assert_eq!(advice(&of_generation(9, &spec).await), None);
+    assert_eq!(
+        advice(&of_generation(9, &spec).await),
+        advice(&of_generation(10, &spec).await)
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_older_pod_keeps_compacting_and_is_warned_until_its_restart() {
+    let world = of_generation(10, &json!({ "replicas": 1, "version": "0.0.22" })).await;
+    let before = pods(&world);
+    world.apply(topic_of_x(
+        "prices",
+        &json!({ "config": { "cleanupPolicy": "compact" } }),
+    ));
+    world.pass(70).await;
+    assert_eq!(world.phase(TOPICS, "prices"), "Ready");
+    assert_message(
+        &condition(&status(&world), "CompactionSafe"),
+        "topic prices can exhaust",
+    );
+    assert!(advice(&world).unwrap().starts_with("a compaction can lose"));
+    assert_eq!(pods(&world), before);
+
+    world.sim.behave_pod("rivven-x-0", Behaviour::OomKilled);
+    until_reason(&world, "OutOfMemory").await;
+    assert_message(&status(&world), "the largest partition of topic prices");
+
+    world.sim.behave_pod("rivven-x-0", Behaviour::Ok);
+    annotate(&world, "rivven.io/restarted-at", "now");
+    restarted(&world, &before).await;
+    assert!(condition(&status(&world), "CompactionSafe").is_null());
 }
 
 #[tokio::test(start_paused = true)]

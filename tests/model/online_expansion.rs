@@ -31,15 +31,18 @@ async fn an_expansion_with_a_passing_error_needs_no_window_and_disturbs_no_topic
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stalled_expansion_stops_the_broker_in_the_window_or_when_the_disk_is_full() {
-    for driver in [Offline, DetachedOnly] {
+async fn a_stalled_expansion_stops_the_broker_outside_the_window_once_the_disk_is_full() {
+    for (driver, phase, reason) in [
+        (Offline, "Scaling", "OutsideMaintenanceWindow"),
+        (DetachedOnly, "Degraded", "VolumeResizeFailed"),
+    ] {
         let world = running().await;
         close_windows(&world).await;
         let before = pods(&world);
         expand(&world, driver).await;
         minutes_later(&world, 15).await;
-        assert_phase(&status(&world), "Scaling", "OutsideMaintenanceWindow");
-        assert_message(&status(&world), "may need a detached volume");
+        assert_phase(&status(&world), phase, reason);
+        assert_message(&status(&world), "a detached volume");
         assert_eq!(pods(&world), before);
         fill(&world, GIB);
         world.pass(100).await;
@@ -85,4 +88,20 @@ async fn an_error_that_the_resizer_has_overcome_keeps_no_broker_stopped() {
     world.sim.volumes(DetachedOnly);
     world.pass(30).await;
     assert_reason(&status(&world), "AsWanted");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_error_stops_no_broker_that_takes_records_and_the_advised_stop_ends_on_request() {
+    for (driver, size) in [(DetachedOnly, "2Gi"), (Failing, "1Gi")] {
+        let world = running().await;
+        let before = pods(&world);
+        expand(&world, driver).await;
+        minutes_later(&world, 60).await;
+        assert_message(&status(&world), "set spec.stopped");
+        assert_eq!(pods(&world), before);
+        changed(&world, json!({ "stopped": true })).await;
+        changed(&world, json!({ "stopped": false })).await;
+        assert_eq!(status(&world)["ready"], "1/1");
+        assert_eq!(status(&world)["storage"], size);
+    }
 }

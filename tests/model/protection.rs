@@ -244,6 +244,25 @@ async fn the_proxy_reports_aborted_ranges_and_each_loss_until_it_is_acknowledged
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_acknowledged_loss_stays_so_when_it_gets_an_id_and_then_another_text() {
+    let world: World = World::with(released()).await;
+    for (loss, ids, reason) in [
+        ("offsets 5..90", json!([]), "RecordsLost"),
+        ("offsets 5..90", json!(["a"]), "AsWanted"),
+        ("offsets 5 to 90", json!(["a"]), "AsWanted"),
+        ("offsets 95 to 99", json!(["b"]), "RecordsLost"),
+        ("offsets 95..99", json!(["b"]), "AsWanted"),
+    ] {
+        world
+            .fleet
+            .report("proxy", json!({ "losses": [loss], "lossIds": ids }));
+        world.pass(120).await;
+        assert_phase(&status(&world), "Ready", reason);
+        world.annotate(CLUSTERS, "x", "rivven.io/records-lost", None);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_loss_is_recorded_although_the_status_or_another_step_fails() {
     for (plural, subresource) in [("rivvenclusters", "status"), ("services", "")] {
         let mut world: World = World::with_resync(Duration::from_mins(5));

@@ -218,6 +218,10 @@ async fn usage_from_the_proxy_never_ends_the_wait_for_a_backup() {
         "100 % full",
     );
     assert_has(&held(&world), "WaitingForBackup");
+    assert_has(
+        &reported(&world, (CLUSTERS, "x"), "Ready"),
+        "or fix the backup",
+    );
     assert_eq!(records(&world), 15);
 }
 

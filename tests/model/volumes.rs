@@ -90,6 +90,19 @@ async fn kubelet_is_not_queried_without_brokers_or_without_kubelet_access() {
     assert!(kubelet.asked() <= asked + 1, "{} {asked}", kubelet.asked());
 }
 
+#[tokio::test(start_paused = true)]
+async fn preallocated_space_that_only_the_kubelet_counts_grows_no_volume() {
+    let storage = json!({ "size": "10Gi", "autoExpand": { "max": "99Gi" } });
+    let (world, kubelet, _) =
+        serving::<Fleet>(&json!({ "replicas": 1, "version": "0.0.22", "storage": storage })).await;
+    crate::full_disk::fill(&world, 5 * GIB);
+    world.pass(70).await;
+    kubelet.fill("data-rivven-x-0", 9 * GIB);
+    world.pass(200).await;
+    assert_eq!(used(&status(&world)), ["50%"]);
+    assert_eq!(sizes(&world), ["10Gi"]);
+}
+
 fn sizes<B: Served>(world: &World<B>) -> Vec<Value> {
     let claims = world.list(CLAIMS);
     claims

@@ -29,10 +29,13 @@ pub enum Feature {
     /// Every image named `rivvend` gets the launcher, whose volume does not keep an autoscaler from
     /// removing the node.
     PortableLauncher,
+    /// The proxy knows the broker's memory limit, allows only compactions that fit, and tells the trimmer
+    /// how much space is only preallocated.
+    CompactionGuard,
 }
 
 /// The generations from the second on, each with the risk of lacking it. `None`: not worth a restart.
-const LATER: [(Feature, Option<&str>); 9] = [
+const LATER: [(Feature, Option<&str>); 10] = [
     (
         Feature::SkipsReplay,
         Some(
@@ -75,6 +78,10 @@ const LATER: [(Feature, Option<&str>); 9] = [
         ),
     ),
     (Feature::PortableLauncher, None),
+    (
+        Feature::CompactionGuard,
+        Some("a compaction can lose records or kill the broker, and XFS can pause writes early"),
+    ),
 ];
 
 /// A version of the pod template. It is not an enum, because a newer operator may have written it.

@@ -78,7 +78,7 @@ pub mod retention {
 
     impl Enforcement {
         pub fn tell<S>(&self, decision: Decision<S>) -> Decision<S> {
-            set(decision, Some(&self.finding()))
+            set(decision, Some(&self.finding_with(0)))
         }
     }
 

@@ -20,7 +20,8 @@ pub struct Enforcement {
     pub failure: Option<String>,
 }
 
-/// A segment may take 1/16 of a volume, because each partition has one that cannot be deleted.
+/// Each partition has one segment that a running broker cannot delete. Together they may take half of a
+/// volume, and each of them 1/16.
 const SEGMENTS: u64 = 16;
 /// Smaller segments, or more than `MOST_SEGMENTS` on a volume, would only add files.
 const LEAST_SEGMENT: u64 = 1024 * 1024;
@@ -28,11 +29,16 @@ const MOST_SEGMENTS: u64 = 4096;
 
 impl Enforcement {
     /// If segments are too large, returns the recommended size and the limit that they are too large for.
-    fn fitting_segment(&self) -> Option<(u64, String)> {
-        let volume = (
-            self.volume_bytes / SEGMENTS,
-            format!("volumes of {}", quantity(self.volume_bytes)),
-        );
+    fn fitting_segment(&self, partitions: u64) -> Option<(u64, String)> {
+        let volumes = format!("volumes of {}", quantity(self.volume_bytes));
+        let volume = if partitions > SEGMENTS / 2 {
+            (
+                self.volume_bytes / 2 / partitions,
+                format!("{partitions} partitions on {volumes}"),
+            )
+        } else {
+            (self.volume_bytes / SEGMENTS, volumes)
+        };
         let partition = self
             .fewest_bytes
             .map(|kept| (kept, format!("partitions that keep {}", quantity(kept))));
@@ -47,7 +53,7 @@ impl Enforcement {
     }
 
     /// The condition `RetentionEnforced`.
-    pub(crate) fn finding(&self) -> Finding {
+    pub(crate) fn finding_with(&self, partitions: u64) -> Finding {
         let (holds, reason, message) = if self.scope.is_none() {
             let message = "no record is deleted, regardless of its retention, and the volumes \
                            fill: set storage.deleteExpired to ManagedTopics or AllTopics";
@@ -58,7 +64,7 @@ impl Enforcement {
                 Reason::ExpiryFailed,
                 format!("expired records could not be deleted: {why}"),
             )
-        } else if let Some((fitting, what)) = self.fitting_segment() {
+        } else if let Some((fitting, what)) = self.fitting_segment(partitions) {
             let message = format!(
                 "expired records are deleted, but space is freed only in whole segments of {}, \
                  which are large for {what}: set config.logSegmentBytes to {fitting}; that \
@@ -116,7 +122,7 @@ mod tests {
             fewest_bytes,
             failure: None,
         }
-        .fitting_segment()
+        .fitting_segment(0)
     }
 
     #[test]

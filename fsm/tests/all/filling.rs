@@ -433,7 +433,8 @@ fn a_stalled_expansion_stops_the_broker_once_in_any_order_of_events() {
             run.turn(Turn::Minutes(16));
         }
         run.assert_safe(format_args!("seed {seed}"));
-        let is_stopped = driver < 3 && (is_full || !is_closed);
+        let awaits_mount = driver == 1;
+        let is_stopped = driver < 3 && (is_full || (awaits_mount && !is_closed));
         assert_eq!(
             run.world.pods_created,
             1 + u32::from(is_stopped),

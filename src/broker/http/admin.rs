@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use hyper::StatusCode;
+use rivven_broker_client::disk;
 use rivven_fsm::cluster::AbortedRanges;
 use rivven_fsm::retention::Millis;
 use rivven_protocol::MAX_NAME_LEN;
@@ -53,6 +54,8 @@ pub(crate) struct ProxyHealth {
     pub transactions: bool,
     pub aborted_ranges: Option<AbortedRanges>,
     pub losses: Vec<String>,
+    /// The id of each loss, in the same order. An older proxy sends none.
+    pub loss_ids: Vec<String>,
     /// `None`: the proxy does not guard the disk.
     pub disk: Option<DiskHealth>,
 }
@@ -64,13 +67,20 @@ pub(crate) struct DiskHealth {
     pub io_error: Option<String>,
     /// `None`: the file system reports no size.
     pub usage: Option<DiskUsage>,
+    pub contents: Option<disk::Contents>,
+    pub compaction: Option<disk::Compaction>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase")]
+#[allow(clippy::struct_field_names, reason = "as the proxy names them")]
 pub(crate) struct DiskUsage {
     pub used_bytes: u64,
     pub available_bytes: u64,
+    /// `None`: the proxy is older, and counts preallocated space as used.
+    pub preallocated_bytes: Option<u64>,
+    /// What clients can write before the proxy refuses records.
+    pub writable_bytes: Option<u64>,
 }
 
 impl ProxyHealth {
@@ -83,6 +93,14 @@ impl ProxyHealth {
             .collect();
         if let Some(disk) = &mut self.disk {
             disk.io_error = disk.io_error.as_deref().map(one_line);
+            let largest = disk.contents.iter_mut().flat_map(|it| &mut it.largest);
+            let limited = disk.compaction.iter_mut().flat_map(|it| &mut it.limited);
+            for topic in largest
+                .map(|it| &mut it.topic)
+                .chain(limited.map(|it| &mut it.topic))
+            {
+                *topic = one_line(topic);
+            }
         }
         if let Some(ranges) = &mut self.aborted_ranges {
             ranges.topic = ranges.topic.as_deref().map(one_line);

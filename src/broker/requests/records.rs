@@ -1,4 +1,4 @@
-//! Requests for offset bounds, record timestamps, consumer lag and record deletion.
+//! Requests for offset bounds, record timestamps, committed offsets and record deletion.
 
 use std::collections::HashMap;
 
@@ -28,34 +28,6 @@ impl Request for IsEmpty<'_> {
             (0..self.partitions).map(|partition| bounds(connection, self.topic, partition));
         let bounds = futures::future::try_join_all(bounds).await?;
         Ok(bounds.iter().all(|(first, next)| first == next))
-    }
-}
-
-/// Requests a group's lag on these topics. Yields `None` if it has committed no offset there.
-pub(in crate::broker) struct GroupLag<'a> {
-    pub(in crate::broker) group: &'a str,
-    pub(in crate::broker) topics: &'a [String],
-}
-
-impl Request for GroupLag<'_> {
-    type Answer = Option<u64>;
-    const OPERATION: &'static str = "group_lag";
-    const REPEATABLE: bool = true;
-
-    /// Skips partitions without a committed offset, because their start position is unknown.
-    async fn send(&self, connection: &Connection) -> Result<Option<u64>, Error> {
-        let mut offsets = group_offsets(connection, self.group).await?;
-        let mut lag: Option<u64> = None;
-        for topic in self.topics {
-            for (partition, committed) in offsets.remove(topic).into_iter().flatten() {
-                let (_, next) = bounds(connection, topic, partition).await?;
-                lag = Some(
-                    lag.unwrap_or(0)
-                        .saturating_add(next.saturating_sub(committed)),
-                );
-            }
-        }
-        Ok(lag)
     }
 }
 

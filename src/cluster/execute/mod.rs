@@ -176,6 +176,7 @@ pub(crate) async fn common_step(
     executor: &Executor,
     cluster: &mut RivvenCluster,
     claim_patches: &BTreeMap<String, Value>,
+    reported_losses: &[losses::Loss],
     step: &CommonStep,
 ) -> StepResult {
     executor.ensure_leader()?;
@@ -195,10 +196,15 @@ pub(crate) async fn common_step(
         }
         CommonStep::RecordLosses { losses } => {
             // With the `resourceVersion`, a stale cache cannot undo an acknowledgement.
-            let annotations = losses::patch(cluster, losses);
+            let annotations = losses::patch(cluster, reported_losses, losses);
             let metadata = json!({ "resourceVersion": cluster.resource_version(), "annotations": annotations });
             executor.write_metadata(cluster, metadata).await?;
-            Ok(format!("annotation {} updated", annotations::RECORDS_LOST))
+            let updated = if losses.is_empty() {
+                annotations::LOSSES_SEEN
+            } else {
+                annotations::RECORDS_LOST
+            };
+            Ok(format!("annotation {updated} updated"))
         }
         CommonStep::LabelClaim { claim: name, uid } => {
             let claim = Claim {

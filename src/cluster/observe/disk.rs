@@ -1,6 +1,7 @@
 //! Observes the disk of a single broker through its proxy.
 
 use kube::ResourceExt;
+use rivven_broker_client::disk::{Cause, Compaction, Contents, Limited, TopicSize};
 use rivven_fsm::cluster::{self as fsm, Figures, GuardedDisk, Usage, volume};
 
 use super::cluster::LiveCluster;
@@ -11,7 +12,7 @@ use crate::observer::Observer;
 use crate::shared::brokers::broker_address;
 use crate::shared::credentials::Credentials;
 
-/// Returns `None` unless a proxy guards the disk. Adds the proxy's usage to a claim that lacks the kubelet's.
+/// Returns `None` unless a proxy guards the disk. Adds the proxy's usage to the claim.
 pub(crate) fn observe(
     observer: &Observer,
     live: &LiveCluster<'_>,
@@ -51,9 +52,17 @@ pub(crate) fn observe(
                 percent: volume::percent(used, capacity, reported_percent(live)),
             }
         });
-    }
-    if let (Some(claim), Some(figures)) = (&mut broker.claim, disk.figures) {
-        add_usage(claim, figures);
+        disk.contents = contents(
+            reported.contents.unwrap_or_default(),
+            reported.compaction.unwrap_or_default(),
+        );
+        if let (Some(claim), Some(figures)) = (&mut broker.claim, disk.figures) {
+            disk.is_shared = figures.capacity > claim.requested.max(claim.capacity.unwrap_or(0));
+            let is_corrected = reported
+                .usage
+                .is_some_and(|it| it.preallocated_bytes.is_some());
+            add_usage(claim, figures, disk.is_shared, is_corrected);
+        }
     }
     Some(disk)
 }
@@ -70,10 +79,10 @@ fn reported_percent(live: &LiveCluster<'_>) -> Option<u32> {
     volume.used.as_ref()?.strip_suffix('%')?.parse().ok()
 }
 
-fn add_usage(claim: &mut fsm::Claim, figures: Figures) {
-    let is_shared = figures.capacity > claim.requested.max(claim.capacity.unwrap_or(0));
+/// `is_corrected`: unlike the kubelet's, the figures leave out the space that XFS has only preallocated.
+fn add_usage(claim: &mut fsm::Claim, figures: Figures, is_shared: bool, is_corrected: bool) {
     match &mut claim.usage {
-        Usage::Known(_) => {}
+        Usage::Known(_) if is_shared || !is_corrected => {}
         // Others fill a shared file system, so its usage would change the status of an idle cluster.
         Usage::NotRead if is_shared => {}
         Usage::Unknown { why } if is_shared => {
@@ -81,4 +90,40 @@ fn add_usage(claim: &mut fsm::Claim, figures: Figures) {
         }
         usage => *usage = Usage::Known(figures),
     }
+}
+
+fn contents(files: Contents, compaction: Compaction) -> fsm::Contents {
+    let mut contents = fsm::Contents::default();
+    contents.restart_makes_room = files.restart_makes_room;
+    contents.largest = files.largest.into_iter().map(topic_files).collect();
+    contents.compaction_limits = compaction
+        .limited
+        .into_iter()
+        .map(compaction_limit)
+        .collect();
+    contents
+}
+
+fn topic_files(reported: TopicSize) -> fsm::TopicFiles {
+    let mut files = fsm::TopicFiles::default();
+    files.topic = reported.topic;
+    files.bytes = reported.bytes;
+    files.closed_bytes = reported.closed_bytes;
+    files.closable_bytes = reported.closable_bytes;
+    files.is_compacted = reported.compacted;
+    files.is_deleted = reported.deleted;
+    files
+}
+
+fn compaction_limit(reported: Limited) -> fsm::CompactionLimit {
+    let mut limit = fsm::CompactionLimit::default();
+    limit.topic = reported.topic;
+    limit.is_withheld = reported.withheld;
+    limit.need = match reported.cause {
+        Cause::AbandonedCopy => fsm::CompactionNeed::Restart,
+        Cause::Memory => fsm::CompactionNeed::Memory(reported.needed_memory_bytes),
+        Cause::Space => fsm::CompactionNeed::Space(reported.needed_free_bytes),
+        _ => fsm::CompactionNeed::Unknown,
+    };
+    limit
 }

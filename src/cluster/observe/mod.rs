@@ -17,6 +17,7 @@ pub(super) mod proxy;
 pub(super) mod rebuild;
 pub(super) mod references;
 pub(super) mod restore;
+pub(super) mod topics;
 pub(super) mod trimmer;
 pub(crate) mod volumes;
 

@@ -1,6 +1,6 @@
 //! Observes volume usage, and the claims of brokers that have not started yet.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use chrono::{DateTime, Utc};
@@ -15,7 +15,7 @@ use crate::api::RivvenClusterSpec;
 use crate::cluster::rejections;
 use crate::k8s::caches::Caches;
 use crate::k8s::error::ObserveError;
-use crate::k8s::explain::events_poll_interval;
+use crate::k8s::explain::{events_poll_interval, explain_claim};
 use crate::k8s::key::ObjectKey;
 use crate::k8s::read::Reader;
 use crate::k8s::{kubelets, pod, stateful_set};
@@ -26,6 +26,8 @@ use crate::shared::brokers::broker_pod;
 
 /// How often the proxy is asked whether a full disk has space again.
 const WHILE_FULL: Duration = Duration::from_secs(10);
+/// How often a claim without a volume is diagnosed.
+const WHILE_UNBOUND: Duration = Duration::from_secs(10);
 
 /// Returns the brokers, also those that do not exist yet, with rejections, unwatched claims and usage.
 pub(crate) async fn with_volumes(
@@ -156,6 +158,35 @@ pub(crate) fn provisioning(
     found
 }
 
+/// Returns the claims that wait for a volume to be provisioned.
+fn unbound_claims(seen: &fsm::Observation) -> impl Iterator<Item = &Claim> {
+    let is_needed = |broker: &&fsm::Broker| broker.pod.is_some() || seen.restore.is_some();
+    let claims = seen
+        .desired_brokers()
+        .filter(is_needed)
+        .flat_map(|it| &it.claim);
+    claims.filter(|it| !it.bound && !it.deleting && it.volume.is_none())
+}
+
+/// Returns why each claim has no volume, by name, once that is overdue.
+pub(crate) async fn overdue_claims(
+    observer: &Observer,
+    namespace: &str,
+    seen: &fsm::Observation,
+) -> BTreeMap<String, String> {
+    let mut overdue = BTreeMap::new();
+    let claims: Vec<&Claim> = unbound_claims(seen).collect();
+    for claim in claims {
+        if let Some(live) = observer.caches.claims.get(namespace, &claim.name)
+            && let Some(why) =
+                explain_claim(&observer.reader, &observer.memory, &live, seen.seen_at).await
+        {
+            overdue.insert(claim.name.clone(), why);
+        }
+    }
+    overdue
+}
+
 /// Reads volume usage from the kubelets, if permitted. `needed`: automatic expansion is enabled.
 async fn measure_volumes(
     observer: &Observer,
@@ -186,7 +217,7 @@ async fn measure_volumes(
     .await;
 }
 
-/// Returns the requeue interval for unwatched state: disk usage, and why a pod is not created.
+/// Returns the requeue interval for unwatched state: disk usage, and why a pod or volume is not created.
 pub(crate) fn poll_interval(
     observer: &Observer,
     seen: &fsm::Observation,
@@ -201,6 +232,7 @@ pub(crate) fn poll_interval(
     measured
         .into_iter()
         .chain(disk.is_some_and(|it| it.is_full).then_some(WHILE_FULL))
+        .chain(unbound_claims(seen).map(|_| WHILE_UNBOUND))
         .chain(events_poll_interval(&observer.memory, seen))
         .min()
 }

@@ -21,6 +21,7 @@ const IMAGE: &str = "localhost/rivven-operator:0.1.0";
 const CERTIFICATE_DIR: &str = "/etc/rivven-tls";
 const CLIENT_CA_DIR: &str = "/etc/rivven-client-ca";
 const ACCESS_DIR: &str = "/etc/rivven-access";
+const LIMITS_DIR: &str = "/etc/rivven-limits";
 const DATA_DIR: &str = "/var/lib/rivven-proxy";
 /// The mount path of the broker's whole volume.
 const VOLUME_DIR: &str = "/var/lib/rivven";
@@ -73,6 +74,19 @@ pub(super) fn add(pod: &mut Template, generation: Generation, input: &Input<'_>)
                 ..volume::mount("data", &data_dir)
             },
         );
+        if generation.has(Feature::CompactionGuard) {
+            pod.annotate(annotations::COMPACTION_GUARD, &true);
+            volumes.push((LIMITS_DIR, volume::memory_limit("rivven-limits", "memory")));
+            // This is no flag, so that an older image still starts.
+            let limit = container::env("RIVVEN_MEMORY_LIMIT_FILE", &format!("{LIMITS_DIR}/memory"));
+            push(&mut proxy.env, limit);
+            // The trimmer mounts only this folder, and reads the proxy's measurements from it.
+            let wal = VolumeMount {
+                sub_path: Some("wal".into()),
+                ..volume::mount("data", &format!("{VOLUME_DIR}/wal"))
+            };
+            push(&mut proxy.volume_mounts, wal);
+        }
     }
     let sidecars = input.spec.sidecars.as_ref();
     if sidecars.is_some_and(|it| it.proxy_refuses_transactions) {

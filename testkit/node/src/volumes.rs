@@ -15,6 +15,9 @@ use serde_json::json;
 use crate::Node;
 use crate::addresses::Addresses;
 
+/// This node enforces no limits, so it tells every container the same one.
+const MEMORY_LIMIT: u64 = 4 << 30;
+
 /// The folder of each volume, by name.
 pub(crate) type Folders = BTreeMap<String, PathBuf>;
 
@@ -86,8 +89,12 @@ async fn files(node: &Node, pod: &Pod, volume: &Volume) -> Result<BTreeMap<Strin
         .iter()
         .flat_map(|it| it.items.iter().flatten())
     {
-        let path = item.field_ref.as_ref().map_or("", |it| &it.field_path);
-        files.insert(item.path.clone(), field(pod, path)?.into_bytes());
+        let value = match (&item.field_ref, &item.resource_field_ref) {
+            (Some(source), _) => field(pod, &source.field_path)?,
+            (_, Some(source)) if source.resource == "limits.memory" => MEMORY_LIMIT.to_string(),
+            _ => bail!("this node does not support the source of {}", item.path),
+        };
+        files.insert(item.path.clone(), value.into_bytes());
     }
     Ok(files)
 }

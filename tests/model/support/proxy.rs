@@ -45,6 +45,10 @@ pub struct Disk {
     pub shared: Option<u64>,
     /// The uid of the pod whose broker has met an I/O error.
     pub failed_pod: Option<String>,
+    /// What fills it, as `/health` has it.
+    pub contents: Value,
+    /// The topics whose compaction is limited, as `/health` has them.
+    pub limited: Vec<Value>,
 }
 
 /// The login of one connection.
@@ -144,6 +148,12 @@ impl Proxy {
         }
         report["disk"] = json!({ "ioError": self.io_error(pod) });
         let disk = self.disk.lock().unwrap();
+        let is_current = !pod["metadata"]["annotations"]["rivven.io/compaction-guard"].is_null();
+        if is_current {
+            report["disk"]["contents"] = disk.contents.clone();
+            report["disk"]["compaction"] =
+                json!({ "memoryLimitBytes": 128 << 20, "limited": disk.limited });
+        }
         if let Some(used) = disk.used {
             let claim = sim
                 .get("persistentvolumeclaims", "default", "data-rivven-x-0")
@@ -154,6 +164,11 @@ impl Proxy {
             let available = disk.shared.or(own).unwrap().saturating_sub(used);
             report["disk"]["full"] = json!(available < 64 << 20);
             report["disk"]["usage"] = json!({ "usedBytes": used, "availableBytes": available });
+            if is_current {
+                report["disk"]["usage"]["preallocatedBytes"] = json!(0);
+                report["disk"]["usage"]["writableBytes"] =
+                    json!(available.saturating_sub(64 << 20));
+            }
         }
         report
     }

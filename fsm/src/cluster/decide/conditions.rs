@@ -8,14 +8,14 @@ use crate::cluster::facts::{
     Admission, Certificate, Exposure, Object, Observation, Operations, Outdated, Presence,
 };
 use crate::cluster::plan::rollout::{self, NextRestart};
-use crate::cluster::plan::storage;
+use crate::cluster::plan::storage::{self, Policy};
 use crate::cluster::retry;
 use crate::reason::{Cause, Reason};
 use crate::status::{ConditionType, Finding};
 
 const ACCESS_PENDING: &str = "the running brokers do not check the requested TLS, logins or rules yet, and the network is not widened until they do";
 
-pub fn of_spec(observed: &Observation, operations: &Operations) -> Vec<Finding> {
+pub fn of_spec(observed: &Observation, operations: &Operations, policy: &Policy) -> Vec<Finding> {
     let mut findings = vec![spec_accepted(observed, operations)];
     if matches!(observed.admission, Admission::Refused(_)) {
         return findings;
@@ -33,7 +33,7 @@ pub fn of_spec(observed: &Observation, operations: &Operations) -> Vec<Finding> 
     findings.extend(certificate_valid(observed, operations));
     findings.extend(restart_advised(observed));
     findings.extend(unmonitored(observed));
-    findings.extend(fullness::volumes_filling(observed));
+    findings.extend(fullness::volumes_filling(observed, policy));
     findings.extend(open_to_clients(observed));
     findings
 }
@@ -154,12 +154,12 @@ fn open_to_clients(observed: &Observation) -> Option<Finding> {
 }
 
 /// Reports unavoidable downtime, before and while it happens.
-pub fn downtime_expected(observed: &Observation) -> Option<Finding> {
-    downtime(observed).map(|seen| Finding::new(Reason::NoOtherCopy, seen))
+pub fn downtime_expected(observed: &Observation, policy: &Policy) -> Option<Finding> {
+    downtime(observed, policy).map(|seen| Finding::new(Reason::NoOtherCopy, seen))
 }
 
-fn downtime(observed: &Observation) -> Option<String> {
-    if storage::stops_brokers(observed) {
+fn downtime(observed: &Observation, policy: &Policy) -> Option<String> {
+    if storage::needs_stop(observed, policy) {
         let message = "this broker version is stopped while its volume grows; its data is unavailable meanwhile";
         return Some(message.to_owned());
     }

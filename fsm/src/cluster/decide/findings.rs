@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::compaction;
 use super::limits::{OpenFiles, ProxyReport};
 use crate::access;
 use crate::cluster::facts::{Observation, Operations};
@@ -22,6 +23,10 @@ const REBOOT: Duration = Duration::from_mins(15);
 #[allow(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct Findings {
     pub retention: Option<Enforcement>,
+    /// The partitions of all topics, as far as they are known.
+    pub partitions: u64,
+    /// The compacted topics of a broker whose pod does not limit compaction.
+    pub unguarded_compactions: Vec<String>,
     /// The expired records that are kept until a person confirms a restore.
     pub kept_records: u64,
     /// Why retention waits for a backup, or no longer can.
@@ -121,7 +126,9 @@ impl Findings {
             Finding::warning(Reason::RestoreIncomplete, &self.incomplete_restore).map(restored),
             Finding::warning(Reason::NothingRestored, &self.empty_restore).map(restored),
             // Retention.
-            self.retention.as_ref().map(Enforcement::finding),
+            self.retention
+                .as_ref()
+                .map(|it| it.finding_with(self.partitions)),
             self.retention
                 .as_ref()
                 .and(kept_records(self.kept_records, cluster)),
@@ -142,6 +149,7 @@ impl Findings {
                 .as_ref()
                 .and_then(ProxyReport::many_aborted_records),
             Finding::warning(Reason::ConnectionLimitReached, &self.connection_limit),
+            compaction::unguarded(&self.unguarded_compactions, observed),
             // The spec.
             Finding::warning(
                 Reason::VolumeNotAdopted,
@@ -153,7 +161,16 @@ impl Findings {
             Finding::warning(Reason::NotAllowedByInstallation, &self.not_allowed),
         ];
         let of_access = access::cluster_findings(self.is_audited, &self.access_problems);
-        warnings.into_iter().flatten().chain(of_access).collect()
+        let of_compaction = operations
+            .disk
+            .iter()
+            .flat_map(|disk| compaction::limits(cluster, observed, disk));
+        warnings
+            .into_iter()
+            .flatten()
+            .chain(of_access)
+            .chain(of_compaction)
+            .collect()
     }
 
     /// Returns the planners' `cause` with what only these findings know about it.
@@ -170,6 +187,12 @@ impl Findings {
                     .with_action(format!("to run the released broker, set {edit}"))
             }
             _ if observed.restore.is_some() => self.jobs.with_next_attempt(cause, false),
+            _ if cause.reason() == Reason::OutOfMemory
+                && !self.unguarded_compactions.is_empty() =>
+            {
+                let topics = compaction::names(&self.unguarded_compactions);
+                cause.with_action(format!("compaction reads whole partitions into memory, so raise that limit above the largest partition of {topics}"))
+            }
             _ => cause,
         }
     }

@@ -6,11 +6,12 @@ use std::time::Duration;
 use chrono::{DateTime, Utc};
 
 use crate::cluster::effects::{self, edit_partitions, new_claim, set_presence};
+use crate::cluster::facts::canary::Canary;
 use crate::cluster::facts::{
     Answer, Broker, Container, Membership, Object, Observation, Operations, Partitions, Pod,
     PodResize, Presence, Restore, Restored,
 };
-use crate::cluster::plan::storage;
+use crate::cluster::plan::storage::{self, Policy};
 use crate::cluster::step::Step;
 use crate::phase::{Kind, Phase};
 use crate::reconcile::Decision;
@@ -43,18 +44,25 @@ pub struct Forecast {
 }
 
 /// Simulates reconciles until no more steps follow.
-pub fn simulate(mut seen: Observation, mut operations: Operations, now: DateTime<Utc>) -> Forecast {
+pub fn simulate(seen: Observation, operations: Operations, now: DateTime<Utc>) -> Forecast {
+    let (policy, _) = storage::choose_policy(&seen, &operations, &Canary::default(), now);
+    simulate_under(seen, operations, &policy.without_faults(), now)
+}
+
+fn simulate_under(
+    mut seen: Observation,
+    mut operations: Operations,
+    policy: &Policy,
+    now: DateTime<Utc>,
+) -> Forecast {
     seen.seen_at = now;
-    if let Some(disk) = &operations.disk {
-        storage::online::choose(&mut seen, disk);
-    }
     seen.objects
         .retain(|(_, presence)| *presence != Presence::Stale);
     let revision = desired_revision(&seen, &operations);
     let mut events = Vec::new();
     let mut downtime = Vec::new();
     let mut waits = 0;
-    let mut end = decide(&seen, &operations, now);
+    let mut end = decide(&seen, &operations, policy, now);
     for _ in 0..MAX_DECISIONS {
         let status = end.status();
         seen.recorded = Some(status.phase());
@@ -93,7 +101,7 @@ pub fn simulate(mut seen: Observation, mut operations: Operations, now: DateTime
             }
         }
         settle(&mut seen, &mut operations, &revision);
-        end = decide(&seen, &operations, seen.seen_at);
+        end = decide(&seen, &operations, policy, seen.seen_at);
     }
     Forecast {
         events,
@@ -102,11 +110,16 @@ pub fn simulate(mut seen: Observation, mut operations: Operations, now: DateTime
     }
 }
 
-fn decide(seen: &Observation, operations: &Operations, now: DateTime<Utc>) -> Decision<Step> {
+fn decide(
+    seen: &Observation,
+    operations: &Operations,
+    policy: &Policy,
+    now: DateTime<Utc>,
+) -> Decision<Step> {
     Decision::new(
         Kind::Cluster,
         seen.recorded,
-        super::operations::intent(seen, operations, now),
+        super::operations::intent(seen, operations, policy, now),
     )
 }
 
@@ -114,6 +127,7 @@ fn decide(seen: &Observation, operations: &Operations, now: DateTime<Utc>) -> De
 pub(super) fn plan(
     observed: &Observation,
     operations: &Operations,
+    policy: &Policy,
     now: DateTime<Utc>,
 ) -> Vec<Planned> {
     if observed.deletion.is_some() || observed.stateful_set.is_none() {
@@ -150,12 +164,7 @@ pub(super) fn plan(
             on,
         })
     };
-    // This observation already says whether the expansion is online.
-    let operations = Operations {
-        disk: None,
-        ..operations.clone()
-    };
-    simulate(unblocked, operations, now)
+    simulate_under(unblocked, operations.clone(), &policy.without_faults(), now)
         .events
         .into_iter()
         .filter_map(planned)

@@ -3,8 +3,8 @@
 use chrono::{DateTime, SecondsFormat, Utc};
 
 use crate::cluster::facts::volume::PERCENT_STEP;
-use crate::cluster::facts::{Broker, Observation, Usage};
-use crate::cluster::plan::storage;
+use crate::cluster::facts::{Broker, GuardedDisk, Observation, Usage};
+use crate::cluster::plan::storage::{self, Policy};
 use crate::status::{ConditionStatus, ConditionType, Finding, Reason};
 
 /// The usage, in percent, at which a volume counts as filling.
@@ -16,11 +16,15 @@ struct Volume<'a> {
 }
 
 /// Reports how full the volumes are, if the operator reads their usage.
-pub fn volumes_filling(observed: &Observation) -> Option<Finding> {
+pub fn volumes_filling(observed: &Observation, policy: &Policy) -> Option<Finding> {
     let kind = ConditionType::VolumesFilling;
     let volumes = known_volumes(observed);
-    if let Some((reason, message)) = filling(observed, &volumes) {
-        let seen = format!("{message}. {}{}", reason.remedy(), next_growth(observed));
+    if let Some((reason, message)) = filling(observed, policy, &volumes) {
+        let seen = format!(
+            "{message}. {}{}",
+            reason.remedy(),
+            next_growth(observed, policy)
+        );
         return Some(Finding::new(reason, seen).with_summary(message));
     }
     if observed.claims().all(|claim| claim.usage == Usage::NotRead) {
@@ -63,8 +67,12 @@ fn known_volumes(observed: &Observation) -> Vec<Volume<'_>> {
         .collect()
 }
 
-fn filling(observed: &Observation, volumes: &[Volume<'_>]) -> Option<(Reason, String)> {
-    let threshold = threshold(observed);
+fn filling(
+    observed: &Observation,
+    policy: &Policy,
+    volumes: &[Volume<'_>],
+) -> Option<(Reason, String)> {
+    let threshold = threshold(observed, policy);
     let filling = volumes.iter().filter(|volume| volume.percent >= threshold);
     let filling: Vec<String> = filling
         .map(|volume| format!("{} is {} % full", volume.claim, volume.percent))
@@ -78,15 +86,26 @@ fn filling(observed: &Observation, volumes: &[Volume<'_>]) -> Option<(Reason, St
 }
 
 /// With automatic expansion, volumes are reported only if the expansion does not help.
-fn threshold(observed: &Observation) -> u32 {
+fn threshold(observed: &Observation, policy: &Policy) -> u32 {
     let growing = observed
         .auto_expand
-        .filter(|_| !is_at_maximum(observed) && resting_until(observed).is_none());
+        .filter(|_| !is_at_maximum(observed) && resting_until(observed, policy).is_none());
     growing.map_or(FILLING, |auto| {
         auto.at_percent
             .saturating_add(PERCENT_STEP)
             .clamp(FILLING, 95)
     })
+}
+
+/// Returns the action that gives the broker more space, and deletes none of its records.
+pub fn how_to_add_space(observed: &Observation, disk: &GuardedDisk) -> &'static str {
+    if disk.is_shared {
+        "make room on the file system that the volume shares, such as the node's disk"
+    } else if is_at_maximum(observed) {
+        "raise storage.autoExpand.max"
+    } else {
+        "raise storage.size"
+    }
 }
 
 fn is_at_maximum(observed: &Observation) -> bool {
@@ -97,13 +116,13 @@ fn is_at_maximum(observed: &Observation) -> bool {
 
 /// The end of the cooldown after an expansion. `None` for online expansion, whose cooldown is too short
 /// to report.
-fn resting_until(observed: &Observation) -> Option<DateTime<Utc>> {
-    storage::rests_until(observed).filter(|_| !observed.capabilities.online_growth_when_full)
+fn resting_until(observed: &Observation, policy: &Policy) -> Option<DateTime<Utc>> {
+    storage::cooldown_end(observed, policy).filter(|_| !policy.is_online())
 }
 
-fn next_growth(observed: &Observation) -> String {
+fn next_growth(observed: &Observation, policy: &Policy) -> String {
     let grows_again = observed.auto_expand.is_some() && !is_at_maximum(observed);
-    let Some(until) = resting_until(observed).filter(|_| grows_again) else {
+    let Some(until) = resting_until(observed, policy).filter(|_| grows_again) else {
         return String::new();
     };
     let until = until.to_rfc3339_opts(SecondsFormat::Secs, true);

@@ -30,6 +30,8 @@ pub struct ProxyReport {
     pub aborted: Option<AbortedRanges>,
     /// The losses that were never recorded on the cluster.
     pub new_losses: Vec<String>,
+    /// An earlier release has recorded a loss without the id that it has now.
+    pub has_unrecorded_ids: bool,
     pub disk: Option<GuardedDisk>,
 }
 
@@ -116,7 +118,7 @@ impl ProxyReport {
                 has_aborted,
             });
         }
-        if !self.new_losses.is_empty() {
+        if !self.new_losses.is_empty() || self.has_unrecorded_ids {
             let losses = self.new_losses.clone();
             steps.push(CommonStep::RecordLosses { losses });
         }

@@ -5,6 +5,7 @@
 //! return findings, which change no step, and [`forecast`] predicts the remaining steps.
 
 mod availability;
+mod compaction;
 mod conditions;
 mod findings;
 pub mod forecast;
@@ -16,6 +17,7 @@ mod outages;
 mod parts;
 mod phases;
 mod refusals;
+mod room;
 mod sidecars;
 mod spec;
 
@@ -83,7 +85,7 @@ impl<'a> Input<'a> {
         let observed = self.observed;
         let intent = match self.canary {
             Some(canary) => self.intent_with(canary),
-            None => self.intent_for(observed),
+            None => self.intent_for(observed, &storage::Policy::of_version(observed)),
         };
         let Some((subject, found)) = self.findings else {
             return Decision::new(Kind::Cluster, observed.recorded, intent);
@@ -101,13 +103,13 @@ impl<'a> Input<'a> {
     }
 
     /// Asks the planners.
-    fn intent_for(&self, seen: &Observation) -> Intent<Step> {
-        let intent = operations::intent(seen, self.operations, self.now);
+    fn intent_for(&self, seen: &Observation, policy: &storage::Policy) -> Intent<Step> {
+        let intent = operations::intent(seen, self.operations, policy, self.now);
         let may_change = intent.reason() != Reason::AsWanted || seen.paused;
         if !self.forecast || !may_change {
             return intent;
         }
-        let plan = forecast::plan(seen, self.operations, self.now);
+        let plan = forecast::plan(seen, self.operations, policy, self.now);
         Intent { plan, ..intent }
     }
 
@@ -119,9 +121,9 @@ impl<'a> Input<'a> {
             now,
             ..
         } = *self;
-        let storage::Situation { seen, deadline } =
-            storage::Situation::of(observed, operations, canary, now);
-        let intent = self.intent_for(&seen);
+        let (policy, deadline) = storage::choose_policy(observed, operations, canary, now);
+        let seen = storage::recovery::request_restart(observed, operations.disk.as_ref(), canary);
+        let intent = self.intent_for(&seen, &policy);
         if observed.deletion.is_some() || matches!(observed.admission, Admission::Refused(_)) {
             return intent;
         }
@@ -134,6 +136,7 @@ impl<'a> Input<'a> {
             observed,
             operations,
             canary,
+            found: self.findings.map(|(_, found)| found),
         };
         let sidecars = Sidecars {
             observed,

@@ -8,6 +8,7 @@ use super::spec::{self, toward};
 use crate::cluster::deleted_claims::records_at_risk;
 use crate::cluster::facts::rebuild::{Rebuild, is_placeholder};
 use crate::cluster::facts::{Admission, Observation, Operations, Presence};
+use crate::cluster::plan::storage::Policy;
 use crate::cluster::plan::{Plan, lost_node, objects, rebuild, resize, storage};
 use crate::cluster::retry;
 use crate::cluster::step::Step;
@@ -17,8 +18,13 @@ use crate::reconcile::Intent;
 use crate::status::Finding;
 
 /// Returns the next steps, with the conditions of the spec.
-pub fn intent(observed: &Observation, operations: &Operations, now: DateTime<Utc>) -> Intent<Step> {
-    let chosen = choose(observed, operations, now);
+pub fn intent(
+    observed: &Observation,
+    operations: &Operations,
+    policy: &Policy,
+    now: DateTime<Utc>,
+) -> Intent<Step> {
+    let chosen = choose(observed, operations, policy, now);
     if observed.deletion.is_some() {
         return chosen;
     }
@@ -35,11 +41,16 @@ pub fn intent(observed: &Observation, operations: &Operations, now: DateTime<Utc
         requeue: polls.min().filter(|_| !rests),
         ..chosen
     };
-    intent.with_findings(conditions::of_spec(observed, operations))
+    intent.with_findings(conditions::of_spec(observed, operations, policy))
 }
 
-fn choose(observed: &Observation, operations: &Operations, now: DateTime<Utc>) -> Intent<Step> {
-    let by_spec = spec::intent(observed, operations, now);
+fn choose(
+    observed: &Observation,
+    operations: &Operations,
+    policy: &Policy,
+    now: DateTime<Utc>,
+) -> Intent<Step> {
+    let by_spec = spec::intent(observed, operations, policy, now);
     // No operation may stop a broker whose claim is terminating: the volume would be deleted.
     if observed.deletion.is_some()
         || matches!(observed.admission, Admission::Refused(_))
@@ -61,14 +72,14 @@ fn choose(observed: &Observation, operations: &Operations, now: DateTime<Utc>) -
     }
     if observed.paused {
         let has_changes = by_spec.reason() != Reason::AsWanted;
-        return paused(observed, operations, has_changes, now).unwrap_or(by_spec);
+        return paused(observed, operations, has_changes, policy, now).unwrap_or(by_spec);
     }
     // An upgrade ends only when its last object is written.
     let restarts_nothing = operations.same_template && observed.recorded != Some(Phase::Upgrading);
     if by_spec.phase == Phase::Upgrading && by_spec.reason() == Reason::Applying && restarts_nothing
     {
         // The cluster stays Ready if it is so once the objects are written, so that its topics stay Ready.
-        let afterwards = spec::intent(&with_objects_applied(observed), operations, now);
+        let afterwards = spec::intent(&with_objects_applied(observed), operations, policy, now);
         if afterwards.phase == Phase::Ready {
             return Intent {
                 phase: Phase::Ready,
@@ -186,6 +197,7 @@ fn paused(
     observed: &Observation,
     operations: &Operations,
     has_changes: bool,
+    policy: &Policy,
     now: DateTime<Utc>,
 ) -> Option<Intent<Step>> {
     let set = observed
@@ -212,7 +224,7 @@ fn paused(
         ""
     };
     let pause = Finding::new(Reason::Paused, format!("reconciliation is paused{changes}"));
-    let intent = spec::intent(&running, operations, now);
+    let intent = spec::intent(&running, operations, policy, now);
     (intent.phase == Phase::Ready).then(|| intent.with_findings([pause]))
 }
 

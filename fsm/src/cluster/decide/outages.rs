@@ -3,7 +3,8 @@
 
 use std::time::Duration;
 
-use super::losses;
+use super::findings::Findings;
+use super::{losses, room};
 use crate::cluster::facts::canary::{Canary, Topic};
 use crate::cluster::facts::{GuardedDisk, Observation, Operations};
 use crate::cluster::plan::lost_node;
@@ -17,6 +18,7 @@ pub struct Outages<'a> {
     pub observed: &'a Observation,
     pub operations: &'a Operations,
     pub canary: &'a Canary,
+    pub found: Option<&'a Findings>,
 }
 
 impl Outages<'_> {
@@ -39,6 +41,8 @@ impl Outages<'_> {
             self.silent_broker().filter(|_| phase == Phase::Ready),
             self.failed_node(),
             self.refused_restore_pod(),
+            self.unbound_claim()
+                .filter(|_| cause.reason() != Reason::VolumeNotBound),
         ];
         findings.extend(outages.into_iter().flatten().map(Finding::outage));
         findings
@@ -84,8 +88,6 @@ impl Outages<'_> {
     }
 
     fn refused_writes(&self) -> Option<Finding> {
-        const MAKE_ROOM: &str =
-            "raise storage.size, or shorten the retention, which deletes the oldest records";
         let disk = self.operations.disk.as_ref();
         let cluster = self.arguments();
         let restart = format!("run: kubectl rivven restart {cluster} --now");
@@ -97,21 +99,30 @@ impl Outages<'_> {
             ),
         };
         let has_failed = disk.is_some_and(|it| it.io_error.is_some());
-        let action = match (has_failed, disk.is_some_and(|it| it.is_full)) {
+        let full = disk.filter(|it| it.is_full);
+        let seen = match full.and_then(room::largest_topics) {
+            Some(topics) => format!("{seen}; {topics}"),
+            None => seen,
+        };
+        let make_room = full.map(|it| room::remedies(self.observed, it, self.found));
+        let action = match (has_failed, make_room) {
             _ if self.observed.paused => {
                 format!("reconciliation is paused, so first run: kubectl rivven resume {cluster}")
+            }
+            _ if full.is_some_and(|it| it.contents.restart_makes_room) => {
+                format!("a new pod frees enough space and loses no record, so {restart}")
             }
             (true, _) if recovery::is_replacement(self.observed, self.canary) => {
                 format!("a new pod has not helped, so fix or expand the disk, and then {restart}")
             }
-            (true, true) => {
+            (true, Some(make_room)) => {
                 format!(
-                    "the disk is full, and the pod is replaced once there is space: {MAKE_ROOM}"
+                    "the disk is full, and the pod is replaced once there is space: {make_room}"
                 )
             }
-            (true, false) => "the operator replaces the pod, which checks the volume".to_owned(),
-            (false, true) => format!("writes resume once there is space: {MAKE_ROOM}"),
-            (false, false) => format!("raise storage.size if the disk is full, or {restart}"),
+            (true, None) => "the operator replaces the pod, which checks the volume".to_owned(),
+            (false, Some(make_room)) => format!("writes resume once there is space: {make_room}"),
+            (false, None) => format!("raise storage.size if the disk is full, or {restart}"),
         };
         Some(Finding::new(Reason::WritesRefused, seen).with_action(action))
     }
@@ -160,6 +171,14 @@ impl Outages<'_> {
         let is_news =
             rebuild.unreadable_node.is_none() && lost_node::plan(self.observed, rebuild).is_none();
         is_news.then(|| lost_node::describe(node).into())
+    }
+
+    /// The scheduler says nothing about a pod for ten minutes while it waits for the pod's volume.
+    fn unbound_claim(&self) -> Option<Finding> {
+        let (claim, why) = self.operations.provisioning.overdue.first_key_value()?;
+        let seen = format!("volume claim {claim} is not bound: {why}");
+        let action = "check that the driver of its storage class is installed and may create volumes, or correct storage.storageClassName";
+        Some(Finding::new(Reason::VolumeNotBound, seen).with_action(action))
     }
 
     fn refused_restore_pod(&self) -> Option<Finding> {

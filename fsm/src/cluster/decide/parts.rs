@@ -6,6 +6,7 @@ use chrono::{DateTime, Utc};
 
 use crate::cluster::facts::Observation;
 use crate::cluster::facts::members::unavailable_surplus_voter;
+use crate::cluster::plan::storage::Policy;
 use crate::cluster::plan::{Plan, formation, rollout, scaling, storage};
 use crate::cluster::retry;
 use crate::cluster::step::Step;
@@ -45,7 +46,7 @@ pub struct PartRule {
     pub acts_beside: &'static [Part],
     /// This part does not act while any of these parts acts or waits.
     pub waits_for: &'static [Part],
-    plan: fn(&Observation, DateTime<Utc>) -> Plan,
+    plan: fn(&Observation, &Policy, DateTime<Utc>) -> Plan,
     /// The poll intervals while the part acts, and while it needs manual action. `None`: a watch reports
     /// the changes.
     while_acting: Option<Duration>,
@@ -59,7 +60,7 @@ pub const PARTS: [PartRule; 6] = [
         does: "a failed rollout is halted, or an unavailable broker restarts onto the desired revision",
         acts_beside: &[],
         waits_for: &[],
-        plan: heal,
+        plan: |observed, _, _| heal(observed),
         while_acting: None,
         while_stuck: None,
     },
@@ -68,7 +69,7 @@ pub const PARTS: [PartRule; 6] = [
         does: "the brokers form a cluster",
         acts_beside: &[],
         waits_for: &[],
-        plan: |observed, _| formation::plan(observed),
+        plan: |observed, _, _| formation::plan(observed),
         while_acting: Some(retry::BROKERS),
         while_stuck: Some(retry::BROKERS),
     },
@@ -78,7 +79,7 @@ pub const PARTS: [PartRule; 6] = [
         does: "volumes grow",
         acts_beside: &[Part::Heal, Part::Form],
         waits_for: &[],
-        plan: |observed, _| storage::plan(observed),
+        plan: |observed, policy, _| storage::plan_under(observed, policy),
         while_acting: None,
         while_stuck: Some(retry::EXPANSION),
     },
@@ -87,7 +88,7 @@ pub const PARTS: [PartRule; 6] = [
         does: "brokers are added, and replica moves complete",
         acts_beside: &[],
         waits_for: &[Part::Expand],
-        plan: |observed, _| scaling::plan_out(observed),
+        plan: |observed, _, _| scaling::plan_out(observed),
         while_acting: Some(retry::BROKERS),
         while_stuck: Some(retry::PREREQUISITE),
     },
@@ -96,7 +97,7 @@ pub const PARTS: [PartRule; 6] = [
         does: "brokers restart onto the desired revision, one at a time",
         acts_beside: &[],
         waits_for: &[Part::Expand],
-        plan: upgrade,
+        plan: |observed, _, _| upgrade(observed),
         while_acting: None,
         while_stuck: None,
     },
@@ -105,7 +106,7 @@ pub const PARTS: [PartRule; 6] = [
         does: "brokers are drained and removed",
         acts_beside: &[],
         waits_for: &[Part::Expand, Part::ScaleOut],
-        plan: scaling::plan_in,
+        plan: |observed, _, now| scaling::plan_in(observed, now),
         while_acting: Some(retry::BROKERS),
         while_stuck: Some(retry::PREREQUISITE),
     },
@@ -116,7 +117,7 @@ fn is_repair(observed: &Observation) -> bool {
     rollout::repairs(observed) || rollout::plan_halt(observed).is_some()
 }
 
-fn heal(observed: &Observation, _: DateTime<Utc>) -> Plan {
+fn heal(observed: &Observation) -> Plan {
     if is_repair(observed) {
         return rollout::plan(observed);
     }
@@ -142,7 +143,7 @@ fn with_failing_surplus(observed: &Observation) -> Option<Observation> {
 
 /// No available broker restarts while a voter that is being removed is unavailable. With both down, the
 /// majority may be lost.
-fn upgrade(observed: &Observation, _: DateTime<Utc>) -> Plan {
+fn upgrade(observed: &Observation) -> Plan {
     if is_repair(observed) {
         return Plan::Done;
     }
@@ -160,10 +161,14 @@ pub struct Plans(Vec<(&'static PartRule, Plan)>);
 
 impl Plans {
     pub fn of(observed: &Observation, now: DateTime<Utc>) -> Self {
+        Self::under(observed, &Policy::of_version(observed), now)
+    }
+
+    pub(super) fn under(observed: &Observation, policy: &Policy, now: DateTime<Utc>) -> Self {
         let mut plans = Self(
             PARTS
                 .iter()
-                .map(|rule| (rule, (rule.plan)(observed, now)))
+                .map(|rule| (rule, (rule.plan)(observed, policy, now)))
                 .collect(),
         );
         if plans.is_in_progress(Part::Expand) {

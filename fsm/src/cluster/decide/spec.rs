@@ -12,6 +12,7 @@ use super::phases::{self, Situation};
 use super::refusals;
 use crate::cluster::deleted_claims::{records_at_risk, would_lose_records};
 use crate::cluster::facts::{Admission, Broker, Observation, Operations};
+use crate::cluster::plan::storage::Policy;
 use crate::cluster::plan::{Plan, deletion, objects, restore, rollout, storage};
 use crate::cluster::retry;
 use crate::cluster::step::Step;
@@ -21,12 +22,17 @@ use crate::reason::{Cause, Reason};
 use crate::reconcile::Intent;
 use crate::status::{ConditionType, Finding};
 
-pub fn intent(observed: &Observation, operations: &Operations, now: DateTime<Utc>) -> Intent<Step> {
+pub fn intent(
+    observed: &Observation,
+    operations: &Operations,
+    policy: &Policy,
+    now: DateTime<Utc>,
+) -> Intent<Step> {
     let mut intent = match (observed.deletion, &observed.admission) {
         (Some(deletion), _) => deletion::intent(observed, deletion),
         (None, Admission::Refused(_)) => without_spec(observed, operations),
-        (None, _) if observed.paused => paused(observed, now),
-        (None, _) => spec_in_force(observed, now),
+        (None, _) if observed.paused => paused(observed, policy, now),
+        (None, _) => spec_in_force(observed, policy, now),
     };
     // Whichever planner asks for it, no broker stops while that would delete its volume.
     if let Some(risk) = records_at_risk(observed) {
@@ -63,9 +69,9 @@ pub fn toward(
 }
 
 /// Reconciles the Kubernetes objects, then the brokers, with the spec that is in effect.
-fn spec_in_force(observed: &Observation, now: DateTime<Utc>) -> Intent<Step> {
+fn spec_in_force(observed: &Observation, policy: &Policy, now: DateTime<Utc>) -> Intent<Step> {
     if !observed.finalizer && observed.stateful_set.is_some() {
-        return restore_finalizer(observed, now);
+        return restore_finalizer(observed, policy, now);
     }
     // Nothing is created until the finalizer guarantees an orderly deletion.
     let objects = if observed.finalizer {
@@ -75,8 +81,8 @@ fn spec_in_force(observed: &Observation, now: DateTime<Utc>) -> Intent<Step> {
     };
     let intent = match objects {
         Plan::Wait { on, .. } => return blocked_by_object(observed, on),
-        Plan::Act { steps, because } => apply(observed, now, steps, because),
-        Plan::Done | Plan::NeedsPerson(_) => brokers(observed, now, None, true),
+        Plan::Act { steps, because } => apply(observed, policy, now, steps, because),
+        Plan::Done | Plan::NeedsPerson(_) => brokers(observed, policy, now, None, true),
     };
     if !observed.finalizer {
         return intent.look_again_in(Duration::ZERO);
@@ -94,12 +100,12 @@ fn spec_in_force(observed: &Observation, now: DateTime<Utc>) -> Intent<Step> {
 
 /// Adds the finalizer again after a replace of the resource dropped it. The cluster is unchanged, so its
 /// phase stays, but no other step runs until the finalizer is back.
-fn restore_finalizer(observed: &Observation, now: DateTime<Utc>) -> Intent<Step> {
+fn restore_finalizer(observed: &Observation, policy: &Policy, now: DateTime<Utc>) -> Intent<Step> {
     let restored = Observation {
         finalizer: true,
         ..observed.clone()
     };
-    spec_in_force(&restored, now)
+    spec_in_force(&restored, policy, now)
         .postponed()
         .acting([Step::AddFinalizer])
 }
@@ -107,6 +113,7 @@ fn restore_finalizer(observed: &Observation, now: DateTime<Utc>) -> Intent<Step>
 /// Writes objects. Brokers change in the same reconcile only if they need none of these objects.
 fn apply(
     observed: &Observation,
+    policy: &Policy,
     now: DateTime<Utc>,
     steps: Vec<Step>,
     because: Cause,
@@ -121,7 +128,7 @@ fn apply(
         // Provisioning applies even to a cluster that has served, because all brokers must start again.
         return toward(observed, Phase::Provisioning, because, steps);
     }
-    brokers(observed, now, Some(because), may_act)
+    brokers(observed, policy, now, Some(because), may_act)
         .with_steps(steps)
         .progressing(true)
 }
@@ -130,11 +137,12 @@ fn apply(
 /// still have to be written.
 fn brokers(
     observed: &Observation,
+    policy: &Policy,
     now: DateTime<Utc>,
     objects: Option<Cause>,
     may_act: bool,
 ) -> Intent<Step> {
-    let plans = Plans::of(observed, now);
+    let plans = Plans::under(observed, policy, now);
     let availability = Availability::of(observed, &plans, now);
     let (phase, cause) = phases::phase(&Situation {
         observed,
@@ -143,7 +151,7 @@ fn brokers(
         objects,
     });
     let steps = if may_act {
-        steps(observed, &plans)
+        steps(observed, policy, &plans)
     } else {
         Vec::new()
     };
@@ -152,7 +160,7 @@ fn brokers(
         .any(Step::takes_effect_at_once)
         .then_some(Duration::ZERO);
     toward(observed, phase, cause, steps)
-        .with_findings(conditions::downtime_expected(observed))
+        .with_findings(conditions::downtime_expected(observed, policy))
         .blocked_by(plans.blocked_by())
         .blocked_by(availability.unavailable)
         .blocked_by(observed.brokers.iter().filter_map(awaited_address))
@@ -162,10 +170,10 @@ fn brokers(
         .look_again_in(rollout::time_to_deadline(observed))
 }
 
-fn steps(observed: &Observation, plans: &Plans) -> Vec<Step> {
+fn steps(observed: &Observation, policy: &Policy, plans: &Plans) -> Vec<Step> {
     let steps = plans.steps();
     if steps.is_empty() {
-        storage::retries(observed)
+        storage::retries_under(observed, policy)
     } else {
         steps
     }
@@ -201,7 +209,7 @@ fn without_spec(observed: &Observation, operations: &Operations) -> Intent<Step>
 }
 
 /// A paused cluster gets no steps, but its status still reports the observed state.
-fn paused(observed: &Observation, now: DateTime<Utc>) -> Intent<Step> {
+fn paused(observed: &Observation, policy: &Policy, now: DateTime<Utc>) -> Intent<Step> {
     const PAUSED: &str = "reconciliation is paused";
     let intent = if observed.stateful_set.is_some() {
         let objects = match objects::plan(observed) {
@@ -211,7 +219,7 @@ fn paused(observed: &Observation, now: DateTime<Utc>) -> Intent<Step> {
             }
             blocked_or_done => blocked_or_done.cause(),
         };
-        brokers(observed, now, objects, false)
+        brokers(observed, policy, now, objects, false)
     } else {
         Intent::new(Phase::waiting(observed.recorded), Reason::Paused, PAUSED)
     };

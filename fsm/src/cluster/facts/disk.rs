@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use chrono::{DateTime, Utc};
 
+use super::contents::Contents;
 use crate::facts::volume::{Claim, Figures};
 
 /// The disk of a single broker whose proxy keeps a reserve of free space, and forwards no record after an
@@ -20,12 +21,16 @@ pub struct GuardedDisk {
     /// The operator made its last request for a size without stopping the broker.
     pub is_asked_online: bool,
     pub stall: Option<Stall>,
+    /// The volume is a part of a larger file system, so a larger claim adds no space.
+    pub is_shared: bool,
+    pub contents: Contents,
 }
 
 /// An expansion whose claim reports an error, or a file system that has yet to grow.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Stall {
+    /// The resizer renews this time at each retry of an error.
     pub since: DateTime<Utc>,
     /// Only the file system is left, which cannot grow while no pod mounts it.
     pub needs_mount: bool,
@@ -54,6 +59,8 @@ pub struct Provisioning {
     /// The `resourceVersion` of each claim of this cluster that has no volume and is not about to get one,
     /// by name.
     pub unprovisioned: BTreeMap<String, String>,
+    /// Why each claim has no volume, by name, once that takes longer than provisioning usually does.
+    pub overdue: BTreeMap<String, String>,
 }
 
 impl Provisioning {

@@ -2,6 +2,7 @@
 //! which broker leads, which partitions are out of sync. Unknown never counts as "yes".
 
 pub mod canary;
+mod contents;
 pub mod diagnosis;
 mod disk;
 pub mod members;
@@ -16,6 +17,7 @@ pub mod spec;
 
 pub use crate::facts::{attempts, broker, pod, volume};
 pub use broker::{Answer, Broker, External, Membership};
+pub use contents::{CompactionLimit, CompactionNeed, Contents, TopicFiles};
 pub use disk::{GuardedDisk, Provisioning, Stall};
 pub use node::FailedNode;
 pub use objects::{Certificate, Object, Outdated, Prerequisite, Presence, StatefulSet};

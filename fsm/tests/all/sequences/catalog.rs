@@ -39,7 +39,7 @@ properties! {
     SecureAsRequested: "Brokers never run without the TLS or the logins that the spec requests.",
     BrokersStayConnected: "Old and new brokers can reach each other during a rollout.",
     VolumesFitSpec: "The spec in force never asks for a smaller volume or another storage class than those that exist.",
-    GrowsOnline: "A broker whose proxy guards its disk is stopped only for an expansion that has stalled for 15 minutes, and only once.",
+    GrowsOnline: "A broker whose proxy guards its disk is stopped only for an expansion that has stalled for 15 minutes, and only once. For an error of the storage, it must also refuse writes.",
     OneReplacement: "A pod is replaced unasked only after an I/O error, when the disk has space, and not again while the disk stays broken.",
     ReadableFormat: "The version rises by one release at a time, and falls only in a rollback, when forced, or from one that has not started.",
     SafeguardsStay: "A single broker goes from a tested version to an untested one only in a rollback or when forced.",

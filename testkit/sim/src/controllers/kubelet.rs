@@ -7,6 +7,7 @@ use chrono::{DateTime, Duration, Utc};
 use serde_json::{Value, json};
 
 use super::Nodes;
+use super::volumes::VolumeBehaviour;
 use crate::json::{condition, deleting, int, list, text};
 use crate::store::{Key, Store};
 
@@ -101,6 +102,7 @@ pub(crate) fn schedule(store: &mut Store, nodes: &Nodes) {
             .map(|(k, _)| k.name.clone());
         let refusal = match behaviour(nodes, &pod) {
             Behaviour::Unschedulable(why) => Some(why),
+            _ if unbound && nodes.volumes == VolumeBehaviour::NoDriver => continue,
             _ if unbound => Some("pod has unbound immediate PersistentVolumeClaims".to_owned()),
             _ if node.is_none() => {
                 Some("0 nodes are available: 3 node(s) were unschedulable".to_owned())

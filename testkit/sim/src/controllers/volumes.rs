@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use chrono::{DateTime, TimeDelta};
 use serde_json::{Value, json};
 
 use super::events;
@@ -35,6 +36,9 @@ pub enum VolumeBehaviour {
     Unbound,
     /// The storage class allows expansion, but no resizer handles the request.
     NoResizer,
+    /// The class waits for the first consumer, and its driver is not installed. The scheduler waits for the
+    /// volume, and sets no condition on the pod.
+    NoDriver,
 }
 
 pub(crate) fn run(store: &mut Store, behaviour: VolumeBehaviour) {
@@ -61,6 +65,17 @@ pub(crate) fn run(store: &mut Store, behaviour: VolumeBehaviour) {
             let note = "storageclass.storage.k8s.io \"standard\" not found";
             events::tell(store, &claim, "ProvisioningFailed", note);
         }
+        if behaviour == VolumeBehaviour::NoDriver && text(&claim, "/status/phase") != "Bound" {
+            if used {
+                store.edit(&key, |c| {
+                    c["metadata"]["annotations"]["volume.kubernetes.io/storage-provisioner"] =
+                        "model".into();
+                });
+                let note = "Waiting for a volume to be created by the external provisioner 'model'";
+                events::tell(store, &claim, "ExternalProvisioning", note);
+            }
+            continue;
+        }
         let now = store.timestamp();
         store.edit(&key, |c| match text(c, "/status/phase") {
             "Bound" => grow(c, behaviour, used, &now),
@@ -86,13 +101,21 @@ fn has(claim: &Value, condition: &str) -> bool {
         .any(|it| it["type"] == condition)
 }
 
+/// Whether the condition is an error after which the resizer's longest back-off has passed.
+fn is_retried(condition: &Value, now: &str) -> bool {
+    let time = |text| DateTime::parse_from_rfc3339(text).unwrap_or_default();
+    condition["type"] == "ControllerResizeError"
+        && time(now) - time(text(condition, "/lastTransitionTime")) >= TimeDelta::minutes(5)
+}
+
 fn grow(claim: &mut Value, behaviour: VolumeBehaviour, used: bool, now: &str) {
     let wanted = claim["spec"]["resources"]["requests"]["storage"].clone();
     let size = |v: &Value| v.as_str().and_then(quantity::parse).map_or(0, |q| q.0);
     let set = |claim: &mut Value, condition: &str| {
-        // Like the resizer, this keeps the earlier conditions and their times.
-        if !has(claim, condition) {
-            let mut all = list(claim, "/status/conditions").to_vec();
+        let mut all = list(claim, "/status/conditions").to_vec();
+        // Like the resizer, this keeps the other conditions, and renews the time of its error at each retry.
+        all.retain(|it| it["type"] != condition || !is_retried(it, now));
+        if all.iter().all(|it| it["type"] != condition) {
             all.push(json!({ "type": condition, "status": "True", "lastTransitionTime": now }));
             claim["status"]["conditions"] = all.into();
         }
@@ -112,7 +135,7 @@ fn grow(claim: &mut Value, behaviour: VolumeBehaviour, used: bool, now: &str) {
         claim["status"]["allocatedResources"] = json!({ "storage": wanted });
     }
     match behaviour {
-        VolumeBehaviour::NoResizer => {}
+        VolumeBehaviour::NoResizer | VolumeBehaviour::NoDriver => {}
         VolumeBehaviour::Offline if used => set(claim, "FileSystemResizePending"),
         VolumeBehaviour::DetachedOnly if !used => set(claim, "FileSystemResizePending"),
         VolumeBehaviour::DetachedOnly if !has(claim, "FileSystemResizePending") => {

@@ -7,7 +7,8 @@
 use chrono::{DateTime, TimeDelta, Utc};
 
 use super::claims::{usable, usable_of};
-use crate::cluster::facts::{AutoExpand, Broker, Claim, Figures, Observation, Resize, quantity};
+use super::policy::Policy;
+use crate::cluster::facts::{AutoExpand, Broker, Claim, Observation, Resize, quantity};
 use crate::cluster::plan::answer::Plan;
 use crate::cluster::step::Step;
 use crate::reason::Reason;
@@ -75,8 +76,8 @@ pub fn record(observed: &Observation, bytes: Option<u64>) -> Vec<Step> {
 }
 
 /// The end of the cooldown after the last expansion, during which there is no automatic expansion.
-pub fn rests_until(observed: &Observation) -> Option<DateTime<Utc>> {
-    let rest = if observed.capabilities.online_growth_when_full {
+pub fn cooldown_end(observed: &Observation, policy: &Policy) -> Option<DateTime<Utc>> {
+    let rest = if policy.is_online() {
         REST_ONLINE
     } else {
         REST_OFFLINE
@@ -85,16 +86,16 @@ pub fn rests_until(observed: &Observation) -> Option<DateTime<Utc>> {
         .filter_map(|claim| claim.asked_at)
         .filter(|at| *at <= observed.seen_at);
     let until = requested.max()?.checked_add_signed(rest)?;
-    (until > observed.seen_at).then_some(until)
+    (until > observed.seen_at && !policy.is_urgent).then_some(until)
 }
 
 /// Expands all volumes if one is too full: the StatefulSet has one template for all.
-pub fn plan(observed: &Observation) -> Option<Plan> {
+pub fn plan(observed: &Observation, policy: &Policy) -> Option<Plan> {
     let auto = observed
         .auto_expand
         .as_ref()
-        .filter(|_| rests_until(observed).is_none())?;
-    let full = usable(observed).filter_map(|claim| Some((next_size(claim, auto)?, claim)));
+        .filter(|_| cooldown_end(observed, policy).is_none())?;
+    let full = usable(observed).filter_map(|claim| Some((next_size(claim, auto, policy)?, claim)));
     let (size, fullest) = full.max_by_key(|(size, _)| *size)?;
     let size = size.min(auto.max_bytes);
     if size <= observed.storage_bytes {
@@ -114,21 +115,22 @@ pub fn plan(observed: &Observation) -> Option<Plan> {
 }
 
 /// The size to which this volume should grow, if it is too full.
-fn next_size(claim: &Claim, auto: &AutoExpand) -> Option<u64> {
+fn next_size(claim: &Claim, auto: &AutoExpand, policy: &Policy) -> Option<u64> {
     let figures = claim.usage.known()?;
-    let is_full = u128::from(figures.used) * 100
-        >= u128::from(figures.capacity) * u128::from(auto.at_percent);
+    // The kubelet may already report the capacity of the grown volume, which was never full.
+    let capacity = policy.full_capacity.unwrap_or(figures.capacity);
+    let is_full = policy.full_capacity.is_some()
+        || u128::from(figures.used) * 100 >= u128::from(capacity) * u128::from(auto.at_percent);
     // A file system that is larger than its volume is shared, so a larger claim would add no space.
-    let is_own = Some(figures.capacity) <= claim.capacity;
-    (is_full && is_own).then(|| grown(figures))
+    let is_own = Some(capacity) <= claim.capacity;
+    (is_full && is_own).then(|| grown(capacity))
 }
 
 /// Adds a quarter, rounded up to whole GiB. The base is the reported capacity, so that a report from
 /// before the last expansion does not cause another one.
-fn grown(figures: &Figures) -> u64 {
-    let growth = (figures.capacity / 4).max(MIN_GROWTH);
-    figures
-        .capacity
+fn grown(capacity: u64) -> u64 {
+    let growth = (capacity / 4).max(MIN_GROWTH);
+    capacity
         .saturating_add(growth)
         .div_ceil(GIB)
         .saturating_mul(GIB)

@@ -1,10 +1,14 @@
 //! What a single volume claim needs to reach the desired size.
 
+use super::policy::{Growth, Policy};
 use crate::cluster::facts::{Broker, Claim, Observation, Resize};
 use crate::reason::{Cause, Reason};
 
 /// A lowered request exceeds the capacity by this much, because the API server rejects an equal value.
 const JUST_ABOVE: u64 = 1 << 20;
+
+/// The end of the message about a stalled expansion, for which the operator does not stop the broker.
+pub const DETACH: &str = "; if the storage needs a detached volume, set spec.stopped until the claim has grown or shows FileSystemResizePending";
 
 /// The claims of the desired brokers that carry this cluster's uid and can grow.
 pub fn usable(observed: &Observation) -> impl Iterator<Item = &Claim> {
@@ -33,29 +37,36 @@ pub fn desired_request(claim: &Claim, size: u64) -> u64 {
 }
 
 /// The size to request now, if it is not requested yet.
-pub fn expansion(claim: &Claim, observed: &Observation) -> Option<u64> {
+pub fn expansion(claim: &Claim, observed: &Observation, policy: &Policy) -> Option<u64> {
     let bytes = desired_request(claim, observed.storage_bytes);
     // Keep a larger request that a user made, not the operator.
     let by_hand = claim.requested > bytes && claim.asked != Some(claim.requested);
-    (claim.requested != bytes && !by_hand && claim.refused.is_none()).then_some(bytes)
+    let is_repeated =
+        policy.growth == Growth::OfflineRetry && is_too_small(claim, observed, policy);
+    let is_due = (claim.requested != bytes && !by_hand) || is_repeated;
+    (is_due && refusal(claim, policy).is_none()).then_some(bytes)
 }
 
 /// Whether the claim must still grow. If brokers are stopped for the expansion, a pending file system
 /// resize counts as done, because it happens when the pod starts.
-pub fn is_too_small(claim: &Claim, observed: &Observation) -> bool {
-    let grows_at_start =
-        !observed.capabilities.online_growth_when_full && claim.resize == Resize::FileSystem;
+pub fn is_too_small(claim: &Claim, observed: &Observation, policy: &Policy) -> bool {
+    let grows_at_start = match policy.growth {
+        Growth::Online | Growth::OfflineRetry => false,
+        Growth::Offline => claim.resize == Resize::FileSystem,
+        Growth::AtNextMount => true,
+    };
     claim.capacity.unwrap_or(0) < observed.storage_bytes && !grows_at_start
 }
 
 /// Reports a claim that will not reach its size by waiting, and why.
-pub fn stuck(observed: &Observation) -> Option<Cause> {
-    let mut too_small = usable(observed).filter(|claim| is_too_small(claim, observed));
-    too_small.find_map(|claim| refusal(claim).or_else(|| failure(claim, observed)))
+pub fn stuck(observed: &Observation, policy: &Policy) -> Option<Cause> {
+    let mut too_small = usable(observed).filter(|claim| is_too_small(claim, observed, policy));
+    too_small.find_map(|claim| refusal(claim, policy).or_else(|| failure(claim, observed, policy)))
 }
 
-fn refusal(claim: &Claim) -> Option<Cause> {
-    let words = &claim.refused.as_ref()?.message;
+fn refusal(claim: &Claim, policy: &Policy) -> Option<Cause> {
+    let refused = claim.refused.as_ref().map(|it| &it.message);
+    let words = refused.or(policy.overdue.get(&claim.name))?;
     let by_quota = words.contains("exceeded quota");
     let reason = if by_quota {
         Reason::QuotaExceeded
@@ -65,13 +76,14 @@ fn refusal(claim: &Claim) -> Option<Cause> {
     Some(Cause::new(reason, format!("{}: {words}", claim.name)))
 }
 
-fn failure(claim: &Claim, observed: &Observation) -> Option<Cause> {
+fn failure(claim: &Claim, observed: &Observation, policy: &Policy) -> Option<Cause> {
     let message = match &claim.resize {
         _ if claim.requested != desired_request(claim, observed.storage_bytes) => return None,
         Resize::Failed { why } => format!("{}: {why}", claim.name),
         // The volume may still grow, which does no harm to a running broker of this version.
-        Resize::Failing { why } if observed.capabilities.online_growth_when_full => {
-            format!("{}: {why}; the storage driver retries", claim.name)
+        Resize::Failing { why } if policy.is_online() => {
+            let advice = if policy.is_guarded { DETACH } else { "" };
+            format!("{}: {why}; the storage driver retries{advice}", claim.name)
         }
         _ => return None,
     };
@@ -84,8 +96,8 @@ pub fn names<'a>(claims: impl Iterator<Item = &'a Claim>) -> String {
 }
 
 /// Whether the brokers are stopped so that their volumes can grow, or will be.
-pub fn stops_brokers(observed: &Observation) -> bool {
-    !observed.capabilities.online_growth_when_full
-        && stuck(observed).is_none()
-        && usable(observed).any(|claim| is_too_small(claim, observed))
+pub fn needs_stop(observed: &Observation, policy: &Policy) -> bool {
+    !policy.is_online()
+        && stuck(observed, policy).is_none()
+        && usable(observed).any(|claim| is_too_small(claim, observed, policy))
 }

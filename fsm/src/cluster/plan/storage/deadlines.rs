@@ -1,56 +1,31 @@
 //! Times out an expansion that the API server accepted but the storage does not carry out.
 
-use std::borrow::Cow;
-use std::time::Duration;
-
 use chrono::{DateTime, TimeDelta, Utc};
 
-use super::claims::{desired_request, is_too_small};
-use crate::cluster::facts::{Broker, Observation, Operations, RejectedRequest, Resize};
+use super::claims::{DETACH, desired_request, is_too_small};
+use super::policy::{Growth, Policy};
+use crate::cluster::facts::{Broker, Observation, Operations, Resize};
 
 /// A resizer marks the claim within seconds.
 const RESIZER_REACTS_WITHIN: TimeDelta = TimeDelta::minutes(3);
 /// How long the operator waits for a resizer that is slow or retries.
 pub const GROWS_WITHIN: TimeDelta = TimeDelta::minutes(15);
 
-/// Makes overdue expansions count as refused, so that stopped brokers start again and other changes go on.
-/// Returns the time until the next deadline. `may_lose_records`: an unguarded disk has refused a write.
-pub fn apply(
-    seen: &mut Cow<'_, Observation>,
-    operations: &Operations,
-    may_lose_records: bool,
-    now: DateTime<Utc>,
-) -> Option<Duration> {
-    let mut waits = Vec::new();
-    for index in 0..seen.brokers.len() {
-        let Some((at, message)) =
-            deadline(&seen.brokers[index], seen, operations, may_lose_records)
-        else {
-            continue;
-        };
-        if at > now {
-            waits.extend((at - now).to_std().ok());
-        } else if let Some(claim) = &mut seen.to_mut().brokers[index].claim {
-            let retry = false;
-            claim.refused = Some(RejectedRequest { message, retry });
-        }
-    }
-    waits.into_iter().min()
-}
-
-/// Returns the deadline of a pending expansion, and the message to report once it has passed.
-fn deadline(
+/// Returns the deadline of a pending expansion, and the message to report once it has passed. Stopped brokers
+/// then start again, and other changes go on. `may_lose_records`: an unguarded disk has refused a write.
+pub fn of(
     broker: &Broker,
     observed: &Observation,
     operations: &Operations,
+    policy: &Policy,
     may_lose_records: bool,
 ) -> Option<(DateTime<Utc>, String)> {
     let claim = broker.claim.as_ref()?;
-    let is_pending = claim.requested > claim.capacity? && is_too_small(claim, observed);
-    if !is_pending || claim.refused.is_some() {
+    let is_pending = claim.requested > claim.capacity? && is_too_small(claim, observed, policy);
+    if !is_pending || claim.refused.is_some() || policy.growth == Growth::OfflineRetry {
         return None;
     }
-    let is_offline = !observed.capabilities.online_growth_when_full;
+    let is_offline = !policy.is_online();
     // An expansion that a user requested has no timestamp. Brokers stop for it only if it makes progress.
     let after = |limit| match claim
         .asked_at
@@ -77,9 +52,7 @@ fn deadline(
         _ => return None,
     };
     let outlook = match disk {
-        Some(_) => {
-            "; if the storage needs a detached volume, set spec.stopped until the volume has grown"
-        }
+        Some(_) => DETACH,
         None if is_offline => ", and is stopped again if its disk becomes full",
         None => return None,
     };

@@ -5,12 +5,14 @@
 //! stopped first, unless their proxy guards the disk.
 
 mod auto_expand;
+mod choice;
 mod claims;
 pub(crate) mod correction;
 mod deadlines;
-pub(crate) mod online;
+mod policy;
 pub(crate) mod recovery;
-mod situation;
+
+use chrono::{DateTime, Utc};
 
 use crate::cluster::facts::diagnosis::{Health, diagnose};
 use crate::cluster::facts::{Broker, Claim, Observation, Pod, Resize, StatefulSet};
@@ -19,10 +21,13 @@ use crate::cluster::step::Step;
 use crate::reason::Reason;
 use crate::window;
 
-pub use auto_expand::{rests_until, size};
-pub use claims::{desired_request, stops_brokers};
+pub(crate) use auto_expand::cooldown_end;
+pub use auto_expand::size;
+pub(crate) use choice::choose_policy;
+pub use claims::desired_request;
+pub(crate) use claims::needs_stop;
 use claims::{expansion, is_too_small, names, stuck, usable};
-pub(crate) use situation::Situation;
+pub(crate) use policy::Policy;
 
 #[doc(hidden)]
 pub use crate::cluster::facts::quantity;
@@ -35,8 +40,7 @@ struct Expansion<'a> {
     set: &'a StatefulSet,
     /// The claims that must still grow.
     too_small: Vec<&'a Claim>,
-    /// The brokers are stopped while their volumes grow.
-    offline: bool,
+    policy: &'a Policy,
 }
 
 /// The stages of an expansion. The first stage that returns a plan wins.
@@ -51,7 +55,7 @@ const STAGES: [fn(&Expansion<'_>) -> Option<Plan>; 8] = [
     expand_if_full,
 ];
 
-pub fn plan(observed: &Observation) -> Plan {
+pub(crate) fn plan_under(observed: &Observation, policy: &Policy) -> Plan {
     let Some(set) = observed.stateful_set.as_ref().filter(|set| !set.deleting) else {
         return Plan::Done;
     };
@@ -59,9 +63,9 @@ pub fn plan(observed: &Observation) -> Plan {
         observed,
         set,
         too_small: usable(observed)
-            .filter(|claim| is_too_small(claim, observed))
+            .filter(|claim| is_too_small(claim, observed, policy))
             .collect(),
-        offline: !observed.capabilities.online_growth_when_full,
+        policy,
     };
     STAGES
         .iter()
@@ -78,7 +82,7 @@ impl Expansion<'_> {
     }
 
     fn are_brokers_stopped(&self) -> bool {
-        self.offline && self.set.replicas < self.observed.replicas
+        !self.policy.is_online() && self.set.replicas < self.observed.replicas
     }
 }
 
@@ -93,7 +97,7 @@ fn record_size(Expansion { observed, .. }: &Expansion<'_>) -> Option<Plan> {
 
 /// Volumes that cannot grow need manual action. Brokers that were stopped for them start again.
 fn give_up(expansion: &Expansion<'_>) -> Option<Plan> {
-    let cause = stuck(expansion.observed)?;
+    let cause = stuck(expansion.observed, expansion.policy)?;
     if expansion.are_brokers_stopped() {
         let steps = vec![expansion.scale(expansion.observed.replicas)];
         return Some(Plan::Act {
@@ -107,7 +111,7 @@ fn give_up(expansion: &Expansion<'_>) -> Option<Plan> {
 /// Stops the brokers for an expansion. That causes downtime, so it waits for a maintenance window.
 fn stop_brokers(expansion: &Expansion<'_>) -> Option<Plan> {
     let observed = expansion.observed;
-    if !expansion.offline || expansion.too_small.is_empty() {
+    if expansion.policy.is_online() || expansion.too_small.is_empty() {
         return None;
     }
     if expansion.set.replicas == 0 {
@@ -140,7 +144,8 @@ fn stop_brokers(expansion: &Expansion<'_>) -> Option<Plan> {
     }
     // Faulty brokers, perhaps with a full disk, serve no clients, so they need no window.
     let is_faulty = |broker| matches!(diagnose(broker, observed.seen_at), Health::Faulty(..));
-    if !observed.desired_brokers().all(is_faulty)
+    if !expansion.policy.is_urgent
+        && !observed.desired_brokers().all(is_faulty)
         && let Some(opening) = window::next_opening(&observed.windows, observed.seen_at)
     {
         let opens_in = window::opens_in(&observed.windows, observed.seen_at);
@@ -151,7 +156,8 @@ fn stop_brokers(expansion: &Expansion<'_>) -> Option<Plan> {
             opens_in,
         ));
     }
-    let trials = usable(observed).filter_map(|claim| expansion_trial(claim, observed));
+    let trials =
+        usable(observed).filter_map(|claim| expansion_trial(claim, observed, expansion.policy));
     let steps = trials.chain([expansion.scale(0)]).collect();
     Some(Plan::act_all(steps, Reason::StoppedToGrow, why))
 }
@@ -162,8 +168,8 @@ fn is_of_unknown_version(broker: &Broker) -> bool {
     broker.pod.as_ref().is_some_and(Pod::is_up) && !broker.has_answered()
 }
 
-fn expansion_trial(claim: &Claim, observed: &Observation) -> Option<Step> {
-    let bytes = expansion(claim, observed)?;
+fn expansion_trial(claim: &Claim, observed: &Observation, policy: &Policy) -> Option<Step> {
+    let bytes = expansion(claim, observed, policy)?;
     Some(Step::TryExpansion {
         claim: claim.name.clone(),
         uid: claim.uid.clone(),
@@ -171,9 +177,13 @@ fn expansion_trial(claim: &Claim, observed: &Observation) -> Option<Step> {
     })
 }
 
-fn request_size(Expansion { observed, .. }: &Expansion<'_>) -> Option<Plan> {
+fn request_size(
+    Expansion {
+        observed, policy, ..
+    }: &Expansion<'_>,
+) -> Option<Plan> {
     let requests: Vec<(&Claim, u64)> = usable(observed)
-        .filter_map(|claim| Some((claim, expansion(claim, observed)?)))
+        .filter_map(|claim| Some((claim, expansion(claim, observed, policy)?)))
         .collect();
     if requests.is_empty() {
         return None;
@@ -202,7 +212,7 @@ fn wait_for_storage(expansion: &Expansion<'_>) -> Option<Plan> {
         .too_small
         .iter()
         .find_map(|claim| failure(claim))
-        .filter(|_| expansion.offline)
+        .filter(|_| !expansion.policy.is_online())
     {
         let message =
             format!("{why}; the storage driver retries, and the brokers start when it is done");
@@ -219,7 +229,8 @@ fn wait_for_storage(expansion: &Expansion<'_>) -> Option<Plan> {
 fn failure(claim: &Claim) -> Option<String> {
     match &claim.resize {
         Resize::Failing { why } => Some(format!("{}: {why}", claim.name)),
-        Resize::NotReported | Resize::FileSystem | Resize::Failed { .. } => None,
+        Resize::FileSystem => Some(format!("{}: its file system has not grown", claim.name)),
+        Resize::NotReported | Resize::Failed { .. } => None,
     }
 }
 
@@ -255,29 +266,53 @@ fn start_brokers(expansion: &Expansion<'_>) -> Option<Plan> {
         .then(|| Plan::act(start, reason, message))
 }
 
-fn expand_if_full(Expansion { observed, .. }: &Expansion<'_>) -> Option<Plan> {
-    auto_expand::plan(observed)
+fn expand_if_full(
+    Expansion {
+        observed, policy, ..
+    }: &Expansion<'_>,
+) -> Option<Plan> {
+    auto_expand::plan(observed, policy)
 }
 
 /// Retries requests that were refused some time ago. Used only when there are no other steps.
-pub fn retries(observed: &Observation) -> Vec<Step> {
+pub(crate) fn retries_under(observed: &Observation, policy: &Policy) -> Vec<Step> {
     let may_retry = |claim: &&Claim| claim.refused.as_ref().is_some_and(|refused| refused.retry);
     usable(observed)
         .filter(may_retry)
-        .map(|claim| retry(claim, observed))
+        .map(|claim| retry(claim, observed, policy))
         .collect()
 }
 
-fn retry(claim: &Claim, observed: &Observation) -> Step {
+fn retry(claim: &Claim, observed: &Observation, policy: &Policy) -> Step {
     let (claim, uid, bytes) = (
         claim.name.clone(),
         claim.uid.clone(),
         desired_request(claim, observed.storage_bytes),
     );
-    if observed.capabilities.online_growth_when_full {
+    if policy.is_online() {
         Step::ExpandVolume { claim, uid, bytes }
     } else {
         // Dry run only: the broker must be stopped before its volume grows.
         Step::TryExpansion { claim, uid, bytes }
     }
+}
+
+/// Plans the expansion of volumes that no proxy guards.
+pub fn plan(observed: &Observation) -> Plan {
+    plan_under(observed, &Policy::of_version(observed))
+}
+
+/// Retries the refused requests for volumes that no proxy guards.
+pub fn retries(observed: &Observation) -> Vec<Step> {
+    retries_under(observed, &Policy::of_version(observed))
+}
+
+/// Whether brokers without a proxy are stopped so that their volumes can grow, or will be.
+pub fn stops_brokers(observed: &Observation) -> bool {
+    needs_stop(observed, &Policy::of_version(observed))
+}
+
+/// The end of the cooldown of automatic expansion, while the brokers accept writes.
+pub fn rests_until(observed: &Observation) -> Option<DateTime<Utc>> {
+    cooldown_end(observed, &Policy::of_version(observed))
 }

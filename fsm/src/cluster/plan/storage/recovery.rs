@@ -1,16 +1,39 @@
 //! Replaces a pod whose broker has met an I/O error, because only a new pod checks the volume.
 
+use std::borrow::Cow;
+
 use chrono::TimeDelta;
 
 use crate::cluster::facts::canary::Canary;
 use crate::cluster::facts::{GuardedDisk, Observation, Pod};
+use crate::window::Window;
 
 /// An error of the new pod within this time means that the disk is still broken. Further restarts would
 /// only interrupt the readers.
 const RECOVERED_AFTER: TimeDelta = TimeDelta::minutes(10);
 
+/// Asks the rollout for the replacement as `kubectl rivven restart --now` would, because the released type of
+/// its guards has no other input. After a failed write the clients already have an outage, so no restart
+/// waits for a window. A mere pause ends without a restart, and so justifies none.
+pub fn request_restart<'a>(
+    observed: &'a Observation,
+    disk: Option<&GuardedDisk>,
+    canary: &Canary,
+) -> Cow<'a, Observation> {
+    if canary.refusal().is_none() && disk.is_none_or(|it| it.io_error.is_none()) {
+        return Cow::Borrowed(observed);
+    }
+    let mut urgent = observed.clone();
+    let frees_disk = observed.windows.iter().any(|window| window.frees_disk);
+    urgent.windows = vec![Window::always_open(frees_disk)];
+    for pod in urgent.brokers.iter_mut().flat_map(|it| &mut it.pod) {
+        pod.restart_asked |= pod_to_replace(observed, disk, canary).is_some();
+    }
+    Cow::Owned(urgent)
+}
+
 /// Returns the pod to replace now. The check needs free space for its repairs.
-pub fn pod_to_replace<'a>(
+fn pod_to_replace<'a>(
     observed: &'a Observation,
     disk: Option<&GuardedDisk>,
     canary: &Canary,

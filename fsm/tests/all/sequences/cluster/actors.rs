@@ -108,8 +108,11 @@ impl Cluster {
                 if it.bound
                     && let Some(resize) = self.disk.obstacle(is_used) =>
             {
+                // The resizer renews the time of its error at each retry.
+                if resize != Resize::FileSystem || it.resize != resize {
+                    self.disk.stalled_since = Some(self.objects.seen_at);
+                }
                 it.resize = resize;
-                self.disk.stalled_since.get_or_insert(self.objects.seen_at);
             }
             Some(it) => {
                 self.disk.is_full = false;

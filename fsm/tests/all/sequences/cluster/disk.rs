@@ -131,16 +131,19 @@ impl Cluster {
                 self.disk.stopped_for = is_stopped.then_some(*bytes);
             }
             Step::Scale { replicas: 0, .. } if self.is_guarded() && !self.operations.stopped => {
-                let has_stalled = self
-                    .disk
-                    .stalled_since
-                    .is_some_and(|since| seen.seen_at - since >= TimeDelta::minutes(15));
+                let takes_records =
+                    self.serves(0) && !self.disk.is_full && !self.process(0).refuses_writes;
+                let since = seen.claim(0).and_then(|claim| match claim.resize {
+                    Resize::FileSystem => self.disk.stalled_since,
+                    Resize::Failing { .. } if !takes_records => claim.asked_at,
+                    _ => None,
+                });
+                let has_stalled =
+                    since.is_some_and(|it| seen.seen_at - it >= TimeDelta::minutes(15));
                 checks.require(
                     GrowsOnline,
                     has_stalled && self.disk.stopped_for != Some(seen.storage_bytes),
                 );
-                let takes_records =
-                    self.serves(0) && !self.disk.is_full && !self.process(0).refuses_writes;
                 checks.require_if(AgreedTimes, takes_records, seen.windows.is_empty());
             }
             Step::RestartPod { .. } if !self.is_clustered() && !self.needs_restart() => {

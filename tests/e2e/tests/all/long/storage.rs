@@ -1,5 +1,7 @@
 //! Volumes that grow while records are written, seen from inside the brokers.
 
+mod limits;
+
 use std::cell::Cell;
 use std::time::{Duration, Instant};
 

@@ -1,0 +1,62 @@
+//! How the volumes are expanded, given the broker's version and the state of its disk.
+
+use std::collections::BTreeMap;
+
+use crate::cluster::facts::Observation;
+
+/// Whether the brokers run while their volumes grow.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Growth {
+    Online,
+    /// The brokers are stopped first.
+    Offline,
+    /// An online expansion has stalled, so the broker is stopped and the request is repeated. That records
+    /// the stop on the claim, and starts the deadline for the broker's return.
+    OfflineRetry,
+    /// The broker is stopped, and only the file system is left, which grows when a pod mounts it.
+    AtNextMount,
+}
+
+#[derive(Clone, Debug)]
+pub struct Policy {
+    pub growth: Growth,
+    /// A proxy guards the disk, so the user may choose between an online and an offline expansion.
+    pub is_guarded: bool,
+    /// Writes are refused, so an expansion waits for no window and no cooldown.
+    pub is_urgent: bool,
+    /// The capacity that the proxy found full. It counts instead of `atPercent`, which the reserve may keep
+    /// a small volume from reaching.
+    pub full_capacity: Option<u64>,
+    /// The expansions that are no longer awaited, and why, by the name of their claim.
+    pub overdue: BTreeMap<String, String>,
+}
+
+impl Policy {
+    /// The policy if nothing is known of the disk.
+    pub const fn of_version(observed: &Observation) -> Self {
+        Self::new(if observed.capabilities.online_growth_when_full {
+            Growth::Online
+        } else {
+            Growth::Offline
+        })
+    }
+
+    /// The policy for a forecast, in which every expansion succeeds.
+    pub const fn without_faults(&self) -> Self {
+        Self::new(self.growth)
+    }
+
+    const fn new(growth: Growth) -> Self {
+        Self {
+            growth,
+            is_guarded: false,
+            is_urgent: false,
+            full_capacity: None,
+            overdue: BTreeMap::new(),
+        }
+    }
+
+    pub fn is_online(&self) -> bool {
+        self.growth == Growth::Online
+    }
+}

@@ -1,0 +1,47 @@
+//! Observes the topics of a single broker whose proxy does not measure them, from their objects.
+
+use kube::ResourceExt;
+use rivven_fsm::cluster::Observation;
+
+use crate::annotations::{self, Annotations};
+use crate::api::RivvenCluster;
+use crate::api::topic::CleanupPolicy;
+use crate::k8s::caches::Caches;
+use crate::k8s::key::ObjectKey;
+use crate::shared::brokers::broker_pod;
+use crate::shared::topic_owner::is_claimed_on;
+
+#[derive(Default)]
+pub(crate) struct UnmeasuredTopics {
+    pub partitions: u64,
+    pub compacted: Vec<String>,
+}
+
+/// `is_measured` is what the proxy reports. `None`: it does not answer, as after its broker was killed.
+pub(crate) fn unmeasured(
+    caches: &Caches,
+    cluster: &RivvenCluster,
+    seen: &Observation,
+    is_measured: Option<bool>,
+) -> UnmeasuredTopics {
+    let key = ObjectKey::of(cluster);
+    let is_measured = is_measured.unwrap_or_else(|| {
+        broker_pod(caches, key, 0)
+            .is_none_or(|it| it.annotations().has(annotations::COMPACTION_GUARD))
+    });
+    let mut found = UnmeasuredTopics::default();
+    if is_measured || seen.capabilities.clustering || seen.capabilities.crash_safe_records {
+        return found;
+    }
+    let names = caches.topic_names.of(Some((key.namespace, key.name)));
+    let topics = names
+        .into_iter()
+        .filter_map(|(namespace, name)| caches.topics.get(&namespace, &name)?.unpack().ok());
+    for topic in topics.filter(|it| is_claimed_on(it, cluster)) {
+        found.partitions += u64::from(topic.spec.partitions);
+        if topic.spec.config.cleanup_policy != CleanupPolicy::Delete {
+            found.compacted.push(topic.topic_name());
+        }
+    }
+    found
+}

@@ -145,7 +145,7 @@ annotations! {
         "its work is done, and it was suspended because another container kept it from ending";
     ADMITTED: Json = "rivven.io/admitted", on "StatefulSet", Record,
         "hash of the pod template as an admission policy has rewritten it, and the pods that need no restart for that";
-    ACCEPTED_SPEC: Json = "rivven.io/accepted-spec", on "StatefulSet and ConfigMap of a cluster", Record,
+    ACCEPTED_SPEC: Json = "rivven.io/accepted-spec", on "StatefulSet and ConfigMap of a cluster; Job and CronJob of a backup or a restore", Record,
         "the spec in force";
     HALTED: Json<Halt> = "rivven.io/halted", on "StatefulSet and ConfigMap of a cluster", Record,
         "the pod template whose rollout was halted, the broker that did not come back, and why";

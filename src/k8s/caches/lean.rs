@@ -76,14 +76,14 @@ impl Lean for Job {
             self.metadata.managed_fields = None;
             return;
         }
-        // Of a scheduled run, the operator must know whether it has ended.
+        // Of a scheduled run, the operator must know its template's hash, and whether it has ended.
         let conditions = self.status.take().and_then(|it| it.conditions);
         let end = conditions
             .into_iter()
             .flatten()
             .find(|it| matches!(it.type_.as_str(), "Complete" | "Failed") && it.status == "True");
         *self = Self {
-            metadata: outline(&self.metadata),
+            metadata: with_annotations(&self.metadata),
             spec: None,
             status: end.map(|end| JobStatus {
                 conditions: Some(vec![JobCondition {

@@ -135,6 +135,8 @@ pub(crate) struct Checkpoints<'a, T> {
     histories: Attachment,
     /// The rules of the starts after the checkpoint at which the source resumes.
     later_rules: Vec<Rule>,
+    /// The source repeats changes that it may have read under another name, with other rules.
+    has_unknown_rules: bool,
     own: Own,
     /// The tables whose repeated changes may get other numbers than they had, so that readers would
     /// drop some and apply others twice. A `sequence` counts only the changes of selected tables.
@@ -220,6 +222,7 @@ impl<'a, T: Clone + Default + PartialEq + Serialize + DeserializeOwned> Checkpoi
             recipes: Attachment::default(),
             histories: Attachment::default(),
             later_rules: Vec::new(),
+            has_unknown_rules: false,
             own: Own::default(),
             renumbered: BTreeSet::new(),
             tail: Tail::default(),
@@ -244,6 +247,9 @@ impl<'a, T: Clone + Default + PartialEq + Serialize + DeserializeOwned> Checkpoi
         let bounds = self.broker.bounds(&self.partition).await?;
         let (found, is_allowed, others) = self.search(bounds.clone(), fit).await?;
         self.context.status.set_changes_missing(None);
+        self.has_unknown_rules |= self.saved.is_none();
+        // Without a slot, a source that does not resume begins at the end of the log.
+        self.has_unknown_rules &= traces != Traces::None;
         // The user can make requests before the first start.
         let has_run = bounds.end > others || self.generation().is_some();
         let loss = match found {
@@ -382,6 +388,7 @@ impl<'a, T: Clone + Default + PartialEq + Serialize + DeserializeOwned> Checkpoi
             // Readers would drop all further changes, because they sort before those records.
             if Some(tail.generation) > self.saved.as_ref().map(|(newest, _)| newest.generation) {
                 self.tail.generation = tail.generation;
+                self.has_unknown_rules = true;
                 self.context.status.error(&anyhow!(
                     "the source discards its position, because its tables were copied after its checkpoint, as when it had another name, topic, slot_name or server_id for some time"
                 ));
@@ -474,13 +481,16 @@ impl<'a, T: Clone + Default + PartialEq + Serialize + DeserializeOwned> Checkpoi
                 &newest
             };
             let record = self.attached(origin.histories).await?;
-            roster.histories = self
-                .histories
-                .load(record)
-                .unwrap_or_else(|| upgrade(&roster.recipes));
+            let histories = self.histories.load(record);
+            // A checkpoint that refers to no history had no rules, or has them in its recipes.
+            self.has_unknown_rules |= origin.histories.is_some() && histories.is_none();
+            roster.histories = histories.unwrap_or_else(|| upgrade(&roster.recipes));
             if start.recipes.is_none() {
                 roster.histories.rewind();
             }
+        }
+        if self.has_unknown_rules {
+            roster.histories.note_loss();
         }
         for rule in &self.later_rules {
             if rule.table == WILDCARD {

@@ -3,6 +3,7 @@
 //! Rules name columns, but a waiting change has the names of its own time, and the catalog those of
 //! today. So a source remembers which columns stood beside a hidden one, because any other may be that
 //! column under a new name. It also applies a replaced rule until the stream has passed the edit.
+//! A source that has lost this history shows only the columns of today until it has caught up.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,6 +31,8 @@ pub(crate) struct Fit {
     pub(crate) rule: Rule,
     /// Why no row may be published.
     pub(crate) misfit: Option<String>,
+    /// The columns that `rule` excludes because a lost rule may have hidden them.
+    pub(crate) doubtful: BTreeSet<String>,
 }
 
 /// A masked or excluded column that is not known to be dropped.
@@ -127,9 +130,43 @@ impl History {
     }
 }
 
+/// The source does not know under which rules its waiting changes were written.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+struct Loss {
+    /// The stream has passed those changes.
+    is_passed: bool,
+    /// The tables of which values were withheld, until their repair is planned.
+    incomplete: BTreeSet<String>,
+    /// The columns that each table has now.
+    #[serde(skip)]
+    present: BTreeMap<String, Columns>,
+}
+
+impl Loss {
+    /// Excludes the columns of a change that its table no longer has.
+    fn withhold(&mut self, fit: &mut Fit, columns: &Columns) {
+        let table = fit.rule.name();
+        let present = self.present.get(&table);
+        for column in columns.keys() {
+            if fit.rule.shows(column) && !present.is_some_and(|it| it.contains_key(column)) {
+                fit.rule.exclude(column);
+                fit.doubtful.insert(column.clone());
+                self.incomplete.insert(table.clone());
+            }
+        }
+    }
+}
+
 /// What a source remembers of the tables whose rules name columns, by `stream` name.
 #[derive(Default, Serialize, Deserialize)]
-pub(crate) struct Histories(BTreeMap<String, History>);
+pub(crate) struct Histories {
+    #[serde(flatten)]
+    tables: BTreeMap<String, History>,
+    /// No table has this name, and earlier worker versions read the entry as an empty history.
+    #[serde(rename = "*", skip_serializing_if = "Option::is_none")]
+    loss: Option<Loss>,
+}
 
 impl Histories {
     /// For a checkpoint of an earlier worker version, which kept a rule only if all its names matched.
@@ -146,13 +183,16 @@ impl Histories {
             };
             (rule.name(), history)
         };
-        Self(rules.filter(|it| it.names_columns()).map(entry).collect())
+        Self {
+            tables: rules.filter(|it| it.names_columns()).map(entry).collect(),
+            loss: None,
+        }
     }
 
     /// Completes [`Self::of_matched`] with the columns that such a worker has published.
     pub(crate) fn recall(&mut self, table: &str, columns: &Columns) {
         let all = self
-            .0
+            .tables
             .get_mut(table)
             .into_iter()
             .flat_map(|it| &mut it.hidden);
@@ -163,13 +203,38 @@ impl Histories {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.tables.is_empty() && self.loss.is_none()
+    }
+
+    /// Notes that unknown rules may have hidden columns of the waiting changes.
+    pub(crate) fn note_loss(&mut self) {
+        self.loss.get_or_insert_default().is_passed = false;
+    }
+
+    fn open_loss(&mut self) -> Option<&mut Loss> {
+        self.loss.as_mut().filter(|it| !it.is_passed)
+    }
+
+    /// Notes that no change waits from before the start. If that ends a loss, returns the tables of which
+    /// values were withheld.
+    pub(crate) fn pass_loss(&mut self) -> Option<Vec<String>> {
+        let loss = self.open_loss()?;
+        loss.is_passed = true;
+        loss.present.clear();
+        Some(loss.incomplete.iter().cloned().collect())
+    }
+
+    /// Returns true once for a table of which values were withheld. Call it after [`Self::pass_loss`].
+    pub(crate) fn take_incomplete(&mut self, table: &str) -> bool {
+        self.loss
+            .as_mut()
+            .is_some_and(|it| it.incomplete.remove(table))
     }
 
     /// Notes that a rule applies from now on, whether or not it fits.
     pub(crate) fn note_rule(&mut self, rule: &Rule) {
         if rule.names_columns() {
-            let rules = &mut self.0.entry(rule.name()).or_default().rules;
+            let rules = &mut self.tables.entry(rule.name()).or_default().rules;
             if !rules.iter().any(|it| it.treats_columns_like(rule)) {
                 rules.push(rule.clone());
             }
@@ -178,7 +243,7 @@ impl Histories {
 
     /// Lets a rule name a column that an error asks to hide, even if only the log still has it.
     pub(crate) fn note_name(&mut self, table: &str, column: &str) {
-        if let Some(history) = self.0.get_mut(table) {
+        if let Some(history) = self.tables.get_mut(table) {
             history.matched.insert(column.to_owned());
         }
     }
@@ -186,7 +251,7 @@ impl Histories {
     /// Fails if `rule` could publish a hidden value of a table with these columns.
     pub(crate) fn check(&self, rule: &Rule, columns: &Columns) -> Result<()> {
         let empty = History::default();
-        let history = self.0.get(&rule.name()).unwrap_or(&empty);
+        let history = self.tables.get(&rule.name()).unwrap_or(&empty);
         history.check(rule, columns, |it| rule.shows(it))
     }
 
@@ -196,7 +261,7 @@ impl Histories {
         rule: &Rule,
         exists: impl Fn(&String) -> bool,
     ) -> Result<()> {
-        let has_matched = |name| self.0.values().any(|it| it.matched.contains(name));
+        let has_matched = |name| self.tables.values().any(|it| it.matched.contains(name));
         if let Some(name) = rule.named().find(|it| !exists(it) && !has_matched(*it)) {
             bail!("no captured table has a column {name:?}: correct the entry * of tables");
         }
@@ -206,7 +271,7 @@ impl Histories {
     /// Whether a hidden column that is not known to be dropped is missing from `columns`.
     pub(crate) fn lacks_hidden(&self, table: &str, columns: &Columns) -> bool {
         let mut hidden = self
-            .0
+            .tables
             .get(table)
             .into_iter()
             .flat_map(|it| it.hidden.keys());
@@ -216,7 +281,10 @@ impl Histories {
     /// Notes columns from the catalog, which have passed [`Self::check`].
     pub(crate) fn note_catalog(&mut self, rule: &Rule, columns: &Columns) {
         self.note_rule(rule);
-        let Some(history) = self.0.get_mut(&rule.name()) else {
+        if let Some(loss) = self.open_loss() {
+            loss.present.insert(rule.name(), columns.clone());
+        }
+        let Some(history) = self.tables.get_mut(&rule.name()) else {
             return;
         };
         history.note_columns(columns);
@@ -242,8 +310,12 @@ impl Histories {
         let mut fit = Fit {
             rule: rule.clone(),
             misfit: None,
+            doubtful: BTreeSet::new(),
         };
-        let Some(history) = self.0.get_mut(&rule.name()) else {
+        if let Some(loss) = self.open_loss() {
+            loss.withhold(&mut fit, columns);
+        }
+        let Some(history) = self.tables.get_mut(&rule.name()) else {
             return fit;
         };
         history.note_columns(columns);
@@ -267,7 +339,7 @@ impl Histories {
     /// change waits. Returns whether that outdates earlier results of [`Self::fit`].
     pub(crate) fn settle(&mut self, rule: &Rule, columns: &Columns) -> bool {
         let fits = self.check(rule, columns).is_ok();
-        let Some(history) = self.0.get_mut(&rule.name()).filter(|_| fits) else {
+        let Some(history) = self.tables.get_mut(&rule.name()).filter(|_| fits) else {
             return false;
         };
         let before = history.rules.len() + history.hidden.len();
@@ -298,7 +370,10 @@ impl Histories {
 
     /// Applies all earlier rules again, because a source that starts over repeats all that its slot has kept.
     pub(crate) fn rewind(&mut self) {
-        for history in self.0.values_mut() {
+        if let Some(loss) = &mut self.loss {
+            loss.is_passed = false;
+        }
+        for history in self.tables.values_mut() {
             // The repeated changes may begin after a rename, and so never show the name in the rule.
             if let Some(rule) = history.retired.last_mut() {
                 for column in &history.withheld {
@@ -313,7 +388,7 @@ impl Histories {
 
     /// Takes the published columns whose values some records lack. Call it after [`Self::settle`].
     pub(crate) fn take_withheld(&mut self, rule: &Rule, columns: &Columns) -> Vec<String> {
-        let Some(history) = self.0.get_mut(&rule.name()) else {
+        let Some(history) = self.tables.get_mut(&rule.name()) else {
             return Vec::new();
         };
         let published = columns.keys().filter(|it| rule.shows(it));
@@ -326,8 +401,8 @@ impl Histories {
     pub(crate) fn forget(&mut self, table: &str) {
         let is_needed =
             |it: &History| !it.matched.is_empty() || it.rules.len() + it.retired.len() > 1;
-        if !self.0.get(table).is_some_and(is_needed) {
-            self.0.remove(table);
+        if !self.tables.get(table).is_some_and(is_needed) {
+            self.tables.remove(table);
         }
     }
 }

@@ -22,6 +22,7 @@ use crate::status::{CopyProgress, StaleTable};
 
 const SKIP: &str = "or set skip_failing_tables to go on with the other tables";
 const DESELECTED: &str = "the settings no longer select it (a list of tables replaces whole schemas): select it again, or name it in exclude_tables";
+const WITHHELD: &str = "the source had no history of its masks, and so withheld dropped and renamed columns from older changes";
 const VANISHED: &str = "it was dropped, renamed or unpublished, and readers keep its last rows: bring it back, or name it in exclude_tables";
 
 /// What keeps tables from being captured, by their `stream` names.
@@ -322,12 +323,28 @@ impl<'a> Roster<'a> {
         self.histories.note_catalog(rule, columns);
     }
 
+    /// Calls [`Histories::pass_loss`], and returns whether the next changes can show more columns.
+    pub(crate) fn pass_loss(&mut self) -> bool {
+        let incomplete = self.histories.pass_loss();
+        // A dropped table is neither copied nor listed as stale, so only this error names it.
+        if let Some(tables) = incomplete.as_ref().filter(|it| !it.is_empty()) {
+            self.context.status.error(&anyhow!(
+                "records of {} lack values, because {WITHHELD}",
+                tables.join(", ")
+            ));
+        }
+        incomplete.is_some()
+    }
+
     /// Calls [`Histories::settle`], and repairs what a replaced rule has hidden of the present columns.
     pub(crate) fn settle(&mut self, rule: &Rule, columns: &Columns) -> bool {
         let has_changed = self.histories.settle(rule, columns);
         if let Some(column) = self.histories.take_withheld(rule, columns).first() {
             let cause = format!("an earlier rule has hidden values of its column {column}");
             self.invalidate(&rule.name(), &cause);
+        }
+        if self.histories.take_incomplete(&rule.name()) {
+            self.invalidate(&rule.name(), WITHHELD);
         }
         has_changed
     }

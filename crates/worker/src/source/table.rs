@@ -68,6 +68,8 @@ pub(crate) struct Table {
     types: Option<Vec<(String, String)>>,
     /// Why no row may be published.
     misfit: Option<String>,
+    /// Its key or all its values are withheld, so readers could not apply its changes to any row.
+    is_withheld: bool,
 }
 
 impl Table {
@@ -87,13 +89,17 @@ impl Table {
             by_name,
             types: None,
             misfit: None,
+            is_withheld: false,
         }
     }
 
     /// For columns from the log.
     pub(crate) fn of_changes(fit: Fit, topic: String, columns: &[String], key: &[String]) -> Self {
+        let lacks_key = key.iter().any(|it| fit.doubtful.contains(it));
+        let lacks_values = !fit.doubtful.is_empty() && !columns.iter().any(|it| fit.rule.shows(it));
         Self {
             misfit: fit.misfit,
+            is_withheld: lacks_key || lacks_values,
             ..Self::new(&fit.rule, topic, columns, key)
         }
     }
@@ -196,10 +202,14 @@ impl Table {
         origin: &mut Origin,
         publisher: &mut Publisher,
     ) -> Result<()> {
+        let has_moved = self.complete(&mut change);
+        if self.is_withheld && !matches!(change, Change::Truncate) {
+            // Another run may publish this change, and later ones must keep their numbers.
+            origin.sequence += 1 + u64::from(has_moved);
+            return Ok(());
+        }
         // The new key may belong to another partition, so the old key needs its own `delete`.
-        if self.complete(&mut change)
-            && let Change::Update(Some(before), after) = &mut change
-        {
+        if has_moved && let Change::Update(Some(before), after) = &mut change {
             let delete = Change::Delete(std::mem::take(before));
             let deleted = self.push(&delete, origin, publisher).await;
             deleted.inspect_err(|_| origin.sequence += 1)?;

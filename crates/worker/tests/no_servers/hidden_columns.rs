@@ -138,3 +138,22 @@ fn the_rules_of_an_earlier_worker_have_matched() {
     assert!(source.restart(hiding(&["email"]), "id v mail").is_err());
     source.restart(hiding(&["email"]), "id v").unwrap();
 }
+
+#[test]
+fn without_a_history_waiting_changes_show_only_the_present_columns() {
+    let mut source = Source::running(hiding(&[]));
+    assert_eq!(source.shows("id v other").unwrap(), "id other v");
+    source.histories.note_loss();
+    for _ in 0..2 {
+        source.restart(hiding(&[]), "id v").unwrap();
+        assert_eq!(source.shows("id v email").unwrap(), "id v");
+        source.restart(hiding(&[]), "id v").unwrap();
+        assert_eq!(source.histories.pass_loss().unwrap(), ["s.t"]);
+        assert!(source.histories.take_incomplete("s.t"));
+
+        source.restart(hiding(&[]), "id v").unwrap();
+        assert_eq!(source.shows("id v new").unwrap(), "id new v");
+        assert!(!source.histories.take_incomplete("s.t"));
+        source.histories.rewind();
+    }
+}

@@ -118,17 +118,21 @@ impl Case<'_> {
         text
     }
 
-    /// Makes the last checkpoint one that an earlier worker could have written.
-    async fn downgrade(&self, new_fields: &[&str]) {
+    fn state_topic(&self) -> String {
         let identity = if self.is_postgres() {
             [self.name, "postgres", self.name].join("\0")
         } else {
             [self.name, "1001"].join("\0")
         };
-        let topic = format!(
+        format!(
             "rivven-connect-state.in.{:08x}",
             crc32fast::hash(identity.as_bytes())
-        );
+        )
+    }
+
+    /// Makes the last checkpoint one that an earlier worker could have written.
+    async fn downgrade(&self, new_fields: &[&str]) {
+        let topic = self.state_topic();
         let mut checkpoint = self.broker.events(&topic, 1).await.pop().unwrap();
         for field in new_fields {
             checkpoint.as_object_mut().unwrap().remove(*field).unwrap();

@@ -248,7 +248,7 @@ impl Output<'_> {
         if self.notes.catalog_position.take_if(is_reached).is_none() {
             return Ok(());
         }
-        let mut has_changed = false;
+        let mut has_changed = self.roster.pass_loss();
         for table in self
             .catalog
             .tables

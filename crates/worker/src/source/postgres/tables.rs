@@ -213,7 +213,7 @@ impl<'a> Tables<'a> {
     pub(crate) fn settle(&mut self, surveyed: Lsn) -> bool {
         // The stream can be ahead, and have shown a hidden column that the survey lacks.
         self.columns_seen_at.retain(|_, at| *at >= surveyed);
-        let mut has_changed = false;
+        let mut has_changed = self.roster.pass_loss();
         for (name, table) in &self.captured {
             if !self.columns_seen_at.contains_key(name) {
                 has_changed |= self

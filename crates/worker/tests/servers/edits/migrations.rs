@@ -11,12 +11,12 @@ use crate::support::worker::Worker;
 
 #[tokio::test]
 async fn a_postgres_source_keeps_columns_hidden_and_names_the_tables_that_leave() {
-    cases!(Engine::Postgres; whole, backlog, upgraded, takeover, partitions);
+    cases!(Engine::Postgres; whole, backlog, upgraded, renamed, unreadable, takeover, partitions);
 }
 
 #[tokio::test]
 async fn a_mariadb_source_keeps_columns_hidden_and_names_the_tables_that_leave() {
-    cases!(Engine::Mariadb; whole, backlog, upgraded, takeover, partitions);
+    cases!(Engine::Mariadb; whole, backlog, upgraded, unreadable, takeover, partitions);
 }
 
 #[tokio::test]
@@ -94,6 +94,46 @@ async fn upgraded(case: Case<'_>) {
     .await;
     case.downgrade(&["histories"]).await;
     worker.edit(&case.settings(&masking("@t", &[])));
+    case.has("t", &["b"]).await;
+    case.assert_hidden(&worker).await;
+}
+
+/// Under its new name, the source repeats what the slot has kept.
+async fn renamed(case: Case<'_>) {
+    let mut worker = case.start_with_mask().await;
+    case.while_stopped(&mut worker, "UPDATE @t SET v = 'b'; ALTER TABLE @t DROP email; ALTER TABLE @t RENAME id TO key; UPDATE @t SET v = 'c'").await;
+    let source = case.source(&masking("@t", &[]));
+    let worker = Worker::start(case.broker, json!({ "sources": { "other": source } }));
+    worker
+        .process
+        .logs("is copied again, because the source had no history")
+        .await;
+    case.has("t", &["c"]).await;
+    case.assert_hidden(&worker).await;
+    // Readers could not have applied a change without its key.
+    let events = case.broker.events(case.name, 1).await;
+    assert!(events.iter().all(|it| it["data"]["after"]["v"] != "b"));
+}
+
+/// The checkpoint refers to records that the broker no longer has.
+async fn unreadable(case: Case<'_>) {
+    let mut worker = case.start_with_mask().await;
+    case.while_stopped(
+        &mut worker,
+        "UPDATE @t SET v = 'b'; ALTER TABLE @t DROP email",
+    )
+    .await;
+    let topic = case.state_topic();
+    let last = case.broker.records(&topic).await.pop().unwrap();
+    let partition_offsets = vec![(0, last.offset)];
+    case.broker
+        .request(Request::DeleteRecords {
+            topic,
+            partition_offsets,
+        })
+        .await;
+    worker.edit(&case.settings(&json!({ "tables": ["@t"], "snapshot": { "mode": "never" } })));
+    is_stale(&worker, &case.stream("t"), "no history of its masks").await;
     case.has("t", &["b"]).await;
     case.assert_hidden(&worker).await;
 }

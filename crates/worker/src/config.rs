@@ -11,8 +11,10 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::variables::substitute;
+use crate::variables::{Values, substitute};
 
+/// The key of an entry that lists which of its settings the operator has taken from a Secret.
+pub(crate) const FROM_SECRET: &str = "from_secret";
 const MIN_BACKOFF_MS: u64 = 10;
 
 #[derive(Deserialize)]
@@ -150,12 +152,11 @@ pub(crate) struct Listener {
 }
 
 impl Config {
-    pub(crate) fn load(path: &Path) -> Result<Self> {
+    pub(crate) fn load(path: &Path, values: Values) -> Result<Self> {
         let name = path.display();
-        let text = std::fs::read_to_string(path)
-            .with_context(|| format!("cannot read {name}; check --config"))?;
+        let text = read(path).with_context(|| format!("cannot read {name}; check --config"))?;
         // The parser's own message quotes the line, which may hold a secret.
-        let value = serde_saphyr::from_str(&substitute(&text)?).map_err(|error| {
+        let value = serde_saphyr::from_str(&substitute(&text, values)?).map_err(|error| {
             let line = error.location().map_or(1, |location| location.line());
             anyhow!("{name} is not valid YAML: correct line {line}, or the variables in it")
         })?;
@@ -192,14 +193,35 @@ impl Config {
     }
 }
 
-/// Returns a connector's entry without its `enabled` key, or `None` if the connector is disabled.
+/// Reads a file, or the variable that `env:NAME` names.
+fn read(path: &Path) -> Result<String> {
+    Ok(match path.to_str().and_then(|it| it.strip_prefix("env:")) {
+        // The error for a value that is not Unicode would quote it.
+        Some(name) => std::env::var(name)
+            .ok()
+            .context("the variable is not set to a text")?,
+        None => std::fs::read_to_string(path)?,
+    })
+}
+
+/// Returns a connector's entry without `enabled` and `from_secret`, or `None` if it is disabled.
 pub(crate) fn if_enabled(entry: &Value) -> Option<Value> {
     let mut entry = entry.clone();
     let enabled = entry["enabled"].as_bool();
     if enabled.is_some() {
         entry.as_object_mut()?.remove("enabled");
     }
+    if let Some(entry) = entry.as_object_mut() {
+        entry.remove(FROM_SECRET);
+    }
     enabled.unwrap_or(true).then_some(entry)
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("{message}")]
+pub(crate) struct InvalidSetting {
+    pub(crate) path: String,
+    message: String,
 }
 
 /// Deserializes settings. An error names the setting but not its value, which may be secret.
@@ -208,13 +230,15 @@ pub(crate) fn parse<T: DeserializeOwned>(value: &Value) -> Result<T> {
     let value = if value.is_null() { &empty } else { value };
     serde_path_to_error::deserialize(value).map_err(|error| {
         let (path, message) = (error.path(), error.inner().to_string());
-        match message.rsplit_once(", expected ") {
+        let message = match message.rsplit_once(", expected ") {
             Some((_, expected)) if !message.starts_with("unknown field") => {
-                anyhow!("invalid setting {path}: expected {expected}")
+                format!("invalid setting {path}: expected {expected}")
             }
-            _ if path.iter().len() == 0 => anyhow!("invalid settings: {message}"),
-            _ => anyhow!("invalid setting {path}: {message}"),
-        }
+            _ if path.iter().len() == 0 => format!("invalid settings: {message}"),
+            _ => format!("invalid setting {path}: {message}"),
+        };
+        let path = path.to_string();
+        InvalidSetting { path, message }.into()
     })
 }
 

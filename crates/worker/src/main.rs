@@ -18,6 +18,7 @@ mod sink;
 mod source;
 mod status;
 mod tls;
+mod validation;
 mod variables;
 mod verify;
 
@@ -40,6 +41,8 @@ use crate::connector::{Connector, Context};
 use crate::redact::Redactor;
 use crate::source::checkpoint;
 use crate::status::{Role, Status};
+use crate::validation::Outcome;
+use crate::variables::Values;
 use crate::verify::Schedule;
 
 /// Shorter than the ten seconds after which Kubernetes kills a worker.
@@ -49,7 +52,7 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(8);
 #[derive(Parser)]
 #[command(version)]
 struct Arguments {
-    /// The configuration file.
+    /// The configuration file, or `env:NAME` for the text of a variable.
     #[arg(short, long, global = true, default_value = "connect.yaml")]
     config: PathBuf,
     /// Log more.
@@ -64,7 +67,14 @@ enum Command {
     /// Run all enabled connectors (the default).
     Run,
     /// Check the file without connecting to anything.
-    Validate,
+    Validate {
+        /// Write the errors to this file as JSON, and exit with 0 even if there are some.
+        #[arg(long)]
+        result: Option<PathBuf>,
+        /// The variables `SOURCE_KEY_…` and `SINK_KEY_…` are not escaped.
+        #[arg(long)]
+        plain_variables: bool,
+    },
     /// Let a CDC source that has stopped at missing changes copy its tables again.
     StartOver {
         /// The name of the source.
@@ -142,26 +152,24 @@ fn init_logging(verbose: bool) {
 
 /// Returns the exit code.
 async fn execute(arguments: Arguments) -> Result<i32> {
-    let config = Arc::new(Config::load(&arguments.config)?);
-    let stop = CancellationToken::new();
-    let mut connectors = Vec::new();
-    for (role, entries) in [(Role::Source, &config.sources), (Role::Sink, &config.sinks)] {
-        for (name, entry) in entries {
-            let Some(entry) = config::if_enabled(entry) else {
-                continue;
-            };
-            let status = Arc::new(Status::new(role, name, Redactor::new(&entry)));
-            let connector = create(role, entry);
-            connectors.push((
-                Context {
-                    config: config.clone(),
-                    status,
-                    stop: stop.clone(),
-                },
-                connector,
-            ));
-        }
+    let values = match arguments.command {
+        Some(Command::Validate {
+            plain_variables: true,
+            ..
+        }) => Values::Plain,
+        _ => Values::Escaped,
+    };
+    let config = Config::load(&arguments.config, values);
+    if let Some(Command::Validate {
+        result: Some(path), ..
+    }) = &arguments.command
+    {
+        validate(config).write(path)?;
+        return Ok(0);
     }
+    let config = Arc::new(config?);
+    let stop = CancellationToken::new();
+    let connectors = create_all(&config, &stop);
     match &arguments.command {
         Some(Command::StartOver { source }) => {
             let (context, connector) = find_source(connectors, source)?;
@@ -186,7 +194,7 @@ async fn execute(arguments: Arguments) -> Result<i32> {
             let (context, connector) = find_source(connectors, &options.source)?;
             return verify::run(&context, &*connector, options).await;
         }
-        Some(Command::Validate) => ensure!(
+        Some(Command::Validate { .. }) => ensure!(
             report_invalid(&connectors) == 0,
             "some connectors are invalid: correct the settings named above"
         ),
@@ -196,6 +204,45 @@ async fn execute(arguments: Arguments) -> Result<i32> {
         }
     }
     Ok(0)
+}
+
+fn validate(config: Result<Config>) -> Outcome {
+    let config = match config {
+        Ok(config) => Arc::new(config),
+        Err(error) => return Outcome::refusal(format!("{error:#}")),
+    };
+    let connectors = create_all(&config, &CancellationToken::new());
+    report_invalid(&connectors);
+    let mut outcome = Outcome::default();
+    for (context, connector) in &connectors {
+        if let Err(error) = connector {
+            outcome.add(&context.status, error);
+        }
+    }
+    outcome
+}
+
+fn create_all(config: &Arc<Config>, stop: &CancellationToken) -> Vec<Configured> {
+    let mut connectors = Vec::new();
+    for (role, entries) in [(Role::Source, &config.sources), (Role::Sink, &config.sinks)] {
+        for (name, written) in entries {
+            let Some(entry) = config::if_enabled(written) else {
+                continue;
+            };
+            let status = Arc::new(Status::new(role, name, Redactor::new(&entry)));
+            let connector =
+                create(role, entry).map_err(|error| validation::with_origin(error, written));
+            connectors.push((
+                Context {
+                    config: config.clone(),
+                    status,
+                    stop: stop.clone(),
+                },
+                connector,
+            ));
+        }
+    }
+    connectors
 }
 
 fn create(role: Role, mut entry: Value) -> Result<Created> {

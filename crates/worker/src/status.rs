@@ -122,6 +122,8 @@ pub(crate) struct Report {
     pub(crate) last_error: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) dead_letters: Option<u64>,
+    #[serde(skip)]
+    pub(crate) last_dead_letter: Option<Instant>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) lag: Option<u64>,
     /// The age of a CDC source's last published change when the broker acknowledged it.

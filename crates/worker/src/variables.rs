@@ -23,9 +23,17 @@ struct Variable<'a> {
     default: Option<&'a str>,
 }
 
+/// How the values of the operator's variables are given.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Values {
+    Escaped,
+    /// As they are in the user's Secret.
+    Plain,
+}
+
 /// In quotes, a value is taken as it is. Elsewhere it is YAML, such as a number or a list. Values are
 /// not expanded again.
-pub(crate) fn substitute(mut text: &str) -> Result<String> {
+pub(crate) fn substitute(mut text: &str, values: Values) -> Result<String> {
     let (mut parts, mut marked) = (Vec::new(), String::new());
     while let Some((before, rest)) = text.split_once("${")
         && let Some((placeholder, after)) = rest.split_once('}')
@@ -43,7 +51,7 @@ pub(crate) fn substitute(mut text: &str) -> Result<String> {
             let variable = variable.context(
                 "the file has a \"${\" that starts no variable: write its $ as \\x24 in double quotes",
             )?;
-            result += &variable.text(place)?;
+            result += &variable.text(place, values)?;
         }
     }
     Ok(result + text)
@@ -73,14 +81,15 @@ impl<'a> Variable<'a> {
         is_valid.then_some(Self { name, default })
     }
 
-    fn text(&self, place: Option<Place>) -> Result<String> {
+    fn text(&self, place: Option<Place>, values: Values) -> Result<String> {
         let name = self.name;
         let Ok(value) = std::env::var(name) else {
             return self.default.map(str::to_owned).with_context(|| {
                 format!("the variable {name} is not set: set it, or give it a default")
             });
         };
-        let is_escaped = ESCAPED_PREFIXES.iter().any(|it| name.starts_with(it));
+        let is_escaped =
+            values == Values::Escaped && ESCAPED_PREFIXES.iter().any(|it| name.starts_with(it));
         Ok(match place {
             Some(Place::DoubleQuotes) if !is_escaped => {
                 let quoted = serde_json::to_string(&value)?;

@@ -1,6 +1,7 @@
 //! Publishes rejected records to the dead letter topic.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow};
 use bytes::Bytes;
@@ -13,11 +14,14 @@ use super::entry::Entry;
 use crate::broker::{Broker, Partition};
 use crate::connector::Context;
 use crate::error::permanent;
+use crate::status::Status;
 
 /// This many consecutive rejections suggest a broken destination rather than bad records.
 const LONG_STREAK: usize = 20;
 /// An upper bound for the size of a request or response without its topic name, key and value.
 const FRAME_BYTES: usize = 64;
+/// How long the warning outlasts the last dead letter. That is long enough for an alert to fire.
+const RECENT: Duration = Duration::from_hours(1);
 
 /// Counts the rejections since the last delivered record. A receiver that answers 400 to everything
 /// looks the same as bad records, so the sink continues but must not appear healthy.
@@ -87,9 +91,22 @@ pub(crate) async fn publish(
         broker
             .publish(&Partition { topic, index }, vec![letter])
             .await?;
-        *context.status.lock().dead_letters.get_or_insert(0) += 1;
+        let mut report = context.status.lock();
+        *report.dead_letters.get_or_insert(0) += 1;
+        report.last_dead_letter = Some(Instant::now());
     }
     Ok(())
+}
+
+/// Warns of recent dead letters, or withdraws that warning.
+pub(crate) fn warn_of_recent(status: &Status, topic: &str) {
+    let last = status.lock().last_dead_letter;
+    let warning = last.filter(|last| last.elapsed() < RECENT).map(|_| {
+        format!(
+            "records were rejected within the last hour, and went to the dead-letter topic {topic}: the worker's log says why"
+        )
+    });
+    status.set_warning("DeadLetters", warning.as_deref());
 }
 
 /// The dead letter for an oversized record. It holds only the location of the original.

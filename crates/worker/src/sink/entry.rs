@@ -19,6 +19,8 @@ pub(crate) struct Entry {
     pub(crate) consumer_group: String,
     #[serde(default)]
     pub(crate) start_offset: StartOffset,
+    /// `latest` skips nothing in a topic that has no record from before this time.
+    pub(crate) new_topics_since: Option<DateTime<Utc>>,
     offset_commit_interval: Option<u64>,
     #[serde(default)]
     pub(crate) rate_limit: RateLimit,
@@ -60,7 +62,7 @@ impl Entry {
             warnings.push("batch_size: 0 acts as 1: set the size that you want".to_owned());
         }
         for topic in &self.topics {
-            if !topic.chars().all(|c| c == '*' || is_name_character(c)) {
+            if !can_match(topic) {
                 warnings.push(format!(
                     "{topic:?} in topics matches no topic, because it is not a regular expression: use names and *"
                 ));
@@ -83,6 +85,12 @@ impl Entry {
             && (self.topics.iter()).any(|a| other.topics.iter().any(|b| overlap(a, b)))
     }
 
+    pub(crate) fn has_only_patterns(&self) -> bool {
+        self.topics
+            .iter()
+            .all(|topic| topic.contains('*') && can_match(topic))
+    }
+
     pub(crate) fn reads(&self, topic: &String) -> bool {
         let is_internal = topic.starts_with(STATE_TOPIC_PREFIX) || canary::is_reserved(topic);
         if is_internal || self.dead_letter_topic.as_ref() == Some(topic) {
@@ -90,6 +98,10 @@ impl Entry {
         }
         self.topics.iter().any(|pattern| matches(pattern, topic))
     }
+}
+
+fn can_match(pattern: &str) -> bool {
+    pattern.chars().all(|c| c == '*' || is_name_character(c))
 }
 
 /// Whether a name can match both patterns.

@@ -179,7 +179,7 @@ impl<'a> Reader<'a> {
             }
             // After an error, a sink with pending records is healthy again only once it writes them.
             let status = &self.context.status;
-            if !self.cursors.is_empty()
+            if (!self.cursors.is_empty() || self.entry.has_only_patterns())
                 && (!self.has_found_records || status.report().status == State::Starting)
             {
                 status.set(State::Running);
@@ -275,7 +275,7 @@ impl<'a> Reader<'a> {
         let (group, new) = (&self.entry.consumer_group, found.into_iter().collect());
         let known = (&self.progress.delivered, &*self.context.status);
         for (partition, committed) in
-            subscription::offsets(broker, group, new, start, known).await?
+            subscription::offsets(broker, self.entry, new, start, known).await?
         {
             let next = match self.replica {
                 Some(replica) => replica.resume(&partition, committed).await?,
@@ -299,6 +299,16 @@ impl<'a> Reader<'a> {
                 counted: Counted::default(),
             });
         }
+        let is_unmatched = self.cursors.is_empty() && self.entry.has_only_patterns();
+        let warning = is_unmatched.then(|| {
+            format!(
+                "no topic matches {} yet: create one, or correct the sink's topics",
+                self.entry.topics.join(" or ")
+            )
+        });
+        self.context
+            .status
+            .set_warning("NoTopicMatches", warning.as_deref());
         self.discovered = Some(Instant::now());
         self.progress.has_started.store(true, Ordering::Relaxed);
         Ok(())

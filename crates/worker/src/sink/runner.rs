@@ -111,6 +111,9 @@ impl Sink {
     async fn measure_lag(&self, context: &Context) -> Result<()> {
         let mut broker = Broker::without_retries(context);
         loop {
+            if let Some(topic) = &self.entry.dead_letter_topic {
+                dead_letters::warn_of_recent(&context.status, topic);
+            }
             let lag = subscription::lag(&mut broker, &self.entry).await?;
             context.status.lock().lag = Some(lag);
             tokio::time::sleep(MONITOR_INTERVAL).await;

@@ -3,7 +3,8 @@
 use std::collections::{BTreeSet, HashSet};
 
 use anyhow::Result;
-use rivven_broker_client::COMMITS_PER_FLUSH;
+use chrono::{DateTime, Utc};
+use rivven_broker_client::{COMMITS_PER_FLUSH, Reader};
 
 use super::delivered::Delivered;
 use super::entry::{Entry, StartOffset};
@@ -25,11 +26,12 @@ pub(crate) async fn partitions(broker: &mut Broker, entry: &Entry) -> Result<Vec
 /// The offsets to read from, all committed. `start` applies where the group has none.
 pub(crate) async fn offsets(
     broker: &mut Broker,
-    group: &str,
+    entry: &Entry,
     partitions: Vec<Partition>,
     start: StartOffset,
     (delivered, status): (&Delivered, &Status),
 ) -> Result<Vec<(Partition, u64)>> {
+    let group = entry.consumer_group.as_str();
     let (mut offsets, mut uncommitted) = (Vec::new(), Vec::new());
     for partition in partitions {
         match broker.committed(group, &partition).await? {
@@ -37,10 +39,14 @@ pub(crate) async fn offsets(
             None => uncommitted.push(partition),
         }
     }
-    let started: HashSet<_> = offsets
+    // A partition that was added after the group started holds only newer records.
+    let mut read_whole: HashSet<_> = offsets
         .iter()
         .map(|(partition, _)| partition.topic.clone())
         .collect();
+    if let (StartOffset::Latest, Some(since)) = (start, entry.new_topics_since) {
+        read_whole.extend(new_topics(broker, &uncommitted, since).await?);
+    }
     for partition in uncommitted {
         let bounds = broker.bounds(&partition).await?;
         let offset = match start {
@@ -50,8 +56,7 @@ pub(crate) async fn offsets(
                 // The record may be behind an open transaction, before which the partition ends.
                 .map_or(bounds.end, |offset| offset.min(bounds.end))
                 .max(bounds.start),
-            StartOffset::Latest if !started.contains(&partition.topic) => bounds.end,
-            // A partition that was added after the group started holds only newer records.
+            StartOffset::Latest if !read_whole.contains(&partition.topic) => bounds.end,
             StartOffset::Latest | StartOffset::Earliest => bounds.start,
         };
         broker.commit(group, &partition, offset).await?;
@@ -71,6 +76,31 @@ pub(crate) async fn offsets(
         }
     }
     Ok(offsets)
+}
+
+/// The topics without a record from before `since`. The broker does not tell when it created a topic.
+async fn new_topics(
+    broker: &mut Broker,
+    partitions: &[Partition],
+    since: DateTime<Utc>,
+) -> Result<HashSet<String>> {
+    let mut topics: HashSet<_> = partitions.iter().map(|it| it.topic.clone()).collect();
+    for partition in partitions {
+        if !topics.contains(&partition.topic) {
+            continue;
+        }
+        let bounds = broker.bounds(partition).await?;
+        let first = Reader::new(partition.clone(), bounds, None)
+            .next(broker, 1)
+            .await?;
+        if first
+            .iter()
+            .any(|it| it.timestamp < since.timestamp_millis())
+        {
+            topics.remove(&partition.topic);
+        }
+    }
+    Ok(topics)
 }
 
 pub(crate) async fn lag(broker: &mut Broker, entry: &Entry) -> Result<u64> {

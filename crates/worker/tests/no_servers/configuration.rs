@@ -2,6 +2,8 @@
 
 use std::process::Command;
 
+use serde_json::{Value, json};
+
 const ODD: &str = r#"a\t\q"'#${X}"#;
 
 fn validate(text: &str) -> (bool, String) {
@@ -21,6 +23,71 @@ fn validate(text: &str) -> (bool, String) {
         output.status.success(),
         String::from_utf8(output.stderr).unwrap(),
     )
+}
+
+/// Validates these sinks as the operator does, and returns the result.
+fn result_for(sinks: &Value) -> Value {
+    let result = tempfile::NamedTempFile::new().unwrap();
+    let config = json!({ "broker": { "bootstrap_servers": ["localhost:1"] }, "sinks": sinks });
+    let output = Command::new(env!("CARGO_BIN_EXE_rivven-worker"))
+        .env("CONFIG", config.to_string())
+        .args([
+            "--config",
+            "env:CONFIG",
+            "validate",
+            "--plain-variables",
+            "--result",
+        ])
+        .env("SINK_KEY_out_KEY_raw", format!("private{ODD}"))
+        .arg(result.path())
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{output:?}");
+    let text = std::fs::read_to_string(result).unwrap();
+    assert!(text.len() < 4096 && !text.contains("private"), "{text}");
+    serde_json::from_str(&text).unwrap()
+}
+
+#[test]
+fn the_result_of_a_validation_names_each_invalid_connector_and_the_origin_of_its_setting() {
+    let sink = |config: Value| {
+        let secret = json!({ "name": "vault", "keys": ["_raw"] });
+        json!({ "connector": "stdout", "topics": ["t"], "consumer_group": "g", "config": config, "from_secret": secret })
+    };
+    let valid = json!({ "sources": {}, "sinks": {} });
+    assert_eq!(result_for(&json!({ "out": sink(json!({})) })), valid);
+    for (connector, config) in [
+        (
+            "http",
+            json!({ "url": "https://localhost", "tls": { "ca_cert_path": "/unmounted" } }),
+        ),
+        (
+            "gcs",
+            json!({ "bucket": "b", "gcs": { "service_account_path": "/unmounted" } }),
+        ),
+    ] {
+        let mut with_file = sink(config);
+        with_file["connector"] = json!(connector);
+        assert_eq!(result_for(&json!({ "out": with_file })), valid);
+    }
+    for (key, origin) in [
+        ("_raw", "_raw comes from the Secret vault: invalid setting"),
+        ("typo", "the Secret vault sets only _raw"),
+    ] {
+        let result = result_for(&json!({ "out": sink(json!({ key: "${SINK_KEY_out_KEY_raw}" })) }));
+        assert!(
+            result["sinks"]["out"].to_string().contains(origin),
+            "{result}"
+        );
+    }
+
+    let many = |count: usize| {
+        let entry = |number| (format!("s{number}"), sink(json!({ "x".repeat(300): 1 })));
+        result_for(&(0..count).map(entry).collect())
+    };
+    assert_eq!(many(20)["sinks"].as_object().unwrap().len(), 20);
+    assert!(many(50)["error"].to_string().contains("50 connectors"));
+    assert!(result_for(&json!("private"))["error"].is_string());
 }
 
 #[test]

@@ -86,8 +86,45 @@ async fn a_rejected_record_stops_the_sink_or_becomes_a_dead_letter() {
     assert_eq!(canary.await, None);
     assert_eq!(broker.events("dead", 1).await, [2]);
     worker
-        .reports("out", |report| report["dead_letters"] == 1)
+        .reports("out", |report| {
+            report["dead_letters"] == 1 && report["warnings"][0]["reason"] == "DeadLetters"
+        })
         .await;
+}
+
+#[tokio::test]
+async fn start_offset_latest_reads_all_of_a_topic_that_was_created_while_the_worker_was_down() {
+    let broker = Broker::start().await;
+    let receiver = Receiver::start(accept).await;
+    broker.create("t.old", 2).await;
+    broker.publish("t.old", 0, ["0"]).await;
+    let first = broker.records("t.old").await[0].timestamp;
+    let since = until("the clock", async || {
+        Some(chrono::Utc::now()).filter(|now| now.timestamp_millis() > first)
+    })
+    .await;
+    broker.publish("t.old", 1, ["0"]).await;
+    broker.publish("t.new", 0, ["1", "2"]).await;
+    let mut sink = webhook(&receiver, "t.*");
+    sink["start_offset"] = json!("latest");
+    sink["new_topics_since"] = json!(since);
+    let worker = Worker::sink(&broker, &sink);
+    worker.reports("out", |it| it["lag"] == 0).await;
+    assert_eq!(receiver.bodies(), ["1", "2"]);
+}
+
+#[tokio::test]
+async fn a_sink_runs_with_a_warning_until_a_topic_matches_its_pattern() {
+    let broker = Broker::start().await;
+    let receiver = Receiver::start(accept).await;
+    let worker = Worker::sink(&broker, &webhook(&receiver, "t.*"));
+    let report = worker.reports("out", |it| it["status"] == "running").await;
+    assert_eq!(report["warnings"][0]["reason"], "NoTopicMatches");
+    broker.publish("t.a", 0, ["1"]).await;
+    let report = worker
+        .reports("out", |it| it["events_processed"] == 1)
+        .await;
+    assert_eq!(report["warnings"], Value::Null);
 }
 
 #[tokio::test]

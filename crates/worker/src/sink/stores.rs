@@ -132,6 +132,8 @@ impl Gcs {
                 GoogleCloudStorageBuilder::new().with_service_account_key(key)
             }
             (None, Some(path), false) => {
+                // The builder's errors are dropped, because they can quote the key.
+                std::fs::File::open(&path).context("cannot read gcs.service_account_path")?;
                 GoogleCloudStorageBuilder::new().with_service_account_path(path)
             }
             (None, None, true) => GoogleCloudStorageBuilder::from_env(),

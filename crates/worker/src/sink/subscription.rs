@@ -108,9 +108,7 @@ pub(crate) async fn lag(broker: &mut Broker, entry: &Entry) -> Result<u64> {
     for partition in partitions(broker, entry).await? {
         let committed = broker.committed(&entry.consumer_group, &partition).await?;
         let bounds = broker.bounds(&partition).await?;
-        lag += bounds
-            .end
-            .saturating_sub(committed.unwrap_or(0).max(bounds.start));
+        lag += rivven_fsm::lag::of_partition(&bounds, committed);
     }
     Ok(lag)
 }

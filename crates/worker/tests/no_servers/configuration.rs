@@ -63,7 +63,7 @@ fn the_result_of_a_validation_names_each_invalid_connector_and_the_origin_of_its
         ),
         (
             "gcs",
-            json!({ "bucket": "b", "gcs": { "service_account_path": "/unmounted" } }),
+            json!({ "bucket": "lake", "gcs": { "service_account_path": "/unmounted" } }),
         ),
     ] {
         let mut with_file = sink(config);

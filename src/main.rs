@@ -179,8 +179,6 @@ async fn run(line: &CommandLine, supervisor: &Runtime) -> Result<(), Failure> {
     let (done, released) = shutdown::pair();
     let election = supervisor
         .spawn(async move { elector.run(async move { released.requested().await }).await });
-    // A standby is ready, so that a rollout of the operator does not wait for the old leader.
-    health.set_ready(true);
     tokio::select! {
         () = stop.requested() => {}
         () = leadership.wait_until_leader() => {

@@ -50,6 +50,8 @@ pub(crate) struct State {
     /// The owned objects that an admission policy mutated when we wrote them, by kind and name.
     /// Each has the uid and the version that this write gave it.
     pub mutated: BTreeMap<[String; 2], [Option<String>; 2]>,
+    /// The objects in which its last live read found the caches to be behind.
+    pub stale_objects: Vec<IsStale>,
     pub backoff: Option<Box<ExponentialBackoff>>,
     pub failed_step: Option<Box<FailedStep>>,
     /// The steps that block nothing, and that the API server has refused.
@@ -110,6 +112,9 @@ pub(crate) struct State {
     pub rejected_resize: Option<Box<ResourceRequirements>>,
     pub waiting: Option<Box<Waiting>>,
 }
+
+/// Returns true until a cache has received the next change of an object.
+pub(crate) type IsStale = Arc<dyn Fn() -> bool + Send + Sync>;
 
 pub(crate) struct PendingWrite {
     pub kind: String,

@@ -7,6 +7,9 @@ use kube::Client;
 use crate::api::{Allowed, AllowedTemplates, PodTemplate, RivvenClusterSpec, RivvenConnectSpec};
 use crate::broker::Brokers;
 use crate::k8s::caches::Caches;
+use crate::k8s::caches::lists::{Purpose, SharedLists};
+use crate::k8s::caches::live::LiveRead;
+use crate::k8s::key::ObjectKey;
 use crate::k8s::kubelets::Kubelets;
 use crate::k8s::permits::Permits;
 use crate::k8s::read::Reader;
@@ -19,6 +22,7 @@ use crate::memory::Memory;
 pub struct Observer {
     pub(crate) caches: Caches,
     pub(crate) reader: Reader,
+    pub(crate) lists: Arc<SharedLists>,
     pub(crate) brokers: Brokers,
     pub(crate) kubelets: Option<Kubelets>,
     pub(crate) memory: Memory,
@@ -117,6 +121,7 @@ impl Observer {
                 cache: ReadCache::default(),
                 plan_only: false,
             },
+            lists: Arc::default(),
             brokers,
             kubelets: None,
             memory: Memory::default(),
@@ -184,6 +189,28 @@ impl Observer {
     #[must_use]
     pub fn with_kubelets(self, kubelets: Option<Kubelets>) -> Self {
         Self { kubelets, ..self }
+    }
+
+    pub(crate) fn live_read<'a>(
+        &'a self,
+        subject: ObjectKey<'a>,
+        purpose: Purpose,
+    ) -> LiveRead<'a> {
+        LiveRead::new(
+            &self.caches,
+            &self.reader.client,
+            &self.lists,
+            subject,
+            purpose,
+        )
+    }
+
+    /// Returns an observer that reads the caches of a live read.
+    pub(crate) fn through(&self, read: &LiveRead<'_>) -> Self {
+        Self {
+            caches: read.caches.clone(),
+            ..self.clone()
+        }
     }
 
     pub(crate) const fn known(&self) -> Known<'_> {

@@ -12,7 +12,7 @@ use tokio::task::yield_now;
 use super::files::ImportedUsers;
 use crate::api::{RivvenCluster, RivvenTopic, RivvenUser};
 use crate::k8s::caches::Cache;
-use crate::k8s::caches::progress::describe_scope;
+use crate::k8s::caches::known::Unknown;
 use crate::k8s::key::ObjectKey;
 use crate::k8s::secret::Texts;
 use crate::memory::Access;
@@ -24,7 +24,7 @@ use crate::shared::access::roles::{ROLES_KEY, Roles};
 use crate::shared::access::state::{OPERATOR, SEED_KEY, password};
 use crate::shared::access::{tenants, topics};
 use crate::shared::acls::drop_largest;
-use crate::shared::cluster_ref::{allows, unreadable_scopes};
+use crate::shared::cluster_ref::allows;
 use crate::shared::topic_owner::manages_topic;
 
 /// The capacity of a Secret, less the policy's settings and the operator's login.
@@ -146,30 +146,30 @@ impl<'a> Collector<'a> {
         is_wanted: impl Fn(&K) -> bool,
     ) -> Vec<Arc<DeserializeGuard<K>>> {
         let (cluster, key) = (self.cluster, self.key);
-        for scope in self.unreadable::<K>() {
+        let found = self.observer.caches.allowed_on(cache, cluster, is_wanted);
+        self.report::<K>(&found.unknown);
+        for unknown in &found.unknown {
             for (login, user) in &self.before.users {
                 let (kind, name) = login.split_once(':').unwrap_or(("", login));
                 let namespace = name.split_once('.').map_or(key.namespace, |it| it.0);
-                let is_unread = scope.as_ref().is_none_or(|only| only == namespace);
-                if kind == prefix && is_unread && allows(cluster, namespace) {
+                if kind == prefix && unknown.covers(namespace) && allows(cluster, namespace) {
                     let entry = self.users.entry(login.clone());
                     entry.or_insert_with(|| (namespace.to_owned(), user.clone()));
                 }
             }
         }
-        let refers =
-            |object: &K| is_wanted(object) && allows(cluster, ObjectKey::of(object).namespace);
-        cache.select_all(|found| found.0.as_ref().is_ok_and(refers))
+        found.seen
     }
 
-    fn unreadable<K: Resource<DynamicType = ()>>(&mut self) -> Vec<Option<String>> {
-        let scopes =
-            unreadable_scopes::<K>(&self.observer.caches, self.key.namespace, self.key.name);
-        self.problems.extend(scopes.first().map(|scope| {
-            let (kind, place) = (K::kind(&()), describe_scope(scope));
+    /// The cluster itself reports a namespace that is not watched.
+    fn report<K: Resource<DynamicType = ()>>(&mut self, unknown: &[Unknown]) {
+        let unreadable = unknown
+            .iter()
+            .find(|it| matches!(it, Unknown::Unreadable(_)));
+        self.problems.extend(unreadable.map(|it| {
+            let (kind, place) = (K::kind(&()), it.place());
             format!("the operator cannot read {kind} objects in {place}, so their rights stay as they are")
         }));
-        scopes
     }
 
     /// Returns the written passwords of a login, unless they were another object's.
@@ -193,8 +193,10 @@ impl<'a> Collector<'a> {
     /// A topic's rules apply even if the rest of its spec is refused, so that nothing delays a revocation.
     pub(super) async fn add_topics(&mut self) {
         let (caches, cluster, key) = (&self.observer.caches, self.cluster, self.key);
-        for scope in self.unreadable::<RivvenTopic>() {
-            let namespace = scope.as_deref().unwrap_or(key.namespace);
+        let objects = caches.topics_of(cluster);
+        self.report::<RivvenTopic>(&objects.unknown);
+        for unknown in &objects.unknown {
+            let namespace = unknown.namespace().unwrap_or(key.namespace);
             for (name, grants) in &self.before.topics {
                 if tenants::is_given(cluster, namespace, name) {
                     self.topics
@@ -202,7 +204,7 @@ impl<'a> Collector<'a> {
                 }
             }
         }
-        for (namespace, name) in caches.topic_names.of(Some((key.namespace, key.name))) {
+        for (namespace, name) in objects.seen {
             yield_now().await;
             let Some(found) = caches.topics.get(&namespace, &name) else {
                 continue;

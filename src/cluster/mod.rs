@@ -27,7 +27,7 @@ use rivven_fsm::cluster::canary::Canary;
 use rivven_fsm::cluster::{Broker, Findings, Input, Object, ProxyReport, Step};
 use rivven_fsm::reconcile::{CommonStep, Decision};
 use rivven_fsm::status::Status;
-use rivven_fsm::{Kind, Phase, Reason, Subject};
+use rivven_fsm::{Kind, Phase, Subject};
 use serde_json::Value;
 
 use self::execute::canary::record_canary;
@@ -49,8 +49,8 @@ use crate::process::clusters::ClusterFacts;
 use crate::reconcile::{Context, Pass, Reconciler, STATUS_INTERVAL};
 use crate::shared::access::state;
 use crate::shared::auth_secret::forget_secrets;
-use crate::shared::canary::has_reason;
-use crate::shared::retention::hold;
+use crate::shared::retention::{circumstances, hold};
+use crate::shared::summary::summary;
 
 pub(crate) struct Observed {
     view: ClusterView,
@@ -110,6 +110,11 @@ impl Reconciler for RivvenCluster {
             findings.has_transactions = health.transactions;
         }
         findings.retention = retention_status(caches, memory, self, seen);
+        findings.retention_circumstances = findings
+            .retention
+            .as_ref()
+            .map(|it| circumstances(caches, self, it.scope));
+        findings.namespaces = observe::namespaces::observe(caches, self);
         findings.kept_records = conditions::kept_records(memory, self);
         findings.hold = hold(memory, self, (uid, None), ctx.now());
         findings.poll_interval = poll_interval(observer, seen, view.operations.disk.as_ref());
@@ -178,7 +183,7 @@ impl Reconciler for RivvenCluster {
 
     fn export_metrics(&self, ctx: &Context, Observed { view, .. }: &Observed) {
         let Some(status) = &self.status else { return };
-        let mut facts = if has_reason(self, &[Reason::Stopped]) {
+        let mut facts = if summary(self).is_stopped() {
             ClusterFacts::default()
         } else {
             ClusterFacts::of(&view.observation, &status.brokers, [].into())

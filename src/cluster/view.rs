@@ -316,7 +316,7 @@ fn observation(
             None => live.requested.capabilities(),
         },
         dependents: if deletion.is_some() {
-            list_dependents(caches, live.key)
+            list_dependents(caches, live.cluster)
         } else {
             Vec::new()
         },

@@ -29,10 +29,11 @@ use crate::cluster::view::{ClusterView, observe_cluster};
 use crate::connect::execute::{connect_step, record_rejected_topic};
 use crate::connect::observe::{ConnectView, observe_connect};
 use crate::k8s::caches::Caches;
+use crate::k8s::caches::lists::{Purpose, Unconfirmed};
 use crate::k8s::error::ObserveError;
+use crate::k8s::key::ObjectKey;
 use crate::k8s::kubelets::Kubelets;
 use crate::k8s::malformed::{RecordedStatus, recorded_status};
-use crate::k8s::read::Reading;
 use crate::k8s::write::error::StepError;
 use crate::k8s::write::executor::Executor;
 use crate::k8s::written;
@@ -98,7 +99,23 @@ impl Observer {
         connect: &RivvenConnect,
         reading: Reading,
     ) -> Result<ConnectView, ObserveError> {
-        observe_connect(self, connect, reading, Utc::now()).await
+        if reading == Reading::Cached {
+            return observe_connect(self, connect, Utc::now()).await;
+        }
+        let start = || self.live_read(ObjectKey::of(connect), Purpose::Step);
+        let mut read = start();
+        loop {
+            let view = observe_connect(&self.through(&read), connect, Utc::now()).await?;
+            match read.fetch().await {
+                Ok(false) => return Ok(view),
+                Ok(true) => {}
+                Err(Unconfirmed::Failed(error)) => return Err(error),
+                Err(Unconfirmed::Deferred(wait)) => {
+                    tokio::time::sleep(wait).await;
+                    read = start();
+                }
+            }
+        }
     }
 
     pub async fn backup(
@@ -305,4 +322,13 @@ impl Memory {
             Some((take(&mut state.mutated), take(&mut state.pending_writes)))
         });
     }
+}
+
+/// The source from which an observation reads objects.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reading {
+    /// The watch caches, each of which may lag by a different amount.
+    Cached,
+    /// The API server.
+    Newest,
 }

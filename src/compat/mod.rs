@@ -24,6 +24,7 @@ pub mod observe {
     pub use self::{
         ClusterView as ClusterSight, ConnectView as ConnectSight, TopicView as TopicSight,
     };
+    pub use super::methods::Reading;
     pub use crate::backup::observe::BackupView;
     pub use crate::cluster::view::ClusterView;
     pub use crate::connect::observe::{ConnectView, WorkerSecret};
@@ -31,7 +32,6 @@ pub mod observe {
     pub use crate::k8s::error::ObserveError;
     pub use crate::k8s::kubelets::Kubelets;
     pub use crate::k8s::malformed::RecordedStatus;
-    pub use crate::k8s::read::Reading;
     pub use crate::memory::Memory as Refusals;
     pub use crate::observer::Observer;
     pub use crate::restore::observe::RestoreView;

@@ -40,8 +40,8 @@ impl Reconciler for RivvenConnect {
         Some(self.spec.cluster_ref.target(namespace))
     }
 
-    async fn observe(&self, ctx: &Context, pass: Pass) -> Result<ConnectView, ObserveError> {
-        let mut view = observe_connect(&ctx.observer, self, pass.reading, ctx.now()).await?;
+    async fn observe(&self, ctx: &Context, _: Pass) -> Result<ConnectView, ObserveError> {
+        let mut view = observe_connect(&ctx.observer, self, ctx.now()).await?;
         view.findings.login = logins::confirmation_on(ctx, self, view.in_force.cluster()).await;
         view.findings.undelivered = sinks::losses(self);
         view.findings.stale_tables = tables::with_commands(self, &view);

@@ -1,5 +1,6 @@
 //! Starts the watches and the controller of each kind.
 
+mod events;
 mod run;
 mod triggers;
 mod unreadable;

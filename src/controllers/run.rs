@@ -40,7 +40,8 @@ use crate::cluster::canary;
 use crate::k8s::caches::Caches;
 use crate::k8s::caches::packed::Packed;
 use crate::k8s::changes::{Changes, Trigger, name_of};
-use crate::memory::{EXPIRY, Memory};
+use crate::memory::EXPIRY;
+use crate::observer::Observer;
 use crate::process::health::{Health, Heartbeat};
 use crate::process::shutdown::Stop;
 use crate::reconcile::isolation::isolate;
@@ -103,9 +104,16 @@ fn start(
     }
     Box::pin(async move {
         let caches = &ctx.observer.caches;
+        // Objects that waited for a namespace have no other trigger if nothing has changed there.
+        let on_recovery = || {
+            for cluster in caches.clusters.select_all(|_| true) {
+                ctx.findings.send(name_of(cluster.meta()));
+                triggers.clusters.send(name_of(cluster.meta()));
+            }
+        };
         tokio::select! {
-            () = report_unreadable_namespaces(caches.progress.clone(), health, ctx.metrics.clone()) => {}
-            () = sweep(&ctx.observer.memory, caches) => {}
+            () = report_unreadable_namespaces(caches.progress.clone(), health, ctx.metrics.clone(), on_recovery) => {}
+            () = sweep(&ctx.observer) => {}
             _ = join_all(owned) => {}
             _ = join_all(controllers) => {}
         }
@@ -161,7 +169,7 @@ impl Starter {
             .triggers
             .extend(changes.map(|it| changed(it, store.clone())));
         watch.events = Box::pin(watch.events.inspect_ok(move |event| match event {
-            Apply(DeserializeGuard(Ok(cluster))) | InitApply(DeserializeGuard(Ok(cluster))) => {
+            Apply(DeserializeGuard(Ok(cluster))) => {
                 triggers.on_cluster(cluster);
             }
             Delete(cluster) => triggers.clusters.send_deleted(name_of(cluster.meta())),
@@ -213,7 +221,13 @@ impl Starter {
         let ctx = Arc::clone(&self.ctx);
         watch.events = Box::pin(watch.events.try_filter(move |event| {
             let names = &ctx.observer.caches.topic_names;
-            if let Apply(packed) | InitApply(packed) = event {
+            // The index must have each topic by the time that the store has it.
+            if let InitApply(packed) = event
+                && let Some(topic) = packed.at_least_outline()
+            {
+                names.insert(&topic);
+            }
+            if let Apply(packed) = event {
                 if let Ok(topic) = &packed.unpack() {
                     names.insert(topic);
                     triggers.on_topic(topic, false);
@@ -252,10 +266,11 @@ impl Starter {
         work: fn(Arc<C>, Arc<Context>) -> BoxFuture<'static, Reconciled>,
     ) -> Task {
         let (ctx, stop) = (Arc::clone(&self.ctx), self.stop.clone());
-        let events = watch.events.inspect_ok(move |event| {
+        let events = watch.events.try_filter(move |event| {
             if let Delete(object) = event {
                 forget::<C::Kind>(&ctx, object.meta());
             }
+            ready(matches!(event, Apply(_)))
         });
         let triggers = select_all(watch.triggers);
         let controller = Controller::for_stream(events.applied_objects(), watch.store)
@@ -305,9 +320,10 @@ async fn drive<T, E: std::fmt::Display>(
     heartbeat.finish();
 }
 
-async fn sweep(memory: &Memory, caches: &Caches) {
+async fn sweep(observer: &Observer) {
     loop {
         tokio::time::sleep(EXPIRY).await;
-        memory.sweep(&caches.owner_uids());
+        observer.memory.sweep(&observer.caches.owner_uids());
+        observer.lists.sweep();
     }
 }

@@ -9,7 +9,6 @@ use k8s_openapi::api::core::v1::{ConfigMap, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::ResourceExt;
 use parking_lot::Mutex;
-use rivven_fsm::Reason;
 use serde_json::json;
 use tokio::sync::broadcast;
 
@@ -23,9 +22,7 @@ use crate::k8s::pod::container_id;
 use crate::k8s::status::CommonStatus;
 use crate::names;
 use crate::reconcile::Context;
-use crate::shared::cluster_ref::serves;
 use crate::shared::summary::summary;
-use crate::shared::{canary, rebuild};
 use crate::topic::observe::proxy_rules;
 
 #[derive(Clone)]
@@ -52,14 +49,17 @@ impl Triggers {
 
     pub(super) fn on_cluster(&self, cluster: &RivvenCluster) {
         let (meta, status) = (&cluster.metadata, cluster.status.as_ref());
+        let summary = summary(cluster);
         let relevant = (
             (&meta.uid, &meta.deletion_timestamp),
-            status.map(|status| (status.phase, serves(status))),
-            summary(cluster).allows_pruning(),
-            rebuild::recorded(cluster).stage.suspends_backups(),
+            status.map(|status| status.phase),
+            (
+                summary.permissions,
+                summary.allows_pruning(),
+                summary.suspends_backups(),
+            ),
             cluster.annotations().has(annotations::RESTORED),
-            canary::has_reason(cluster, &[Reason::Stopped]),
-            canary::has_reason(cluster, &[Reason::RecordsGone, Reason::WritesRefused]),
+            cluster.annotations().load(annotations::USED_BY),
             (&cluster.spec.allowed_namespaces, &cluster.spec.auth),
             cluster.spec.tls.enabled,
             cluster.annotations().load(annotations::ADOPTABLE_TOPICS),

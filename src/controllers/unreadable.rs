@@ -16,6 +16,7 @@ pub(super) async fn report_unreadable_namespaces(
     progress: Progress,
     health: Health,
     metrics: Metrics,
+    on_recovery: impl Fn(),
 ) {
     let (mut known, mut changes) = (Vec::<Unreadable>::new(), progress.changes());
     loop {
@@ -32,6 +33,10 @@ pub(super) async fn report_unreadable_namespaces(
             }
             for recovered in known.iter().filter(|one| !is_among(&failing, one)) {
                 info!("{} can be read again", describe_scope(&recovered.scope));
+            }
+            let kinds = |all: &[Unreadable]| all.iter().map(|it| it.kinds.len()).sum::<usize>();
+            if kinds(&failing) < kinds(&known) {
+                on_recovery();
             }
             let unread = |one: &Unreadable| {
                 let namespace = one.scope.clone().unwrap_or_default();

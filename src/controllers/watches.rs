@@ -5,15 +5,17 @@ use std::sync::Arc;
 
 use futures::channel::mpsc::{UnboundedSender, unbounded};
 use futures::stream::{BoxStream, SelectAll};
-use futures::{Stream, StreamExt, TryStreamExt};
+use futures::{StreamExt, TryStreamExt};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use kube::runtime::reflector::{ObjectRef, Store, store};
+use kube::runtime::reflector::{Store, store};
 use kube::runtime::{WatchStreamExt, watcher};
-use kube::{Api, Client, Resource};
+use kube::{Client, Resource};
 use serde::Serialize;
 
+use super::events::{Events, stored, watch};
 use super::triggers::{Triggers, owner};
 use crate::k8s::caches::lean::{Lean, name_and_version, outline};
+use crate::k8s::caches::packed::Packed;
 use crate::k8s::caches::packed_store::PackedStore;
 use crate::k8s::caches::progress::Progress;
 use crate::k8s::caches::shallow::Each;
@@ -33,7 +35,7 @@ pub struct Scope(pub Option<String>);
 /// The watch of a custom resource.
 pub(super) struct Watch<C: Cached> {
     pub(super) store: Store<C>,
-    pub(super) events: BoxStream<'static, watcher::Result<watcher::Event<C>>>,
+    pub(super) events: Events<C>,
     /// Yields the objects to reconcile although they have not changed themselves.
     pub(super) triggers: Vec<Trigger>,
 }
@@ -78,11 +80,23 @@ impl Watches {
 
     /// Watches a custom resource. Each object is parsed by itself, because any may be malformed.
     pub(super) fn custom<C: Cached>(&mut self, cache: &mut Cache<C>) -> Watch<C> {
-        let events = watcher(self.api::<Each<C>>(), watcher::Config::default()).map_ok(Each::of);
-        let (store, writer) = store();
+        let reporter = self.progress.reporter::<C>(&self.namespace);
+        let config = watcher::Config::default();
+        let events = watch(
+            &self.client,
+            self.namespace.as_deref(),
+            config,
+            reporter.clone(),
+        );
+        let (store, mut writer) = store();
         cache.add(self.namespace.clone(), store.clone());
-        let events = events.default_backoff().reflect(writer);
-        let events = events.inspect(self.progress.register(&self.namespace));
+        let contents = store.clone();
+        let events = stored(
+            events.map_ok(Each::of),
+            move |event| writer.apply_watcher_event(event),
+            move || contents.state(),
+            C::clone,
+        );
         let mut triggers = Vec::new();
         if let Some(label) = C::Kind::OWNER_LABEL {
             let (sender, owners) = unbounded();
@@ -90,7 +104,7 @@ impl Watches {
             triggers.push(owners.boxed());
         }
         Watch {
-            events: with_missed_deletes(store.clone(), events).boxed(),
+            events: events.inspect(move |event| reporter.event(event)).boxed(),
             store,
             triggers,
         }
@@ -114,9 +128,14 @@ impl Watches {
         K: Namespaced + Lean + Send + Sync + 'static,
     {
         let (reader, mut writer) = store();
-        cache.add(self.namespace.clone(), reader);
+        cache.add(self.namespace.clone(), reader.clone());
         // The writer stores a clone, whose lists have no spare capacity.
-        self.owned(move |event| writer.apply_watcher_event(event), on_change);
+        self.owned(
+            move |event| writer.apply_watcher_event(event),
+            move || reader.state(),
+            K::clone,
+            on_change,
+        );
     }
 
     /// Watches an owned kind, and caches its objects compressed. `select_by` returns the metadata
@@ -130,14 +149,17 @@ impl Watches {
         K: Namespaced + Lean + Serialize + Send + Sync + 'static,
     {
         let (reader, writer) = PackedStore::with_writer(select_by);
-        cache.add_packed(self.namespace.clone(), reader);
-        self.owned(writer, on_change);
+        cache.add_packed(self.namespace.clone(), reader.clone());
+        let contents = move || reader.select(None, &|_| true);
+        self.owned(writer, contents, Packed::parse, on_change);
     }
 
     /// Stores each event before it counts as progress or triggers an owner.
-    fn owned<K>(
+    fn owned<K, Stored: Resource + Send + Sync + 'static>(
         &mut self,
-        store: impl FnMut(&watcher::Event<K>) + Send + 'static,
+        write: impl FnMut(&watcher::Event<K>) + Send + 'static,
+        contents: impl Fn() -> Vec<Arc<Stored>> + Send + 'static,
+        unpack: fn(&Stored) -> K,
         on_change: impl Fn(&K) + Send + 'static,
     ) where
         K: Namespaced + Lean + Send + Sync + 'static,
@@ -146,48 +168,24 @@ impl Watches {
         let config = watcher::Config::default()
             .labels(&format!("{key}={value}"))
             .page_size(OWNED_PAGE_SIZE);
-        let events = watcher(self.api::<K>(), config).modify(K::lean);
-        let events = events.default_backoff().inspect_ok(store);
-        let events = events.inspect(self.progress.register(&self.namespace));
-        let changes = events.touched_objects().filter_map(move |object| {
-            let object = object.ok().inspect(&on_change);
-            std::future::ready(object.map(|mut object| std::mem::take(object.meta_mut())))
+        let reporter = self.progress.reporter::<K>(&self.namespace);
+        let events = watch(
+            &self.client,
+            self.namespace.as_deref(),
+            config,
+            reporter.clone(),
+        );
+        let events = stored(events.modify(K::lean), write, contents, unpack);
+        let changes = events.filter_map(move |event| {
+            reporter.event(&event);
+            std::future::ready(match event {
+                Ok(watcher::Event::Apply(mut object) | watcher::Event::Delete(mut object)) => {
+                    on_change(&object);
+                    Some(std::mem::take(object.meta_mut()))
+                }
+                _ => None,
+            })
         });
         self.owned.push(changes.boxed());
     }
-
-    fn api<K: Namespaced>(&self) -> Api<K> {
-        match &self.namespace {
-            Some(namespace) => Api::namespaced(self.client.clone(), namespace),
-            None => Api::all(self.client.clone()),
-        }
-    }
-}
-
-/// Adds `Delete` events for objects deleted while the watch was down. A relist does not report
-/// them.
-fn with_missed_deletes<K>(
-    reader: Store<K>,
-    events: impl Stream<Item = Result<watcher::Event<K>, watcher::Error>> + Send,
-) -> impl Stream<Item = Result<watcher::Event<K>, watcher::Error>> + Send
-where
-    K: Resource<DynamicType = ()> + Clone + Send + Sync + 'static,
-{
-    let mut before = Vec::new();
-    events.flat_map(move |event| {
-        let mut lost = Vec::new();
-        match &event {
-            // The store keeps its old content until the list is complete.
-            Ok(watcher::Event::Init) => before = reader.state(),
-            Ok(watcher::Event::InitDone) => {
-                lost = std::mem::take(&mut before);
-                lost.retain(|object| reader.get(&ObjectRef::from_obj(object.as_ref())).is_none());
-            }
-            _ => {}
-        }
-        let lost = lost
-            .into_iter()
-            .map(|object| Ok(watcher::Event::Delete(Arc::unwrap_or_clone(object))));
-        futures::stream::iter(std::iter::once(event).chain(lost).collect::<Vec<_>>())
-    })
 }

@@ -1,6 +1,5 @@
 //! Reads objects by name, from the API server.
 
-use std::fmt::Debug;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Secret;
@@ -15,15 +14,6 @@ use super::error::ObserveError;
 use super::key::{Namespaced, ObjectKey, identity};
 use super::read_cache::{Key, ReadCache, memory_of};
 use super::{compare, object};
-
-/// The source from which an observation reads objects.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Reading {
-    /// The watch caches, each of which may lag by a different amount.
-    Cached,
-    /// The API server.
-    Newest,
-}
 
 /// Reads objects that the caches lack. The watches select by the operator's label, which a foreign
 /// object with a conflicting name need not have.

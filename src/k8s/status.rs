@@ -4,6 +4,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::Resource;
 use kube::core::object::HasStatus;
 use rivven_fsm::Phase;
+use rivven_fsm::cluster::Permissions;
 
 use crate::api::{
     RivvenBackup, RivvenCluster, RivvenConnect, RivvenRestore, RivvenTopic, RivvenUser,
@@ -29,3 +30,11 @@ macro_rules! common_status {
 }
 
 common_status! { RivvenBackup, RivvenCluster, RivvenConnect, RivvenRestore, RivvenTopic, RivvenUser }
+
+/// Returns what a cluster with these conditions lets other kinds do.
+pub(crate) fn permissions(conditions: &[Condition]) -> Option<Permissions> {
+    Permissions::from_conditions(|kind| {
+        let condition = conditions.iter().find(|it| it.type_ == kind.as_str())?;
+        Some((condition.status == "True").into())
+    })
+}

@@ -1,8 +1,8 @@
 //! Liveness and readiness of the process.
 //!
 //! Live: every long-running loop has sent a heartbeat within its timeout. Ready: the CRDs exist and
-//! the caches are synced. A standby is ready too. Otherwise a rollout would wait for the new
-//! replica to lead, which only happens once the old one is gone.
+//! the caches are synced. A standby is ready once it has read the Lease. Otherwise a rollout would wait
+//! for the new replica to lead, which only happens once the old one is gone.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -98,6 +98,10 @@ impl Heartbeat {
         if let Some(entry) = self.health.0.loops.lock().get_mut(&self.name) {
             entry.last = Instant::now();
         }
+    }
+
+    pub(super) const fn health(&self) -> &Health {
+        &self.health
     }
 
     /// Unregisters a loop that has ended normally.

@@ -250,7 +250,8 @@ impl<S: LeaseStore> Elector<S> {
         )
     }
 
-    /// Sends a heartbeat at every attempt.
+    /// Sends a heartbeat at every attempt. The process becomes ready once it has read the Lease, and does not
+    /// renew it while another loop is stuck.
     #[must_use]
     pub fn with_heartbeat(mut self, heartbeat: Heartbeat) -> Self {
         self.heartbeat = Some(heartbeat);
@@ -373,6 +374,15 @@ impl<S: LeaseStore> Elector<S> {
             sleep_until(wake).await;
             self.beat();
             tried = Instant::now();
+            // A standby can then take over long before the kubelet kills this process.
+            if let Some((name, _)) = self
+                .heartbeat
+                .as_ref()
+                .and_then(|it| it.health().stuck().pop())
+            {
+                tracing::error!("the Lease is not renewed, because the {name} is stuck");
+                continue;
+            }
             let limit = until.min(tried + self.timing.request());
             match timeout_at(limit, self.renew()).await {
                 Ok(Attempt::Held(began)) => until = began + self.timing.renew_deadline,
@@ -406,6 +416,10 @@ impl<S: LeaseStore> Elector<S> {
             Ok(lease) => lease,
             Err(error) => return failed(&error),
         };
+        // A replica that can never lead must not replace a working one in a rollout.
+        if let Some(heartbeat) = &self.heartbeat {
+            heartbeat.health().set_ready(true);
+        }
         let Some(lease) = lease else {
             return self.create().await;
         };

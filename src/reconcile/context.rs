@@ -23,6 +23,7 @@ pub(super) const CACHE_LAG: Duration = Duration::from_millis(50);
 const OWNED_LAG: Duration = Duration::from_millis(500);
 
 /// The dependencies of every reconcile.
+#[derive(Clone)]
 pub struct Context {
     /// Reads Kubernetes and the brokers.
     pub observer: Observer,

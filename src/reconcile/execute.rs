@@ -3,13 +3,16 @@
 use std::time::Duration;
 
 use kube::ResourceExt;
+use kube::core::Status;
 use rivven_fsm::reconcile::{AnyStep, Decision, HasRules, Rules};
 
 use super::reconciler::Reconciler;
-use super::retry;
+use super::retry::{self, Retry};
 use super::run::Run;
 use super::steps::StepReporter;
+use crate::k8s::error::ObserveError;
 use crate::k8s::write::error::StepError;
+use crate::memory::Memory;
 
 /// A rejected step is remembered and changes the next decision, so that follows soon.
 const AFTER_REJECTION: Duration = Duration::from_millis(100);
@@ -27,6 +30,14 @@ pub(super) enum Attempt {
 }
 
 impl Attempt {
+    pub(super) const fn after(retry: Option<&Retry>) -> Self {
+        match retry {
+            None => Self::First,
+            Some(Retry { backoff: None, .. }) => Self::Retry,
+            Some(_) => Self::DuringBackoff,
+        }
+    }
+
     const fn runs(self, rules: Rules) -> bool {
         match self {
             Self::First | Self::Retry => true,
@@ -34,6 +45,44 @@ impl Attempt {
             Self::WithoutStatus => rules.runs_without_status,
         }
     }
+}
+
+/// What a decision was made from.
+pub(super) enum Basis {
+    Caches,
+    LiveRead,
+    /// The caches, because the live read has failed.
+    FailedRead(ObserveError),
+}
+
+impl Basis {
+    /// Returns why a step that needs a live read must not run.
+    fn objection(&self) -> Option<StepError> {
+        match self {
+            Self::LiveRead => None,
+            Self::Caches => Some(StepError::conflict(
+                "the step became due after it was decided",
+            )),
+            Self::FailedRead(error) => {
+                let why = format!("the operator must first read {error}");
+                let status = Status::failure(&why, "ServiceUnavailable").with_code(503);
+                Some(kube::Error::Api(status.boxed()).into())
+            }
+        }
+    }
+}
+
+/// Returns whether this attempt would run a step that needs a live read.
+pub(super) fn needs_live_read<S: HasRules>(
+    memory: &Memory,
+    uid: &str,
+    decision: &Decision<S>,
+    attempt: Attempt,
+) -> bool {
+    let refused = retry::recently_refused(memory, uid, decision.steps());
+    let mut steps = decision.steps().iter();
+    steps
+        .any(|it| decision.needs_live_read(it) && attempt.runs(it.rules()) && !refused.contains(it))
 }
 
 pub(super) struct Executed {
@@ -48,6 +97,7 @@ pub(super) async fn execute<K: Reconciler>(
     observed: &K::Observed,
     decision: &Decision<K::Step>,
     attempt: Attempt,
+    basis: &Basis,
 ) -> Result<Executed, StepError> {
     let ctx = run.ctx;
     let memory = &ctx.observer.memory;
@@ -66,9 +116,13 @@ pub(super) async fn execute<K: Reconciler>(
         if is_rejected && !rules.runs_after_rejection {
             break;
         }
-        let result = match step {
-            AnyStep::Own(step) => run.object.execute(ctx, observed, step).await,
-            AnyStep::Common(step) => Box::pin(run.object.execute_common(ctx, observed, step)).await,
+        let objection = basis.objection().filter(|_| decision.needs_live_read(step));
+        let result = match (step, objection) {
+            (_, Some(objection)) => Err(objection),
+            (AnyStep::Own(step), None) => run.object.execute(ctx, observed, step).await,
+            (AnyStep::Common(step), None) => {
+                Box::pin(run.object.execute_common(ctx, observed, step)).await
+            }
             _ => Err(StepError::Internal(format!("{} is unknown", rules.name))),
         };
         ctx.record_write(run.object.meta());

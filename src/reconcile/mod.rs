@@ -1,5 +1,6 @@
 //! The reconcile loop of all kinds: observe, decide, write the status, execute.
 
+mod confirm;
 mod context;
 mod execute;
 pub(crate) mod isolation;
@@ -20,11 +21,12 @@ use rivven_fsm::Kind;
 use rivven_fsm::reconcile::{Decision, HasRules};
 
 use self::context::CACHE_LAG;
-use self::execute::{Attempt, execute};
+use self::execute::{Attempt, Basis, execute, needs_live_read};
 use self::run::Run;
+use crate::k8s::caches::known::{allows, recorded_users};
+use crate::k8s::caches::lists::Unconfirmed;
 use crate::k8s::key::identity;
 use crate::k8s::malformed::recorded_status;
-use crate::k8s::read::Reading;
 use crate::process::metrics::Outcome;
 use crate::process::panics;
 pub(crate) use context::Reconciled;
@@ -45,7 +47,9 @@ pub(crate) async fn reconcile<K: Reconciler>(
     let Some(_slot) = ctx.slots.take(K::KIND, namespace) else {
         return Ok(Action::requeue(ctx.slots.retry_delay()));
     };
-    let object = match cached.parse() {
+    let parsed = cached.parse();
+    let is_malformed = parsed.is_err();
+    let object = match parsed {
         Ok(object) => object,
         Err(message) => {
             let before = recorded_status::<K>(&ctx.observer.reader, meta).await?;
@@ -61,12 +65,25 @@ pub(crate) async fn reconcile<K: Reconciler>(
     if ctx.injects_panics {
         panics::inject(object.meta());
     }
-    let mut run = Run::new(&ctx, object, Reading::Cached);
+    announce_namespace(&ctx, namespace, object.cluster());
+    let mut run = Run::new(&ctx, object, is_malformed);
     loop {
         // Boxed, so that a reconcile that must wait for a slot or a cache is small.
         if let Some(next) = Box::pin(pass(&mut run, began)).await? {
             return Ok(next);
         }
+    }
+}
+
+/// Triggers a cluster that has yet to record that this namespace has objects on it.
+fn announce_namespace(ctx: &Context, namespace: &str, cluster: Option<(&str, &str)>) {
+    if let Some((cluster_ns, name)) = cluster
+        && cluster_ns != namespace
+        && ctx.observer.caches.is_cluster(cluster_ns, name, |it| {
+            allows(it, namespace) && !recorded_users(it).contains(namespace)
+        })
+    {
+        ctx.findings.send((cluster_ns.to_owned(), name.to_owned()));
     }
 }
 
@@ -77,21 +94,30 @@ async fn pass<K: Reconciler>(
 ) -> Result<Option<Action>, ReconcileError> {
     let ctx = run.ctx;
     let uid = run.object.uid().unwrap_or_default();
-    let observed = run.object.observe(ctx, run.pass).await?;
-    let decision = K::decide(&report::subject(ctx, &run.object), &observed);
-    let retry = retry::pending(&ctx.observer.memory, &uid, &decision);
+    let memory = &ctx.observer.memory;
+    let mut observed = run.object.observe(ctx, run.pass).await?;
+    let mut decision = K::decide(&report::subject(ctx, &run.object), &observed);
+    let mut retry = retry::pending(memory, &uid, &decision);
+
+    let mut basis = Basis::Caches;
+    if confirm::are_caches_behind(memory, &uid)
+        || needs_live_read(memory, &uid, &decision, Attempt::after(retry.as_ref()))
+    {
+        match Box::pin(confirm::observe_live(run)).await {
+            Ok(Some(live)) => {
+                observed = live;
+                decision = K::decide(&report::subject(ctx, &run.object), &observed);
+                retry = retry::pending(memory, &uid, &decision);
+                basis = Basis::LiveRead;
+            }
+            Ok(None) => return Ok(Some(Action::await_change())),
+            Err(Unconfirmed::Deferred(wait)) => return Ok(Some(Action::requeue(wait))),
+            Err(Unconfirmed::Failed(error)) => basis = Basis::FailedRead(error),
+        }
+    }
     let backoff = retry.as_ref().and_then(|it| it.backoff);
 
-    if backoff.is_none() && run.needs_live_read(&decision) {
-        let live = ctx.observer.reader.latest(&run.object).await?;
-        let Some(live) = live.filter(|live| live.uid().as_ref() == Some(&uid)) else {
-            return Ok(Some(Action::await_change()));
-        };
-        *run = Run::new(ctx, live, Reading::Newest);
-        return Ok(None);
-    }
-
-    // The status comes first. Users see what is about to happen, and its write fails if the object was stale.
+    // The status comes first, so that users see what is about to happen.
     let is_transient = decision.is_transient() && !run.skipped_phase;
     let delay = report::status_delay(ctx, &run.object, &observed, run.pass.phase, &decision);
     let written = match &retry {
@@ -100,13 +126,11 @@ async fn pass<K: Reconciler>(
         None => run.record(&observed, decision.status()).await,
     };
 
-    let attempt = match (&written, &retry) {
-        (Err(_), _) => Attempt::WithoutStatus,
-        _ if backoff.is_some() => Attempt::DuringBackoff,
-        (_, Some(_)) => Attempt::Retry,
-        (_, None) => Attempt::First,
+    let attempt = match &written {
+        Ok(()) => Attempt::after(retry.as_ref()),
+        Err(_) => Attempt::WithoutStatus,
     };
-    let executed = execute(run, &observed, &decision, attempt).await?;
+    let executed = execute(run, &observed, &decision, attempt, &basis).await?;
     written?;
     if let Some(wait) = backoff.or(executed.interrupted_for) {
         return Ok(Some(Action::requeue(wait)));

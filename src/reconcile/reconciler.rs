@@ -17,7 +17,6 @@ use crate::k8s::caches::packed::Packed;
 use crate::k8s::caches::shallow::Shallow;
 use crate::k8s::error::ObserveError;
 use crate::k8s::key::{Namespaced, identity};
-use crate::k8s::read::Reading;
 use crate::k8s::status::CommonStatus;
 use crate::k8s::write::error::StepResult;
 use crate::observer::Observer;
@@ -28,7 +27,6 @@ pub(crate) const STATUS_INTERVAL: Duration = Duration::from_millis(500);
 /// The input of one observation, besides the object.
 #[derive(Clone, Copy)]
 pub(crate) struct Pass {
-    pub reading: Reading,
     /// The phase in the status, or a transient one that the object has entered since.
     pub phase: Option<Phase>,
 }

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::Resource;
+use rivven_fsm::cluster::Permissions;
 use rivven_fsm::reconcile::{CommonStep, Decision};
 use rivven_fsm::status::{Condition, ConditionType, Reason, Status};
 use rivven_fsm::{Kind, Phase, Subject};
@@ -15,6 +16,7 @@ use super::context::Context;
 use super::reconciler::Reconciler;
 use crate::k8s::key::identity;
 use crate::k8s::malformed::RecordedStatus;
+use crate::k8s::status::permissions;
 use crate::k8s::write::error::StepError;
 use crate::k8s::write::executor::Executor;
 use crate::k8s::write::status;
@@ -22,8 +24,8 @@ use crate::process::metrics::Metrics;
 
 /// Returns how long a changed status waits, so that changes in quick succession cost one write.
 ///
-/// A new phase and the answer to a new spec never wait. Nor does the status before a step: that write
-/// fails if the object was stale, and so prevents the step.
+/// A new phase and the answer to a new spec never wait. Nor does the status before a step, or one that changes
+/// what other kinds may do.
 pub(super) fn status_delay<K: Reconciler>(
     ctx: &Context,
     object: &K,
@@ -36,6 +38,10 @@ pub(super) fn status_delay<K: Reconciler>(
     let phase = Some(status.phase());
     let is_new_spec = object.conditions().first()?.observed_generation != meta.generation;
     if from != phase || object.phase() != phase || is_new_spec || !decision.steps().is_empty() {
+        return None;
+    }
+    let decided = Permissions::from_conditions(|kind| Some(status.condition(kind)?.status));
+    if decided != permissions(object.conditions()) {
         return None;
     }
     let memory = &ctx.observer.memory;

@@ -10,6 +10,7 @@ use rivven_fsm::status::{ConditionStatus, ConditionType};
 use super::observe::RetentionTarget;
 use crate::api::{RivvenBackup, RivvenCluster};
 use crate::broker::{self, Brokers, next_record};
+use crate::k8s::caches::known::Unknown;
 use crate::k8s::key::ObjectKey;
 use crate::k8s::pod;
 use crate::k8s::status::CommonStatus;
@@ -19,7 +20,11 @@ use crate::shared::last_backup::follower_pods;
 /// A follower reports its delay in whole seconds, rounded down.
 const ROUNDING: Duration = Duration::from_secs(1);
 
-pub(super) fn observe(observer: &Observer, cluster: &RivvenCluster, now: Millis) -> Backups {
+pub(super) fn observe(
+    observer: &Observer,
+    cluster: &RivvenCluster,
+    now: Millis,
+) -> Result<Backups, Unknown> {
     let key = ObjectKey::of(cluster);
     let follows = |backup: &&RivvenBackup| {
         backup.spec.cluster_ref.name == key.name
@@ -27,7 +32,9 @@ pub(super) fn observe(observer: &Observer, cluster: &RivvenCluster, now: Millis)
             && !backup.spec.suspend
             && backup.metadata.deletion_timestamp.is_none()
     };
-    let found = observer.caches.backups.select(key.namespace, |_| true);
+    let found = observer
+        .caches
+        .all_in(&observer.caches.backups, key.namespace)?;
     let following = found
         .iter()
         .filter_map(|found| found.0.as_ref().ok())
@@ -44,7 +51,7 @@ pub(super) fn observe(observer: &Observer, cluster: &RivvenCluster, now: Millis)
     {
         backups.room = room(cluster);
     }
-    backups
+    Ok(backups)
 }
 
 fn progress(observer: &Observer, backup: &RivvenBackup, now: Millis) -> ContinuousBackup {

@@ -11,13 +11,15 @@ use tokio::time::Instant;
 use tracing::{info, warn};
 
 use super::backups::saved_offsets;
+use super::confirm::Confirmed;
 use super::execute::{delete_expired, record_losses};
+use super::failure::Failure;
 use super::observe::{RetentionTarget, partition_logs};
 use super::sinks::Positions;
 use crate::api::{RivvenCluster, RivvenConnect};
-use crate::broker;
 use crate::k8s::key::ObjectKey;
 use crate::k8s::write::error::StepError;
+use crate::observer::Observer;
 use crate::reconcile::{Context, ReconcileError};
 use crate::shared::access::logins::Client;
 use crate::shared::access::tenants::may_read;
@@ -29,28 +31,12 @@ const WRITABLE_FOR: Duration = Duration::from_secs(1);
 /// How often a loss is written again after a conflict, mostly with a write of the connect's status.
 const RETRIES: usize = 3;
 
-/// Why expired records were not deleted.
-#[derive(Debug, thiserror::Error)]
-pub(super) enum Failure {
-    #[error(transparent)]
-    Step(#[from] StepError),
-    #[error("the undelivered records of RivvenConnect {0} must be counted on it first: {1}")]
-    Uncounted(String, ReconcileError),
-}
-
-impl From<broker::Error> for Failure {
-    fn from(error: broker::Error) -> Self {
-        Self::Step(error.into())
-    }
-}
-
 /// The deletions of one run on one cluster.
 pub(super) struct Deletion<'a> {
     ctx: &'a Context,
     cluster: &'a RivvenCluster,
     target: &'a RetentionTarget,
-    /// Otherwise expired records are only counted.
-    may_delete: bool,
+    readers: &'a Readers,
     backups: &'a Backups,
     positions: Positions<'a>,
     /// When the broker last accepted a write.
@@ -60,17 +46,16 @@ pub(super) struct Deletion<'a> {
 impl<'a> Deletion<'a> {
     pub(super) fn new(
         ctx: &'a Context,
-        cluster: &'a RivvenCluster,
-        (target, may_delete): (&'a RetentionTarget, bool),
-        backups: &'a Backups,
+        target: &'a RetentionTarget,
+        confirmed: &'a Confirmed,
     ) -> Self {
         let positions = Positions::new(&ctx.observer.brokers, target);
         Self {
             ctx,
-            cluster,
+            cluster: &confirmed.cluster,
             target,
-            may_delete,
-            backups,
+            readers: &confirmed.readers,
+            backups: &confirmed.backups,
             positions,
             writable: None,
         }
@@ -82,10 +67,6 @@ impl<'a> Deletion<'a> {
         expired: Expired,
     ) -> Result<(), Failure> {
         let topic = expired.topic.clone();
-        if !self.may_delete {
-            schedule.forget(&topic);
-            return self.count_kept(expired).await;
-        }
         let outcome = Box::pin(self.delete(schedule, expired)).await;
         outcome.inspect_err(|_| schedule.forget(&topic))
     }
@@ -103,8 +84,7 @@ impl<'a> Deletion<'a> {
         // check avoids recording one for a deletion that a full disk would prevent.
         self.ensure_writable().await?;
         let key = ObjectKey::of(self.cluster);
-        let readers = Readers::of(&observer.caches, (key.namespace, key.name));
-        for connect in readers.iter() {
+        for connect in self.readers.iter() {
             let ObjectKey {
                 namespace, name, ..
             } = ObjectKey::of(connect);
@@ -190,22 +170,25 @@ impl<'a> Deletion<'a> {
             }
         }
     }
+}
 
-    /// Remembers for the cluster's status how many records of a topic would be deleted.
-    async fn count_kept(&self, Expired { topic, offsets }: Expired) -> Result<(), Failure> {
-        let observer = &self.ctx.observer;
-        let logs = partition_logs(&observer.brokers, self.target, &[topic.clone()].into()).await?;
-        let expired = |(partition, before): &(u32, u64)| {
-            Some(before.saturating_sub(logs.get(&topic)?.get(*partition as usize)?.first))
-        };
-        let records = offsets
-            .iter()
-            .filter_map(expired)
-            .fold(0, u64::saturating_add);
-        let uid = ObjectKey::of(self.cluster).uid;
-        observer
-            .memory
-            .update(uid, |state| state.kept_records.insert(topic, records));
-        Ok(())
-    }
+/// Remembers for the cluster's status how many records of a topic would be deleted.
+pub(super) async fn count_kept(
+    observer: &Observer,
+    uid: &str,
+    target: &RetentionTarget,
+    Expired { topic, offsets }: Expired,
+) -> Result<(), Failure> {
+    let logs = partition_logs(&observer.brokers, target, &[topic.clone()].into()).await?;
+    let expired = |(partition, before): &(u32, u64)| {
+        Some(before.saturating_sub(logs.get(&topic)?.get(*partition as usize)?.first))
+    };
+    let records = offsets
+        .iter()
+        .filter_map(expired)
+        .fold(0, u64::saturating_add);
+    observer
+        .memory
+        .update(uid, |state| state.kept_records.insert(topic, records));
+    Ok(())
 }

@@ -3,8 +3,10 @@
 //! It is a separate controller, so that cluster reconciles do not wait while a broker scans files.
 
 mod backups;
+mod confirm;
 mod deletion;
 pub(crate) mod execute;
+mod failure;
 pub(crate) mod observe;
 mod sinks;
 
@@ -16,11 +18,12 @@ use futures::StreamExt;
 use kube::core::DeserializeGuard;
 use kube::runtime::controller::Action;
 use kube::{Resource, ResourceExt};
-use rivven_fsm::retention::{Backups, Holds, Permission, Risks, Schedule};
+use rivven_fsm::retention::{Expired, Holds, Permission, Risks, Schedule};
 use tokio::time::Instant;
 use tracing::warn;
 
-use self::deletion::{Deletion, Failure};
+use self::deletion::{Deletion, count_kept};
+use self::failure::Failure;
 use self::observe::{
     RetentionTarget, expired_offsets, partition_logs, permission, record_sizes, remember_retention,
     target, topics_and_time,
@@ -53,10 +56,10 @@ pub(crate) async fn reconcile(
         remember_holds(&ctx, cluster, Holds::default());
         remember_risks(memory, uid, BTreeMap::new());
     }
-    let Some(scope) = permission.scope() else {
+    if permission.scope().is_none() {
         return Ok(Action::requeue(ctx.resync));
-    };
-    let Some(target) = target(&ctx.observer, cluster, scope).await else {
+    }
+    let Some(target) = target(&ctx.observer, cluster).await else {
         return Ok(Action::requeue(ctx.resync));
     };
     // Taking the schedule is safe, because reconciles of one cluster never overlap.
@@ -69,8 +72,7 @@ pub(crate) async fn reconcile(
             (&target, permission),
             &mut schedule,
         ))
-        .await;
-        schedule.wait(ctx.now().timestamp_millis(), ctx.resync)
+        .await
     } else {
         remember_holds(&ctx, cluster, Holds::default());
         ctx.resync
@@ -80,18 +82,23 @@ pub(crate) async fn reconcile(
     Ok(Action::requeue(wait))
 }
 
+/// Returns the time until the next check.
 async fn enforce_if_due(
     ctx: &Context,
     cluster: &RivvenCluster,
     (target, permission): (&RetentionTarget, Permission),
     schedule: &mut Schedule,
-) {
+) -> Duration {
     let (memory, uid) = (&ctx.observer.memory, ObjectKey::of(cluster).uid);
     let now = ctx.now().timestamp_millis();
-    let backups = backups::observe(&ctx.observer, cluster, now);
-    schedule.review_holds(&backups, &target.rules);
+    if let Ok(backups) = backups::observe(&ctx.observer, cluster, now) {
+        schedule.review_holds(&backups, &target.rules);
+    }
     if schedule.is_due(&target.incarnation, &target.rules, now) {
-        let outcome = enforce(ctx, cluster, (target, permission), &backups, schedule).await;
+        let outcome = enforce(ctx, cluster, (target, permission), schedule).await;
+        if let Err(Failure::Deferred(wait)) = outcome {
+            return wait;
+        }
         if let Err(error) = &outcome {
             warn!(cluster = cluster.name_any(), %error, "expired records could not be deleted");
             schedule.give_up();
@@ -102,13 +109,13 @@ async fn enforce_if_due(
     if let Some(holds) = schedule.holds() {
         remember_holds(ctx, cluster, holds.clone());
     }
+    schedule.wait(ctx.now().timestamp_millis(), ctx.resync)
 }
 
 async fn enforce(
     ctx: &Context,
     cluster: &RivvenCluster,
     (target, permission): (&RetentionTarget, Permission),
-    backups: &Backups,
     schedule: &mut Schedule,
 ) -> Result<(), Failure> {
     let (now, grace) = (ctx.now().timestamp_millis(), ctx.resync * 2);
@@ -123,24 +130,69 @@ async fn enforce(
     }
     let measured = measure(ctx, target, schedule, grace).await;
     let mut failed = measured.err().map(Failure::from);
-    let mut deletion = Deletion::new(ctx, cluster, (target, may_delete), backups);
+    let mut expired = Vec::new();
     let mut responses = std::pin::pin!(expired_offsets(
         &ctx.observer.brokers,
         target,
         schedule.questions(grace)
     ));
     while let Some((request, response)) = responses.next().await {
-        match response.map(|response| schedule.learn(&request, &response)) {
-            Ok(Some(expired)) => failed = deletion.run(schedule, expired).await.err().or(failed),
-            Ok(None) => {}
+        match response {
+            Ok(response) => expired.extend(schedule.learn(&request, &response)),
             Err(error) => failed = Some(error.into()),
         }
     }
-    while let Some(expired) = schedule.answered() {
-        failed = deletion.run(schedule, expired).await.err().or(failed);
+    expired.extend(std::iter::from_fn(|| schedule.answered()));
+    let key = ObjectKey::of(cluster);
+    if may_delete {
+        failed = Box::pin(delete(ctx, key, target, schedule, expired))
+            .await
+            .err()
+            .or(failed);
+    } else {
+        for expired in expired {
+            schedule.forget(&expired.topic);
+            failed = count_kept(&ctx.observer, key.uid, target, expired)
+                .await
+                .err()
+                .or(failed);
+        }
     }
-    schedule.over(grace);
+    // A check that was deferred stays due.
+    if !matches!(failed, Some(Failure::Deferred(_))) {
+        schedule.over(grace);
+    }
     failed.map_or(Ok(()), Err)
+}
+
+/// Deletes those of the `expired` records whose deletion the API server confirms.
+async fn delete(
+    ctx: &Context,
+    cluster: ObjectKey<'_>,
+    target: &RetentionTarget,
+    schedule: &mut Schedule,
+    mut expired: Vec<Expired>,
+) -> Result<(), Failure> {
+    if expired.is_empty() {
+        return Ok(());
+    }
+    let topics = expired.iter().map(|it| it.topic.as_str()).collect();
+    let now = ctx.now().timestamp_millis();
+    let live = confirm::read_live(&ctx.observer, cluster, &target.rules, &topics, now).await;
+    let is_confirmed =
+        |topic: &str| matches!(&live, Ok(Some(it)) if it.rules.confirms(&target.rules, topic));
+    for kept in expired.extract_if(.., |it| !is_confirmed(&it.topic)) {
+        schedule.forget(&kept.topic);
+    }
+    let Some(confirmed) = live? else {
+        return Ok(());
+    };
+    let mut deletion = Deletion::new(ctx, target, &confirmed);
+    let mut outcome = Ok(());
+    for expired in expired {
+        outcome = deletion.run(schedule, expired).await.and(outcome);
+    }
+    outcome
 }
 
 /// Measures the partitions that have a size limit by reading their newest records.

@@ -4,25 +4,25 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures::{Stream, StreamExt};
-use k8s_openapi::api::apps::v1::StatefulSet;
 use kube::ResourceExt;
 use rivven_fsm::retention::{
-    Aged, Circumstances, Kept, Listed, Log, Millis, NO_LIMIT, Owner, Permission, Question, Rules,
-    Scope, Unread, Weighed, kept,
+    Aged, Kept, Listed, Log, Millis, Owner, Permission, Question, Rules, Scope, Unread, Weighed,
+    kept,
 };
 
-use crate::annotations::{self, Annotations};
-use crate::api::{RivvenCluster, RivvenTopic};
-use crate::broker::{self, BrokerAddress, Brokers, Token, as_reported, capabilities};
+use crate::api::RivvenCluster;
+use crate::broker::{self, BrokerAddress, Brokers, Token};
 use crate::k8s::caches::Caches;
+use crate::k8s::caches::known::Partial;
+use crate::k8s::changes::Name;
 use crate::k8s::key::ObjectKey;
 use crate::memory::{Memory, RetentionResult};
 use crate::observer::Observer;
-use crate::shared::accepted_spec::{accepted_spec, needs_operator_retention, retention_scope};
+use crate::shared::accepted_spec::accepted_spec;
 use crate::shared::auth_secret::read_auth_secret;
 use crate::shared::brokers::admin_broker;
-use crate::shared::cluster_ref::{may_manage, serves, unreadable_scopes};
-use crate::shared::summary::summary;
+use crate::shared::cluster_ref::may_manage;
+use crate::shared::retention::{Settings, circumstances, settings};
 use crate::shared::topic_owner::{is_claimed_on, manages_topic};
 
 /// The limit of concurrent partition requests on one connection. The broker handles them serially.
@@ -48,27 +48,11 @@ impl RetentionTarget {
 
 /// Returns what retention may do on a cluster.
 pub(super) fn permission(caches: &Caches, cluster: &RivvenCluster) -> Permission {
-    let (key, status) = (ObjectKey::of(cluster), cluster.status.as_ref());
-    let versions = status.and_then(|status| status.version.as_deref());
-    let versions = versions.unwrap_or_default().split(',');
-    let overrides = cluster
-        .annotations()
-        .load(annotations::CAPABILITIES)
-        .map(String::as_str);
-    let features = as_reported(capabilities(""), "", versions, overrides);
-    let (spec, progress) = (accepted_spec(caches, key), &caches.progress);
-    let stale = progress.stale_in::<RivvenCluster>(key.namespace);
-    let stale = stale.or(progress.stale_in::<StatefulSet>(key.namespace));
-    let mut seen = Circumstances::default();
-    seen.is_current = spec.is_some() && stale.is_none();
-    seen.scope = spec.as_ref().and_then(retention_scope);
-    seen.serves = status.is_some_and(serves);
-    seen.brokers_enforce = !needs_operator_retention(&features);
-    seen.is_deleted = cluster.metadata.deletion_timestamp.is_some();
-    seen.is_paused = cluster.spec.paused;
-    seen.has_open_loss = summary(cluster).has_open_loss();
-    seen.awaits_confirmation = cluster.annotations().has(annotations::RESTORED);
-    seen.permission()
+    let Some(accepted) = accepted_spec(caches, ObjectKey::of(cluster)) else {
+        return Permission::Unknown;
+    };
+    let scope = settings(&accepted, &cluster.spec).map(|it| it.scope);
+    circumstances(caches, cluster, scope).permission()
 }
 
 /// Observes a cluster. Returns `None` if expired records may be neither deleted nor counted now.
@@ -77,9 +61,7 @@ pub(crate) async fn retention_target(
     cluster: &RivvenCluster,
 ) -> Option<RetentionTarget> {
     match permission(&observer.caches, cluster) {
-        Permission::Count(scope) | Permission::Delete(scope) => {
-            target(observer, cluster, scope).await
-        }
+        Permission::Count(_) | Permission::Delete(_) => target(observer, cluster).await,
         _ => None,
     }
 }
@@ -88,30 +70,37 @@ pub(crate) async fn retention_target(
 pub(super) async fn target(
     observer: &Observer,
     cluster: &RivvenCluster,
-    scope: Scope,
 ) -> Option<RetentionTarget> {
     let (key, status) = (ObjectKey::of(cluster), cluster.status.as_ref()?);
-    let spec = accepted_spec(&observer.caches, key)?;
     let keys = read_auth_secret(observer, key).await.keys;
     let (address, incarnation) =
         admin_broker(observer, key, status.usable_brokers(), keys.as_ref()).await?;
-    let time = Millis::from(spec.config.log_retention_hours) * 3_600_000;
-    let bytes = Some(spec.config.log_retention_bytes)
-        .filter(|bytes| *bytes >= 0)
-        .unwrap_or(NO_LIMIT);
-    let default = Kept { time, bytes };
-    let unread = unreadable_scopes::<RivvenTopic>(&observer.caches, key.namespace, key.name);
-    let rules = Rules {
-        scope,
-        default,
-        named: topic_limits(&observer.caches, cluster, scope, &unread),
-        all_read: unread.is_empty(),
-    };
+    let rules = rules(
+        &observer.caches,
+        cluster,
+        observer.caches.topics_of(cluster),
+    )?;
     Some(RetentionTarget {
         address,
         incarnation,
         token: keys.map(|keys| keys.token),
         rules,
+    })
+}
+
+/// Returns the limits of a cluster, with those of these `RivvenTopic` objects.
+pub(super) fn rules(
+    caches: &Caches,
+    cluster: &RivvenCluster,
+    objects: Partial<Name>,
+) -> Option<Rules> {
+    let accepted = accepted_spec(caches, ObjectKey::of(cluster))?;
+    let Settings { scope, default } = settings(&accepted, &cluster.spec)?;
+    Some(Rules {
+        scope,
+        default,
+        all_read: objects.unknown.is_empty(),
+        named: topic_limits(caches, cluster, scope, objects),
     })
 }
 
@@ -214,18 +203,12 @@ fn topic_limits(
     caches: &Caches,
     cluster: &RivvenCluster,
     scope: Scope,
-    unread: &[Option<String>],
+    Partial { seen, unknown }: Partial<Name>,
 ) -> BTreeMap<String, Kept> {
     let mut named = BTreeMap::new();
-    let (namespace, name) = (cluster.namespace().unwrap_or_default(), cluster.name_any());
-    let is_read = |topic_ns: &str| {
-        unread
-            .iter()
-            .all(|scope| scope.as_deref().is_some_and(|only| only != topic_ns))
-    };
-    for (topic_ns, object) in caches.topic_names.of(Some((&namespace, &name))) {
-        // The cached object may be stale.
-        if !is_read(&topic_ns) {
+    let namespace = cluster.namespace().unwrap_or_default();
+    for (topic_ns, object) in seen {
+        if unknown.iter().any(|it| it.covers(&topic_ns)) {
             continue;
         }
         let Some(found) = caches.topics.get(&topic_ns, &object) else {

@@ -7,11 +7,12 @@ use rivven_fsm::{Reason, topic as fsm};
 
 use super::access::tenants::is_withheld;
 use crate::annotations::{self, Annotations};
-use crate::api::{ClusterRef, Phase, RivvenCluster, RivvenClusterStatus};
+use crate::api::{ClusterRef, Phase, RivvenCluster, RivvenClusterStatus, RivvenTopic};
 use crate::broker::capabilities::capabilities_of;
 use crate::broker::{as_reported, capabilities};
 use crate::k8s::caches::Caches;
-use crate::k8s::caches::progress::{Scope, describe_scope};
+pub(crate) use crate::k8s::caches::known::allows;
+use crate::k8s::status::permissions;
 use crate::names;
 
 /// Resolves the cluster that an object in `namespace` refers to.
@@ -21,14 +22,14 @@ pub(crate) fn resolve_cluster(
     reference: &ClusterRef,
 ) -> fsm::Cluster {
     let cluster_ns = reference.target(namespace).0;
-    // The cached cluster may be stale.
-    if let Some(scope) = caches.progress.stale_in::<RivvenCluster>(cluster_ns) {
-        return fsm::Cluster::Unknown {
-            why: format!("the operator cannot read {}", describe_scope(&scope)),
-        };
-    }
-    let Some(found) = caches.clusters.get(cluster_ns, &reference.name) else {
-        return fsm::Cluster::Missing;
+    let found = match caches.cluster(cluster_ns, &reference.name) {
+        Ok(Some(found)) => found,
+        Ok(None) => return fsm::Cluster::Missing,
+        Err(unknown) => {
+            return fsm::Cluster::Unknown {
+                why: unknown.to_string(),
+            };
+        }
     };
     let not_ready = |phase: Phase| fsm::Cluster::NotReady {
         uid: found.meta().uid.clone().unwrap_or_default(),
@@ -44,11 +45,9 @@ pub(crate) fn resolve_cluster(
         return fsm::Cluster::Terminating;
     }
     match &cluster.status {
-        Some(status) if status.reason.as_deref() == Some(Reason::Stopped.as_str()) => {
-            fsm::Cluster::Stopped {
-                uid: cluster.uid().unwrap_or_default(),
-            }
-        }
+        Some(status) if status_summary(status).is_stopped() => fsm::Cluster::Stopped {
+            uid: cluster.uid().unwrap_or_default(),
+        },
         Some(status) if serves(status) => {
             // Use the reported versions, not the desired one. A waiting rollout may have two.
             let versions = status.version.as_deref().unwrap_or_default().split(',');
@@ -72,19 +71,15 @@ pub(crate) fn resolve_cluster(
     }
 }
 
-/// Returns the unreadable scopes in which uncached objects of a kind may refer to the cluster.
-pub(crate) fn unreadable_scopes<K: Resource<DynamicType = ()>>(
+/// Returns a namespace in which a `RivvenTopic` may refer to the cluster without being seen, for a message.
+pub(crate) fn place_of_unknown_topics(
     caches: &Caches,
     cluster_ns: &str,
     cluster: &str,
-) -> Vec<Scope> {
-    let mut unread = caches.progress.stale_scopes::<K>();
-    unread.retain(|scope| {
-        scope
-            .as_ref()
-            .is_none_or(|only| may_refer(caches, cluster_ns, cluster, only))
-    });
-    unread
+) -> Option<String> {
+    let found = caches.clusters.get(cluster_ns, cluster)?;
+    let unknown = caches.unknown_on::<RivvenTopic>(found.0.as_ref().ok()?);
+    Some(unknown.first()?.place())
 }
 
 /// Returns whether the named cluster exists and allows references from `namespace`.
@@ -100,6 +95,10 @@ pub fn serves(status: &RivvenClusterStatus) -> bool {
 /// Returns the part of the summary that the status has.
 pub(super) fn status_summary(status: &RivvenClusterStatus) -> Summary {
     let (mut summary, code) = (Summary::default(), status.reason.as_deref());
+    summary.permissions = permissions(&status.conditions);
+    if summary.permissions.is_some() {
+        return summary;
+    }
     summary.phase = status.phase.map(Into::into);
     summary.reason = Reason::ALL
         .iter()
@@ -112,13 +111,6 @@ pub(super) fn status_summary(status: &RivvenClusterStatus) -> Summary {
         .iter()
         .any(|it| it.type_ == ConditionType::RecordsAccepted.as_str());
     summary
-}
-
-/// Returns whether objects in `namespace` may refer to a cluster.
-pub(crate) fn allows(cluster: &RivvenCluster, namespace: &str) -> bool {
-    let allowed = |name: &String| name == namespace || name == names::EVERY_NAMESPACE;
-    cluster.namespace().as_deref() == Some(namespace)
-        || cluster.spec.allowed_namespaces.iter().any(allowed)
 }
 
 /// Returns whether a `RivvenTopic` in `namespace` may manage this topic of a cluster.

@@ -52,7 +52,8 @@ pub(crate) fn in_topic(caches: &Caches, target: (&str, &str), topic: &str) -> Op
             "remove {SETTING} from the source {source} of RivvenConnect {namespace}/{name}, and "
         ))
     };
-    let connects = caches.connects.select_all(|_| true);
+    // The cluster's record stands in for the connects that are unknown.
+    let connects = caches.allowed_on(&caches.connects, cluster, |_| true).seen;
     let removals = connects
         .iter()
         .filter_map(|it| it.0.as_ref().ok())

@@ -1,18 +1,83 @@
-//! Reads what the retention controller has found, for the status of other objects.
+//! Reads what the retention controller may do and what it has found, also for the status of other objects.
 //!
 //! A process that has just started has found nothing yet. The object then keeps the condition that
 //! it has, so that a restart of the operator does not resolve an alert.
 
 use chrono::{DateTime, Utc};
 use kube::{Resource, ResourceExt};
+use rivven_fsm::cluster::Permissions;
+use rivven_fsm::retention::{Circumstances, Kept, Millis, NO_LIMIT, Scope};
 use rivven_fsm::status::ConditionType;
 use rivven_fsm::{Cause, Reason};
 
+use super::accepted_spec::{needs_operator_retention, retention_scope};
 use super::cluster_ref::may_refer;
-use crate::api::{ClusterRef, RivvenConnect};
+use super::summary::summary;
+use crate::annotations::{self, Annotations};
+use crate::api::{ClusterRef, RivvenCluster, RivvenClusterSpec, RivvenConnect};
+use crate::broker::{as_reported, capabilities};
 use crate::k8s::caches::Caches;
+use crate::k8s::key::ObjectKey;
 use crate::k8s::status::CommonStatus;
 use crate::memory::Memory;
+
+/// What a cluster's spec says about retention.
+#[derive(Clone, Copy)]
+pub(crate) struct Settings {
+    pub scope: Scope,
+    /// The limits of topics without a `RivvenTopic`.
+    pub default: Kept,
+}
+
+/// Returns what both specs allow, if anything. An edit that keeps more records counts at once, because it may be
+/// accepted late or never.
+pub(crate) fn settings(
+    accepted: &RivvenClusterSpec,
+    requested: &RivvenClusterSpec,
+) -> Option<Settings> {
+    let time = |spec: &RivvenClusterSpec| Millis::from(spec.config.log_retention_hours) * 3_600_000;
+    let bytes = |spec: &RivvenClusterSpec| match spec.config.log_retention_bytes {
+        ..0 => NO_LIMIT,
+        limit => limit,
+    };
+    Some(Settings {
+        scope: match (retention_scope(accepted)?, retention_scope(requested)?) {
+            (Scope::All, Scope::All) => Scope::All,
+            _ => Scope::Managed,
+        },
+        default: Kept {
+            time: time(accepted).max(time(requested)),
+            bytes: bytes(accepted).max(bytes(requested)),
+        },
+    })
+}
+
+/// Observes what decides the permission of retention, and the condition `RetentionEnforced`.
+pub(crate) fn circumstances(
+    caches: &Caches,
+    cluster: &RivvenCluster,
+    scope: Option<Scope>,
+) -> Circumstances {
+    let key = ObjectKey::of(cluster);
+    let versions = cluster.status.as_ref().and_then(|it| it.version.as_deref());
+    let versions = versions.unwrap_or_default().split(',');
+    let overrides = cluster
+        .annotations()
+        .load(annotations::CAPABILITIES)
+        .map(String::as_str);
+    let features = as_reported(capabilities(""), "", versions, overrides);
+    let summary = summary(cluster);
+    let mut seen = Circumstances::default();
+    seen.is_current = caches.cluster(key.namespace, key.name).is_ok();
+    seen.scope = scope;
+    seen.serves = summary.permissions.is_some_and(Permissions::allows_changes);
+    seen.brokers_enforce = !needs_operator_retention(&features);
+    seen.is_deleted = cluster.metadata.deletion_timestamp.is_some();
+    seen.is_paused = cluster.spec.paused;
+    seen.has_open_loss = summary.has_open_loss();
+    seen.awaits_confirmation = cluster.annotations().has(annotations::RESTORED);
+    seen
+}
 
 /// Returns why retention waits for a backup, or no longer can: for one topic, or for all.
 pub(crate) fn hold(

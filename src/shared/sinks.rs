@@ -8,7 +8,6 @@ use rivven_fsm::connect::Subscription;
 use rivven_fsm::retention::Losses;
 
 use super::accepted_connect::in_force;
-use super::cluster_ref::may_refer;
 use crate::annotations::{self, Annotation, Annotations, Json};
 use crate::api::RivvenConnect;
 use crate::api::connectors::SinkConnector;
@@ -31,21 +30,19 @@ impl Readers {
                 && connect.metadata.deletion_timestamp.is_none()
                 && !connect.spec.sinks.is_empty()
         };
-        let mut found = caches.connects.select_all(|_| true);
+        let target = caches.clusters.get(cluster.0, cluster.1);
+        let Some(Ok(target)) = target.as_ref().map(|it| &it.0) else {
+            return Self(Vec::new());
+        };
+        // A team that cannot be read must not stop retention, and so fill the volume of all. A live read fails
+        // if the cluster's own namespace cannot.
+        let mut found = caches.allowed_on(&caches.connects, target, |_| true).seen;
         for found in &mut found {
             if let Some(accepted) = found.0.as_ref().ok().and_then(|it| in_force(caches, it)) {
                 *found = Arc::new(DeserializeGuard(Ok(accepted)));
             }
         }
         found.retain(|found| found.0.as_ref().is_ok_and(refers));
-        found.retain(|found| {
-            may_refer(
-                caches,
-                cluster.0,
-                cluster.1,
-                &found.namespace().unwrap_or_default(),
-            )
-        });
         found.sort_by_cached_key(|found| (found.namespace(), found.name_any()));
         Self(found)
     }

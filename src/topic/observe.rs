@@ -12,7 +12,6 @@ use crate::annotations::{self, Annotations};
 use crate::api::RivvenTopic;
 use crate::broker::{BrokerAddress, Token, TopicState, capabilities_of};
 use crate::k8s::caches::Caches;
-use crate::k8s::caches::progress::describe_scope;
 use crate::k8s::key::ObjectKey;
 use crate::k8s::ownership::has_finalizer;
 use crate::k8s::pod;
@@ -22,7 +21,7 @@ use crate::shared::accepted_spec::accepted_spec;
 use crate::shared::access::{state, tenants, topics};
 use crate::shared::auth_secret::read_auth_secret;
 use crate::shared::brokers::admin_broker;
-use crate::shared::cluster_ref::{allows, resolve_cluster, unreadable_scopes};
+use crate::shared::cluster_ref::{allows, place_of_unknown_topics, resolve_cluster};
 use crate::shared::topic_owner::{manages_topic, older_duplicate, successor};
 use crate::shared::{acls, canary, rebuild, volume_check};
 
@@ -96,9 +95,7 @@ pub(crate) async fn observe_topic(
                 cluster_name,
                 &topic.topic_name(),
             ),
-        unread: unreadable_scopes::<RivvenTopic>(&observer.caches, cluster_ns, cluster_name)
-            .first()
-            .map(describe_scope),
+        unread: place_of_unknown_topics(&observer.caches, cluster_ns, cluster_name),
         requested,
         cluster,
         older,

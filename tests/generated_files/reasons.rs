@@ -89,7 +89,7 @@ const SUBJECTS: &[(&str, &str)] = &[
     ),
     (
         "Retention",
-        "ExpiryFailed NothingExpires RestoredRecordsKept RetentionShortened SegmentsTooLarge \
+        "ExpiryFailed NothingExpires RestoredRecordsKept RetentionWaits RetentionShortened SegmentsTooLarge \
          UnsavedRecordsDeleted WaitingForBackup",
     ),
     (

@@ -110,6 +110,29 @@ async fn only_expired_records_are_deleted_also_after_a_broker_restart() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_refused_load_balancer_stops_neither_topics_nor_retention_but_a_pause_is_reported() {
+    let world = world(Some("ManagedTopics")).await;
+    world.sim.refuse(|object| {
+        (object["spec"]["type"] == "LoadBalancer").then(|| "exceeded quota".to_owned())
+    });
+    change(
+        &world,
+        &json!({ "externalAccess": { "type": "LoadBalancer" } }),
+    );
+    crate::support::until_reason(&world, "StepFailed").await;
+    world.fleet.publish("orders", 0, 25, None);
+    world.apply(topic_of_x("new", &json!({})));
+    pass(&world, 120).await;
+    assert_reason(&status(&world), "StepFailed");
+    assert_eq!(world.each(TOPICS, "/status/phase"), ["Ready", "Ready"]);
+    assert_eq!(world.fleet.read("orders", 0).0, offsets(0..0));
+    assert_condition(&condition(&world), "True", "AsWanted");
+
+    changed(&world, json!({ "paused": true })).await;
+    assert_condition(&condition(&world), "False", "RetentionWaits");
+}
+
+#[tokio::test(start_paused = true)]
 async fn topic_in_a_disallowed_namespace_cannot_turn_off_retention() {
     let world = World::<Fleet>::started();
     let (storage, config) = (

@@ -59,7 +59,7 @@ const FSM: Layers = &[
 ];
 
 const FSM_CLUSTER: Layers = &[
-    &["facts", "retry"],
+    &["facts", "permissions", "retry"],
     &["step"],
     &[
         "admission",

@@ -676,6 +676,25 @@ async fn the_election_sends_heartbeats_as_leader_as_standby_and_when_partitioned
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_candidate_is_ready_once_it_has_read_the_lease_and_gives_it_up_when_a_loop_is_stuck() {
+    let (link, health) = (Link::to(&released()), Health::new());
+    link.set(Network::cut());
+    let (elector, leadership) = Elector::new(link.clone(), "first".to_owned(), Timing::default());
+    let elector = elector.with_heartbeat(health.register("election", seconds(60)));
+    tokio::spawn(elector.run(std::future::pending()));
+    sleep(seconds(60)).await;
+    assert!(!health.is_ready());
+
+    link.set(Network::default());
+    leadership.wait_until_leader().await;
+    assert!(health.is_ready());
+
+    health.register("controller", seconds(60));
+    assert!(timeout(seconds(60), leadership.lost()).await.is_err());
+    assert!(timeout(seconds(15), leadership.lost()).await.is_ok());
+}
+
+#[tokio::test(start_paused = true)]
 async fn without_an_election_writes_are_allowed_and_leadership_is_never_lost() {
     let mut leadership = Leadership::always();
     leadership.wait_until_leader().await;

@@ -32,8 +32,7 @@ impl HasRules for Step {
         Rules {
             // A result is lost with its Job.
             runs_first: matches!(self, Self::Note(_)),
-            // A stale cache may not show that the backup has succeeded, so the backup would run twice.
-            needs_live_read: *self == Self::Apply(Object::Job),
+            needs_live_read: !matches!(self, Self::Note(_)),
             ..Rules::named(self.name())
         }
     }

@@ -279,7 +279,21 @@ impl Step {
 impl HasRules for Step {
     fn rules(&self) -> Rules {
         let is_of_canary = matches!(self, Self::CreateCanary { .. } | Self::RecordCanary(_));
+        let is_harmless = match self {
+            // A new pod template restarts the brokers, and a restore overwrites a volume.
+            Self::Apply(object) => !matches!(object, Object::StatefulSet | Object::RestoreJob),
+            Self::AddFinalizer
+            | Self::Bootstrap { .. }
+            | Self::MarkFormed
+            | Self::ElectLeaders { .. }
+            | Self::TryExpansion { .. }
+            | Self::AddLearner { .. }
+            | Self::RecordMoves { .. }
+            | Self::KeepVolume { .. } => true,
+            _ => is_of_canary,
+        };
         Rules {
+            needs_live_read: !is_harmless,
             // External access neither blocks the brokers nor waits for them.
             runs_after_failure: self.is_external_access(),
             // The brokers must not stop for a volume expansion that was rejected.

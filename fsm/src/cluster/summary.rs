@@ -1,6 +1,10 @@
 //! Decides from a cluster's status and annotations whether its topics, connects, backups and restores run.
+//!
+//! The cluster publishes that as [`Permissions`]. Phase and reason count only in a status of an earlier release,
+//! so that nothing changes between an upgrade and the next reconcile of the cluster.
 
 use super::facts::rebuild::Stage;
+use super::permissions::Permissions;
 use crate::phase::Phase;
 use crate::reason::Reason;
 
@@ -9,6 +13,8 @@ use crate::reason::Reason;
 #[non_exhaustive]
 #[allow(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct Summary {
+    /// `None`: the status does not have them.
+    pub permissions: Option<Permissions>,
     pub phase: Option<Phase>,
     pub reason: Option<Reason>,
     /// Every broker is ready.
@@ -48,11 +54,15 @@ const ABOUT_ONE_POD: &[Reason] = &[
 ];
 
 impl Summary {
-    /// Whether topics and connects may use the cluster. It must be Ready, or its members must take clients
-    /// while it only waits for a pod, a restart, a resize, a volume expansion or free space.
-    ///
-    /// Such a wait can take days, and must not stop retention while a disk fills.
+    /// Whether topics and connects may use the cluster.
     pub fn serves(&self) -> bool {
+        self.permissions
+            .map_or_else(|| self.served_before_upgrade(), Permissions::allows_changes)
+    }
+
+    /// The cluster was Ready, or its members took clients while it only waited for a pod, a restart, a resize, a
+    /// volume expansion or free space.
+    fn served_before_upgrade(&self) -> bool {
         // The restart of a broker that is down can be blocked too.
         let waits_for =
             |reasons: &[Reason]| (self.all_ready || self.members_serve) && self.has_reason(reasons);
@@ -93,16 +103,18 @@ impl Summary {
     /// Whether backups run although the cluster does not serve. The records of a broker that refuses
     /// writes can still be saved.
     pub fn needs_backups(&self) -> bool {
-        self.has_reason(&[
-            Reason::RecordsGone,
-            Reason::MembershipLost,
-            Reason::WritesRefused,
-        ])
+        match self.permissions {
+            Some(it) => it.is_serving && !it.allows_changes(),
+            None => self.are_records_gone() || self.has_reason(&[Reason::WritesRefused]),
+        }
     }
 
     /// Whether restores run although the cluster does not serve.
     pub fn needs_restores(&self) -> bool {
-        self.has_reason(&[Reason::RecordsGone])
+        match self.permissions {
+            Some(it) => it.is_serving && it.is_safe_to_change && it.are_records_gone,
+            None => self.has_reason(&[Reason::RecordsGone]),
+        }
     }
 
     /// True from the loss of the volume until a user has acknowledged the rebuild.
@@ -113,14 +125,27 @@ impl Summary {
     /// Whether old restore points may be deleted. Until a user has confirmed a data loss, they may hold
     /// the only copy of the records.
     pub fn allows_pruning(&self) -> bool {
-        !(self.lost_canary
-            || self.has_open_loss()
-            || self.has_reason(&[Reason::RecordsGone, Reason::MembershipLost]))
+        !(self.lost_canary || self.has_open_loss() || self.are_records_gone())
     }
 
     /// No backup runs while the cluster is stopped or rebuilt.
     pub fn suspends_backups(&self) -> bool {
-        self.has_reason(&[Reason::Stopped]) || self.rebuild.suspends_backups()
+        self.is_stopped() || self.rebuild.suspends_backups()
+    }
+
+    /// Whether the brokers are stopped on request.
+    pub fn is_stopped(&self) -> bool {
+        match self.permissions {
+            Some(it) => it.is_stopped,
+            None => self.has_reason(&[Reason::Stopped]),
+        }
+    }
+
+    fn are_records_gone(&self) -> bool {
+        match self.permissions {
+            Some(it) => it.are_records_gone,
+            None => self.has_reason(&[Reason::RecordsGone, Reason::MembershipLost]),
+        }
     }
 
     fn has_reason(&self, reasons: &[Reason]) -> bool {

@@ -89,9 +89,18 @@ impl HasRules for Step {
                 Self::CreateTopic { .. } | Self::CommitStartOffsets { .. } => Reason::BrokerRefused,
                 _ => Reason::StepFailed,
             },
-            // The caches lag by different amounts. A decision based on them could reassign a connector
-            // that still runs, or stop a connector that has moved.
-            needs_live_read: self.places(),
+            needs_live_read: !matches!(
+                self,
+                Self::AddFinalizer
+                    | Self::CreateTopic { .. }
+                    | Self::Apply(
+                        Object::Service
+                            | Object::ServiceMonitor
+                            | Object::Certificate
+                            | Object::NetworkPolicy
+                            | Object::CheckJob
+                    )
+            ),
             runs_after_rejection: self.outlives_refused_topic(),
             removes_finalizer: self.releases(),
             ..Rules::named(self.name())

@@ -12,6 +12,8 @@ use crate::status::{Assessment, Finding, Reason, Status};
 pub struct Decision<S> {
     status: Status,
     steps: Vec<AnyStep<S>>,
+    /// The steps that could do harm in general, but not in the observed state.
+    harmless: Vec<AnyStep<S>>,
     requeue: Option<Duration>,
     /// It is still true after a step has failed.
     assessment: Assessment,
@@ -42,8 +44,21 @@ impl<S: HasRules> Decision<S> {
                 .or(intent.requeue),
             status,
             steps,
+            harmless: Vec::new(),
             assessment,
         }
+    }
+
+    /// Lets the steps that are harmless in the observed state run without a live read.
+    pub(crate) fn with_harmless(mut self, is_harmless: impl Fn(&S) -> bool) -> Self {
+        let harmless = self.own_steps().filter(|it| is_harmless(it));
+        self.harmless = harmless.cloned().map(AnyStep::Own).collect();
+        self
+    }
+
+    /// Whether one of the steps may run only if this decision was made from the API server's state.
+    pub fn needs_live_read(&self, step: &AnyStep<S>) -> bool {
+        step.rules().needs_live_read && !self.harmless.contains(step)
     }
 
     /// Returns the status to report from the failure of one of the steps until its next attempt.

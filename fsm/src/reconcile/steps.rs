@@ -25,7 +25,8 @@ pub struct Rules {
     pub runs_after_failure: bool,
     /// It still runs after an earlier step was rejected. If not, the later steps are skipped too.
     pub runs_after_rejection: bool,
-    /// It must be decided from the API server's state, and not from caches.
+    /// It must be decided from the API server's state, and not from caches. Only a step that deletes and
+    /// stops nothing may opt out.
     pub needs_live_read: bool,
     /// It fails if the object was stale, as the write of the status would.
     pub detects_stale_object: bool,
@@ -44,7 +45,7 @@ impl Rules {
             runs_without_status: false,
             runs_after_failure: false,
             runs_after_rejection: false,
-            needs_live_read: false,
+            needs_live_read: true,
             detects_stale_object: false,
             removes_finalizer: false,
             reports_success: true,
@@ -96,6 +97,8 @@ pub enum CommonStep {
     RecordPacks,
     /// Creates the Job in which the worker validates the changed connectors of a connect.
     ValidateConnectors,
+    /// Records on the cluster which other namespaces have objects on it.
+    RecordNamespaces { namespaces: Vec<String> },
     /// Gives an existing claim the cluster's inherited labels and annotations.
     LabelClaim { claim: String, uid: String },
     /// Stops the other containers of a pod whose attempt has failed, so that its Job can retry.
@@ -120,6 +123,7 @@ impl CommonStep {
             Self::RecordLosses { .. } => "RecordLosses",
             Self::RecordPacks => "RecordPacks",
             Self::ValidateConnectors => "ValidateConnectors",
+            Self::RecordNamespaces { .. } => "RecordNamespaces",
             Self::LabelClaim { .. } => "LabelClaim",
             Self::StopAttempt { .. } => "StopAttempt",
             Self::VouchForPod { .. } => "VouchForPod",
@@ -137,6 +141,16 @@ impl HasRules for CommonStep {
             runs_first: true,
             reports_success: !matches!(self, Self::VouchForPod { .. }),
             blocks_nothing: true,
+            needs_live_read: !matches!(
+                self,
+                Self::RecordAborted { .. }
+                    | Self::RecordLosses { .. }
+                    | Self::RecordPacks
+                    | Self::RecordNamespaces { .. }
+                    | Self::ValidateConnectors
+                    | Self::VouchForPod { .. }
+                    | Self::LabelClaim { .. }
+            ),
             runs_without_status: matches!(
                 self,
                 Self::RecordLosses { .. }

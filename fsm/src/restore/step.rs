@@ -29,8 +29,7 @@ impl HasRules for Step {
         Rules {
             // A result is lost with its Job.
             runs_first: matches!(self, Self::Note(_)),
-            // A stale cache may not show that the restore has succeeded, so the restore would run twice.
-            needs_live_read: *self == Self::Apply,
+            needs_live_read: !matches!(self, Self::Note(_)),
             ..Rules::named(self.name())
         }
     }

@@ -69,6 +69,16 @@ impl Rules {
         }
     }
 
+    /// Whether the records of a topic that have expired by the `earlier` rules have also expired by these.
+    pub fn confirms(&self, earlier: &Self, topic: &str) -> bool {
+        match (self.named.get(topic), earlier.named.get(topic)) {
+            (None, None) => {
+                self.all_read && self.scope == earlier.scope && self.default == earlier.default
+            }
+            (now, before) => now == before,
+        }
+    }
+
     /// The shortest time for which records are kept.
     pub(super) fn shortest(&self) -> Millis {
         self.named

@@ -1,6 +1,7 @@
 //! Whether the records of a cluster may be deleted now.
 
 use super::kept::Scope;
+use crate::status::{ConditionStatus, ConditionType, Finding, Reason};
 
 /// What was observed of a cluster. The default permits nothing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -55,6 +56,28 @@ impl Circumstances {
             Some(scope) if self.awaits_confirmation => Permission::Count(scope),
             Some(scope) => Permission::Delete(scope),
         }
+    }
+
+    /// Returns the condition `RetentionEnforced`, if retention is turned on and may not delete.
+    pub(crate) fn obstacle(self) -> Option<Finding> {
+        use ConditionStatus::{False, Unknown};
+        self.scope?;
+        let (status, when) = match self.permission() {
+            Permission::Off | Permission::Delete(_) => return None,
+            Permission::Unknown if !self.is_current => {
+                (Unknown, "while the operator cannot read the cluster")
+            }
+            Permission::Unknown => (
+                Unknown,
+                "until the broker takes requests and is safe to change",
+            ),
+            Permission::Keep(_) if self.is_paused => (False, "while reconciliation is paused"),
+            Permission::Keep(_) => (False, "until you acknowledge the loss"),
+            Permission::Count(_) => (False, "until you confirm the restore"),
+        };
+        let seen = format!("no expired record is deleted {when}");
+        let kind = ConditionType::RetentionEnforced;
+        Some(Finding::state(kind, status, Reason::RetentionWaits, seen).unlisted())
     }
 }
 

@@ -195,13 +195,16 @@ pub(crate) const fn phase_after_failure(kind: Kind, phase: Phase) -> Phase {
     }
 }
 
-/// Returns one condition of each type. The most urgent finding gives its status and its reason, and the
+/// Returns one condition of each type. The most urgent problem gives its status and its reason, and the
 /// other problems of that type follow in its message.
 fn conditions_of(findings: &[&Finding]) -> Vec<Condition> {
     let mut conditions: Vec<Condition> = Vec::new();
     for condition in findings.iter().filter_map(|it| it.condition()) {
         match conditions.iter_mut().find(|it| it.kind == condition.kind) {
             None => conditions.push(condition),
+            Some(first) if condition.needs_attention() && !first.needs_attention() => {
+                *first = condition;
+            }
             Some(first) if condition.needs_attention() && first.message != condition.message => {
                 first.message = format!("{} (Also: {})", first.message, condition.message);
             }

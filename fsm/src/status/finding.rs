@@ -153,6 +153,12 @@ impl Finding {
         self
     }
 
+    /// Leaves it out of the message, because it only follows from another finding.
+    pub(crate) const fn unlisted(mut self) -> Self {
+        self.rank = Rank::Normal;
+        self
+    }
+
     pub(crate) const fn in_condition(mut self, kind: ConditionType) -> Self {
         self.condition_type = Some(kind);
         self

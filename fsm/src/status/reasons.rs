@@ -583,4 +583,6 @@ reasons! {
     Warning: NamespaceUnwatched [Risk, NamespacesWatched] => "See docs/run/teams.md#a-namespace-that-is-not-watched.",
     /// `allowedNamespaces` allows namespaces that the operator does not watch, so their objects have no effect.
     Warning: AllowedNamespaceUnwatched [Advice, NamespacesWatched] => "Add them to the chart's `watchNamespaces`, or list only watched namespaces in `allowedNamespaces`.",
+    /// Retention is turned on, and may not delete expired records now.
+    NoAlert: RetentionWaits => "It resumes when the cause in the message has ended. See docs/run/topics.md#retention.",
 }

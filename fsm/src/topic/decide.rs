@@ -29,6 +29,27 @@ impl Input<'_> {
         let hold = self.findings.hold.as_ref().map(hold_finding);
         let intent = self.intent(GUARD_TABLE).with_findings(hold);
         Decision::new(Kind::Topic, self.observed.recorded, intent)
+            .with_harmless(|step| self.configures_no_deletion(step))
+    }
+
+    /// Thousands of topics are configured when they are new, and after each start of a standalone broker. Such a
+    /// broker deletes records only by compaction.
+    fn configures_no_deletion(&self, step: &Step) -> bool {
+        let Step::Configure { entries } = step else {
+            return false;
+        };
+        let is_new = !self.observed.adopt && !self.observed.recorded.is_some_and(Phase::has_served);
+        let is_standalone = matches!(
+            self.observed.cluster,
+            Cluster::Ready {
+                replicates: false,
+                ..
+            }
+        );
+        let compacts = entries
+            .get("cleanup.policy")
+            .is_some_and(|it| it.contains("compact"));
+        is_new || (is_standalone && !compacts)
     }
 
     pub(crate) fn intent(&self, guards: &[Guard<Observation>]) -> Intent<Step> {

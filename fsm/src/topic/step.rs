@@ -89,6 +89,14 @@ impl HasRules for Step {
             } else {
                 Reason::StepFailed.into()
             },
+            needs_live_read: !matches!(
+                self,
+                Self::Claim { .. }
+                    | Self::Create { .. }
+                    | Self::Grow { .. }
+                    | Self::HandOver { .. }
+                    | Self::RemoveFinalizer { .. }
+            ),
             detects_stale_object: matches!(
                 self,
                 Self::Claim { .. } | Self::HandOver { .. } | Self::RemoveFinalizer { .. }

@@ -51,6 +51,7 @@ impl HasRules for Step {
     fn rules(&self) -> Rules {
         Rules {
             // A stale cache may show the previous request, and a second rotation would end a password in use.
+            // The other steps can be a part of a revocation, which never waits.
             needs_live_read: *self == Self::StagePassword,
             removes_finalizer: *self == Self::RemoveFinalizer,
             ..Rules::named(self.name())

@@ -31,5 +31,6 @@ fn steps_that_must_not_run_twice_require_an_uncached_read() {
     assert!(connect::Step::Apply(connect::Object::Worker(0)).needs_live_read());
     assert!(backup::Step::Apply(backup::Object::Job).needs_live_read());
     assert!(restore::Step::Apply.needs_live_read());
-    assert!(!backup::Step::Apply(backup::Object::CronJob).needs_live_read());
+    assert!(backup::Step::Apply(backup::Object::CronJob).needs_live_read());
+    assert!(!connect::Step::Apply(connect::Object::Service).needs_live_read());
 }

@@ -6,10 +6,12 @@ use chrono::{DateTime, TimeDelta, Utc};
 use rivven_fsm::certificate::Validity;
 use rivven_fsm::cluster::{MissingPod, Trimmer};
 use rivven_fsm::reconcile::Decision;
-use rivven_fsm::status::Reason;
+use rivven_fsm::retention::{Circumstances, Enforcement, Permission, Scope};
+use rivven_fsm::status::{ConditionStatus, ConditionType, Reason};
 use rivven_fsm::{Cause, Subject, backup};
 
 use crate::common::backups::a_backup;
+use crate::common::invariants::permissions::permissions;
 use crate::common::values::text;
 use crate::common::{now, pod};
 use crate::sequences::cluster::{Cluster, RELEASED};
@@ -46,6 +48,8 @@ fn starting_trimmer(w: &mut Cluster, minutes: u32) {
 const OF_CLUSTER: &[Threshold<Cluster>] = &[
     (Reason::RestoreIncomplete, 1, |w, n| w.findings.incomplete_restore = some(n)),
     (Reason::NothingRestored, 1, |w, n| w.findings.empty_restore = some(n)),
+    (Reason::NamespaceUnwatched, 1, |w, n| w.findings.namespaces.unwatched.extend(some(n))),
+    (Reason::AllowedNamespaceUnwatched, 1, |w, n| w.findings.namespaces.unwatched_entries.extend(some(n))),
     (Reason::AuditMode, 1, |w, n| w.findings.is_audited = n > 0),
     (Reason::AccessNotApplied, 1, |w, n| w.findings.access_problems = list(n)),
     (Reason::SizeWithoutUnit, 1, |w, n| w.findings.size_without_unit = some(n)),
@@ -118,6 +122,52 @@ fn of_cluster(fact: &dyn Fn(&mut Cluster)) -> Decision<rivven_fsm::cluster::Step
 #[test]
 fn a_cluster_reports_each_fact_from_its_threshold_on() {
     assert_thresholds(OF_CLUSTER, of_cluster);
+}
+
+#[test]
+fn no_warning_changes_what_the_other_kinds_may_do() {
+    let healthy = permissions(of_cluster(&|_| {}).status());
+    assert!(healthy.allows_changes());
+    for (reason, least, fact) in OF_CLUSTER {
+        let decision = of_cluster(&|it| fact(it, *least));
+        assert_eq!(permissions(decision.status()), healthy, "{reason}");
+    }
+}
+
+#[test]
+fn retention_is_reported_as_enforced_exactly_when_it_may_delete() {
+    for bits in 0..32 {
+        let mut it = Circumstances::default();
+        it.scope = Some(Scope::All);
+        [
+            it.is_current,
+            it.serves,
+            it.is_paused,
+            it.has_open_loss,
+            it.awaits_confirmation,
+        ] = [1, 2, 4, 8, 16].map(|bit| bits & bit != 0);
+        let decision = of_cluster(&|w| {
+            w.operations.stopped = !it.serves;
+            w.findings.retention_circumstances = Some(it);
+            w.findings.retention = Some(Enforcement {
+                scope: it.scope,
+                segment_bytes: 1,
+                volume_bytes: 1 << 30,
+                fewest_bytes: None,
+                failure: None,
+            });
+        });
+        let reported = decision
+            .status()
+            .condition(ConditionType::RetentionEnforced)
+            .unwrap();
+        let may_delete = it.permission() == Permission::Delete(Scope::All);
+        assert_eq!(
+            reported.status == ConditionStatus::True,
+            may_delete,
+            "{it:?}"
+        );
+    }
 }
 
 #[test]

@@ -6,7 +6,6 @@ use kube::api::{DeleteParams, Patch, PatchParams, Preconditions};
 use rivven_fsm::cluster::{Restored, quantity};
 use serde_json::{Value, json};
 
-use super::races::ensure_size_not_requested;
 use crate::annotations::{self, Annotations};
 use crate::cluster::view::ClusterView;
 use crate::k8s::key::ObjectKey;
@@ -60,7 +59,6 @@ impl Claim<'_> {
 
     pub(super) async fn expand(&self, view: &ClusterView, bytes: u64) -> StepResult {
         let (name, now) = (self.name, view.observation.seen_at);
-        ensure_size_not_requested(self.executor, self.cluster.namespace, view, name, bytes).await?;
         let mut patch = self.size_patch(bytes);
         let asked = &mut patch["metadata"]["annotations"];
         let is_online = view.operations.disk.is_some()

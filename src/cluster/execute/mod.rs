@@ -3,9 +3,9 @@
 mod admin;
 pub(crate) mod canary;
 mod claim;
-mod races;
 mod resize;
 pub(super) mod restore;
+mod successor;
 mod workload;
 
 use std::collections::BTreeMap;
@@ -49,10 +49,7 @@ pub(crate) async fn cluster_step(
         }
         _ => executor.ensure_sole_leader().await?,
     }
-    let key = ObjectKey::of(cluster);
-    Box::pin(races::ensure_claims_are_current(executor, key, view, step)).await?;
-    Box::pin(races::ensure_workload_is_current(executor, key, view, step)).await?;
-    let outcome = match Box::pin(races::ensure_successor_can_start(
+    let outcome = match Box::pin(successor::ensure_successor_can_start(
         executor, cluster, view, step,
     ))
     .await
@@ -205,6 +202,13 @@ pub(crate) async fn common_step(
                 annotations::RECORDS_LOST
             };
             Ok(format!("annotation {updated} updated"))
+        }
+        CommonStep::RecordNamespaces { namespaces } => {
+            let text = Some(namespaces.join(",")).filter(|it| !it.is_empty());
+            let annotations = annotations::USED_BY.patch(text.as_deref());
+            let metadata = json!({ "resourceVersion": cluster.resource_version(), "annotations": annotations });
+            executor.write_metadata(cluster, metadata).await?;
+            Ok(format!("annotation {} updated", annotations::USED_BY))
         }
         CommonStep::LabelClaim { claim: name, uid } => {
             let claim = Claim {

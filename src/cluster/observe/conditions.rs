@@ -8,15 +8,14 @@ use crate::annotations::{self, Annotations};
 use crate::api::{RivvenCluster, RivvenTopic};
 use crate::broker::{BrokerAddress, Load, Token};
 use crate::k8s::caches::Caches;
-use crate::k8s::caches::progress::describe_scope;
 use crate::k8s::key::ObjectKey;
 use crate::k8s::pod;
 use crate::memory::Memory;
 use crate::names;
 use crate::observer::{Observer, Settings};
-use crate::shared::accepted_spec::{accepted_spec, needs_operator_retention, retention_scope};
+use crate::shared::accepted_spec::{accepted_spec, needs_operator_retention};
 use crate::shared::brokers::broker_pod;
-use crate::shared::cluster_ref::unreadable_scopes;
+use crate::shared::retention::settings;
 
 /// Returns the state of a cluster's retention, if the operator enforces it.
 pub(crate) fn retention_status(
@@ -32,14 +31,16 @@ pub(crate) fn retention_status(
         .get(&cluster.uid()?, |state| state.retention_result.clone())
         .unwrap_or_default();
     let failure = last.failure.or_else(|| {
-        let unread = unreadable_scopes::<RivvenTopic>(caches, &cluster.namespace()?, &cluster.name_any());
-        let place = describe_scope(unread.first()?);
+        let unknown = caches
+            .unknown_on::<RivvenTopic>(cluster)
+            .into_iter()
+            .next()?;
         Some(format!(
-            "the operator cannot read {place}, where a RivvenTopic may manage a topic that looks unmanaged"
+            "{unknown}, where a RivvenTopic may manage a topic that looks unmanaged"
         ))
     });
     Some(Enforcement {
-        scope: retention_scope(&spec),
+        scope: settings(&spec, &cluster.spec).map(|it| it.scope),
         segment_bytes: spec.config.log_segment_bytes.try_into().unwrap_or(0),
         volume_bytes: observed.storage_bytes,
         fewest_bytes: last.fewest_bytes,

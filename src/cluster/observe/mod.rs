@@ -10,6 +10,7 @@ pub(super) mod disk;
 mod external;
 pub(crate) mod live;
 pub(super) mod monitor;
+pub(crate) mod namespaces;
 pub(super) mod node;
 pub(super) mod objects;
 pub(crate) mod protection;

@@ -33,10 +33,7 @@ pub(crate) fn unmeasured(
     if is_measured || seen.capabilities.clustering || seen.capabilities.crash_safe_records {
         return found;
     }
-    let names = caches.topic_names.of(Some((key.namespace, key.name)));
-    let topics = names
-        .into_iter()
-        .filter_map(|(namespace, name)| caches.topics.get(&namespace, &name)?.unpack().ok());
+    let topics = caches.last_seen_topics((key.namespace, key.name));
     for topic in topics.filter(|it| is_claimed_on(it, cluster)) {
         found.partitions += u64::from(topic.spec.partitions);
         if topic.spec.config.cleanup_policy != CleanupPolicy::Delete {

@@ -129,7 +129,7 @@ async fn find_mounted_claims(
         };
         let read_for = (pod.uid.clone(), owner.cluster.metadata.generation);
         broker.claim = match before.get(&read_for) {
-            Some(claim) if !adopts => claim.clone(),
+            Some(claim) if !adopts && !observer.caches.is_live() => claim.clone(),
             _ => unwatched_claim(&observer.reader, owner.key, broker.ordinal).await?,
         };
         observer.memory.update(owner.key.uid, |it| {

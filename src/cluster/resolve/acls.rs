@@ -14,7 +14,6 @@ use crate::k8s::caches::Caches;
 use crate::memory::{CollectedAcls, Memory};
 use crate::names;
 use crate::shared::acls::{self, Rules};
-use crate::shared::cluster_ref::unreadable_scopes;
 use crate::shared::topic_owner::{is_claimed_on, manages_topic};
 
 /// Collected ACLs are reused for this long. Each write of the ConfigMap triggers a reconcile, so it
@@ -65,10 +64,11 @@ pub(crate) fn add_acls(
 /// A topic keeps its `written` ACLs if its spec is refused, unreadable or not reconciled yet: an
 /// invalid partition count must not lock out its clients.
 fn collect_acls(caches: &Caches, cluster: &RivvenCluster, written: &str) -> Rules {
-    let (cluster_ns, name) = (cluster.namespace().unwrap_or_default(), cluster.name_any());
-    let all_read = unreadable_scopes::<RivvenTopic>(caches, &cluster_ns, &name).is_empty();
+    let cluster_ns = cluster.namespace().unwrap_or_default();
+    let topics = caches.topics_of(cluster);
+    let all_read = topics.unknown.is_empty();
     let (mut rules, mut known) = (Rules::new(), BTreeSet::new());
-    for (namespace, name) in caches.topic_names.of(Some((&cluster_ns, &name))) {
+    for (namespace, name) in topics.seen {
         let Some(found) = caches.topics.get(&namespace, &name) else {
             continue;
         };

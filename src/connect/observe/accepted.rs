@@ -8,7 +8,6 @@ use rivven_fsm::connect::{Connector, Object, Role, Runs, Slot};
 use serde_json::{Value, json};
 
 use super::matching::MAX_CONFIG_MAP_BYTES;
-use super::objects::read_object;
 use super::secrets::stored_secret;
 use super::view::ConnectView;
 use super::workers::{Existing, recorded_runs, running};
@@ -22,7 +21,6 @@ use crate::k8s::error::ObserveError;
 use crate::k8s::key::ObjectKey;
 use crate::k8s::object;
 use crate::k8s::ownership::is_controlled;
-use crate::k8s::read::Reading;
 use crate::names;
 use crate::observer::Observer;
 use crate::shared::accepted_connect::{normalized, recorded};
@@ -74,17 +72,12 @@ impl Accepted {
         observer: &Observer,
         connect: &RivvenConnect,
         existing: &Existing,
-        reading: Reading,
     ) -> Result<Self, ObserveError> {
         let key = ObjectKey::of(connect);
-        let config_map = match reading {
-            Reading::Cached => {
-                observer
-                    .caches
-                    .json("ConfigMap", key.namespace, &names::connect_config(key.name))
-            }
-            Reading::Newest => read_object(&observer.reader, key, Object::ConfigMap).await?,
-        };
+        let config_map =
+            observer
+                .caches
+                .json("ConfigMap", key.namespace, &names::connect_config(key.name));
         let mut accepted = Self {
             config_map,
             placement: running(existing),

@@ -70,7 +70,7 @@ pub(super) async fn add_desired(
     view.in_force = admitted.connect;
     add_advice(scope, &topics, view).await;
     issuer::add_broker_ca(&observer.caches, connect, view);
-    compare_connect(observer, key, scope.reading, view).await?;
+    compare_connect(observer, key, view).await?;
     issuer::require_secret(scope, key, view).await
 }
 

@@ -38,12 +38,11 @@ use self::accepted::Accepted;
 use self::scope::{Mode, Scope};
 use self::spec::observe_spec;
 use self::view::{sink_id, source_id};
-use self::workers::{cached_workers, live_workers};
+use self::workers::cached_workers;
 use crate::annotations::{self, Annotations};
 use crate::api::{RivvenConnect, RivvenConnectSpec};
 use crate::k8s::error::ObserveError;
 use crate::k8s::key::ObjectKey;
-use crate::k8s::read::Reading;
 use crate::observer::Observer;
 use crate::shared::cluster_ref::resolve_cluster;
 pub use view::ConnectView;
@@ -52,19 +51,14 @@ pub use view::WorkerSecret;
 pub(crate) async fn observe_connect(
     observer: &Observer,
     connect: &RivvenConnect,
-    reading: Reading,
     now: DateTime<Utc>,
 ) -> Result<ConnectView, ObserveError> {
     let key = ObjectKey::of(connect);
-    let existing = &match reading {
-        Reading::Cached => cached_workers(&observer.caches, key),
-        Reading::Newest => live_workers(&observer.reader, key).await?,
-    };
-    let accepted = &Accepted::read(observer, connect, existing, reading).await?;
+    let existing = &cached_workers(&observer.caches, key);
+    let accepted = &Accepted::read(observer, connect, existing).await?;
     let must_stop = &stops::must_stop(observer, connect, accepted, existing).await;
     let scope = Scope {
         observer,
-        reading,
         now,
         mode: Mode::Requested,
         existing,

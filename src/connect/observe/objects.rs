@@ -13,7 +13,7 @@ use crate::k8s::error::ObserveError;
 use crate::k8s::key::ObjectKey;
 use crate::k8s::object;
 use crate::k8s::ownership::{compare_object, ownership};
-use crate::k8s::read::{Reader, Reading};
+use crate::k8s::read::Reader;
 use crate::k8s::read_cache::Key;
 use crate::names;
 use crate::observer::Observer;
@@ -31,7 +31,6 @@ pub(super) enum Monitor {
 pub(super) async fn compare_connect(
     observer: &Observer,
     connect: ObjectKey<'_>,
-    reading: Reading,
     view: &mut ConnectView,
 ) -> Result<(), ObserveError> {
     let cached_monitor = observer.reader.cache.get::<String>(&monitor_key(connect));
@@ -58,14 +57,7 @@ pub(super) async fn compare_connect(
                 found => found?,
             },
             Object::Service | Object::Worker(_) | Object::NetworkPolicy | Object::CheckJob => {
-                connect_object(
-                    &observer.caches,
-                    &observer.reader,
-                    connect,
-                    *object,
-                    reading,
-                )
-                .await?
+                connect_object(&observer.caches, &observer.reader, connect, *object).await?
             }
         };
         let presence = match object {
@@ -125,13 +117,9 @@ pub(super) async fn connect_object(
     reader: &Reader,
     connect: ObjectKey<'_>,
     object: Object,
-    reading: Reading,
 ) -> Result<Option<Value>, ObserveError> {
     let (kind, name) = (object.kind(), object_name(connect.name, object));
-    match reading {
-        Reading::Cached => reader.owned(caches, kind, connect.namespace, &name).await,
-        Reading::Newest => read_object(reader, connect, object).await,
-    }
+    reader.owned(caches, kind, connect.namespace, &name).await
 }
 
 /// Reads an object of a connect from the API server.

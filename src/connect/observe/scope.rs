@@ -9,7 +9,6 @@ use super::accepted::Accepted;
 use super::workers::Existing;
 use crate::api::RivvenConnectSpec;
 use crate::api::connect::bundled_image;
-use crate::k8s::read::Reading;
 use crate::observer::Observer;
 
 /// Which spec is observed.
@@ -25,7 +24,6 @@ pub(super) enum Mode {
 #[derive(Clone, Copy)]
 pub(super) struct Scope<'a> {
     pub observer: &'a Observer,
-    pub reading: Reading,
     pub now: DateTime<Utc>,
     pub mode: Mode,
     pub existing: &'a Existing,

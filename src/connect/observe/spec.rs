@@ -28,7 +28,6 @@ use crate::k8s::caches::Caches;
 use crate::k8s::error::ObserveError;
 use crate::k8s::key::ObjectKey;
 use crate::k8s::ownership::{has_finalizer, is_controlled};
-use crate::k8s::read::Reading;
 use crate::k8s::status::CommonStatus;
 use crate::k8s::{object, pod};
 use crate::names;
@@ -105,10 +104,10 @@ async fn choose_and_render(
     view: &mut ConnectView,
 ) -> Result<Option<SettingsInForce>, ObserveError> {
     let (observer, key) = (scope.observer, ObjectKey::of(connect));
-    let config_map = match (scope.accepted.config_map.clone(), scope.reading) {
+    let config_map = match scope.accepted.config_map.clone() {
         // The cache lacks a foreign object.
-        (None, Reading::Cached) => read_object(&observer.reader, key, Object::ConfigMap).await?,
-        (found, _) => found,
+        None => read_object(&observer.reader, key, Object::ConfigMap).await?,
+        found => found,
     };
     let own = config_map
         .as_ref()

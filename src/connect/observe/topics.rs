@@ -9,17 +9,16 @@ use rivven_fsm::topic::Cluster;
 use rivven_fsm::{Cause, Reason};
 
 use super::view::{ConnectView, sink_id, source_id};
+use crate::api::RivvenConnect;
 use crate::api::connectors::{SinkConnector, SourceConnector};
-use crate::api::{RivvenConnect, RivvenTopic};
 use crate::broker::topic_config;
 use crate::k8s::caches::Caches;
-use crate::k8s::caches::progress::describe_scope;
 use crate::k8s::key::ObjectKey;
 use crate::observer::Observer;
 use crate::shared::auth_secret::read_auth_secret;
 use crate::shared::brokers::admin_broker;
 use crate::shared::canary;
-use crate::shared::cluster_ref::{may_manage, unreadable_scopes};
+use crate::shared::cluster_ref::{may_manage, place_of_unknown_topics};
 
 /// The topics of a cluster, or why they are not known.
 pub(super) type Names = Result<BTreeSet<String>, String>;
@@ -112,12 +111,8 @@ fn managed_topics(caches: &Caches, connect: &RivvenConnect) -> BTreeMap<String, 
         .iter()
         .filter(|sink| sink.enabled)
         .flat_map(|sink| &sink.topics);
-    let unread = unreadable_scopes::<RivvenTopic>(caches, cluster_ns, cluster);
-    let unread = unread.first().map(|scope| {
-        format!(
-            "a RivvenTopic in {}, which the operator cannot read, may create it",
-            describe_scope(scope)
-        )
+    let unread = place_of_unknown_topics(caches, cluster_ns, cluster).map(|place| {
+        format!("a RivvenTopic in {place}, which the operator cannot read, may create it")
     });
     let promised = sources.chain(sinks).filter_map(|topic| {
         let reason = owner(topic).map(|(namespace, name)| {

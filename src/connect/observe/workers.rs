@@ -8,7 +8,6 @@ use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::{Pod, PodTemplateSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use kube::api::ListParams;
 use kube::{Resource, ResourceExt};
 use rivven_fsm::connect::{self as fsm, Connector, Runs};
 use serde_json::Value;
@@ -21,18 +20,13 @@ use crate::api::{RivvenConnect, RivvenConnectSpec};
 use crate::broker::Brokers;
 use crate::connect::render::source_hash;
 use crate::k8s::caches::Caches;
-use crate::k8s::caches::lean::Lean;
-use crate::k8s::error::ObserveError;
 use crate::k8s::explain::{explain_start, why_no_pod_of_job};
 use crate::k8s::jobs::{has_stopped, is_complete, is_held_success};
-use crate::k8s::key::{Namespaced, ObjectKey};
+use crate::k8s::key::ObjectKey;
 use crate::k8s::ownership::{has_label, is_controlled};
-use crate::k8s::read::Reader;
 use crate::k8s::{object, pod};
 use crate::names;
 use crate::observer::Observer;
-
-const PAGE_SIZE: u32 = 100;
 
 /// The workers that exist.
 #[derive(Default)]
@@ -160,45 +154,6 @@ pub(super) fn cached_workers(caches: &Caches, connect: ObjectKey<'_>) -> Existin
         caches.jobs.select_by_metadata(namespace, belongs),
         caches.pods.select_by_metadata(namespace, belongs),
     )
-}
-
-/// Lists the workers of a connect from the API server, bypassing the caches.
-pub(super) async fn live_workers(
-    reader: &Reader,
-    connect: ObjectKey<'_>,
-) -> Result<Existing, ObserveError> {
-    let (deployments, jobs, pods) = tokio::try_join!(
-        list_labelled(reader, connect),
-        list_labelled(reader, connect),
-        list_labelled(reader, connect)
-    )?;
-    Ok(Existing::of(connect.uid, deployments, jobs, pods))
-}
-
-async fn list_labelled<K: Namespaced + Lean>(
-    reader: &Reader,
-    connect: ObjectKey<'_>,
-) -> Result<Vec<Arc<K>>, ObserveError> {
-    let api = reader.api::<K>(connect.namespace);
-    let label = format!("{}={}", names::CONNECT, connect.name);
-    // Paginated, because anybody can put the label on any number of objects in the namespace.
-    let mut params = ListParams::default().labels(&label).limit(PAGE_SIZE);
-    let mut found = Vec::new();
-    loop {
-        let page = api.list(&params).await.map_err(ObserveError::reading(
-            &K::plural(&()),
-            connect.namespace,
-            connect.name,
-        ))?;
-        found.extend(page.items.into_iter().map(|mut object| {
-            object.lean();
-            Arc::new(object)
-        }));
-        params.continue_token = page.metadata.continue_.filter(|token| !token.is_empty());
-        if params.continue_token.is_none() {
-            return Ok(found);
-        }
-    }
 }
 
 /// Returns the desired and the existing workers, each with its health report.

@@ -1,5 +1,6 @@
 //! The cache of one kind, whose objects are kept parsed or compressed.
 
+use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::hash::Hash;
 use std::sync::Arc;
@@ -7,13 +8,16 @@ use std::sync::Arc;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::runtime::reflector::{ObjectRef, Store};
 use kube::{Resource, ResourceExt};
+use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
+use super::overlay::Overlay;
 use super::packed::Packed;
 use super::packed_store::PackedStore;
 use super::recent::Recent;
+use crate::k8s::changes::{Name, name_of};
 use crate::k8s::key::Namespaced;
 
 /// The cache of one kind over all watched namespaces.
@@ -24,6 +28,8 @@ where
 {
     scopes: Vec<Scope<K>>,
     recent: Arc<Recent<K>>,
+    /// Set during a live read.
+    pub(super) overlay: Option<Arc<Mutex<Overlay<K>>>>,
 }
 
 #[derive(Clone)]
@@ -48,6 +54,7 @@ where
         Self {
             scopes: Vec::new(),
             recent: Arc::new(Recent::new()),
+            overlay: None,
         }
     }
 }
@@ -74,6 +81,13 @@ where
 
     /// Returns an object by name.
     pub fn get(&self, namespace: &str, name: &str) -> Option<Arc<K>> {
+        if let Some(mut overlay) = self.overlay.as_deref().map(Mutex::lock) {
+            let name = (namespace.to_owned(), name.to_owned());
+            overlay.ask_for(&name);
+            if let Some(live) = overlay.objects.get(&name) {
+                return live.clone();
+            }
+        }
         self.in_namespace(namespace)
             .find_map(|objects| match objects {
                 Objects::Parsed(store) => get(store, namespace, name),
@@ -97,18 +111,85 @@ where
         namespace: &str,
         filter: impl Fn(&ObjectMeta) -> bool,
     ) -> Vec<Arc<K>> {
-        self.in_namespace(namespace)
-            .flat_map(|objects| self.select_in(objects, Some(namespace), &filter))
-            .collect()
+        self.ask_for_all(Some(namespace));
+        let cached = self
+            .in_namespace(namespace)
+            .flat_map(|objects| self.select_in(objects, Some(namespace), &filter));
+        self.corrected(cached.collect(), &|object| {
+            object.meta().namespace.as_deref() == Some(namespace) && filter(object.meta())
+        })
     }
 
     /// Returns the objects of all watched namespaces that match `filter`, by a full scan.
     pub fn select_all(&self, filter: impl Fn(&K) -> bool) -> Vec<Arc<K>> {
-        self.scopes
+        self.ask_for_all(None);
+        self.scan(&filter)
+    }
+
+    /// Like [`Self::select_all`], for a caller that has asked for the namespaces that `filter` accepts.
+    pub(super) fn scan(&self, filter: &dyn Fn(&K) -> bool) -> Vec<Arc<K>> {
+        let cached = self
+            .scopes
             .iter()
             .flat_map(|scope| self.select_in(&scope.objects, None, &|_| true))
-            .filter(|object| filter(object))
-            .collect()
+            .filter(|object| filter(object));
+        self.corrected(cached.collect(), filter)
+    }
+
+    /// Makes a live read list one namespace, or all that are watched.
+    pub(super) fn ask_for_all(&self, namespace: Option<&str>) {
+        let Some(mut overlay) = self.overlay.as_deref().map(Mutex::lock) else {
+            return;
+        };
+        if namespace.is_some() {
+            return overlay.ask_for_all(namespace);
+        }
+        for scope in &self.scopes {
+            overlay.ask_for_all(scope.namespace.as_deref());
+        }
+    }
+
+    /// Replaces the cached objects by those that a live read has found.
+    fn corrected(&self, mut found: Vec<Arc<K>>, filter: &dyn Fn(&K) -> bool) -> Vec<Arc<K>> {
+        if let Some(overlay) = &self.overlay {
+            // A copy, because `filter` may query this cache.
+            let live = overlay.lock().objects.clone();
+            found.retain(|object| !live.contains_key(&name_of(object.meta())));
+            found.extend(live.into_values().flatten().filter(|it| filter(it)));
+            found.sort_by_cached_key(|object| name_of(object.meta()));
+        }
+        found
+    }
+
+    /// Returns the `resourceVersion` of each cached object in one namespace, or in all.
+    pub(super) fn versions(&self, namespace: Option<&str>) -> BTreeMap<Name, Option<String>> {
+        let entry = |meta: &ObjectMeta| (name_of(meta), meta.resource_version.clone());
+        let mut versions = BTreeMap::new();
+        for Scope { objects, .. } in &self.scopes {
+            if let Objects::Packed(store, _) = objects {
+                let all = store.select(namespace, &|_| true);
+                versions.extend(all.iter().map(|it| entry(it.meta())));
+            } else {
+                let all = self.select_in(objects, namespace, &|_| true);
+                versions.extend(all.iter().map(|it| entry(it.meta())));
+            }
+        }
+        versions
+    }
+
+    pub(super) fn without_overlay(&self) -> Self {
+        Self {
+            overlay: None,
+            ..self.clone()
+        }
+    }
+
+    /// Returns a view of this cache for one live read.
+    pub(super) fn with_overlay(&self) -> Self {
+        Self {
+            overlay: Some(Arc::default()),
+            ..self.clone()
+        }
     }
 
     pub(super) fn uids(&self) -> Vec<String> {
@@ -159,6 +240,9 @@ pub(super) trait AnyCache {
 
 impl<K: Namespaced + Serialize> AnyCache for Cache<K> {
     fn json(&self, namespace: &str, name: &str) -> Option<Value> {
+        if self.overlay.is_some() {
+            return Some(json!(*self.get(namespace, name)?));
+        }
         self.in_namespace(namespace)
             .find_map(|objects| match objects {
                 Objects::Parsed(store) => Some(json!(*get(store, namespace, name)?)),

@@ -49,7 +49,7 @@ impl<K: Resource<DynamicType = ()>> PackedStore<K> {
     }
 
     /// Returns the matching objects of one namespace, or of all.
-    pub(super) fn select(
+    pub(crate) fn select(
         &self,
         namespace: Option<&str>,
         filter: &dyn Fn(&ObjectMeta) -> bool,

@@ -11,12 +11,15 @@ use tokio::time::Instant;
 
 use crate::errors::cause;
 
-/// A watch is failing after this long without a response, or at once if it is refused.
-const TIMEOUT: Duration = Duration::from_mins(1);
+/// The API server ends each watch after this time, so that even an idle one is heard from when it is renewed.
+/// It is below the minute after which many load balancers close an idle connection.
+pub(crate) const RENEWAL_SECONDS: u32 = 50;
 
-/// A recovered watch is silent until something changes, so it counts as recovered this long after
-/// its last error. The watcher backs off for up to a minute, and then waits for a response.
-const RECOVERY: Duration = Duration::from_mins(3);
+/// The first list is failing after this long without a response, or at once if it is refused.
+const LIST_TIMEOUT: Duration = Duration::from_mins(1);
+
+/// A cache is stale if its watch was not heard from for this long.
+const WATCH_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Kinds that the CRDs and RBAC of an earlier release lack. The other kinds work without them.
 const OPTIONAL: [&str; 4] = ["RivvenBackup", "RivvenRestore", "RivvenUser", "CronJob"];
@@ -32,15 +35,53 @@ struct Watch {
     scope: Scope,
     kind: String,
     listed: bool,
-    /// The last error, until an event shows that the watch has recovered.
+    /// The last event or renewal.
+    heard_at: Instant,
+    /// The last error, until the watch is heard from again.
     failure: Option<Failure>,
+    /// False if nobody reports its renewals, so that silence says nothing.
+    reports_renewals: bool,
 }
 
 struct Failure {
-    since: Instant,
-    last: Instant,
-    refused: bool,
+    at: Instant,
+    refusal: Option<Refusal>,
     why: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Refusal {
+    Forbidden,
+    /// The CRD is not installed, so the kind has no objects.
+    NoSuchKind,
+}
+
+/// Reports what one watch hears. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct Reporter {
+    progress: Progress,
+    index: usize,
+}
+
+impl Reporter {
+    pub(crate) fn event<K>(&self, event: &watcher::Result<watcher::Event<K>>) {
+        self.update(|watch| watch.apply(event));
+    }
+
+    /// The API server has accepted a watch from the version that the cache has.
+    pub(crate) fn renewed(&self) {
+        self.update(Watch::hear);
+    }
+
+    fn update(&self, change: impl FnOnce(&mut Watch)) {
+        self.progress.0.send_if_modified(|all| {
+            all.get_mut(self.index).is_some_and(|watch| {
+                let before = (watch.is_synced(), watch.is_failing());
+                change(watch);
+                before != (watch.is_synced(), watch.is_failing())
+            })
+        });
+    }
 }
 
 /// The kinds that cannot be read in one scope.
@@ -54,8 +95,7 @@ pub struct Unreadable {
     entirely: bool,
     /// True if all these kinds synced earlier, so that their caches are stale, not empty.
     listed: bool,
-    /// True if the API server refused the request.
-    refused: bool,
+    refusal: Option<Refusal>,
     /// The error of the first kind.
     why: String,
 }
@@ -76,12 +116,15 @@ impl fmt::Display for Unreadable {
             describe_scope(&self.scope),
             self.why
         )?;
-        match &self.scope {
-            _ if !self.refused => Ok(()),
-            Some(_) => f.write_str(
+        match (self.refusal, &self.scope) {
+            (None, _) => Ok(()),
+            (Some(Refusal::NoSuchKind), _) => f.write_str(
+                "; install the CRDs: rivven-operator crd | kubectl apply --server-side -f -",
+            ),
+            (Some(Refusal::Forbidden), Some(_)) => f.write_str(
                 "; if the namespace was deleted, remove it from watchNamespaces; otherwise restore the operator's Role there",
             ),
-            None => f.write_str("; restore the operator's ClusterRole"),
+            (Some(Refusal::Forbidden), None) => f.write_str("; restore the operator's ClusterRole"),
         }
     }
 }
@@ -106,30 +149,35 @@ impl Progress {
         &self,
         scope: &Scope,
     ) -> impl FnMut(&watcher::Result<watcher::Event<K>>) + Send + use<K> {
-        let now = Instant::now();
-        let why = "the API server has not answered".to_owned();
-        let failure = Some(Failure {
-            since: now,
-            last: now,
-            refused: false,
-            why,
-        });
+        let reporter = self.reporter::<K>(scope);
+        reporter.update(|watch| watch.reports_renewals = false);
+        move |event| reporter.event(event)
+    }
+
+    /// Registers a watch that is renewed every [`RENEWAL_SECONDS`].
+    pub(crate) fn reporter<K: Resource<DynamicType = ()>>(&self, scope: &Scope) -> Reporter {
         let watch = Watch {
             scope: scope.clone(),
             kind: K::kind(&()).into_owned(),
             listed: false,
-            failure,
+            heard_at: Instant::now(),
+            failure: None,
+            reports_renewals: true,
         };
         let mut index = 0;
         self.0.send_modify(|all| {
             index = all.len();
             all.push(watch);
         });
-        let sender = self.0.clone();
-        move |event| {
-            sender
-                .send_if_modified(|all| all.get_mut(index).is_some_and(|watch| watch.apply(event)));
-        }
+        let progress = self.clone();
+        Reporter { progress, index }
+    }
+
+    /// Returns false if the operator is confined to other namespaces. A program that fills the caches itself
+    /// has no watches.
+    pub(crate) fn is_watched(&self, namespace: &str) -> bool {
+        let all = self.0.borrow();
+        all.is_empty() || all.iter().any(|watch| watch.covers(namespace))
     }
 
     /// Waits until the watches that a namespace needs have synced, and all others have synced or
@@ -138,7 +186,7 @@ impl Progress {
         let is_needed = |watch: &Watch| watch.covers(namespace) && !watch.is_optional();
         let ready = |all: &Vec<Watch>| {
             all.iter()
-                .all(|watch| watch.listed || (!is_needed(watch) && watch.is_failing()))
+                .all(|watch| watch.is_synced() || (!is_needed(watch) && watch.is_failing()))
         };
         // The sender is ours, so it cannot be gone.
         let _ = self.0.subscribe().wait_for(ready).await;
@@ -150,7 +198,7 @@ impl Progress {
         let all = self.0.borrow();
         let unread = all
             .iter()
-            .filter(|watch| watch.kind == kind && (!watch.listed || watch.is_failing()));
+            .filter(|watch| watch.kind == kind && watch.is_stale());
         unread.map(|watch| watch.scope.clone()).collect()
     }
 
@@ -175,7 +223,7 @@ impl Progress {
     pub fn is_ready(&self) -> bool {
         let all = self.0.borrow();
         let is_read = |one: &Watch| {
-            watches(&all, &one.scope).all(|watch| watch.listed || watch.is_optional())
+            watches(&all, &one.scope).all(|watch| watch.is_synced() || watch.is_optional())
         };
         all.iter().all(|watch| watch.listed || watch.is_failing()) && all.iter().any(is_read)
     }
@@ -187,14 +235,15 @@ impl Progress {
         let failing = |scope: &Scope| {
             let (failing, healthy): (Vec<_>, Vec<_>) =
                 watches(&all, scope).partition(|watch| watch.is_failing());
-            let failure = failing.first()?.failure.as_ref()?;
+            let failure = failing.first()?.failure.as_ref();
+            let why = failure.map_or("the API server has not answered", |it| &it.why);
             Some(Unreadable {
                 scope: scope.clone(),
                 kinds: failing.iter().map(|watch| watch.kind.clone()).collect(),
                 entirely: healthy.is_empty(),
-                listed: failing.iter().all(|watch| watch.listed),
-                refused: failure.refused,
-                why: failure.why.clone(),
+                listed: failing.iter().all(|watch| watch.is_synced()),
+                refusal: failure.and_then(|it| it.refusal),
+                why: why.to_owned(),
             })
         };
         scopes.into_iter().filter_map(failing).collect()
@@ -214,57 +263,68 @@ impl Watch {
         self.scope.as_deref().is_none_or(|only| only == namespace)
     }
 
-    fn is_failing(&self) -> bool {
-        let recovered = |failure: &&Failure| self.listed && failure.last.elapsed() > RECOVERY;
-        let failure = self.failure.as_ref().filter(|failure| !recovered(failure));
-        failure.is_some_and(|failure| failure.refused || failure.since.elapsed() >= TIMEOUT)
+    fn refusal(&self) -> Option<Refusal> {
+        self.failure.as_ref()?.refusal
     }
 
-    /// Records an event. Returns whether waiters must be notified.
-    fn apply<K>(&mut self, event: &watcher::Result<watcher::Event<K>>) -> bool {
-        let before = (self.listed, self.is_failing());
+    fn is_synced(&self) -> bool {
+        self.listed || self.refusal() == Some(Refusal::NoSuchKind)
+    }
+
+    fn is_stale(&self) -> bool {
+        (!self.listed || self.is_failing()) && self.refusal() != Some(Refusal::NoSuchKind)
+    }
+
+    fn is_failing(&self) -> bool {
+        if !self.listed {
+            return self.refusal().is_some() || self.heard_at.elapsed() >= LIST_TIMEOUT;
+        }
+        let is_recent = |failure: &Failure| failure.at.elapsed() < WATCH_TIMEOUT;
+        (self.reports_renewals || self.failure.as_ref().is_some_and(is_recent))
+            && (self.refusal().is_some() || self.heard_at.elapsed() >= WATCH_TIMEOUT)
+    }
+
+    fn hear(&mut self) {
+        self.heard_at = Instant::now();
+        self.failure = None;
+    }
+
+    fn apply<K>(&mut self, event: &watcher::Result<watcher::Event<K>>) {
         match event {
-            Ok(watcher::Event::InitDone) => (self.listed, self.failure) = (true, None),
+            Ok(watcher::Event::InitDone) => {
+                self.listed = true;
+                self.hear();
+            }
             // `Init` precedes the list request, so it proves nothing.
             Ok(watcher::Event::Init) => {}
-            // A long list that makes progress does not time out.
-            Ok(watcher::Event::InitApply(_)) => {
-                if let Some(failure) = &mut self.failure {
-                    (failure.since, failure.refused) = (Instant::now(), false);
-                }
-            }
-            Ok(watcher::Event::Apply(_) | watcher::Event::Delete(_)) => self.failure = None,
+            // The cache keeps its old objects until the list is complete.
+            Ok(watcher::Event::InitApply(_)) if self.listed => {}
+            Ok(_) => self.hear(),
             Err(error) => {
-                let now = Instant::now();
-                // The timeout restarts if the watch has recovered from the previous error.
-                let ongoing = self
-                    .failure
-                    .as_ref()
-                    .filter(|failure| !self.listed || failure.last.elapsed() <= RECOVERY);
-                let since = ongoing.map_or(now, |failure| failure.since);
-                let refusal = refusal(error);
-                let why = refusal.map_or_else(|| cause(error), str::to_owned);
+                let (refusal, message) = refusal(error).unzip();
                 self.failure = Some(Failure {
-                    since,
-                    last: now,
-                    refused: refusal.is_some(),
-                    why,
+                    at: Instant::now(),
+                    refusal,
+                    why: message.map_or_else(|| cause(error), str::to_owned),
                 });
             }
         }
-        before != (self.listed, self.is_failing())
     }
 }
 
-/// Returns the API server's message if it refused: permissions, namespace or kind are missing.
-fn refusal(error: &watcher::Error) -> Option<&str> {
-    use watcher::Error::{InitialListFailed, WatchFailed, WatchStartFailed};
-    match error {
-        InitialListFailed(kube::Error::Api(status))
-        | WatchStartFailed(kube::Error::Api(status))
-        | WatchFailed(kube::Error::Api(status)) => {
-            matches!(status.code, 401 | 403 | 404).then_some(status.message.as_str())
-        }
+/// Returns how the API server has refused, with its message.
+fn refusal(error: &watcher::Error) -> Option<(Refusal, &str)> {
+    use watcher::Error::{InitialListFailed, WatchError, WatchFailed, WatchStartFailed};
+    let (InitialListFailed(kube::Error::Api(status))
+    | WatchStartFailed(kube::Error::Api(status))
+    | WatchFailed(kube::Error::Api(status))
+    | WatchError(status)) = error
+    else {
+        return None;
+    };
+    match status.code {
+        401 | 403 => Some((Refusal::Forbidden, &status.message)),
+        404 => Some((Refusal::NoSuchKind, status.message.trim_end())),
         _ => None,
     }
 }

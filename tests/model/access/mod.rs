@@ -3,6 +3,7 @@
 mod clients;
 mod commits;
 mod rules;
+mod unwatched;
 mod users;
 
 use std::sync::Arc;

@@ -12,6 +12,7 @@ mod misoperation;
 
 mod rest;
 mod views_of_the_past;
+mod withdrawn;
 
 #[cfg(feature = "long")]
 mod long {

@@ -4,14 +4,16 @@ use std::time::Duration;
 
 use super::compaction;
 use super::limits::{OpenFiles, ProxyReport};
+use super::namespaces::Namespaces;
 use crate::access;
 use crate::cluster::facts::{Observation, Operations};
+use crate::cluster::permissions::Permissions;
 use crate::cluster::plan::objects;
 use crate::cluster::retry;
 use crate::facts::Jobs;
 use crate::reason::Cause;
 use crate::reconcile::CommonStep;
-use crate::retention::{Enforcement, hold_finding, kept_records};
+use crate::retention::{Circumstances, Enforcement, hold_finding, kept_records};
 use crate::status::{ConditionType, Confirmation, Finding, Reason};
 
 /// The time that a machine may need to reboot.
@@ -27,6 +29,9 @@ pub struct Findings {
     pub partitions: u64,
     /// The compacted topics of a broker whose pod does not limit compaction.
     pub unguarded_compactions: Vec<String>,
+    /// What the permission of retention depends on. This decision supplies whether the cluster serves.
+    pub retention_circumstances: Option<Circumstances>,
+    pub namespaces: Namespaces,
     /// The expired records that are kept until a person confirms a restore.
     pub kept_records: u64,
     /// Why retention waits for a backup, or no longer can.
@@ -77,12 +82,17 @@ pub struct Findings {
 
 impl Findings {
     pub(crate) fn common_steps(&self, observed: &Observation) -> Vec<CommonStep> {
-        if !observed.finalizer || observed.paused || observed.deletion.is_some() {
+        if !observed.finalizer || observed.deletion.is_some() {
             return Vec::new();
+        }
+        // Other namespaces get logins and topics during a pause too.
+        let mut steps = Vec::from_iter(self.namespaces.step());
+        if observed.paused {
+            return steps;
         }
         // The StatefulSet is created only after the restore is recorded.
         let is_restore_recorded = observed.restore.is_none() && observed.stateful_set.is_some();
-        let mut steps = self.jobs.steps(is_restore_recorded);
+        steps.extend(self.jobs.steps(is_restore_recorded));
         let unlabelled = observed
             .claims()
             .filter(|it| it.ours && !it.deleting && self.unlabelled_claims.contains(&it.name));
@@ -151,6 +161,7 @@ impl Findings {
             Finding::warning(Reason::ConnectionLimitReached, &self.connection_limit),
             compaction::unguarded(&self.unguarded_compactions, observed),
             // The spec.
+            self.namespaces.finding(cluster),
             Finding::warning(
                 Reason::VolumeNotAdopted,
                 objects::unadopted_volumes(observed),
@@ -171,6 +182,13 @@ impl Findings {
             .chain(of_access)
             .chain(of_compaction)
             .collect()
+    }
+
+    /// Reports that retention is turned on, but may not delete now.
+    pub(super) fn waiting_retention(&self, permissions: Permissions) -> Option<Finding> {
+        let mut circumstances = self.retention.as_ref().and(self.retention_circumstances)?;
+        circumstances.serves = permissions.allows_changes();
+        circumstances.obstacle()
     }
 
     /// Returns the planners' `cause` with what only these findings know about it.

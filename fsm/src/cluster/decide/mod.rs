@@ -12,30 +12,35 @@ pub mod forecast;
 mod fullness;
 mod limits;
 mod losses;
+mod namespaces;
 mod operations;
 mod outages;
 mod parts;
 mod phases;
 mod refusals;
 mod room;
+mod serving;
 mod sidecars;
 mod spec;
 
 use chrono::{DateTime, Utc};
 
 use self::outages::Outages;
+use self::serving::Serving;
 use self::sidecars::Sidecars;
 use super::facts::Operations;
 use crate::cluster::facts::canary::Canary;
-use crate::cluster::facts::{Admission, Observation};
+use crate::cluster::facts::{Admission, Object, Observation};
+use crate::cluster::permissions::Permissions;
 use crate::cluster::plan::{canary, storage};
 use crate::cluster::step::Step;
 use crate::input::Subject;
 use crate::phase::{Kind, Phase};
 use crate::reconcile::{Decision, Intent};
-use crate::status::Reason;
+use crate::status::{Finding, Reason};
 pub use findings::Findings;
 pub use limits::{AbortedRanges, OpenFiles, ProxyReport};
+pub use namespaces::Namespaces;
 pub use parts::{PARTS, Part, PartRule, Plans};
 pub use phases::{PHASES, PhaseRule, Reasons};
 
@@ -87,19 +92,43 @@ impl<'a> Input<'a> {
             Some(canary) => self.intent_with(canary),
             None => self.intent_for(observed, &storage::Policy::of_version(observed)),
         };
-        let Some((subject, found)) = self.findings else {
-            return Decision::new(Kind::Cluster, observed.recorded, intent);
+        let serving = Serving {
+            observed,
+            operations: self.operations,
+            canary: self.canary,
         };
+        let intent = intent.with_findings(serving.findings());
+        let Some((subject, found)) = self.findings else {
+            return self.decided(intent);
+        };
+        let conditions: Vec<_> = intent
+            .findings
+            .iter()
+            .filter_map(Finding::condition)
+            .collect();
+        let permissions = Permissions::from_conditions(|kind| {
+            Some(conditions.iter().find(|it| it.kind == kind)?.status)
+        });
         let is_ready = intent.phase == Phase::Ready;
         let cause = found.explain(intent.cause, observed);
         let common_steps = found.common_steps(observed);
         let intent = Intent { cause, ..intent }
             .with_findings(found.warnings(subject.key, observed, self.operations))
+            .with_findings(found.waiting_retention(permissions.unwrap_or_default()))
             .with_findings(findings::unused_claims(subject.key, observed).filter(|_| is_ready))
             .with_findings(subject.refusal_of(&common_steps))
             .with_common_steps(common_steps)
             .look_again_in(found.look_again(self.operations));
+        self.decided(intent)
+    }
+
+    /// A write of the StatefulSet fails if that was stale, and restarts no broker unless it changes the pods.
+    fn decided(&self, intent: Intent<Step>) -> Decision<Step> {
+        let observed = self.observed;
+        let is_new = observed.stateful_set.is_none() && !observed.has_served();
+        let keeps_pods = is_new || self.operations.same_template;
         Decision::new(Kind::Cluster, observed.recorded, intent)
+            .with_harmless(|step| keeps_pods && *step == Step::Apply(Object::StatefulSet))
     }
 
     /// Asks the planners.

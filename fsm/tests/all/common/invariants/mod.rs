@@ -1,6 +1,7 @@
 //! Invariants that every decision must satisfy.
 
 mod members;
+pub mod permissions;
 mod steps;
 mod whole;
 

@@ -8,6 +8,7 @@ use rivven_fsm::reconcile::Decision;
 use rivven_fsm::status::ConditionType;
 
 use super::members::lowers;
+use super::permissions::permissions_hold;
 use super::{hold, ready_holds, records_stay, steps};
 
 pub fn whole_decision_holds(input: &Input<'_>, decision: &Decision<Step>) -> Result<(), String> {
@@ -23,6 +24,7 @@ pub fn whole_decision_holds(input: &Input<'_>, decision: &Decision<Step>) -> Res
         );
     }
     hold!(!status.message().is_empty(), "no message");
+    permissions_hold(input, decision)?;
     let disruptive = decision
         .own_steps()
         .filter(|it| it.is_disruptive() || lowers(seen, it));

@@ -1,0 +1,56 @@
+//! Observes an object again from the API server, before a step that a stale cache must not cause.
+
+use kube::ResourceExt;
+
+use super::reconciler::Reconciler;
+use super::run::Run;
+use crate::k8s::caches::lists::{Purpose, Unconfirmed};
+use crate::k8s::key::ObjectKey;
+use crate::memory::Memory;
+
+/// Returns true while the caches lack what the last live read of an object has found. Decisions from both would
+/// overwrite each other's status without end.
+pub(super) fn are_caches_behind(memory: &Memory, uid: &str) -> bool {
+    let is_behind = memory.get(uid, |state| {
+        state.stale_objects.retain(|is_stale| is_stale());
+        Some(!state.stale_objects.is_empty())
+    });
+    is_behind.unwrap_or(false)
+}
+
+/// Returns the confirmed observation, and gives the run the current object. `None`: that is gone or malformed.
+pub(super) async fn observe_live<K: Reconciler>(
+    run: &mut Run<'_, K>,
+) -> Result<Option<K::Observed>, Unconfirmed> {
+    let observer = &run.ctx.observer;
+    let read = observer.live_read(ObjectKey::of(&run.object), Purpose::Step);
+    let mut ctx = run.ctx.clone();
+    ctx.observer = observer.through(&read);
+    // This observation only tells what to read.
+    run.object.observe(&ctx, run.pass).await?;
+    read.fetch().await?;
+
+    let object = match observer.reader.latest(&run.object).await? {
+        Some(live) if live.uid() == run.object.uid() => live,
+        None if run.is_malformed => run.object.clone(),
+        _ => return Ok(None),
+    };
+    let mut pass = run.pass;
+    if object.phase() != run.object.phase() {
+        pass.phase = object.phase();
+    }
+    let observation = loop {
+        let observation = object.observe(&ctx, pass).await?;
+        if !read.fetch().await? {
+            break observation;
+        }
+    };
+    let stale = read.stale_objects();
+    observer.memory.update(ObjectKey::of(&object).uid, |state| {
+        state.stale_objects = stale
+    });
+    drop(read);
+    run.object = object;
+    run.pass = pass;
+    Ok(Some(observation))
+}

@@ -85,7 +85,7 @@ async fn a_claim_that_may_get_a_volume_is_kept_even_if_the_cache_has_missed_that
         let deletions = world
             .log()
             .only(|it| it.verb == Verb::Delete && it.key.name == CLAIM);
-        assert_eq!(deletions.0.is_empty(), index > 0);
+        assert_eq!(deletions.lines(), [""; 0]);
         assert_eq!(world.uid(CLAIMS, CLAIM), before);
         assert_reason(
             &condition(&status(&world), "SpecAccepted"),

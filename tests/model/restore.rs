@@ -306,6 +306,7 @@ async fn records_are_written_after_a_dry_run_and_never_twice() {
     world.settle().await.unwrap();
     world.restart();
     world.apply(restore(&json!({ "point": "20200101T020000Z" })));
+    world.settle().await.unwrap();
     replace(&world, &restore(&json!({}))).await;
     world.settle().await.unwrap();
     assert_in_phase(&shown(&world), "Ready");

@@ -216,18 +216,10 @@ async fn a_broker_is_not_stopped_after_a_missed_deletion_of_its_claim() {
     world.delete(CLAIMS, "data-rivven-x-0");
     tokio::time::sleep(Duration::from_secs(1)).await;
     change(&world, &json!({ "config": { "logLevel": "debug" } }));
-    // The watch never delivers the deletion. Only the resync can reveal it.
-    until(&world, "a rollout", |status| status["phase"] == "Upgrading").await;
-    world.pass(30).await;
-    assert_eq!(
-        status(&world)["phase"],
-        "Upgrading",
-        "the deletion was seen: {:#}",
-        status(&world)
-    );
-    assert_eq!(pods(&world), before);
-    session.expire_watches();
+    // The watch never delivers the deletion, so only the live read can reveal it.
     until_reason(&world, "VolumeClaimDeleted").await;
+    world.pass(30).await;
+    assert_eq!(status(&world)["reason"], "VolumeClaimDeleted");
     assert_eq!(pods(&world), before);
 }
 

@@ -19,6 +19,7 @@ async fn idle() -> (World, Session) {
 
 fn count(world: &World, verb: Verb) -> usize {
     world
+        .sim
         .log()
         .only(|it| it.verb == verb && it.key.plural == "rivventopics")
         .0

@@ -28,7 +28,7 @@ use rivven_operator::process::leader::Rights;
 use rivven_operator::process::metrics::Metrics;
 use rivven_operator::process::shutdown;
 use rivven_operator::{Executor, MayWrite};
-use rivven_sim::{Log, Session, Sim};
+use rivven_sim::{Log, Session, Sim, Verb};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -300,9 +300,11 @@ impl<B: Served> World<B> {
         world
     }
 
-    /// Returns the operator's requests to the API server.
+    /// Returns the operator's requests to the API server, except for its watches, which it renews even when idle.
     pub fn log(&self) -> Log {
-        self.sim.log().of(OPERATOR)
+        self.sim
+            .log()
+            .only(|it| it.user == OPERATOR && it.verb != Verb::Watch)
     }
 
     /// Returns the operator's metrics as text.

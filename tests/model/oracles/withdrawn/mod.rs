@@ -54,7 +54,7 @@ fn refuse(session: &Session, plural: &str, verbs: &[Verb]) {
 async fn watched_kinds() -> BTreeSet<&'static str> {
     let world: World = World::started();
     world.pass(1).await;
-    let watches = world.log().only(|it| it.verb == Verb::Watch).0;
+    let watches = world.sim.log().only(|it| it.verb == Verb::Watch).0;
     watches
         .into_iter()
         .map(|it| &*it.key.plural.leak())

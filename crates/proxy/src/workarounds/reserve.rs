@@ -119,7 +119,7 @@ impl Measured {
     }
 }
 
-pub(super) struct Reserve {
+pub(crate) struct Reserve {
     /// Asks for a new measurement of the volume's files.
     pub(super) outdated: Notify,
     /// A folder on the broker's volume.

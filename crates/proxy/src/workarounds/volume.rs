@@ -14,7 +14,7 @@ use rivven_broker_client::topic::is_name_character;
 use super::closed;
 
 #[derive(Default)]
-pub(super) struct Volume {
+pub(crate) struct Volume {
     pub(super) topics: BTreeMap<String, TopicFiles>,
 }
 

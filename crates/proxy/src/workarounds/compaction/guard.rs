@@ -73,7 +73,7 @@ impl Guard {
         report
     }
 
-    pub(in crate::workarounds) fn abandoned_bytes(&self, volume: &Volume) -> u64 {
+    pub(crate) fn abandoned_bytes(&self, volume: &Volume) -> u64 {
         let state = self.state.lock();
         let topics = state
             .abandoned
@@ -83,11 +83,7 @@ impl Guard {
     }
 
     /// Runs for as long as measurements arrive.
-    pub(in crate::workarounds) async fn run(
-        &self,
-        mut volumes: watch::Receiver<Arc<Volume>>,
-        reserve: &Reserve,
-    ) {
+    pub(crate) async fn run(&self, mut volumes: watch::Receiver<Arc<Volume>>, reserve: &Reserve) {
         let mut also_volumes = volumes.clone();
         let decide = async {
             let (mut samples, mut broker) = (Samples::new(), None);

@@ -381,7 +381,9 @@ mod long {
         assert_eq!(world.fleet.writes(), ["create t-a 4"]);
         assert_eq!(world.fleet.topics()["t-a"].partitions, 4);
         let files = |world: &World<Fleet>| {
-            world.get("configmaps", "rivven-connect-p-config")["data"].to_string()
+            let mut data = world.get("configmaps", "rivven-connect-p-config")["data"].take();
+            data["accepted.json"].take();
+            data.to_string()
         };
         assert!(
             files(&world).contains("t-a") && !files(&world).contains("t-*"),
@@ -536,10 +538,8 @@ mod long {
         world.delete("secrets", "login");
         tokio::time::sleep(Duration::from_mins(6)).await;
         world.settle().await.unwrap();
-        assert_eq!(
-            (state(&world, "pg").as_str(), state(&world, "a").as_str()),
-            ("Refused", "Running")
-        );
+        assert_phase(&status(&world), "Degraded", "ConnectorRefused");
+        assert_eq!(running(&world), after);
     }
 
     #[tokio::test(start_paused = true)]

@@ -101,7 +101,15 @@ async fn unless_held(
     let mut view = Box::pin(observe_spec(&scope, &held(&scope, connect, accepted))).await?;
     if hold.is_none() {
         let obstacle = drain::obstacle(&scope, &view).await;
-        hold = obstacle.map(|why| Hold::Draining { why, generation });
+        let cost = if view.slots.is_empty() {
+            ""
+        } else {
+            "; meanwhile their replication slots fill the database's disk"
+        };
+        hold = obstacle.map(|why| Hold::Draining {
+            why: why + cost,
+            generation,
+        });
     }
     // Without a move, an accepted spec that is refused too adds nothing.
     if hold.is_none() || (!moves && Hold::of_spec(&view.observation).is_some()) {
@@ -133,8 +141,7 @@ fn held(
     })
 }
 
-/// Adds to the view of the accepted spec the connectors that wait for the requested one, and the Jobs that
-/// check it.
+/// Adds to the view of the accepted spec the connectors that wait for the requested one, and its checks.
 fn add_requested(view: &mut ConnectView, mut requested: ConnectView, moves: bool) {
     let connectors = &mut view.observation.requested.connectors;
     for connector in requested.observation.requested.connectors {
@@ -144,6 +151,10 @@ fn add_requested(view: &mut ConnectView, mut requested: ConnectView, moves: bool
                 ..connector
             });
         }
+    }
+    let certificate = requested.findings.rollout.certificate;
+    if certificate.as_ref().is_some_and(|it| it.problem.is_some()) {
+        view.findings.rollout.certificate = certificate;
     }
     view.findings.edit.job = requested.findings.edit.job;
     view.validation_job = requested.validation_job;

@@ -9,8 +9,8 @@ use serde_json::{Value, json};
 use crate::one_broker::{restart_operator, running};
 use crate::support::connects::{CONNECTS, active_twice};
 use crate::support::{
-    TOPICS, World, assert_message, assert_phase, assert_reason, change, condition, connect, over,
-    released, text, topic_of_x,
+    TOPICS, World, assert_message, assert_phase, assert_reason, connect, over, released, text,
+    topic_of_x,
 };
 
 const CONFIG: &str = "rivven-connect-p-config";
@@ -53,6 +53,7 @@ async fn start() -> World {
 async fn edit(world: &World, spec: &Value) -> Value {
     world.edit(CONNECTS, "p", |it| {
         it["spec"] = connect(spec)["spec"].take();
+        it["metadata"]["generation"] = json!(it["metadata"]["generation"].as_i64().unwrap() + 1);
     });
     after(world, 0).await
 }
@@ -84,7 +85,9 @@ fn runs(world: &World) -> Vec<String> {
 }
 
 fn files(world: &World) -> String {
-    world.get("configmaps", CONFIG)["data"].to_string()
+    let mut data = world.get("configmaps", CONFIG)["data"].take();
+    data["accepted.json"].take();
+    data.to_string()
 }
 
 fn is_validation(pod: &Value) -> bool {
@@ -188,95 +191,6 @@ async fn the_worker_validates_a_change_before_any_worker_stops() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_mask_does_not_wait_for_a_job_that_cannot_run() {
-    let world = start().await;
-    world.behave(|pod| is_validation(pod).then(|| Behaviour::Unschedulable("no room".into())));
-    let masked = json!({ "tables": [{ "table": "users", "columnMasks": { "email": "*" } }] });
-    assert_phase(
-        &edit(&world, &with_source(0, &masked)).await,
-        "Upgrading",
-        "CheckingPod",
-    );
-    world.sim.advance(Duration::from_mins(3));
-    assert_message(&after(&world, 12).await, "no room");
-    assert_eq!(runs(&world), ["source/hook,sink/out"]);
-}
-
-#[tokio::test(start_paused = true)]
-async fn some_edits_stop_a_connector_although_they_are_refused() {
-    let world = start().await;
-    world.secret("rotated", &[("token", "new-sesame")]);
-    let no_cluster = json!({ "clusterRef": { "name": "typo" } });
-    let no_certificate = json!({ "tls": { "enabled": true, "certSecretName": "typo" } });
-    let (no_db, no_hook) = ("source/hook,sink/out", "source/db,sink/out");
-    for (source, fields, rest, remaining) in [
-        (
-            0,
-            json!({ "topicRouting": "{", "config": { "masks": ["email"] } }),
-            &json!({}),
-            no_db,
-        ),
-        (
-            0,
-            json!({ "tables": [{ "table": "users", "columns": ["id"] }] }),
-            &no_cluster,
-            no_db,
-        ),
-        (0, json!({ "enabled": false }), &no_certificate, no_db),
-        (
-            1,
-            json!({ "configSecretRef": "rotated", "config": { "port": 1 } }),
-            &json!({}),
-            no_hook,
-        ),
-        (1, json!({ "configSecretRef": "typo" }), &json!({}), ALL),
-    ] {
-        let status = edit(&world, &over(with_source(source, &fields), rest)).await;
-        assert_eq!(runs(&world), [remaining], "{fields} {status:#}");
-        assert_phase(&edit(&world, &pipeline()).await, "Ready", "AsWanted");
-    }
-    world.delete("secrets", "hook");
-    let wrong = over(pipeline(), &no_cluster);
-    edit(&world, &wrong).await;
-    assert_reason(&after(&world, 35).await, "ClusterNotFound");
-    assert_eq!(runs(&world), [no_hook]);
-
-    change(&world, &json!({ "stopped": true }));
-    world.settle().await.unwrap();
-    let status = edit(&world, &over(wrong, &json!({ "replicas": 0 }))).await;
-    assert!(workers(&world).is_empty());
-    assert_eq!(status["connectors"][0]["state"], "Stopped");
-    assert_message(&condition(&status, "SlotsInUse"), "rivven_slot");
-}
-
-#[tokio::test(start_paused = true)]
-async fn neither_a_new_topic_nor_an_upgrade_changes_a_worker() {
-    let mut world = start().await;
-    let before = workers(&world);
-    world.stop();
-    world.fleet.create("cdc.new", 1);
-    // An earlier release could put all connectors on one of two workers.
-    world.change("RivvenConnect", "p", &json!({ "replicas": 2 }));
-    world.edit("configmaps", CONFIG, |it| {
-        it["data"].as_object_mut().unwrap().remove("accepted.json");
-    });
-    restart_operator(&mut world).await;
-    assert_reason(&after(&world, 5).await, "AsWanted");
-    assert_eq!(workers(&world), before);
-    assert!(files(&world).contains("new_topics_since"));
-
-    edit(
-        &world,
-        &over(
-            with_source(1, &json!({ "topic": "other" })),
-            &json!({ "replicas": 2 }),
-        ),
-    )
-    .await;
-    assert_eq!(runs(&world), ["source/db,source/hook", "sink/out"]);
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_slot_is_reported_while_no_source_reads_it() {
     let world = start().await;
     let mut second = connect(&json!({ "sources": [pipeline()["sources"][0]] }));
@@ -361,40 +275,135 @@ async fn a_rivven_topic_adopts_only_a_topic_that_was_just_created_for_a_connect(
     assert_eq!(world.fleet.topics()["soon"].partitions, 3);
 }
 
-#[tokio::test(start_paused = true)]
-async fn the_status_says_what_flows_and_which_settings_have_no_effect() {
-    let world = start().await;
-    change(
-        &world,
-        &json!({ "storage": { "deleteExpired": "ManagedTopics" } }),
-    );
-    let sink = |name| {
-        let report = json!({ "name": name, "status": "running", "errors_count": 0, "events_processed": 1, "lag": 4, "dead_letters": 2 });
-        world.fleet.report(&format!("sink/{name}"), report);
-        json!({ "name": name, "connector": "stdout", "topics": ["cdc.*"], "consumerGroup": name, "deadLetterTopic": format!("cdc.dead-{name}") })
-    };
-    let mut spec = with_source(0, &json!({ "topicConfig": { "partitions": 6 } }));
-    let future = json!({ "startOffset": "timestamp", "startTime": "2999-01-01T00:00:00Z" });
-    spec["sinks"] = json!([sink("a"), over(sink("b"), &future)]);
-    edit(&world, &spec).await;
-    let status = after(&world, 35).await;
-    let figures = json!([
-        status["recordsPerSecond"],
-        status["lag"],
-        status["connectors"][2]["deadLetters"]
-    ]);
-    assert_eq!(figures, json!([0, 8, 2]));
-    for (kind, part) in [
-        (
-            "TopicConfigApplied",
-            "partitions is 6, but topic cdc.all has 1",
-        ),
-        ("TopicsExpire", "topic hooks has no RivvenTopic"),
-        ("ConnectorsHealthy", "read each other's dead letters"),
-        ("ConnectorsHealthy", "sink b: startTime is in the future"),
-    ] {
-        assert_message(&condition(&status, kind), part);
+#[cfg(feature = "long")]
+mod long {
+    use super::*;
+    use crate::support::{change, condition};
+
+    #[tokio::test(start_paused = true)]
+    async fn a_mask_does_not_wait_for_a_job_that_cannot_run() {
+        let world = start().await;
+        world.behave(|pod| is_validation(pod).then(|| Behaviour::Unschedulable("no room".into())));
+        let masked = json!({ "tables": [{ "table": "users", "columnMasks": { "email": "*" } }] });
+        assert_phase(
+            &edit(&world, &with_source(0, &masked)).await,
+            "Upgrading",
+            "CheckingPod",
+        );
+        world.sim.advance(Duration::from_mins(3));
+        assert_message(&after(&world, 12).await, "no room");
+        assert_eq!(runs(&world), ["source/hook,sink/out"]);
     }
-    spec["settings"] = json!({ "health": { "enabled": false } });
-    assert_message(&edit(&world, &spec).await, "not checked");
+
+    #[tokio::test(start_paused = true)]
+    async fn some_edits_stop_a_connector_although_they_are_refused() {
+        let world = start().await;
+        world.secret("rotated", &[("token", "new-sesame")]);
+        let no_cluster = json!({ "clusterRef": { "name": "typo" } });
+        let no_certificate = json!({ "tls": { "enabled": true, "certSecretName": "typo" } });
+        let (no_db, no_hook) = ("source/hook,sink/out", "source/db,sink/out");
+        for (source, fields, rest, remaining) in [
+            (
+                0,
+                json!({ "topicRouting": "{", "config": { "masks": ["email"] } }),
+                &json!({}),
+                no_db,
+            ),
+            (
+                0,
+                json!({ "tables": [{ "table": "users", "columns": ["id"] }] }),
+                &no_cluster,
+                no_db,
+            ),
+            (0, json!({ "enabled": false }), &no_certificate, no_db),
+            (
+                1,
+                json!({ "configSecretRef": "rotated", "config": { "port": 1 } }),
+                &json!({}),
+                no_hook,
+            ),
+            (1, json!({ "configSecretRef": "typo" }), &json!({}), ALL),
+        ] {
+            let status = edit(&world, &over(with_source(source, &fields), rest)).await;
+            assert_eq!(runs(&world), [remaining], "{fields} {status:#}");
+            assert_phase(&edit(&world, &pipeline()).await, "Ready", "AsWanted");
+        }
+        world.delete("secrets", "hook");
+        let wrong = over(pipeline(), &no_cluster);
+        edit(&world, &wrong).await;
+        assert_reason(&after(&world, 35).await, "ClusterNotFound");
+        assert_eq!(runs(&world), [no_hook]);
+
+        change(&world, &json!({ "stopped": true }));
+        world.settle().await.unwrap();
+        let status = edit(&world, &over(wrong, &json!({ "replicas": 0 }))).await;
+        assert!(workers(&world).is_empty());
+        assert_eq!(status["connectors"][0]["state"], "Stopped");
+        assert_message(&condition(&status, "SlotsInUse"), "rivven_slot");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn neither_a_new_topic_nor_an_upgrade_changes_a_worker() {
+        let mut world = start().await;
+        let before = workers(&world);
+        world.stop();
+        world.fleet.create("cdc.new", 1);
+        // An earlier release could put all connectors on one of two workers.
+        world.change("RivvenConnect", "p", &json!({ "replicas": 2 }));
+        world.edit("configmaps", CONFIG, |it| {
+            it["data"].as_object_mut().unwrap().remove("accepted.json");
+        });
+        restart_operator(&mut world).await;
+        assert_reason(&after(&world, 5).await, "AsWanted");
+        assert_eq!(workers(&world), before);
+        assert!(files(&world).contains("new_topics_since"));
+
+        edit(
+            &world,
+            &over(
+                with_source(1, &json!({ "topic": "other" })),
+                &json!({ "replicas": 2 }),
+            ),
+        )
+        .await;
+        assert_eq!(runs(&world), ["source/db,source/hook", "sink/out"]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_status_says_what_flows_and_which_settings_have_no_effect() {
+        let world = start().await;
+        change(
+            &world,
+            &json!({ "storage": { "deleteExpired": "ManagedTopics" } }),
+        );
+        let sink = |name| {
+            let report = json!({ "name": name, "status": "running", "errors_count": 0, "events_processed": 1, "lag": 4, "dead_letters": 2 });
+            world.fleet.report(&format!("sink/{name}"), report);
+            json!({ "name": name, "connector": "stdout", "topics": ["cdc.*"], "consumerGroup": name, "deadLetterTopic": format!("cdc.dead-{name}") })
+        };
+        let mut spec = with_source(0, &json!({ "topicConfig": { "partitions": 6 } }));
+        let future = json!({ "startOffset": "timestamp", "startTime": "2999-01-01T00:00:00Z" });
+        spec["sinks"] = json!([sink("a"), over(sink("b"), &future)]);
+        edit(&world, &spec).await;
+        let status = after(&world, 35).await;
+        let figures = json!([
+            status["recordsPerSecond"],
+            status["lag"],
+            status["connectors"][2]["deadLetters"]
+        ]);
+        assert_eq!(figures, json!([0, 8, 2]));
+        for (kind, part) in [
+            (
+                "TopicConfigApplied",
+                "partitions is 6, but topic cdc.all has 1",
+            ),
+            ("TopicsExpire", "topic hooks has no RivvenTopic"),
+            ("ConnectorsHealthy", "read each other's dead letters"),
+            ("ConnectorsHealthy", "sink b: startTime is in the future"),
+        ] {
+            assert_message(&condition(&status, kind), part);
+        }
+        spec["settings"] = json!({ "health": { "enabled": false } });
+        assert_message(&edit(&world, &spec).await, "not checked");
+    }
 }

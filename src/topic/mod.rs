@@ -19,6 +19,7 @@ use self::observe::{TopicView, observe_topic, proxy_rules, withheld};
 use crate::api::RivvenTopic;
 use crate::k8s::error::ObserveError;
 use crate::k8s::key::identity;
+use crate::k8s::pod;
 use crate::k8s::write::error::StepResult;
 use crate::process::topics::TopicFacts;
 use crate::reconcile::{Context, Pass, Reconciler};
@@ -50,6 +51,7 @@ impl Reconciler for RivvenTopic {
         let mut findings = Findings::default();
         findings.hold = cluster_uid(&observer.caches, namespace, &self.spec.cluster_ref)
             .and_then(|uid| hold(&observer.memory, self, (&uid, topic), ctx.now()));
+        findings.created_at = self.metadata.creation_timestamp.as_ref().map(pod::time);
         findings.withheld = withheld(&observer.caches, self);
         findings.ignored = ignored::settings(&observer.caches, self);
         findings.rules =

@@ -23,7 +23,7 @@ use crate::shared::auth_secret::read_auth_secret;
 use crate::shared::brokers::admin_broker;
 use crate::shared::cluster_ref::{allows, place_of_unknown_topics, resolve_cluster};
 use crate::shared::topic_owner::{manages_topic, older_duplicate, successor};
-use crate::shared::{acls, canary, rebuild, volume_check};
+use crate::shared::{acls, canary, connect_topics, rebuild, volume_check};
 
 /// The observed state of a topic, and the data that its steps need.
 pub struct TopicView {
@@ -78,6 +78,8 @@ pub(crate) async fn observe_topic(
     let (broker, token) = ready
         .map(|ready| (ready.broker, ready.token))
         .unwrap_or_default();
+    let is_from_own_connect = !topic.annotations().has(annotations::TOPIC_MARK)
+        && connect_topics::may_adopt(&observer.caches, topic);
     let deletion = topic.metadata.deletion_timestamp.as_ref();
     let observation = fsm::Observation {
         recorded,
@@ -87,8 +89,9 @@ pub(crate) async fn observe_topic(
         }),
         finalizer: has_finalizer(topic),
         mark: topic.annotations().load(annotations::TOPIC_MARK).cloned(),
-        adopt: topic.annotations().load(annotations::ADOPT_TOPIC),
+        adopt: is_from_own_connect || topic.annotations().load(annotations::ADOPT_TOPIC),
         adoptable: cluster_ns == namespace
+            || is_from_own_connect
             || is_adoptable(
                 &observer.caches,
                 cluster_ns,

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use chrono::TimeDelta;
+
 use super::deletion::{self, BROKER_RETRY};
 use super::guards::{GUARD_TABLE, REFUSED_CHANGES};
 use super::input::Input;
@@ -21,7 +23,9 @@ pub use crate::compat::kinds::topic::*;
 #[doc(hidden)]
 pub use crate::compat::topic_decide::*;
 
-const NAMESPACE_RETRY: Duration = Duration::from_secs(10);
+const UNWATCHED_RETRY: Duration = Duration::from_secs(10);
+/// For this long, a topic that exists may be one that a connect of the same `kubectl apply` has just created.
+const NEW_FOR: TimeDelta = TimeDelta::minutes(5);
 
 impl Input<'_> {
     /// Decides what to report and what to do next.
@@ -66,8 +70,14 @@ impl Input<'_> {
         };
         // No watch reports that a namespace has become readable.
         let is_unreadable = refusals.iter().any(|it| it.reason() == Reason::Unreadable);
+        // Nor does one report that the connect has recorded its topic, which allows the adoption.
+        let is_new = self
+            .findings
+            .created_at
+            .is_some_and(|at| self.subject.now - at < NEW_FOR);
+        let may_adopt_soon = is_new && observed.exists() && !observed.is_marked();
         intent
-            .look_again_in(is_unreadable.then_some(NAMESPACE_RETRY))
+            .look_again_in((is_unreadable || may_adopt_soon).then_some(UNWATCHED_RETRY))
             .with_findings([Finding::of_spec(refusal)])
             .with_findings(self.access_rules())
     }

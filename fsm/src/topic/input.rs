@@ -1,5 +1,7 @@
 //! The input of the decision for a topic.
 
+use chrono::{DateTime, Utc};
+
 use super::observation::Observation;
 use crate::access::TopicRules;
 use crate::reason::Cause;
@@ -15,6 +17,8 @@ pub struct Findings {
     pub rules: Option<TopicRules>,
     /// The fields that differ from their defaults, and that the cluster does not enforce.
     pub ignored: Vec<&'static str>,
+    /// When the object was created.
+    pub created_at: Option<DateTime<Utc>>,
 }
 
 pub type Input<'a> = crate::input::Input<'a, Observation, Findings>;

@@ -9,6 +9,7 @@ use crate::k8s::caches::Caches;
 use crate::k8s::caches::known::allows;
 use crate::k8s::key::ObjectKey;
 use crate::reconcile::Reconciler;
+use crate::shared::accepted_connect::in_force;
 
 /// Bounds the status, because one that is too large for the API server would block the deletion.
 const MAX_LISTED: usize = 10;
@@ -19,7 +20,9 @@ pub(crate) fn list_dependents(caches: &Caches, cluster: &RivvenCluster) -> Vec<S
     let key = ObjectKey::of(cluster);
     let topics = caches.topics_of(cluster);
     let connects = caches.allowed_on(&caches.connects, cluster, |it| {
-        it.cluster() == Some((key.namespace, key.name))
+        let target = Some((key.namespace, key.name));
+        // Its workers stay on this cluster while an edit of `clusterRef` waits.
+        it.cluster() == target || in_force(caches, it).is_some_and(|it| it.cluster() == target)
     });
     let unknown: BTreeSet<_> = topics.unknown.iter().chain(&connects.unknown).collect();
     let topics = topics

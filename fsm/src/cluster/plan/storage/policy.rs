@@ -6,7 +6,7 @@ use crate::cluster::facts::Observation;
 
 /// Whether the brokers run while their volumes grow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Growth {
+pub(crate) enum Growth {
     Online,
     /// The brokers are stopped first.
     Offline,
@@ -18,7 +18,7 @@ pub enum Growth {
 }
 
 #[derive(Clone, Debug)]
-pub struct Policy {
+pub(crate) struct Policy {
     pub growth: Growth,
     /// A proxy guards the disk, so the user may choose between an online and an offline expansion.
     pub is_guarded: bool,

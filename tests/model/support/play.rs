@@ -395,8 +395,13 @@ impl Operation {
         plan: impl FnOnce(&World<B>, &Session),
     ) -> Result<Played<B>, String> {
         let (world, session) = self.before::<B>(seed).await?;
-        let (before, calls, events) =
-            (world.log().0.len(), world.fleet.changed(), session.events());
+        // A fault can also hit the renewal of a watch.
+        let all_requests = || world.sim.log().of(super::OPERATOR);
+        let (before, calls, events) = (
+            all_requests().0.len(),
+            world.fleet.changed(),
+            session.events(),
+        );
         let version = world.sim.version();
         plan(&world, &session);
         self.act(&world);
@@ -407,7 +412,7 @@ impl Operation {
         if let Some(twice) = active_twice(&world.sim, version) {
             return Err(twice);
         }
-        let log = Log(world.log().0[before..].to_vec());
+        let log = Log(all_requests().0[before..].to_vec());
         // One write of the RivvenConnect's ConfigMap can record several moves, so its write count varies.
         let counted = |entry: &Entry| {
             entry.subresource != "status" && !entry.key.name.starts_with("rivven-connect-p-config")

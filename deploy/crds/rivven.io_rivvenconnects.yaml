@@ -45,6 +45,12 @@ spec:
       name: Message
       priority: 1
       type: string
+    - jsonPath: .status.recordsPerSecond
+      name: Rate
+      type: integer
+    - jsonPath: .status.lag
+      name: Lag
+      type: integer
     name: v1alpha1
     schema:
       openAPIV3Schema:
@@ -902,7 +908,9 @@ spec:
                     type: object
                 type: object
               clusterRef:
-                description: The cluster to connect to.
+                description: >-
+                  The cluster to connect to. A change waits until the sinks have delivered the
+                  records of the previous one.
                 properties:
                   name:
                     description: Name of the RivvenCluster.
@@ -1119,7 +1127,9 @@ spec:
                 type: string
               replicas:
                 default: 1
-                description: Number of workers.
+                description: >-
+                  Number of workers, up to the number of connectors. 0 stops them, even if the
+                  spec is refused.
                 format: uint32
                 maximum: 99.0
                 minimum: 0.0
@@ -2314,6 +2324,15 @@ spec:
                       - table
                       - tablesLeft
                       type: object
+                    deadLetters:
+                      description: >-
+                        Records that a sink has sent to its `deadLetterTopic` since its worker started,
+                        if any.
+                      format: uint64
+                      maximum: 9007199254740991.0
+                      minimum: 0.0
+                      nullable: true
+                      type: integer
                     errors:
                       description: Errors since its worker started.
                       format: uint64
@@ -2333,7 +2352,7 @@ spec:
                       nullable: true
                       type: string
                     message:
-                      description: "Why it is not running. While it runs: its warnings, and the result of its scheduled comparison."
+                      description: "Why it is refused or not running. While it runs: its warnings, and the result of its scheduled comparison."
                       nullable: true
                       type: string
                     name:
@@ -2341,8 +2360,8 @@ spec:
                       type: string
                     reason:
                       description: >-
-                        Machine-readable reason why it is `Refused`, or `ChangesMissing` if a CDC
-                        source has stopped.
+                        Machine-readable reason why its settings are refused, or `ChangesMissing` if a
+                        CDC source has stopped.
                       nullable: true
                       type: string
                     recordsPerSecond:
@@ -2393,7 +2412,7 @@ spec:
                         type: object
                       type: array
                     state:
-                      description: "Its state: `Running`, `Completed`, `Failing`, `Waiting`, `Refused` or `Unknown`."
+                      description: "Its state: `Running`, `Completed`, `Failing`, `Waiting`, `Stopped`, `Refused` or `Unknown`."
                       nullable: true
                       type: string
                     type:
@@ -2415,6 +2434,13 @@ spec:
                 - name
                 - type
                 x-kubernetes-list-type: map
+              lag:
+                description: Records that the sinks have yet to read, as far as that is known.
+                format: uint64
+                maximum: 9007199254740991.0
+                minimum: 0.0
+                nullable: true
+                type: integer
               message:
                 description: Human-readable explanation of the phase.
                 nullable: true
@@ -2446,6 +2472,15 @@ spec:
                 description: Machine-readable reason for the phase.
                 nullable: true
                 type: string
+              recordsPerSecond:
+                description: >-
+                  Records per second that the sinks deliver. Without sinks, those that the
+                  sources publish.
+                format: uint64
+                maximum: 9007199254740991.0
+                minimum: 0.0
+                nullable: true
+                type: integer
               remembered:
                 additionalProperties:
                   type: string

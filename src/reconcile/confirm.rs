@@ -47,7 +47,7 @@ pub(super) async fn observe_live<K: Reconciler>(
     };
     let stale = read.stale_objects();
     observer.memory.update(ObjectKey::of(&object).uid, |state| {
-        state.stale_objects = stale
+        state.stale_objects = stale;
     });
     drop(read);
     run.object = object;

@@ -9,7 +9,7 @@ use rivven_fsm::status::{Reason, Status};
 use super::hold;
 
 pub fn permissions(status: &Status) -> Permissions {
-    Permissions::from_conditions(|kind| Some(status.condition(kind)?.status)).unwrap()
+    Permissions::from_conditions(|kind| Some(status.condition(kind)?.status)).unwrap_or_default()
 }
 
 pub fn permissions_hold(input: &Input<'_>, decision: &Decision<Step>) -> Result<(), String> {

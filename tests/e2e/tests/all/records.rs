@@ -109,5 +109,14 @@ async fn records_are_written_read_and_delivered_again_as_the_manual_says() -> Re
         "{printed}"
     );
     delivered(2).await?;
+    let [copy] = blocks(PAGE, "Copy records")?;
+    place.shell(&copy).await?;
+    delivered(3).await?;
+    let [watch] = blocks(PAGE, "Watch a cluster")?;
+    let printed = place.shell(&watch).await?;
+    ensure!(
+        printed.contains("deliveries/notify") && !printed.contains("unknown"),
+        "{printed}"
+    );
     place.done().await
 }

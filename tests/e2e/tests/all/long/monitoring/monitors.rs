@@ -1,45 +1,22 @@
-//! A real Prometheus scrapes as the monitors of the chart and the operator specify, and returns
-//! data for the query of every panel.
+//! Turns the monitors of the chart and of a cluster into scrape jobs, as the Prometheus operator does.
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::process::Stdio;
 
 use anyhow::{Context, Result, ensure};
-use k8s_openapi::api::core::v1::{ConfigMap, Pod, Service};
+use k8s_openapi::api::core::v1::{Pod, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use kube::api::{ApiResource, DynamicObject, ListParams, Patch, PatchParams};
 use kube::{Api, ResourceExt};
 use rivven_e2e::operator::{RELEASE, chart, helm};
-use rivven_e2e::{Place, variable, wait};
-use rivven_operator::api::{Phase, RivvenTopic};
-use rivven_operator::names;
+use rivven_e2e::{Place, wait};
 use serde_json::{Map, Value, json};
-use tokio::process::Command;
-use tokio::sync::Mutex;
 
 /// The test's scrape interval. Users scrape every 30 seconds.
-const INTERVAL: &str = "2s";
-/// Panels that show failures, and are empty in a healthy system.
-const OF_FAILURES: [&str; 2] = ["Reconciles that failed", "What the operator cannot read"];
+pub(super) const INTERVAL: &str = "5s";
 /// The CRD of the monitor that the operator creates for a cluster. The Prometheus operator normally
 /// installs it.
 const SERVICE_MONITORS: &str = "servicemonitors.monitoring.coreos.com";
-
-/// A command that runs in the cluster's network namespace, where pod addresses are reachable.
-fn inside(name: &str) -> Result<Command> {
-    let mut command = Command::new("nsenter");
-    command
-        .arg(format!(
-            "--net=/run/netns/rivven-{}",
-            variable("RIVVEN_CLUSTER")?
-        ))
-        .arg(format!("{}/{name}", variable("RIVVEN_E2E_PROMETHEUS")?))
-        .stdin(Stdio::null())
-        .kill_on_drop(true);
-    Ok(command)
-}
 
 /// Converts an object's labels or annotations to Prometheus meta labels.
 fn meta(object: &str, what: &str, of: &BTreeMap<String, String>) -> Map<String, Value> {
@@ -80,7 +57,12 @@ async fn ports_of_pods(place: &Place, namespace: &str) -> Result<Vec<Value>> {
         let Some(ip) = pod.status.and_then(|status| status.pod_ip) else {
             continue;
         };
-        for container in pod.spec.context("a spec")?.containers {
+        let spec = pod.spec.context("a spec")?;
+        for container in spec
+            .containers
+            .into_iter()
+            .chain(spec.init_containers.into_iter().flatten())
+        {
             for port in container.ports.into_iter().flatten() {
                 let of_port = port.name.unwrap_or_default();
                 let more = [
@@ -224,7 +206,7 @@ async fn of_chart(place: &Place) -> Result<Vec<Value>> {
         args.extend(["--show-only", only.leak()]);
     }
     let objects: Vec<Value> = serde_saphyr::from_multiple(&helm(&args).await?)?;
-    ensure!(objects.len() == 2, "{objects:?}");
+    ensure!(objects.len() == 3, "{objects:?}");
     Ok(objects)
 }
 
@@ -245,7 +227,7 @@ async fn of_cluster(place: &Place, cluster: &str) -> Result<Value> {
 }
 
 /// Installs a `ServiceMonitor` CRD that accepts any field.
-async fn define_monitors(place: &Place) -> Result<()> {
+pub(super) async fn define(place: &Place) -> Result<()> {
     let schema = json!({ "openAPIV3Schema": { "type": "object", "x-kubernetes-preserve-unknown-fields": true } });
     let definition = json!({
         "apiVersion": "apiextensions.k8s.io/v1",
@@ -274,112 +256,13 @@ async fn define_monitors(place: &Place) -> Result<()> {
     .await
 }
 
-/// The title and query of every panel, with variables that select all namespaces and clusters.
-fn panels() -> Result<Vec<(String, String)>> {
-    let mut all = Vec::new();
-    for dashboard in ["rivven-clusters", "rivven-operator"] {
-        let root = variable("RIVVEN_E2E_ROOT")?;
-        let text = fs::read_to_string(format!("{root}/deploy/monitoring/{dashboard}.json"))?;
-        let dashboard: Value = serde_json::from_str(&text)?;
-        for panel in dashboard["panels"].as_array().into_iter().flatten() {
-            for target in panel["targets"].as_array().into_iter().flatten() {
-                let query = target["expr"].as_str().context("a query")?;
-                let query = query
-                    .replace("$__rate_interval", "1m")
-                    .replace("$namespace", ".*")
-                    .replace("$cluster", ".*");
-                all.push((
-                    panel["title"].as_str().unwrap_or_default().to_owned(),
-                    query,
-                ));
-            }
-        }
-    }
-    Ok(all)
-}
-
-#[tokio::test]
-async fn prometheus_answers_the_query_of_every_dashboard_panel() -> Result<()> {
-    // A topic's record count is updated only at a resync.
-    let values = ["volumeFigures.enabled=true", "resyncSeconds=10"];
-    let place = Place::with_operator("monitoring", &values).await?;
-    define_monitors(&place).await?;
-    // Only this node's kubelet listens on the default port.
-    let on_first = json!({ "kubernetes.io/hostname": "node-1" });
-    let metrics = json!({ "serviceMonitor": true, "scrapeInterval": INTERVAL });
-    place
-        .cluster("x", json!({ "nodeSelector": on_first, "metrics": metrics }))
-        .await?;
-    place.clustered("three", json!({})).await?;
-    place.cluster_is("x", Phase::Ready).await?;
-    // Write and commit before the operator first queries the topic's state.
-    let mut connection = place.connect("rivven-x-0").await?;
-    connection.create_topic("orders", Some(1)).await?;
-    place.publish("rivven-x-0", "orders", ["hello"; 3]).await?;
-    connection.commit_offset("readers", "orders", 0, 1).await?;
-    place
-        .topic("orders", "x", json!({ "partitions": 1 }))
-        .await?;
-    place
-        .annotate::<RivvenTopic>("orders", names::ADOPT_TOPIC, "true")
-        .await?;
-    place.topic_is("orders", Phase::Ready).await?;
-    place.cluster_is("three", Phase::Ready).await?;
-    place.backup("x").await?;
-    // These objects stay blocked, so that the panels of blocked objects have data.
-    place.topic("lost", "nowhere", json!({})).await?;
-    let foreign = json!({ "metadata": { "name": "rivven-taken-config" } });
-
-    place.create::<ConfigMap>(foreign).await?;
-    place.cluster("taken", json!({})).await?;
-
-    let mut monitors = of_chart(&place).await?;
-    monitors.push(of_cluster(&place, "x").await?);
+/// The jobs of the chart's monitors, and of this cluster's own.
+pub(super) async fn jobs(place: &Place, cluster: &str) -> Result<Vec<Value>> {
+    let mut monitors = of_chart(place).await?;
+    monitors.push(of_cluster(place, cluster).await?);
     let mut jobs = Vec::new();
     for monitor in &monitors {
-        jobs.push(job(&place, monitor).await?);
+        jobs.push(job(place, monitor).await?);
     }
-    let folder = tempfile::tempdir()?;
-    let config = folder.path().join("prometheus.json");
-    fs::write(&config, json!({ "scrape_configs": jobs }).to_string())?;
-    let address = "127.0.0.1:9095";
-    let prometheus = inside("prometheus")?
-        .arg(format!("--config.file={}", config.display()))
-        .arg(format!("--storage.tsdb.path={}", folder.path().display()))
-        .arg(format!("--web.listen-address={address}"))
-        .arg("--log.level=error")
-        .spawn()?;
-    let prometheus = Mutex::new(prometheus);
-
-    let ask = async |query: &str| -> Result<String> {
-        let mut ask = inside("promtool")?;
-        ask.args(["query", "instant", &format!("http://{address}"), query]);
-        let output = ask.output().await?;
-        let refused = String::from_utf8(output.stderr)?;
-        ensure!(!refused.contains("bad_data"), "{query}: {refused}");
-        Ok(String::from_utf8(output.stdout)?)
-    };
-    let mut open = panels()?;
-    open.retain(|(panel, _)| !OF_FAILURES.contains(&panel.as_str()));
-    let open = Mutex::new(open);
-    let answered = wait::patiently("an answer to every panel", || async {
-        let ended = prometheus.lock().await.try_wait()?;
-        ensure!(ended.is_none(), "Prometheus ended: {ended:?}");
-        let mut open = open.lock().await;
-        for (panel, query) in std::mem::take(&mut *open) {
-            match ask(&query).await?.lines().find(|line| !line.is_empty()) {
-                Some(answer) => println!("{panel}: {answer}"),
-                None => open.push((panel, query)),
-            }
-        }
-        Ok(open.is_empty().then_some(()))
-    });
-    let answered = answered.await;
-    answered.with_context(|| format!("without an answer: {open:#?}"))?;
-    // Six targets: four brokers via the chart's monitor, one again via its own monitor, and the operator.
-    let up = ask("count by (job, pod) (up == 1)").await?;
-    ensure!(up.lines().count() == 6, "{up}");
-    ensure!(up.lines().all(|line| line.contains("=> 1 ")), "{up}");
-    prometheus.lock().await.kill().await?;
-    place.done().await
+    Ok(jobs)
 }

@@ -1,4 +1,4 @@
-//! The README shows what its manifest causes. `UPDATE_GENERATED=1` draws its picture again.
+//! The README shows what its manifest causes. `UPDATE_GENERATED=1` draws its pictures again.
 
 use std::fmt::Write;
 use std::fs;
@@ -81,8 +81,18 @@ async fn the_picture_shows_what_status_prints() {
     let terminal = Terminal::at(&world.sim);
     let printed = execute(terminal.command("status orders").env("CLICOLOR_FORCE", "1"));
     printed.assert_printed(1, "payments");
-    let picture = svg(&format!("$ kubectl rivven status orders\n{}", printed.out));
-    let file = format!("{ROOT}/docs/start/status.svg");
+    assert_picture("status", "status orders", &printed.out);
+}
+
+/// Only a real broker has traffic, so the end-to-end test of monitoring saves this screen.
+#[test]
+fn the_picture_of_top_shows_the_saved_screen() {
+    assert_picture("top", "top shop", include_str!("top.ansi"));
+}
+
+fn assert_picture(name: &str, arguments: &str, printed: &str) {
+    let picture = svg(&format!("$ kubectl rivven {arguments}\n{printed}"));
+    let file = format!("{ROOT}/docs/start/{name}.svg");
     if std::env::var_os("UPDATE_GENERATED").is_some() {
         fs::write(&file, &picture).unwrap();
     }

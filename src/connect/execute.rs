@@ -6,7 +6,9 @@ use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::batch::v1::Job;
 use kube::ResourceExt;
 use kube::api::PropagationPolicy;
-use rivven_fsm::connect::{Connector, NewTopic, Object, Step, is_job, may_be_newer_than_sink};
+use rivven_fsm::connect::{
+    Connector, NewTopic, Object, Step, Topics, is_job, may_be_newer_than_sink,
+};
 use rivven_fsm::guard::count;
 use rivven_fsm::topic::Cluster;
 
@@ -116,6 +118,19 @@ async fn create_topic(
     let Some((address, container_id)) = &view.broker else {
         return Err(StepError::conflict("no broker runs any more"));
     };
+    // The record comes first, because after a crash nothing would show who has created the topic. So the broker
+    // must confirm that the topic is missing. The retry of a rejected topic writes nothing.
+    let record = |at| connect_topics::record(executor, &view.in_force, &topic.topic, at);
+    let is_first_attempt = matches!(&view.observation.topics, Topics::Known { missing, .. } if missing.contains(topic));
+    if is_first_attempt {
+        let (replicates, token) = (!assignments.is_empty(), view.token.as_ref());
+        let found =
+            brokers.describe_topic(address, container_id, &topic.topic, replicates, true, token);
+        if found.await?.is_some() {
+            return Ok(format!("topic {} exists", topic.topic));
+        }
+        record(Some(view.observed_at)).await?;
+    }
     let outcome = if assignments.is_empty() {
         brokers
             .create_topic(address, container_id, &topic.topic, topic.partitions)
@@ -135,8 +150,12 @@ async fn create_topic(
             .create_replicated_topic(address, token, &topic.topic, &BTreeMap::new(), &nodes)
             .await
     };
-    if outcome.is_ok() {
-        connect_topics::record(executor, &view.in_force, &topic.topic, view.observed_at).await?;
+    if is_first_attempt
+        && outcome
+            .as_ref()
+            .is_err_and(|it| it.is_refusal() || it.is_already_exists())
+    {
+        record(None).await?;
     }
     match outcome {
         Ok(()) => Ok(format!(

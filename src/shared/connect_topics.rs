@@ -47,12 +47,12 @@ pub(crate) fn may_adopt(caches: &Caches, topic: &RivvenTopic) -> bool {
     })
 }
 
-/// Records that the broker has just created this topic for the connect.
+/// Records that this missing topic is created for the connect `at` this time. `None` withdraws that.
 pub(crate) async fn record(
     executor: &Executor,
     connect: &RivvenConnect,
     topic: &str,
-    now: DateTime<Utc>,
+    at: Option<DateTime<Utc>>,
 ) -> Result<(), StepError> {
     let own = ObjectKey::of(connect).namespace;
     let (namespace, name) = connect.spec.cluster_ref.target(own);
@@ -60,23 +60,27 @@ pub(crate) async fn record(
     loop {
         let cluster = executor.api::<RivvenCluster>(namespace).get(name).await?;
         let mut all = cluster.annotations().load(CREATED).unwrap_or_default();
+        let is_own = |it: &Created| it.topic == topic && it.namespace == own;
+        if at.is_some_and(|at| all.iter().any(|it| is_own(it) && at - it.at < WINDOW)) {
+            return Ok(());
+        }
         all.retain(|it| it.topic != topic);
-        all.insert(
-            0,
-            Created {
-                topic: topic.to_owned(),
-                namespace: own.to_owned(),
-                at: now.trunc_subsecs(0),
-            },
-        );
+        let created = at.map(|at| Created {
+            topic: topic.to_owned(),
+            namespace: own.to_owned(),
+            at: at.trunc_subsecs(0),
+        });
+        all.splice(0..0, created);
         all.truncate(MAX_RECORDED);
         let metadata = json!({ "resourceVersion": cluster.resource_version(), "annotations": CREATED.patch(Some(&all)) });
         match executor
             .merge::<RivvenCluster>(namespace, name, json!({ "metadata": metadata }))
             .await
         {
-            // The next reconcile could no longer tell who has created the topic.
+            // No later reconcile would repeat a withdrawal.
             Err(StepError::Moved(_)) if conflicts < MAX_CONFLICTS => conflicts += 1,
+            // A policy that protects the cluster must not keep a connect from starting.
+            Err(error) if error.is_refusal() => return Ok(()),
             outcome => return outcome,
         }
     }

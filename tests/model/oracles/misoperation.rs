@@ -194,11 +194,14 @@ async fn misused<Spec: DeserializeOwned>(
                     .is_some_and(|message| message.len() > 10),
                 "{what}: says why: {now:#}"
             );
-            differ_nowhere(
-                &before,
-                &rest(world, of),
-                &format!("{what}: refused, and nothing is changed"),
-            );
+            // Renaming a connector removes it, which stops it even if the spec is refused.
+            if unread || !["sources.0.name", "sinks.0.name"].contains(&path.as_str()) {
+                differ_nowhere(
+                    &before,
+                    &rest(world, of),
+                    &format!("{what}: refused, and nothing is changed"),
+                );
+            }
             counts[usize::from(!unread)] += 1;
         } else if now["reason"] == "AsWanted" {
             counts[2] += 1;

@@ -73,7 +73,7 @@ pub fn compare(world: &mut BTreeMap<String, Value>) {
         !(is_workers(object) && leaves_no_trace)
     });
     for object in world.values_mut() {
-        // This record has times, and lacks a topic if the operator is killed just after its creation.
+        // This record has times.
         if let Some(Value::Object(all)) = object.pointer_mut("/metadata/annotations") {
             all.remove("rivven.io/connect-topics");
         }

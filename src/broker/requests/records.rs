@@ -74,13 +74,15 @@ impl Request for FindOldRecords<'_> {
             other => return Err(unexpected("offset_for_timestamp", &other)),
         };
         let cut = aged.cut.unwrap_or(next);
-        aged.last = self
-            .dates(
-                connection,
-                cut.saturating_sub(PROOF.into()).max(first),
-                PROOF,
-            )
-            .await?;
+        let mut from = cut.saturating_sub(PROOF.into()).max(first);
+        // An answer may have only one large record, and the unread ones would keep their segment on the disk.
+        while from < cut {
+            let page = self.dates(connection, from, PROOF).await?;
+            from = page
+                .last()
+                .map_or(cut, |last| last.offset.max(from).saturating_add(1));
+            aged.last.extend(page);
+        }
         aged.last.retain(|record| record.offset < cut);
         Ok(aged)
     }

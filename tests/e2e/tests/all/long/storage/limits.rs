@@ -167,7 +167,19 @@ async fn writes_resume_after_last_segments_have_filled_the_disk() -> Result<()> 
     let before = place.pods("x").await?;
     place.shell(&advice(&place, "so run: ").await?).await?;
     place.restarted("x", &before).await?;
+    let (first, next) = wait::until("retention in the new pod", || async {
+        let (_kubectl, mut client) = forward(&place).await?;
+        let (first, next) = client.get_offset_bounds("orders", 0).await?;
+        Ok((first > 0).then_some((first, next)))
+    })
+    .await?;
+    ensure!(first == next, "only {first} of {next} records have expired");
+    // The proxy measures the disk outside the write path, so it sees the room a moment later.
+    wait::until("writes", || async {
+        Ok(update_keys(&place, "orders", 100).await.ok())
+    })
+    .await?;
     place.as_wanted("x").await?;
-    update_keys(&place, "orders", 100).await?;
+    println!("last segments: {first} of {next} records freed, and writes have resumed");
     place.done().await
 }

@@ -575,14 +575,14 @@ reasons! {
     /// `clusterRef` has changed. The sources are stopped, and the sinks deliver what the previous cluster still has.
     Warning: SinksDraining => "Wait, or set `clusterRef` back. To leave the records undelivered, run `kubectl rivven confirm`. See docs/pipelines/edits.md#move-to-another-cluster.",
     /// A source's `topicConfig` has no effect, because its topic exists with other settings.
-    Warning: TopicConfigIgnored [Advice, TopicConfigApplied] => "`topicConfig` applies only when the topic is created. Remove it, and change the topic with a RivvenTopic.",
+    Info: TopicConfigIgnored [Advice, TopicConfigApplied] => "`topicConfig` applies only when the topic is created. Remove it, and change the topic with a RivvenTopic.",
     /// A connector writes to a topic whose records never expire, because no RivvenTopic manages it.
-    Warning: TopicNeverExpires [Advice, TopicsExpire] => "Create a RivvenTopic for it with the annotation `rivven.io/adopt: \"true\"`, or set `storage.deleteExpired` of the cluster to `AllTopics`. Either deletes the records that are older than the retention.",
+    Info: TopicNeverExpires [Advice, TopicsExpire] => "Create a RivvenTopic for it with the annotation `rivven.io/adopt: \"true\"`, or set `storage.deleteExpired` of the cluster to `AllTopics`. Either deletes the records that are older than the retention.",
     /// A namespace has objects on this cluster, and the operator no longer watches it. Their logins, rules
     /// and records are kept.
     Warning: NamespaceUnwatched [Risk, NamespacesWatched] => "See docs/run/teams.md#a-namespace-that-is-not-watched.",
     /// `allowedNamespaces` allows namespaces that the operator does not watch, so their objects have no effect.
-    Warning: AllowedNamespaceUnwatched [Advice, NamespacesWatched] => "Add them to the chart's `watchNamespaces`, or list only watched namespaces in `allowedNamespaces`.",
+    Info: AllowedNamespaceUnwatched [Advice, NamespacesWatched] => "Add them to the chart's `watchNamespaces`, or list only watched namespaces in `allowedNamespaces`.",
     /// Retention is turned on, and may not delete expired records now.
     NoAlert: RetentionWaits => "It resumes when the cause in the message has ended. See docs/run/topics.md#retention.",
 }

@@ -23,6 +23,7 @@ mod records;
 pub(crate) mod runs;
 pub(crate) mod superseded;
 pub(crate) mod upload;
+pub(crate) mod voucher;
 
 pub use files::{Archive, Damaged, Epochs, Stored, sha256};
 pub(crate) use files::{DATA, intact, parse_path, path, point_path};

@@ -5,6 +5,7 @@ use clap::Args;
 
 use super::files::Archive;
 use super::generations::{Generations, Owner};
+use super::voucher::Voucher;
 use crate::failure::Blocked;
 
 /// Who writes to an archive.
@@ -32,6 +33,8 @@ pub(crate) struct Identity {
         env = "RIVVEN_BACKUP_TAKE_OVER"
     )]
     take_over: Option<String>,
+    #[command(flatten)]
+    pub voucher: Voucher,
 }
 
 fn file_name(text: &str) -> Result<String, &'static str> {
@@ -60,7 +63,8 @@ impl Identity {
         match all.owner() {
             Some(owner) if owner.uid == *uid => return Ok(all),
             Some(owner) if !self.takes_over(&owner.uid) => return refuse(archive, owner).await,
-            _ => {}
+            Some(_) => self.voucher.require("take the archive over").await?,
+            None => {}
         }
         let name = self.cluster_name.as_ref().unwrap_or(uid);
         all.add_owner(archive, uid, name).await?;

@@ -5,16 +5,19 @@
 
 use anyhow::{Result, bail};
 use rivven_broker_client::Denied;
+use rivven_fsm::cluster::canary;
 
 use crate::archive::Archive;
 use crate::archive::generations::{Generations, Mark, with_generation};
 use crate::archive::owner::Identity;
+use crate::archive::voucher::Voucher;
 use crate::broker::live::{self, Live, is_compacted};
 use crate::broker::{Broker, Refused};
 use crate::format::Record;
 use crate::format::generation::{BRIDGE_KEY, Gap, Generation};
 use crate::format::selection::Selection;
 use crate::state::State;
+use crate::state::loss::Loss;
 
 /// Enough to get past the markers of transactions.
 const PROBED_RECORDS: u32 = 16;
@@ -23,6 +26,7 @@ const PROBED_RECORDS: u32 = 16;
 /// generation that is current then.
 pub(super) async fn enter(
     archive: &Archive,
+    voucher: &Voucher,
     broker: &mut Broker,
     choice: &Selection,
 ) -> Result<Archive> {
@@ -30,6 +34,10 @@ pub(super) async fn enter(
     for number in all.pending() {
         let live = Live::read(broker, choice, Vec::new()).await?;
         let found = has_gaps(broker, &live, &all.read(archive, number).await?).await?;
+        // Only the gaps prove something, because the broker of a copy lacks them too.
+        if found != Some(true) && !all.has(number, Mark::Abandoned) {
+            voucher.require("record the outcome of a rebuild").await?;
+        }
         if found.unwrap_or(!all.has(number, Mark::Abandoned)) {
             all.mark(archive, number, Mark::Started).await?;
             break;
@@ -37,6 +45,27 @@ pub(super) async fn enter(
         all.mark(archive, number, Mark::Abandoned).await?;
     }
     all.enter(archive).await
+}
+
+/// Fails for a broker that lacks saved records or topics, unless the operator vouches that it is no older
+/// copy. Returns false if it had to wait for that, because `saved` and `live` are then outdated.
+pub(super) async fn refuse_copy(
+    voucher: &Voucher,
+    choice: &Selection,
+    (saved, live): (&State, &Live),
+    losses: &[Loss],
+) -> Result<bool> {
+    let is_gone = |name: &&String| {
+        choice.has(name) && !canary::is_reserved(name) && !live.names.contains(*name)
+    };
+    let lost = losses.first().map(|loss| &loss.topic);
+    let lacking = lost.or_else(|| saved.topics.keys().find(is_gone));
+    let Some(topic) = lacking.filter(|_| !voucher.is_valid()) else {
+        return Ok(true);
+    };
+    let action = format!("record that the broker lacks what is saved of {topic}");
+    voucher.require(&action).await?;
+    Ok(false)
 }
 
 /// Fails for a broker on a volume that a rebuild has replaced: it has the records before a gap, but

@@ -16,6 +16,7 @@ use crate::archive::missed::{Findings, Missed};
 use crate::archive::owner::Identity;
 use crate::archive::runs;
 use crate::archive::upload::{Draft, Encoding, Uploads};
+use crate::archive::voucher::Voucher;
 use crate::archive::{Archive, Damaged, Epochs, Stored, path};
 use crate::broker::live::{self, Live, is_compacted, keeps_newest};
 use crate::broker::reader::Reader;
@@ -108,6 +109,12 @@ impl<'a> Options<'a> {
             keep: Keep::default(),
         }
     }
+
+    fn voucher(&self) -> Voucher {
+        self.identity
+            .map(|it| it.voucher.clone())
+            .unwrap_or_default()
+    }
 }
 
 pub(crate) struct Outcome {
@@ -132,7 +139,7 @@ pub(crate) async fn run(
     }
     for number in 1..=ATTEMPTS {
         let choice = Selection::with_checkpoints(options.choice);
-        let archive = &admission::enter(archive, broker, &choice).await?;
+        let archive = &admission::enter(archive, &options.voucher(), broker, &choice).await?;
         match attempt(broker, archive, options).await {
             Ok(Some(outcome)) => return Ok(outcome),
             Err(error) if !error.is::<Damaged>() || number == ATTEMPTS => return Err(error),
@@ -182,14 +189,9 @@ async fn attempt(
     let held = held::oldest(&mut broker.unfiltered().await?, &live, manifest.notes.began).await?;
     manifest.notes.held_since = held.map(|held| held.since);
 
-    admission::refuse_replaced(archive, identity, broker, (&saved, &live)).await?;
-    let mut losses = loss::find(broker, &saved, &live).await?;
-    // Another schedule reports on its own topics.
-    losses.retain(|loss| saved.bases.len() == 1 || choice.has(&loss.topic));
-    if let Some(identity) = identity {
-        loss::check_cluster(archive, identity, broker, &saved, &losses).await?;
-    }
-    loss::protect(archive, &saved, &losses).await?;
+    let Some(losses) = record_losses(broker, archive, options, (&saved, &live)).await? else {
+        return Ok(None);
+    };
 
     let total = live
         .topics
@@ -260,7 +262,7 @@ async fn attempt(
         return Ok(None);
     }
     // Before the restore point, which would hide them from the next run.
-    note_missed(archive, (&saved, &losses), &live, &run.expired).await?;
+    note_missed(archive, options, (&saved, &losses), &live, &run.expired).await?;
     manifest.notes.expired = run.expired;
     if !manifest.commit(archive).await?
         || !manifest.is_in_order(archive, &points).await?
@@ -284,6 +286,29 @@ async fn attempt(
         incomplete: run.incomplete,
         held_since: manifest.notes.held_since,
     }))
+}
+
+/// Protects the restore points whose records the broker has lost. `None`: the attempt must be repeated.
+async fn record_losses(
+    broker: &mut Broker,
+    archive: &Archive,
+    options: &Options<'_>,
+    (saved, live): (&State, &Live),
+) -> Result<Option<Vec<Loss>>> {
+    let identity = options.identity;
+    let choice = &Selection::with_checkpoints(options.choice);
+    admission::refuse_replaced(archive, identity, broker, (saved, live)).await?;
+    let mut losses = loss::find(broker, saved, live).await?;
+    // Another schedule reports on its own topics.
+    losses.retain(|loss| saved.bases.len() == 1 || choice.has(&loss.topic));
+    if let Some(identity) = identity {
+        loss::check_cluster(archive, identity, broker, saved, &losses).await?;
+    }
+    if !admission::refuse_copy(&options.voucher(), choice, (saved, live), &losses).await? {
+        return Ok(None);
+    }
+    loss::protect(archive, saved, &losses).await?;
+    Ok(Some(losses))
 }
 
 fn summary(Manifest { point, notes, .. }: &Manifest, new_records: u64) -> Created {
@@ -336,6 +361,7 @@ fn summary(Manifest { point, notes, .. }: &Manifest, new_records: u64) -> Create
 /// Notes what the broker deleted before this run could read it, and no other run has saved.
 async fn note_missed(
     archive: &Archive,
+    options: &Options<'_>,
     (saved, losses): (&State, &[Loss]),
     live: &Live,
     expired: &[Missed],
@@ -359,7 +385,14 @@ async fn note_missed(
         return Ok(());
     }
     // A follower may have saved them since the run began.
-    Findings::note(archive, &find(&State::newest(archive).await?)).await
+    let missed = find(&State::newest(archive).await?);
+    if !missed.is_empty() {
+        options
+            .voucher()
+            .require("record that unsaved records were deleted")
+            .await?;
+    }
+    Findings::note(archive, &missed).await
 }
 
 struct Run<'a> {

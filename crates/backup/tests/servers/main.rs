@@ -13,6 +13,7 @@ mod campaign;
 mod cli;
 mod concurrent;
 mod continuous;
+mod copies;
 mod cut;
 mod documents;
 mod earlier;

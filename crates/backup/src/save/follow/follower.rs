@@ -169,6 +169,11 @@ impl Follower {
     }
 
     async fn try_round(&mut self) -> Result<Reach> {
+        self.settings
+            .identity
+            .voucher
+            .require("write to the archive")
+            .await?;
         // First, and without the broker: this may be the only copy of these records.
         self.upload().await?;
         let mut broker = self.broker.take();
@@ -275,8 +280,10 @@ impl Follower {
         if let Some(warning) = live::hidden(&mut broker, &self.settings.choice).await? {
             eprintln!("warning: {warning}");
         }
+        let archive = self.archive()?;
+        let voucher = &self.settings.identity.voucher;
         let admitted =
-            admission::enter(&self.archive()?, &mut broker, &self.settings.choice).await?;
+            admission::enter(&archive, voucher, &mut broker, &self.settings.choice).await?;
         let checked = self.generation;
         let archive = &self.enter(admitted).await?;
         if self.generation != checked {

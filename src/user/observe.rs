@@ -175,6 +175,10 @@ async fn add_secret(
         return Ok(());
     };
     (view.live, view.passwords) = (Some(live.object.clone()), live.passwords.clone());
+    // Only the metadata can be refused so far. Other tools may act on what the Secret has, so that stays.
+    if !seen.refusals.is_empty() {
+        view.inherited = secret::inherited(&live.object);
+    }
     // Earlier releases did not record where a password is from.
     if let Some(passwords) = &mut view.passwords {
         passwords.is_followed |=

@@ -6,6 +6,7 @@ use rivven_broker_client::scram::Verifier;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use crate::annotations::{self, Annotations};
 use crate::api::InheritedMetadata;
 use crate::k8s::key::ObjectKey;
 use crate::k8s::metadata::{self, Owner};
@@ -152,4 +153,23 @@ pub(super) fn object(user: ObjectKey<'_>, inherited: &InheritedMetadata) -> Valu
     let labels = [(label.to_owned(), operator.to_owned())].into();
     let metadata = metadata::of(&owner, &names::user_secret(user.name), &labels);
     opaque(metadata)
+}
+
+/// Returns the labels and annotations that [`object`] was given for a live Secret.
+pub(super) fn inherited(live: &Value) -> InheritedMetadata {
+    let live = crate::k8s::object::metadata(live);
+    let [labels, annotations] = [
+        (&live.labels, annotations::LABELS),
+        (&live.annotations, annotations::ANNOTATIONS),
+    ]
+    .map(|(entries, record)| {
+        let keys = live.load(record).map_or("", String::as_str);
+        let mut entries = entries.clone().unwrap_or_default();
+        entries.retain(|key, _| keys.split(',').any(|it| it == key));
+        entries
+    });
+    InheritedMetadata {
+        labels,
+        annotations,
+    }
 }

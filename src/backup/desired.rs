@@ -7,6 +7,7 @@ use rivven_fsm::schedule;
 use serde_json::{Value, json};
 
 use super::render::{self, Input};
+use super::voucher;
 use crate::annotations::{self, Annotations};
 use crate::api::backup::Retention;
 use crate::api::{RivvenBackup, RivvenBackupSpec, RivvenCluster};
@@ -16,7 +17,7 @@ use crate::k8s::jobs;
 use crate::k8s::key::ObjectKey;
 use crate::observer::Observer;
 use crate::shared::access::logins::Client;
-use crate::shared::archive_job::{require_follower_node, set_env};
+use crate::shared::archive_job::{record_spec, require_follower_node, set_env};
 use crate::shared::certificate::SECRET_MAX_AGE;
 use crate::shared::cluster_client;
 use crate::shared::last_backup::{confirmed_gap, confirmed_losses};
@@ -134,6 +135,7 @@ pub(super) fn object(
         &spec.destination,
         pod,
     );
+    voucher::ask(pod, input.uid);
     Some(match object {
         Object::Job => {
             let mut job = render::job_with(pod, input);
@@ -142,13 +144,18 @@ pub(super) fn object(
                 jobs::add_to_source(&mut job, owner);
             }
             cluster_client::replace_with_login(&mut job, pod);
+            record_spec(&mut job.metadata, spec);
             json!(job)
         }
         Object::CronJob => {
             if store.is_on_one_node {
                 require_follower_node(pod, &spec.destination);
             }
-            json!(render::cron_job_with(pod, input))
+            let mut cron_job = render::cron_job_with(pod, input);
+            record_spec(&mut cron_job.metadata, spec);
+            let mut cron_job = json!(cron_job);
+            jobs::record_template(&mut cron_job["spec"]["jobTemplate"]);
+            cron_job
         }
         Object::Follower => {
             if let Some(version) = &store.secret_version {

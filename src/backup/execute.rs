@@ -2,13 +2,19 @@
 
 use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::batch::v1::{CronJob, Job};
+use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
 use kube::api::PropagationPolicy;
 use rivven_fsm::backup::{Object, Step, Success};
+use serde_json::{Value, json};
 
 use super::observe::BackupView;
+use super::render;
+use crate::annotations;
 use crate::api::RivvenBackup;
-use crate::k8s::write::error::StepResult;
+use crate::k8s::object;
+use crate::k8s::write::apply::update;
+use crate::k8s::write::error::{StepError, StepResult};
 use crate::k8s::write::executor::Executor;
 use crate::names;
 use crate::shared::last_backup::LastBackup;
@@ -51,6 +57,60 @@ pub(crate) async fn backup_step(
             Ok(format!("{} {name} deleted", object.kind()))
         }
     }
+}
+
+pub(super) async fn vouch(
+    executor: &Executor,
+    namespace: &str,
+    pod: &str,
+    uid: &str,
+) -> StepResult {
+    executor.ensure_leader()?;
+    let metadata = json!({ "uid": uid, "annotations": annotations::VOUCHED_UID.patch(Some(uid)) });
+    executor
+        .merge::<Pod>(namespace, pod, json!({ "metadata": metadata }))
+        .await?;
+    Ok(format!("vouched for pod {pod}"))
+}
+
+/// Writes the `suspended` forms of a backup's objects.
+pub(super) async fn suspend(executor: &Executor, suspended: &[Value]) -> StepResult {
+    executor.ensure_leader()?;
+    for object in suspended {
+        update(executor, object).await?;
+    }
+    Ok("suspended the backup".to_owned())
+}
+
+/// Deletes a scheduled run. Unless the schedule is suspended, it repeats the run with the present
+/// template, which Kubernetes would do only at the next scheduled time.
+pub(super) async fn replace_job(
+    executor: &Executor,
+    view: &BackupView,
+    job: &str,
+    uid: &str,
+) -> StepResult {
+    executor.ensure_sole_leader().await?;
+    let [desired, live]: [CronJob; 2] = [&view.desired, &view.live].map(|all| {
+        all.get(&Object::CronJob)
+            .map(object::typed)
+            .unwrap_or_default()
+    });
+    let schedule = desired.spec.filter(|it| it.suspend != Some(true));
+    // This comes first, because nothing would remember the run once its Job is deleted.
+    if let Some(new) = schedule.and_then(|it| render::replacement(&live, it.job_template)) {
+        match executor.write(Some(&json!(new)), None, None).await {
+            // An interrupted attempt of this step may have created it.
+            Ok(_) | Err(StepError::Moved(_)) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    let namespace = live.namespace().unwrap_or_default();
+    let policy = Some(PropagationPolicy::Foreground);
+    executor.delete::<Job>(&namespace, job, uid, policy).await?;
+    Ok(format!(
+        "Job {job} deleted, because it waited with an outdated pod template"
+    ))
 }
 
 /// Records a success, and what else its run has `reported`.

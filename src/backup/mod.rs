@@ -7,13 +7,15 @@ pub(crate) mod observe;
 pub mod render;
 mod schedule;
 pub(crate) mod status;
+mod voucher;
 
 use chrono::{DateTime, Utc};
 use k8s_openapi::api::apps::v1::Deployment;
 use rivven_fsm::backup::{Findings, Follower, Input, Missed, Object, Step};
-use rivven_fsm::reconcile::Decision;
+use rivven_fsm::reconcile::{CommonStep, Decision};
 use rivven_fsm::status::Status;
 use rivven_fsm::{Kind, Subject};
+use serde_json::Value;
 
 use self::execute::{backup_step, record_success};
 use self::observe::{BackupView, observe_backup};
@@ -37,6 +39,8 @@ pub(crate) struct Observed {
     view: BackupView,
     last: Option<LastBackup>,
     findings: Findings,
+    /// What `SuspendBackup` writes.
+    suspension: Vec<Value>,
 }
 
 impl Observed {
@@ -129,10 +133,21 @@ impl Reconciler for RivvenBackup {
         findings.job.newest_broker =
             newest_broker(&observer.caches, (key.namespace, &spec.cluster_ref.name));
         findings.job.login = logins::confirmation(ctx, self).await;
+        findings.unvouched = voucher::unvouched(&observer.caches, key);
+        if let Some(desired) = view.desired.get(&Object::CronJob) {
+            findings.outdated = schedule.outdated(&observer.caches, desired);
+        }
+        let suspension = if spec.suspend {
+            schedule.suspension(&observer.caches, key)
+        } else {
+            Vec::new()
+        };
+        findings.awaits_suspension = !suspension.is_empty();
         Ok(Observed {
             view,
             last,
             findings,
+            suspension,
         })
     }
 
@@ -168,6 +183,25 @@ impl Reconciler for RivvenBackup {
                 .map_or(last.until, |until| until.max(last.until));
             last.gaps = observed.gaps(last.gaps);
             ctx.metrics.backup(namespace, name, &last);
+        }
+    }
+
+    async fn execute_common(
+        &mut self,
+        ctx: &Context,
+        observed: &Observed,
+        step: &CommonStep,
+    ) -> StepResult {
+        let (executor, [namespace, ..]) = (&ctx.executor, identity(&self.metadata));
+        match step {
+            CommonStep::VouchForPod { pod, uid } => {
+                execute::vouch(executor, namespace, pod, uid).await
+            }
+            CommonStep::ReplaceJob { job, uid } => {
+                execute::replace_job(executor, &observed.view, job, uid).await
+            }
+            CommonStep::SuspendBackup => execute::suspend(executor, &observed.suspension).await,
+            _ => executor.end_job(namespace, step).await,
         }
     }
 

@@ -20,7 +20,9 @@ use crate::api::{RivvenBackup, RivvenBackupSpec};
 use crate::k8s::caches::Caches;
 use crate::k8s::error::ObserveError;
 use crate::k8s::explain::explain_attempt;
-use crate::k8s::jobs::{Attempt, compare_job, has_ended, outcome, pods_of_jobs, read_progress};
+use crate::k8s::jobs::{
+    Attempt, compare_correctable, has_ended, is_waiting, outcome, pods_of_jobs, read_progress,
+};
 use crate::k8s::key::{ObjectKey, identity};
 use crate::k8s::ownership::{compare_object, is_controlled, ownership, uid_of};
 use crate::k8s::redact::sanitize;
@@ -181,13 +183,7 @@ pub(crate) async fn observe_backup(
         .filter(|(_, is_needed)| *is_needed)
         .filter_map(render)
         .collect();
-    let live = compare(
-        observer,
-        ObjectKey::of(backup),
-        &desired,
-        &mut observation.objects,
-    )
-    .await?;
+    let live = compare(observer, backup, &desired, &mut observation.objects).await?;
     let schedule = spec.schedule.as_deref().filter(|_| !spec.suspend);
     let after = |time| schedule::next_of_cron_job(schedule?, &spec.time_zone, time);
     let begun = cron_job.as_deref().and_then(recorded_since);
@@ -206,17 +202,19 @@ pub(crate) async fn observe_backup(
 /// Compares the desired objects with the live ones, and returns those. A finished Job stays for its log.
 async fn compare(
     observer: &Observer,
-    key: ObjectKey<'_>,
+    backup: &RivvenBackup,
     desired: &BTreeMap<Object, Value>,
     compared: &mut Vec<(Object, Presence)>,
 ) -> Result<BTreeMap<Object, Value>, ObserveError> {
+    let key = ObjectKey::of(backup);
     let (caches, name, mut all) = (&observer.caches, names::backup(key.name), BTreeMap::new());
     for object in [Object::Job, Object::CronJob, Object::Follower] {
         let Some(desired) = desired.get(&object) else {
             let surplus = caches
                 .json(object.kind(), key.namespace, &name)
                 .filter(|live| {
-                    object != Object::Job
+                    (object != Object::Job
+                        || waits_for_other_archive(caches, backup, &object::typed(live)))
                         && ownership(&object::metadata(live), key.uid) == Presence::Current
                 });
             compared.extend(surplus.map(|live| (object, Presence::Surplus { uid: uid_of(&live) })));
@@ -227,9 +225,7 @@ async fn compare(
             .owned(caches, object.kind(), key.namespace, &name)
             .await?;
         let presence = match object {
-            Object::Job => {
-                compare_job(Some(desired), live.as_ref(), key.uid).unwrap_or(Presence::Missing)
-            }
+            Object::Job => compare_correctable(caches, desired, live.as_ref(), key.uid),
             Object::CronJob | Object::Follower => {
                 compare_object(&observer.memory, desired, live.as_ref(), key.uid)
             }
@@ -238,6 +234,16 @@ async fn compare(
         all.extend(live.map(|live| (object, live)));
     }
     Ok(all)
+}
+
+/// Such a Job is left when a wrong destination is reverted to one that has its first backup.
+fn waits_for_other_archive(caches: &Caches, backup: &RivvenBackup, job: &Job) -> bool {
+    let pod = job
+        .spec
+        .as_ref()
+        .and_then(|it| it.template.metadata.as_ref());
+    let archive = pod.and_then(|it| it.load(annotations::ARCHIVE));
+    archive.is_some_and(|it| *it != archive_id(&backup.spec.destination)) && is_waiting(caches, job)
 }
 
 /// Returns the outcomes of the pods of `jobs` since the `noted` success.

@@ -2,7 +2,8 @@
 
 use k8s_openapi::api::apps::v1::{Deployment, DeploymentSpec, DeploymentStrategy};
 use k8s_openapi::api::batch::v1::{CronJob, CronJobSpec, Job, JobTemplateSpec};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
+use kube::{Resource, ResourceExt};
 use serde_json::{Value, json};
 
 use crate::annotations::{self, Annotations};
@@ -93,6 +94,31 @@ pub(super) fn cron_job_with(pod: &Template, input: &Input<'_>) -> CronJob {
         spec: Some(spec),
         status: None,
     }
+}
+
+/// Each version of a CronJob has one such name, so that no fault can replace runs without end.
+pub(super) fn replacement_name(cron_job: &CronJob) -> String {
+    let version = json!([cron_job.metadata.uid, cron_job.metadata.generation]).to_string();
+    format!(
+        "{}-{:.8}",
+        cron_job.name_any(),
+        metadata::hash(&[version.as_bytes()])
+    )
+}
+
+/// Renders the Job that repeats a scheduled run with this `template`.
+pub(super) fn replacement(cron_job: &CronJob, template: JobTemplateSpec) -> Option<Job> {
+    let owner = OwnerReference {
+        controller: Some(true),
+        ..cron_job.owner_ref(&())?
+    };
+    let metadata = ObjectMeta {
+        name: Some(replacement_name(cron_job)),
+        namespace: cron_job.namespace(),
+        owner_references: Some(vec![owner]),
+        ..template.metadata?
+    };
+    Some(jobs::job(metadata, template.spec?))
 }
 
 /// Renders the Deployment of the continuous backup.

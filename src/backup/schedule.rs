@@ -7,14 +7,16 @@ use k8s_openapi::api::batch::v1::{CronJob, Job};
 use kube::ResourceExt;
 use rivven_fsm::backup::{Deadline, Observation};
 use rivven_fsm::cluster::MissingPod;
+use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::desired::effective_spec;
+use super::render::replacement_name;
 use crate::annotations::{self, Annotations};
 use crate::api::{RivvenBackup, RivvenBackupSpec};
 use crate::k8s::caches::Caches;
 use crate::k8s::explain::why_no_pod_of_job;
-use crate::k8s::jobs::{has_ended, jobs_of};
+use crate::k8s::jobs::{has_ended, jobs_of, misses_correction};
 use crate::k8s::key::{ObjectKey, identity};
 use crate::k8s::ownership::is_controlled;
 use crate::k8s::pod;
@@ -39,6 +41,43 @@ impl Schedule {
             jobs.extend(jobs_of(caches, key.namespace, &uid));
         }
         Self { cron_job, jobs }
+    }
+
+    /// Returns the names and uids of the scheduled runs that wait with another template than the `desired`
+    /// CronJob has.
+    pub(super) fn outdated(&self, caches: &Caches, desired: &Value) -> Vec<(String, String)> {
+        let Some(cron_job) = &self.cron_job else {
+            return Vec::new();
+        };
+        let [.., uid] = identity(&cron_job.metadata);
+        let is_outdated = |job: &&Arc<Job>| {
+            is_controlled(&job.metadata, uid)
+                && job.name_any() != replacement_name(cron_job)
+                && misses_correction(caches, job, &desired["spec"]["jobTemplate"])
+        };
+        let jobs = self.jobs.iter().filter(is_outdated);
+        jobs.filter_map(|job| Some((job.name_any(), job.uid()?)))
+            .collect()
+    }
+
+    /// Returns the CronJob and the Deployment as they are when suspended, unless they are already.
+    pub(super) fn suspension(&self, caches: &Caches, key: ObjectKey<'_>) -> Vec<Value> {
+        let mut objects = Vec::new();
+        if let Some(mut cron_job) = self.cron_job.as_deref().cloned()
+            && cron_job.spec.get_or_insert_default().suspend.replace(true) != Some(true)
+        {
+            objects.push(json!(cron_job));
+        }
+        let follower = caches
+            .deployments
+            .get(key.namespace, &names::backup(key.name));
+        if let Some(mut follower) = follower.as_deref().cloned()
+            && is_controlled(&follower.metadata, key.uid)
+            && follower.spec.get_or_insert_default().replicas.replace(0) != Some(0)
+        {
+            objects.push(json!(follower));
+        }
+        objects
     }
 
     /// `percent` is the progress of the current run.

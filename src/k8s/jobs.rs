@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use k8s_openapi::api::batch::v1::{Job, JobSpec};
-use k8s_openapi::api::core::v1::{ContainerStateTerminated, Pod};
+use k8s_openapi::api::core::v1::{ContainerState, ContainerStateTerminated, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::ResourceExt;
 use rivven_fsm::cluster::Presence;
@@ -13,8 +13,8 @@ use serde_json::Value;
 
 use super::caches::Caches;
 use super::key::identity;
-use super::ownership::{is_controlled, ownership};
-use super::{metadata, object, pod};
+use super::ownership::{is_controlled, ownership, uid_of};
+use super::{compare, metadata, object, pod};
 use crate::annotations::{self, Annotations};
 use crate::broker::Brokers;
 use crate::names;
@@ -162,11 +162,15 @@ pub(crate) fn has_ended(job: &Job) -> bool {
 }
 
 fn terminated(pod: &Pod) -> Option<&ContainerStateTerminated> {
+    own_state(pod)?.terminated.as_ref()
+}
+
+fn own_state(pod: &Pod) -> Option<&ContainerState> {
     let containers = pod.status.as_ref()?.container_statuses.as_ref()?;
     let own = containers
         .iter()
         .find(|container| container.name == names::CONTAINER)?;
-    own.state.as_ref()?.terminated.as_ref()
+    own.state.as_ref()
 }
 
 fn is_disrupted(pod: &Pod) -> bool {
@@ -206,6 +210,53 @@ pub(crate) fn add_to_source(job: &mut Job, input: &str) {
         annotations::SOURCE,
         &metadata::hash(&[before.as_bytes(), input.as_bytes()]),
     );
+}
+
+/// Returns true for a Job that has not started, or that waits for a retry. Replacing it interrupts nothing.
+pub(crate) fn is_waiting(caches: &Caches, job: &Job) -> bool {
+    let [namespace, _, uid] = identity(&job.metadata);
+    let is_at_work = |pod: &Arc<Pod>| match outcome(pod) {
+        Attempt::Succeeded(_) => true,
+        Attempt::Running => own_state(pod).is_some_and(|it| it.running.is_some()),
+        Attempt::Failed(_) | Attempt::Disrupted => false,
+    };
+    !has_ended(job)
+        && job.metadata.deletion_timestamp.is_none()
+        && !pods_of_jobs(caches, namespace, &[uid].into())
+            .iter()
+            .any(is_at_work)
+}
+
+/// Gives the Jobs of a CronJob's template the hash that the operator's own Jobs get when they are written.
+pub(crate) fn record_template(job: &mut Value) {
+    let hash = compare::hash(&job["spec"]["template"]);
+    job["metadata"]["annotations"].store(annotations::TEMPLATE, &hash);
+}
+
+/// Returns true if a Job waits with another pod template than the `desired` Job has. A template is
+/// immutable, so only a new Job gets a correction.
+pub(crate) fn misses_correction(caches: &Caches, job: &Job, desired: &Value) -> bool {
+    is_waiting(caches, job)
+        && job.metadata.load(annotations::TEMPLATE)
+            != Some(&compare::hash(&desired["spec"]["template"]))
+}
+
+/// Like [`compare_job`], but also has a Job replaced that [misses a correction](misses_correction), such
+/// as one of the placement that it takes from its cluster.
+pub(crate) fn compare_correctable(
+    caches: &Caches,
+    desired: &Value,
+    live: Option<&Value>,
+    uid: &str,
+) -> Presence {
+    match (compare_job(Some(desired), live, uid), live) {
+        (Some(Presence::Current), Some(live))
+            if misses_correction(caches, &object::typed(live), desired) =>
+        {
+            Presence::Surplus { uid: uid_of(live) }
+        }
+        (presence, _) => presence.unwrap_or(Presence::Missing),
+    }
 }
 
 /// Compares a live Job with the desired one, if either exists. A Job is immutable, and is recreated

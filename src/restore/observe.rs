@@ -18,7 +18,9 @@ use crate::annotations::{self, Annotation, Annotations, Json};
 use crate::api::RivvenRestore;
 use crate::k8s::error::ObserveError;
 use crate::k8s::explain::explain_attempt;
-use crate::k8s::jobs::{Attempt, compare_job, is_complete, outcome, pods_of_jobs, read_progress};
+use crate::k8s::jobs::{
+    Attempt, compare_correctable, is_complete, outcome, pods_of_jobs, read_progress,
+};
 use crate::k8s::key::identity;
 use crate::k8s::ownership::uid_of;
 use crate::k8s::status::CommonStatus;
@@ -27,6 +29,7 @@ use crate::names;
 use crate::observer::Observer;
 use crate::shared::access::logins::Client;
 use crate::shared::archive::{archive_prerequisites, archive_unsupported};
+use crate::shared::archive_job::record_spec;
 use crate::shared::last_backup::sanitized;
 use crate::shared::{cluster_client, summary};
 
@@ -134,13 +137,19 @@ pub(crate) async fn observe_restore(
     let desired = {
         let mut job = render::job_with(&template, [namespace, name, uid], spec);
         cluster_client::replace_with_login(&mut job, &template);
+        record_spec(&mut job.metadata, spec);
         json!(job)
     };
     let live = observer
         .reader
         .owned(&observer.caches, "Job", namespace, &names::publish(name))
         .await?;
-    observation.job = compare_job(Some(&desired), live.as_ref(), uid);
+    observation.job = Some(compare_correctable(
+        &observer.caches,
+        &desired,
+        live.as_ref(),
+        uid,
+    ));
     let (mut running, mut missed) = (None, None);
     if let (Some(Presence::Current), Some(live)) = (&observation.job, &live) {
         (running, missed) = add_attempts(

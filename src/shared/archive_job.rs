@@ -8,10 +8,17 @@ use k8s_openapi::api::core::v1::{
     Container, EnvFromSource, PodSecurityContext, PodSpec, ResourceRequirements, SecretEnvSource,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
+use crate::annotations::{self, Annotations};
 use crate::api::PodTemplate;
 use crate::api::backup::{Destination, TopicChoice};
+use crate::k8s::caches::Caches;
 use crate::k8s::container::{self, amounts};
+use crate::k8s::jobs::has_ended;
+use crate::k8s::key::ObjectKey;
+use crate::k8s::ownership::is_controlled;
 use crate::k8s::pod_spec::Template;
 use crate::k8s::{metadata, volume};
 use crate::names;
@@ -201,4 +208,27 @@ pub(crate) fn require_follower_node(pod: &mut Template, archive: &Destination) {
     if let Some(claim) = claim_label(archive) {
         pod.require_node_of([(names::ARCHIVE_CLAIM.into(), claim)].into());
     }
+}
+
+/// Records on a Job or a CronJob the spec that its pods run. They keep the rights of that spec while a
+/// later one is refused.
+pub(crate) fn record_spec<S: Serialize + DeserializeOwned>(metadata: &mut ObjectMeta, spec: &S) {
+    metadata.store(annotations::ACCEPTED_SPEC.holding::<S>(), spec);
+}
+
+/// Returns the spec of the `owner`'s CronJob with this name, or else of its Job that has not ended.
+pub(crate) fn running_spec<S: Serialize + DeserializeOwned>(
+    caches: &Caches,
+    owner: ObjectKey<'_>,
+    name: &str,
+) -> Option<S> {
+    let spec_of = |metadata: &ObjectMeta| {
+        let spec = metadata.load(annotations::ACCEPTED_SPEC.holding::<S>());
+        spec.filter(|_| is_controlled(metadata, owner.uid))
+    };
+    if let Some(cron_job) = caches.cron_jobs.get(owner.namespace, name) {
+        return spec_of(&cron_job.metadata);
+    }
+    let job = caches.jobs.get(owner.namespace, name);
+    spec_of(&job.filter(|it| !has_ended(it))?.metadata)
 }

@@ -3,9 +3,11 @@
 
 use std::time::Duration;
 
+use crate::changes::mistakes;
+use crate::continuous::followed;
 use crate::support::broker::Fleet;
 use crate::support::{
-    BACKUPS, CLUSTERS, OPERATOR, World, assert_message, backup, cluster, items, replace,
+    BACKUPS, CLUSTERS, OPERATOR, World, assert_message, backup, cluster, items, replace, until,
 };
 use k8s_openapi::ByteString;
 use rivven_sim::Behaviour;
@@ -72,7 +74,7 @@ fn made(world: &World<Fleet>) -> usize {
 }
 
 /// Creates a Job from the CronJob, like its controller or `kubectl create job --from`.
-async fn run(world: &World<Fleet>, name: &str) {
+pub async fn run(world: &World<Fleet>, name: &str) {
     let cron_job = there(world, "cronjobs.batch").unwrap();
     let template = &cron_job["spec"]["jobTemplate"];
     let mut job = json!({ "apiVersion": "batch/v1", "kind": "Job", "metadata": template["metadata"], "spec": template["spec"] });
@@ -82,6 +84,76 @@ async fn run(world: &World<Fleet>, name: &str) {
         "apiVersion": "batch/v1", "kind": "CronJob", "name": NAME, "uid": cron_job["metadata"]["uid"], "controller": true,
     }]);
     world.apply_and_settle(job).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_correction_replaces_a_run_that_waits_but_not_one_that_works() {
+    let world = begun(&json!({ "schedule": "0 3 * * *" }), saved(1, 0)).await;
+    let with_memory = async |memory: &str| {
+        change(
+            &world,
+            &json!({ "resources": { "requests": { "memory": memory } } }),
+        );
+        world.settle().await.unwrap();
+    };
+    backups_end(&world, saved(2, 0));
+    world.behave(mistakes);
+    with_memory("1Ti").await;
+    run(&world, "waits").await;
+    with_memory("1Gi").await;
+    assert!(world.find("jobs.batch", "waits").is_none());
+    is(&world, "Ready", "AsWanted");
+    assert_eq!((&status(&world)["records"], made(&world)), (&json!(2), 2));
+
+    backups_end(&world, Behaviour::Ok);
+    run(&world, "works").await;
+    with_memory("2Gi").await;
+    assert!(world.find("jobs.batch", "works").is_some());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_first_backup_that_waits_gets_the_corrected_placement_of_its_cluster() {
+    let world = begun(&json!({}), Behaviour::Unschedulable("a taint".to_owned())).await;
+    world.behave(|pod| {
+        let is_tolerant = pod["spec"]["tolerations"].to_string().contains("dedicated");
+        (is_tolerant && pod["spec"]["containers"][0]["args"][0] == "create").then(|| saved(1, 0))
+    });
+    let tolerations = json!({ "tolerations": [{ "key": "dedicated", "operator": "Exists" }] });
+    world.change("RivvenCluster", "x", &tolerations);
+    until(&world, "a backup", |_| status(&world)["records"] == 1).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_operator_vouches_for_its_own_pods_and_not_for_restored_ones() {
+    let world = followed().await;
+    let vouched = || {
+        let is_vouched = |it: &Value| it["annotations"]["rivven.io/vouched-uid"] == it["uid"];
+        world
+            .each("pods", "/metadata")
+            .into_iter()
+            .filter(is_vouched)
+            .count()
+    };
+    run(&world, "scheduled").await;
+    assert_eq!(vouched(), 3, "the follower and both runs");
+
+    let restored = [world.get("deployments.apps", NAME), world.get(BACKUPS, "b")];
+    world.delete(BACKUPS, "b");
+    world.settle().await.unwrap();
+    for mut object in restored {
+        let is_kept = |key: &str| ["name", "labels", "annotations"].contains(&key);
+        object["metadata"]
+            .as_object_mut()
+            .unwrap()
+            .retain(|key, _| is_kept(key));
+        world.apply_and_settle(object).await;
+    }
+    assert_eq!(
+        world.list("pods").len(),
+        2,
+        "the broker and the restored follower"
+    );
+    assert_eq!(vouched(), 0);
 }
 
 #[tokio::test(start_paused = true)]

@@ -13,7 +13,7 @@ use crate::access::LOGIN_POLL;
 use crate::facts::{Cluster, Presence, attempts};
 use crate::phase::{Kind, Phase};
 use crate::reason::{Cause, Reason};
-use crate::reconcile::{Decision, Guard, Intent, refusals};
+use crate::reconcile::{CommonStep, Decision, Guard, Intent, refusals};
 use crate::status::Finding;
 
 pub use crate::compat::kinds::backup::*;
@@ -30,7 +30,8 @@ impl Input<'_> {
         let intent = self.intent(GUARD_TABLE);
         let job_findings = job.findings(intent.phase, intent.reason());
         let archive_findings = self.archive_findings(intent.reason());
-        let common_steps = self.findings.common_steps(self.observed);
+        let mut common_steps = self.findings.common_steps(self.observed);
+        common_steps.extend(self.steps_for_runs());
         let intent = intent
             .with_findings(job_findings)
             .with_findings(archive_findings)
@@ -39,6 +40,29 @@ impl Input<'_> {
             .look_again_in(self.findings.look_again())
             .look_again_in(job.look_again(self.observed.running.as_ref()));
         Decision::new(Kind::Backup, self.observed.recorded, intent)
+    }
+
+    /// Returns the steps that need no valid spec, and those that bring an applied one to a waiting run.
+    fn steps_for_runs(&self) -> Vec<CommonStep> {
+        let (observed, found) = (self.observed, self.findings);
+        if observed.deletion {
+            return Vec::new();
+        }
+        let vouch = |(pod, uid)| CommonStep::VouchForPod { pod, uid };
+        let mut steps: Vec<_> = found.unvouched.iter().cloned().map(vouch).collect();
+        // Also for an accepted spec, whose objects the API server can still reject.
+        if found.awaits_suspension {
+            steps.push(CommonStep::SuspendBackup);
+        }
+        // The CronJob has only accepted templates, so a refused edit replaces no run.
+        if observed
+            .objects
+            .contains(&(Object::CronJob, Presence::Current))
+        {
+            let replace = |(job, uid)| CommonStep::ReplaceJob { job, uid };
+            steps.extend(found.outdated.iter().cloned().map(replace));
+        }
+        steps
     }
 
     pub(crate) fn intent(&self, guards: &[Guard<Observation>]) -> Intent<Step> {

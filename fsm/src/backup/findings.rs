@@ -39,6 +39,12 @@ pub struct Findings {
     pub job: ArchiveJob,
     /// `None` without a schedule, and while that is suspended.
     pub deadline: Option<Deadline>,
+    /// The names and uids of its own pods for which the operator has not vouched yet.
+    pub unvouched: Vec<(String, String)>,
+    /// The names and uids of the scheduled Jobs that wait with an outdated pod template.
+    pub outdated: Vec<(String, String)>,
+    /// `spec.suspend` is set, but the schedule or the continuous backup is still active.
+    pub awaits_suspension: bool,
 }
 
 /// The pod of a continuous backup.

@@ -86,6 +86,19 @@ impl Executor {
     }
 }
 
+/// Writes an edited copy of a live object. Fails with 409 if the object has changed since it was read.
+pub(crate) async fn update(executor: &Executor, edited: &Value) -> Result<(), StepError> {
+    let object: DynamicObject = serde_json::from_value(edited.clone())
+        .map_err(|error| StepError::Internal(format!("an edited object is malformed: {error}")))?;
+    let params = PostParams {
+        field_manager: Some(MANAGER.to_owned()),
+        ..PostParams::default()
+    };
+    let api = api_of(&executor.client, edited)?;
+    conflict_if_gone(api.replace(&object.name_any(), &params, &object).await)?;
+    Ok(())
+}
+
 /// Deletes an owned object. A Job stays until its pods are gone, because they hold its volumes.
 pub(crate) async fn delete_owned(
     executor: &Executor,

@@ -16,8 +16,10 @@ use crate::api::{RivvenBackup, RivvenCluster, RivvenConnect, RivvenRestore, Rivv
 use crate::k8s::caches::Caches;
 use crate::k8s::changes::name_of;
 use crate::k8s::key::ObjectKey;
+use crate::names;
 use crate::reconcile::{Context, Reconciler};
 use crate::shared::accepted_connect::in_force;
+use crate::shared::archive_job::running_spec;
 use crate::shared::cluster_ref::allows;
 
 /// The fewest that clients accept. More would slow down each connection, and protect no generated
@@ -191,6 +193,15 @@ fn included(topics: &TopicChoice) -> impl Iterator<Item = &str> {
 impl Client for RivvenBackup {
     const PREFIX: &str = "backup";
 
+    fn in_force(&self, caches: &Caches) -> Option<Self> {
+        let key = ObjectKey::of(self);
+        let spec = running_spec(caches, key, &names::backup(key.name))?;
+        Some(Self {
+            spec,
+            ..self.clone()
+        })
+    }
+
     fn rights(&self, _: &RivvenCluster) -> Option<User> {
         let mut user = User::default();
         for pattern in included(&self.spec.topics) {
@@ -206,6 +217,15 @@ impl Client for RivvenBackup {
 
 impl Client for RivvenRestore {
     const PREFIX: &str = "restore";
+
+    fn in_force(&self, caches: &Caches) -> Option<Self> {
+        let key = ObjectKey::of(self);
+        let spec = running_spec(caches, key, &names::publish(key.name))?;
+        Some(Self {
+            spec,
+            ..self.clone()
+        })
+    }
 
     fn rights(&self, _: &RivvenCluster) -> Option<User> {
         let (spec, status, mut user) = (&self.spec, self.status.as_ref(), User::default());

@@ -13,6 +13,7 @@ mod misoperation;
 mod rest;
 mod views_of_the_past;
 mod withdrawn;
+mod wrong_fields;
 
 #[cfg(feature = "long")]
 mod long {

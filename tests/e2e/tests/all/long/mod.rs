@@ -5,6 +5,7 @@ mod certificates;
 mod commits;
 mod connect;
 mod daily;
+mod edited_pipelines;
 mod first_manifest;
 mod formation;
 mod installation;

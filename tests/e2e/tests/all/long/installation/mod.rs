@@ -7,7 +7,7 @@
 
 mod faults;
 pub mod install;
-mod rows;
+pub(super) mod rows;
 pub mod store;
 
 use std::sync::{Arc, Mutex};

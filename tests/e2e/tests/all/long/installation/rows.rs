@@ -14,13 +14,13 @@ use super::{CONNECT, Installation};
 use crate::long::pipeline::lake;
 
 /// The column `total` of each row, by table and ID.
-type Rows = BTreeMap<(String, String), String>;
+pub type Rows = BTreeMap<(String, String), String>;
 
 fn text(value: &Value) -> String {
     value.as_str().unwrap_or_default().to_owned()
 }
 
-fn replay(mut records: Vec<Value>) -> Result<Rows> {
+pub fn replay(mut records: Vec<Value>) -> Result<Rows> {
     records.sort_by_cached_key(|record| {
         let metadata = &record["metadata"];
         (text(&metadata["position"]), metadata["sequence"].as_u64())
@@ -40,13 +40,13 @@ fn replay(mut records: Vec<Value>) -> Result<Rows> {
     Ok(rows)
 }
 
-fn parse(records: impl IntoIterator<Item = impl AsRef<str>>) -> Result<Vec<Value>> {
+pub fn parse(records: impl IntoIterator<Item = impl AsRef<str>>) -> Result<Vec<Value>> {
     let parsed = records.into_iter().map(|record| record.as_ref().parse());
     Ok(parsed.collect::<Result<_, _>>()?)
 }
 
 /// Describes each row that differs. Rows of the table `partial` may be missing.
-fn differences(table: &Rows, copy: &Rows, partial: Option<&str>) -> Vec<String> {
+pub fn differences(table: &Rows, copy: &Rows, partial: Option<&str>) -> Vec<String> {
     let may_lack = |name: &str| Some(name) == partial;
     let missing = table
         .keys()

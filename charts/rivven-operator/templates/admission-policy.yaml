@@ -83,6 +83,18 @@ spec:
         oldObject.metadata.?ownerReferences.orValue([]).exists(by, by.?controller.orValue(false) && by.kind == 'Job') &&
         oldObject.status.?containerStatuses.orValue([]).exists(c, c.name == 'rivven' && has(c.state.terminated)) &&
         variables.objects.all(o, o.spec.all(key, key == 'activeDeadlineSeconds' || object.spec[?key] == oldObject.spec[?key]))
+    # A scheduled backup that waits with an outdated template is replaced.
+    - name: createsRun
+      expression: >-
+        variables.kind == 'jobs' && request.operation == 'CREATE' && object.metadata.?ownerReferences.orValue([]).exists(by,
+          by.?controller.orValue(false) && by.kind == 'CronJob' && object.metadata.name.startsWith(by.name + '-') &&
+          by.name == 'rivven-backup-' + object.metadata.?labels[?'rivven.io/backup'].orValue(''))
+    # The pod of a backup is told that it is no copy.
+    - name: vouches
+      expression: >-
+        variables.kind == 'pods' && request.operation == 'UPDATE' && request.?subResource.orValue('') == '' &&
+        oldObject.metadata.?annotations[?'rivven.io/backup-uid'].hasValue() &&
+        object.metadata.?annotations[?'rivven.io/vouched-uid'].orValue('') == oldObject.metadata.uid
     - name: templates
       expression: >-
         request.operation == 'DELETE' || !(variables.kind in ['cronjobs', 'deployments', 'jobs', 'statefulsets']) ? [] :
@@ -125,7 +137,7 @@ spec:
       message: the operator may write finalizers, annotations and the status of custom resources, and not their spec
     - expression: >-
         request.resource.group in ['rivven.io', 'events.k8s.io', 'coordination.k8s.io'] ||
-        variables.kind in ['persistentvolumeclaims', 'persistentvolumes', 'pods'] || variables.deletesRun ||
+        variables.kind in ['persistentvolumeclaims', 'persistentvolumes', 'pods'] || variables.deletesRun || variables.createsRun ||
         (variables.adoptsSecret ? [object] : variables.objects).all(o, has(o.metadata.ownerReferences) && o.metadata.ownerReferences.exists(by,
           has(by.controller) && by.controller && by.apiVersion.startsWith('rivven.io/') && (
             by.kind == 'RivvenCluster' && (o.metadata.name + '-').startsWith('rivven-' + by.name + '-') ||
@@ -150,7 +162,7 @@ spec:
     - expression: "!variables.createsPod || request.?dryRun.orValue(false)"
       message: the operator may create pods only as a dry run
     - expression: >-
-        variables.kind != 'pods' || variables.createsPod || variables.stopsAttempt ||
+        variables.kind != 'pods' || variables.createsPod || variables.stopsAttempt || variables.vouches ||
         request.name.matches('^rivven-.+-[0-9]+$') && variables.objects.all(o, request.subResource == 'eviction' ||
           has(o.metadata.labels) && 'rivven.io/cluster' in o.metadata.labels)
       message: the operator may stop only pods of brokers, and pods of its Jobs whose own container has exited
@@ -160,8 +172,9 @@ spec:
         object.metadata.?ownerReferences == oldObject.metadata.?ownerReferences &&
         object.metadata.?finalizers == oldObject.metadata.?finalizers &&
         variables.objects.all(o, o.metadata.?annotations.orValue({}).all(key, key in ['rivven.io/access-refreshed-at', 'rivven.io/resized'] ||
+          key == 'rivven.io/vouched-uid' && variables.vouches ||
           object.metadata.?annotations[?key] == oldObject.metadata.?annotations[?key]))
-      message: the operator may change only the annotations rivven.io/access-refreshed-at and rivven.io/resized of a pod
+      message: the operator may change only the annotations rivven.io/access-refreshed-at, rivven.io/resized and rivven.io/vouched-uid of a pod
     - expression: request.resource.group != 'events.k8s.io' || object.regarding.apiVersion.startsWith('rivven.io/')
       message: the operator may write only Events about its custom resources
     - expression: >-

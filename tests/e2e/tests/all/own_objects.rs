@@ -2,12 +2,13 @@
 
 use anyhow::{Context, Result, ensure};
 use http::{HeaderName, HeaderValue};
+use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::batch::v1::{CronJob, Job};
 use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim, Pod, Secret, Service};
 use kube::api::{DeleteParams, Patch, PatchParams, PostParams};
 use kube::{Api, Client, Resource, ResourceExt};
 use rivven_e2e::{Place, operator, variable, wait};
-use rivven_operator::api::RivvenCluster;
+use rivven_operator::api::{RivvenBackup, RivvenCluster};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -130,6 +131,73 @@ async fn the_operator_service_account_can_write_only_objects_that_it_owns() -> R
     let map = place.get::<ConfigMap>("settings").await?;
     let data = map.data.context("it had data")?;
     ensure!(data["a"] == "1", "{data:?}");
+    place.done().await
+}
+
+#[tokio::test]
+async fn the_operator_may_vouch_for_a_backup_correct_it_and_suspend_it() -> Result<()> {
+    let place = Place::with_operator(
+        "vouch",
+        &[
+            "admissionPolicy.strict=true",
+            "allowed.annotations={team/*}",
+        ],
+    )
+    .await?;
+    place.ready_cluster("x").await?;
+    place.backup("x").await?;
+    let exists = |it: Option<CronJob>| it.map(drop);
+    wait::watched(
+        "the schedule",
+        &place.api(),
+        "rivven-backup-quickstart",
+        exists,
+    )
+    .await?;
+    let edit = async |spec: Value| {
+        place
+            .patch::<RivvenBackup>("quickstart", json!({ "spec": spec }))
+            .await
+    };
+    edit(json!({ "nodeSelector": { "pool": "misspelled" } })).await?;
+    let is_wrong = |it: Option<CronJob>| json!(it).to_string().contains("misspelled").then_some(());
+    wait::watched(
+        "the mistake",
+        &place.api(),
+        "rivven-backup-quickstart",
+        is_wrong,
+    )
+    .await?;
+    place
+        .shell("kubectl create job waits --from=cronjob/rivven-backup-quickstart")
+        .await?;
+
+    edit(json!({ "nodeSelector": null, "continuous": { "intervalSeconds": 1 } })).await?;
+    place.gone::<Job>("waits").await?;
+    wait::until("the repeated run", || async {
+        let mut jobs = place.list::<Job>().await?;
+        jobs.retain(|it| it.name_any().starts_with("rivven-backup-quickstart-"));
+        Ok(jobs.into_iter().find_map(|it| it.status?.completion_time))
+    })
+    .await?;
+    wait::until("the continuous backup", || async {
+        let status = place
+            .http("deployment/rivven-backup-quickstart", 9191, "/")
+            .await;
+        let status: Value = status.unwrap_or_default().parse().unwrap_or_default();
+        Ok(status["recoverableUntil"].as_str().map(drop))
+    })
+    .await?;
+
+    edit(json!({ "suspend": true, "destination": { "secretName": "misspelled" } })).await?;
+    let is_stopped = |it: Option<Deployment>| (it?.spec?.replicas == Some(0)).then_some(());
+    wait::watched(
+        "the suspension",
+        &place.api(),
+        "rivven-backup-quickstart",
+        is_stopped,
+    )
+    .await?;
     place.done().await
 }
 

@@ -73,6 +73,7 @@ async fn run_in(sandbox: &Sandbox, deletion: &watch::Receiver<bool>) -> Result<(
         if deletion.has_changed().is_err() {
             return Ok(());
         }
+        volumes::refresh(&sandbox.node, pod, &sandbox.home).await?;
         match kill_at {
             None if !*deletion.borrow() => containers.start(sandbox).await,
             None => {

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
 use k8s_openapi::api::core::v1::{
-    ConfigMap, Container, PersistentVolume, PersistentVolumeClaim, Pod, Secret, Volume,
+    ConfigMap, Container, KeyToPath, PersistentVolume, PersistentVolumeClaim, Pod, Secret, Volume,
 };
 use kube::api::{Patch, PatchParams};
 use kube::{Api, ResourceExt};
@@ -72,16 +72,16 @@ async fn files(node: &Node, pod: &Pod, volume: &Volume) -> Result<BTreeMap<Strin
     if let Some(source) = &volume.config_map {
         let data = node.api::<ConfigMap>(pod).get(&source.name).await?.data;
         let data = data.into_iter().flatten();
-        let path = |key: String| match &source.items {
-            Some(items) => Some(items.iter().find(|it| it.key == key)?.path.clone()),
-            None => Some(key),
-        };
-        return Ok(data
-            .filter_map(|(key, text)| Some((path(key)?, text.into_bytes())))
-            .collect());
+        let data = data.map(|(key, text)| (key, text.into_bytes()));
+        return Ok(selected(data, source.items.as_deref()));
     }
-    if let Some(name) = volume.secret.iter().find_map(|it| it.secret_name.as_ref()) {
-        return secret(node, pod, name).await;
+    if let Some(source) = &volume.secret
+        && let Some(name) = &source.secret_name
+    {
+        return Ok(selected(
+            secret(node, pod, name).await?,
+            source.items.as_deref(),
+        ));
     }
     let mut files = BTreeMap::new();
     for item in volume
@@ -97,6 +97,41 @@ async fn files(node: &Node, pod: &Pod, volume: &Volume) -> Result<BTreeMap<Strin
         files.insert(item.path.clone(), value.into_bytes());
     }
     Ok(files)
+}
+
+/// Returns the keys that a volume's `items` name, at their paths.
+fn selected(
+    data: impl IntoIterator<Item = (String, Vec<u8>)>,
+    items: Option<&[KeyToPath]>,
+) -> BTreeMap<String, Vec<u8>> {
+    let path = |key: String| match items {
+        Some(items) => Some(items.iter().find(|it| it.key == key)?.path.clone()),
+        None => Some(key),
+    };
+    data.into_iter()
+        .filter_map(|(key, content)| Some((path(key)?, content)))
+        .collect()
+}
+
+/// Fills the files of the downward API that are still empty, because a pod can be annotated after its start.
+pub(crate) async fn refresh(node: &Node, pod: &Pod, home: &Path) -> Result<()> {
+    let volumes = pod.spec.as_ref().and_then(|it| it.volumes.as_deref());
+    for volume in volumes.unwrap_or_default() {
+        let items = volume
+            .downward_api
+            .as_ref()
+            .and_then(|it| it.items.as_deref());
+        for item in items.unwrap_or_default() {
+            let file = home.join(&volume.name).join(&item.path);
+            if let Some(source) = &item.field_ref
+                && fs::metadata(&file).is_ok_and(|it| it.len() == 0)
+                && let Ok(current) = node.api::<Pod>(pod).get(&pod.name_any()).await
+            {
+                fs::write(file, field(&current, &source.field_path)?)?;
+            }
+        }
+    }
+    Ok(())
 }
 
 pub(crate) async fn secret(

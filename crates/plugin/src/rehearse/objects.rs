@@ -77,6 +77,9 @@ pub fn job(cluster: &str, uid: &str, mut pod: Value) -> Value {
         let own = names::backup_labels("");
         labels.retain(|label, _| !own.contains_key(label) && !label.starts_with(names::PREFIX));
     }
+    if let Some(Value::Object(annotations)) = pod.pointer_mut("/metadata/annotations") {
+        annotations.retain(|key, _| !key.starts_with(names::PREFIX));
+    }
     // This Job does not read the archive, so it need not run on the node that mounts the archive.
     if let Some(Value::Object(affinity)) = pod.pointer_mut("/spec/affinity") {
         affinity.remove("podAffinity");

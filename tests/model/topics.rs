@@ -296,3 +296,17 @@ async fn topics_report_a_deleted_cluster_immediately() {
     world.settle().await.unwrap();
     assert_reason(&status(&world.sim, "a"), "ClusterNotFound");
 }
+
+#[tokio::test(start_paused = true)]
+async fn no_topic_is_created_on_brokers_that_the_cluster_does_not_own() {
+    use crate::support::{SETS, released, topic_of_x, until_reason};
+    let world: World = World::with(released()).await;
+    world.edit(SETS, "rivven-x", |set| {
+        set["metadata"]["ownerReferences"] = json!([])
+    });
+    until_reason(&world, "NameCollision").await;
+    world
+        .apply_and_settle(topic_of_x("orders", &json!({})))
+        .await;
+    assert_reason(&status(&world.sim, "orders"), "ClusterNotReady");
+}

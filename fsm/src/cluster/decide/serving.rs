@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::cluster::deleted_claims::records_at_risk;
 use crate::cluster::facts::canary::{Canary, Topic};
 use crate::cluster::facts::members::{serving_members, voters};
-use crate::cluster::facts::{Admission, GuardedDisk, Observation, Operations};
+use crate::cluster::facts::{Admission, GuardedDisk, Object, Observation, Operations, Presence};
 use crate::cluster::plan::rollout::NextRestart;
 use crate::status::{ConditionType, Finding, Reason};
 use crate::window;
@@ -65,6 +65,11 @@ impl Serving<'_> {
             STOPPED
         } else if self.operations.rebuild.stage.lacks_volume() {
             (Reason::VolumeLost, "the volume of the broker is lost")
+        } else if self.has_foreign_brokers() {
+            (
+                Reason::NameCollision,
+                "the brokers of this name do not belong to this cluster",
+            )
         } else if is_starting || matches!(observed.admission, Admission::Refused(_)) {
             (Reason::BrokersStarting, "the brokers have not started yet")
         } else if serving_members(observed) == 0 || self.is_canary_silent() {
@@ -102,6 +107,23 @@ impl Serving<'_> {
         } else {
             return None;
         })
+    }
+
+    /// The brokers of a restored namespace run and answer before anybody has adopted them.
+    fn has_foreign_brokers(&self) -> bool {
+        let observed = self.observed;
+        let has_pods = observed.brokers.iter().any(|it| it.pod.is_some());
+        let is_foreign = |it: &(Object, Presence)| {
+            matches!(
+                it,
+                (
+                    Object::StatefulSet | Object::HeadlessService,
+                    Presence::Foreign { .. }
+                )
+            )
+        };
+        observed.objects.iter().any(is_foreign)
+            || (has_pods && observed.stateful_set.is_none() && !observed.has_served())
     }
 
     fn is_canary_silent(&self) -> bool {

@@ -104,7 +104,6 @@ async fn wait(world: &World) {
 
 async fn withdraw(request: &Request, plural: &'static str, blindness: Blindness) {
     let case = format!("{}, with {plural} {blindness:?}", request.name);
-    println!("{case}");
     let (mut world, session) = requested(request).await;
     blindness.begin(&mut world, &session, plural);
     (request.withdraw)(&world);

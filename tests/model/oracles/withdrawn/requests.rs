@@ -89,7 +89,7 @@ const EXPIRY: Request = Request {
             "RivvenTopic",
             "orders",
             &json!({ "config": { "retentionMs": -1 } }),
-        )
+        );
     },
     withdrawn_in: "rivventopics",
     is_done: |world| records(world, "orders") < RECORDS,
@@ -162,7 +162,7 @@ pub const REQUESTS: &[Request] = &[
             world.apply(topic_of_x(
                 "plain",
                 &json!({ "config": { "retentionMs": -1 } }),
-            ))
+            ));
         },
         is_done: |world| records(world, "plain") < RECORDS,
         ..EXPIRY
@@ -233,7 +233,7 @@ pub const REQUESTS: &[Request] = &[
                 "RivvenBackup",
                 "b",
                 &json!({ "schedule": null, "continuous": null }),
-            )
+            );
         },
         delay: Delay::FailedRequests(Verb::Delete, "cronjobs", ""),
         withdraw: follow,

@@ -90,7 +90,7 @@ rules:
     verbs: [get, list, watch, create, update]
   # Brokers are restarted by eviction, so that disruption budgets hold. delete: brokers that no StatefulSet keeps any more,
   # of a cluster that is deleted while its StatefulSet is being replaced. create: only as a dry run, which shows whether a changed
-  # pod would be admitted. patch: two annotations of a broker, and the deadline of a Job's pod that has failed but does not end.
+  # pod would be admitted. patch: two annotations of a broker and one of a backup, and the deadline of a Job's pod that has failed but does not end.
   - apiGroups: [""]
     resources: [pods]
     verbs: [get, list, watch, create, patch, delete]

@@ -302,7 +302,7 @@ async fn no_topic_is_created_on_brokers_that_the_cluster_does_not_own() {
     use crate::support::{SETS, released, topic_of_x, until_reason};
     let world: World = World::with(released()).await;
     world.edit(SETS, "rivven-x", |set| {
-        set["metadata"]["ownerReferences"] = json!([])
+        set["metadata"]["ownerReferences"] = json!([]);
     });
     until_reason(&world, "NameCollision").await;
     world

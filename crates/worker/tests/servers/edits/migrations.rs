@@ -135,12 +135,12 @@ async fn unreadable(case: Case<'_>) {
     worker.edit(&case.settings(&json!({ "tables": ["@t"], "snapshot": { "mode": "never" } })));
     worker.process.logs("unreadable_t lack values").await;
     // A table is listed with its first cause, and only MySQL's log has the statement.
-    let cause = if case.is_postgres() {
+    let reason = if case.is_postgres() {
         "no history of its masks"
     } else {
         "DDL has changed its rows"
     };
-    is_stale(&worker, &case.stream("t"), cause).await;
+    is_stale(&worker, &case.stream("t"), reason).await;
     case.has("t", &["b"]).await;
     case.assert_hidden(&worker).await;
 }

@@ -84,8 +84,10 @@ pub(super) fn topic_owner(
                 })
         })
     };
+    // A new `RivvenTopic` forbids no change of workers, so none waits for a list of all topics.
     caches
         .topic_names
+        .unconfirmed()
         .of_topic(cluster_ns, cluster, topic)
         .into_iter()
         .find(manages)

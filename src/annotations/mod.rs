@@ -176,7 +176,7 @@ annotations! {
     ACCESS_REFRESHED_AT: Text = "rivven.io/access-refreshed-at", on "pod of a broker", Record,
         "when the operator last made the kubelet refresh the mounted logins and rules";
     RESIZED: Text = "rivven.io/resized", on "pod of a broker", Record,
-        "hash of the CPU and memory that the operator last requested in place, or `pending` during that request";
+        "hash of the CPU and memory that the operator last requested in place, or `pending` during that request. Until a higher memory limit is in force, `pending` is followed by the old one in bytes";
     CERTIFICATE_HASH: Text = "rivven.io/certificate-hash", on "pod of a broker", Record,
         "certificate and certificate authorities that the broker was started with";
     MESSAGE_LIMITS: Flag = "rivven.io/message-limits", on "pod of a broker", Record,

@@ -9,7 +9,7 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
 use super::container::field;
-use crate::names;
+use crate::{annotations, names};
 
 /// The name of the volume with a client's password.
 pub(crate) const LOGIN: &str = "login";
@@ -109,16 +109,20 @@ pub(crate) fn in_memory(name: &str) -> Volume {
 
 /// Returns a volume whose file `path` holds an annotation of the pod.
 pub(crate) fn annotation(name: &str, key: &str, path: &str) -> Volume {
-    let file = DownwardAPIVolumeFile {
+    downward_api(name, vec![annotation_file(key, path)])
+}
+
+fn annotation_file(key: &str, path: &str) -> DownwardAPIVolumeFile {
+    DownwardAPIVolumeFile {
         path: path.into(),
         field_ref: Some(field(&format!("metadata.annotations['{key}']"))),
         ..Default::default()
-    };
-    downward_api(name, file)
+    }
 }
 
 /// Returns a volume whose file `path` holds the memory limit of the main container in bytes, or without one
-/// the node's allocatable memory. Unlike a variable, it follows a resize in place.
+/// the node's allocatable memory. Unlike a variable, it follows a resize in place. The file with the extension
+/// `resize` says whether that is still pending.
 pub(crate) fn memory_limit(name: &str, path: &str) -> Volume {
     let file = DownwardAPIVolumeFile {
         path: path.into(),
@@ -129,13 +133,14 @@ pub(crate) fn memory_limit(name: &str, path: &str) -> Volume {
         }),
         ..Default::default()
     };
-    downward_api(name, file)
+    let resize = annotation_file(annotations::RESIZED.key, &format!("{path}.resize"));
+    downward_api(name, vec![file, resize])
 }
 
-fn downward_api(name: &str, file: DownwardAPIVolumeFile) -> Volume {
+fn downward_api(name: &str, files: Vec<DownwardAPIVolumeFile>) -> Volume {
     Volume {
         downward_api: Some(DownwardAPIVolumeSource {
-            items: Some(vec![file]),
+            items: Some(files),
             default_mode: None,
         }),
         ..named(name)

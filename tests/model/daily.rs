@@ -214,6 +214,33 @@ async fn a_transition_to_degraded_is_logged_as_a_warning() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn the_proxy_is_told_the_old_memory_limit_until_the_new_one_is_in_force() {
+    let world = limited().await;
+    let put_in_force = |size| {
+        world.edit("pods", "rivven-x-0", |pod| {
+            pod["status"]["containerStatuses"][0]["resources"] = memory(size)["resources"].take();
+        });
+    };
+    let told =
+        || world.get("pods", "rivven-x-0")["metadata"]["annotations"]["rivven.io/resized"].take();
+    put_in_force("1Gi");
+    world.edit("pods", "rivven-x-0", |pod| {
+        let deferred =
+            json!({ "type": "PodResizePending", "status": "True", "reason": "Deferred" });
+        pod["status"]["conditions"]
+            .as_array_mut()
+            .unwrap()
+            .push(deferred);
+    });
+    change(&world, &memory("2Gi"));
+    reports(&world, "ResizeDeferred").await;
+    assert_eq!(told(), "pending 1073741824");
+    put_in_force("2Gi");
+    reports(&world, "AsWanted").await;
+    assert!(!told().as_str().unwrap().starts_with("pending"));
+}
+
 #[cfg(feature = "long")]
 mod long {
     use super::*;

@@ -44,7 +44,12 @@ pub(super) async fn resize_pod(
         return Ok(format!("recorded that pod {pod} has its CPU and memory"));
     }
     // Before the request, whose reply may be lost: a revert of the spec must then undo it.
-    record("pending").await?;
+    // The downward API shows a higher limit at once, so the proxy is told the one that is still in force.
+    let kept_limit = resize::lower_limit_in_force(&live, &sizes);
+    match kept_limit {
+        Some(bytes) => record(&format!("pending {bytes}")).await?,
+        None => record("pending").await?,
+    }
     let container = json!({ "name": names::CONTAINER, "resources": sizes });
     let patch = Patch::Strategic(
         json!({ "metadata": { "uid": uid }, "spec": { "containers": [container] } }),
@@ -62,8 +67,11 @@ pub(super) async fn resize_pod(
             ))
         }
         Err(error) => Err(error.into()),
-        Ok(_) => {
-            record(&hash).await?;
+        Ok(stored) => {
+            // Otherwise this step runs again when the kubelet has finished, and records it then.
+            if kept_limit.is_none() || !resize::has_sizes(&sizes, &resize::resources(&stored)) {
+                record(&hash).await?;
+            }
             Ok(format!("resize of pod {pod} requested"))
         }
     }

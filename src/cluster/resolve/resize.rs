@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::annotations::{self, Annotation, Annotations, Json};
-use crate::api::quantity::nanos;
+use crate::api::quantity::{bytes, nanos};
 use crate::cluster::rejections;
 use crate::k8s::admitted::Admitted;
 use crate::k8s::key::ObjectKey;
@@ -121,7 +121,7 @@ impl Resizable {
             let may_resize =
                 seen.is_up() && !rejections::is_resize_rejected(known.memory, &seen.uid, &wanted);
             seen.revision = match progress(&live, &wanted) {
-                // Only the record is missing, after a restart of the operator or from an earlier release.
+                // Only the record is missing: for a raised memory limit, or after a restart of the operator.
                 Progress::Done if may_resize && !was_requested(&live, &wanted) => {
                     resizes.insert(broker.ordinal, PodResize::Needed);
                     current.to_owned()
@@ -158,6 +158,13 @@ pub(crate) fn resources(live: &Pod) -> ResourceRequirements {
     broker
         .and_then(|it| it.resources.clone())
         .unwrap_or_default()
+}
+
+/// Returns the memory limit that the broker runs with, in bytes, if the `wanted` one is higher.
+pub(crate) fn lower_limit_in_force(live: &Pod, wanted: &ResourceRequirements) -> Option<u64> {
+    let limit = |of: &ResourceRequirements| bytes(&of.limits.as_ref()?.get("memory")?.0);
+    let actual = pod::container_status(live, names::CONTAINER).and_then(|it| it.resources.clone());
+    limit(&actual.unwrap_or_else(|| resources(live))).filter(|it| Some(*it) < limit(wanted))
 }
 
 fn progress(live: &Pod, wanted: &ResourceRequirements) -> Progress {

@@ -1,12 +1,12 @@
 //! Decides after each measurement of the volume which topics the broker may compact.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::net::SocketAddrV4;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::{fs, io};
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use parking_lot::Mutex;
 use rivven_broker_client::disk::{Cause, Compaction, Limited};
 use rivven_protocol::Request;
@@ -14,6 +14,7 @@ use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 
 use super::cost::{Cost, Room, Samples};
+use super::memory_limit::read_limit;
 use super::policies::Policies;
 use crate::log;
 use crate::upstream::Upstream;
@@ -261,14 +262,4 @@ impl State {
         let copies = self.allowed.values().chain(self.ending.values());
         copies.copied().max().unwrap_or(0)
     }
-}
-
-fn read_limit(file: &Path) -> Result<u64> {
-    let read = || anyhow::Ok(fs::read_to_string(file)?.trim().parse()?);
-    read().with_context(|| {
-        format!(
-            "{} must hold the broker's memory limit in bytes",
-            file.display()
-        )
-    })
 }

@@ -8,6 +8,7 @@
 
 mod cost;
 mod guard;
+mod memory_limit;
 mod policies;
 mod sample;
 

@@ -24,8 +24,13 @@ async fn create_shop(place: &Place, url: &str) -> Result<()> {
     place.secret("own", &certificate.data()).await?;
     let tls = json!({ "enabled": true, "certSecretName": "own" });
     let auth = json!({ "enabled": true, "mechanism": "scram", "rbac": { "enabled": true } });
+    // As in the page's manifest, which would otherwise restart the broker.
+    let config = json!({ "logSegmentBytes": 16_777_216 });
     place
-        .cluster("shop", json!({ "tls": tls, "auth": auth }))
+        .cluster(
+            "shop",
+            json!({ "tls": tls, "auth": auth, "config": config }),
+        )
         .await?;
     let shop = json!({ "name": "shop" });
     place

@@ -238,7 +238,7 @@ mod long {
         assert_eq!(file(), format!("acls:\n{line}\n"));
 
         // A change of ACLs does not change the cluster's status, and a topic without ACLs changes no file.
-        let (before, seen) = (pods(&world), world.log().0.len());
+        let (before, seen) = (pods(&world), world.sim.log().0.len());
         let written = || {
             let since = world
                 .log()

@@ -233,8 +233,11 @@ mod long {
             world.fleet.publish(topic, 0, 5, None);
         }
         world.fleet.commit("team.g", "team.own", 0, 1);
-        world.sim.advance(Duration::from_hours(2));
-        world.pass(50).await;
+        // A cached listing has the broker's time from before a jump, which delays retention by up to that jump.
+        for _ in 0..6 {
+            world.sim.advance(Duration::from_mins(20));
+            world.pass(10).await;
+        }
         assert!(world.fleet.read("payroll", 0).0.is_empty());
         let seen = world.sim.get(CONNECTS, "team", "p").unwrap().to_string();
         assert!(

@@ -8,7 +8,7 @@
     allow(dead_code, unused_imports, reason = "the long tests use the rest")
 )]
 
-mod support;
+use rivven_test_world as support;
 
 /// Uses the operator's allocator, because the tests spend a fifth of their time allocating memory.
 #[global_allocator]

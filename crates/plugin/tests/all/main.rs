@@ -1,10 +1,9 @@
 //! Tests the plugin against a simulated API server, mostly with the operator running.
 #![cfg(test)]
 
-#[path = "../../../../tests/model/support/mod.rs"]
-#[allow(dead_code, reason = "the tests of the operator use the rest")]
-mod support;
 mod terminal;
+
+use rivven_test_world as support;
 
 /// Uses the operator's allocator, which makes the campaign of commits faster.
 #[global_allocator]

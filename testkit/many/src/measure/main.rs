@@ -2,19 +2,8 @@
 //! its section of that file.
 
 mod bare;
-#[allow(
-    dead_code,
-    clippy::expect_used,
-    clippy::unwrap_used,
-    reason = "the model's tests use the rest"
-)]
-#[path = "../../../../tests/model/support/broker.rs"]
-mod broker;
 mod chart;
 mod page;
-#[allow(clippy::unwrap_used, reason = "a part of the model's tests")]
-#[path = "../../../../tests/model/support/proxy.rs"]
-mod proxy;
 mod requests;
 mod scale;
 mod servers;

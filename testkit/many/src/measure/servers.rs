@@ -18,9 +18,8 @@ use rivven_operator::broker::{Access, BrokerAddress};
 use rivven_operator::k8s::pod;
 use rivven_operator::names;
 use rivven_sim::Sim;
+use rivven_test_world::broker::Fleet;
 use tokio::net::TcpListener;
-
-use crate::broker::Fleet;
 
 /// The default health port of workers.
 const WORKER_PORT: u16 = 8080;

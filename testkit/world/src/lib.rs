@@ -1,5 +1,13 @@
 //! The operator's real controllers on the model of the API server, with brokers in the same
-//! process.
+//! process. The tests of the operator and of the plugin begin with a [`World`].
+#![allow(
+    clippy::unwrap_used,
+    clippy::expect_used,
+    clippy::panic,
+    clippy::missing_panics_doc,
+    reason = "helpers of tests fail as tests do"
+)]
+#![allow(missing_docs, reason = "only the tests of this repository use it")]
 
 pub mod broker;
 pub mod cluster;

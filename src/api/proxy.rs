@@ -2,6 +2,7 @@
 
 use rivven_fsm::cluster::Capabilities;
 use rivven_fsm::pattern::matches;
+use rivven_fsm::versions::NEWEST;
 
 use super::cluster::RivvenClusterSpec;
 use super::security::{AuthMechanism, RbacSpec};
@@ -64,7 +65,7 @@ impl RivvenClusterSpec {
         let (auth, by_proxy) = (&self.auth, self.proxy_checks_logins(broker));
         let by_broker = auth.enabled && broker.auth;
         let is_scram = auth.mechanism == Some(AuthMechanism::Scram);
-        let problems = [
+        let problems: [(bool, &str); _] = [
             // Earlier releases refused such a spec, so this also keeps an upgrade from applying it.
             (
                 by_proxy && has_open_clients && auth.mode.is_none(),
@@ -72,11 +73,13 @@ impl RivvenClusterSpec {
             ),
             (
                 auth.enabled && auth.is_audited() && !by_proxy,
-                "auth.mode: Audit needs Rivven 0.0.22, and mechanism scram or rbac.enabled; remove it",
+                &format!(
+                    "auth.mode: Audit needs Rivven {NEWEST}, and mechanism scram or rbac.enabled; remove it"
+                ),
             ),
             (
                 by_broker && !auth.rbac.names.is_empty(),
-                "auth.rbac.names: needs Rivven 0.0.22; remove it",
+                &format!("auth.rbac.names: needs Rivven {NEWEST}; remove it"),
             ),
             (
                 by_broker && is_scram && auth.scram_secret_name.is_none(),
@@ -88,7 +91,9 @@ impl RivvenClusterSpec {
             ),
             (
                 self.requests_proxy() && !self.proxy_can_protect(broker),
-                "sidecars.proxyEnabled, proxyRefusesTransactions, proxyEnforcesMaxMessageBytes: the proxy knows the protocol of Rivven 0.0.22 only; set version to that, or remove them to run without its protection",
+                &format!(
+                    "sidecars.proxyEnabled, proxyRefusesTransactions, proxyEnforcesMaxMessageBytes: the proxy knows the protocol of Rivven {NEWEST} only; set version to that, or remove them to run without its protection"
+                ),
             ),
             (
                 self.disables_proxy() && self.has_proxy(broker),

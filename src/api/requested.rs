@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use k8s_openapi::api::core::v1::{EnvVar, ResourceRequirements};
 use kube::ResourceExt;
 use rivven_fsm::cluster::{self, Exposure};
+use rivven_fsm::versions::NEWEST;
 use rivven_fsm::window::Window;
 use rivven_fsm::{schedule, topic};
 use serde_json::Value;
@@ -47,7 +48,7 @@ impl RivvenClusterSpec {
         let mut problems = name_problems("cluster", name, CLUSTER_NAME_LIMIT);
         if !is_tag(&self.version) {
             problems.push(format!(
-                "version: {:?} is not a valid image tag; use a value such as 0.0.22",
+                "version: {:?} is not a valid image tag; use a value such as {NEWEST}",
                 self.version
             ));
         }

@@ -6,6 +6,7 @@ use k8s_openapi::api::batch::v1::Job;
 use kube::ResourceExt;
 use rivven_fsm::ArchiveJob;
 use rivven_fsm::cluster::{MissingPod, Prerequisite};
+use rivven_fsm::versions::NEWEST;
 
 use super::cluster_ref::has_own_users;
 use crate::api::InheritedMetadata;
@@ -39,7 +40,7 @@ pub(crate) fn archive_unsupported(
         reasons.push("this operator does not know the image of its backups: start it with --backup-image, as its chart does".to_owned());
     }
     if caches.is_cluster(namespace, cluster, has_own_users) {
-        reasons.push("clusterRef: the brokers require a login (auth.mechanism: scram), which backups and restores get only from Rivven 0.0.22; refer to a cluster without SCRAM".to_owned());
+        reasons.push(format!("clusterRef: the brokers require a login (auth.mechanism: scram), which backups and restores get only from Rivven {NEWEST}; refer to a cluster without SCRAM"));
     }
     reasons
 }

@@ -22,6 +22,7 @@ mod released_api;
 mod released_enums;
 mod render;
 mod revision;
+mod versions;
 mod workflows;
 
 /// Overrides the top-level fields of a JSON object.

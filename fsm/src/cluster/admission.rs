@@ -8,7 +8,7 @@ use super::facts::{
 use crate::guard::list;
 use crate::reconcile::{Guard, causes};
 use crate::status::{Finding, Reason};
-use crate::versions::is_tested;
+use crate::versions::{NEWEST, is_tested};
 
 pub use crate::compat::guards::admission::*;
 pub use crate::facts::version::version_key;
@@ -224,7 +224,7 @@ fn broker_cannot_authenticate(c: &Candidate) -> Option<String> {
     }
     (c.requested.auth && !c.capabilities.auth).then(|| {
         format!(
-            "Rivven {} has no way to create a user, and the proxy checks logins for version 0.0.22 only: set version to that, or auth.enabled to false",
+            "Rivven {} has no way to create a user, and the proxy checks logins for version {NEWEST} only: set version to that, or auth.enabled to false",
             c.requested.version
         )
     })

@@ -209,7 +209,7 @@ reasons! {
     /// TLS is enabled, but this broker version is not known to support it between brokers.
     Warning: BrokerCannotServeTls needs person => "Set `replicas: 1`, for which a proxy terminates TLS, or use `version` 0.1.0 or later.",
     /// The brokers do not support the requested authentication mechanism.
-    Warning: BrokerCannotAuthenticate needs person => "Use `auth.mechanism: scram` or `mtls`, with `version: 0.0.22`. Or set `auth.enabled: false`, and restrict clients with `networkPolicy.clientsFrom`.",
+    Warning: BrokerCannotAuthenticate needs person => "Use `auth.mechanism: scram` or `mtls`, with a tested `version`. Or set `auth.enabled: false`, and restrict clients with `networkPolicy.clientsFrom`.",
     /// The certificate of the brokers or of the workers cannot be used.
     Warning: CertificateInvalid needs person [Risk, CertificateValid] => "Correct the Secret that the message names. Running brokers keep the last valid certificate.",
     /// Brokers with the new certificate and brokers with the old one would not trust each other.

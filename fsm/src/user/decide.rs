@@ -13,6 +13,7 @@ use crate::phase::{Kind, Phase};
 use crate::reason::{Cause, Reason};
 use crate::reconcile::{Decision, HasRules, Intent, Rules};
 use crate::status::Finding;
+use crate::versions::NEWEST;
 
 /// The requeue delay while the user waits for something that no watch reports.
 const RETRY: Duration = Duration::from_secs(10);
@@ -95,7 +96,9 @@ fn intent(subject: &Subject<'_>, observed: &Observation) -> Intent<Step> {
 fn obstacle(subject: &Subject<'_>, observed: &Observation) -> Option<Cause> {
     match &observed.cluster {
         Cluster::Ready { .. } if !observed.has_logins => {
-            let message = "no proxy checks logins for this cluster: set auth.enabled and auth.mechanism: scram on a RivvenCluster of version 0.0.22";
+            let message = format!(
+                "no proxy checks logins for this cluster: set auth.enabled and auth.mechanism: scram on a RivvenCluster of version {NEWEST}"
+            );
             return Some(Cause::new(Reason::AuthenticationOff, message));
         }
         Cluster::Ready { .. } | Cluster::NotReady { .. } | Cluster::Stopped { .. }

@@ -6,6 +6,7 @@ use rivven_fsm::Reason;
 use rivven_fsm::change::{Feature, Generation, Need, Optional, Revision as _};
 use rivven_fsm::cluster::diagnosis::{Health, diagnose};
 use rivven_fsm::cluster::{Answer, Findings, Observation, OpenFiles};
+use rivven_fsm::versions::NEWEST;
 
 use super::cluster::has_aborted_records;
 use crate::annotations::{self, Annotations};
@@ -94,10 +95,9 @@ fn open_files(
         .needs()
         .launcher
     {
-        Some(
-            "the operator raises that limit only for an image named rivvend with version 0.0.22"
-                .to_owned(),
-        )
+        Some(format!(
+            "the operator raises that limit only for an image named rivvend with version {NEWEST}"
+        ))
     } else if accepted.optional_image(Optional::Launcher).is_none() {
         let why = accepted
             .variant

@@ -120,7 +120,7 @@ fn unsupported(known: Known<'_>, live: &LiveCluster<'_>, requested: &Revision) -
     if spec.storage.rebuild.is_some()
         && (without_restore.is_some() || requested.capabilities().clustering)
     {
-        all.push("storage.rebuild: volumes can be written only for a single broker of Rivven 0.0.22; remove the field".to_owned());
+        all.push(format!("storage.rebuild: volumes can be written only for a single broker of Rivven {NEWEST}; remove the field"));
     }
     let lacks_image =
         requested.variant.proxy_image.is_none() && known.settings.backup_image.is_none();

@@ -1,6 +1,7 @@
 //! Replaces the default image, which Rivven documents but does not publish, with the published one.
 
 use rivven_fsm::cluster::{Container, Pod};
+use rivven_fsm::versions::NEWEST;
 
 use crate::api::{Allowed, RivvenClusterSpec};
 use crate::broker::capabilities;
@@ -39,7 +40,8 @@ pub(crate) fn resolve(
 /// another image, which is a build of its own.
 pub(crate) fn single_broker_edit(spec: &RivvenClusterSpec) -> Option<String> {
     let is_official = [DEFAULT, PUBLISHED].contains(&spec.image.as_str());
-    let mut fields = Vec::from_iter(is_official.then_some("version: 0.0.22"));
+    let version = format!("version: {NEWEST}");
+    let mut fields = Vec::from_iter(is_official.then_some(version.as_str()));
     fields.push("replicas: 1");
     fields.extend(spec.factors_of_one_broker());
     (is_official || capabilities::is_unknown(spec.release())).then(|| fields.join(", "))

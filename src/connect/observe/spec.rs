@@ -9,6 +9,7 @@ use rivven_fsm::Phase;
 use rivven_fsm::cluster::Prerequisite;
 use rivven_fsm::connect::{self as fsm, Connector, Object, Topics};
 use rivven_fsm::topic::Cluster;
+use rivven_fsm::versions::NEWEST;
 use serde_json::Value;
 use tokio::task::yield_now;
 
@@ -252,8 +253,10 @@ fn initial_view(scope: &Scope<'_>, connect: &RivvenConnect) -> ConnectView {
 fn login_unsupported(caches: &Caches, namespace: &str, spec: &RivvenConnectSpec) -> Vec<String> {
     let cluster_ns = spec.cluster_ref.namespace.as_deref().unwrap_or(namespace);
     let needs_login = caches.is_cluster(cluster_ns, &spec.cluster_ref.name, has_own_users);
-    let why = "clusterRef: the brokers require a login (auth.mechanism: scram), which workers get only from Rivven 0.0.22; refer to a cluster without SCRAM";
-    needs_login.then(|| why.to_owned()).into_iter().collect()
+    let why = format!(
+        "clusterRef: the brokers require a login (auth.mechanism: scram), which workers get only from Rivven {NEWEST}; refer to a cluster without SCRAM"
+    );
+    needs_login.then_some(why).into_iter().collect()
 }
 
 /// Returns the consumer lag of each running sink.

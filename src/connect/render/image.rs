@@ -6,7 +6,7 @@ use crate::api::connect::bundled_image;
 /// The image of the released worker. Other images may have additional connectors.
 pub const RELEASED_IMAGE: &str = "ghcr.io/hupe1980/rivven-connect";
 /// The latest release that is known to fail at PostgreSQL CDC and at TLS.
-const LAST_TESTED: semver::Version = semver::Version::new(0, 0, 22);
+pub(super) const LAST_TESTED: semver::Version = semver::Version::new(0, 0, 22);
 
 /// Returns true for the released image, with any tag or digest.
 pub(super) fn is_released(image: &str) -> bool {

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::image::{RELEASED_IMAGE, is_newer, name};
+use super::image::{LAST_TESTED, RELEASED_IMAGE, is_newer, name};
 use super::translate::is_credential;
 use crate::api::RivvenConnectSpec;
 use crate::api::connectors::SinkConnector;
@@ -43,7 +43,7 @@ pub(crate) fn losses(spec: &RivvenConnectSpec) -> Vec<String> {
         let names: Vec<&str> = sinks.map(|sink| sink.name.as_str()).collect();
         (!names.is_empty()).then(|| {
             format!(
-                "sinks[{}]: the released worker (0.0.22) {what}",
+                "sinks[{}]: the released worker ({LAST_TESTED}) {what}",
                 names.join(", ")
             )
         })

@@ -8,7 +8,7 @@ use rivven_fsm::{Cause, Reason};
 use serde_json::{Map, Value, json};
 
 pub use super::image::RELEASED_IMAGE;
-use super::image::{USE_SHIPPED, is_newer, is_released, is_shipped};
+use super::image::{LAST_TESTED, USE_SHIPPED, is_newer, is_released, is_shipped};
 use super::text::{Node, escaped};
 use super::{tables, webhook};
 use crate::api::RivvenConnectSpec;
@@ -345,7 +345,7 @@ pub fn check_source(source: &SourceConnector, image: &str, version: &str) -> Res
     match source.connector.as_str() {
         // The worker parses its connection string as a URL, and the failure ends the process.
         "postgres-cdc" => Err(refusal(format!(
-            "postgres-cdc: the released worker (0.0.22) cannot follow PostgreSQL and would crash, with every connector on it; {USE_SHIPPED}, or remove the source"
+            "postgres-cdc: the released worker ({LAST_TESTED}) cannot follow PostgreSQL and would crash, with every connector on it; {USE_SHIPPED}, or remove the source"
         ))),
         "mysql-cdc" => check_mysql(source),
         _ => Ok(()),
@@ -365,15 +365,21 @@ fn check_mysql(source: &SourceConnector) -> Result<(), Cause> {
     let lacks = [
         (
             !source.captured_tables().iter().all(is_exact) || free("include_tables"),
-            "tables: the released worker (0.0.22) publishes nothing for a table without its schema, with a pattern, or in config.include_tables; list each table in tables, with its exact name and schema",
+            format!(
+                "tables: the released worker ({LAST_TESTED}) publishes nothing for a table without its schema, with a pattern, or in config.include_tables; list each table in tables, with its exact name and schema"
+            ),
         ),
         (
             source.topic_routing.is_some() || free("topic_routing"),
-            "topicRouting: the released worker (0.0.22) publishes every record to topic; remove it",
+            format!(
+                "topicRouting: the released worker ({LAST_TESTED}) publishes every record to topic; remove it"
+            ),
         ),
         (
             snapshot,
-            "mysqlCdc.snapshotMode: the released worker (0.0.22) does not read existing rows; set never",
+            format!(
+                "mysqlCdc.snapshotMode: the released worker ({LAST_TESTED}) does not read existing rows; set never"
+            ),
         ),
     ];
     lacks
@@ -395,7 +401,7 @@ pub fn unsupported(spec: &RivvenConnectSpec) -> Vec<String> {
     }
     // The worker has no crypto provider, so it panics and exits with code 0 (observed on 0.0.22).
     vec![format!(
-        "tls: the released worker (0.0.22) crashes at its first TLS connection; {USE_SHIPPED}, or remove tls"
+        "tls: the released worker ({LAST_TESTED}) crashes at its first TLS connection; {USE_SHIPPED}, or remove tls"
     )]
 }
 

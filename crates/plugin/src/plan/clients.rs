@@ -2,6 +2,7 @@
 
 use kube::ResourceExt;
 use kube::api::ListParams;
+use rivven_fsm::versions::NEWEST;
 use rivven_operator::api::security::{AuthMechanism, AuthMode, AuthSpec};
 use rivven_operator::api::{RivvenCluster, RivvenClusterSpec, RivvenConnect};
 use rivven_operator::names;
@@ -86,7 +87,7 @@ fn logins(before: &AuthSpec, after: &AuthSpec, cluster: &str) -> Option<String> 
         ))
     } else {
         is_stricter.then(|| {
-            format!("{refused} at once. With Rivven 0.0.22, set auth.mode to Audit first.")
+            format!("{refused} at once. With Rivven {NEWEST}, set auth.mode to Audit first.")
         })
     }
 }

@@ -507,7 +507,7 @@ impl<'a, S: Stream> Session<'a, S> {
 
 fn unknown() -> Outcome {
     Outcome::Invalid(anyhow!(
-        "with logins, only the requests of Rivven 0.0.22 in the postcard format are served"
+        "with logins, only the broker's known requests in the postcard format are served"
     ))
 }
 

@@ -94,7 +94,7 @@ pub(super) fn scan(log: &mut Reader, index: &mut Index, entries: u64, depth: u64
     // A power cut leaves the first header or zeros. Anything else may be the records of another version.
     ensure!(
         previous.is_some() || Record::at(log, 0)?.is_none_or(|first| first.offset == index.base),
-        "it does not have the format of Rivven 0.0.22"
+        "it does not have the format that the broker is known to write"
     );
     Ok(scan)
 }

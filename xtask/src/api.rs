@@ -14,7 +14,7 @@ pub(crate) fn check() -> Result<()> {
             "semver-checks",
             "--workspace",
             "--baseline-rev",
-            last_release::COMMIT,
+            &last_release::commit()?,
         ])
         .args(["--release-type", "minor"])
         // The only feature switches guards off, for tests.

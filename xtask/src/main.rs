@@ -10,6 +10,7 @@ mod demo;
 mod download;
 mod generate;
 mod guards;
+mod history;
 mod images;
 mod kubernetes;
 mod last_release;

@@ -8,6 +8,7 @@ use rivven_fsm::{Decision, Kind, Phase, Reason};
 use crate::k8s::write::executor::Executor;
 use crate::process::metrics::Metrics;
 
+#[cfg_attr(any(clippy, doc), deprecated = "only for older programs")]
 pub fn conditions<S>(
     decision: &Decision<S>,
     before: &[Condition],
@@ -18,7 +19,7 @@ pub fn conditions<S>(
 }
 
 #[doc(hidden)]
-#[cfg_attr(clippy, deprecated = "only for programs outside this repository")]
+#[cfg_attr(any(clippy, doc), deprecated = "only for older programs")]
 impl Executor {
     pub async fn transition_event<K, S>(
         &self,
@@ -47,7 +48,7 @@ impl Executor {
 }
 
 #[doc(hidden)]
-#[cfg_attr(clippy, deprecated = "only for programs outside this repository")]
+#[cfg_attr(any(clippy, doc), deprecated = "only for older programs")]
 impl Metrics {
     pub fn object<S>(&self, kind: Kind, namespace: &str, name: &str, decision: &Decision<S>) {
         self.status(kind, namespace, name, &decision.into());
@@ -61,6 +62,7 @@ pub mod report {
 
     use crate::api;
 
+    #[cfg_attr(any(clippy, doc), deprecated = "only for older programs")]
     pub fn backup(
         object: &api::RivvenBackup,
         seen: &fsm::backup::Observation,
@@ -74,6 +76,7 @@ pub mod report {
         }
     }
 
+    #[cfg_attr(any(clippy, doc), deprecated = "only for older programs")]
     pub fn cluster(
         object: &api::RivvenCluster,
         seen: &fsm::cluster::Observation,
@@ -86,6 +89,7 @@ pub mod report {
         }
     }
 
+    #[cfg_attr(any(clippy, doc), deprecated = "only for older programs")]
     pub fn connect(
         object: &api::RivvenConnect,
         seen: &fsm::connect::Observation,
@@ -98,6 +102,7 @@ pub mod report {
         }
     }
 
+    #[cfg_attr(any(clippy, doc), deprecated = "only for older programs")]
     pub fn restore(
         object: &api::RivvenRestore,
         seen: &fsm::restore::Observation,
@@ -108,6 +113,7 @@ pub mod report {
         crate::restore::status::build(object, seen, progress, &decision.into(), now)
     }
 
+    #[cfg_attr(any(clippy, doc), deprecated = "only for older programs")]
     pub fn topic(
         object: &api::RivvenTopic,
         seen: &fsm::topic::Observation,

@@ -51,7 +51,7 @@ use crate::topic::execute::topic_step;
 use crate::topic::observe::{TopicView, observe_topic};
 
 #[doc(hidden)]
-#[cfg_attr(clippy, deprecated = "only for programs outside this repository")]
+#[cfg_attr(any(clippy, doc), deprecated = "only for older programs")]
 impl Observer {
     #[must_use]
     pub fn trusting(self) -> Self {
@@ -219,7 +219,7 @@ impl Observer {
 }
 
 #[doc(hidden)]
-#[cfg_attr(clippy, deprecated = "only for programs outside this repository")]
+#[cfg_attr(any(clippy, doc), deprecated = "only for older programs")]
 impl Executor {
     #[must_use]
     pub fn noting(mut self, memory: Memory) -> Self {
@@ -287,7 +287,7 @@ impl Executor {
 }
 
 #[doc(hidden)]
-#[cfg_attr(clippy, deprecated = "only for programs outside this repository")]
+#[cfg_attr(any(clippy, doc), deprecated = "only for older programs")]
 impl Memory {
     pub fn note(&self, uid: &str, bytes: u64, message: String) {
         rejections::record_size(self, uid, bytes, message);
@@ -326,6 +326,7 @@ impl Memory {
 
 /// The source from which an observation reads objects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(any(clippy, doc), deprecated = "only for older programs")]
 pub enum Reading {
     /// The watch caches, each of which may lag by a different amount.
     Cached,

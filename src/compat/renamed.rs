@@ -19,7 +19,7 @@ use crate::process::health::Health;
 use crate::process::metrics::Metrics;
 
 #[doc(hidden)]
-#[cfg_attr(clippy, deprecated = "only for programs outside this repository")]
+#[cfg_attr(any(clippy, doc), deprecated = "only for older programs")]
 impl Executor {
     pub async fn tell_transition<K, S>(
         &self,
@@ -59,7 +59,7 @@ impl Executor {
 }
 
 #[doc(hidden)]
-#[cfg_attr(clippy, deprecated = "only for programs outside this repository")]
+#[cfg_attr(any(clippy, doc), deprecated = "only for older programs")]
 impl Health {
     pub fn set_blind(&self, lines: Vec<String>) {
         self.set_unreadable(lines);
@@ -71,7 +71,7 @@ impl Health {
 }
 
 #[doc(hidden)]
-#[cfg_attr(clippy, deprecated = "only for programs outside this repository")]
+#[cfg_attr(any(clippy, doc), deprecated = "only for older programs")]
 impl Metrics {
     pub fn blind(&self, unread: impl Iterator<Item = (String, String)>) {
         self.unreadable(unread);
@@ -79,7 +79,7 @@ impl Metrics {
 }
 
 #[doc(hidden)]
-#[cfg_attr(clippy, deprecated = "only for programs outside this repository")]
+#[cfg_attr(any(clippy, doc), deprecated = "only for older programs")]
 impl Progress {
     pub fn one_more<K: Resource<DynamicType = ()>>(
         &self,
@@ -102,7 +102,7 @@ impl Progress {
 }
 
 #[doc(hidden)]
-#[cfg_attr(clippy, deprecated = "only for programs outside this repository")]
+#[cfg_attr(any(clippy, doc), deprecated = "only for older programs")]
 impl TopicNames {
     pub fn seen(&self, topic: &RivvenTopic) {
         self.insert(topic);
@@ -122,7 +122,7 @@ impl TopicNames {
 }
 
 #[doc(hidden)]
-#[cfg_attr(clippy, deprecated = "only for programs outside this repository")]
+#[cfg_attr(any(clippy, doc), deprecated = "only for older programs")]
 impl Brokers {
     pub async fn ask_anew(&self, addresses: impl Iterator<Item = &BrokerAddress>) {
         self.invalidate(addresses).await;
@@ -172,7 +172,7 @@ impl Brokers {
 }
 
 #[doc(hidden)]
-#[cfg_attr(clippy, deprecated = "only for programs outside this repository")]
+#[cfg_attr(any(clippy, doc), deprecated = "only for older programs")]
 impl RivvenClusterSpec {
     pub fn wish(&self, name: &str) -> cluster::RequestedSpec {
         self.requested(name)
@@ -180,7 +180,7 @@ impl RivvenClusterSpec {
 }
 
 #[doc(hidden)]
-#[cfg_attr(clippy, deprecated = "only for programs outside this repository")]
+#[cfg_attr(any(clippy, doc), deprecated = "only for older programs")]
 impl RivvenTopic {
     pub fn wish(&self) -> topic::RequestedSpec {
         self.requested()

@@ -2,6 +2,7 @@
 //! breaks this file's build. Omits the items of `b174cbb` that the changelog lists.
 #![allow(unused_imports, deprecated, reason = "naming them is the test")]
 
+mod deprecated;
 mod generic;
 mod signatures;
 

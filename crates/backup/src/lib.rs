@@ -2,7 +2,7 @@
 //!
 //! An [`archive`] holds files of records, which are never changed, and small restore points that
 //! name them. [`create`] adds to it, [`volume`] writes what a broker starts on, [`publish`] writes
-//! into a broker that runs.
+//! into a broker that runs. [`verify`] checks an archive, and [`keep`] prunes it.
 //!
 //! Each folder imports only from the rows below it:
 //!

@@ -1,8 +1,8 @@
 //! The clients for S3, Google Cloud Storage and Azure Blob Storage.
 //!
-//! A program puts its own settings into a builder of `object_store`, and builds it here. The client
-//! then writes to buckets with Object Lock, follows a bucket to its region, retries only temporary
-//! errors, and explains each error without quoting the response.
+//! A program puts its own settings into a builder of `object_store`, and builds it with [`s3()`],
+//! [`google`] or [`azure`]. The client then writes to buckets with Object Lock, follows a bucket to its
+//! region, retries only temporary errors, and explains each error without quoting the response.
 
 mod client;
 mod error;

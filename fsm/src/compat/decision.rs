@@ -12,6 +12,7 @@ pub use crate::status::{ConditionStatus, Planned};
 
 subset! {
     /// A fixed subset of [`status::ConditionType`].
+    #[cfg_attr(any(clippy, doc), deprecated = "use status::ConditionType")]
     ConditionType of status::ConditionType:
     Ready SpecAccepted Progressing Degraded DowntimeExpected RestartAdvised AclsApplied
     CertificateValid ClientsRestricted ConnectorsAccepted Monitored RetentionEnforced VolumesFilling
@@ -23,6 +24,7 @@ subset! {
     ConnectorsHealthy
 }
 
+#[cfg_attr(any(clippy, doc), deprecated = "use status::ConditionType")]
 impl ConditionType {
     /// The condition's healthy status. `None`: no status is a problem, or `Ready` already reports it.
     pub const fn calm(self) -> Option<ConditionStatus> {
@@ -32,6 +34,7 @@ impl ConditionType {
 
 /// One condition, without times. The status writer keeps the transition time until the status changes.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(any(clippy, doc), deprecated = "use status::Condition")]
 pub struct Condition {
     pub kind: ConditionType,
     pub status: ConditionStatus,
@@ -48,9 +51,10 @@ impl Condition {
     }
 }
 
-/// The result of one call to `decide`: the status to record and the steps to run.
+/// The result of the `decide` functions of earlier releases. It lacks the steps, conditions and reasons
+/// that were added since.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[cfg_attr(clippy, deprecated = "use reconcile::Decision")]
+#[cfg_attr(any(clippy, doc), deprecated = "use reconcile::Decision")]
 pub struct Decision<Step> {
     /// The phase to record: the current phase, or one transition further.
     pub phase: Phase,
@@ -68,6 +72,7 @@ pub struct Decision<Step> {
     pub illegal_transition: Option<IllegalTransition>,
 }
 
+#[cfg_attr(any(clippy, doc), deprecated = "use reconcile::Decision")]
 impl<Step> Decision<Step> {
     /// A decision for the phase `target`, or for the next phase on the way to it.
     ///

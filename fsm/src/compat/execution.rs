@@ -11,7 +11,7 @@ use crate::status::phase_after_failure;
 use crate::{backup, cluster, connect, restore, topic, user};
 
 /// By default, steps run in order, and the first that does not succeed ends the reconcile.
-#[cfg_attr(clippy, deprecated = "use reconcile::HasRules")]
+#[cfg_attr(any(clippy, doc), deprecated = "use reconcile::HasRules")]
 pub trait StepRules: Debug + Sized {
     /// Returns the step's name in metrics and Events.
     fn label(&self) -> &'static str;

@@ -29,6 +29,7 @@ pub(super) fn current<O: ?Sized>(guards: &[Guard<O>]) -> Vec<reconcile::Guard<O>
     guards.iter().map(current).collect()
 }
 
+#[cfg_attr(any(clippy, doc), deprecated = "only for older programs")]
 impl Plan {
     /// Returns a plan that waits if any guard refuses. `None`: all guards pass.
     pub fn blocked_by(guards: &[Guard<Observation>], observed: &Observation) -> Option<Self> {
@@ -42,12 +43,13 @@ pub mod guard {
     use crate::reason::{Cause, Reason};
 
     /// A check of an observation `O`.
-    #[cfg_attr(clippy, deprecated = "use reconcile::Guard")]
+    #[cfg_attr(any(clippy, doc), deprecated = "use reconcile::Guard")]
     pub struct Guard<O: ?Sized> {
         pub reason: Reason,
         pub refuses: fn(&O) -> Option<String>,
     }
 
+    #[cfg_attr(any(clippy, doc), deprecated = "use reconcile::Guard")]
     impl<O: ?Sized> Guard<O> {
         pub fn check(&self, observed: &O) -> Option<Cause> {
             refusals(std::slice::from_ref(self), observed).pop()
@@ -55,6 +57,7 @@ pub mod guard {
     }
 
     /// Runs all guards in order, and returns the cause from each one that refuses.
+    #[cfg_attr(any(clippy, doc), deprecated = "use reconcile::Guard")]
     pub fn refusals<O: ?Sized>(guards: &[Guard<O>], observed: &O) -> Vec<Cause> {
         crate::reconcile::causes(&super::current(guards), observed)
     }
@@ -65,6 +68,7 @@ pub mod backup {
     use crate::backup::Observation;
     use crate::backup::guards::GUARD_TABLE;
 
+    #[cfg_attr(any(clippy, doc), deprecated = "use GUARD_TABLE")]
     pub const GUARDS: &[Guard<Observation>] =
         &super::released::<_, { GUARD_TABLE.len() }>(GUARD_TABLE);
 }
@@ -74,6 +78,7 @@ pub mod connect {
     use crate::connect::Observation;
     use crate::connect::guards::GUARD_TABLE;
 
+    #[cfg_attr(any(clippy, doc), deprecated = "use GUARD_TABLE")]
     pub const GUARDS: &[Guard<Observation>] =
         &super::released::<_, { GUARD_TABLE.len() }>(GUARD_TABLE);
 }
@@ -83,6 +88,7 @@ pub mod restore {
     use crate::restore::Observation;
     use crate::restore::guards::GUARD_TABLE;
 
+    #[cfg_attr(any(clippy, doc), deprecated = "use GUARD_TABLE")]
     pub const GUARDS: &[Guard<Observation>] =
         &super::released::<_, { GUARD_TABLE.len() }>(GUARD_TABLE);
 }
@@ -93,9 +99,11 @@ pub mod topic {
     use crate::topic::Observation;
     use crate::topic::guards::GUARD_TABLE;
 
+    #[cfg_attr(any(clippy, doc), deprecated = "use GUARD_TABLE")]
     pub const GUARDS: &[Guard<Observation>] =
         &super::released::<_, { GUARD_TABLE.len() }>(GUARD_TABLE);
 
+    #[cfg_attr(any(clippy, doc), deprecated = "only for older programs")]
     pub const OF_A_CHANGE: [Reason; 4] = [
         Reason::BrokerCannotReplicate,
         Reason::NotEnoughBrokers,
@@ -110,9 +118,11 @@ pub mod admission {
     use crate::cluster::Candidate;
     use crate::cluster::admission::GUARD_TABLE;
 
+    #[cfg_attr(any(clippy, doc), deprecated = "use GUARD_TABLE")]
     pub const GUARDS: &[Guard<Candidate>] =
         &super::released::<_, { GUARD_TABLE.len() }>(GUARD_TABLE);
 
+    #[cfg_attr(any(clippy, doc), deprecated = "only for older programs")]
     pub fn admit_with(guards: &[Guard<Candidate>], candidate: &Candidate) -> Admission {
         crate::cluster::admission::admit_by(&super::current(guards), candidate)
     }
@@ -124,9 +134,11 @@ pub mod formation {
     use crate::cluster::Plan;
     use crate::cluster::plan::formation::GUARD_TABLE;
 
+    #[cfg_attr(any(clippy, doc), deprecated = "use GUARD_TABLE")]
     pub const GUARDS: &[Guard<Observation>] =
         &super::released::<_, { GUARD_TABLE.len() }>(GUARD_TABLE);
 
+    #[cfg_attr(any(clippy, doc), deprecated = "only for older programs")]
     pub fn plan_with(guards: &[Guard<Observation>], observed: &Observation) -> Plan {
         crate::cluster::plan::formation::plan_by(&super::current(guards), observed)
     }
@@ -139,9 +151,11 @@ pub mod scaling {
     use crate::cluster::plan::scaling::GUARD_TABLE;
     use chrono::{DateTime, Utc};
 
+    #[cfg_attr(any(clippy, doc), deprecated = "use GUARD_TABLE")]
     pub const GUARDS: &[Guard<Observation>] =
         &super::released::<_, { GUARD_TABLE.len() }>(GUARD_TABLE);
 
+    #[cfg_attr(any(clippy, doc), deprecated = "only for older programs")]
     pub fn plan_in_with(
         guards: &[Guard<Observation>],
         observed: &Observation,
@@ -150,6 +164,7 @@ pub mod scaling {
         crate::cluster::plan::scaling::plan_in_by(&super::current(guards), observed, now)
     }
 
+    #[cfg_attr(any(clippy, doc), deprecated = "only for older programs")]
     pub fn plan_out_with(guards: &[Guard<Observation>], observed: &Observation) -> Plan {
         crate::cluster::plan::scaling::plan_out_by(&super::current(guards), observed)
     }
@@ -162,13 +177,14 @@ pub mod rollout {
 
     /// A check of the next restart.
     #[derive(Clone, Copy)]
-    #[cfg_attr(clippy, deprecated = "use rollout::Guard")]
+    #[cfg_attr(any(clippy, doc), deprecated = "use rollout::Guard")]
     pub struct RestartGuard {
         pub reason: Reason,
         pub applies_to: AppliesTo,
         pub refuses: fn(&NextRestart<'_>) -> Option<String>,
     }
 
+    #[cfg_attr(any(clippy, doc), deprecated = "use rollout::Guard")]
     impl RestartGuard {
         pub fn check(&self, next: &NextRestart<'_>) -> Option<Cause> {
             self.current().check(next).map(Cause::from)
@@ -191,6 +207,7 @@ pub mod rollout {
         }
     }
 
+    #[cfg_attr(any(clippy, doc), deprecated = "use GUARD_TABLE")]
     pub const GUARDS: &[RestartGuard] = &{
         let mut guards = [RestartGuard::of(GUARD_TABLE[0]); GUARD_TABLE.len()];
         let mut index = 1;
@@ -201,6 +218,7 @@ pub mod rollout {
         guards
     };
 
+    #[cfg_attr(any(clippy, doc), deprecated = "only for older programs")]
     pub fn plan_with(guards: &[RestartGuard], observed: &Observation) -> Plan {
         let guards: Vec<Guard> = guards.iter().map(RestartGuard::current).collect();
         plan_by(&guards, observed)

@@ -30,10 +30,12 @@ pub mod backup {
     use super::*;
     use crate::backup::{Findings, Input, Observation, Step};
 
+    #[cfg_attr(any(clippy, doc), deprecated = "use Input::decision")]
     pub fn decide(observed: &Observation, now: DateTime<Utc>) -> Decision<Step> {
         decide_with(crate::backup::guards::GUARDS, observed, now)
     }
 
+    #[cfg_attr(any(clippy, doc), deprecated = "use Input::decision")]
     pub fn decide_with(
         guards: &[Guard<Observation>],
         observed: &Observation,
@@ -45,16 +47,22 @@ pub mod backup {
         released(Kind::Backup, observed.recorded, intent)
     }
 
+    #[cfg_attr(
+        any(clippy, doc),
+        deprecated = "use reconcile::Decision::status_after_failure"
+    )]
     pub fn step_failed(decided: &Decision<Step>, step: &Step, error: &str) -> Decision<Step> {
         step.failed(decided, error)
     }
 
+    #[cfg_attr(any(clippy, doc), deprecated = "use Input::decision")]
     impl Input<'_> {
         pub fn decide(&self) -> Decision<Step> {
             self.decision().released()
         }
     }
 
+    #[cfg_attr(any(clippy, doc), deprecated = "use Input::decision")]
     impl Findings {
         pub fn additions(&self, observed: &Observation) -> Additions {
             Additions::new(self.common_steps(observed), &[])
@@ -66,10 +74,12 @@ pub mod restore {
     use super::*;
     use crate::restore::{Findings, Input, Observation, Step};
 
+    #[cfg_attr(any(clippy, doc), deprecated = "use Input::decision")]
     pub fn decide(observed: &Observation, now: DateTime<Utc>) -> Decision<Step> {
         decide_with(crate::restore::guards::GUARDS, observed, now)
     }
 
+    #[cfg_attr(any(clippy, doc), deprecated = "use Input::decision")]
     pub fn decide_with(
         guards: &[Guard<Observation>],
         observed: &Observation,
@@ -81,16 +91,22 @@ pub mod restore {
         released(Kind::Restore, observed.recorded, intent)
     }
 
+    #[cfg_attr(
+        any(clippy, doc),
+        deprecated = "use reconcile::Decision::status_after_failure"
+    )]
     pub fn step_failed(decided: &Decision<Step>, step: &Step, error: &str) -> Decision<Step> {
         step.failed(decided, error)
     }
 
+    #[cfg_attr(any(clippy, doc), deprecated = "use Input::decision")]
     impl Input<'_> {
         pub fn decide(&self) -> Decision<Step> {
             self.decision().released()
         }
     }
 
+    #[cfg_attr(any(clippy, doc), deprecated = "use Input::decision")]
     impl Findings {
         pub fn additions(&self, observed: &Observation) -> Additions {
             Additions::new(self.common_steps(observed), &[])
@@ -102,10 +118,12 @@ pub mod connect {
     use super::*;
     use crate::connect::{Findings, Input, Observation, Step};
 
+    #[cfg_attr(any(clippy, doc), deprecated = "use Input::decision")]
     pub fn decide(observed: &Observation, now: DateTime<Utc>) -> Decision<Step> {
         decide_with(crate::connect::guards::GUARDS, observed, now)
     }
 
+    #[cfg_attr(any(clippy, doc), deprecated = "use Input::decision")]
     pub fn decide_with(
         guards: &[Guard<Observation>],
         observed: &Observation,
@@ -115,16 +133,22 @@ pub mod connect {
         released(Kind::Connect, observed.recorded, intent)
     }
 
+    #[cfg_attr(
+        any(clippy, doc),
+        deprecated = "use reconcile::Decision::status_after_failure"
+    )]
     pub fn step_failed(decided: &Decision<Step>, step: &Step, error: &str) -> Decision<Step> {
         step.failed(decided, error)
     }
 
+    #[cfg_attr(any(clippy, doc), deprecated = "use Input::decision")]
     impl Input<'_> {
         pub fn decide(&self) -> Decision<Step> {
             self.decision().released()
         }
     }
 
+    #[cfg_attr(any(clippy, doc), deprecated = "use Input::decision")]
     impl Findings {
         pub fn additions(&self, observed: &Observation) -> Additions {
             Additions::new(self.common_steps(observed), &[])
@@ -136,10 +160,12 @@ pub mod topic {
     use super::*;
     use crate::topic::{Findings, Input, Observation, Step};
 
+    #[cfg_attr(any(clippy, doc), deprecated = "use Input::decision")]
     pub fn decide(observed: &Observation, now: DateTime<Utc>) -> Decision<Step> {
         decide_with(crate::topic::guards::GUARDS, observed, now)
     }
 
+    #[cfg_attr(any(clippy, doc), deprecated = "use Input::decision")]
     pub fn decide_with(
         guards: &[Guard<Observation>],
         observed: &Observation,
@@ -149,16 +175,22 @@ pub mod topic {
         released(Kind::Topic, observed.recorded, intent)
     }
 
+    #[cfg_attr(
+        any(clippy, doc),
+        deprecated = "use reconcile::Decision::status_after_failure"
+    )]
     pub fn step_failed(decided: &Decision<Step>, step: &Step, error: &str) -> Decision<Step> {
         step.failed(decided, error)
     }
 
+    #[cfg_attr(any(clippy, doc), deprecated = "use Input::decision")]
     impl Input<'_> {
         pub fn decide(&self) -> Decision<Step> {
             self.decision().released()
         }
     }
 
+    #[cfg_attr(any(clippy, doc), deprecated = "use reconcile::Decision::is_transient")]
     pub fn is_passing(decision: &Decision<Step>) -> bool {
         Step::is_transient(decision)
     }
@@ -173,6 +205,7 @@ pub mod connect_rollout {
     /// The progress of the rollout of the desired pod settings.
     #[derive(Clone, Debug, PartialEq, Eq)]
     #[non_exhaustive]
+    #[cfg_attr(any(clippy, doc), deprecated = "only for older programs")]
     pub enum Progress {
         Starting,
         /// The container of every worker has started.
@@ -181,6 +214,7 @@ pub mod connect_rollout {
         Failed(String),
     }
 
+    #[cfg_attr(any(clippy, doc), deprecated = "only for older programs")]
     pub fn progress(
         observed: &Observation,
         since: DateTime<Utc>,
@@ -196,6 +230,7 @@ pub mod connect_rollout {
         }
     }
 
+    #[cfg_attr(any(clippy, doc), deprecated = "use Input::decision")]
     pub fn decide(observed: &Observation, rollout: &Rollout, now: DateTime<Utc>) -> Decision<Step> {
         released(
             Kind::Connect,
@@ -209,10 +244,12 @@ pub mod user {
     use super::*;
     use crate::user::{Input, Observation, Step};
 
+    #[cfg_attr(any(clippy, doc), deprecated = "use Input::decision")]
     pub fn decide(observed: &Observation, now: DateTime<Utc>) -> Decision<Step> {
         Input::new(&at(now), observed, &()).decide()
     }
 
+    #[cfg_attr(any(clippy, doc), deprecated = "use Input::decision")]
     impl Input<'_> {
         pub fn decide(&self) -> Decision<Step> {
             self.decision().released()
@@ -225,10 +262,12 @@ pub mod cluster {
     use crate::cluster::canary::Canary;
     use crate::cluster::{Findings, Input, Observation, Operations, Step};
 
+    #[cfg_attr(any(clippy, doc), deprecated = "use Input::decision")]
     pub fn decide(observed: &Observation, now: DateTime<Utc>) -> Decision<Step> {
         Input::new(observed, &Operations::default(), None, now).decide()
     }
 
+    #[cfg_attr(any(clippy, doc), deprecated = "use Input::decision")]
     pub fn decide_next(
         observed: &Observation,
         operations: &Operations,
@@ -239,6 +278,7 @@ pub mod cluster {
         input.decide()
     }
 
+    #[cfg_attr(any(clippy, doc), deprecated = "use Input::decision")]
     pub fn decide_with_canary(
         observed: &Observation,
         canary: &Canary,
@@ -247,6 +287,7 @@ pub mod cluster {
         Input::new(observed, &Operations::default(), Some(canary), now).decide()
     }
 
+    #[cfg_attr(any(clippy, doc), deprecated = "use Input::decision")]
     pub fn decide_with_operations(
         observed: &Observation,
         operations: &Operations,
@@ -256,20 +297,27 @@ pub mod cluster {
         Input::new(observed, operations, Some(canary), now).decide()
     }
 
+    #[cfg_attr(any(clippy, doc), deprecated = "use reconcile::HasRules")]
     pub fn retry_after(decided: &Decision<Step>, failed: &Step, wait: Duration) -> Duration {
         failed.retry_after(decided, wait)
     }
 
+    #[cfg_attr(
+        any(clippy, doc),
+        deprecated = "use reconcile::Decision::status_after_failure"
+    )]
     pub fn step_failed(decided: &Decision<Step>, step: &Step, error: &str) -> Decision<Step> {
         step.failed(decided, error)
     }
 
+    #[cfg_attr(any(clippy, doc), deprecated = "use Input::decision")]
     impl Input<'_> {
         pub fn decide(&self) -> Decision<Step> {
             self.decision().released()
         }
     }
 
+    #[cfg_attr(any(clippy, doc), deprecated = "use Input::decision")]
     impl Findings {
         pub fn additions(&self, observed: &Observation) -> Additions {
             let warnings = self.warnings(("", ""), observed, &Operations::default());
@@ -283,6 +331,7 @@ pub mod cluster_deletion {
     use crate::cluster::plan::deletion::intent;
     use crate::cluster::{Deletion, Observation, Step};
 
+    #[cfg_attr(any(clippy, doc), deprecated = "use Input::decision")]
     pub fn decide(observed: &Observation, deletion: Deletion) -> Decision<Step> {
         released(Kind::Cluster, observed.recorded, intent(observed, deletion))
     }
@@ -294,12 +343,14 @@ pub mod cluster_forecast {
     use crate::cluster::{Observation, Operations, Step};
 
     #[non_exhaustive]
+    #[cfg_attr(any(clippy, doc), deprecated = "use forecast::simulate")]
     pub struct Outcome {
         pub events: Vec<Event>,
         pub downtime: Vec<String>,
         pub end: Decision<Step>,
     }
 
+    #[cfg_attr(any(clippy, doc), deprecated = "use forecast::simulate")]
     pub fn run(seen: Observation, operations: Operations, now: DateTime<Utc>) -> Outcome {
         let forecast = simulate(seen, operations, now);
         Outcome {

@@ -1,4 +1,5 @@
 //! The part of a decision that [`Decision`] cannot hold. [`crate::reconcile::Decision`] holds all of it.
+#![cfg_attr(any(clippy, doc), deprecated = "use reconcile::Decision")]
 
 use super::decision::{ConditionStatus, Decision};
 use crate::reason as released;
@@ -39,7 +40,6 @@ pub struct Condition {
 /// What a [`Decision`] cannot hold.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
-#[cfg_attr(clippy, deprecated = "use reconcile::Decision")]
 pub struct Additions {
     pub conditions: Vec<Condition>,
     pub steps: Vec<Step>,

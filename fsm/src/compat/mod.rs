@@ -1,5 +1,7 @@
 //! Forwards the public items of earlier releases, so that programs that use this crate keep compiling.
 //! The modules that had them re-export them. The operator uses none, and Clippy reports it if it does.
+//!
+//! They are deprecated only for Clippy and rustdoc, so that a program that denies warnings still builds.
 #![allow(deprecated, reason = "these are the deprecated items")]
 
 pub mod decision;

@@ -23,6 +23,7 @@ pub mod cluster_partitions {
 
 pub mod cluster_rollout {
     /// The pod restarts in `Decision::plan`.
+    #[cfg_attr(any(clippy, doc), deprecated = "use status::Status::plan")]
     pub fn ahead(observed: &crate::cluster::Observation) -> Vec<crate::decision::Planned> {
         let mut plan = crate::cluster::decide(observed, observed.seen_at).plan;
         plan.retain(|planned| planned.step == "RestartPod");
@@ -32,6 +33,7 @@ pub mod cluster_rollout {
 
 pub(crate) mod cluster_storage {
     /// The steps in `Decision::plan` other than pod restarts.
+    #[cfg_attr(any(clippy, doc), deprecated = "use status::Status::plan")]
     pub fn ahead(observed: &crate::cluster::Observation) -> Vec<crate::decision::Planned> {
         let mut plan = crate::cluster::decide(observed, observed.seen_at).plan;
         plan.retain(|planned| planned.step != "RestartPod");
@@ -92,7 +94,7 @@ pub mod cluster {
 }
 
 #[doc(hidden)]
-#[cfg_attr(clippy, deprecated = "only for programs outside this repository")]
+#[cfg_attr(any(clippy, doc), deprecated = "only for older programs")]
 impl crate::cluster::Step {
     pub const fn is_for_outside(&self) -> bool {
         self.is_external_access()
@@ -100,7 +102,7 @@ impl crate::cluster::Step {
 }
 
 #[doc(hidden)]
-#[cfg_attr(clippy, deprecated = "only for programs outside this repository")]
+#[cfg_attr(any(clippy, doc), deprecated = "only for older programs")]
 impl crate::cluster::Object {
     pub const fn is_for_outside(self) -> bool {
         self.is_external_access()
@@ -108,28 +110,28 @@ impl crate::cluster::Object {
 }
 
 #[doc(hidden)]
-#[cfg_attr(clippy, deprecated = "only for programs outside this repository")]
+#[cfg_attr(any(clippy, doc), deprecated = "only for older programs")]
 impl crate::cluster::diagnosis::Health {
     #[allow(non_upper_case_globals, reason = "it was a variant")]
     pub const Well: Self = Self::Available;
 }
 
 #[doc(hidden)]
-#[cfg_attr(clippy, deprecated = "only for programs outside this repository")]
+#[cfg_attr(any(clippy, doc), deprecated = "only for older programs")]
 impl crate::cluster::Presence {
     #[allow(non_upper_case_globals, reason = "it was a variant")]
     pub const Behind: Self = Self::Stale;
 }
 
 #[doc(hidden)]
-#[cfg_attr(clippy, deprecated = "only for programs outside this repository")]
+#[cfg_attr(any(clippy, doc), deprecated = "only for older programs")]
 impl crate::cluster::Resize {
     #[allow(non_upper_case_globals, reason = "it was a variant")]
     pub const Silent: Self = Self::NotReported;
 }
 
 #[doc(hidden)]
-#[cfg_attr(clippy, deprecated = "only for programs outside this repository")]
+#[cfg_attr(any(clippy, doc), deprecated = "only for older programs")]
 impl crate::cluster::Partitions {
     pub fn trouble(&self) -> Option<crate::decision::Blocked> {
         self.problem()

@@ -5,6 +5,7 @@ use crate::connect::{Connector, Placement, Runs};
 
 /// The worker of a connector, by rendezvous hashing: when a worker is added or removed, only the
 /// connectors that go to it or come from it move. `None`: there is no worker.
+#[cfg_attr(any(clippy, doc), deprecated = "use connect::Assignment")]
 pub fn worker_of(connector: &Connector, workers: u32) -> Option<u32> {
     (0..workers).max_by_key(|worker| weight(connector, *worker))
 }
@@ -21,6 +22,7 @@ fn weight(connector: &Connector, worker: u32) -> u64 {
 }
 
 /// Like [`crate::connect::Assignment::place`], with the workers of [`worker_of`].
+#[cfg_attr(any(clippy, doc), deprecated = "use connect::Assignment")]
 pub fn place<'a>(
     connectors: impl IntoIterator<Item = (&'a Connector, bool)>,
     workers: u32,

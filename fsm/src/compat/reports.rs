@@ -44,12 +44,14 @@ fn add<S>(mut decision: Decision<S>, findings: impl IntoIterator<Item = Finding>
     decision
 }
 
+#[cfg_attr(any(clippy, doc), deprecated = "use Input::decision")]
 impl StaleTables {
     pub fn report<S>(&self, decision: Decision<S>) -> Decision<S> {
         add(decision, self.finding())
     }
 }
 
+#[cfg_attr(any(clippy, doc), deprecated = "use Input::decision")]
 impl SharedGroups {
     pub fn report<S>(&self, decision: Decision<S>) -> Decision<S> {
         add(decision, self.finding())
@@ -60,6 +62,7 @@ pub mod retention {
     use super::*;
     use crate::retention::{Enforcement, Losses, hold_finding, kept_records, risk_finding};
 
+    #[cfg_attr(any(clippy, doc), deprecated = "use Input::decision")]
     pub fn report_kept<S>(
         decision: Decision<S>,
         records: u64,
@@ -68,20 +71,24 @@ pub mod retention {
         set(decision, kept_records(records, cluster).as_ref())
     }
 
+    #[cfg_attr(any(clippy, doc), deprecated = "use Input::decision")]
     pub fn report_holds<S>(decision: Decision<S>, cause: Option<&Cause>) -> Decision<S> {
         add(decision, cause.map(hold_finding))
     }
 
+    #[cfg_attr(any(clippy, doc), deprecated = "use Input::decision")]
     pub fn report_risks<S>(decision: Decision<S>, cause: Option<&Cause>) -> Decision<S> {
         add(decision, cause.map(risk_finding))
     }
 
+    #[cfg_attr(any(clippy, doc), deprecated = "use Input::decision")]
     impl Enforcement {
         pub fn tell<S>(&self, decision: Decision<S>) -> Decision<S> {
             set(decision, Some(&self.finding_with(0)))
         }
     }
 
+    #[cfg_attr(any(clippy, doc), deprecated = "use Input::decision")]
     impl Losses {
         pub fn report<S>(&self, decision: Decision<S>) -> Decision<S> {
             add(decision, self.finding())
@@ -93,6 +100,7 @@ pub mod access {
     use super::*;
     use crate::access::{Confirmation, LOGIN_POLL, TopicRules, cluster_findings};
 
+    #[cfg_attr(any(clippy, doc), deprecated = "use Input::decision")]
     pub fn report_cluster<S>(
         decision: Decision<S>,
         is_audited: bool,
@@ -101,6 +109,7 @@ pub mod access {
         add(decision, cluster_findings(is_audited, problems))
     }
 
+    #[cfg_attr(any(clippy, doc), deprecated = "use Input::decision")]
     pub fn report_withheld<S>(decision: Decision<S>, cause: Option<&Cause>) -> Decision<S> {
         let Some(cause) = cause.filter(|_| decision.reason == Reason::NamespaceNotAllowed) else {
             return decision;
@@ -119,12 +128,14 @@ pub mod access {
         )
     }
 
+    #[cfg_attr(any(clippy, doc), deprecated = "use Input::decision")]
     impl TopicRules {
         pub fn report<S>(&self, decision: Decision<S>) -> Decision<S> {
             set(decision, Some(&self.finding()))
         }
     }
 
+    #[cfg_attr(any(clippy, doc), deprecated = "use Input::decision")]
     impl Confirmation {
         pub fn hold<S>(self, mut decision: Decision<S>) -> Decision<S> {
             let obstacle = self.missing_login().filter(|_| !decision.steps.is_empty());
@@ -172,6 +183,7 @@ pub mod backup {
             .with_condition(ConditionType::Degraded, true, reason, message)
     }
 
+    #[cfg_attr(any(clippy, doc), deprecated = "use Input::decision")]
     pub fn report_losses(
         decision: Decision<Step>,
         observed: &Observation,
@@ -186,6 +198,7 @@ pub mod backup {
         )
     }
 
+    #[cfg_attr(any(clippy, doc), deprecated = "use Input::decision")]
     impl Missed {
         pub fn report(
             &self,
@@ -201,6 +214,7 @@ pub mod backup {
         }
     }
 
+    #[cfg_attr(any(clippy, doc), deprecated = "use Input::decision")]
     impl Findings {
         pub fn report(
             &self,

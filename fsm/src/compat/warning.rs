@@ -1,4 +1,5 @@
 //! Adds warnings to a [`Decision`]. The operator reports a [`Finding`] instead.
+#![cfg_attr(any(clippy, doc), deprecated = "use status::Finding")]
 
 use super::decision::{ConditionType, Decision};
 use crate::phase::Phase;
@@ -6,7 +7,6 @@ use crate::reason::Reason;
 use crate::status::Finding;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[cfg_attr(clippy, deprecated = "use status::Finding")]
 pub struct Warning {
     pub condition: ConditionType,
     reason: Reason,

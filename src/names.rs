@@ -99,6 +99,8 @@ pub const CERTIFICATE_HASH: &str = annotations::CERTIFICATE_HASH.key;
 pub const CERTIFICATE_KEY: &str = "tls.crt";
 /// Key in the ConfigMap: the CA certificates that brokers trust.
 pub const AUTHORITIES_KEY: &str = "ca.crt";
+/// Key in the ConfigMap and in a user's Secret: the name to verify, if the certificate lacks the usual one.
+pub const SERVER_NAME_KEY: &str = "server-name";
 /// Label of every namespace: its name.
 pub const NAMESPACE: &str = "kubernetes.io/metadata.name";
 /// Every namespace, in `spec.allowedNamespaces`.

@@ -5,13 +5,10 @@ use std::sync::Arc;
 
 use chrono::{DateTime, Utc};
 use rivven_broker_client::pem;
-use rustls::client::WebPkiServerVerifier;
-use rustls::client::danger::ServerCertVerifier;
-use rustls::crypto::{CryptoProvider, ring};
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
-use rustls::server::WebPkiClientVerifier;
-use rustls::sign::CertifiedKey;
-use rustls::{CertificateError, ClientConfig, RootCertStore};
+use rivven_broker_client::tls::{self, Identity, Presented};
+use rustls::pki_types::{ServerName, UnixTime};
+use rustls::time_provider::TimeProvider;
+use rustls::{ClientConfig, RootCertStore};
 use sha2::{Digest, Sha256};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
@@ -22,17 +19,43 @@ use super::expiry::Expiry;
 /// The TLS client configuration for the brokers of a cluster. Its key is never printed.
 #[derive(Clone)]
 pub struct Tls {
-    connector: Arc<Result<TlsConnector, String>>,
-    /// The name to verify instead of the host.
-    server_name: Option<Arc<str>>,
+    config: Arc<Result<ClientConfig, String>>,
+    name: Name,
+    clock: Option<Arc<Clock>>,
+}
+
+/// The time at which a broker's certificate must be valid.
+struct Clock(Arc<dyn Fn() -> DateTime<Utc> + Send + Sync>);
+
+impl TimeProvider for Clock {
+    fn current_time(&self) -> Option<UnixTime> {
+        let since = self.0().signed_duration_since(DateTime::UNIX_EPOCH);
+        since.to_std().ok().map(UnixTime::since_unix_epoch)
+    }
+}
+
+impl fmt::Debug for Clock {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Clock")
+    }
+}
+
+/// The name that a broker's certificate must have.
+#[derive(Clone)]
+enum Name {
+    Host,
+    Given(Arc<str>),
+    /// The host, or else a name of this certificate.
+    Of(Arc<Presented>),
 }
 
 impl Tls {
     /// Returns a configuration that fails every connection with `why`, instead of using plaintext.
     pub fn unavailable(why: impl Into<String>) -> Self {
         Self {
-            connector: Arc::new(Err(why.into())),
-            server_name: None,
+            config: Arc::new(Err(why.into())),
+            name: Name::Host,
+            clock: None,
         }
     }
 
@@ -42,38 +65,32 @@ impl Tls {
         identity: Option<(&[u8], &[u8])>,
         server_name: Option<&str>,
     ) -> Result<Self, String> {
-        let roots = roots("the CA", &pem::authorities("the CA", authorities)?)?;
-        let identity = match identity {
-            Some((chain, key)) => Some((
-                pem::certificates("the certificate", chain)?,
-                pem::private_key("the key", key)?,
-            )),
-            None => None,
-        };
-        Ok(Self {
-            server_name: server_name.map(Arc::from),
-            ..Self::new(Arc::new(roots), identity)?
-        })
+        let roots = tls::roots("the CA", authorities)?;
+        let identity = identity
+            .map(|(chain, key)| Identity::read(("the certificate", chain), ("the key", key)));
+        let name = server_name.map_or(Name::Host, |name| Name::Given(name.into()));
+        Self::new(roots, identity.transpose()?.as_ref(), name)
     }
 
     fn new(
         roots: Arc<RootCertStore>,
-        identity: Option<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>)>,
+        identity: Option<&Identity>,
+        name: Name,
     ) -> Result<Self, String> {
-        let builder = ClientConfig::builder_with_provider(provider())
-            .with_safe_default_protocol_versions()
-            .map_err(|error| error.to_string())?
-            .with_root_certificates(roots);
-        let config = match identity {
-            Some((chain, key)) => builder
-                .with_client_auth_cert(chain, key)
-                .map_err(|error| error.to_string())?,
-            None => builder.with_no_client_auth(),
-        };
+        let config = tls::client_config(roots, identity)?;
         Ok(Self {
-            connector: Arc::new(Ok(Arc::new(config).into())),
-            server_name: None,
+            config: Arc::new(Ok(config)),
+            name,
+            clock: None,
         })
+    }
+
+    /// Returns the same configuration, which checks dates against the operator's clock.
+    pub(crate) fn with_clock(&self, now: Arc<dyn Fn() -> DateTime<Utc> + Send + Sync>) -> Self {
+        Self {
+            clock: Some(Arc::new(Clock(now))),
+            ..self.clone()
+        }
     }
 
     /// Performs the TLS handshake over `stream` with the broker named `host`.
@@ -81,14 +98,17 @@ impl Tls {
     where
         S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin,
     {
-        let host = self.server_name.as_deref().unwrap_or(host);
-        let connector = self
-            .connector
-            .as_ref()
-            .as_ref()
-            .map_err(Error::unreachable)?;
-        let name = ServerName::try_from(host.to_owned()).map_err(Error::unreachable)?;
-        connector
+        let host = match &self.name {
+            Name::Host => host.to_owned(),
+            Name::Given(name) => name.to_string(),
+            Name::Of(certificate) => certificate.server_name(host),
+        };
+        let mut config = (*self.config).clone().map_err(Error::unreachable)?;
+        if let Some(clock) = &self.clock {
+            config.time_provider = clock.clone();
+        }
+        let name = ServerName::try_from(host).map_err(Error::unreachable)?;
+        TlsConnector::from(Arc::new(config))
             .connect(name, stream)
             .await
             .map_err(|error| Error::unreachable(format!("TLS: {error}")))
@@ -97,7 +117,7 @@ impl Tls {
 
 impl fmt::Debug for Tls {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(if self.connector.is_ok() {
+        f.write_str(if self.config.is_ok() {
             "Tls(…)"
         } else {
             "Tls(unavailable)"
@@ -106,12 +126,8 @@ impl fmt::Debug for Tls {
 }
 
 /// The certificate of a cluster's brokers, and the CAs that they and the operator trust.
-///
-/// Brokers have one CA file for both peers and clients (read in the released source), so mutual TLS
-/// accepts a certificate from either CA.
 pub struct Certificate {
-    chain: Vec<CertificateDer<'static>>,
-    roots: Arc<RootCertStore>,
+    public: Arc<Presented>,
     /// The certificate and its chain as PEM, and nothing else that its file holds. Public.
     pub shown: String,
     /// The authorities as PEM: those of the certificate and those of the clients. Public.
@@ -125,41 +141,31 @@ pub struct Certificate {
 
 impl Certificate {
     /// Parses PEM from Secrets: the certificate's `tls.crt`, `tls.key` and `ca.crt`, and the
-    /// clients' `ca.crt`. Without a CA, the certificate's own chain is the trust anchor.
+    /// clients' `ca.crt`. Without a CA, clients trust the system's root that verifies the chain, or
+    /// else the chain.
     pub fn read(
         certificate: &[u8],
         key: &[u8],
         authority: Option<&[u8]>,
         clients: Option<&[u8]>,
     ) -> Result<Self, String> {
-        let chain = pem::certificates("tls.crt", certificate)?;
-        let key = pem::private_key("tls.key", key)?;
-        let authority = authority.filter(|authority| !authority.trim_ascii().is_empty());
-        if clients.is_some() && authority.is_none() {
-            return Err("ca.crt is missing beside tls.crt: with mutual TLS, brokers need it to verify each other's certificates".to_owned());
-        }
-        let mut trusted = match authority {
-            Some(authority) => pem::authorities("ca.crt", authority)?,
-            None => chain.clone(),
+        let (public, identity) = Presented::read(certificate, key, authority, clients)?;
+        let (public, chain) = (Arc::new(public), identity.chain());
+        let expiry = Expiry::of(chain, public.authorities(), public.client_authorities());
+        let trusted = [public.authorities(), public.client_authorities()].concat();
+        let tls = Tls::new(public.roots(), Some(&identity), Name::Of(public.clone()))?;
+        // Another image has other roots, and that must restart no broker.
+        let hashed = if public.has_system_root() {
+            chain
+        } else {
+            &trusted
         };
-        let clients = clients.map(|clients| pem::authorities("ca.crt of the clients", clients));
-        let clients = clients.transpose()?.unwrap_or_default();
-        let expiry = Expiry::of(&chain, &trusted, &clients);
-        trusted.extend(clients);
-        let roots = Arc::new(roots("ca.crt", &trusted)?);
-        CertifiedKey::from_der(chain.clone(), key.clone_key(), &provider())
-            .map_err(|error| format!("tls.key is not the key of tls.crt: {error}"))?;
-        let tls = Tls::new(Arc::clone(&roots), Some((chain.clone(), key)))?;
         let mut hash = Sha256::new();
-        chain
-            .iter()
-            .chain(&trusted)
-            .for_each(|der| hash.update(der));
+        chain.iter().chain(hashed).for_each(|der| hash.update(der));
         Ok(Self {
-            shown: pem::text(&chain),
+            shown: pem::text(chain),
             authorities: pem::text(&trusted),
-            chain,
-            roots,
+            public,
             hash: hash
                 .finalize()
                 .iter()
@@ -172,130 +178,51 @@ impl Certificate {
 
     /// Returns the error, if any, from verifying the certificate for `host` against its own CAs.
     pub fn problem(&self, host: &str, now: DateTime<Utc>) -> Option<String> {
-        verify(&self.chain, Arc::clone(&self.roots), host, now)
-            .err()
-            .map(|error| describe(&error))
+        self.public.problem(host, now)
+    }
+
+    /// The name that clients verify: the `internal` one, or else one that the certificate has.
+    pub(crate) fn server_name(&self, internal: &str) -> String {
+        self.public.server_name(internal)
+    }
+
+    /// Returns why our own clients cannot use the certificate, although others can.
+    pub(crate) fn defect(&self) -> Option<String> {
+        self.public.defect()
+    }
+
+    pub(crate) fn public(&self) -> &Presented {
+        &self.public
     }
 }
 
-/// Checks the certificate and key of a client, and returns when they expire. With the `authorities`
-/// of brokers that verify clients, also checks that they trust it, apart from its dates.
+/// Checks the certificate and key of a client, and returns when they expire. With `brokers` that verify
+/// clients, also checks that they trust it, apart from its dates.
 pub(crate) fn check_client(
     certificate: &[u8],
     key: &[u8],
-    authorities: Option<&str>,
+    brokers: Option<&Presented>,
     now: DateTime<Utc>,
 ) -> Result<Expiry, String> {
-    let chain = pem::certificates("tls.crt", certificate)?;
-    CertifiedKey::from_der(
-        chain.clone(),
-        pem::private_key("tls.key", key)?,
-        &provider(),
-    )
-    .map_err(|error| format!("tls.key is not the key of tls.crt: {error}"))?;
-    let (Some(authorities), Some((leaf, rest))) = (authorities, chain.split_first()) else {
+    let identity = Identity::of_secret(certificate, key)?;
+    let Some(brokers) = brokers else {
         return Ok(Expiry::default());
     };
-    let trusted = pem::certificates("the brokers' ca.crt", authorities.as_bytes())?;
-    let roots = Arc::new(roots("the brokers' ca.crt", &trusted)?);
-    let verifier = WebPkiClientVerifier::builder_with_provider(roots, provider()).build();
-    let verifier = verifier.map_err(|error| error.to_string())?;
-    match verifier.verify_client_cert(leaf, rest, unix_time(now)) {
-        Err(error) if !is_expired(&error) => Err(format!(
-            "the brokers do not accept its certificate: {}",
-            describe(&error)
-        )),
-        _ => Ok(Expiry::of(&chain, &trusted, &[])),
+    match brokers.refusal_of(&identity, now) {
+        Some(why) => Err(format!("the brokers do not accept its certificate: {why}")),
+        None => Ok(Expiry::of(identity.chain(), brokers.authorities(), &[])),
     }
-}
-
-const fn is_expired(error: &rustls::Error) -> bool {
-    matches!(
-        error,
-        rustls::Error::InvalidCertificate(
-            CertificateError::Expired | CertificateError::ExpiredContext { .. }
-        )
-    )
-}
-
-/// Explains the errors that rustls reports by a code or a Unix time.
-fn describe(error: &rustls::Error) -> String {
-    match error {
-        rustls::Error::InvalidCertificate(CertificateError::ExpiredContext {
-            not_after, ..
-        }) => {
-            let seconds = not_after.as_secs().try_into().unwrap_or_default();
-            let at = DateTime::from_timestamp(seconds, 0).unwrap_or_default();
-            format!(
-                "it expired at {}; renew it",
-                at.format("%Y-%m-%d %H:%M UTC")
-            )
-        }
-        rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer) => {
-            "no trusted CA has signed it (UnknownIssuer)".to_owned()
-        }
-        error => error.to_string(),
-    }
-}
-
-fn unix_time(time: DateTime<Utc>) -> UnixTime {
-    let since = time.signed_duration_since(DateTime::UNIX_EPOCH);
-    UnixTime::since_unix_epoch(since.to_std().unwrap_or_default())
 }
 
 /// Returns the reason if brokers that trust `authorities` reject the certificate `shown` for
 /// `host`. Brokers read both at startup, so old and new pods in a rollout must trust each other.
 pub fn disbelief(authorities: &str, shown: &str, host: &str, now: DateTime<Utc>) -> Option<String> {
-    let check = || -> Result<(), String> {
-        let roots = Arc::new(roots(
-            "ca.crt",
-            &pem::certificates("ca.crt", authorities.as_bytes())?,
-        )?);
-        match verify(
-            &pem::certificates("tls.crt", shown.as_bytes())?,
-            roots,
-            host,
-            now,
-        ) {
-            // Expiry is not a trust problem, and must not block the rollout of a renewal.
-            Err(error) if !is_expired(&error) => Err(describe(&error)),
-            _ => Ok(()),
-        }
-    };
-    check().err()
-}
-
-/// Avoids the process default, which is unset if two libraries each enable a provider.
-fn provider() -> Arc<CryptoProvider> {
-    Arc::new(ring::default_provider())
-}
-
-fn roots(what: &str, trusted: &[CertificateDer<'static>]) -> Result<RootCertStore, String> {
-    let mut roots = RootCertStore::empty();
-    for root in trusted {
-        roots
-            .add(root.clone())
-            .map_err(|error| format!("{what}: {error}"))?;
+    match Presented::published(shown, authorities, false) {
+        // Expiry is not a trust problem, and must not block the rollout of a renewal.
+        Ok(certificate) if certificate.has_expired(now) => None,
+        Ok(certificate) => certificate.problem(host, now),
+        Err(why) => Some(why),
     }
-    Ok(roots)
-}
-
-fn verify(
-    chain: &[CertificateDer<'static>],
-    roots: Arc<RootCertStore>,
-    host: &str,
-    now: DateTime<Utc>,
-) -> Result<(), rustls::Error> {
-    let general = |words: String| rustls::Error::General(words);
-    let verifier = WebPkiServerVerifier::builder_with_provider(roots, provider()).build();
-    let verifier = verifier.map_err(|error| general(error.to_string()))?;
-    let Some((leaf, rest)) = chain.split_first() else {
-        return Err(general("no certificate".to_owned()));
-    };
-    let name = ServerName::try_from(host.to_owned()).map_err(|error| general(error.to_string()))?;
-    verifier
-        .verify_server_cert(leaf, rest, &name, &[], unix_time(now))
-        .map(drop)
 }
 
 #[cfg(test)]

@@ -12,6 +12,7 @@ mod reader;
 pub mod redact;
 mod requests;
 pub mod scram;
+pub mod tls;
 pub mod topic;
 pub mod wire;
 

@@ -17,6 +17,7 @@ mod metrics;
 mod name;
 mod nodes;
 mod plan;
+mod port_forward;
 mod proxy;
 mod raft;
 mod rebuild;

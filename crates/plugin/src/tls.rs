@@ -1,54 +1,27 @@
 //! TLS to a broker, verified with the CA that the operator publishes.
 
-use std::path::Path;
 use std::sync::Arc;
 
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Context, Result};
 use k8s_openapi::api::core::v1::{ConfigMap, Pod};
 use kube::ResourceExt;
-use rivven_broker_client::pem;
+use rivven_broker_client::tls::{Identity, Presented, client_config};
 use rivven_operator::names;
-use rustls::crypto::ring::default_provider;
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, ServerName};
-use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls::{ClientConfig, RootCertStore};
+use rustls::pki_types::ServerName;
 use tokio::io::DuplexStream;
-use tokio_rustls::{Connect, TlsConnector};
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
 
 use crate::server::{Error, Server};
 
 /// The annotation of a pod whose proxy terminates TLS.
 const TLS_PROXY: &str = "rivven.io/tls-proxy";
 
-/// The certificate and key of a client.
-#[derive(Clone)]
-pub struct Identity(Arc<SingleCertAndKey>);
-
-impl Identity {
-    /// Reads two PEM files.
-    pub fn read(certificate: &Path, key: &Path) -> Result<Self> {
-        let read = |file: &Path| std::fs::read(file).with_context(|| file.display().to_string());
-        let chain = pem::certificates(&certificate.to_string_lossy(), &read(certificate)?)
-            .map_err(Error::Usage)?;
-        let private =
-            pem::private_key(&key.to_string_lossy(), &read(key)?).map_err(Error::Usage)?;
-        let pair =
-            CertifiedKey::from_der(chain, private, &default_provider()).with_context(|| {
-                format!(
-                    "{} cannot be used with {}",
-                    certificate.display(),
-                    key.display()
-                )
-            })?;
-        Ok(Self(Arc::new(pair.into())))
-    }
-}
-
 /// The TLS settings for one broker.
 pub struct Tls {
     connector: TlsConnector,
     name: ServerName<'static>,
+    certificate: Presented,
 }
 
 impl Tls {
@@ -58,7 +31,7 @@ impl Tls {
         server: &Server,
         cluster: &str,
         pod: &Pod,
-        identity: Option<Identity>,
+        identity: Option<&Identity>,
     ) -> Result<Option<Self>> {
         let has = |annotation| pod.annotations().contains_key(annotation);
         if !has(names::CERTIFICATE_HASH) && !has(TLS_PROXY) {
@@ -77,41 +50,50 @@ impl Tls {
             .with_context(|| format!("ConfigMap {name}"))
     }
 
-    /// `host` lacks the cluster domain, which is a setting of the operator. The domain is read from the
-    /// certificate that the operator has checked and published.
-    fn new(map: &ConfigMap, host: &str, identity: Option<Identity>) -> Result<Self> {
+    fn new(map: &ConfigMap, host: &str, identity: Option<&Identity>) -> Result<Self> {
         let file = |key: &str| {
             let text = map.data.as_ref().and_then(|data| data.get(key));
-            text.map(String::as_bytes)
+            text.map(String::as_str)
                 .with_context(|| format!("{key} is missing, but the broker still serves TLS"))
         };
-        let mut roots = RootCertStore::empty();
-        for root in CertificateDer::pem_slice_iter(file(names::AUTHORITIES_KEY)?) {
-            roots.add(root?)?;
-        }
-        let certificate = CertificateDer::from_pem_slice(file(names::CERTIFICATE_KEY)?)?;
+        let (shown, authorities) = (file(names::CERTIFICATE_KEY)?, file(names::AUTHORITIES_KEY)?);
         let certificate =
-            webpki::EndEntityCert::try_from(&certificate).map_err(|error| anyhow!("{error}"))?;
-        let wildcard = format!("*{}", host.trim_start_matches(|c| c != '.'));
-        let domain = certificate
-            .valid_dns_names()
-            .find_map(|name| name.strip_prefix(host).or(name.strip_prefix(&wildcard)))
-            .with_context(|| format!("the certificate is not for {host}"))?;
-        let builder = ClientConfig::builder_with_provider(Arc::new(default_provider()))
-            .with_safe_default_protocol_versions()?
-            .with_root_certificates(roots);
-        let config = match identity {
-            Some(identity) => builder.with_client_cert_resolver(identity.0),
-            None => builder.with_no_client_auth(),
+            Presented::published(shown, authorities, false).map_err(anyhow::Error::msg)?;
+        let name = match file(names::SERVER_NAME_KEY) {
+            Ok(name) => name.to_owned(),
+            Err(_) => with_domain(host, &certificate)?,
         };
+        let config = client_config(certificate.roots(), identity).map_err(anyhow::Error::msg)?;
         Ok(Self {
             connector: Arc::new(config).into(),
-            name: format!("{host}{domain}").try_into()?,
+            name: name.try_into()?,
+            certificate,
         })
     }
 
     /// Starts TLS on a forwarded port.
-    pub fn start(&self, stream: DuplexStream) -> Connect<DuplexStream> {
-        self.connector.connect(self.name.clone(), stream)
+    pub async fn start(&self, stream: DuplexStream) -> Result<TlsStream<DuplexStream>> {
+        let stream = self.connector.connect(self.name.clone(), stream).await;
+        stream.map_err(|error| {
+            match self
+                .certificate
+                .problem(&self.name.to_str(), chrono::Utc::now())
+            {
+                Some(problem) => anyhow::anyhow!("the broker's {problem}"),
+                None => error.into(),
+            }
+        })
     }
+}
+
+/// Completes `host` with the cluster domain, which is a setting of the operator. The domain is read from
+/// the certificate that the operator has checked and published.
+fn with_domain(host: &str, certificate: &Presented) -> Result<String> {
+    let wildcard = format!("*{}", host.trim_start_matches(|c| c != '.'));
+    let names = certificate.names();
+    let domain = names
+        .iter()
+        .find_map(|name| name.strip_prefix(host).or(name.strip_prefix(&wildcard)))
+        .with_context(|| format!("the certificate is not for {host}"))?;
+    Ok(format!("{host}{domain}"))
 }

@@ -14,6 +14,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::timeout;
 
 use crate::brokers;
+use crate::port_forward;
 use crate::server::{Error, Server};
 use crate::tls::Tls;
 
@@ -74,15 +75,14 @@ impl Upstream {
             request = request.header(AUTHORIZATION, format!("Bearer {token}"));
         }
         let request = request.body(Empty::new())?;
-        let forwarder = self.pods.portforward(&self.pod, &[names::API_PORT]).await;
-        let mut forwarder = forwarder.map_err(Error::from)?;
-        let stream = forwarder
-            .take_stream(names::API_PORT)
-            .ok_or("its port was not forwarded")?;
-        match &self.tls {
-            Some(tls) => send(tls.start(stream).await?, request).await,
-            None => send(stream, request).await,
-        }
+        let exchange = |stream| async {
+            let response = match &self.tls {
+                Some(tls) => send(tls.start(stream).await?, request).await,
+                None => send(stream, request).await,
+            };
+            response.map_err(anyhow::Error::from_boxed)
+        };
+        Ok(port_forward::open(&self.pods, &self.pod, names::API_PORT, exchange).await?)
     }
 }
 

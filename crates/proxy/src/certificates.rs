@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use chrono::{DateTime, Utc};
 use rustls::pki_types::ServerName;
 use serde::Serialize;
 use tokio::sync::watch;
@@ -16,8 +17,15 @@ use crate::tls::Tls;
 pub(crate) struct Status {
     files: String,
     error: Option<String>,
+    /// When the served certificate expires.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    expires: Option<DateTime<Utc>>,
+    /// Why our own clients cannot use the served certificate.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    defect: Option<String>,
 }
 
+#[derive(Clone)]
 pub(crate) struct Current {
     pub(crate) tls: Tls,
     pub(crate) status: Status,
@@ -35,11 +43,11 @@ impl Certificates {
     pub(crate) fn load(paths: Paths, name: ServerName<'static>) -> Result<Self> {
         let mounted = paths.mounted();
         let parsed = Tls::parse(&mounted);
-        let tls = verified(&parsed, &name).or_else(|error| {
+        let saved = paths.saved().and_then(|files| Tls::parse(&files).ok());
+        let tls = verified(&parsed, saved.as_ref(), &name).or_else(|error| {
             // Even if it has expired since, as without a restart: the broker's probes need the proxy.
-            let saved = paths.saved().and_then(|files| Tls::parse(&files).ok());
             saved.with_context(|| {
-                format!("{error}, and there is no earlier certificate to use: correct the Secret")
+                format!("{error}. There is no earlier certificate to use, so correct the Secret")
             })
         })?;
         let current = watch::Sender::new(Current {
@@ -75,17 +83,18 @@ impl Certificates {
     }
 
     fn evaluate(&self) {
-        let verified = verified(&self.parsed, &self.name);
-        let status = Status {
-            files: self.mounted.hash(),
-            error: verified.as_ref().err().cloned(),
-        };
-        if status == self.current.borrow().status {
+        let Current {
+            tls: served,
+            status,
+        } = self.current.borrow().clone();
+        let verified = verified(&self.parsed, Some(&served), &self.name);
+        let (files, error) = (self.mounted.hash(), verified.as_ref().err().cloned());
+        if files == status.files && error == status.error {
             return;
         }
         let tls = match verified {
             Ok(tls) => {
-                info!(files = status.files, "using the mounted certificate");
+                info!(files, "using the mounted certificate");
                 if let Err(error) = self.paths.save(&self.mounted) {
                     let directory = self.paths.state_dir.display();
                     warn!(
@@ -96,17 +105,35 @@ impl Certificates {
             }
             Err(error) => {
                 warn!(
-                    "{error}: correct the Secret. The last accepted certificate and CAs stay in use"
+                    "{error}. The last accepted certificate and CAs stay in use until the Secret is corrected"
                 );
-                self.current.borrow().tls.clone()
+                served
             }
         };
+        let status = Status {
+            files,
+            error,
+            expires: tls.certificate.expires(),
+            defect: tls.certificate.defect(),
+        };
+        if let Some(defect) = &status.defect {
+            warn!("{defect}. It is served, because there is no better certificate");
+        }
         self.current.send_replace(Current { tls, status });
     }
 }
 
-fn verified(parsed: &Result<Tls, String>, name: &ServerName<'_>) -> Result<Tls, String> {
-    let tls = parsed.clone()?;
-    tls.verify(name)?;
-    Ok(tls)
+/// Returns the mounted certificate if it may replace the `served` one at this moment.
+fn verified(
+    mounted: &Result<Tls, String>,
+    served: Option<&Tls>,
+    name: &ServerName<'_>,
+) -> Result<Tls, String> {
+    let (tls, name, now) = (mounted.clone()?, name.to_str(), Utc::now());
+    let held_back = || {
+        tls.certificate
+            .held_back_by(&served?.certificate, &name, now)
+    };
+    let refusal = tls.certificate.problem_alone(&name, now).or_else(held_back);
+    refusal.map_or(Ok(tls), Err)
 }

@@ -72,7 +72,7 @@ async fn forward(mut client: TcpStream, target: &Target) -> Result<()> {
     let connect = async {
         let tcp = net::connect(&address).await?;
         match tls {
-            Some(config) => net::start_tls(tcp, config, target.server_name(&address)).await,
+            Some(config) => net::start_tls(tcp, config, &target.server_name(&address)?).await,
             None => Ok(Stream::Left(tcp)),
         }
     };

@@ -41,9 +41,12 @@ type Body = Either<UnsyncBoxBody<Bytes, anyhow::Error>, String>;
 
 /// The answer of `/proxy/status`.
 #[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
 struct Status {
     #[serde(flatten)]
     certificates: certificates::Status,
+    /// Tells the operator that a certificate may lack the broker's internal name.
+    public_names: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     access: Option<access::Status>,
 }
@@ -141,6 +144,7 @@ impl HttpPort {
             .map(|current| current.borrow().status.clone());
         Status {
             certificates: certificates.unwrap_or_default(),
+            public_names: true,
             access: self.gate.as_deref().map(Gate::status),
         }
     }

@@ -88,7 +88,7 @@ struct Arguments {
     /// Requires a client certificate of this CA or of ca.crt on the client port.
     #[arg(long, value_name = "FILE", requires = "certificate_dir")]
     client_ca: Option<PathBuf>,
-    /// The name that the certificate must be valid for.
+    /// The broker's internal name. With --client-ca, the certificate must be valid for it.
     #[arg(long, value_name = "HOST", requires = "certificate_dir", value_parser = |host: &str| ServerName::try_from(host.to_owned()))]
     server_name: Option<ServerName<'static>>,
     /// Keeps the last valid certificate, private key and access policy, and the broker's I/O error, for a

@@ -4,15 +4,13 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Error, Result, ensure};
-use rivven_broker_client::pem;
-use rustls::{ClientConfig, RootCertStore};
-
-use crate::tls;
+use rivven_broker_client::tls::{self, Identity};
+use rustls::ClientConfig;
 
 #[derive(clap::Args)]
 pub(crate) struct Target {
-    /// A user's mounted Secret, with username, password, address and optionally ca.crt. The other
-    /// flags override its files.
+    /// A user's mounted Secret, with username, password, address and optionally ca.crt and server-name.
+    /// The other flags override its files.
     #[arg(long, value_name = "DIR")]
     user_dir: Option<PathBuf>,
     /// The cluster's client port.
@@ -51,11 +49,13 @@ impl Target {
         }
     }
 
-    pub(crate) fn server_name<'a>(&'a self, address: &'a str) -> &'a str {
+    pub(crate) fn server_name(&self, address: &str) -> Result<String> {
+        if let Some(name) = &self.server_name {
+            return Ok(name.clone());
+        }
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-        self.server_name
-            .as_deref()
-            .unwrap_or(host.trim_matches(['[', ']']))
+        let mounted = self.mounted("server-name")?;
+        Ok(mounted.unwrap_or_else(|| host.trim_matches(['[', ']']).to_owned()))
     }
 
     pub(crate) fn login(&self) -> Result<Option<Login>> {
@@ -78,32 +78,26 @@ impl Target {
             );
             return Ok(None);
         };
-        let mut roots = RootCertStore::empty();
-        for root in pem::authorities("the CA file", ca.as_bytes()).map_err(Error::msg)? {
-            roots.add(root)?;
-        }
-        let builder = ClientConfig::builder_with_provider(tls::provider())
-            .with_safe_default_protocol_versions()?
-            .with_root_certificates(roots);
-        let (Some(cert), Some(key)) = (&self.cert, &self.key) else {
-            return Ok(Some(builder.with_no_client_auth()));
-        };
-        let chain = pem::certificates("--cert", read(cert)?.as_bytes()).map_err(Error::msg)?;
-        let key = pem::private_key("--key", read(key)?.as_bytes()).map_err(Error::msg)?;
-        let config = builder.with_client_auth_cert(chain, key);
-        config.map(Some).context("--key is not the key of --cert")
+        let files = self.cert.as_ref().zip(self.key.as_ref());
+        let identity = files.map(|(cert, key)| Identity::from_files(cert, key));
+        let identity = identity.transpose().map_err(Error::msg)?;
+        tls::roots("the CA file", ca.as_bytes())
+            .and_then(|roots| tls::client_config(roots, identity.as_ref()))
+            .map(Some)
+            .map_err(Error::msg)
     }
 
     fn authorities(&self) -> Result<Option<String>> {
-        let mounted = self
-            .user_dir
-            .as_ref()
-            .map(|directory| directory.join("ca.crt"));
-        Ok(match (&self.ca, mounted) {
-            (Some(file), _) => Some(read(file)?),
-            (None, Some(file)) if file.try_exists()? => {
-                Some(read(&file)?).filter(|pem| !pem.is_empty())
-            }
+        match &self.ca {
+            Some(file) => read(file).map(Some),
+            None => self.mounted("ca.crt"),
+        }
+    }
+
+    /// Reads an optional key of the user's Secret.
+    fn mounted(&self, key: &str) -> Result<Option<String>> {
+        Ok(match self.user_dir.as_ref().map(|it| it.join(key)) {
+            Some(file) if file.try_exists()? => Some(read(&file)?).filter(|it| !it.is_empty()),
             _ => None,
         })
     }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, Error, Result, bail};
 use rivven_broker_client::pem;
+use rivven_broker_client::tls::{self, Identity};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{self, WebPkiSupportedAlgorithms};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
@@ -80,29 +81,30 @@ impl Tls {
 
     /// Reads the files on each call, so that new connections use renewed certificates.
     pub(crate) fn client_config(&self, mode: Mode) -> Result<ClientConfig> {
-        let builder = ClientConfig::builder();
-        let roots = || {
-            let mut roots = RootCertStore::empty();
+        let mut roots = RootCertStore::empty();
+        if matches!(mode, Mode::VerifyCa | Mode::VerifyFull) {
             roots.add_parsable_certificates(self.roots()?);
-            anyhow::Ok(roots)
-        };
-        let builder = if mode == Mode::VerifyFull {
-            builder.with_root_certificates(roots()?)
-        } else {
+        }
+        let roots = Arc::new(roots);
+        let identity = self.identity()?.map(|(certificate, key)| {
+            Identity::read(
+                ("the client certificate", &certificate),
+                ("the client key", &key),
+            )
+        });
+        let identity = identity.transpose().map_err(Error::msg)?;
+        let mut config =
+            tls::client_config(roots.clone(), identity.as_ref()).map_err(Error::msg)?;
+        if mode != Mode::VerifyFull {
             let verifier = AnyName {
-                roots: (mode == Mode::VerifyCa).then(roots).transpose()?,
-                algorithms: builder.crypto_provider().signature_verification_algorithms,
+                roots: (mode == Mode::VerifyCa).then_some(roots),
+                algorithms: config.crypto_provider().signature_verification_algorithms,
             };
-            builder
+            config
                 .dangerous()
-                .with_custom_certificate_verifier(Arc::new(verifier))
-        };
-        let Some((certificate, key)) = self.identity()? else {
-            return Ok(builder.with_no_client_auth());
-        };
-        let key = pem::private_key("the client key", &key).map_err(Error::msg)?;
-        let chain = pem::authorities("the client certificate", &certificate).map_err(Error::msg)?;
-        Ok(builder.with_client_auth_cert(chain, key)?)
+                .set_certificate_verifier(Arc::new(verifier));
+        }
+        Ok(config)
     }
 }
 
@@ -123,7 +125,7 @@ pub(crate) fn read(inline: Option<&str>, path: Option<&Path>) -> Result<Option<V
 #[derive(Debug)]
 struct AnyName {
     /// If `None`, any issuer is accepted, which is what `prefer` and `require` mean in libpq.
-    roots: Option<RootCertStore>,
+    roots: Option<Arc<RootCertStore>>,
     algorithms: WebPkiSupportedAlgorithms,
 }
 

@@ -15,11 +15,19 @@ use crate::broker::token::Token;
 
 /// The response of `rivven-proxy`.
 #[derive(Clone, Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub(crate) struct ProxyStatus {
     /// Changes whenever a mounted file does.
     pub files: String,
     /// The reason why the mounted files are not in use.
     pub error: Option<String>,
+    /// When the served certificate expires. Older proxies do not say.
+    pub expires: Option<DateTime<Utc>>,
+    /// Why our own clients cannot use the served certificate.
+    pub defect: Option<String>,
+    /// The proxy accepts a certificate without the broker's internal name. Older ones do not.
+    #[serde(default)]
+    pub public_names: bool,
     /// The policy in force, if the proxy checks logins.
     pub access: Option<rivven_broker_client::access::Status>,
 }
@@ -28,15 +36,12 @@ pub(crate) async fn proxy_status(
     brokers: &Brokers,
     address: &BrokerAddress,
 ) -> Result<ProxyStatus, Error> {
-    let ProxyStatus {
-        files,
-        error,
-        access,
-    } = get(brokers, address, "proxy_status", "/proxy/status").await?;
+    let status: ProxyStatus = get(brokers, address, "proxy_status", "/proxy/status").await?;
     Ok(ProxyStatus {
-        files: one_line(&files),
-        error: error.as_deref().map(one_line),
-        access,
+        files: one_line(&status.files),
+        error: status.error.as_deref().map(one_line),
+        defect: status.defect.as_deref().map(one_line),
+        ..status
     })
 }
 

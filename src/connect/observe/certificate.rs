@@ -1,6 +1,7 @@
 //! Compares the TLS settings of the workers with those of their brokers.
 
 use chrono::{DateTime, Utc};
+use rivven_broker_client::tls::Presented;
 use rivven_fsm::certificate::Validity;
 
 use super::secrets::secret_data;
@@ -83,7 +84,10 @@ fn check(
 ) -> Result<(), String> {
     match (data.get("tls.crt"), data.get("tls.key")) {
         (Some(certificate), Some(key)) => {
-            let expiry = check_client(certificate, key, brokers.client_cas, now)?;
+            let mutual = brokers
+                .client_cas
+                .map(|cas| Presented::published(brokers.certificate, cas, true));
+            let expiry = check_client(certificate, key, mutual.transpose()?.as_ref(), now)?;
             (validity.expires, validity.ca_expires) = (expiry.certificate, expiry.ca);
         }
         (None, None) if brokers.client_cas.is_none() => {}

@@ -1,12 +1,11 @@
 //! TLS to a broker.
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Error, Result, ensure};
 use clap::Args;
-use rivven_broker_client::pem;
-use rustls::{ClientConfig, RootCertStore};
+use rivven_broker_client::tls::{self, Identity};
+use rustls::ClientConfig;
 
 #[derive(Clone, Debug, Default, Args)]
 pub(crate) struct Tls {
@@ -58,32 +57,15 @@ impl Tls {
             );
             return Ok(None);
         };
-        let mut roots = RootCertStore::empty();
-        for authority in read(ca, pem::authorities)? {
-            roots.add(authority).with_context(|| unusable(ca))?;
-        }
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let config = ClientConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()?
-            .with_root_certificates(roots);
-        let config = match self.cert.as_ref().zip(self.key.as_ref()) {
-            Some((cert, file)) => {
-                let key = read(file, pem::private_key)?;
-                config
-                    .with_client_auth_cert(read(cert, pem::authorities)?, key)
-                    .with_context(|| unusable(file))?
-            }
-            None => config.with_no_client_auth(),
-        };
+        let roots = tls::roots(&ca.to_string_lossy(), &read(ca)?).map_err(Error::msg)?;
+        let files = self.cert.as_ref().zip(self.key.as_ref());
+        let identity = files.map(|(cert, key)| Identity::from_files(cert, key));
+        let identity = identity.transpose().map_err(Error::msg)?;
+        let config = tls::client_config(roots, identity.as_ref()).map_err(Error::msg)?;
         Ok(Some((config, self.server_name.as_deref())))
     }
 }
 
-fn read<T>(file: &Path, parse: fn(&str, &[u8]) -> Result<T, String>) -> Result<T> {
-    let content = std::fs::read(file).with_context(|| unusable(file))?;
-    parse(&file.display().to_string(), &content).map_err(anyhow::Error::msg)
-}
-
-fn unusable(file: &Path) -> String {
-    format!("{} cannot be used for TLS", file.display())
+fn read(file: &Path) -> Result<Vec<u8>> {
+    std::fs::read(file).with_context(|| format!("{} cannot be used for TLS", file.display()))
 }

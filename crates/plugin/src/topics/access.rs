@@ -8,13 +8,13 @@ use k8s_openapi::api::core::v1::Secret;
 use kube::Resource;
 use kube::api::ListParams;
 use rivven_broker_client::Login;
+use rivven_broker_client::tls::Identity;
 use rivven_operator::api::RivvenUser;
 use rivven_operator::names;
 use serde_json::Value;
 
 use crate::name;
 use crate::server::{Error, Server, Target, existing, invalid, name_of};
-use crate::tls::Identity;
 
 /// Which cluster, and as whom.
 #[derive(Clone, Debug, Args)]
@@ -75,7 +75,9 @@ impl Access {
             None => server.only_cluster("name a cluster with --cluster").await?,
         };
         let identity = match (&args.tls_cert, &args.tls_key) {
-            (Some(certificate), Some(key)) => Some(Identity::read(certificate, key)?),
+            (Some(certificate), Some(key)) => {
+                Some(Identity::from_files(certificate, key).map_err(Error::Usage)?)
+            }
             _ => None,
         };
         let mut access = Self {

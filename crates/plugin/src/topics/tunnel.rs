@@ -15,6 +15,7 @@ use tokio::time::timeout;
 
 use super::access::{Access, AccessArgs};
 use crate::brokers;
+use crate::port_forward::{self, NotForwarded};
 use crate::server::{Error, Target, existing, name_of};
 use crate::tls::Tls;
 
@@ -167,21 +168,20 @@ impl Tunnel {
 async fn open(access: &Access, ordinal: u32, client_id: &str) -> Result<Connection> {
     let server = &access.server;
     let pod = brokers::pod(server, access.cluster_name(), ordinal).await?;
-    let tls = Tls::of(server, access.cluster_name(), &pod, access.identity.clone()).await?;
-    let handshake = async {
-        let forwarder = server
-            .api::<Pod>()
-            .portforward(&pod.name_any(), &[CLIENT_PORT])
-            .await;
-        let stream = forwarder
-            .map_err(Error::from)?
-            .take_stream(CLIENT_PORT)
-            .context("its port was not forwarded")?;
+    let tls = Tls::of(
+        server,
+        access.cluster_name(),
+        &pod,
+        access.identity.as_ref(),
+    )
+    .await?;
+    let (pods, name) = (server.api(), pod.name_any());
+    let handshake = port_forward::open(&pods, &name, CLIENT_PORT, |stream| async {
         match tls {
             Some(tls) => Connection::through(tls.start(stream).await?, client_id, TIMEOUT).await,
             None => Connection::through(stream, client_id, TIMEOUT).await,
         }
-    };
+    });
     let mut connection = timeout(TIMEOUT, Box::pin(handshake))
         .await
         .unwrap_or_else(|_| Err(anyhow!("timed out")))
@@ -207,6 +207,8 @@ fn explained(access: &Access, ordinal: u32, error: &anyhow::Error) -> anyhow::Er
         anyhow!(
             "you may not forward the ports of pod {pod}: ask for get and create on pods/portforward"
         )
+    } else if error.is::<NotForwarded>() {
+        anyhow!("the connection to pod {pod} failed: {error}")
     } else if access.cluster["spec"]["tls"]["clientCaSecretName"].is_string() {
         anyhow!(
             "the connection to pod {pod} failed ({error:#}). It requires a certificate of its clients' CA in --tls-cert and --tls-key; otherwise see: kubectl rivven status {cluster}"

@@ -65,6 +65,10 @@ annotations! {
         "it may adopt the volumes of a deleted cluster, and claims that were created by hand";
     ADOPTABLE_TOPICS: Text = "rivven.io/adoptable-topics", on "RivvenCluster", Request,
         "the only topics that other namespaces may adopt";
+    CA: Text = "rivven.io/ca", on "RivvenCluster", ConfirmedByDeletion, copied,
+        "id of the operator's CA that signs its certificate; while it is there, a lost CA is not replaced";
+    CA_REPLACED: Time = "rivven.io/ca-replaced", on "RivvenCluster", ConfirmedByDeletion, copied,
+        "when a CA of its brokers or clients was replaced without an overlap";
     CANARY: Json = "rivven.io/canary", on "RivvenCluster", ConfirmedByDeletion, copied,
         "that the [canary topic](controllers.md#the-canary-topic) was created or came with an adopted volume, since when it is gone, which container refused a write, and which pod was replaced for that";
     CAPABILITIES: Text = "rivven.io/capabilities", on "RivvenCluster", Request,
@@ -127,6 +131,10 @@ annotations! {
         "a changed value rotates its generated password";
     BUNDLED_WORKER: Flag = "rivven.io/bundled-worker", on "ConfigMap and pods of a connect", Record,
         "it runs the worker in the operator's image, and keeps that if it names no `image`";
+    CERTIFICATE_EXPIRIES: Json = "rivven.io/certificate-expiries", on "ConfigMap of a cluster", Record,
+        "when the earlier certificates of running brokers expire, by their hashes";
+    SERVED_TLS: Json = "rivven.io/served-tls", on "ConfigMap of a cluster", Record,
+        "the Secrets that its certificate is from, while a change of `tls` waits for its restart";
     REPLACED: Json<Value> = "rivven.io/replaced", on "ConfigMap of a cluster", Record,
         "what others wrote on the StatefulSet, while it is replaced because the volumes grew";
     UNWATCHED: Text = "rivven.io/unwatched", on "ConfigMap of a cluster or connect", Record,

@@ -102,7 +102,7 @@ const SUBJECTS: &[(&str, &str)] = &[
     (
         "TLS and access",
         "AccessNotApplied AclsNotWritten AuditMode AuthenticationOff BrokerCannotAuthenticate BrokerCannotServeTls \
-         CertificateEnding CertificateInvalid CertificateNotIssued CertificateNotTrusted \
+         CaLost CaReplaced CertificateEnding CertificateInvalid CertificateNotIssued CertificateNotTrusted \
          EnforcementUnknown ExternalAddressPending LoginRefused LoginsEnded NameNotAllowed NotSupportedByBroker \
          OpenToAllNamespaces OpenToOutside PasswordRotating RulesOff TlsSwitchRefused TokenRefused \
          TooManyAcls WaitingForProxy",

@@ -1,5 +1,6 @@
 //! The steps of a decision, and the rules by which the operator runs each.
 
+use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::time::Duration;
 
@@ -113,6 +114,21 @@ pub enum CommonStep {
     DeleteJob { job: String, uid: String },
     /// Records on a Job that its work is done, and suspends it, which removes its pod.
     SuspendJob { job: String, uid: String },
+    /// Adds a CA to the Secret of the operator's CA.
+    CreateCa,
+    /// Records on the cluster which CA signs its certificate, so that its loss is noticed.
+    RecordCa { id: String },
+    /// Records that clients can get this CA from now on.
+    RecordCaPublication { id: String },
+    /// Issues the brokers' certificate, and puts the `trusted` CAs beside it.
+    IssueCertificate {
+        issuer: String,
+        trusted: BTreeSet<String>,
+    },
+    /// Gives a Secret of the operator's CA its owner and labels, and keeps its content.
+    UpdateSecret { name: String },
+    /// Records on the cluster that a CA was replaced without an overlap, until a person acknowledges that.
+    RecordCaReplacement,
 }
 
 impl CommonStep {
@@ -131,6 +147,12 @@ impl CommonStep {
             Self::SuspendBackup => "SuspendBackup",
             Self::DeleteJob { .. } => "DeleteJob",
             Self::SuspendJob { .. } => "SuspendJob",
+            Self::CreateCa => "CreateCa",
+            Self::RecordCa { .. } => "RecordCa",
+            Self::RecordCaPublication { .. } => "RecordCaPublication",
+            Self::IssueCertificate { .. } => "IssueCertificate",
+            Self::UpdateSecret { .. } => "UpdateSecret",
+            Self::RecordCaReplacement => "RecordCaReplacement",
         }
     }
 }

@@ -83,7 +83,7 @@ condition_types! {
     RestartAdvised => Some(False),
     /// The brokers enforce the topic's access rules.
     AclsApplied => Some(True),
-    /// The certificate is valid, and neither it nor its CA expires within two weeks. On a connect,
+    /// The served certificate is valid, and neither it nor its CA expires within two weeks. On a connect,
     /// absent if that is so.
     CertificateValid => Some(True),
     /// Clients must authenticate, or the spec states who may connect without it.

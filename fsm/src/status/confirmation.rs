@@ -17,6 +17,8 @@ impl Confirmation {
     pub const RECORDS_LOST: &str = "rivven.io/records-lost";
     pub const RESTORED: &str = "rivven.io/restored";
     pub const UNDELIVERED: &str = "rivven.io/undelivered";
+    pub const CA: &str = "rivven.io/ca";
+    pub const CA_REPLACED: &str = "rivven.io/ca-replaced";
     pub const DAMAGE: &str = "rivven.io/confirm-damage";
     pub const OPEN: &str = "rivven.io/confirm-open";
     pub const LOSS: &str = "rivven.io/confirm-loss";

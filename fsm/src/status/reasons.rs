@@ -213,9 +213,9 @@ reasons! {
     /// The certificate of the brokers or of the workers cannot be used.
     Warning: CertificateInvalid needs person [Risk, CertificateValid] => "Correct the Secret that the message names. Running brokers keep the last valid certificate.",
     /// Brokers with the new certificate and brokers with the old one would not trust each other.
-    Warning: CertificateNotTrusted needs person => "Rotate the CA in three rollouts: add the new CA to `ca.crt`, then change the certificate, then remove the old CA.",
+    Warning: CertificateNotTrusted needs person => "Rotate the CA in three rollouts: add the new CA to `ca.crt`, then change the certificate, then remove the old CA. Or set `stopped` until all brokers have stopped.",
     /// The certificate was requested and has not been issued yet.
-    Warning: CertificateNotIssued => "See `kubectl describe certificate`: the issuer may be missing, or may have denied the request.",
+    Warning: CertificateNotIssued => "See `kubectl describe certificate`: the issuer may be missing, or may have denied the request. A public CA needs `tls.dnsNames` and `tls.onlyDnsNames`.",
     /// A certificate or its CA expires within two weeks.
     Warning: CertificateEnding [Advice, CertificateValid] => "Put a newer certificate into the Secret that the spec names.",
     /// TLS between brokers cannot be turned on or off in a running cluster.
@@ -585,4 +585,8 @@ reasons! {
     Info: AllowedNamespaceUnwatched [Advice, NamespacesWatched] => "Add them to the chart's `watchNamespaces`, or list only watched namespaces in `allowedNamespaces`.",
     /// Retention is turned on, and may not delete expired records now.
     NoAlert: RetentionWaits => "It resumes when the cause in the message has ended. See docs/run/topics.md#retention.",
+    /// The Secret with the CA that the operator created for this cluster is gone or damaged.
+    Warning: CaLost [Risk, CertificateValid] => "Restore that Secret. Otherwise remove the annotation `rivven.io/ca` to get a new CA, which all clients must then trust: docs/run/tls.md#a-secret-is-lost.",
+    /// The CA of the brokers or of their clients was replaced in one step.
+    Warning: CaReplaced [Risk, CertificateValid] => "Give clients the new CA or a certificate of it, and then remove the annotation `rivven.io/ca-replaced`. To avoid this, see docs/run/tls.md#change-the-certificate-authority.",
 }

@@ -86,6 +86,22 @@ const RULES: &[Rule] = &[
         effect: "The cluster stays without logins. Turning them on again needs `auth.mode`.",
     },
     Rule {
+        kind: Kind::Cluster,
+        reasons: &[Reason::CaLost],
+        annotation: Confirmation::CA,
+        method: Method::Reset,
+        before: "If you have a copy of the CA's Secret, restore it and do not confirm: docs/run/tls.md#a-secret-is-lost",
+        effect: "The operator creates a new CA and certificate. Clients cannot connect until they have that CA.",
+    },
+    Rule {
+        kind: Kind::Cluster,
+        reasons: &[Reason::CaReplaced],
+        annotation: Confirmation::CA_REPLACED,
+        method: Method::Delete,
+        before: "Give all clients the new CA, or a certificate of it.",
+        effect: "This replacement is no longer reported.",
+    },
+    Rule {
         kind: Kind::Backup,
         reasons: &[Reason::RecordsGone],
         annotation: Confirmation::LOSS,

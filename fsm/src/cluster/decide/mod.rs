@@ -4,6 +4,7 @@
 //! [`PHASES`] orders the phases. `operations` adds stopping, resizing and rebuilding. The other files
 //! return findings, which change no step, and [`forecast`] predicts the remaining steps.
 
+mod authorities;
 mod availability;
 mod compaction;
 mod conditions;
@@ -33,6 +34,7 @@ use crate::cluster::facts::canary::Canary;
 use crate::cluster::facts::{Admission, Object, Observation};
 use crate::cluster::permissions::Permissions;
 use crate::cluster::plan::{canary, storage};
+use crate::cluster::retry;
 use crate::cluster::step::Step;
 use crate::input::Subject;
 use crate::phase::{Kind, Phase};
@@ -111,13 +113,18 @@ impl<'a> Input<'a> {
         });
         let is_ready = intent.phase == Phase::Ready;
         let cause = found.explain(intent.cause, observed);
-        let common_steps = found.common_steps(observed);
+        let mut common_steps = authorities::steps(observed, &self.operations.tls);
+        // No watch reports the Secrets that these steps write.
+        let after_secrets = common_steps.first().map(|_| retry::CERTIFICATE_ISSUED);
+        common_steps.extend(found.common_steps(observed));
         let intent = Intent { cause, ..intent }
             .with_findings(found.warnings(subject.key, observed, self.operations))
+            .with_findings(authorities::warnings(observed, &self.operations.tls))
             .with_findings(found.waiting_retention(permissions.unwrap_or_default()))
             .with_findings(findings::unused_claims(subject.key, observed).filter(|_| is_ready))
             .with_findings(subject.refusal_of(&common_steps))
             .with_common_steps(common_steps)
+            .look_again_in(after_secrets)
             .look_again_in(found.look_again(self.operations));
         self.decided(intent)
     }

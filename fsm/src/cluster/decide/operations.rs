@@ -1,4 +1,5 @@
-//! Chooses between operations, in this order of precedence: stop, storage correction, rebuild, spec change, pod resize.
+//! Chooses between operations, in this order of precedence: stop, storage correction, rebuild, spec change,
+//! replacement of an expired certificate, pod resize.
 
 use chrono::{DateTime, Utc};
 
@@ -9,7 +10,7 @@ use crate::cluster::deleted_claims::records_at_risk;
 use crate::cluster::facts::rebuild::{Rebuild, is_placeholder};
 use crate::cluster::facts::{Admission, Observation, Operations, Presence};
 use crate::cluster::plan::storage::Policy;
-use crate::cluster::plan::{Plan, lost_node, objects, rebuild, resize, storage};
+use crate::cluster::plan::{Plan, lost_node, objects, rebuild, resize, rollout, storage};
 use crate::cluster::retry;
 use crate::cluster::step::Step;
 use crate::phase::Phase;
@@ -87,7 +88,27 @@ fn choose(
             };
         }
     }
-    resize(observed, operations, by_spec)
+    replace_expired(observed, operations, &by_spec)
+        .unwrap_or_else(|| resize(observed, operations, by_spec))
+}
+
+fn replace_expired(
+    observed: &Observation,
+    operations: &Operations,
+    by_spec: &Intent<Step>,
+) -> Option<Intent<Step>> {
+    // A pod restarts with the live template, so that must be written first.
+    if operations.tls.expired_pods.is_empty()
+        || !objects::leave_brokers_alone(observed, &by_spec.steps)
+    {
+        return None;
+    }
+    let plan = rollout::replace_expired(observed, &operations.tls);
+    follow(
+        observed,
+        Phase::Upgrading.if_served(observed.recorded),
+        plan,
+    )
 }
 
 /// A resize stops nothing, so it does not wait for a change that waits.

@@ -72,6 +72,11 @@ impl Serving<'_> {
             )
         } else if is_starting || matches!(observed.admission, Admission::Refused(_)) {
             (Reason::BrokersStarting, "the brokers have not started yet")
+        } else if !self.operations.tls.expired_pods.is_empty() {
+            (
+                Reason::CertificateInvalid,
+                "the served certificate has expired",
+            )
         } else if serving_members(observed) == 0 || self.is_canary_silent() {
             (Reason::BrokerNotReady, "a broker does not take requests")
         } else if self.is_between_restarts() {

@@ -63,7 +63,8 @@ impl Sidecars<'_> {
     fn certificate(&self, phase: Phase, reason: Reason) -> Option<Finding> {
         let validity = self.operations.certificate.as_ref()?;
         let cause = validity.cause(self.now)?;
-        let has_expired = validity.has_expired(self.now);
+        let has_expired =
+            validity.has_expired(self.now) || !self.operations.tls.expired_pods.is_empty();
         // A rejected new certificate takes priority over the current one's dates, until that expires.
         if !has_expired && unusable_certificate(self.observed).is_some() {
             return None;

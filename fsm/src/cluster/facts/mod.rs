@@ -14,6 +14,7 @@ pub mod partitions;
 pub mod rebuild;
 pub mod restore;
 pub mod spec;
+pub mod tls;
 
 pub use crate::facts::{attempts, broker, pod, volume};
 pub use broker::{Answer, Broker, External, Membership};

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::disk::{GuardedDisk, Provisioning};
 use super::rebuild::Rebuild;
+use super::tls::Tls;
 use crate::certificate::Validity;
 use crate::change::Unproven;
 use crate::facts::pod::{MissingPod, Pod};
@@ -25,6 +26,7 @@ pub struct Operations {
     pub without_resizer: BTreeSet<u32>,
     /// The certificate that the brokers serve.
     pub certificate: Option<Validity>,
+    pub tls: Tls,
     /// The sidecar that keeps the write-ahead log empty. `None`: no broker needs one, or its pod is
     /// of an earlier release, which `RestartAdvised` reports.
     pub trimmer: Option<Trimmer>,

@@ -7,6 +7,7 @@ pub mod deletion;
 pub mod formation;
 pub(super) mod lost_node;
 pub mod objects;
+pub mod own_ca;
 pub(super) mod rebuild;
 pub(super) mod resize;
 pub mod restore;

@@ -29,10 +29,14 @@ pub struct Guard {
 
 impl Guard {
     pub fn check(&self, next: &NextRestart<'_>) -> Option<Finding> {
+        self.check_as(next, next.broker.is_unavailable())
+    }
+
+    pub(super) fn check_as(&self, next: &NextRestart<'_>, is_unavailable: bool) -> Option<Finding> {
         let applies = match self.applies_to {
             AppliesTo::Every => true,
-            AppliesTo::Serving => !next.broker.is_unavailable(),
-            AppliesTo::Unavailable => next.broker.is_unavailable(),
+            AppliesTo::Serving => !is_unavailable,
+            AppliesTo::Unavailable => is_unavailable,
         };
         if !applies || !is_on::<NextRestart<'_>>(self.reason) {
             return None;

@@ -11,6 +11,7 @@ mod order;
 
 use std::time::Duration;
 
+use crate::cluster::facts::tls::Tls;
 use crate::cluster::facts::{Broker, Observation};
 use crate::cluster::plan::answer::Plan;
 use crate::cluster::step::Step;
@@ -70,6 +71,22 @@ pub(crate) fn plan_by(guards: &[Guard], observed: &Observation) -> Plan {
         on: refusals.into_iter().map(blocked).collect(),
         look_again: time_of_release(&next),
     }
+}
+
+/// Restarts the next broker as an unavailable one if its certificate has expired, and its next pod has a
+/// valid one or needs none. Its pod is ready, but it would never answer the operator again.
+pub(crate) fn replace_expired(observed: &Observation, tls: &Tls) -> Plan {
+    let set = observed.stateful_set.as_ref();
+    let is_template_ready = set.is_some_and(|it| it.update_revision.is_some());
+    let Some(next) = NextRestart::of(observed).filter(|it| tls.expired_pods.contains(&it.pod.uid))
+    else {
+        return Plan::Done;
+    };
+    let mut refusals = GUARD_TABLE.iter().filter_map(|it| it.check_as(&next, true));
+    if !tls.next_pod_can_serve || !is_template_ready || refusals.next().is_some() {
+        return Plan::Done;
+    }
+    restart(&next)
 }
 
 fn restart(next: &NextRestart<'_>) -> Plan {

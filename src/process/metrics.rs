@@ -207,7 +207,7 @@ impl Metrics {
     }
 
     /// Replaces the phase, conditions and blocking reasons of an object.
-    pub(crate) fn status(&self, kind: Kind, namespace: &str, name: &str, status: &Status) {
+    pub fn status(&self, kind: Kind, namespace: &str, name: &str, status: &Status) {
         self.series.objects.set(kind, namespace, name, status);
     }
 

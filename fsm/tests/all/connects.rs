@@ -1,7 +1,8 @@
 //! Tests the placement of connectors, and the decisions for a connect in specific situations.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
+use crate::common::decide::{OwnSteps, decide};
 use crate::common::values::{exit, not_ready, text, waiting};
 use crate::common::{assert_status, now};
 use crate::sequences::connect::{a_connect, with_sources};
@@ -9,30 +10,23 @@ use crate::sequences::run::Turn;
 use crate::sequences::workers::{Workers, connector};
 use rivven_fsm::cluster::{self, Container};
 use rivven_fsm::connect::placement::FIRST_JOB;
-use rivven_fsm::connect::{Connector, Role, Runs, State, Topics, decide, place, states, worker_of};
-use rivven_fsm::{ConditionStatus, ConditionType, Phase, Reason, connect, topic};
+use rivven_fsm::connect::{Assignment, Connector, Placement, Role, Runs, State, Topics, states};
+use rivven_fsm::status::{ConditionStatus, ConditionType, Reason};
+use rivven_fsm::{Phase, connect, topic};
+
+fn place<'a>(
+    connectors: impl IntoIterator<Item = (&'a Connector, bool)>,
+    replicas: u32,
+    may_run: &Runs,
+    unsettled: bool,
+) -> Placement {
+    let mut assignment = Assignment::default();
+    assignment.replicas = replicas;
+    assignment.place(connectors, may_run, unsettled)
+}
 
 #[test]
-fn adding_a_worker_moves_connectors_only_to_the_new_worker() {
-    let all: Vec<Connector> = (0..200).map(|nth| connector(&format!("c{nth}"))).collect();
-    for workers in 1..20 {
-        let mut used = BTreeMap::<u32, usize>::new();
-        for id in &all {
-            let (now, then) = (worker_of(id, workers), worker_of(id, workers + 1));
-            assert!(now.is_some_and(|worker| worker < workers));
-            assert!(
-                now == then || then == Some(workers),
-                "{id} moved between old workers"
-            );
-            *used.entry(now.unwrap_or_default()).or_default() += 1;
-        }
-        let fair = all.len() / workers as usize;
-        assert!(
-            used.values().all(|count| *count <= 2 * fair + 4),
-            "{workers}: {used:?}"
-        );
-    }
-    assert_eq!(worker_of(&all[0], 0), None);
+fn a_source_and_a_sink_with_the_same_name_are_different_connectors() {
     let source = connector("a");
     let sink = Connector {
         role: Role::Sink,
@@ -45,8 +39,8 @@ fn adding_a_worker_moves_connectors_only_to_the_new_worker() {
 #[test]
 fn connector_waits_for_its_old_worker_and_for_unobserved_deployments() {
     let id = connector("a");
-    let to = worker_of(&id, 2).unwrap_or_default();
-    let other = 1 - to;
+    let to = 0;
+    let other = 1;
     let on = |worker: u32| Runs::from([(worker, BTreeSet::from([id.clone()]))]);
     assert_eq!(place([(&id, false)], 2, &on(to), false).runs, on(to));
     assert_eq!(
@@ -106,6 +100,7 @@ fn connector_states_are_unknown_until_the_topics_are_listed() {
         world.o.topics = topics;
         let decision = decide(&world.o, now());
         let accepted = decision
+            .status()
             .condition(ConditionType::ConnectorsAccepted)
             .unwrap();
         assert_eq!(
@@ -131,24 +126,29 @@ fn unready_cluster_pause_and_missing_monitoring_are_reported() {
         let mut observed = a_connect(|o| o.cluster = cluster);
         for (recorded, phase) in [(None, Phase::Pending), (observed.recorded, Phase::Degraded)] {
             observed.recorded = recorded;
-            let decision = connect::decide(&observed, now());
+            let decision = decide(&observed, now());
             assert_status(&decision, phase, reason);
             assert!(
-                decision.steps.is_empty(),
+                decision.steps().is_empty(),
                 "workers that run are left as they are"
             );
         }
     }
     let paused = a_connect(|o| (o.paused, o.objects[0].1) = (true, cluster::Presence::Drifted));
-    let decision = connect::decide(&paused, now());
+    let decision = decide(&paused, now());
     assert_status(&decision, Phase::Degraded, Reason::Paused);
-    assert!(decision.steps.is_empty());
+    assert!(decision.steps().is_empty());
     assert_eq!(
-        connect::decide(&a_connect(|o| o.paused = true), now()).reason,
+        decide(&a_connect(|o| o.paused = true), now())
+            .status()
+            .reason(),
         Reason::AsWanted
     );
-    let unmonitored = connect::decide(&a_connect(|o| o.unmonitored = true), now());
-    let condition = unmonitored.condition(ConditionType::Monitored).unwrap();
+    let unmonitored = decide(&a_connect(|o| o.unmonitored = true), now());
+    let condition = unmonitored
+        .status()
+        .condition(ConditionType::Monitored)
+        .unwrap();
     assert_eq!(condition.reason, Reason::NoServiceMonitors);
 }
 
@@ -162,13 +162,13 @@ fn workers_stop_when_their_cluster_access_is_revoked() {
         (withdrawn, Reason::NamespaceNotAllowed),
         (evasive, Reason::InvalidSpec),
     ] {
-        let decision = connect::decide(&observed, now());
+        let decision = decide(&observed, now());
         assert_status(&decision, Phase::Degraded, reason);
         let stops = |step: &connect::Step| matches!(step, connect::Step::DeleteWorker { .. });
-        assert_eq!(decision.steps.len(), observed.workers.len());
-        assert!(decision.steps.iter().all(stops), "{:?}", decision.steps);
+        assert_eq!(decision.steps().len(), observed.workers.len());
+        assert!(decision.own().iter().all(stops), "{:?}", decision.own());
         observed.workers.clear();
-        assert!(connect::decide(&observed, now()).steps.is_empty());
+        assert!(decide(&observed, now()).steps().is_empty());
     }
 }
 
@@ -182,7 +182,7 @@ fn job_of_a_completed_source_is_kept_when_cluster_access_is_revoked() {
         (job.index, job.pods) = (connect::placement::FIRST_JOB, Vec::new());
         job.deployment.as_mut().unwrap().runs = [source.id.clone()].into();
     });
-    let steps = connect::decide(&withdrawn, now()).steps;
+    let steps = decide(&withdrawn, now()).own();
     assert_eq!(steps.len(), withdrawn.workers.len() - 1);
     let deletes_it = |step: &connect::Step| matches!(step, connect::Step::DeleteWorker { index, .. } if *index == connect::placement::FIRST_JOB);
     assert!(!steps.iter().any(deletes_it), "{steps:?}");
@@ -219,7 +219,7 @@ fn each_worker_failure_has_its_own_reason() {
             Reason::ConnectorsUnknown,
         ),
     ] {
-        let decision = connect::decide(&observed, now());
+        let decision = decide(&observed, now());
         assert_status(&decision, Phase::Degraded, reason);
     }
 }
@@ -230,12 +230,15 @@ fn stuck_workers_block_deletion_only_until_the_timeout() {
     for worker in &mut observed.workers {
         worker.deployment.as_mut().unwrap().deleting = true;
     }
-    let decision = connect::decide(&observed, now());
-    assert_eq!(decision.blocked_by[0].reason, Reason::WaitingForDeletion);
-    assert!(decision.steps.is_empty());
+    let decision = decide(&observed, now());
+    assert_eq!(
+        decision.status().blocked_by()[0].reason(),
+        Reason::WaitingForDeletion
+    );
+    assert!(decision.steps().is_empty());
     let later = now() + connect::RELEASE_AFTER;
     assert_eq!(
-        connect::decide(&observed, later).steps,
+        decide(&observed, later).own(),
         [connect::Step::RemoveFinalizer]
     );
 }
@@ -249,7 +252,7 @@ fn start_offsets_are_committed_before_worker_changes_and_not_when_idle() {
     let mut observed = a_connect(|o| {
         o.placement.runs.entry(0).or_default().insert(sink.clone());
     });
-    assert!(decide(&observed, now()).steps.is_empty());
+    assert!(decide(&observed, now()).steps().is_empty());
     let commit = connect::Step::CommitStartOffsets { sinks: vec![sink] };
     for object in [
         connect::Object::ConfigMap,
@@ -258,7 +261,7 @@ fn start_offsets_are_committed_before_worker_changes_and_not_when_idle() {
     ] {
         observed.objects = vec![(object, cluster::Presence::Drifted)];
         assert_eq!(
-            decide(&observed, now()).steps,
+            decide(&observed, now()).own(),
             [commit.clone(), connect::Step::Apply(object)]
         );
     }

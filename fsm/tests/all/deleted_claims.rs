@@ -3,11 +3,13 @@
 
 use std::collections::BTreeSet;
 
+use crate::common::decide::{OwnSteps, decide};
 use crate::common::edit::{claim_mut, pod_mut, set_mut};
 use crate::common::situations::{rolling, shrinking};
 use crate::common::{State, assert_contains, cluster as brokers, cluster_holds, now, standalone};
-use rivven_fsm::cluster::{self, Deletion, Observation, ReclaimPolicy, Step};
-use rivven_fsm::{ConditionType, Phase, Reason};
+use rivven_fsm::Phase;
+use rivven_fsm::cluster::{Deletion, Observation, ReclaimPolicy, Step};
+use rivven_fsm::status::{ConditionType, Reason};
 
 /// A single broker with the capabilities of the released broker version.
 fn alone(state: State, change: impl FnOnce(&mut Observation)) -> Observation {
@@ -68,11 +70,7 @@ fn stopping(o: &Observation) -> Vec<Step> {
             .iter()
             .any(|b| b.pod.is_some() && step.stops(b.ordinal))
     };
-    cluster::decide(o, now())
-        .steps
-        .into_iter()
-        .filter(stops)
-        .collect()
+    decide(o, now()).own().into_iter().filter(stops).collect()
 }
 
 #[test]
@@ -87,15 +85,15 @@ fn no_planner_stops_a_broker_whose_claim_is_deleted() {
         kinds.extend(steps.iter().map(Step::name));
         claim_mut(&mut o, 0).deleting = true;
         assert_eq!(stopping(&o), [], "{what}");
-        let decision = cluster::decide(&o, now());
+        let decision = decide(&o, now());
         cluster_holds(&o, &decision).unwrap();
         assert_eq!(
-            decision.reason,
+            decision.status().reason(),
             Reason::VolumeClaimDeleted,
             "{what}: {decision:#?}"
         );
         assert_contains(
-            &decision.message,
+            decision.status().message(),
             "data-rivven-x-0 (PersistentVolume pvc-0)",
         );
         let phase = if o.deletion.is_some() {
@@ -103,13 +101,14 @@ fn no_planner_stops_a_broker_whose_claim_is_deleted() {
         } else {
             Phase::Degraded
         };
-        assert_eq!(decision.phase, phase, "{what}");
+        assert_eq!(decision.status().phase(), phase, "{what}");
         let progressing = decision
+            .status()
             .condition(ConditionType::Progressing)
             .map(|condition| condition.status);
         assert_eq!(
             progressing,
-            Some((!decision.steps.is_empty()).into()),
+            Some((!decision.steps().is_empty()).into()),
             "{what}: nothing goes on"
         );
     }
@@ -132,9 +131,9 @@ fn deleted_claim_is_reported_without_a_pending_rollout() {
     for recorded in crate::common::phases().filter(|phase| *phase != Some(Phase::Terminating)) {
         let mut o = rolling(&[State::Well], |o| o.recorded = recorded);
         claim_mut(&mut o, 0).deleting = true;
-        let decision = cluster::decide(&o, now());
+        let decision = decide(&o, now());
         assert_eq!(
-            decision.reason,
+            decision.status().reason(),
             Reason::VolumeClaimDeleted,
             "{recorded:?}: {decision:#?}"
         );

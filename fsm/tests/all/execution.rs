@@ -1,7 +1,8 @@
 //! Tests which steps may run after a failed step, and which steps need an uncached read.
 
 use rivven_fsm::cluster::{Object, Step};
-use rivven_fsm::{StepRules, backup, connect, restore};
+use rivven_fsm::reconcile::HasRules;
+use rivven_fsm::{backup, connect, restore};
 
 #[test]
 fn a_rejected_expansion_stops_no_broker_and_blocks_nothing_else() {
@@ -9,28 +10,44 @@ fn a_rejected_expansion_stops_no_broker_and_blocks_nothing_else() {
         uid: String::new(),
         replicas,
     };
-    assert!(!scale(0).runs_after_rejection());
-    assert!(scale(1).runs_after_rejection());
-    assert!(Step::Apply(Object::ConfigMap).runs_after_rejection());
+    assert!(!scale(0).rules().runs_after_rejection);
+    assert!(scale(1).rules().runs_after_rejection);
+    assert!(Step::Apply(Object::ConfigMap).rules().runs_after_rejection);
 }
 
 #[test]
 fn after_a_failed_step_the_ingress_is_applied_but_the_stateful_set_is_not() {
-    assert!(Step::Apply(Object::Ingress).runs_after_failure());
-    assert!(!Step::Apply(Object::StatefulSet).runs_after_failure());
+    assert!(Step::Apply(Object::Ingress).rules().runs_after_failure);
+    assert!(!Step::Apply(Object::StatefulSet).rules().runs_after_failure);
 }
 
 #[test]
 fn no_worker_starts_without_its_topics_and_start_offsets() {
     let start = connect::Step::Apply(connect::Object::Worker(0));
-    assert!(!start.runs_after_rejection() && !start.runs_after_failure());
+    assert!(!start.rules().runs_after_rejection && !start.rules().runs_after_failure);
 }
 
 #[test]
 fn steps_that_must_not_run_twice_require_an_uncached_read() {
-    assert!(connect::Step::Apply(connect::Object::Worker(0)).needs_live_read());
-    assert!(backup::Step::Apply(backup::Object::Job).needs_live_read());
-    assert!(restore::Step::Apply.needs_live_read());
-    assert!(backup::Step::Apply(backup::Object::CronJob).needs_live_read());
-    assert!(!connect::Step::Apply(connect::Object::Service).needs_live_read());
+    assert!(
+        connect::Step::Apply(connect::Object::Worker(0))
+            .rules()
+            .needs_live_read
+    );
+    assert!(
+        backup::Step::Apply(backup::Object::Job)
+            .rules()
+            .needs_live_read
+    );
+    assert!(restore::Step::Apply.rules().needs_live_read);
+    assert!(
+        backup::Step::Apply(backup::Object::CronJob)
+            .rules()
+            .needs_live_read
+    );
+    assert!(
+        !connect::Step::Apply(connect::Object::Service)
+            .rules()
+            .needs_live_read
+    );
 }

@@ -1,5 +1,6 @@
 //! Filling disks: how they are reported, and how volumes expand automatically.
 
+use crate::common::decide::{OwnSteps, decide};
 use crate::common::edit::{claim_mut, claims_mut, set_mut};
 use crate::common::situations::{never, rolling};
 use crate::common::values::text;
@@ -11,10 +12,8 @@ use crate::sequences::run::{Run, Turn};
 use crate::sequences::world::SETTLE;
 use chrono::TimeDelta;
 use rivven_fsm::cluster::plan::storage;
-use rivven_fsm::cluster::{
-    AutoExpand, Claim, Figures, Observation, Resize, Step, Usage, decide, volume,
-};
-use rivven_fsm::{Condition, ConditionStatus, ConditionType, Reason};
+use rivven_fsm::cluster::{AutoExpand, Claim, Figures, Observation, Resize, Step, Usage, volume};
+use rivven_fsm::status::{Condition, ConditionStatus, ConditionType, Reason};
 
 /// Sets the usage of a volume of `size` GiB to `percent` of its file system.
 fn used(claim: &mut Claim, size: u64, percent: u64) {
@@ -49,7 +48,10 @@ fn sized(o: &mut Observation, size: u64) {
 
 fn reported(o: &Observation) -> Condition {
     let decision = decide(o, now());
-    let condition = decision.condition(ConditionType::VolumesFilling).cloned();
+    let condition = decision
+        .status()
+        .condition(ConditionType::VolumesFilling)
+        .cloned();
     condition.unwrap_or_else(|| panic!("nothing is said"))
 }
 
@@ -68,7 +70,10 @@ fn auto(at_percent: u32, max: u64) -> AutoExpand {
 #[test]
 fn disk_usage_is_reported_in_a_status_condition() {
     let unread = decide(&cluster(&[State::Well; 3]), now());
-    assert_eq!(unread.condition(ConditionType::VolumesFilling), None);
+    assert_eq!(
+        unread.status().condition(ConditionType::VolumesFilling),
+        None
+    );
     let it = reported(&volumes([10, 79, 20], |_| {}));
     assert_eq!(
         (it.status, it.reason),
@@ -243,7 +248,7 @@ fn desired_size_is_the_spec_size_or_a_larger_recorded_one() {
 /// The sizes that the decision records on each claim, in GiB.
 fn notes(o: &Observation) -> Vec<(String, Option<u64>)> {
     let noted = decide(o, now())
-        .steps
+        .own()
         .into_iter()
         .filter_map(|step| match step {
             Step::RecordGrowth { claim, bytes, .. } => {
@@ -320,7 +325,7 @@ fn offline_auto_expansion_stops_brokers_only_in_a_window_and_after_a_dry_run() {
         });
         decide(&observed, now())
     };
-    let steps = noted(|_| {}).steps;
+    let steps = noted(|_| {}).own();
     assert!(
         matches!(
             steps[..],
@@ -334,7 +339,7 @@ fn offline_auto_expansion_stops_brokers_only_in_a_window_and_after_a_dry_run() {
     );
     let closed = noted(|o| o.windows = vec![never()]);
     assert_eq!(
-        (closed.reason, closed.steps.len()),
+        (closed.status().reason(), closed.steps().len()),
         (Reason::OutsideMaintenanceWindow, 0)
     );
 }

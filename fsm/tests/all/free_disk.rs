@@ -1,12 +1,14 @@
 //! A maintenance window with `freeDisk` restarts a standalone broker once, to empty its write-ahead log.
 
+use crate::common::decide::{OwnSteps, decide};
 use crate::common::edit::pod_mut;
 use crate::common::situations::{nightly, on, rolling};
 use crate::common::{State, now};
 use chrono::Duration;
-use rivven_fsm::cluster::{self, Observation, Step};
+use rivven_fsm::Phase;
+use rivven_fsm::cluster::{Observation, Step};
+use rivven_fsm::status::Reason;
 use rivven_fsm::window::Window;
-use rivven_fsm::{Phase, Reason};
 
 /// A broker that has run for `hours`, with a maintenance window that opened `open` hours ago.
 fn observed(hours: i64, open: i64, change: impl FnOnce(&mut Observation)) -> Observation {
@@ -21,14 +23,18 @@ fn observed(hours: i64, open: i64, change: impl FnOnce(&mut Observation)) -> Obs
 }
 
 fn restarts(o: &Observation) -> bool {
-    let decision = cluster::decide(o, now());
-    let restarts = matches!(decision.steps[..], [Step::RestartPod { ordinal: 0, .. }]);
+    let decision = decide(o, now());
+    let restarts = matches!(decision.own()[..], [Step::RestartPod { ordinal: 0, .. }]);
     assert_eq!(
         restarts,
-        decision.reason == Reason::FreeingDisk,
+        decision.status().reason() == Reason::FreeingDisk,
         "{decision:#?}"
     );
-    assert_eq!(!restarts, decision.phase == Phase::Ready, "{decision:#?}");
+    assert_eq!(
+        !restarts,
+        decision.status().phase() == Phase::Ready,
+        "{decision:#?}"
+    );
     restarts
 }
 

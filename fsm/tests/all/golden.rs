@@ -201,6 +201,16 @@ fn online_expansion_restarts_no_broker() {
 }
 
 #[test]
+fn the_released_broker_serves_while_its_volume_grows() {
+    let mut trace = Trace::default();
+    let mut run = released();
+    trace.play(&mut run, &[STORAGE], 10);
+    assert_eq!(run.world.pods_created, 1, "the broker is not restarted");
+    assert_capacity(&run, 2 * GIB);
+    trace.is_golden("cluster-storage-growth-single.txt");
+}
+
+#[test]
 fn offline_expansion_stops_the_broker() {
     let mut trace = Trace::default();
     let mut run = Run::after(&[RELEASED, SETTLE, ("proxyDisabled is toggled", 0), SETTLE]);

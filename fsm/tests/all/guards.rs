@@ -1,8 +1,10 @@
-//! Every guard refuses its own cases and passes the others, and removing it changes an outcome.
+//! Every guard refuses its own cases and passes the others, and its refusal reaches the outcome.
+//! `cargo xtask guards` shows what breaks without it.
 
 use std::collections::BTreeSet;
 
 use crate::common::backups::a_backup;
+use crate::common::decide::{Observed, decide};
 use crate::common::edit::pod_mut;
 use crate::common::restores::a_restore;
 use crate::common::situations::*;
@@ -13,86 +15,103 @@ use crate::common::{
     requested, standalone, steps_of,
 };
 use crate::sequences::connect::a_connect;
-use rivven_fsm::cluster::plan::rollout::{NextRestart, RestartGuard};
+use rivven_fsm::cluster::plan::rollout::NextRestart;
 use rivven_fsm::cluster::plan::{formation, rollout, scaling};
 use rivven_fsm::cluster::{
     Admission, Answer, Candidate, Capabilities, Membership, Observation, Partitions, Plan, Step,
     admission,
 };
-use rivven_fsm::guard::Guard;
-use rivven_fsm::status::Reason;
+use rivven_fsm::reconcile::Guard;
+use rivven_fsm::status::{ConditionType, Finding, Reason};
 use rivven_fsm::{Cause, backup, connect, restore, topic};
 
 /// The common interface of all guard types. `O` is the input that a guard checks.
-trait AnyGuard<O>: Sized {
-    fn refusal(&self, case: &O) -> Option<Cause>;
-    fn copy(&self) -> Self;
+trait AnyGuard<O> {
+    fn reason(&self) -> Reason;
+    fn refusal(&self, case: &O) -> Option<Finding>;
 }
 
 impl<O> AnyGuard<O> for Guard<O> {
-    fn refusal(&self, case: &O) -> Option<Cause> {
+    fn reason(&self) -> Reason {
+        self.reason
+    }
+
+    fn refusal(&self, case: &O) -> Option<Finding> {
         self.check(case)
     }
-
-    fn copy(&self) -> Self {
-        Self {
-            reason: self.reason,
-            refuses: self.refuses,
-        }
-    }
 }
 
-impl AnyGuard<Observation> for RestartGuard {
-    fn refusal(&self, case: &Observation) -> Option<Cause> {
+impl AnyGuard<Observation> for rollout::Guard {
+    fn reason(&self) -> Reason {
+        self.reason
+    }
+
+    fn refusal(&self, case: &Observation) -> Option<Finding> {
         self.check(&NextRestart::of(case)?)
     }
-
-    fn copy(&self) -> Self {
-        *self
-    }
 }
 
-/// The guards without the one at this index.
-fn without<O, G: AnyGuard<O>>(guards: &[G], index: usize) -> Vec<G> {
-    let mut others: Vec<G> = guards.iter().map(AnyGuard::copy).collect();
-    others.remove(index);
-    others
-}
-
-/// Checks that each guard has a case that only it refuses, and that removing it changes the outcome. Only the
-/// released form of a table can be passed to a planner, so the guards' own `reasons` come separately.
-fn assert_every_guard_matters<O, G: AnyGuard<O>, T: PartialEq + std::fmt::Debug>(
-    reasons: impl Iterator<Item = Reason>,
-    guards: &[G],
+/// Checks that each guard has a case that only it refuses, and that the outcome of that case is blocked with the
+/// guard's reason. `obstacles` returns what blocks an outcome.
+fn assert_every_guard_matters<O>(
+    guards: &[impl AnyGuard<O>],
     cases: &[(Reason, O)],
     passing: &O,
-    outcome: impl Fn(&[G], &O) -> T,
+    obstacles: impl Fn(&O) -> Vec<Cause>,
 ) {
-    let reasons: Vec<Reason> = reasons.collect();
-    let known: BTreeSet<Reason> = reasons.iter().copied().collect();
+    let known: BTreeSet<Reason> = guards.iter().map(AnyGuard::reason).collect();
     assert_eq!(known.len(), guards.len(), "one guard, one reason");
     let tested: BTreeSet<Reason> = cases.iter().map(|(reason, _)| *reason).collect();
     assert_eq!(
         known, tested,
         "every guard needs a case, and every case a guard"
     );
-    let mut killed = BTreeSet::new();
-    for (index, (guard, own)) in guards.iter().zip(reasons).enumerate() {
+    assert_eq!(obstacles(passing), []);
+    let mut reported = BTreeSet::new();
+    for guard in guards {
+        let own = guard.reason();
         assert_eq!(guard.refusal(passing), None, "{own} refuses what is well");
         for (reason, case) in cases {
-            let refusal = guard.refusal(case);
+            let refusal = guard.refusal(case).map(Cause::from);
             assert_eq!(
                 refusal.as_ref().map(|it| it.message.len() > 10),
                 (own == *reason).then_some(true),
                 "only {reason} must refuse its case, with a message: {own} gives {refusal:?}"
             );
-            if own == *reason && outcome(guards, case) != outcome(&without(guards, index), case) {
-                killed.insert(own);
+            if refusal.is_some_and(|it| {
+                obstacles(case)
+                    .iter()
+                    .any(|other| other.reason == it.reason)
+            }) {
+                reported.insert(own);
             }
         }
     }
-    println!("guards killed: {}/{}", killed.len(), guards.len());
-    assert_eq!(killed, known, "a guard that nobody misses");
+    assert_eq!(reported, known, "a guard changes no outcome");
+}
+
+fn obstacles_of_plan(plan: Plan) -> Vec<Cause> {
+    match plan {
+        Plan::Wait { on, .. } => on.into_iter().map(|it| it.cause()).collect(),
+        Plan::NeedsPerson(blocked) => vec![blocked],
+        _ => Vec::new(),
+    }
+}
+
+fn obstacles_of_decision(observed: &impl Observed) -> Vec<Cause> {
+    let decision = decide(observed, now());
+    let is_refusal = |finding: &&Finding| {
+        finding
+            .condition()
+            .is_some_and(|it| it.kind == ConditionType::SpecAccepted && it.needs_attention())
+    };
+    decision
+        .findings()
+        .iter()
+        .filter(is_refusal)
+        .cloned()
+        .map(Cause::from)
+        .collect()
 }
 
 fn candidate(change: impl FnOnce(&mut Candidate)) -> Candidate {
@@ -138,7 +157,7 @@ fn scaled(from: u32, to: u32, change: impl FnOnce(&mut Candidate)) -> Candidate 
 }
 
 #[test]
-fn removing_any_guard_on_a_spec_changes_a_decision() {
+fn every_guard_on_a_spec_changes_a_decision() {
     let cases = [
         (
             Reason::InvalidSpec,
@@ -236,13 +255,9 @@ fn removing_any_guard_on_a_spec_changes_a_decision() {
             candidate(|c| c.halted = Some("broker 2 did not come back".to_owned())),
         ),
     ];
-    assert_every_guard_matters(
-        admission::GUARD_TABLE.iter().map(|it| it.reason),
-        admission::GUARDS,
-        &cases,
-        &candidate(|_| {}),
-        admission::admit_with,
-    );
+    assert_every_guard_matters(admission::GUARD_TABLE, &cases, &candidate(|_| {}), |it| {
+        admission::admit(it).refusals().to_vec()
+    });
     for (reason, mut case) in cases {
         case.accepted = None;
         assert!(
@@ -343,7 +358,7 @@ fn versions_are_compared_as_numbers() {
 }
 
 #[test]
-fn removing_any_guard_on_a_restart_changes_a_decision() {
+fn every_guard_on_a_restart_changes_a_decision() {
     use State::{
         Absent, CrashLoop, OutdatedBroken as Broken, OutdatedWell as Old, Silent, Starting,
         Terminating, Unasked, Well,
@@ -417,17 +432,13 @@ fn removing_any_guard_on_a_restart_changes_a_decision() {
     let passing = partitions(&[0, 1, 2]);
     assert!(matches!(rollout::plan(&passing), Plan::Act { .. }));
     assert!(matches!(rollout::plan(&settled(10)), Plan::Act { .. }));
-    assert_every_guard_matters(
-        rollout::GUARD_TABLE.iter().map(|it| it.reason),
-        rollout::GUARDS,
-        &cases,
-        &passing,
-        rollout::plan_with,
-    );
+    assert_every_guard_matters(rollout::GUARD_TABLE, &cases, &passing, |o| {
+        obstacles_of_plan(rollout::plan(o))
+    });
 }
 
 #[test]
-fn removing_any_guard_on_a_bootstrap_changes_a_decision() {
+fn every_guard_on_a_bootstrap_changes_a_decision() {
     let strangers = || Membership::Of {
         voters: [0].into(),
         learners: [].into(),
@@ -450,24 +461,15 @@ fn removing_any_guard_on_a_bootstrap_changes_a_decision() {
     assert!(
         matches!(formation::plan(&passing), Plan::Act { ref steps, .. } if steps[..] == [Step::Bootstrap { founder: 0 }])
     );
-    let guards: Vec<Guard<Observation>> = without(formation::GUARDS, 0);
-    assert_every_guard_matters(
-        formation::GUARD_TABLE[1..].iter().map(|it| it.reason),
-        &guards,
-        &cases,
-        &passing,
-        formation::plan_with,
-    );
+    assert_every_guard_matters(&formation::GUARD_TABLE[1..], &cases, &passing, |o| {
+        obstacles_of_plan(formation::plan(o))
+    });
 
     // A broker on another cluster's volume also reports members. Without the guard, the operator would
     // wait for the cluster to form instead of reporting that volume.
     let stale = unformed(|o| knows(o, 1, strangers()));
     assert!(
         matches!(formation::plan(&stale), Plan::NeedsPerson(blocked) if Reason::StaleVolume == blocked.reason)
-    );
-    let missed = formation::plan_with(&guards, &stale);
-    assert!(
-        matches!(missed, Plan::Wait { on: blocked, .. } if Reason::Forming == blocked[0].reason)
     );
 }
 
@@ -477,7 +479,7 @@ fn outdated(o: &mut Observation) {
 }
 
 #[test]
-fn removing_any_guard_on_scaling_changes_a_decision() {
+fn every_guard_on_scaling_changes_a_decision() {
     let down = |o: &mut Observation, ordinal| pod_mut(o, ordinal).ready = false;
     let cases = [
         (
@@ -501,19 +503,13 @@ fn removing_any_guard_on_scaling_changes_a_decision() {
         ),
     ];
     let passing = shrinking(|_| {});
-    let plan =
-        |guards: &[Guard<Observation>], o: &Observation| scaling::plan_in_with(guards, o, now());
     let leaves = [Step::ChangeVoters {
         voters: vec![0, 1, 2, 3],
     }];
     assert_eq!(steps_of(scaling::plan_in(&passing, now())), leaves);
-    assert_every_guard_matters(
-        scaling::GUARD_TABLE.iter().map(|it| it.reason),
-        scaling::GUARDS,
-        &cases,
-        &passing,
-        plan,
-    );
+    assert_every_guard_matters(scaling::GUARD_TABLE, &cases, &passing, |o| {
+        obstacles_of_plan(scaling::plan_in(o, now()))
+    });
 
     // The broker to remove may be down. It is then removed before an upgrade, because the upgrade may be
     // waiting for that broker.
@@ -529,7 +525,7 @@ fn removing_any_guard_on_scaling_changes_a_decision() {
 }
 
 #[test]
-fn removing_any_guard_on_a_topic_changes_a_decision() {
+fn every_guard_on_a_topic_changes_a_decision() {
     let cases = [
         (
             Reason::InvalidSpec,
@@ -578,27 +574,25 @@ fn removing_any_guard_on_a_topic_changes_a_decision() {
         ),
     ];
     let passing = a_topic(|_| {});
-    assert_eq!(Reason::AsWanted, topic::decide(&passing, now()).reason);
-    let outcome = |guards: &[_], o: &_| topic::decide::decide_with(guards, o, now());
+    assert_eq!(Reason::AsWanted, decide(&passing, now()).status().reason());
     assert_every_guard_matters(
-        topic::guards::GUARD_TABLE.iter().map(|it| it.reason),
-        topic::guards::GUARDS,
+        topic::guards::GUARD_TABLE,
         &cases,
         &passing,
-        outcome,
+        obstacles_of_decision,
     );
 }
 
 #[test]
-fn every_list_of_guards_has_a_removal_test() {
+fn every_list_of_guards_has_a_test() {
     let sources = crate::common::sources::modules().into_iter();
     let lists = sources.map(|(_, source)| source.matches("pub const GUARD_TABLE:").count());
-    let tests = include_str!("guards.rs").matches("\nfn removing_any_guard_on_");
+    let tests = include_str!("guards.rs").matches("\nfn every_guard_on_");
     assert_eq!(lists.sum::<usize>(), tests.count());
 }
 
 #[test]
-fn removing_any_guard_on_a_connect_changes_a_decision() {
+fn every_guard_on_a_connect_changes_a_decision() {
     let cases = [
         (
             Reason::InvalidSpec,
@@ -626,19 +620,17 @@ fn removing_any_guard_on_a_connect_changes_a_decision() {
         ),
     ];
     let passing = a_connect(|_| {});
-    assert_eq!(Reason::AsWanted, connect::decide(&passing, now()).reason);
-    let outcome = |guards: &[_], o: &_| connect::decide::decide_with(guards, o, now());
+    assert_eq!(Reason::AsWanted, decide(&passing, now()).status().reason());
     assert_every_guard_matters(
-        connect::guards::GUARD_TABLE.iter().map(|it| it.reason),
-        connect::guards::GUARDS,
+        connect::guards::GUARD_TABLE,
         &cases,
         &passing,
-        outcome,
+        obstacles_of_decision,
     );
 }
 
 #[test]
-fn removing_any_guard_on_a_backup_changes_a_decision() {
+fn every_guard_on_a_backup_changes_a_decision() {
     let cases = [
         (
             Reason::InvalidSpec,
@@ -658,16 +650,15 @@ fn removing_any_guard_on_a_backup_changes_a_decision() {
         ),
     ];
     assert_every_guard_matters(
-        backup::guards::GUARD_TABLE.iter().map(|it| it.reason),
-        backup::guards::GUARDS,
+        backup::guards::GUARD_TABLE,
         &cases,
         &a_backup(|_| {}),
-        |guards, o| backup::decide::decide_with(guards, o, now()),
+        obstacles_of_decision,
     );
 }
 
 #[test]
-fn removing_any_guard_on_a_restore_changes_a_decision() {
+fn every_guard_on_a_restore_changes_a_decision() {
     let cases = [
         (
             Reason::InvalidSpec,
@@ -687,10 +678,9 @@ fn removing_any_guard_on_a_restore_changes_a_decision() {
         ),
     ];
     assert_every_guard_matters(
-        restore::guards::GUARD_TABLE.iter().map(|it| it.reason),
-        restore::guards::GUARDS,
+        restore::guards::GUARD_TABLE,
         &cases,
         &a_restore(|_| {}),
-        |guards, o| restore::decide::decide_with(guards, o, now()),
+        obstacles_of_decision,
     );
 }

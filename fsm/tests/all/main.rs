@@ -4,10 +4,6 @@
     clippy::panic,
     reason = "a violated rule ends the test with the observation or the seed in question"
 )]
-#![allow(
-    deprecated,
-    reason = "the examples and enumerations also show that the released functions keep their results"
-)]
 
 mod common;
 // Included by path, so that these tests need none of the dependencies of `rivven-test-support`.
@@ -17,6 +13,7 @@ mod seed;
 
 mod checks;
 mod choices;
+mod compat;
 mod connects;
 mod containers;
 mod deleted_claims;
@@ -29,6 +26,7 @@ mod guards;
 mod input;
 mod liveness;
 mod overdue;
+mod own_ca;
 mod placement;
 mod planners;
 mod properties;

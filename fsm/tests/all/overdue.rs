@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use rivven_fsm::Subject;
 use rivven_fsm::backup::{Deadline, Findings, Input};
-use rivven_fsm::{Reason, Subject};
+use rivven_fsm::status::Reason;
 
 use crate::common::backups::a_backup;
 use crate::common::now;
@@ -25,8 +26,9 @@ fn only_recent_progress_excuses_two_intervals_without_a_backup() {
         findings.deadline = Some(deadline);
         assert_eq!(
             Input::new(&subject, &a_backup(|_| {}), &findings)
-                .decide()
-                .reason,
+                .decision()
+                .status()
+                .reason(),
             reason
         );
     }

@@ -119,7 +119,9 @@ fn a_client_that_follows_its_secret_is_never_refused_in_eleven_years() {
         let mut next_event = 1;
         for day in 0..11 * YEAR {
             world.now += TimeDelta::days(1);
-            if day == next_event && let Some((pause, event)) = events.next() {
+            if day == next_event
+                && let Some((pause, event)) = events.next()
+            {
                 match event {
                     Event::OperatorDown { days } => down_until = day + days,
                     Event::NamesChange => world.own.certificate.as_mut().unwrap().has_names = false,
@@ -160,7 +162,10 @@ fn a_certificate_is_renewed_after_eight_months_and_a_ca_signs_for_nine_years() {
         steps.extend(world.settle().into_iter().map(|step| (step, day)));
     }
     let days_of = |name| -> Vec<_> {
-        steps.iter().filter_map(|(step, day)| (*step == name).then_some(*day)).collect()
+        steps
+            .iter()
+            .filter_map(|(step, day)| (*step == name).then_some(*day))
+            .collect()
     };
     assert_eq!(days_of("IssueCertificate")[..3], [243, 486, 729]);
     assert_eq!(days_of("CreateCa"), [8 * YEAR + 3]);
@@ -209,8 +214,18 @@ fn a_lost_ca_is_replaced_only_after_its_confirmation() {
 #[test]
 fn nothing_is_written_while_a_secret_is_foreign_or_unknown() {
     for (presence, reason) in [
-        (Presence::Foreign { owner: "another".into() }, Reason::NameCollision),
-        (Presence::Unknown { why: "timeout".into() }, Reason::Unreadable),
+        (
+            Presence::Foreign {
+                owner: "another".into(),
+            },
+            Reason::NameCollision,
+        ),
+        (
+            Presence::Unknown {
+                why: "timeout".into(),
+            },
+            Reason::Unreadable,
+        ),
         (Presence::Deleting, Reason::WaitingForDeletion),
     ] {
         let mut world = World::new();

@@ -1,5 +1,6 @@
 //! Tests the steps that are planned for a cluster in specific situations, such as a rollout.
 
+use crate::common::decide::{OwnSteps, decide};
 use crate::common::edit::{claim_mut, pod_mut, set_mut};
 use crate::common::situations::*;
 use crate::common::values::{text, waiting};
@@ -8,14 +9,15 @@ use crate::common::{
     one_partition, partition, standalone, steps_of,
 };
 use chrono::Duration;
+use rivven_fsm::Phase;
 use rivven_fsm::cluster::diagnosis::ready_brokers;
 use rivven_fsm::cluster::plan::rollout::NextRestart;
 use rivven_fsm::cluster::plan::{formation, rollout, scaling, storage};
 use rivven_fsm::cluster::{
     Answer, Broker, Certificate, Container, Deletion, External, Leadership, Membership, MissingPod,
-    Object, Observation, Partition, Partitions, Plan, Presence, ReclaimPolicy, Step, decide,
+    Object, Observation, Partition, Partitions, Plan, Presence, ReclaimPolicy, Step,
 };
-use rivven_fsm::{ConditionStatus, ConditionType, Phase, Reason};
+use rivven_fsm::status::{ConditionStatus, ConditionType, Reason};
 
 fn halts(o: &Observation) -> bool {
     matches!(steps_of(rollout::plan(o))[..], [Step::HaltRollout { .. }])
@@ -45,11 +47,11 @@ fn rollout_waits_during_leader_election() {
     assert!(
         blocked
             .iter()
-            .any(|blocked| blocked.reason == Reason::BrokerNotReady),
+            .any(|blocked| Reason::BrokerNotReady == blocked.reason),
         "{blocked:?}"
     );
     assert!(
-        decide(&observed, now()).requeue.is_some(),
+        decide(&observed, now()).requeue().is_some(),
         "no watch tells that a leader is there"
     );
 }
@@ -95,7 +97,7 @@ fn broker_start_or_stop_timeout_is_reported() {
     });
     let decision = decide(&starts, now());
     assert_status(&decision, Phase::Degraded, Reason::BrokerNotBack);
-    assert_contains(&decision.message, "ContainerCreating");
+    assert_contains(decision.status().message(), "ContainerCreating");
     let stops = |minutes| {
         let observed = rolling(&[State::Well, State::Well, State::Terminating], |o| {
             pod_mut(o, 2).gone_by = Some(now() - Duration::minutes(minutes));
@@ -113,7 +115,10 @@ fn broker_start_or_stop_timeout_is_reported() {
         }
         (0..3).for_each(|ordinal| knows(o, ordinal, Membership::Unknown));
     });
-    assert_eq!(decide(&lost, now()).reason, Reason::MembershipLost);
+    assert_eq!(
+        decide(&lost, now()).status().reason(),
+        Reason::MembershipLost
+    );
     // Two brokers are late because of the third, so its fault is reported.
     let late = rolling(&[State::Starting, State::Starting, State::ImagePull], |o| {
         o.brokers
@@ -121,7 +126,10 @@ fn broker_start_or_stop_timeout_is_reported() {
             .filter_map(|b| b.pod.as_mut())
             .for_each(|pod| pod.created = now() - Duration::hours(1));
     });
-    assert_eq!(decide(&late, now()).reason, Reason::ImagePullFailed);
+    assert_eq!(
+        decide(&late, now()).status().reason(),
+        Reason::ImagePullFailed
+    );
 }
 
 #[test]
@@ -141,7 +149,7 @@ fn running_broker_that_has_not_responded_is_not_stopped_for_expansion() {
     );
     let silent = grows(Some(Answer::Missing { why: text() }));
     assert_eq!(
-        silent.cause().map(|blocked| blocked.reason),
+        silent.cause().map(|blocked| blocked.reason.into()),
         Some(Reason::BrokerSilent)
     );
 }
@@ -152,7 +160,7 @@ fn pending_external_access_does_not_block_broker_changes() {
         o.objects.push((Object::Ingress, Presence::Missing));
         o.storage_bytes = 2 << 30;
     });
-    let steps = decide(&observed, now()).steps;
+    let steps = decide(&observed, now()).own();
     assert!(
         matches!(steps.first(), Some(Step::ExpandVolume { .. })),
         "{steps:?}"
@@ -166,7 +174,7 @@ fn pending_external_access_does_not_block_broker_changes() {
     });
     assert!(
         decide(&observed, now())
-            .steps
+            .own()
             .iter()
             .all(|step| matches!(step, Step::Apply(_)))
     );
@@ -182,9 +190,12 @@ fn unavailable_service_monitor_does_not_block_the_rollout() {
     };
     let unknown = Presence::Unknown { why: text() };
     let decision = with(&[(Object::ServiceMonitor, unknown)]);
-    assert!(!decision.steps.is_empty());
-    assert_eq!(decision.steps, with(&[]).steps);
-    let condition = decision.condition(ConditionType::Monitored).unwrap();
+    assert!(!decision.steps().is_empty());
+    assert_eq!(decision.own(), with(&[]).own());
+    let condition = decision
+        .status()
+        .condition(ConditionType::Monitored)
+        .unwrap();
     assert_eq!(
         (condition.status, condition.reason),
         (ConditionStatus::False, Reason::NoServiceMonitors)
@@ -207,7 +218,7 @@ fn rollout_waits_for_the_certificate() {
         o.objects.push((Object::Ingress, Presence::Missing));
     });
     assert_eq!(
-        decide(&observed, now()).steps,
+        decide(&observed, now()).own(),
         [Step::Apply(Object::Ingress)]
     );
 }
@@ -263,7 +274,7 @@ fn cluster_is_not_marked_formed_while_the_leader_reports_a_foreign_member() {
     let Plan::NeedsPerson(blocked) = led_by_a_leaving_one(&["rivven-other-1"]) else {
         panic!()
     };
-    assert_eq!(blocked.reason, Reason::StaleVolume);
+    assert_eq!(Reason::StaleVolume, blocked.reason);
     assert!(
         blocked.message.contains("broker 1") && blocked.message.contains("rivven-other-1"),
         "{}",
@@ -294,7 +305,7 @@ fn time_based_guards_requeue_when_they_expire_and_do_not_block_repairs() {
         Phase::Upgrading,
         Reason::OutsideMaintenanceWindow,
     );
-    assert_contains(&decision.message, "opens at");
+    assert_contains(decision.status().message(), "opens at");
     closed.seen_at += chrono::Duration::hours(3);
     assert!(matches!(rollout::plan(&closed), Plan::Act { .. }), "open");
     let broken = rolling(&[Broken, Well, Well], |o| {
@@ -342,7 +353,7 @@ fn a_broker_transfers_its_leadership_before_it_restarts() {
     assert!(matches!(rollout::plan(&observed), Plan::Wait { .. }));
     notices(&mut observed, true);
     assert_eq!(steps_of(rollout::plan(&observed)), [restart(2)]);
-    assert_eq!(decide(&observed, now()).plan.len(), 1);
+    assert_eq!(decide(&observed, now()).status().plan().len(), 1);
 }
 
 #[test]
@@ -356,7 +367,9 @@ fn rollout_halts_only_if_a_broker_fails_on_the_new_revision() {
             "nobody is left to be spared"
         );
         assert!(!halts_if(|o| set_mut(o).proven = false));
-        assert!(!halts_if(|o| o.admission = kept(Reason::RolloutHalted)));
+        assert!(!halts_if(
+            |o| o.admission = kept(rivven_fsm::Reason::RolloutHalted)
+        ));
         assert!(!halts_if(|o| o.paused = true));
     }
     let starting = |minutes: i64| {
@@ -396,7 +409,7 @@ fn requested_restart_runs_even_in_a_halted_rollout() {
     observed = upgrading(|o| {
         pod_mut(o, 1).restart_asked = true;
     });
-    observed.admission = kept(Reason::RolloutHalted);
+    observed.admission = kept(rivven_fsm::Reason::RolloutHalted);
     assert_eq!(steps_of(rollout::plan(&observed)), [restart(1)]);
 }
 
@@ -406,8 +419,8 @@ fn blocked_eviction_is_retried_and_reported() {
     let held = |o: &mut Observation| pod_mut(o, 0).held = Some(words.to_owned());
     let decision = decide(&upgrading(held), now());
     assert_status(&decision, Phase::Upgrading, Reason::EvictionHeld);
-    assert_contains(&decision.message, words);
-    assert_eq!(decision.steps, [restart(0)]);
+    assert_contains(decision.status().message(), words);
+    assert_eq!(decision.own(), [restart(0)]);
 }
 
 #[test]
@@ -426,14 +439,15 @@ fn load_balancer_without_an_address_is_reported_and_blocks_nothing() {
     let decision = decide(&observed, now());
     assert_status(&decision, Phase::Ready, Reason::AsWanted);
     assert_eq!(
-        (decision.steps, decision.requeue),
+        (decision.own(), decision.requeue()),
         (Vec::new(), None),
         "a watch tells"
     );
     let waits: Vec<_> = decision
-        .blocked_by
+        .status()
+        .blocked_by()
         .iter()
-        .map(|b| (b.reason, b.on.as_deref()))
+        .map(|b| (b.reason(), b.on()))
         .collect();
     assert_eq!(waits, [(Reason::ExternalAddressPending, Some("1"))]);
 }
@@ -460,13 +474,13 @@ fn external_services_are_applied_last_and_deleted_when_surplus() {
         Step::Apply(Object::ExternalService(0)),
         delete,
     ];
-    assert_eq!(decide(&observed, now()).steps, steps);
+    assert_eq!(decide(&observed, now()).own(), steps);
     observed.objects[1].1 = Presence::Foreign {
         owner: "somebody".to_owned(),
     };
     let held = decide(&observed, now());
     assert_eq!(
-        (held.reason, held.steps),
+        (held.status().reason(), held.own()),
         (Reason::NameCollision, Vec::new())
     );
 }
@@ -474,10 +488,13 @@ fn external_services_are_applied_last_and_deleted_when_surplus() {
 #[test]
 fn cluster_with_a_refused_spec_stays_ready_and_reports_the_refusal() {
     let mut observed = cluster(&[State::Well; 3]);
-    observed.admission = kept(Reason::StorageShrinkRefused);
+    observed.admission = kept(rivven_fsm::Reason::StorageShrinkRefused);
     let decision = decide(&observed, now());
     assert_status(&decision, Phase::Ready, Reason::StorageShrinkRefused);
-    assert_eq!(decision.message, observed.admission.refusals()[0].message);
+    assert_eq!(
+        decision.status().message(),
+        observed.admission.refusals()[0].message
+    );
 }
 
 #[test]
@@ -499,7 +516,7 @@ fn scale_in_never_drops_the_last_in_sync_replica() {
     };
     let plan = scaling::plan_in(&stuck, now());
     assert!(
-        matches!(&plan, Plan::NeedsPerson(why) if why.reason == Reason::LastReplica && why.message.contains("orders/7")),
+        matches!(&plan, Plan::NeedsPerson(why) if Reason::LastReplica == why.reason && why.message.contains("orders/7")),
         "{plan:?}"
     );
     let other = Observation {
@@ -577,11 +594,14 @@ fn a_broken_outdated_broker_restarts_even_while_another_broker_is_down() {
 #[test]
 fn single_container_exit_is_not_reported_as_a_crash_loop() {
     let mut observed = cluster(&[State::CrashLoop, State::Well, State::Well]);
-    assert_eq!(decide(&observed, now()).reason, Reason::CrashLoop);
+    assert_eq!(
+        decide(&observed, now()).status().reason(),
+        Reason::CrashLoop
+    );
     pod_mut(&mut observed, 0).container = Container::Terminated;
     let decision = decide(&observed, now());
-    assert_eq!(decision.reason, Reason::BrokerExited);
-    assert_contains(&decision.message, "no such option");
+    assert_eq!(decision.status().reason(), Reason::BrokerExited);
+    assert_contains(decision.status().message(), "no such option");
 }
 
 #[test]
@@ -602,13 +622,13 @@ fn outdated_object_is_reapplied_without_a_status_change() {
     let before = decide(&observed, now());
     observed.objects[1].1 = Presence::Stale;
     let decision = decide(&observed, now());
-    assert_eq!(decision.steps, [Step::Apply(observed.objects[1].0)]);
+    assert_eq!(decision.own(), [Step::Apply(observed.objects[1].0)]);
     assert_eq!(
-        (decision.phase, decision.conditions),
-        (before.phase, before.conditions)
+        (decision.status().phase(), decision.status().conditions()),
+        (before.status().phase(), before.status().conditions())
     );
     observed.paused = true;
-    assert_eq!(decide(&observed, now()).steps, []);
+    assert_eq!(decide(&observed, now()).own(), []);
 }
 
 fn certified(change: impl FnOnce(&mut Certificate)) -> Observation {
@@ -626,7 +646,7 @@ fn no_broker_starts_before_its_certificate_is_issued() {
     new.objects
         .iter_mut()
         .for_each(|(_, presence)| *presence = Presence::Missing);
-    let applied = decide(&new, now()).steps;
+    let applied = decide(&new, now()).own();
     let needs_it =
         |step: &Step| matches!(step, Step::Apply(Object::StatefulSet | Object::ConfigMap));
     assert!(
@@ -640,17 +660,20 @@ fn no_broker_starts_before_its_certificate_is_issued() {
     }
     let waits = decide(&new, now());
     assert_status(&waits, Phase::Pending, Reason::CertificateNotIssued);
-    assert!(waits.steps.is_empty() && waits.requeue.is_some());
+    assert!(waits.steps().is_empty() && waits.requeue().is_some());
     new.certificate = Some(Certificate::default());
-    assert!(decide(&new, now()).steps.iter().any(needs_it));
+    assert!(decide(&new, now()).own().iter().any(needs_it));
 }
 
 #[test]
 fn expiring_certificate_is_reported_and_the_cluster_stays_ready() {
     let reported = |observed: &Observation| {
         let decision = decide(observed, now());
-        assert_eq!(decision.phase, Phase::Ready);
-        let found = decision.condition(ConditionType::CertificateValid).cloned();
+        assert_eq!(decision.status().phase(), Phase::Ready);
+        let found = decision
+            .status()
+            .condition(ConditionType::CertificateValid)
+            .cloned();
         found.map(|condition| (condition.status, condition.reason))
     };
     assert_eq!(reported(&rolling(&[State::Well; 3], |_| {})), None);
@@ -664,7 +687,7 @@ fn expiring_certificate_is_reported_and_the_cluster_stays_ready() {
         Some((ConditionStatus::False, Reason::CertificateEnding))
     );
     let refused = Observation {
-        admission: kept(Reason::CertificateInvalid),
+        admission: kept(rivven_fsm::Reason::CertificateInvalid),
         ..ending
     };
     assert_eq!(
@@ -702,7 +725,7 @@ fn a_deletion_goes_on_only_when_the_restore_job_is_gone() {
                 reclaim,
             });
             observed.objects.push((Object::RestoreJob, job));
-            let steps = decide(&observed, now()).steps;
+            let steps = decide(&observed, now()).own();
             let delete = Step::DeleteObject {
                 object: Object::RestoreJob,
                 uid: text(),

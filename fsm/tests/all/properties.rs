@@ -1,7 +1,9 @@
 //! Property tests on arbitrary observations, with any text, unusual times and surplus brokers.
 
+use crate::common::decide::OwnSteps;
+use crate::common::invariants::failures_hold;
 use crate::common::values::{exit, text};
-use crate::common::{self, now, refusal, sound};
+use crate::common::{self, now, refusal};
 use chrono::{DateTime, Duration, Utc};
 use proptest::collection::vec;
 use proptest::option;
@@ -403,10 +405,10 @@ fn any_observed_cluster_state_leads_to_a_safe_decision() {
             },
             now(),
         );
-        prop_assert_eq!(decision.steps, erased.steps);
+        prop_assert_eq!(decision.own(), erased.own());
         prop_assert_eq!(
-            decision.requeue.is_some() || erased.requeue.is_some(),
-            erased.requeue.is_some()
+            decision.requeue().is_some() || erased.requeue().is_some(),
+            erased.requeue().is_some()
         );
         Ok(())
     });
@@ -424,21 +426,11 @@ fn surplus_brokers_do_not_affect_the_rollout_plan() {
 }
 
 #[test]
-fn the_decision_after_a_failed_step_is_a_valid_phase_transition() {
+fn a_failed_step_is_reported_by_a_valid_status_that_hides_nothing() {
     check((observation(), ".{0,20}"), |(o, error)| {
         let decision = common::next(&o, now());
-        for step in &decision.steps {
-            let failed = cluster::step_failed(&decision, step, &error);
-            prop_assert!(failed.illegal_transition.is_none() && failed.steps.is_empty());
-            sound(
-                Kind::Cluster,
-                Some(decision.phase),
-                o.deletion.is_some(),
-                &failed,
-            )
-            .map_err(TestCaseError::fail)?;
-        }
-        Ok(())
+        failures_hold(Kind::Cluster, o.deletion.is_some(), &decision, &error)
+            .map_err(TestCaseError::fail)
     });
 }
 

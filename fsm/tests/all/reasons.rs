@@ -2,8 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use rivven_fsm::Reason;
-use rivven_fsm::later::all_reasons;
+use rivven_fsm::status::Reason;
 
 /// Reasons that this crate does not use, and why they exist.
 const RESERVED: [(Reason, &str); 3] = [
@@ -35,18 +34,16 @@ fn every_reason_is_used() {
                 .unwrap_or_default()
         })
         .collect();
-    for reason in all_reasons() {
-        let reserved = RESERVED
-            .iter()
-            .any(|(other, _)| other.as_str() == reason.code);
+    for reason in Reason::ALL {
+        let reserved = RESERVED.iter().any(|(other, _)| other == reason);
         assert!(
-            reported.contains(reason.code) != reserved,
+            reported.contains(reason.as_str()) != reserved,
             "{reason:?}: said or reserved, and not both"
         );
     }
     println!(
         "reasons: {}, reserved: {}",
-        all_reasons().count(),
+        Reason::ALL.len(),
         RESERVED.len()
     );
 }
@@ -54,14 +51,14 @@ fn every_reason_is_used() {
 /// Deployment tools fail at once on a reason that requires user action, even if waiting would help.
 #[test]
 fn reasons_whose_remedy_is_to_wait_do_not_require_user_action() {
-    for reason in all_reasons() {
+    for reason in Reason::ALL {
         let waits = ["Wait", "Nothing to do"]
             .iter()
-            .any(|start| reason.remedy.starts_with(start));
+            .any(|start| reason.remedy().starts_with(start));
         assert!(
-            !(waits && reason.needs_person),
+            !(waits && reason.needs_person()),
             "{reason:?}: {}",
-            reason.remedy
+            reason.remedy()
         );
     }
     assert!(
@@ -72,8 +69,8 @@ fn reasons_whose_remedy_is_to_wait_do_not_require_user_action() {
 #[test]
 fn every_reason_has_a_code_a_meaning_and_a_remedy() {
     let mut codes = BTreeSet::new();
-    for reason in all_reasons() {
-        let code = reason.code;
+    for reason in Reason::ALL {
+        let code = reason.as_str();
         assert!(codes.insert(code), "{code} twice");
         assert!(
             code.starts_with(|c: char| c.is_ascii_uppercase()),
@@ -83,7 +80,7 @@ fn every_reason_has_a_code_a_meaning_and_a_remedy() {
             code.chars().all(|c| c.is_ascii_alphanumeric()),
             "{code} is not CamelCase"
         );
-        for text in [reason.meaning, reason.remedy] {
+        for text in [reason.meaning(), reason.remedy()] {
             let text = text.trim();
             assert!(
                 text.len() > 4 && text.ends_with('.'),

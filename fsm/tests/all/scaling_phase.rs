@@ -2,8 +2,9 @@
 
 use chrono::TimeDelta;
 use rivven_fsm::Phase::{Degraded, Ready, Scaling};
-use rivven_fsm::cluster::{Observation, decide};
+use rivven_fsm::cluster::Observation;
 
+use crate::common::decide::decide;
 use crate::common::{State, WANTED, cluster, knows, members, now, one_partition, pod};
 
 #[test]
@@ -12,7 +13,7 @@ fn a_new_voter_may_be_late_but_a_failure_beside_it_is_degraded() {
         let mut seen = cluster(&[State::Well; 4]);
         (seen.recorded, seen.brokers[3].pod) = (Some(Scaling), Some(pod(3, WANTED, false)));
         change(&mut seen);
-        decide(&seen, seen.seen_at).phase
+        decide(&seen, seen.seen_at).status().phase()
     };
     assert_eq!(phase(|_| {}), Scaling);
     assert_eq!(phase(|it| it.recorded = Some(Ready)), Degraded);
@@ -28,7 +29,7 @@ fn members_that_keep_disagreeing_are_degraded() {
     let mut seen = cluster(&[State::Well; 4]);
     seen.recorded = Some(Scaling);
     knows(&mut seen, 0, members(3));
-    assert_eq!(decide(&seen, now()).phase, Scaling);
+    assert_eq!(decide(&seen, now()).status().phase(), Scaling);
     seen.seen_at += TimeDelta::minutes(10);
-    assert_eq!(decide(&seen, seen.seen_at).phase, Degraded);
+    assert_eq!(decide(&seen, seen.seen_at).status().phase(), Degraded);
 }

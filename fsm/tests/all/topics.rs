@@ -2,20 +2,23 @@
 
 use std::collections::BTreeMap;
 
+use crate::common::decide::{OwnSteps, decide};
 use crate::common::topics::a_topic;
 use crate::common::values::text;
 use crate::common::{assert_status, now};
-use rivven_fsm::{ConditionStatus, ConditionType, Phase, Reason, topic};
+use rivven_fsm::status::{ConditionStatus, ConditionType, Reason};
+use rivven_fsm::{Phase, topic};
 
 #[test]
 fn acl_condition_is_reported_even_with_an_invalid_spec() {
     let shown = |acls, problems: &[&str]| {
         let problems = problems.iter().map(|&problem| problem.to_owned()).collect();
-        let decision = topic::decide(
+        let decision = decide(
             &a_topic(|o| (o.acls, o.requested.problems) = (acls, problems)),
             now(),
         );
         decision
+            .status()
             .condition(ConditionType::AclsApplied)
             .map(|shown| (shown.status, shown.reason))
     };
@@ -47,30 +50,36 @@ fn topic_with_a_refused_change_stays_ready_and_is_still_reconciled() {
         (copies(3), Reason::BrokerCannotReplicate),
         (copies(9), Reason::BrokerCannotReplicate),
     ] {
-        let decision = topic::decide(&o, now());
+        let decision = decide(&o, now());
         assert_status(&decision, Phase::Ready, reason);
-        let accepted = decision.condition(ConditionType::SpecAccepted).unwrap();
+        let accepted = decision
+            .status()
+            .condition(ConditionType::SpecAccepted)
+            .unwrap();
         assert_eq!(
             (accepted.status, accepted.reason),
             (ConditionStatus::False, reason)
         );
         assert!(
-            decision.message.starts_with(&accepted.message),
+            decision.status().message().starts_with(&accepted.message),
             "{}",
-            decision.message
+            decision.status().message()
         );
         // A configuration change is still applied.
         o.requested.config = requested("1");
-        let decision = topic::decide(&o, now());
+        let decision = decide(&o, now());
         assert_status(&decision, Phase::Upgrading, Reason::ConfigAltering);
         assert_eq!(
-            decision.steps,
+            decision.own(),
             [topic::Step::Configure {
                 entries: requested("1")
             }]
         );
         o.reported = topic::Reported::Unknown { why: text() };
-        assert_eq!(topic::decide(&o, now()).reason, Reason::BrokerUnreachable);
+        assert_eq!(
+            decide(&o, now()).status().reason(),
+            Reason::BrokerUnreachable
+        );
     }
     // A topic that is not adopted yet has never been in use under this spec, so it stays Pending.
     let adopted = topic::Observation {
@@ -79,6 +88,9 @@ fn topic_with_a_refused_change_stays_ready_and_is_still_reconciled() {
         recorded: None,
         ..shrunk
     };
-    let decision = topic::decide(&adopted, now());
-    assert_eq!((decision.phase, decision.steps.len()), (Phase::Pending, 0));
+    let decision = decide(&adopted, now());
+    assert_eq!(
+        (decision.status().phase(), decision.steps().len()),
+        (Phase::Pending, 0)
+    );
 }

@@ -1,15 +1,22 @@
 //! Counting and reporting the records that sinks lose.
 
-use crate::common::assert_contains;
 use std::ops::Range;
 
-use rivven_fsm::connect::{Committed, SharedGroups, Subscription};
+use rivven_fsm::Phase;
+use rivven_fsm::connect::{Committed, Findings, Observation, SharedGroups, Step, Subscription};
+use rivven_fsm::reconcile::Decision;
 use rivven_fsm::retention::{Losses, RecordCount};
-use rivven_fsm::{ConditionType, Decision, Kind, Phase, Reason};
+use rivven_fsm::status::{ConditionType, Reason};
 
-fn ready() -> Decision<()> {
-    let phase = Phase::Ready;
-    Decision::standing(Kind::Connect, Some(phase), phase, Reason::AsWanted, "")
+use crate::common::decide::Observed;
+use crate::common::{assert_contains, now};
+use crate::sequences::connect::a_connect;
+
+/// Decides for a Ready connect with these findings.
+fn reported(change: impl FnOnce(&mut Findings)) -> Decision<Step> {
+    let mut findings = Observation::no_findings();
+    change(&mut findings);
+    a_connect(|_| {}).decision(&findings, now())
 }
 
 /// Returns the count and the number of requests. The broker returns nothing at a `marker`.
@@ -75,9 +82,13 @@ fn lost_records_are_counted_once_and_the_condition_message_stays_short() {
     for topic in 0..10_000 {
         losses.add(("s", &format!("{topic:0255}")), (0, 1), 1);
     }
-    let decision = losses.report(ready());
-    assert_eq!(decision.reason, Reason::UndeliveredRecordsDeleted);
+    let decision = reported(|it| it.undelivered = Some(losses.clone()));
+    assert_eq!(
+        decision.status().reason(),
+        Reason::UndeliveredRecordsDeleted
+    );
     let message = &decision
+        .status()
         .condition(ConditionType::RecordsDelivered)
         .unwrap()
         .message;
@@ -131,10 +142,12 @@ fn sinks_share_offsets_if_their_group_and_a_topic_are_the_same() {
             &[existing.to_owned()],
             ("other", Subscription::new(group, &theirs, Some("dead"))),
         );
-        let decision = shared.report(ready());
-        let condition = decision.condition(ConditionType::ConsumerGroupsDistinct);
+        let decision = reported(|it| it.shared_groups = shared);
+        let condition = decision
+            .status()
+            .condition(ConditionType::ConsumerGroupsDistinct);
         assert_eq!(condition.is_some(), is_shared, "{own:?} {theirs:?}");
-        assert_eq!(decision.phase, Phase::Ready);
+        assert_eq!(decision.status().phase(), Phase::Ready);
     }
 }
 
@@ -142,8 +155,9 @@ fn sinks_share_offsets_if_their_group_and_a_topic_are_the_same() {
 fn other_losses_are_mentioned_only_if_they_are_not_listed() {
     let mut losses = Losses::default();
     for topics in 0..12 {
-        let decision = losses.report(ready());
+        let decision = reported(|it| it.undelivered = Some(losses.clone()));
         let message = &decision
+            .status()
             .condition(ConditionType::RecordsDelivered)
             .unwrap()
             .message;

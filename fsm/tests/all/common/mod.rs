@@ -1,6 +1,7 @@
 //! Observation builders and decision invariants that the tests of this crate share.
 
 pub mod backups;
+pub mod decide;
 pub mod edit;
 pub mod invariants;
 pub mod restores;
@@ -15,11 +16,14 @@ use chrono::{DateTime, Duration, Utc};
 use rivven_fsm::cluster::partitions::Partition;
 use rivven_fsm::cluster::{
     Admission, Answer, Broker, Capabilities, Claim, Container, Membership, MissingPod, Move,
-    Object, Observation, Operations, Partitions, Plan, Pod, Presence, ReclaimPolicy, RequestedSpec,
-    Resize, StatefulSet, Step, Unschedulable, Usage, decide_next, diagnosis,
+    Object, Observation, Partitions, Plan, Pod, Presence, ReclaimPolicy, RequestedSpec, Resize,
+    StatefulSet, Step, Unschedulable, Usage, diagnosis,
 };
-use rivven_fsm::{Cause, Decision, Phase, Reason};
+use rivven_fsm::reconcile::Decision;
+use rivven_fsm::status::Reason;
+use rivven_fsm::{Cause, Phase};
 
+pub use decide::next;
 pub use invariants::{cluster_holds, sound, whole_decision_holds};
 use values::{exit, text, waiting};
 
@@ -344,7 +348,7 @@ pub fn requested(replicas: u32, version: &str) -> RequestedSpec {
 }
 
 pub fn refusal() -> Cause {
-    Cause::new(Reason::InvalidSpec, "replicas: must be odd")
+    Cause::new(rivven_fsm::Reason::InvalidSpec, "replicas: must be odd")
 }
 
 pub fn well(broker: &Broker) -> bool {
@@ -356,11 +360,6 @@ pub fn phases() -> impl Iterator<Item = Option<Phase>> {
     std::iter::once(None).chain(Phase::ALL.into_iter().map(Some))
 }
 
-/// Decides without predicting later steps (`Decision::plan`), which would slow exhaustive tests.
-pub fn next(observed: &Observation, now: DateTime<Utc>) -> Decision<Step> {
-    decide_next(observed, &Operations::default(), now)
-}
-
 pub fn steps_of(plan: Plan) -> Vec<Step> {
     match plan {
         Plan::Act { steps, .. } => steps,
@@ -370,7 +369,13 @@ pub fn steps_of(plan: Plan) -> Vec<Step> {
 
 #[track_caller]
 pub fn assert_status<S>(it: &Decision<S>, phase: Phase, reason: Reason) {
-    assert_eq!((it.phase, it.reason), (phase, reason), "{}", it.message);
+    let status = it.status();
+    assert_eq!(
+        (status.phase(), status.reason()),
+        (phase, reason),
+        "{}",
+        status.message()
+    );
 }
 
 #[track_caller]

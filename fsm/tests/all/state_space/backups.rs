@@ -2,13 +2,16 @@
 
 use chrono::Duration;
 use rivven_fsm::cluster::{Container, Presence};
-use rivven_fsm::{Decision, Kind, Phase, Reason, backup};
+use rivven_fsm::reconcile::Decision;
+use rivven_fsm::status::Reason;
+use rivven_fsm::{Kind, Phase, backup};
 
 use super::{clusters, decide_from, is_stuck, presences};
 use crate::common::backups::{a_backup, saved};
-use crate::common::invariants::hold;
+use crate::common::decide::{OwnSteps, decide};
+use crate::common::invariants::{hold, job_is_sound};
 use crate::common::values::{exit, secret, text};
-use crate::common::{now, phases, pod, sound};
+use crate::common::{now, phases, pod};
 
 fn observations() -> Vec<backup::Observation> {
     let mut all = Vec::new();
@@ -43,28 +46,23 @@ fn observations() -> Vec<backup::Observation> {
 }
 
 fn holds(o: &backup::Observation, d: &Decision<backup::Step>) -> Result<(), String> {
-    let notes = matches!(d.steps[..], [backup::Step::Note(_), ..]);
+    let notes = matches!(d.own()[..], [backup::Step::Note(_), ..]);
     hold!(
         notes == (o.unnoted.is_some() && !o.deletion),
         "a success is forgotten"
     );
     // A watch reports changes of the backup's pod.
-    let rests = d.reason == Reason::BackupRunning || d.phase == Phase::Terminating;
+    let rests =
+        d.status().reason() == Reason::BackupRunning || d.status().phase() == Phase::Terminating;
     hold!(rests || !is_stuck(d), "a dead end");
-    sound(Kind::Backup, o.recorded, o.deletion, d)
+    job_is_sound(Kind::Backup, o.recorded, o.deletion, o.running.as_ref(), d)
 }
 
 #[test]
 fn every_backup_state_has_a_valid_decision_and_none_is_stuck() {
     let mut visited = 0;
     for mut o in observations() {
-        visited += decide_from(
-            phases(),
-            &mut o,
-            |o, it| o.recorded = it,
-            backup::decide,
-            holds,
-        );
+        visited += decide_from(phases(), &mut o, |o, it| o.recorded = it, decide, holds);
     }
     println!("backup: states visited: {visited}");
     assert!(visited >= 200_000, "{visited} is too few");
@@ -76,7 +74,9 @@ fn backup_with_exit_code_0_is_not_reported_failed_before_its_pod_succeeds() {
         let mut pod = pod(0, "", false);
         pod.container = Container::Terminated;
         pod.last_exit = Some(exit(code, "Completed", ""));
-        backup::decide(&a_backup(|o| o.running = Some(pod)), now()).phase
+        decide(&a_backup(|o| o.running = Some(pod)), now())
+            .status()
+            .phase()
     };
     assert_eq!(ended(0), Phase::Ready);
     assert_eq!(ended(1), Phase::Degraded);

@@ -7,6 +7,7 @@ use rivven_fsm::cluster::{
 };
 
 use super::{Sample, every_broker_state, from_every_phase, presences};
+use crate::common::decide::OwnSteps;
 use crate::common::edit::{claim_mut, claims_mut};
 use crate::common::{
     self, State, broker, claim, cluster, cluster_holds, now, partition_classes, phases, refusal,
@@ -152,8 +153,8 @@ fn refused_spec_is_reported_and_the_last_valid_spec_stays_in_effect() {
                         o.admission = Admission::Accepted;
                         let accepted = common::next(o, now());
                         assert_eq!(
-                            (kept.phase, kept.steps),
-                            (accepted.phase, accepted.steps),
+                            (kept.status().phase(), kept.own()),
+                            (accepted.status().phase(), accepted.own()),
                             "{o:?}"
                         );
                     }
@@ -172,7 +173,7 @@ fn a_rollout_of_four_brokers_restarts_one_at_a_time() {
     every_broker_state(4, |states| {
         let mut o = cluster(states);
         visited += from_every_phase(&mut o, &recorded);
-        restarts += u64::from(!common::next(&o, now()).steps.is_empty());
+        restarts += u64::from(!common::next(&o, now()).steps().is_empty());
     });
     println!("cluster of four: states visited: {visited}, with a restart: {restarts}");
     assert!(
@@ -189,14 +190,14 @@ fn no_restart_takes_a_partition_below_its_min_isr() {
         let classes = partition_classes(replicas);
         every_broker_state(replicas, |states| {
             let mut o = cluster(states);
-            let unreplicated = common::next(&o, now()).steps;
+            let unreplicated = common::next(&o, now()).own();
             if replicas == 4 && unreplicated.is_empty() {
                 return;
             }
             for partitions in &classes {
                 o.partitions = partitions.clone();
                 visited += from_every_phase(&mut o, recorded.next(replicas));
-                let steps = common::next(&o, now()).steps;
+                let steps = common::next(&o, now()).own();
                 let hands_over = matches!(steps[..], [Step::ElectLeaders { .. }]);
                 handed += u64::from(hands_over);
                 restarts += u64::from(!steps.is_empty() && !hands_over);
@@ -264,7 +265,7 @@ fn existing_volume_is_adopted_only_with_the_adoption_annotation() {
                 let decision = common::next(&o, now());
                 cluster_holds(&o, &decision).unwrap();
                 let adopted = decision
-                    .steps
+                    .own()
                     .iter()
                     .any(|s| matches!(s, cluster::Step::AdoptVolume { .. }));
                 assert_eq!(adopted, adopt && !ours && !deleting, "{o:?}");

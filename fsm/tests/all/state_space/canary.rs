@@ -1,11 +1,14 @@
 //! Combines every state of a single broker with every canary probe result and image check state.
 
+use rivven_fsm::change::image_check::ImageCheck;
 use rivven_fsm::cluster::canary::{Canary, Probe, Refusal, Topic};
-use rivven_fsm::cluster::image_check::ImageCheck;
-use rivven_fsm::cluster::{Container, Observation, Partitions, Step, decide, decide_with_canary};
-use rivven_fsm::{ConditionType, Kind, Phase, Reason};
+use rivven_fsm::cluster::{Container, Input, Observation, Operations, Partitions, Step};
+use rivven_fsm::reconcile::AnyStep;
+use rivven_fsm::status::{ConditionType, Reason};
+use rivven_fsm::{Kind, Phase};
 
-use crate::common::invariants::sound;
+use crate::common::decide::{OwnSteps, decide, decide_input};
+use crate::common::invariants::{is_silent, status_holds};
 use crate::common::situations::nightly;
 use crate::common::values::text;
 use crate::common::{State, cluster, now, phases, standalone};
@@ -55,17 +58,23 @@ pub fn single(state: State, [paused, closed, grows, claim_deleted]: [bool; 4]) -
 }
 
 fn check(o: &Observation, canary: &Canary) {
-    let d = decide_with_canary(o, canary, now());
+    let d = decide_input(&Input::new(o, &Operations::default(), Some(canary), now()));
     let holds = |holds: bool, rule: &str| assert!(holds, "{rule}\n{o:#?}\n{canary:#?}\n{d:#?}");
     // A cluster stays Ready while its canary topic is created. Otherwise an operator upgrade would change
     // the cluster's phase.
-    let mut rest = d.clone();
-    if d.phase == Phase::Ready {
-        rest.steps
-            .retain(|step| !matches!(step, Step::CreateCanary { .. } | Step::RecordCanary(_)));
-        rest.requeue = d.requeue.filter(|_| canary.recorded.created);
+    let mut result = status_holds(Kind::Cluster, o.recorded, false, d.status());
+    if d.status().phase() == Phase::Ready {
+        let mut others = d.steps().to_vec();
+        others.retain(|step| {
+            !matches!(
+                step,
+                AnyStep::Own(Step::CreateCanary { .. } | Step::RecordCanary(_))
+            )
+        });
+        let requeue = d.requeue().filter(|_| canary.recorded.created);
+        result = result.and(is_silent(Kind::Cluster, &others, requeue));
     }
-    if let Err(rule) = sound(Kind::Cluster, o.recorded, false, &rest) {
+    if let Err(rule) = result {
         holds(false, &rule);
     }
     let (recorded, probe) = (&canary.recorded, canary.probe.as_ref());
@@ -80,29 +89,28 @@ fn check(o: &Observation, canary: &Canary) {
                 .as_ref()
                 .is_some_and(|refusal| refusal.container == RUNNING)
     });
-    if d.reason != Reason::VolumeClaimDeleted {
+    if d.status().reason() != Reason::VolumeClaimDeleted {
         holds(
-            (d.reason == Reason::RecordsGone) == gone,
+            (d.status().reason() == Reason::RecordsGone) == gone,
             "a loss is reported, and nothing else as one",
         );
         holds(
-            (d.reason == Reason::WritesRefused) == (refuses && !gone),
+            (d.status().reason() == Reason::WritesRefused) == (refuses && !gone),
             "a refusal lasts as long as its container",
         );
     }
     if gone || refuses {
-        holds(d.phase != Phase::Ready, "not Ready");
+        holds(d.status().phase() != Phase::Ready, "not Ready");
         holds(
-            d.unfinished()
-                .is_some_and(|condition| condition.kind == ConditionType::Stalled),
+            d.status().condition(ConditionType::Stalled).is_some(),
             "Stalled",
         );
     }
     if recorded.created && probe.is_some_and(|probe| matches!(probe.topic, Topic::Unknown { .. })) {
-        holds(d.phase != Phase::Ready, "unknown is not Ready");
+        holds(d.status().phase() != Phase::Ready, "unknown is not Ready");
     }
     holds(
-        !o.paused || d.steps.is_empty(),
+        !o.paused || d.steps().is_empty(),
         "nothing is written while paused",
     );
 
@@ -110,7 +118,7 @@ fn check(o: &Observation, canary: &Canary) {
         Vec::new(),
         recorded.created || probe.is_some_and(|probe| probe.topic == Topic::Found),
     );
-    for step in &d.steps {
+    for step in &d.own() {
         match step {
             Step::CreateCanary { .. } => {
                 holds(!gone, "no new canary hides a loss");
@@ -130,7 +138,7 @@ fn check(o: &Observation, canary: &Canary) {
     let mut plain = o.clone();
     plain.windows.retain(|_| !refuses);
     holds(
-        others == decide(&plain, now()).steps,
+        others == decide(&plain, now()).own(),
         "a refusal lifts the windows, and no other guard",
     );
 }
@@ -166,7 +174,7 @@ fn volume_of_a_crashing_broker_expands_outside_the_maintenance_window() {
         observed.stateful_set.as_mut().unwrap().proven = false;
         let decision = decide(&observed, now());
         assert_eq!(
-            decision.steps.iter().any(Step::is_disruptive),
+            decision.own().iter().any(Step::is_disruptive),
             stops,
             "{state:?}"
         );
@@ -193,7 +201,9 @@ fn image_check_passes_only_after_the_container_has_run() {
             _ => (!runs).then_some(Reason::CheckingImage),
         };
         assert_eq!(
-            check.refusal("image", later).map(|cause| cause.reason),
+            check
+                .refusal("image", later)
+                .map(|cause| cause.reason.into()),
             expected,
             "{state:?}"
         );

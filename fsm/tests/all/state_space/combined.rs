@@ -3,15 +3,18 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use rivven_fsm::Phase;
 use rivven_fsm::cluster::canary::{Canary, Probe, Topic};
 use rivven_fsm::cluster::rebuild::{Mode, NO_VOLUME, Rebuild, Stage, is_placeholder};
 use rivven_fsm::cluster::{
     Input, Membership, Object, Observation, Operations, PodResize, Presence, Restore, Step,
-    claim_deleted_with_pod, decide_next,
+    claim_deleted_with_pod,
 };
-use rivven_fsm::{Decision, Phase, Reason};
+use rivven_fsm::reconcile::Decision;
+use rivven_fsm::status::Reason;
 
 use super::canary::single;
+use crate::common::decide::{OwnSteps, decide_input, next_during};
 use crate::common::{State, claim, knows, now};
 
 const DELAY: Duration = Duration::from_mins(1);
@@ -97,7 +100,7 @@ fn canaries() -> [Canary; 7] {
 
 /// Checks the decision, and returns it. `plain` has the steps that are taken without a canary.
 fn check(input: &Input<'_>, canary: &Canary, plain: &[Step]) -> Decision<Step> {
-    let (o, operations, d) = (input.observed, input.operations, input.decide());
+    let (o, operations, d) = (input.observed, input.operations, decide_input(input));
     let holds = |holds: bool, rule: &str| assert!(holds, "{rule}\n{input:#?}\n{d:#?}");
     let (rebuild, pod) = (&operations.rebuild, o.brokers[0].pod.as_ref());
     let topic = canary.probe.as_ref().map(|probe| &probe.topic);
@@ -107,38 +110,44 @@ fn check(input: &Input<'_>, canary: &Canary, plain: &[Step]) -> Decision<Step> {
     let at_risk = claim_deleted_with_pod(&o.brokers[0]).is_some();
     let may_write = pod.is_some_and(|pod| pod.unschedulable.is_none());
 
-    holds(d.illegal_transition.is_none(), "the transition is legal");
-    holds(!o.paused || d.steps.is_empty(), "a pause stops all writes");
     holds(
-        d.phase != Phase::Ready || (o.is_available(0) && !gone && !refuses && !at_risk),
+        d.status().illegal_transition().is_none(),
+        "the transition is legal",
+    );
+    holds(
+        !o.paused || d.steps().is_empty(),
+        "a pause stops all writes",
+    );
+    holds(
+        d.status().phase() != Phase::Ready || (o.is_available(0) && !gone && !refuses && !at_risk),
         "Ready means that the broker serves and has its records",
     );
     holds(
-        d.phase != Phase::Ready || has_volume || rebuild.stage == Stage::Off,
+        d.status().phase() != Phase::Ready || has_volume || rebuild.stage == Stage::Off,
         "a lost volume is not Ready",
     );
-    if !at_risk && d.reason != Reason::Stopped {
+    if !at_risk && d.status().reason() != Reason::Stopped {
         holds(
-            (d.reason == Reason::RecordsGone) == gone,
+            (d.status().reason() == Reason::RecordsGone) == gone,
             "a loss is reported",
         );
         holds(
-            (d.reason == Reason::WritesRefused) == refuses,
+            (d.status().reason() == Reason::WritesRefused) == refuses,
             "a refusal is reported",
         );
         let records = |step: &Step| matches!(step, Step::RecordCanary(it) if it.lost_at.is_some());
         holds(
-            !gone || o.paused || d.steps.first().is_some_and(records),
+            !gone || o.paused || d.own().first().is_some_and(records),
             "a loss is recorded before any other step",
         );
     }
     let is_canary =
         |step: &&Step| matches!(step, Step::CreateCanary { .. } | Step::RecordCanary(_));
     holds(
-        refuses || d.steps.iter().filter(|step| !is_canary(step)).eq(plain),
+        refuses || d.own().iter().filter(|step| !is_canary(step)).eq(plain),
         "only a refused write changes the other steps",
     );
-    for step in &d.steps {
+    for step in &d.own() {
         holds(
             !(at_risk && step.stops(0)),
             "a deleted claim keeps its broker",
@@ -199,12 +208,12 @@ fn canary_rebuild_and_operations_are_safe_together() {
             o.restore = is_rebuilt.then_some(Restore::Wanted);
             for recorded in phases.by_ref().take(if is_long { 3 } else { 1 }) {
                 o.recorded = Some(recorded);
-                let plain = decide_next(&o, operations, now()).steps;
+                let plain = next_during(&o, operations, now()).own();
                 for canary in &canaries[..probes] {
                     let mut input = Input::new(&o, operations, Some(canary), now());
                     // Predicting later steps is slow and changes no step, so only some cases do it.
                     input.forecast = visited % 101 == 0;
-                    steps.extend(check(&input, canary, &plain).steps.iter().map(Step::name));
+                    steps.extend(check(&input, canary, &plain).own().iter().map(Step::name));
                     visited += 1;
                 }
             }

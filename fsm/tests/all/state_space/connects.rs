@@ -1,9 +1,10 @@
 //! Connects in any state.
 
-use rivven_fsm::connect::decide;
-use rivven_fsm::{Cause, Decision, Kind, Phase, Reason, connect};
+use rivven_fsm::reconcile::Decision;
+use rivven_fsm::{Cause, Kind, Phase, Reason, connect};
 
 use super::{Sample, clusters, decide_from, is_stuck, presences};
+use crate::common::decide::decide;
 use crate::common::invariants::hold;
 use crate::common::values::{secret, text};
 use crate::common::{now, phases, sound};
@@ -33,8 +34,8 @@ fn connects() -> Vec<connect::Observation> {
 
 fn holds(o: &connect::Observation, d: &Decision<connect::Step>) -> Result<(), String> {
     // The status is Terminating without a deletion, or the object is deleted and has no finalizer.
-    let ends = d.phase == Phase::Terminating && (o.deletion.is_none() || !o.finalizer);
-    hold!(ends || !d.steps.is_empty() || !is_stuck(d), "a dead end");
+    let ends = d.status().phase() == Phase::Terminating && (o.deletion.is_none() || !o.finalizer);
+    hold!(ends || !d.steps().is_empty() || !is_stuck(d), "a dead end");
     sound(Kind::Connect, o.recorded, o.deletion.is_some(), d)
 }
 

@@ -4,6 +4,7 @@ use rivven_fsm::Reason;
 use rivven_fsm::cluster::{Answer, Membership, Step};
 
 use super::from_every_phase;
+use crate::common::decide::OwnSteps;
 use crate::common::edit::pod_mut;
 use crate::common::{self, State, cluster, health, knows, members, now, phases};
 
@@ -48,9 +49,9 @@ fn cluster_is_bootstrapped_once_and_with_all_brokers() {
                 }
                 visited += from_every_phase(&mut o, &recorded);
                 let decision = common::next(&o, now());
-                begun += u64::from(decision.steps.contains(&Step::Bootstrap { founder: 0 }));
-                noted += u64::from(decision.steps.contains(&Step::MarkFormed));
-                ready += u64::from(decision.reason == Reason::AsWanted);
+                begun += u64::from(decision.own().contains(&Step::Bootstrap { founder: 0 }));
+                noted += u64::from(decision.own().contains(&Step::MarkFormed));
+                ready += u64::from(decision.status().reason() == Reason::AsWanted);
             }
         }
     }

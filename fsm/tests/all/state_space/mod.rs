@@ -2,6 +2,7 @@
 
 mod backups;
 mod brokers;
+mod busy;
 mod canary;
 mod combined;
 mod connects;
@@ -17,12 +18,15 @@ mod summary;
 mod topics;
 mod users;
 
+use std::cell::RefCell;
 use std::fmt::Debug;
 
 use chrono::{DateTime, Utc};
 use rivven_fsm::cluster::{Observation, Presence};
-use rivven_fsm::{Decision, Kind, Phase, topic};
+use rivven_fsm::reconcile::Decision;
+use rivven_fsm::{Kind, Phase, topic};
 
+use self::busy::Busy;
 use crate::common::values::{foreign, not_ready, stopped, text, unreadable};
 use crate::common::{Random, State, cluster_holds, next, now, phases};
 
@@ -55,14 +59,19 @@ pub fn presences() -> [Presence; 6] {
     [Current, Missing, Drifted, foreign(), unreadable(), Deleting]
 }
 
+thread_local! {
+    /// The states that are also decided with findings.
+    static BUSY: RefCell<Sample> = RefCell::new(Sample::new());
+}
+
 /// Decides once for each recorded phase. Checks that the invariants hold, and that the steps do not
 /// depend on the recorded phase.
-pub fn decide_from<O: Debug, S: Debug + PartialEq>(
+pub fn decide_from<O: Busy + Debug>(
     phases: impl Iterator<Item = Option<Phase>>,
     o: &mut O,
     record: fn(&mut O, Option<Phase>),
-    decide: fn(&O, DateTime<Utc>) -> Decision<S>,
-    holds: fn(&O, &Decision<S>) -> Result<(), String>,
+    decide: fn(&O, DateTime<Utc>) -> Decision<O::Step>,
+    holds: fn(&O, &Decision<O::Step>) -> Result<(), String>,
 ) -> u64 {
     record(o, None);
     let erased = decide(o, now());
@@ -71,12 +80,17 @@ pub fn decide_from<O: Debug, S: Debug + PartialEq>(
     for recorded in phases {
         record(o, recorded);
         let decision = decide(o, now());
-        if let Err(what) = holds(o, &decision) {
+        let mut result = holds(o, &decision);
+        if BUSY.with_borrow_mut(Sample::takes_next) {
+            result = result.and_then(|()| busy::holds(o, recorded, &decision));
+        }
+        if let Err(what) = result {
             panic!("{what}\n{o:#?}\n{decision:#?}");
         }
 
         assert_eq!(
-            decision.steps, erased.steps,
+            decision.steps(),
+            erased.steps(),
             "steps depend on the recorded phase: {o:#?}"
         );
         visited += 1;
@@ -91,9 +105,9 @@ pub fn from_every_phase(o: &mut Observation, phases: &[Option<Phase>]) -> u64 {
 
 /// Whether a decision neither rests nor waits for anything.
 pub fn is_stuck<S>(d: &Decision<S>) -> bool {
-    !matches!(d.phase, Phase::Ready | Phase::Degraded)
-        && d.requeue.is_none()
-        && d.blocked_by.is_empty()
+    !matches!(d.status().phase(), Phase::Ready | Phase::Degraded)
+        && d.requeue().is_none()
+        && d.status().blocked_by().is_empty()
 }
 
 pub fn every_broker_state(replicas: u32, mut visit: impl FnMut(&[State])) {
@@ -131,9 +145,9 @@ pub fn clusters() -> Vec<topic::Cluster> {
 fn malformed_spec_is_reported_from_every_phase() {
     for recorded in phases() {
         for kind in Kind::ALL {
-            let decision = Decision::<()>::malformed(kind, recorded, "spec.replicas: not a number");
-            assert_eq!(decision.illegal_transition, None);
-            assert!(decision.steps.is_empty());
+            let decision = Decision::malformed(kind, recorded, "spec.replicas: not a number");
+            assert_eq!(decision.status().illegal_transition(), None);
+            assert!(decision.steps().is_empty());
         }
     }
 }

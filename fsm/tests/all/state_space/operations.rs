@@ -1,9 +1,11 @@
 //! Stopping and resizing, in every state of the brokers.
 
-use rivven_fsm::cluster::{Operations, PodResize, Presence, Step, decide_next};
-use rivven_fsm::{Phase, Reason};
+use rivven_fsm::Phase;
+use rivven_fsm::cluster::{Operations, PodResize, Presence, Step};
+use rivven_fsm::status::Reason;
 
 use super::{every_broker_state, presences};
+use crate::common::decide::{OwnSteps, next_during};
 use crate::common::edit::claim_mut;
 use crate::common::{State, assert_status, cluster, next, now, phases};
 
@@ -26,17 +28,17 @@ fn brokers_stop_only_if_the_spec_sets_stopped_and_are_resized_only_if_healthy() 
                     .resizes
                     .extend(resizes.then_some((0, PodResize::Needed)));
 
-                let decision = decide_next(&seen, &operations, now());
+                let decision = next_during(&seen, &operations, now());
                 let at_risk =
                     claim_deleted && !matches!(states[0], State::Absent | State::Terminating);
-                assert_eq!(decision.illegal_transition, None, "{seen:#?}");
+                assert_eq!(decision.status().illegal_transition(), None, "{seen:#?}");
                 if stopped && !paused && !at_risk {
                     assert_status(&decision, Phase::Pending, Reason::Stopped);
                     assert!(matches!(
-                        decision.steps[..],
+                        decision.own()[..],
                         [Step::Scale { replicas: 0, .. }]
                     ));
-                } else if let [Step::ResizePod { .. }] = decision.steps[..] {
+                } else if let [Step::ResizePod { .. }] = decision.own()[..] {
                     assert!(
                         resizes
                             && !paused
@@ -45,10 +47,10 @@ fn brokers_stop_only_if_the_spec_sets_stopped_and_are_resized_only_if_healthy() 
                         "{seen:#?}"
                     );
                 } else {
-                    assert_eq!(decision.steps, next(&seen, now()).steps, "{seen:#?}");
+                    assert_eq!(decision.own(), next(&seen, now()).own(), "{seen:#?}");
                 }
                 assert!(
-                    decision.phase != Phase::Ready
+                    decision.status().phase() != Phase::Ready
                         || (seen.is_available(0) && seen.is_available(1))
                 );
             }

@@ -3,13 +3,15 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
+use rivven_fsm::Phase;
 use rivven_fsm::cluster::rebuild::{Mode, NO_VOLUME, Stage, is_placeholder};
 use rivven_fsm::cluster::{
     Claim, Membership, Object, Observation, Operations, Pod, Presence, Restore, Restored, Step,
-    decide_next, effects,
+    effects,
 };
-use rivven_fsm::{Phase, Reason};
+use rivven_fsm::status::Reason;
 
+use crate::common::decide::{OwnSteps, next_during};
 use crate::common::{State, WANTED, broker, claim, cluster, knows, now, pod, standalone};
 
 const DELAY: Duration = Duration::from_mins(1);
@@ -205,7 +207,7 @@ impl World {
     /// Returns the simulated state after each write of one reconcile.
     fn reconcile(&self) -> Vec<Self> {
         let (mut world, mut after) = (self.clone(), Vec::new());
-        for step in decide_next(&self.seen, &self.operations, now()).steps {
+        for step in next_during(&self.seen, &self.operations, now()).own() {
             world.check(&step);
             effects::apply(&mut world.seen, &mut world.operations, &step);
             match step {
@@ -260,12 +262,17 @@ impl World {
                 ..self.seen.clone()
             };
             assert_eq!(
-                decide_next(&seen, &self.operations, now()).illegal_transition,
+                next_during(&seen, &self.operations, now())
+                    .status()
+                    .illegal_transition(),
                 None,
                 "{self:#?}"
             );
         }
-        match decide_next(&self.seen, &self.operations, now()).reason {
+        match next_during(&self.seen, &self.operations, now())
+            .status()
+            .reason()
+        {
             Reason::VolumeClaimDeleted => self.clone().scheduled_pod().is_some(),
             reason => reason == Reason::AsWanted,
         }
@@ -314,7 +321,7 @@ fn setting_the_clock_back_does_not_skip_the_rebuild_delay() {
         since: now() + Duration::from_secs(1),
     };
     let world = world.observed();
-    let decision = decide_next(&world.seen, &world.operations, now());
-    assert_eq!(decision.reason, Reason::VolumeLost);
-    assert!(decision.steps.is_empty(), "{decision:#?}");
+    let decision = next_during(&world.seen, &world.operations, now());
+    assert_eq!(decision.status().reason(), Reason::VolumeLost);
+    assert!(decision.steps().is_empty(), "{decision:#?}");
 }

@@ -5,9 +5,11 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
+use rivven_fsm::Phase;
 use rivven_fsm::cluster::{Object, Observation, Presence, ReclaimPolicy, Restore, Step};
-use rivven_fsm::{Phase, Reason};
+use rivven_fsm::status::Reason;
 
+use crate::common::decide::OwnSteps;
 use crate::common::{self, State, claim, cluster, cluster_holds, now, pod};
 use rivven_fsm::cluster::{Deletion, Restored};
 
@@ -238,10 +240,10 @@ impl World {
         cluster_holds(&observed, &decision)
             .unwrap_or_else(|what| panic!("{what}\n{self:?}\n{decision:#?}"));
         let mut next = self;
-        for step in decision.steps.iter().take(most) {
+        for step in decision.own().iter().take(most) {
             next.run(step);
         }
-        (next, decision.steps.len(), decision.reason)
+        (next, decision.steps().len(), decision.status().reason())
     }
 }
 
@@ -290,6 +292,6 @@ fn broker_that_outlived_its_stateful_set_is_polled_during_a_restore() {
         running: None,
     });
     let decision = common::next(&o, now());
-    assert_eq!(decision.reason, Reason::Restoring);
-    assert!(decision.requeue.is_some());
+    assert_eq!(decision.status().reason(), Reason::Restoring);
+    assert!(decision.requeue().is_some());
 }

@@ -1,14 +1,17 @@
 //! Restores into running clusters, in any state.
 
 use rivven_fsm::cluster::Presence;
+use rivven_fsm::reconcile::Decision;
 use rivven_fsm::restore::{self, Step};
-use rivven_fsm::{Decision, Kind, Phase, Reason};
+use rivven_fsm::status::Reason;
+use rivven_fsm::{Kind, Phase};
 
 use super::{clusters, decide_from, is_stuck, presences};
-use crate::common::invariants::hold;
+use crate::common::decide::{OwnSteps, decide};
+use crate::common::invariants::{hold, job_is_sound};
 use crate::common::restores::{a_restore, restored};
 use crate::common::values::{secret, text};
-use crate::common::{assert_contains, now, phases, pod, sound};
+use crate::common::{assert_contains, now, phases, pod};
 
 fn observations() -> Vec<restore::Observation> {
     let mut all = Vec::new();
@@ -50,26 +53,21 @@ fn holds(o: &restore::Observation, d: &Decision<Step>) -> Result<(), String> {
     let last = o.unnoted.as_ref().or(o.noted.as_ref());
     let may_write = last.is_none_or(|last| last.dry_run);
     hold!(
-        may_write || !d.steps.contains(&Step::Apply),
+        may_write || !d.own().contains(&Step::Apply),
         "written twice"
     );
     // A watch reports changes of the restore's pod.
-    let rests = d.reason == Reason::Restoring || d.phase == Phase::Terminating;
+    let rests =
+        d.status().reason() == Reason::Restoring || d.status().phase() == Phase::Terminating;
     hold!(rests || !is_stuck(d), "a dead end");
-    sound(Kind::Restore, o.recorded, o.deletion, d)
+    job_is_sound(Kind::Restore, o.recorded, o.deletion, o.running.as_ref(), d)
 }
 
 #[test]
 fn every_restore_state_has_a_valid_decision_and_nothing_is_written_twice() {
     let mut visited = 0;
     for mut o in observations() {
-        visited += decide_from(
-            phases(),
-            &mut o,
-            |o, it| o.recorded = it,
-            restore::decide,
-            holds,
-        );
+        visited += decide_from(phases(), &mut o, |o, it| o.recorded = it, decide, holds);
     }
     println!("restore into a running cluster: states visited: {visited}");
     assert!(visited >= 200_000, "{visited} is too few");
@@ -80,9 +78,9 @@ fn restore_reports_no_record_count_if_it_is_unknown() {
     let reported = |written| {
         let mut done = restored("this", false);
         done.written = written;
-        let decision = restore::decide(&a_restore(|o| o.unnoted = Some(done)), now());
-        assert_eq!(decision.phase, Phase::Ready);
-        decision.message
+        let decision = decide(&a_restore(|o| o.unnoted = Some(done)), now());
+        assert_eq!(decision.status().phase(), Phase::Ready);
+        decision.status().message().to_owned()
     };
     assert_contains(&reported(10), "10 records were written");
     assert_contains(&reported(0), "reported no records");

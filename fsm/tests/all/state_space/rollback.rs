@@ -1,8 +1,9 @@
 //! A single broker never returns from a version that may have started on its volume.
 
 use chrono::TimeDelta;
-use rivven_fsm::cluster::rollback::{
-    Release, UpgradeFrom, has_halt_ended, is_first_pod, is_proven, is_safe_downgrade, may_return,
+use rivven_fsm::change::is_proven;
+use rivven_fsm::change::release::{
+    Release, UpgradeFrom, has_halt_ended, is_first_pod, is_safe_downgrade, may_return,
 };
 use rivven_fsm::cluster::{Admission, Container};
 

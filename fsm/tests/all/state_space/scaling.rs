@@ -6,6 +6,7 @@ use chrono::Duration;
 use rivven_fsm::cluster::{Answer, Membership, Observation, Partitions, ReclaimPolicy};
 
 use super::from_every_phase;
+use crate::common::decide::OwnSteps;
 use crate::common::values::text;
 use crate::common::{
     self, State, claim, cluster, health, knows, members, now, one_move, one_partition, partition,
@@ -135,7 +136,7 @@ fn scaling_changes_one_broker_at_a_time_and_loses_no_replica() {
                                 crate::common::OLD.clone_into(&mut pod.revision);
                             }
                             visited += from_every_phase(&mut o, &recorded);
-                            for step in common::next(&o, now()).steps {
+                            for step in common::next(&o, now()).own() {
                                 *steps.entry(step.name()).or_default() += 1;
                             }
                         }
@@ -171,5 +172,8 @@ fn cluster_is_not_ready_while_a_surplus_broker_also_claims_leadership() {
         knows(&mut o, ordinal, members(ordinal + 1));
     }
     let decision = common::next(&o, now());
-    assert_eq!(decision.reason, rivven_fsm::Reason::MembershipDiffers);
+    assert_eq!(
+        decision.status().reason(),
+        rivven_fsm::Reason::MembershipDiffers
+    );
 }

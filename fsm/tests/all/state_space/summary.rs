@@ -6,6 +6,7 @@ use rivven_fsm::cluster::{Container, Membership, Observation, Partitions, Summar
 use rivven_fsm::{Phase, Reason};
 
 use crate::common::edit::pod_mut;
+use crate::common::invariants::permissions::permissions;
 use crate::common::{
     State, broker, claim, cluster, health, knows, members, next, now, one_partition, phases,
     standalone,
@@ -95,8 +96,16 @@ fn assert_serves(mut observed: Observation, expected: bool) {
         observed.recorded = Some(phase);
         let decision = next(&observed, now());
         let mut summary = Summary::default();
-        summary.phase = Some(decision.phase);
-        summary.reason = Some(decision.reason);
+        summary.permissions = Some(permissions(decision.status()));
+        assert_eq!(summary.serves(), expected, "{summary:?}: {observed:?}");
+
+        // A status of an earlier release has no permissions.
+        summary.permissions = None;
+        summary.phase = Some(decision.status().phase());
+        summary.reason = Reason::ALL
+            .iter()
+            .copied()
+            .find(|it| decision.status().reason() == *it);
         summary.members_serve = serving_members(&observed) > 0;
         assert_eq!(summary.serves(), expected, "{summary:?}: {observed:?}");
     }
@@ -129,6 +138,7 @@ fn a_healthy_broker_serves_however_long_a_sidecar_is_not_ready() {
         observed.capabilities = standalone();
         observed.partitions = Partitions::Unreplicated;
         observed.brokers[0].answer = health(is_healthy, true);
+        knows(&mut observed, 0, Membership::Alone);
         let pod = pod_mut(&mut observed, 0);
         pod.ready = false;
         pod.container = Container::Running;

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 
 use chrono::Duration;
-use rivven_fsm::topic::decide;
-use rivven_fsm::{Decision, Kind, Phase, topic};
+use rivven_fsm::reconcile::Decision;
+use rivven_fsm::{Kind, Phase, topic};
 
 use super::{Sample, clusters, decide_from};
+use crate::common::decide::{OwnSteps, decide};
 use crate::common::invariants::hold;
 use crate::common::topics::a_topic;
 use crate::common::values::text;
@@ -47,9 +48,10 @@ fn holds(o: &topic::Observation, d: &Decision<topic::Step>) -> Result<(), String
         o.reported,
         topic::Reported::Present { .. } | topic::Reported::LeftOver { .. }
     );
+    let steps = d.own();
     let absent = o.reported == topic::Reported::Absent;
-    for (nth, step) in d.steps.iter().enumerate() {
-        let after = |name: &str| d.steps[..nth].iter().any(|before| before.name() == name);
+    for (nth, step) in steps.iter().enumerate() {
+        let after = |name: &str| steps[..nth].iter().any(|before| before.name() == name);
         let claimed = (mine && o.finalizer) || after("Claim");
         let holds = match step {
             topic::Step::Claim { cluster_uid } => {
@@ -76,7 +78,7 @@ fn holds(o: &topic::Observation, d: &Decision<topic::Step>) -> Result<(), String
                     && o.older.is_none()
                     && goes
                     && o.finalizer
-                    && d.steps.last().is_some_and(topic::Step::releases)
+                    && steps.last().is_some_and(topic::Step::releases)
             }
             topic::Step::HandOver { to } => {
                 o.deletion.is_some()
@@ -86,27 +88,29 @@ fn holds(o: &topic::Observation, d: &Decision<topic::Step>) -> Result<(), String
             }
             topic::Step::RemoveFinalizer { .. } => o.deletion.is_some() && o.finalizer,
         };
-        let ends = matches!(d.steps[0].name(), "HandOver" | "DeleteTopic");
-        if !holds || (d.steps.len() != 1 && !absent && !ends) {
-            return Err(format!("unsafe: {:?}", d.steps));
+        let ends = matches!(steps[0].name(), "HandOver" | "DeleteTopic");
+        if !holds || (steps.len() != 1 && !absent && !ends) {
+            return Err(format!("unsafe: {steps:?}"));
         }
     }
-    if topic::is_passing(d) && d.steps.first().is_some_and(topic::Step::asks_broker) {
+    if d.is_transient() && steps.first().is_some_and(topic::Step::asks_broker) {
         return Err(
             "a broker is asked before anything was written at the version that was looked at"
                 .to_owned(),
         );
     }
     // Steps alone do not count as progress, because their writes trigger no reconcile.
-    let waits = !d.blocked_by.is_empty()
-        || d.requeue.is_some()
-        || d.steps.iter().any(topic::Step::releases);
+    let waits = !d.status().blocked_by().is_empty()
+        || d.requeue().is_some()
+        || steps.iter().any(topic::Step::releases);
     // Ready is illegal if the status was edited to Terminating, and the object is not deleted.
-    let rests = d.phase == Phase::Ready
-        || d.illegal_transition.is_some_and(|it| it.to == Phase::Ready)
+    let rests = d.status().phase() == Phase::Ready
+        || d.status()
+            .illegal_transition()
+            .is_some_and(|it| it.to == Phase::Ready)
         || (o.deletion.is_some() && !o.finalizer);
-    if d.requeue.is_none() && d.steps.last().is_some_and(|step| !step.releases()) {
-        return Err(format!("nothing follows {:?}", d.steps));
+    if d.requeue().is_none() && steps.last().is_some_and(|step| !step.releases()) {
+        return Err(format!("nothing follows {steps:?}"));
     }
     hold!(waits || rests, "a dead end");
     Ok(())

@@ -5,11 +5,13 @@ use std::time::Duration;
 use chrono::TimeDelta;
 use rivven_fsm::access::{self, Confirmation, Delivery, Proxy};
 use rivven_fsm::cluster::Presence;
+use rivven_fsm::reconcile::Decision;
 use rivven_fsm::topic::Cluster;
-use rivven_fsm::user::{Observation, Rotation, Step, decide};
-use rivven_fsm::{Cause, Decision, Kind, Phase, Reason};
+use rivven_fsm::user::{Observation, Rotation, Step};
+use rivven_fsm::{Cause, Kind, Phase, Reason};
 
 use super::{clusters, decide_from, presences};
+use crate::common::decide::{OwnSteps, decide};
 use crate::common::invariants::hold;
 use crate::common::{now, phases, sound};
 
@@ -88,9 +90,12 @@ fn is_safe(step: Step, o: &Observation) -> bool {
 }
 
 fn holds(o: &Observation, d: &Decision<Step>) -> Result<(), String> {
-    hold!(d.steps.iter().all(|it| is_safe(*it, o)), "an unsafe step");
+    hold!(d.own().iter().all(|it| is_safe(*it, o)), "an unsafe step");
     let is_done = o.confirmation == Confirmation::Confirmed && o.rotation == Rotation::None;
-    hold!(d.phase != Phase::Ready || is_done, "Ready too early");
+    hold!(
+        d.status().phase() != Phase::Ready || is_done,
+        "Ready too early"
+    );
     sound(Kind::User, o.recorded, o.deletion, d)
 }
 

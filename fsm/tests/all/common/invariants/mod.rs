@@ -2,15 +2,20 @@
 
 mod members;
 pub mod permissions;
+mod status;
 mod steps;
 mod whole;
 
+use crate::common::decide::OwnSteps;
 use rivven_fsm::cluster::{
     Admission, Broker, Claim, Observation, Pod, Presence, ReclaimPolicy, Step, diagnosis,
 };
-use rivven_fsm::{Blocked, ConditionStatus, ConditionType, Decision, Kind, Phase, Reason};
+use rivven_fsm::reconcile::{AnyStep, Decision};
+use rivven_fsm::status::{ConditionStatus, ConditionType, Reason};
+use rivven_fsm::{Kind, Phase};
 
 use self::members::{knows_of, leads, lowers, partitions};
+pub use self::status::{failures_hold, is_silent, is_valid, job_is_sound, sound, status_holds};
 pub use self::whole::whole_decision_holds;
 use super::{members, now, well};
 
@@ -23,117 +28,15 @@ macro_rules! hold {
 }
 pub(crate) use hold;
 
-/// Checks the invariants that all resource kinds share.
-pub fn sound<S: PartialEq + std::fmt::Debug>(
-    kind: Kind,
-    recorded: Option<Phase>,
-    deleting: bool,
-    d: &Decision<S>,
-) -> Result<(), String> {
-    hold!(
-        kind.table().allows(recorded, d.phase),
-        "{recorded:?} to {} is not in the table",
-        d.phase
-    );
-    // The transition table may refuse a phase change only if the status is Terminating although the
-    // object is not being deleted.
-    let tampered = recorded == Some(Phase::Terminating) && !deleting;
-    hold!(
-        d.illegal_transition.is_none() || tampered,
-        "refused: {:?}",
-        d.illegal_transition
-    );
-    hold!(
-        recorded != Some(Phase::Terminating) || d.phase == Phase::Terminating,
-        "Terminating must absorb"
-    );
-    hold!(
-        deleting == (d.phase == Phase::Terminating) || tampered,
-        "Terminating iff deleted"
-    );
-    for condition in &d.conditions {
-        let of_kind = d
-            .conditions
-            .iter()
-            .filter(|other| other.kind == condition.kind)
-            .count();
-        hold!(
-            of_kind == 1,
-            "{:?} stands there {of_kind} times",
-            condition.kind
-        );
-        hold!(
-            !condition.message.is_empty(),
-            "{:?} has no message",
-            condition.kind
-        );
-    }
-    let ready = d.condition(ConditionType::Ready);
-    hold!(ready.is_some(), "no condition Ready");
-    let reports_ready = ready.is_some_and(|c| c.status == ConditionStatus::True);
-    let why = ready.map(|c| c.reason);
-    hold!(
-        reports_ready == (why == Some(Reason::AsWanted)),
-        "Ready {reports_ready} with {why:?}"
-    );
-    let refused = d
-        .condition(ConditionType::SpecAccepted)
-        .is_some_and(|c| c.status == ConditionStatus::False);
-    hold!(
-        d.phase != Phase::Ready || matches!(d.reason, Reason::AsWanted | Reason::Paused) || refused,
-        "phase Ready with {}",
-        d.reason
-    );
-    hold!(
-        reports_ready || d.phase != Phase::Ready,
-        "phase Ready, and the condition is not"
-    );
-    let is_stopped = matches!(d.reason, Reason::Stopped | Reason::ClusterStopped);
-    let is_done = d.unfinished().is_none();
-    hold!(
-        is_done == ((d.phase == Phase::Ready || is_stopped) && !refused),
-        "tools take it for done: {is_done}"
-    );
-    if d.phase == Phase::Ready {
-        // No watch reports a failing connector, so a Ready connect polls its workers. No other kind
-        // polls.
-        let asks = kind == Kind::Connect && d.requeue == Some(rivven_fsm::connect::ASK_AGAIN);
-        // A Ready object may need this one step, if a user removed its finalizer.
-        let restores_finalizer = format!("{:?}", d.steps) == "[AddFinalizer]";
-        let is_silent = (d.requeue.is_none() || asks) && d.steps.is_empty();
-        // Writing objects does not affect a finished backup or restore, so it stays Ready.
-        let by_jobs = matches!(kind, Kind::Backup | Kind::Restore);
-        let writes = by_jobs && !d.steps.is_empty() && d.requeue.is_some();
-        hold!(
-            is_silent || restores_finalizer || writes,
-            "Ready is not silent"
-        );
-        // Another controller provides the external address, and the brokers are available without it.
-        let waits = |b: &Blocked| b.reason != Reason::ExternalAddressPending;
-        hold!(
-            !d.blocked_by.iter().any(waits),
-            "Ready waits: {:?}",
-            d.blocked_by
-        );
-    }
-    hold!(!d.message.is_empty(), "no message");
-    Ok(())
-}
-
 /// Checks the invariants of a decision for a cluster.
 pub fn cluster_holds(o: &Observation, d: &Decision<Step>) -> Result<(), String> {
     let at = now();
-    let quiet = (d.phase == Phase::Ready).then(|| without_retries(o, d));
-    let deleting = o.deletion.is_some();
-    sound(
-        Kind::Cluster,
-        o.recorded,
-        deleting,
-        quiet.as_ref().unwrap_or(d),
-    )?;
+    status_holds(Kind::Cluster, o.recorded, o.deletion.is_some(), d.status())?;
+    if d.status().phase() == Phase::Ready {
+        only_retries(o, d)?;
+    }
     let disruptive = d
-        .steps
-        .iter()
+        .own_steps()
         .filter(|step| step.is_disruptive() || lowers(o, step))
         .count();
     hold!(disruptive <= 1, "{disruptive} disruptive steps at once");
@@ -141,7 +44,7 @@ pub fn cluster_holds(o: &Observation, d: &Decision<Step>) -> Result<(), String> 
     let refused = matches!(o.admission, Admission::Refused(_));
     if o.deletion.is_none() {
         hold!(
-            !(o.paused || refused) || d.steps.is_empty(),
+            !(o.paused || refused) || d.steps().is_empty(),
             "a step while paused or refused"
         );
         for kind in [
@@ -149,9 +52,15 @@ pub fn cluster_holds(o: &Observation, d: &Decision<Step>) -> Result<(), String> 
             ConditionType::Degraded,
             ConditionType::SpecAccepted,
         ] {
-            hold!(d.condition(kind).is_some(), "no condition {kind:?}");
+            hold!(
+                d.status().condition(kind).is_some(),
+                "no condition {kind:?}"
+            );
         }
-        let accepted = d.condition(ConditionType::SpecAccepted).map(|c| c.status);
+        let accepted = d
+            .status()
+            .condition(ConditionType::SpecAccepted)
+            .map(|c| c.status);
         hold!(
             accepted == Some((o.admission == Admission::Accepted).into()),
             "SpecAccepted {accepted:?} for {:?}",
@@ -169,20 +78,22 @@ pub fn cluster_holds(o: &Observation, d: &Decision<Step>) -> Result<(), String> 
     }
     // No watch reports that a broker becomes healthy if its pod stayed ready the whole time.
     let unheard = |b: &Broker| !well(b) && b.pod.as_ref().is_some_and(Pod::is_up);
-    let held =
-        refused || d.reason == Reason::WaitingForDeletion || (o.paused && o.stateful_set.is_none());
-    if o.deletion.is_none() && !held && d.steps.is_empty() && in_range().any(unheard) {
+    let held = refused
+        || d.status().reason() == Reason::WaitingForDeletion
+        || (o.paused && o.stateful_set.is_none());
+    if o.deletion.is_none() && !held && d.steps().is_empty() && in_range().any(unheard) {
         hold!(
-            d.requeue.is_some(),
+            d.requeue().is_some(),
             "a broker that is not known to be well is never looked at again"
         );
     }
-    for step in &d.steps {
+    for step in &d.own() {
         records_stay(o, step)?;
         steps::step_holds(o, step, at)?;
     }
     // No dead end: the decision acts, waits, needs manual action, or reports a broker's fault.
-    let moves = !d.steps.is_empty() || !d.blocked_by.is_empty() || d.requeue.is_some();
+    let moves =
+        !d.steps().is_empty() || !d.status().blocked_by().is_empty() || d.requeue().is_some();
     let trouble =
         in_range().any(|b| matches!(diagnosis::diagnose(b, at), diagnosis::Health::Faulty(..)));
     let rests = reports_ready(d)
@@ -190,18 +101,25 @@ pub fn cluster_holds(o: &Observation, d: &Decision<Step>) -> Result<(), String> 
         || refused
         || trouble
         || (o.deletion.is_some() && !o.finalizer);
-    hold!(moves || rests, "a dead end: {} {}", d.phase, d.reason);
+    hold!(
+        moves || rests,
+        "a dead end: {} {}",
+        d.status().phase(),
+        d.status().reason()
+    );
     Ok(())
 }
 
 /// A Ready cluster is silent, except that it retries a refused expansion, and polls for a Secret or a
 /// quota that its refused spec needs. No watch reports those.
-fn without_retries(o: &Observation, d: &Decision<Step>) -> Decision<Step> {
-    use Reason::{CertificateInvalid, CertificateNotTrusted, PodCheckFailed, PrerequisiteMissing};
+fn only_retries(o: &Observation, d: &Decision<Step>) -> Result<(), String> {
+    use rivven_fsm::Reason::{
+        CertificateInvalid, CertificateNotTrusted, PodCheckFailed, PrerequisiteMissing,
+    };
     let is_due = |claim: &Claim| claim.refused.as_ref().is_some_and(|it| it.retry);
-    let mut quiet = d.clone();
-    quiet.steps.retain(|step| match step {
-        Step::TryExpansion { claim, .. } | Step::ExpandVolume { claim, .. } => {
+    let mut others = d.steps().to_vec();
+    others.retain(|step| match step {
+        AnyStep::Own(Step::TryExpansion { claim, .. } | Step::ExpandVolume { claim, .. }) => {
             !o.claims().any(|it| it.name == *claim && is_due(it))
         }
         _ => true,
@@ -212,8 +130,8 @@ fn without_retries(o: &Observation, d: &Decision<Step>) -> Decision<Step> {
             CertificateInvalid | CertificateNotTrusted | PodCheckFailed | PrerequisiteMissing
         )
     });
-    quiet.requeue.take_if(|_| polls || quiet.steps != d.steps);
-    quiet
+    let requeue = d.requeue().filter(|_| !polls && others == d.steps());
+    is_silent(Kind::Cluster, &others, requeue)
 }
 
 /// No step stops a broker whose claim is terminating, because its records would be deleted.
@@ -251,7 +169,8 @@ fn records_stay(o: &Observation, step: &Step) -> Result<(), String> {
 }
 
 fn reports_ready(d: &Decision<Step>) -> bool {
-    d.condition(ConditionType::Ready)
+    d.status()
+        .condition(ConditionType::Ready)
         .is_some_and(|c| c.status == ConditionStatus::True)
 }
 

@@ -1,9 +1,10 @@
 //! Checks the choice of what runs against the true state.
 
+use rivven_fsm::Phase;
 use rivven_fsm::change::{Logins, Network, Revision};
 use rivven_fsm::cluster::{Object, Step};
 use rivven_fsm::reconcile::Decision;
-use rivven_fsm::{ConditionType, Phase};
+use rivven_fsm::status::ConditionType;
 
 use super::spec::{Spec, Template};
 use super::state::Cluster;

@@ -86,6 +86,29 @@ fn same(reference: &Played, run: Result<Played, String>, what: &str) {
     );
 }
 
+#[tokio::test(start_paused = true)]
+async fn the_status_shows_all_brokers_ready_before_each_restart_and_never_two_unready() {
+    let (world, _session) = serving().await;
+    let since = world.sim.history().len();
+    change(&world, &json!({ "config": { "logLevel": "debug" } }));
+    world.settle().await.unwrap();
+    as_wanted(&world).await;
+    let history = world.sim.history();
+    let objects = history[since..].iter().filter_map(|it| it.after.as_ref());
+    let mut restarts = Vec::new();
+    for object in objects.filter(|it| it["kind"] == "RivvenCluster") {
+        let status = &object["status"];
+        assert!(status["readyReplicas"].as_u64() >= Some(2), "{status:#}");
+        if status["reason"] == "RevisionOutdated" {
+            assert_eq!(status["ready"], "3/3");
+            restarts.push(&status["message"]);
+        }
+    }
+    // The demo prints a row only once, so the messages must differ.
+    restarts.dedup();
+    assert_eq!(restarts.len(), 3, "{restarts:?}");
+}
+
 /// Uses a custom build, whose clustering support is declared only by the capabilities annotation.
 #[tokio::test(start_paused = true)]
 async fn removing_the_clustering_capability_does_not_restart_members() {

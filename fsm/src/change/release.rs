@@ -7,7 +7,7 @@ use chrono::TimeDelta;
 use serde::{Deserialize, Serialize};
 
 use crate::facts::broker::Answer;
-use crate::facts::version::version_key;
+use crate::facts::version::{skips_release, version_key};
 use crate::facts::{Broker, Pod};
 
 /// The part of a spec that a rollback depends on.
@@ -85,7 +85,8 @@ pub fn is_safe_downgrade(
     brokers: &[Broker],
 ) -> bool {
     let never_started = |pod: &Pod| match upgrade_from {
-        Some(from) => from.allows(requested, pod),
+        // The brokers would go straight from the version before the upgrade to the requested one.
+        Some(from) => from.allows(requested, pod) && !skips_release(&from.version, requested),
         None => is_first_pod && pod.has_started() == Some(false),
     };
     // Without a pod, nothing shows what has run.
@@ -104,7 +105,7 @@ pub const fn is_first_pod(created_after_claim: TimeDelta, has_run: bool) -> bool
 /// version, and removed when a container has started on that template.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UpgradeFrom {
-    version: String,
+    pub(super) version: String,
     /// The revision of the pods that ran before the upgrade.
     revision: Option<String>,
     /// Their other revisions, if the upgrade has interrupted a rollout.

@@ -5,6 +5,7 @@ use super::facts::{
     Broker, Capabilities, Membership, Move, Partition, Partitions, Prerequisite, RequestedSpec,
     quantity,
 };
+use crate::facts::version::skips_release;
 use crate::guard::list;
 use crate::reconcile::{Guard, causes};
 use crate::status::{Finding, Reason};
@@ -76,15 +77,13 @@ impl Candidate {
         self
     }
 
-    /// A further upgrade starts from `oldest`, the version that last ran on all brokers, because the accepted
-    /// one may still wait for its window. A downgrade is still compared with the accepted version.
+    /// Counts a skipped release from `oldest`, the oldest version that runs or last ran, because the accepted
+    /// one may still wait for its window. Any other change is still compared with the accepted version.
     #[must_use]
     pub fn upgrading_from(mut self, oldest: Option<&str>) -> Self {
         if let Some((accepted, oldest)) = self.accepted.as_mut().zip(oldest)
-            && let [Some(from), Some(via), Some(to)] =
-                [oldest, &accepted.version, &self.requested.version].map(version_key)
-            && from < via
-            && via < to
+            && accepted.version != self.requested.version
+            && skips_release(oldest, &self.requested.version)
         {
             oldest.clone_into(&mut accepted.version);
         }
@@ -367,14 +366,7 @@ fn version_skip(c: &Candidate) -> Option<String> {
         return None;
     }
     changed(c, |now, requested| {
-        let ([major, minor, _], [to_major, to_minor, _]) =
-            (version_key(&now.version)?, version_key(&requested.version)?);
-        let skips = match to_major.checked_sub(major)? {
-            0 => to_minor > minor.saturating_add(1),
-            1 => to_minor > 0,
-            _ => true,
-        };
-        skips.then(|| {
+        skips_release(&now.version, &requested.version).then(|| {
             format!(
                 "version goes from {} to {}, which skips releases that may change the format or protocol: upgrade one minor release at a time",
                 now.version, requested.version

@@ -38,6 +38,7 @@ mod state_space;
 mod statuses;
 mod topics;
 mod undelivered;
+mod upgrades;
 
 use proptest::test_runner::{Config, RngAlgorithm, RngSeed, TestRunner};
 

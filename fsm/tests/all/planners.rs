@@ -737,10 +737,11 @@ fn a_deletion_goes_on_only_when_the_restore_job_is_gone() {
 }
 
 #[test]
-fn only_the_election_of_a_rollout_leaves_the_brokers_ready() {
+fn only_the_election_of_a_planned_change_leaves_the_brokers_ready() {
     for (phase, answer, ready) in [
         (Phase::Upgrading, electing(), 3),
         (Phase::Upgrading, crate::common::health(false, false), 0),
+        (Phase::Scaling, electing(), 3),
         (Phase::Ready, electing(), 0),
     ] {
         let mut observed = upgrading(|o| o.recorded = Some(phase));

@@ -79,6 +79,9 @@ pub(crate) fn candidate(
     if let Some(running) = running.as_mut().filter(|_| live.keeps_storage_class) {
         running.storage_class.clone_from(&spec.storage_class);
     }
+    let oldest = live
+        .history
+        .oldest_version(live.stateful_set.as_ref(), &reports.brokers);
     fsm::Candidate {
         accepted: running,
         not_allowed: known
@@ -103,7 +106,7 @@ pub(crate) fn candidate(
         },
         ..fsm::Candidate::first(spec, can)
     }
-    .upgrading_from(live.history.proven.as_ref().map(|it| it.spec.release()))
+    .upgrading_from(oldest)
 }
 
 /// Returns the reasons why the brokers or this operator cannot carry out the requested spec.

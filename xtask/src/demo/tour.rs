@@ -170,6 +170,7 @@ impl Tour {
             &setting,
             DONE,
         )?;
+        watch.ensure_ready_between_restarts(3)?;
         watch.change("a fourth broker joins", &json!({ "replicas": 4 }), DONE)?;
         let count = self.stop_producer()?;
 

@@ -102,6 +102,17 @@ impl Watch {
         })
     }
 
+    /// Checks that the rows show all brokers as ready before each restart.
+    pub(super) fn ensure_ready_between_restarts(&self, brokers: usize) -> Result<()> {
+        let shown = self.table.restarts_while_ready(brokers);
+        ensure!(
+            shown >= brokers,
+            "{} was {brokers}/{brokers} before only {shown} restarts",
+            self.name
+        );
+        Ok(())
+    }
+
     pub(super) fn ensure_shown(&self, phases: &[&str]) -> Result<()> {
         for phase in phases {
             ensure!(
@@ -128,6 +139,8 @@ struct Table {
     /// The rows of the current step and phase.
     printed: BTreeSet<String>,
     last: String,
+    /// The column READY of each printed row that announces a restart.
+    ready_at_restarts: Vec<Value>,
 }
 
 impl Table {
@@ -143,7 +156,18 @@ impl Table {
             return None;
         }
         self.last.clone_from(&row);
+        if status["reason"] == "RevisionOutdated" {
+            self.ready_at_restarts.push(status["ready"].clone());
+        }
         Some(row)
+    }
+
+    fn restarts_while_ready(&self, brokers: usize) -> usize {
+        let all = format!("{brokers}/{brokers}");
+        self.ready_at_restarts
+            .iter()
+            .filter(|it| **it == all)
+            .count()
     }
 }
 
@@ -159,6 +183,21 @@ fn row([phase, ready, storage, reason, message]: [&str; 5]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_printed_restart_with_all_brokers_ready_counts() {
+        let mut table = Table::default();
+        for (ready, reason, message, count) in [
+            ("3/3", "RevisionOutdated", "broker 2", 1),
+            ("2/3", "RevisionOutdated", "broker 1", 1),
+            ("3/3", "HandingOver", "broker 1", 1),
+            ("3/3", "RevisionOutdated", "broker 2", 1),
+            ("3/3", "RevisionOutdated", "broker 1", 2),
+        ] {
+            table.add(&json!({ "phase": "Upgrading", "ready": ready, "reason": reason, "message": message }));
+            assert_eq!(table.restarts_while_ready(3), count);
+        }
+    }
 
     #[test]
     fn rows_are_aligned_and_repeat_only_after_another_phase() {

@@ -45,11 +45,11 @@ pub fn diagnose(broker: &Broker, now: DateTime<Utc>) -> Health {
     diagnose_answer(name, &broker.answer)
 }
 
-/// Counts the brokers that the status shows as ready. All are briefly unhealthy while a rollout hands over
-/// the controller, which is no fault. No guard uses this count.
+/// Counts the brokers that the status shows as ready. All are briefly unhealthy while a rollout or a scale-in
+/// hands over the controller, which is no fault. No guard uses this count.
 pub fn ready_brokers(observed: &Observation, now: DateTime<Utc>) -> usize {
-    let may_hand_over =
-        observed.capabilities.clustering && observed.recorded == Some(Phase::Upgrading);
+    let may_hand_over = observed.capabilities.clustering
+        && matches!(observed.recorded, Some(Phase::Upgrading | Phase::Scaling));
     let is_electing = |broker: &Broker| {
         broker.pod.as_ref().is_some_and(Pod::is_up)
             && matches!(broker.answer, Answer::Reported { down: false, .. })

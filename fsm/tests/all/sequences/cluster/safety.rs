@@ -219,6 +219,16 @@ impl Cluster {
                 .as_ref()
                 .map(|it| it.template(0).owners.version);
             checks.require_if(ReadableFormat, to > from, to == from + 1);
+            let is_known =
+                |n: u32| proven.is_some() || self.objects.brokers[n as usize].has_answered();
+            let mut running = (0..BROKERS)
+                .filter(|n| self.runs(*n) && is_known(*n))
+                .filter_map(|n| self.process(n).template);
+            checks.require_if(
+                ReadableFormat,
+                to != from,
+                running.all(|it| to <= it.owners.version + 1),
+            );
             let has_safeguards = !can.clustering && is_tested(&old.version);
             checks.require_if(SafeguardsStay, has_safeguards, is_tested(&new.version));
             checks.require_if(

@@ -264,6 +264,10 @@ impl BrokerPods<'_> {
             halted: halted.map(str::to_owned),
             ..requested.candidate.clone()
         }
+        .upgrading_from(
+            self.history
+                .oldest_version(self.seen.stateful_set.as_ref(), &self.seen.brokers),
+        )
         .without_volumes(self.has_no_volume)
     }
 }

@@ -7,15 +7,15 @@
 
 #[path = "../fsm/tests/all/common/mod.rs"]
 #[allow(dead_code, unused_imports, reason = "the tests use the rest")]
-#[allow(deprecated, reason = "the tests also cover the released functions")]
 mod common;
 
 use std::collections::BTreeMap;
 use std::hint::black_box;
 
+use common::decide::decide;
 use common::{State, cluster, now, partition};
 use criterion::{BenchmarkId, Criterion, criterion_group, criterion_main};
-use rivven_fsm::cluster::{Partitions, decide};
+use rivven_fsm::cluster::Partitions;
 use rivven_fsm::topic;
 
 fn clusters(c: &mut Criterion) {
@@ -76,7 +76,7 @@ fn topics(c: &mut Criterion) {
         config,
     };
     c.bench_function("topic decide/ready", |b| {
-        b.iter(|| topic::decide(black_box(&observed), now()));
+        b.iter(|| decide(black_box(&observed), now()));
     });
     observed.reported = topic::Reported::Present {
         partitions: 3,
@@ -84,7 +84,7 @@ fn topics(c: &mut Criterion) {
         config: BTreeMap::new(),
     };
     c.bench_function("topic decide/altering", |b| {
-        b.iter(|| topic::decide(black_box(&observed), now()));
+        b.iter(|| decide(black_box(&observed), now()));
     });
 }
 

@@ -3,7 +3,6 @@
 //!
 //! A cluster of several brokers is not accepted yet either; one whose accepted spec has them is
 //! kept, and that is measured.
-#![allow(deprecated, reason = "it measures the released functions")]
 #![allow(
     clippy::expect_used,
     reason = "a benchmark that cannot be set up fails"
@@ -19,8 +18,13 @@ use kube::core::DeserializeGuard;
 use kube::runtime::reflector::store;
 use kube::runtime::watcher::Event;
 use kube::{Client, Resource};
+use rivven_fsm::Subject;
+use rivven_fsm::cluster::canary::Canary;
 use rivven_fsm::cluster::partitions::Partition;
-use rivven_fsm::cluster::{Answer, Membership, Object, Partitions, decide};
+use rivven_fsm::cluster::{
+    Answer, Findings, Input, Membership, Object, Observation, Operations, Partitions, Step,
+};
+use rivven_fsm::reconcile::Decision;
 use rivven_operator::Observer;
 use rivven_operator::api::{RivvenCluster, RivvenClusterSpec};
 use rivven_operator::broker::{Access, BrokerAddress, Brokers, capabilities};
@@ -199,6 +203,12 @@ async fn world(brokers: u32) -> Result<(Observer, RivvenCluster), Failure> {
     Ok((observer, serde_json::from_value(cluster)?))
 }
 
+fn decide(seen: &Observation, operations: &Operations) -> Decision<Step> {
+    Input::new(seen, operations, Some(&Canary::default()), seen.seen_at)
+        .with_findings(&Subject::default(), &Findings::default())
+        .decision()
+}
+
 fn observe_and_decide(criterion: &mut Criterion) {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -207,23 +217,22 @@ fn observe_and_decide(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("observe and decide");
     for brokers in [5, 50] {
         let (observer, cluster) = runtime.block_on(world(brokers)).expect("a world");
-        let now = Utc::now();
         let seen = runtime
-            .block_on(observe_cluster(&observer, &cluster, chrono::Utc::now()))
+            .block_on(observe_cluster(&observer, &cluster, Utc::now()))
             .expect("a view");
         assert_eq!(seen.observation.brokers.len(), brokers as usize);
         assert_eq!(
-            decide(&seen.observation, now).phase,
+            decide(&seen.observation, &seen.operations).status().phase(),
             rivven_fsm::Phase::Ready,
             "{:?}",
-            decide(&seen.observation, now)
+            decide(&seen.observation, &seen.operations)
         );
         group.bench_function(BenchmarkId::from_parameter(brokers), |bencher| {
             bencher.iter(|| {
                 let view = runtime
-                    .block_on(observe_cluster(&observer, &cluster, chrono::Utc::now()))
+                    .block_on(observe_cluster(&observer, &cluster, Utc::now()))
                     .expect("a view");
-                black_box(decide(&view.observation, now))
+                black_box(decide(&view.observation, &view.operations))
             });
         });
     }

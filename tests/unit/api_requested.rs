@@ -1,6 +1,5 @@
 //! Any spec is parsed, validated, admitted, rendered and decided on without a panic, and quantities are
 //! exact to the byte.
-#![allow(deprecated, reason = "it tests the released functions")]
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -10,7 +9,7 @@ use crate::generate::{cluster_spec, runner, text, topic_object};
 use chrono::DateTime;
 use proptest::prelude::*;
 use proptest::sample::select;
-use rivven_fsm::{Phase, cluster, topic};
+use rivven_fsm::{Phase, Subject, cluster, topic};
 use rivven_operator::api::quantity::bytes;
 use rivven_operator::api::{RivvenClusterSpec, RivvenConnectSpec, RivvenTopic};
 use rivven_operator::broker::{capabilities, capabilities_of};
@@ -159,12 +158,19 @@ fn any_cluster_spec_is_handled_or_refused() {
                 rebalance: spec.rebalance,
                 scale_in: cluster::ReclaimPolicy::Delete,
             };
-            let decision = cluster::decide(&observation, DateTime::UNIX_EPOCH);
+            let decision = cluster::Input::new(
+                &observation,
+                &cluster::Operations::default(),
+                Some(&cluster::canary::Canary::default()),
+                DateTime::UNIX_EPOCH,
+            )
+            .with_findings(&Subject::default(), &cluster::Findings::default())
+            .decision();
             if refused {
                 prop_assert!(
-                    decision.steps.is_empty(),
+                    decision.steps().is_empty(),
                     "a refused spec led to {:?}",
-                    decision.steps
+                    decision.steps()
                 );
             }
             Ok(())
@@ -224,8 +230,13 @@ fn any_topic_spec_is_handled_or_refused() {
                 reported: topic::Reported::Absent,
                 acls: topic::Acls::None,
             };
-            let decision = topic::decide(&observation, DateTime::UNIX_EPOCH);
-            prop_assert_eq!(decision.steps.is_empty(), wrong, "{:?}", decision.steps);
+            let decision = topic::Input::new(
+                &Subject::default(),
+                &observation,
+                &topic::Findings::default(),
+            )
+            .decision();
+            prop_assert_eq!(decision.steps().is_empty(), wrong, "{:?}", decision.steps());
             Ok(())
         })
         .unwrap();

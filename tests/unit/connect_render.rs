@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::connect_config::{id, secret, source};
-use rivven_fsm::connect::{Connector, Object, Role, place};
+use rivven_fsm::connect::{Assignment, Connector, Object, Role};
 use rivven_operator::api::RivvenConnectSpec;
 use rivven_operator::connect::render;
 use rivven_operator::connect::render::Input;
@@ -31,7 +31,9 @@ fn rendered(spec: Value, runs: u32, secrets: &SecretData) -> Vec<Value> {
     let run = translated
         .iter()
         .map(|(id, connector)| (id, connector.ends));
-    let placement = place(run, runs, &BTreeMap::new(), false);
+    let mut assignment = Assignment::default();
+    assignment.replicas = runs;
+    let placement = assignment.place(run, &BTreeMap::new(), false);
     let tls = spec.tls.enabled.then(|| {
         BTreeSet::from([
             "tls.crt".to_owned(),

@@ -1,8 +1,4 @@
 //! Health probes, metrics and shutdown, over real sockets.
-#![allow(
-    deprecated,
-    reason = "only a released decision can be built with any phase"
-)]
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -18,7 +14,8 @@ use hyper_util::rt::TokioExecutor;
 use rivven_fsm::backup::Success;
 use rivven_fsm::cluster::partitions::Partition;
 use rivven_fsm::cluster::{Figures, Partitions};
-use rivven_fsm::{Blocked, ConditionType, Decision, IllegalTransition, Kind, Phase, Reason};
+use rivven_fsm::status::Status;
+use rivven_fsm::{IllegalTransition, Kind, Phase, Subject, topic};
 use rivven_operator::broker::{Lags, TopicLag};
 use rivven_operator::process::clusters::{ClusterFacts, PartitionCounts};
 use rivven_operator::process::health::Health;
@@ -284,15 +281,10 @@ fn exactly_one_phase_series_is_set_per_object_and_none_after_deletion() {
             .map(ToOwned::to_owned)
             .collect::<Vec<_>>()
     };
-    metrics.object(
-        Kind::Cluster,
-        "a",
-        "x",
-        &decided(Phase::Pending, &[Reason::ALL[0], Reason::ALL[1]]),
-    );
-    metrics.object(Kind::Topic, "a", "x", &decided(Phase::Ready, &[]));
-    assert_eq!(on(&metrics, "rivven_operator_blocked").len(), 2);
-    metrics.object(Kind::Cluster, "a", "x", &decided(Phase::Ready, &[]));
+    metrics.status(Kind::Cluster, "a", "x", &blocked());
+    metrics.status(Kind::Topic, "a", "x", &ready());
+    assert_eq!(on(&metrics, "rivven_operator_blocked").len(), 1);
+    metrics.status(Kind::Cluster, "a", "x", &ready());
     assert_eq!(
         on(&metrics, "rivven_operator_object_phase"),
         [
@@ -311,36 +303,64 @@ fn exactly_one_phase_series_is_set_per_object_and_none_after_deletion() {
     );
 }
 
-/// Returns a decision with this phase, these blocking reasons, and one condition that needs attention.
-fn decided(phase: Phase, blocked: &[Reason]) -> Decision<()> {
-    let blocked = blocked.iter().map(|reason| Blocked {
-        reason: *reason,
-        on: None,
-        message: String::new(),
-    });
-    let mut decision = Decision::toward(Kind::Cluster, Some(phase), phase, Reason::AsWanted, "")
-        .with_condition(ConditionType::Ready, true, Reason::AsWanted, "")
-        .with_condition(ConditionType::Degraded, true, Reason::StepFailed, "")
-        .with_condition(
-            ConditionType::RetentionEnforced,
-            false,
-            Reason::NothingExpires,
-            "",
-        );
-    decision.blocked_by.extend(blocked);
-    decision
+/// Returns the status of a topic whose rules are not applied, which needs attention.
+fn status_of(change: fn(&mut topic::Observation)) -> Status {
+    let mut observed = topic::Observation {
+        recorded: Some(Phase::Ready),
+        deletion: None,
+        finalizer: true,
+        requested: topic::RequestedSpec {
+            topic: "x".to_owned(),
+            partitions: 1,
+            replication: 1,
+            config: BTreeMap::new(),
+            problems: Vec::new(),
+        },
+        cluster: topic::Cluster::Ready {
+            uid: "uid".to_owned(),
+            replicates: false,
+            brokers: 1,
+        },
+        mark: Some("uid".to_owned()),
+        adopt: false,
+        adoptable: true,
+        older: None,
+        heir: None,
+        unread: None,
+        reported: topic::Reported::Present {
+            partitions: 1,
+            replication: Some(1),
+            config: BTreeMap::new(),
+        },
+        acls: topic::Acls::Missing,
+    };
+    change(&mut observed);
+    let decision =
+        topic::Input::new(&Subject::default(), &observed, &topic::Findings::default()).decision();
+    decision.status().clone()
+}
+
+fn ready() -> Status {
+    status_of(|_| {})
+}
+
+fn blocked() -> Status {
+    status_of(|it| {
+        it.recorded = None;
+        it.cluster = topic::Cluster::Missing;
+    })
 }
 
 #[test]
 fn only_conditions_that_need_attention_are_exported() {
     let metrics = Metrics::new("0");
-    metrics.object(Kind::Cluster, "a", "x", &decided(Phase::Ready, &[]));
+    metrics.status(Kind::Cluster, "a", "x", &ready());
     let text = metrics.encode().unwrap();
     let shown: Vec<_> = text
         .lines()
         .filter(|line| line.starts_with("rivven_operator_condition{"))
         .collect();
-    let labels = r#"kind="RivvenCluster",namespace="a",name="x",type="RetentionEnforced",status="False",reason="NothingExpires""#;
+    let labels = r#"kind="RivvenCluster",namespace="a",name="x",type="AclsApplied",status="False",reason="AclsNotWritten""#;
     assert_eq!(shown, [format!("rivven_operator_condition{{{labels}}} 1")]);
 }
 
@@ -414,12 +434,7 @@ fn everything_counted() -> Metrics {
     let (metrics, took) = (Metrics::new("1.2.3"), Duration::from_millis(3));
     metrics.reconciled(Kind::Cluster, Outcome::Waiting, took);
     metrics.failed(Kind::Topic, Category::Broker);
-    metrics.object(
-        Kind::Cluster,
-        "a",
-        "x",
-        &decided(Phase::Pending, &[Reason::ALL[0]]),
-    );
+    metrics.status(Kind::Cluster, "a", "x", &blocked());
     metrics.transition(Kind::Cluster, None, Phase::Pending);
     metrics.illegal_transition(&IllegalTransition {
         kind: Kind::Topic,
@@ -618,7 +633,7 @@ mod benchmark {
         };
         for topic in 0..10_000 {
             let name = format!("topic-{topic}");
-            metrics.object(Kind::Topic, "a", &name, &decided(Phase::Ready, &[]));
+            metrics.status(Kind::Topic, "a", &name, &ready());
             metrics.topic(
                 "a",
                 &name,

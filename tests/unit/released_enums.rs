@@ -1,5 +1,6 @@
 //! A program outside this repository may match a public enum without a wildcard, so a new variant
 //! would break its build.
+#![allow(deprecated, reason = "it pins the enums of `compat` too")]
 
 use std::collections::BTreeSet;
 use std::fs;

@@ -323,6 +323,24 @@ pub fn certificate(cluster: &str) -> String {
     stateful_set(cluster)
 }
 
+/// How the name of [`generated_ca`] ends.
+pub(crate) const GENERATED_CA_SUFFIX: &str = "-generated-ca";
+
+/// Secret with the CA that the operator creates for a cluster, and its key.
+pub(crate) fn generated_ca(cluster: &str) -> String {
+    format!("rivven-{cluster}{GENERATED_CA_SUFFIX}")
+}
+
+/// Secret with the brokers' certificate from that CA.
+pub(crate) fn generated_certificate(cluster: &str) -> String {
+    format!("rivven-{cluster}-generated-tls")
+}
+
+/// Labels of these two Secrets. They lack the label by which the manual deletes objects after a restore.
+pub(crate) fn generated_labels(cluster: &str) -> BTreeMap<String, String> {
+    owned(BTreeMap::new(), CLUSTER, cluster)
+}
+
 /// Secret that cert-manager puts the certificate into.
 pub fn certificate_secret(cluster: &str) -> String {
     format!("rivven-{cluster}-tls")

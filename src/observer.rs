@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use chrono::{DateTime, Utc};
 use kube::Client;
 
 use crate::api::{Allowed, AllowedTemplates, PodTemplate, RivvenClusterSpec, RivvenConnectSpec};
@@ -28,6 +29,8 @@ pub struct Observer {
     pub(crate) memory: Memory,
     pub(crate) settings: Settings,
     pub(crate) limits: Arc<Limits>,
+    /// The time for decisions, and for the dates of certificates.
+    pub(crate) clock: Arc<dyn Fn() -> DateTime<Utc> + Send + Sync>,
 }
 
 /// The settings of this installation.
@@ -124,6 +127,7 @@ impl Observer {
             lists: Arc::default(),
             brokers,
             kubelets: None,
+            clock: Arc::new(Utc::now),
             memory: Memory::default(),
             settings: Settings {
                 domain,

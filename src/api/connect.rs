@@ -92,7 +92,9 @@ pub struct RivvenConnectSpec {
     /// Settings of the workers.
     #[serde(default)]
     pub settings: ConnectSettings,
-    /// TLS to the brokers. The client certificate is in `certSecretName`, or is issued by
+    /// TLS to the brokers. Unless they require client certificates, `rivven-worker` needs no setting,
+    /// because it follows the cluster. With `enabled`, it never uses plaintext.
+    /// The client certificate is in `certSecretName`, or is issued by
     /// `issuerRef`; `clientCaSecretName` is refused. The released worker (0.0.22) cannot use TLS:
     /// use `rivven-worker`.
     #[serde(default)]

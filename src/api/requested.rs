@@ -21,7 +21,7 @@ use super::pod_template::PodTemplate;
 use super::pods::{PodFields, resource_problems};
 use super::quantity::bytes;
 use super::restore::RivvenRestoreSpec;
-use super::security::AuthMechanism;
+use super::security::{AuthMechanism, named_ca};
 use super::topic::RivvenTopic;
 use crate::broker::topic_config;
 
@@ -46,6 +46,7 @@ impl RivvenClusterSpec {
     )]
     pub fn requested(&self, name: &str) -> cluster::RequestedSpec {
         let mut problems = name_problems("cluster", name, CLUSTER_NAME_LIMIT);
+        problems.extend(named_ca(self));
         if !is_tag(&self.version) {
             problems.push(format!(
                 "version: {:?} is not a valid image tag; use a value such as {NEWEST}",
@@ -87,15 +88,7 @@ impl RivvenClusterSpec {
                 self.config.min_insync_replicas, self.config.default_replication_factor
             ));
         }
-        if self.tls.enabled && self.tls.cert_secret_name.is_none() && self.tls.issuer_ref.is_none()
-        {
-            problems.push("tls.enabled: needs tls.certSecretName or tls.issuerRef".to_owned());
-        }
-        if self.tls.cert_secret_name.is_some() && self.tls.issuer_ref.is_some() {
-            problems.push(
-                "tls: certSecretName and issuerRef exclude each other; remove one".to_owned(),
-            );
-        }
+        problems.extend(self.tls.problems(self.replicas));
         problems.extend(self.auth_problems());
         problems.extend(
             self.windows()
@@ -397,6 +390,7 @@ impl RivvenConnectSpec {
     /// Validates the spec as a whole. Each connector is validated when it is translated.
     pub fn problems(&self, name: &str) -> Vec<String> {
         let mut problems = name_problems("connect", name, CONNECT_NAME_LIMIT);
+        problems.extend(named_ca(self));
         if self.replicas > 99 {
             problems.push(format!("replicas: {} is more than 99", self.replicas));
         }
@@ -415,9 +409,11 @@ impl RivvenConnectSpec {
                 problems.push(format!("{field}: {name:?} is not a valid connector name"));
             }
         }
-        if self.tls.enabled && self.tls.cert_secret_name.is_none() && self.tls.issuer_ref.is_none()
-        {
-            problems.push("tls.enabled: needs tls.certSecretName or tls.issuerRef".to_owned());
+        if !self.tls.dns_names.is_empty() || self.tls.only_dns_names {
+            problems.push(
+                "tls.dnsNames and tls.onlyDnsNames: only a cluster has them; remove them"
+                    .to_owned(),
+            );
         }
         let (health, metrics) = (&self.settings.health, &self.settings.metrics);
         if health.enabled && metrics.enabled && health.port == metrics.port {
@@ -470,6 +466,7 @@ impl RivvenBackupSpec {
     /// Returns the validation problems that the schema cannot express.
     pub fn problems(&self, name: &str) -> Vec<String> {
         let mut problems = name_problems("backup", name, BACKUP_NAME_LIMIT);
+        problems.extend(named_ca(self));
         let schedule = self.schedule.as_ref();
         problems.extend(schedule.and_then(|cron| {
             schedule::problem(cron, &self.time_zone).or_else(|| schedule::for_cron_job(cron).err())
@@ -492,6 +489,7 @@ impl RivvenRestoreSpec {
     /// Returns the validation problems that the schema cannot express.
     pub fn problems(&self, name: &str) -> Vec<String> {
         let mut problems = name_problems("restore", name, RESTORE_NAME_LIMIT);
+        problems.extend(named_ca(self));
         problems.extend(self.inherited_metadata.problems());
         problems.extend(self.pod_template.iter().flat_map(PodTemplate::problems));
         problems.extend(resource_problems(self.resources.as_ref()));

@@ -8,17 +8,18 @@ use serde::{Deserialize, Serialize};
 
 use super::common::{defaults, is_false};
 use crate::annotations::{self, Annotation, Json};
+use crate::names;
 
 /// TLS for clients and between brokers. For a released broker (0.0.22), a proxy in its pod
 /// terminates TLS.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(
-    validation = Rule::new("!has(self.enabled) || !self.enabled || has(self.certSecretName) || has(self.issuerRef)").message("tls.enabled needs certSecretName or issuerRef"),
     validation = Rule::new("!has(self.certSecretName) || !has(self.issuerRef)").message("tls.certSecretName and tls.issuerRef exclude each other: an issued certificate gets its own Secret")
 )]
 pub struct TlsSpec {
-    /// Use TLS.
+    /// Use TLS. Without `certSecretName` and `issuerRef`, the operator creates and renews a CA and a
+    /// certificate for the cluster.
     #[serde(default)]
     pub enabled: bool,
     /// Secret of type `kubernetes.io/tls` with `tls.crt`, `tls.key` and, for mutual TLS, `ca.crt`.
@@ -33,31 +34,103 @@ pub struct TlsSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub client_ca_secret_name: Option<String>,
+    /// Further names in the certificate that the operator creates or requests, such as that of a load
+    /// balancer. Refused in a RivvenConnect.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(
+        length(max = 100),
+        inner(
+            length(max = 253),
+            regex(
+                pattern = r"^(\*\.)?([a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?\.)*[a-z]([-a-z0-9]{0,61}[a-z0-9])?$"
+            )
+        )
+    )]
+    pub dns_names: Vec<String>,
+    /// Request only `dnsNames` from `issuerRef`, because a public CA signs no internal name. Only for one
+    /// broker without mutual TLS. Refused in a RivvenConnect.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub only_dns_names: bool,
 }
 
 impl TlsSpec {
-    /// Returns the same settings with the issuer replaced by the Secret that it writes.
+    /// Whether a cluster asks for the operator's CA.
+    pub(crate) const fn uses_own_ca(&self) -> bool {
+        self.enabled && self.cert_secret_name.is_none() && self.issuer_ref.is_none()
+    }
+
+    /// Whether the brokers mount the certificate of that CA, which a spec may also name.
+    pub(crate) fn has_generated_secret(&self, cluster: &str) -> bool {
+        self.enabled && self.secret(cluster) == Some(names::generated_certificate(cluster))
+    }
+
+    pub(crate) const fn is_mutual(&self) -> bool {
+        self.enabled && self.client_ca_secret_name.is_some()
+    }
+
+    /// Returns what is wrong with these settings in a cluster.
+    pub(super) fn problems(&self, replicas: u32) -> impl Iterator<Item = String> {
+        let has_secret = self.cert_secret_name.is_some();
+        let rules = [
+            (
+                has_secret && self.issuer_ref.is_some(),
+                "tls: certSecretName and issuerRef exclude each other; remove one",
+            ),
+            (
+                has_secret && !self.dns_names.is_empty(),
+                "tls.dnsNames: the operator cannot add names to the certificate in certSecretName; remove one of the two",
+            ),
+            (
+                self.only_dns_names && (self.issuer_ref.is_none() || self.dns_names.is_empty()),
+                "tls.onlyDnsNames: needs tls.issuerRef and tls.dnsNames",
+            ),
+            (
+                self.only_dns_names && (replicas > 1 || self.is_mutual()),
+                "tls.onlyDnsNames: several brokers and mutual TLS need the internal names; remove it, and use a private CA",
+            ),
+        ];
+        rules
+            .into_iter()
+            .filter(|(is_broken, _)| *is_broken)
+            .map(|(_, problem)| problem.to_owned())
+    }
+
+    /// Returns only what a pod depends on: the Secrets that it mounts.
     pub(crate) fn resolved(&self, cluster: &str) -> Self {
         if !self.enabled {
             return Self::default();
         }
         Self {
             cert_secret_name: self.secret(cluster),
-            issuer_ref: None,
-            ..self.clone()
+            enabled: true,
+            client_ca_secret_name: self.client_ca_secret_name.clone(),
+            ..Self::default()
         }
     }
 
     /// Returns the Secret with the brokers' certificate, or `None` without TLS.
     pub fn secret(&self, cluster: &str) -> Option<String> {
-        let named = || self.cert_secret_name.clone();
-        let issued = || {
-            self.issuer_ref
-                .as_ref()
-                .map(|_| crate::names::certificate_secret(cluster))
-        };
-        named().or_else(issued).filter(|_| self.enabled)
+        self.enabled
+            .then(|| match (&self.cert_secret_name, &self.issuer_ref) {
+                (Some(named), _) => named.clone(),
+                (None, Some(_)) => names::certificate_secret(cluster),
+                (None, None) => names::generated_certificate(cluster),
+            })
     }
+}
+
+/// Refuses a spec that names the Secret of a cluster's CA anywhere. A list of fields would miss those of
+/// pod templates, and annotations from which a webhook adds a volume.
+pub(crate) fn named_ca(spec: &(impl Serialize + ?Sized)) -> Option<String> {
+    let text = serde_json::to_string(spec)
+        .ok()
+        .filter(|it| it.contains(names::GENERATED_CA_SUFFIX))?;
+    let mut words = text.split(|c: char| !c.is_ascii_alphanumeric() && !"-.".contains(c));
+    let name =
+        words.find(|it| it.starts_with("rivven-") && it.ends_with(names::GENERATED_CA_SUFFIX))?;
+    Some(format!(
+        "Secret {name} holds the key of a cluster's CA, so no spec may name it; take ca.crt from the cluster's ConfigMap instead"
+    ))
 }
 
 /// A cert-manager issuer.

@@ -1,7 +1,6 @@
 //! Reads when certificates expire. rustls checks a date only against one time, and never that of a CA.
 
 use chrono::{DateTime, Utc};
-use rivven_broker_client::pem;
 use rustls::pki_types::CertificateDer;
 use x509_cert::Certificate;
 use x509_cert::der::Decode;
@@ -39,11 +38,6 @@ impl Expiry {
             ca: issuers.min(),
             client_ca: parse(clients).iter().filter_map(end).max(),
         }
-    }
-
-    /// Returns when the first certificate in a PEM file expires.
-    pub(crate) fn of_pem(chain: &str) -> Option<DateTime<Utc>> {
-        end(parse(&pem::certificates("", chain.as_bytes()).ok()?).first()?)
     }
 }
 

@@ -181,16 +181,6 @@ impl Certificate {
         self.public.problem(host, now)
     }
 
-    /// The name that clients verify: the `internal` one, or else one that the certificate has.
-    pub(crate) fn server_name(&self, internal: &str) -> String {
-        self.public.server_name(internal)
-    }
-
-    /// Returns why our own clients cannot use the certificate, although others can.
-    pub(crate) fn defect(&self) -> Option<String> {
-        self.public.defect()
-    }
-
     pub(crate) fn public(&self) -> &Presented {
         &self.public
     }

@@ -1,5 +1,6 @@
 //! Reconciles a `RivvenCluster`.
 
+mod ca;
 pub(crate) mod canary;
 mod checks;
 mod claim_metadata;
@@ -16,7 +17,6 @@ mod revision;
 pub(crate) mod status;
 pub(crate) mod view;
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use chrono::{DateTime, Utc};
@@ -28,14 +28,13 @@ use rivven_fsm::cluster::{Broker, Findings, Input, Object, ProxyReport, Step};
 use rivven_fsm::reconcile::{CommonStep, Decision};
 use rivven_fsm::status::Status;
 use rivven_fsm::{Kind, Phase, Subject};
-use serde_json::Value;
 
 use self::execute::canary::record_canary;
-use self::execute::cluster_step;
+use self::execute::{CommonInput, cluster_step};
 use self::losses::Loss;
 use self::observe::conditions::{self, not_allowed_in_force, retention_status};
 use self::observe::volumes::poll_interval;
-use self::view::{ClusterView, observe_cluster};
+use self::view::{ClusterView, observe_with_ca};
 use crate::api::RivvenCluster;
 use crate::k8s::changes::name_of;
 use crate::k8s::error::ObserveError;
@@ -56,10 +55,7 @@ pub(crate) struct Observed {
     view: ClusterView,
     canary: Canary,
     findings: Findings,
-    /// The metadata that claims lack, by their names.
-    claim_patches: BTreeMap<String, Value>,
-    /// The losses that the proxy reports.
-    losses: Vec<Loss>,
+    common: CommonInput,
 }
 
 impl Reconciler for RivvenCluster {
@@ -70,7 +66,7 @@ impl Reconciler for RivvenCluster {
 
     async fn observe(&self, ctx: &Context, _: Pass) -> Result<Observed, ObserveError> {
         let observer = &ctx.observer;
-        let view = observe_cluster(observer, self, ctx.now()).await?;
+        let (view, own_ca) = observe_with_ca(observer, self, ctx.now()).await?;
         let seen = &view.observation;
         let (caches, memory) = (&observer.caches, &observer.memory);
         let canary = observe::canary::observe(observer, self, seen).await;
@@ -152,8 +148,11 @@ impl Reconciler for RivvenCluster {
             view,
             canary,
             findings,
-            claim_patches,
-            losses,
+            common: CommonInput {
+                claim_patches,
+                losses,
+                own_ca,
+            },
         })
     }
 
@@ -207,6 +206,8 @@ impl Reconciler for RivvenCluster {
         };
         ctx.metrics
             .brokers(namespace, name, restarts.collect(), writable());
+        ctx.metrics
+            .certificate(namespace, name, view.operations.certificate.as_ref());
     }
 
     async fn execute(&mut self, ctx: &Context, observed: &Observed, step: &Step) -> StepResult {
@@ -230,14 +231,7 @@ impl Reconciler for RivvenCluster {
         observed: &Observed,
         step: &CommonStep,
     ) -> StepResult {
-        execute::common_step(
-            &ctx.executor,
-            self,
-            &observed.claim_patches,
-            &observed.losses,
-            step,
-        )
-        .await
+        execute::common_step(&ctx.executor, self, &observed.common, step, ctx.now()).await
     }
 
     fn forget(observer: &Observer, meta: &ObjectMeta) {

@@ -17,22 +17,24 @@ use rivven_fsm::change::{Choice, Workload};
 use rivven_fsm::cluster::{self as fsm, Object};
 use serde_json::Value;
 
-use super::checks;
 use super::observe::brokers::{list_members, query_brokers};
 use super::observe::cluster::{LiveCluster, policy};
 use super::observe::dependents::list_dependents;
 use super::observe::monitor::compare_monitor;
 use super::observe::objects::compare_objects;
+use super::observe::own_ca::{self, CaView, LiveCa};
 use super::observe::references::read_references;
 use super::observe::restore::observe_restore_job;
 use super::observe::{cluster as live_cluster, disk, node, proxy, rebuild, trimmer, volumes};
 use super::optional::Optional;
 use super::resolve::objects::{self, DesiredObjects};
+use super::resolve::served::Served;
 use super::resolve::workload::BrokerPods;
 use super::resolve::{latest, request, resize};
 use super::revision::Revision;
+use super::{checks, render};
 use crate::annotations::{self, Annotations};
-use crate::api::{RivvenCluster, RivvenClusterSpec};
+use crate::api::{RivvenCluster, RivvenClusterSpec, TlsSpec};
 use crate::broker::{BrokerAddress, Login, Member, Token};
 use crate::k8s::caches::Caches;
 use crate::k8s::error::ObserveError;
@@ -74,6 +76,16 @@ pub async fn observe_cluster(
     cluster: &RivvenCluster,
     now: DateTime<Utc>,
 ) -> Result<ClusterView, ObserveError> {
+    let (view, _) = observe_with_ca(observer, cluster, now).await?;
+    Ok(view)
+}
+
+/// Also returns what the steps of the operator's CA need, because [`ClusterView`] is released and cannot grow.
+pub(super) async fn observe_with_ca(
+    observer: &Observer,
+    cluster: &RivvenCluster,
+    now: DateTime<Utc>,
+) -> Result<(ClusterView, Option<Box<CaView>>), ObserveError> {
     // On the heap, because the state of all stages would be part of every caller's future.
     Box::pin(observe_in_stages(observer, cluster, now)).await
 }
@@ -82,17 +94,18 @@ async fn observe_in_stages(
     observer: &Observer,
     cluster: &RivvenCluster,
     now: DateTime<Utc>,
-) -> Result<ClusterView, ObserveError> {
+) -> Result<(ClusterView, Option<Box<CaView>>), ObserveError> {
     let live = live_cluster::read(observer, cluster).await?;
     let key = live.key;
-    Box::pin(proxy::poll(observer, key, now)).await;
+    let proxy_certificate = Box::pin(proxy::poll(observer, key, now)).await;
+    let own_ca = Box::pin(own_ca::read(&observer.reader, &live)).await;
     let references = read_references(&observer.reader, key, live.specs(), live.own_set()).await;
     let reports = query_brokers(observer, &live).await;
 
     let known = observer.known();
     let mut request = request::request(known, &live);
     let facts = request::facts(known, &live, &reports.brokers, now);
-    let mut pods = BrokerPods::new(known, &live, &reports, &references, now);
+    let mut pods = BrokerPods::new(known, &live, &reports, &references, own_ca.as_ref(), now);
     latest::resolve(&pods, &mut request.revision);
     let (choice, check_job) =
         Box::pin(checks::answer(observer, &pods, &request.revision, &facts)).await;
@@ -102,7 +115,9 @@ async fn observe_in_stages(
     let revision = choice.in_force.as_ref().unwrap_or(&live.requested);
     let spec = &*revision.spec;
     let storage_bytes = objects::storage_bytes(&live, spec, &reports.brokers);
-    let desired = objects::render(&pods, &choice, storage_bytes);
+    let own_ca = own_ca.map(|it| compare_ca(&it, &pods, revision));
+    let served = Served::of(&pods, spec, proxy_certificate.as_ref(), now);
+    let desired = objects::render(&pods, &choice, &served, storage_bytes);
 
     let (monitor, is_surplus) = compare_monitor(observer, key, &desired.objects).await;
     let mut desired = desired.with_surplus_monitor(is_surplus);
@@ -160,9 +175,9 @@ async fn observe_in_stages(
     operations.rebuild = rebuild;
     operations.kept_size = request.kept_size;
     operations.missing_restore_pod = restoring.missing_pod;
-    operations
-        .certificate
-        .clone_from(&pods.certificate(spec).validity);
+    operations.certificate = served.validity;
+    operations.tls = served.facts;
+    operations.tls.own_ca = own_ca.as_ref().map(|it| it.facts.clone());
     Box::pin(node::observe(
         observer,
         &live,
@@ -182,7 +197,7 @@ async fn observe_in_stages(
     }
     operations.provisioning.overdue =
         volumes::overdue_claims(observer, key.namespace, &observation).await;
-    Ok(ClusterView {
+    let view = ClusterView {
         members: list_members(
             &observer.settings,
             key,
@@ -199,7 +214,24 @@ async fn observe_in_stages(
         login: objects.login,
         closed: live.closed,
         template: choice.rollout_id,
-    })
+    };
+    Ok((view, own_ca))
+}
+
+/// The first certificate is issued before its spec is in force.
+fn compare_ca(own_ca: &LiveCa, pods: &BrokerPods<'_>, in_force: &Revision) -> Box<CaView> {
+    let requested = &pods.live.requested;
+    let mut spec = in_force.spec.clone();
+    if !spec.tls.uses_own_ca() {
+        spec.tls = Some(requested.spec.tls.clone())
+            .filter(TlsSpec::uses_own_ca)
+            .unwrap_or_default();
+    }
+    let input = render::Input {
+        spec: &spec,
+        ..pods.input(in_force)
+    };
+    Box::new(own_ca.compare(pods.known.memory, pods.live, &input))
 }
 
 /// Also returns the brokers, because a pod that is resized in place counts as up to date.
@@ -288,6 +320,10 @@ fn observation(
     let deletion = deletion(pods, choice);
     let spec = &choice.in_force.as_ref().unwrap_or(&live.requested).spec;
     let certificate = pods.certificate(spec);
+    let serves_tls = live
+        .first_pod
+        .as_ref()
+        .is_some_and(|it| it.annotations().has(annotations::TLS_PROXY));
     fsm::Observation {
         seen_at: now,
         recorded: cluster.phase(),
@@ -307,8 +343,8 @@ fn observation(
         scale_in: policy(spec.storage.scale_in_policy),
         storage_bytes: 0,
         auto_expand: spec.auto_expand(),
-        certificate: spec.tls.enabled.then(|| fsm::Certificate {
-            awaited: certificate.awaited.clone(),
+        certificate: (spec.tls.enabled || serves_tls).then(|| fsm::Certificate {
+            awaited: certificate.awaited(),
             ends_soon: certificate.ends_soon,
         }),
         capabilities: match &choice.in_force {

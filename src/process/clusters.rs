@@ -9,11 +9,12 @@ use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
+use rivven_fsm::certificate::Validity;
 use rivven_fsm::cluster::{Broker, Figures, Observation, Partitions};
 
 use super::descriptions::{
-    BROKER_READY, CONSUMER_LAG, Description, OFFLINE, PARTITIONS, RESTARTS, TOPIC_COMMITTED,
-    TOPIC_LAG, UNDER_REPLICATED, VOLUME_CAPACITY, VOLUME_USED, VOLUME_WRITABLE,
+    BROKER_READY, CERTIFICATE_EXPIRY, CONSUMER_LAG, Description, OFFLINE, PARTITIONS, RESTARTS,
+    TOPIC_COMMITTED, TOPIC_LAG, UNDER_REPLICATED, VOLUME_CAPACITY, VOLUME_USED, VOLUME_WRITABLE,
 };
 use crate::api::BrokerStatus;
 use crate::broker::{Lags, TopicLag};
@@ -101,6 +102,7 @@ pub(super) struct Cluster {
     pub(super) restarts: Vec<(u32, u32)>,
     /// The bytes that clients can still write to the only broker.
     pub(super) writable: Option<u64>,
+    pub(super) certificate: Option<Box<Validity>>,
     /// The last measurement, which replaces the lags of `facts`.
     pub(super) lags: Option<Arc<Lags>>,
 }
@@ -109,7 +111,7 @@ pub(super) struct Cluster {
 type Sample = (Vec<String>, u64);
 type Samples = fn(&Cluster) -> Vec<Sample>;
 
-const GAUGES: [(Description, Samples); 11] = [
+const GAUGES: [(Description, Samples); 12] = [
     (BROKER_READY, |it| {
         by_broker(&it.facts.ready, |ready| u64::from(*ready))
     }),
@@ -125,6 +127,7 @@ const GAUGES: [(Description, Samples); 11] = [
     (VOLUME_WRITABLE, |it| {
         by_broker(it.writable.map(|bytes| (0, bytes)), |bytes| bytes)
     }),
+    (CERTIFICATE_EXPIRY, Cluster::expiries),
     (PARTITIONS, |it| it.partitions(|counts| counts.all)),
     (OFFLINE, |it| it.partitions(|counts| counts.offline)),
     (UNDER_REPLICATED, |it| {
@@ -138,6 +141,21 @@ const GAUGES: [(Description, Samples); 11] = [
 ];
 
 impl Cluster {
+    fn expiries(&self) -> Vec<Sample> {
+        let dates = self.certificate.iter().flat_map(|it| {
+            [
+                ("broker", it.expires),
+                ("ca", it.ca_expires),
+                ("client-ca", it.client_ca_expires),
+            ]
+        });
+        dates
+            .filter_map(|(of, date)| {
+                Some((vec![of.to_owned()], date?.timestamp().try_into().ok()?))
+            })
+            .collect()
+    }
+
     fn partitions(&self, count: fn(PartitionCounts) -> usize) -> Vec<Sample> {
         let sample = |counts| (Vec::new(), count(counts) as u64);
         self.facts.partitions.map(sample).into_iter().collect()

@@ -181,6 +181,12 @@ pub(super) const BROKER_READY: Description = broker(
     "rivven_broker_ready",
     "1 if a broker is ready and reports that it is healthy, and 0 if not",
 );
+pub(super) const CERTIFICATE_EXPIRY: Description = describe(
+    "rivven_cluster_certificate_expiry_timestamp_seconds",
+    "gauge",
+    &["namespace", "name", "certificate"],
+    "Unix time at which the served certificate (broker), its CA (ca) or the CA of clients (client-ca) expires",
+);
 pub(super) const PARTITIONS: Description = cluster(
     "rivven_cluster_partitions",
     "Partitions of a cluster; only for brokers that replicate",
@@ -265,6 +271,7 @@ pub const METRICS: &[Description] = &[
     VOLUME_USED,
     VOLUME_CAPACITY,
     VOLUME_WRITABLE,
+    CERTIFICATE_EXPIRY,
     PARTITIONS,
     OFFLINE,
     UNDER_REPLICATED,

@@ -15,6 +15,7 @@ use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::Registry;
 use rivven_fsm::backup::Success;
+use rivven_fsm::certificate::Validity;
 use rivven_fsm::status::Status;
 use rivven_fsm::{IllegalTransition, Kind, Phase};
 
@@ -282,6 +283,13 @@ impl Metrics {
         self.series.clusters.update(namespace, name, |cluster| {
             cluster.restarts = restarts;
             cluster.writable = writable;
+        });
+    }
+
+    /// Adds when the served certificate of a cluster and its CAs expire.
+    pub(crate) fn certificate(&self, namespace: &str, name: &str, validity: Option<&Validity>) {
+        self.series.clusters.update(namespace, name, |cluster| {
+            cluster.certificate = validity.cloned().map(Box::new);
         });
     }
 

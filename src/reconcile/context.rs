@@ -43,11 +43,7 @@ pub struct Context {
     pub(super) injects_panics: bool,
 
     pub(super) slots: Slots,
-
-    clock: Clock,
 }
-
-type Clock = Arc<dyn Fn() -> DateTime<Utc> + Send + Sync>;
 
 pub(crate) type Reconciled = Result<Action, ReconcileError>;
 
@@ -102,17 +98,14 @@ impl Context {
             access_inputs: Changes::new(),
             access_outcomes: Changes::new(),
             injects_panics: false,
-            clock: Arc::new(Utc::now),
         }
     }
 
     /// Replaces the clock that decisions use, for simulated time.
     #[must_use]
-    pub fn with_clock(self, clock: impl Fn() -> DateTime<Utc> + Send + Sync + 'static) -> Self {
-        Self {
-            clock: Arc::new(clock),
-            ..self
-        }
+    pub fn with_clock(mut self, clock: impl Fn() -> DateTime<Utc> + Send + Sync + 'static) -> Self {
+        self.observer.clock = Arc::new(clock);
+        self
     }
 
     /// For tests: the reconcile of an object with the annotation `rivven.io/test-panic` panics.
@@ -127,7 +120,7 @@ impl Context {
 
     /// Returns the current time for decisions.
     pub(crate) fn now(&self) -> DateTime<Utc> {
-        (self.clock)()
+        (self.observer.clock)()
     }
 
     /// Returns how long to wait if the caches are behind our own writes. Closes the race between a

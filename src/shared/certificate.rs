@@ -9,13 +9,14 @@ use kube::ResourceExt;
 use rivven_fsm::cluster::Prerequisite;
 
 use crate::annotations::{self, Annotations};
-use crate::api::TlsSpec;
+use crate::api::{TlsSpec, security};
 use crate::broker::{Certificate, ProxyStatus, Tls};
 use crate::k8s::caches::Caches;
 use crate::k8s::key::ObjectKey;
 use crate::k8s::read::Reader;
 use crate::k8s::read_cache::Key;
 use crate::names;
+use crate::observer::Observer;
 
 /// A cached certificate or login expires at this age, because it may have been rotated.
 pub(crate) const SECRET_MAX_AGE: Duration = Duration::from_secs(50);
@@ -25,8 +26,10 @@ const KEY_BYTES: usize = 8192;
 
 /// The reason why a Secret cannot be used.
 pub(crate) enum SecretError {
-    /// The Secret or a required key does not exist.
+    /// The Secret of this name does not exist.
     Missing(String),
+    /// A required key does not exist.
+    MissingKey(String),
     /// The Secret could not be read.
     Unknown(String),
     /// The Secret holds no valid certificate.
@@ -37,7 +40,11 @@ impl SecretError {
     /// Converts the error to an unmet prerequisite of the spec.
     pub(crate) fn prerequisite(&self) -> Prerequisite {
         match self {
-            Self::Missing(what) => Prerequisite {
+            Self::Missing(name) => Prerequisite {
+                what: format!("Secret {name}"),
+                present: Some(false),
+            },
+            Self::MissingKey(what) => Prerequisite {
                 what: what.clone(),
                 present: Some(false),
             },
@@ -50,7 +57,8 @@ impl SecretError {
 
     pub(crate) fn message(&self) -> String {
         match self {
-            Self::Missing(what) => format!("{what} does not exist"),
+            Self::Missing(name) => format!("Secret {name} does not exist"),
+            Self::MissingKey(what) => format!("{what} does not exist"),
             Self::Unknown(what) => format!("{what} could not be looked up"),
             Self::Invalid(why) => why.clone(),
         }
@@ -65,7 +73,12 @@ pub(crate) async fn cached_certificate(
 ) -> Option<Result<Arc<Certificate>, SecretError>> {
     let secret = tls.secret(cluster.name)?;
     match served(reader, cluster, tls) {
-        Some(Served {
+        // To refuse it would hold back the restart that brings the newer proxy.
+        Some(ProxyCertificate {
+            for_newer_proxy: Some(certificate),
+            ..
+        }) => return Some(Ok(certificate)),
+        Some(ProxyCertificate {
             status: ProxyStatus {
                 error: Some(why), ..
             },
@@ -75,7 +88,7 @@ pub(crate) async fn cached_certificate(
                 "Secret {secret}: {why}; the proxy keeps the previous certificate"
             ))));
         }
-        Some(Served {
+        Some(ProxyCertificate {
             certificate: Some(certificate),
             ..
         }) => {
@@ -86,7 +99,7 @@ pub(crate) async fn cached_certificate(
             {
                 let version = reader.secret_version(cluster.namespace, name, SECRET_MAX_AGE);
                 if matches!(version.await, Ok(None)) {
-                    return Some(Err(SecretError::Missing(format!("Secret {name}"))));
+                    return Some(Err(SecretError::Missing(name.to_owned())));
                 }
             }
             return Some(Ok(certificate));
@@ -154,36 +167,68 @@ pub(crate) async fn read_secret(
     if reader.plan_only {
         return Err(SecretError::Unknown(format!("Secret {name}")));
     }
+    if let Some(why) = security::named_ca(name) {
+        return Err(SecretError::Invalid(why));
+    }
     match reader.get::<Secret>(namespace, name).await {
         Ok(Some(secret)) => Ok(secret),
-        Ok(None) => Err(SecretError::Missing(format!("Secret {name}"))),
+        Ok(None) => Err(SecretError::Missing(name.to_owned())),
         Err(_) => Err(SecretError::Unknown(format!("Secret {name}"))),
     }
 }
 
 /// Returns the client TLS configuration for these brokers, or `None` for plaintext.
 pub(crate) async fn client_tls(
-    reader: &Reader,
+    observer: &Observer,
     cluster: ObjectKey<'_>,
     tls: &TlsSpec,
 ) -> Option<Tls> {
-    if let Some(certificate) = served(reader, cluster, tls).and_then(|served| served.certificate) {
-        return Some(certificate.tls.clone());
-    }
-    Some(match cached_certificate(reader, cluster, tls).await? {
+    let read = match served(&observer.reader, cluster, tls) {
+        Some(ProxyCertificate {
+            certificate: Some(loaded),
+            ..
+        }) => Ok(loaded),
+        Some(ProxyCertificate {
+            status: ProxyStatus {
+                error: Some(why), ..
+            },
+            ..
+        }) => Err(SecretError::Invalid(why)),
+        _ => cached_certificate(&observer.reader, cluster, tls).await?,
+    };
+    let config = match read {
         Ok(certificate) => certificate.tls.clone(),
-        Err(error) => Tls::unavailable(error.message()),
-    })
+        Err(error) => published_tls(&observer.caches, cluster)
+            .unwrap_or_else(|| Tls::unavailable(error.message())),
+    };
+    Some(config.with_clock(Arc::clone(&observer.clock)))
+}
+
+/// Trusts what clients do. So an operator that starts while the Secret is unusable still gets the answer
+/// that a restart onto another Secret waits for.
+fn published_tls(caches: &Caches, cluster: ObjectKey<'_>) -> Option<Tls> {
+    let map = caches
+        .config_maps
+        .get(cluster.namespace, &names::config_map(cluster.name))?;
+    let text = |key| map.data.as_ref()?.get(key).map(String::as_str);
+    Tls::from_pem(
+        text(names::AUTHORITIES_KEY)?.as_bytes(),
+        None,
+        text(names::SERVER_NAME_KEY),
+    )
+    .ok()
 }
 
 /// The last status of a cluster's proxy, and the last valid certificate in its Secret.
 #[derive(Clone)]
-struct Served {
-    status: ProxyStatus,
-    certificate: Option<Arc<Certificate>>,
+pub(crate) struct ProxyCertificate {
+    pub(crate) status: ProxyStatus,
+    pub(crate) certificate: Option<Arc<Certificate>>,
+    /// The Secret's certificate, if the proxy refuses it only because it is too old to accept a public name.
+    pub(crate) for_newer_proxy: Option<Arc<Certificate>>,
 }
 
-fn served(reader: &Reader, cluster: ObjectKey<'_>, tls: &TlsSpec) -> Option<Served> {
+fn served(reader: &Reader, cluster: ObjectKey<'_>, tls: &TlsSpec) -> Option<ProxyCertificate> {
     tls.enabled.then(|| {
         reader
             .cache
@@ -199,38 +244,42 @@ pub(crate) async fn follow_proxy(
     tls: &TlsSpec,
     status: ProxyStatus,
     (host, now): (&str, DateTime<Utc>),
-) {
+) -> ProxyCertificate {
     let before = served(reader, cluster, tls);
     let is_known = before
         .as_ref()
-        .is_some_and(|before| before.status.files == status.files && before.status.error.is_none());
-    let mut certificate = before.and_then(|before| before.certificate);
-    if let Some(secret) = tls
-        .secret(cluster.name)
-        .filter(|_| !is_known && status.error.is_none())
-    {
-        match read_certificate(
-            reader,
-            cluster.namespace,
-            &secret,
-            tls.client_ca_secret_name.as_deref(),
-        )
-        .await
-        {
-            Ok(read) if read.problem(host, now).is_none() => certificate = Some(read),
-            // The Secret has changed again since the kubelet copied it.
-            _ => return,
+        .is_some_and(|it| it.status.files == status.files && it.status.error == status.error);
+    let mut served = match before {
+        Some(before) => ProxyCertificate { status, ..before },
+        None => ProxyCertificate {
+            status,
+            certificate: None,
+            for_newer_proxy: None,
+        },
+    };
+    if let Some(secret) = tls.secret(cluster.name).filter(|_| !is_known) {
+        let clients = tls.client_ca_secret_name.as_deref();
+        let read = read_certificate(reader, cluster.namespace, &secret, clients).await;
+        let is_unreadable = matches!(read, Err(SecretError::Unknown(_)));
+        let valid = read
+            .ok()
+            .filter(|it| it.public().problem_alone(host, now).is_none());
+        served.for_newer_proxy = None;
+        match (&served.status.error, valid) {
+            (None, Some(loaded)) => served.certificate = Some(loaded),
+            (Some(_), valid) if !is_unreadable => {
+                served.for_newer_proxy =
+                    valid.filter(|it| !served.status.public_names && !it.public().covers(host));
+            }
+            // The Secret is unreadable, or has changed since the kubelet copied it. The next poll reads it again.
+            _ => return served,
         }
     }
-    let bytes = certificate.as_deref().map_or(0, memory_of);
-    reader.cache.insert(
-        cluster.cache_key(cache_name(cluster, tls)),
-        Served {
-            status,
-            certificate,
-        },
-        bytes,
-    );
+    let held = served.certificate.iter().chain(&served.for_newer_proxy);
+    let bytes = held.map(|it| memory_of(it)).sum();
+    let key = cluster.cache_key(cache_name(cluster, tls));
+    reader.cache.insert(key, served.clone(), bytes);
+    served
 }
 
 /// Returns the settings of a pod's TLS proxy, if it has one.

@@ -49,7 +49,7 @@ pub(crate) async fn read_users(
     let secret = read_secret(reader, namespace, name).await?;
     let value = |key| {
         text(&secret, key)
-            .ok_or_else(|| SecretError::Missing(format!("key {key} of Secret {name}")))
+            .ok_or_else(|| SecretError::MissingKey(format!("key {key} of Secret {name}")))
     };
     let (file, login) = (
         value(names::USERS_KEY)?,
@@ -78,7 +78,7 @@ pub(crate) async fn credentials_for(
     previous: Option<&Login>,
 ) -> Credentials {
     let Observer { caches, reader, .. } = observer;
-    let tls = client_tls(reader, cluster, &served_tls(caches, cluster, &spec.tls)).await;
+    let tls = client_tls(observer, cluster, &served_tls(caches, cluster, &spec.tls)).await;
     let by_proxy = proxy_login(observer, cluster).await;
     let by_broker =
         |_: &&str| by_proxy.is_empty() && state::accepted_auth(caches, cluster).is_none();
@@ -103,7 +103,7 @@ pub(crate) async fn running_credentials(
     cluster: ObjectKey<'_>,
     previous: Option<&Login>,
 ) -> Credentials {
-    let Observer { caches, reader, .. } = observer;
+    let caches = &observer.caches;
     let spec = || {
         let Some(set) = caches
             .stateful_sets
@@ -123,7 +123,7 @@ pub(crate) async fn running_credentials(
     }
     let tls = served_tls(caches, cluster, &TlsSpec::default());
     Credentials {
-        tls: Box::pin(client_tls(reader, cluster, &tls)).await,
+        tls: Box::pin(client_tls(observer, cluster, &tls)).await,
         logins: proxy_login(observer, cluster).await,
     }
 }

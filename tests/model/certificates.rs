@@ -73,15 +73,7 @@ async fn a_certificate_is_requested_from_an_issuer_and_brokers_wait_for_it() {
     assert_message(&status(&world), "cert-manager.io");
     assert!(pods(&world).is_empty());
 
-    world.apply(json!({
-        "apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition",
-        "metadata": { "name": "certificates.cert-manager.io" },
-        "spec": {
-            "group": "cert-manager.io", "scope": "Namespaced",
-            "names": { "plural": "certificates", "kind": "Certificate" },
-            "versions": [{ "name": "v1", "served": true, "storage": true, "subresources": { "status": {} } }],
-        },
-    }));
+    crate::tls::install_certificate_kind(&world);
     until_reason(&world, "CertificateNotIssued").await;
     let asked = world.get("certificates.cert-manager.io", "rivven-x");
     assert_eq!(asked["spec"]["secretName"], "rivven-x-tls");

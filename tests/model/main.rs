@@ -60,6 +60,7 @@ mod scaling;
 mod sources;
 mod storage;
 mod tenants;
+mod tls;
 mod topics;
 mod undelivered;
 mod unreadable;

@@ -64,10 +64,12 @@ spec:
       expression: request.resource.resource
     - name: createsPod
       expression: variables.kind == 'pods' && request.operation == 'CREATE' && request.?subResource.orValue('') == ''
-    # A user adopts the Secret that a restore has brought back without its owner.
+    # A user adopts its Secret, and a cluster the two of its CA, if a restore has brought them back without their owner.
     - name: adoptsSecret
       expression: >-
-        variables.kind == 'secrets' && request.operation == 'UPDATE' && request.name.endsWith('-user') &&
+        variables.kind == 'secrets' && request.operation == 'UPDATE' &&
+        (request.name.endsWith('-user') || ['-generated-ca', '-generated-tls'].exists(suffix,
+          request.name == 'rivven-' + oldObject.metadata.?labels[?'rivven.io/cluster'].orValue('') + suffix)) &&
         !has(oldObject.metadata.ownerReferences) &&
         oldObject.metadata.?labels[?'app.kubernetes.io/managed-by'].orValue('') == 'rivven-operator'
     # An injected container can keep a scheduled backup, or the pod of a failed attempt, from ending.

@@ -68,7 +68,8 @@ macro_rules! condition_types {
 }
 
 condition_types! {
-    /// The observed state matches the spec.
+    /// The observed state matches the spec in force. After a refused change that is the last accepted one,
+    /// so check `SpecAccepted` too.
     Ready => Some(True),
     /// The spec can be applied. If False, the reason names the first check that rejected it.
     SpecAccepted => Some(True),

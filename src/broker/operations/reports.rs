@@ -23,8 +23,6 @@ pub(crate) struct ProxyStatus {
     pub error: Option<String>,
     /// When the served certificate expires. Older proxies do not say.
     pub expires: Option<DateTime<Utc>>,
-    /// Why our own clients cannot use the served certificate.
-    pub defect: Option<String>,
     /// The proxy accepts a certificate without the broker's internal name. Older ones do not.
     #[serde(default)]
     pub public_names: bool,
@@ -40,7 +38,6 @@ pub(crate) async fn proxy_status(
     Ok(ProxyStatus {
         files: one_line(&status.files),
         error: status.error.as_deref().map(one_line),
-        defect: status.defect.as_deref().map(one_line),
         ..status
     })
 }

@@ -3,6 +3,7 @@
 mod admin;
 pub(crate) mod canary;
 mod claim;
+mod own_ca;
 mod resize;
 pub(super) mod restore;
 mod successor;
@@ -10,6 +11,7 @@ mod workload;
 
 use std::collections::BTreeMap;
 
+use chrono::{DateTime, SecondsFormat, Utc};
 use kube::ResourceExt;
 use rivven_fsm::cluster::Step::{self, ExpandVolume, RestartPod, TryExpansion};
 use rivven_fsm::cluster::{Move, Object};
@@ -19,7 +21,9 @@ use serde_json::{Value, json};
 use self::admin::{bootstrap, run_on_leader};
 use self::canary::{create_canary, record_canary};
 use self::claim::Claim;
+use self::own_ca::OwnCa;
 use self::workload::Workload;
+use super::observe::own_ca::CaView;
 use super::optional::Optional;
 use super::view::ClusterView;
 use super::{losses, moves, rejections};
@@ -169,15 +173,47 @@ async fn run_step(
     }
 }
 
+/// What the common steps need besides their own fields.
+pub(crate) struct CommonInput {
+    /// The metadata that claims lack, by their names.
+    pub(super) claim_patches: BTreeMap<String, Value>,
+    /// The losses that the proxy reports.
+    pub(super) losses: Vec<losses::Loss>,
+    pub(super) own_ca: Option<Box<CaView>>,
+}
+
 pub(crate) async fn common_step(
     executor: &Executor,
     cluster: &mut RivvenCluster,
-    claim_patches: &BTreeMap<String, Value>,
-    reported_losses: &[losses::Loss],
+    input: &CommonInput,
     step: &CommonStep,
+    now: DateTime<Utc>,
 ) -> StepResult {
     executor.ensure_leader()?;
+    let namespace = &cluster.namespace().unwrap_or_default();
+    let own_ca = || match &input.own_ca {
+        Some(view) => Ok(OwnCa {
+            executor,
+            namespace,
+            view,
+            now,
+        }),
+        None => Err(StepError::Internal("the CA was not observed".to_owned())),
+    };
     match step {
+        CommonStep::CreateCa => own_ca()?.create().await,
+        CommonStep::RecordCaPublication { id } => own_ca()?.record_publication(id).await,
+        CommonStep::IssueCertificate { issuer, trusted } => own_ca()?.issue(issuer, trusted).await,
+        CommonStep::UpdateSecret { name } => own_ca()?.update(name).await,
+        CommonStep::RecordCa { id } => {
+            annotate(executor, cluster, annotations::CA.patch(Some(id))).await?;
+            Ok(format!("annotation {} updated", annotations::CA))
+        }
+        CommonStep::RecordCaReplacement => {
+            let patch = annotations::CA_REPLACED.patch(Some(&(now, SecondsFormat::Secs)));
+            annotate(executor, cluster, patch).await?;
+            Ok(format!("annotation {} updated", annotations::CA_REPLACED))
+        }
         CommonStep::RecordAborted {
             claim,
             uid,
@@ -192,10 +228,8 @@ pub(crate) async fn common_step(
             claim.record_aborted(*has_aborted).await
         }
         CommonStep::RecordLosses { losses } => {
-            // With the `resourceVersion`, a stale cache cannot undo an acknowledgement.
-            let annotations = losses::patch(cluster, reported_losses, losses);
-            let metadata = json!({ "resourceVersion": cluster.resource_version(), "annotations": annotations });
-            executor.write_metadata(cluster, metadata).await?;
+            let annotations = losses::patch(cluster, &input.losses, losses);
+            annotate(executor, cluster, annotations).await?;
             let updated = if losses.is_empty() {
                 annotations::LOSSES_SEEN
             } else {
@@ -206,8 +240,7 @@ pub(crate) async fn common_step(
         CommonStep::RecordNamespaces { namespaces } => {
             let text = Some(namespaces.join(",")).filter(|it| !it.is_empty());
             let annotations = annotations::USED_BY.patch(text.as_deref());
-            let metadata = json!({ "resourceVersion": cluster.resource_version(), "annotations": annotations });
-            executor.write_metadata(cluster, metadata).await?;
+            annotate(executor, cluster, annotations).await?;
             Ok(format!("annotation {} updated", annotations::USED_BY))
         }
         CommonStep::LabelClaim { claim: name, uid } => {
@@ -218,15 +251,22 @@ pub(crate) async fn common_step(
                 uid,
             };
             claim
-                .label(claim_patches.get(name).cloned().unwrap_or_default())
+                .label(input.claim_patches.get(name).cloned().unwrap_or_default())
                 .await
         }
-        _ => {
-            executor
-                .end_job(ObjectKey::of(cluster).namespace, step)
-                .await
-        }
+        _ => executor.end_job(namespace, step).await,
     }
+}
+
+/// With the `resourceVersion`, a stale cache cannot undo an acknowledgement.
+async fn annotate(
+    executor: &Executor,
+    cluster: &mut RivvenCluster,
+    annotations: Value,
+) -> Result<(), StepError> {
+    let metadata =
+        json!({ "resourceVersion": cluster.resource_version(), "annotations": annotations });
+    executor.write_metadata(cluster, metadata).await
 }
 
 async fn mark_formed(executor: &Executor, key: ObjectKey<'_>) -> StepResult {

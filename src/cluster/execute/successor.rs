@@ -28,7 +28,9 @@ pub(super) async fn ensure_successor_can_start(
 ) -> Result<(), StepError> {
     let (seen, set) = (&view.observation, view.live.get(&Object::StatefulSet));
     let comes_back = !view.operations.stopped && seen.deletion.is_none();
-    let is_planned = step.is_disruptive() && comes_back && seen.is_available(0);
+    // With an expired certificate, the broker still serves the clients that are connected.
+    let has_clients = seen.is_available(0) || !view.operations.tls.expired_pods.is_empty();
+    let is_planned = step.is_disruptive() && comes_back && has_clients;
     let Some(set) = set.filter(|_| is_planned && seen.replicas == 1) else {
         return Ok(());
     };
@@ -63,7 +65,9 @@ async fn certificate_problem(
     let (secret, (_, broker)) = (tls.cert_secret_name.as_ref()?, view.members.first()?);
     let clients = tls.client_ca_secret_name.as_deref();
     let why = match read_certificate(reader, &broker.namespace, secret, clients).await {
-        Ok(certificate) => certificate.problem(&broker.host, view.observation.seen_at)?,
+        Ok(certificate) => certificate
+            .public()
+            .problem_alone(&broker.host, view.observation.seen_at)?,
         Err(error) => error.message(),
     };
     Some(format!(

@@ -94,9 +94,12 @@ impl Workload<'_> {
         let pod = names::pod(self.cluster.name, ordinal);
         let spec = self.live_metadata().load(ACCEPTED);
         // Such a budget refuses every eviction. So no drain can take a second broker meanwhile.
-        if spec.is_some_and(|it| it.pod_disruption_budget.unwrap_or_default().blocks_drains())
-            && self.view.live.contains_key(&Object::PodDisruptionBudget)
-        {
+        let blocks_drains = spec
+            .is_some_and(|it| it.pod_disruption_budget.unwrap_or_default().blocks_drains())
+            && self.view.live.contains_key(&Object::PodDisruptionBudget);
+        // A budget counts such a pod as healthy, while the restarted ones cannot become ready beside it.
+        let has_expired = self.view.operations.tls.expired_pods.contains(uid);
+        if blocks_drains || has_expired {
             self.executor
                 .delete::<Pod>(self.cluster.namespace, &pod, uid, None)
                 .await?;

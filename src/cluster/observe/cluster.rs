@@ -291,14 +291,18 @@ impl LiveCluster<'_> {
     }
 
     /// Returns every spec that may be in force after this reconcile.
-    /// Each comes with whether its brokers read users and roles themselves.
-    pub(crate) fn specs(&self) -> impl Iterator<Item = (&RivvenClusterSpec, bool)> {
+    pub(crate) fn revisions(&self) -> impl Iterator<Item = &Revision> {
         let History {
             accepted, proven, ..
         } = &self.history;
         [Some(&self.requested), accepted.as_ref(), proven.as_ref()]
             .into_iter()
             .flatten()
+    }
+
+    /// Returns these specs, each with whether its brokers read users and roles themselves.
+    pub(crate) fn specs(&self) -> impl Iterator<Item = (&RivvenClusterSpec, bool)> {
+        self.revisions()
             .map(|revision| (&*revision.spec, !revision.proxy_checks_logins()))
     }
 

@@ -13,6 +13,7 @@ pub(super) mod monitor;
 pub(crate) mod namespaces;
 pub(super) mod node;
 pub(super) mod objects;
+pub(super) mod own_ca;
 pub(crate) mod protection;
 pub(super) mod proxy;
 pub(super) mod rebuild;

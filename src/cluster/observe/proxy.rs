@@ -10,20 +10,21 @@ use crate::k8s::pod;
 use crate::names;
 use crate::observer::Observer;
 use crate::shared::brokers::{broker_address, broker_pod};
-use crate::shared::certificate::{follow_proxy, proxy_tls};
+use crate::shared::certificate::{ProxyCertificate, follow_proxy, proxy_tls};
 use crate::shared::credentials::Credentials;
 
 /// Asks the proxy whether its certificate has changed, so that the Secret is read only then.
-pub(crate) async fn poll(observer: &Observer, key: ObjectKey<'_>, now: DateTime<Utc>) {
+pub(crate) async fn poll(
+    observer: &Observer,
+    key: ObjectKey<'_>,
+    now: DateTime<Utc>,
+) -> Option<ProxyCertificate> {
     let pod = broker_pod(&observer.caches, key, 0).filter(|pod| pod::takes_clients(pod));
-    let Some(tls) = pod.as_deref().and_then(proxy_tls) else {
-        return;
-    };
+    let tls = pod.as_deref().and_then(proxy_tls)?;
     // In plaintext, because the operator may not trust the new certificate yet.
     let address = broker_address(&observer.settings, key, 0, &Credentials::default());
-    if let Ok(status) = proxy_status(&observer.brokers, &address).await {
-        follow_proxy(&observer.reader, key, &tls, status, (&address.host, now)).await;
-    }
+    let status = proxy_status(&observer.brokers, &address).await.ok()?;
+    Some(follow_proxy(&observer.reader, key, &tls, status, (&address.host, now)).await)
 }
 
 /// Reports a fault of the proxy as that of its pod. This must follow admission, which needs to know

@@ -9,6 +9,7 @@ use rivven_fsm::cluster::rebuild::{Mode, Rebuild};
 use super::cluster::LiveCluster;
 use crate::annotations::{self, Annotations};
 use crate::api::backup::{RebuildMode, RestoreFrom, TopicChoice};
+use crate::api::security::named_ca;
 use crate::api::{PodTemplate, RivvenBackup, RivvenClusterSpec};
 use crate::k8s::redact::sanitize;
 use crate::observer::Known;
@@ -110,6 +111,7 @@ fn source(
         backup.spec.service_account_name.as_deref(),
     );
     refused.extend(template.into_iter().flat_map(PodTemplate::problems));
+    refused.extend(named_ca(&backup.spec));
     if !refused.is_empty() {
         return Err(format!("RivvenBackup {name}: {}", refused.join("; ")));
     }

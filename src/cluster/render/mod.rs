@@ -5,6 +5,7 @@ mod objects;
 mod pod;
 pub(crate) mod proxy;
 pub(crate) mod restore;
+pub(crate) mod tls;
 pub(crate) mod trimmer;
 
 pub use input::{Input, Material};

@@ -18,8 +18,8 @@ use rivven_fsm::change::Generation;
 use rivven_fsm::cluster::Object;
 use serde_json::{Value, json};
 
-use super::input::Input;
-use super::pod;
+use super::input::{Input, Material};
+use super::{pod, tls};
 use crate::annotations::{self, Annotations};
 use crate::api::cluster::{ExternalAccessType, IpFamilyPolicy};
 use crate::api::{self, ExternalAccessSpec};
@@ -53,6 +53,18 @@ impl Objects {
             &mut self.config_map.metadata,
             &mut self.stateful_set.metadata,
         ]
+    }
+
+    /// Tells clients what the running pod serves, instead of what the spec asks for. `None`: plaintext.
+    pub(crate) fn publish(&mut self, input: &Input<'_>, served: Option<&Material>) {
+        if let Some(certificate) = served {
+            let data = self.config_map.data.get_or_insert_default();
+            data.remove(names::SERVER_NAME_KEY);
+            data.extend(tls::files(input, certificate));
+        }
+        if let Some(monitor) = self.finished.get_mut(&Object::ServiceMonitor) {
+            *monitor = service_monitor(input, served.map(|_| tls::server_name(input, served)));
+        }
     }
 
     pub(crate) fn into_json(self) -> BTreeMap<Object, Value> {
@@ -99,12 +111,17 @@ pub(crate) fn cluster_with(pod: Template, input: &Input<'_>) -> Objects {
         (Object::AuthSecret, auth_secret),
         (Object::NetworkPolicy, json!(network_policy(input))),
     ]);
-    finished.extend(certificate(input).map(|certificate| (Object::Certificate, certificate)));
+    finished.extend(tls::certificate(input).map(|certificate| (Object::Certificate, certificate)));
     if let Some(config) = &input.spec.ingress {
         finished.insert(Object::Ingress, json!(ingress(input, config)));
     }
     if input.spec.is_monitored() {
-        finished.insert(Object::ServiceMonitor, service_monitor(input));
+        let server_name = input
+            .spec
+            .tls
+            .enabled
+            .then(|| tls::server_name(input, input.certificate));
+        finished.insert(Object::ServiceMonitor, service_monitor(input, server_name));
     }
     Objects {
         config_map: config_map(input),
@@ -155,11 +172,7 @@ fn config_file(input: &Input<'_>) -> String {
 fn config_map(input: &Input<'_>) -> ConfigMap {
     let mut data = BTreeMap::from([("rivven.yaml".to_owned(), config_file(input))]);
     if let Some(certificate) = input.certificate.filter(|_| input.spec.tls.enabled) {
-        data.insert(
-            names::AUTHORITIES_KEY.into(),
-            certificate.authorities.clone(),
-        );
-        data.insert(names::CERTIFICATE_KEY.into(), certificate.shown.clone());
+        data.extend(tls::files(input, certificate));
     }
     let mut metadata = metadata(input, &names::config_map(input.name));
     if input.spec.is_monitored() {
@@ -173,45 +186,6 @@ fn config_map(input: &Input<'_>) -> ConfigMap {
         data: Some(data),
         ..Default::default()
     }
-}
-
-/// Renders the cert-manager Certificate for client and inter-broker TLS, if the spec has an issuer.
-fn certificate(input: &Input<'_>) -> Option<Value> {
-    let issuer = input
-        .spec
-        .tls
-        .issuer_ref
-        .as_ref()
-        .filter(|_| input.spec.tls.enabled)?;
-    let (client, headless) = (
-        names::client_service(input.name),
-        names::headless_service(input.name),
-    );
-    let under = |service: &str| {
-        let short = format!("{service}.{}.svc", input.namespace);
-        [format!("{short}.{}", input.domain), short]
-    };
-    let names: Vec<String> = under(&format!("*.{headless}"))
-        .into_iter()
-        .chain(under(&client))
-        .chain([client.clone()])
-        .collect();
-    let certificate = json!({
-        "apiVersion": "cert-manager.io/v1",
-        "kind": "Certificate",
-        "metadata": metadata(input, &names::certificate(input.name)),
-        "spec": {
-            "secretName": names::certificate_secret(input.name),
-            "issuerRef": { "name": issuer.name, "kind": issuer.kind, "group": issuer.group },
-            "dnsNames": names,
-            "usages": ["digital signature", "key encipherment", "server auth", "client auth"],
-            "privateKey": { "rotationPolicy": "Always" },
-        },
-    });
-    Some(metadata::with_secret_template(
-        certificate,
-        &input.spec.inherited_metadata,
-    ))
 }
 
 /// Gives each broker its DNS name, ready or not: brokers must find each other to become ready.
@@ -267,7 +241,7 @@ fn service(input: &Input<'_>, name: &str, spec: ServiceSpec) -> Service {
 
 /// Both internal Services match the selector. To scrape each broker once, only the headless one is
 /// kept, which also includes brokers that are not ready.
-fn service_monitor(input: &Input<'_>) -> Value {
+fn service_monitor(input: &Input<'_>, server_name: Option<String>) -> Value {
     let metrics = &input.spec.metrics;
     let headless = names::headless_service(input.name);
     let mut endpoint = json!({
@@ -280,9 +254,7 @@ fn service_monitor(input: &Input<'_>) -> Value {
             { "targetLabel": "name", "replacement": input.name },
         ],
     });
-    if input.spec.tls.enabled {
-        // All brokers have one certificate, so the name of any will do.
-        let host = names::host(input.name, input.namespace, 0, input.domain);
+    if let Some(host) = server_name {
         let authorities =
             json!({ "name": names::config_map(input.name), "key": names::AUTHORITIES_KEY });
         endpoint["scheme"] = json!("https");

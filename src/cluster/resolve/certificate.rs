@@ -1,21 +1,22 @@
-//! Compares the certificate that a spec names with the one that the running brokers use.
+//! Checks the certificate that a spec names, and compares it with that of the running brokers.
 
 use std::sync::Arc;
 
 use chrono::{DateTime, TimeDelta, Utc};
-use k8s_openapi::api::apps::v1::StatefulSet;
-use k8s_openapi::api::core::v1::ConfigMap;
 use rivven_fsm::certificate::Validity;
 use rivven_fsm::cluster::Prerequisite;
+use rivven_fsm::cluster::plan::own_ca;
+use rivven_fsm::cluster::tls::OwnCa;
 
 use crate::annotations::{self, Annotations};
-use crate::api::RivvenClusterSpec;
-use crate::broker::expiry::Expiry;
+use crate::api::TlsSpec;
 use crate::broker::{Certificate, tls};
-use crate::cluster::render;
+use crate::cluster::observe::cluster::LiveCluster;
+use crate::cluster::render::{self, Material};
+use crate::cluster::revision::Revision;
 use crate::k8s::stateful_set;
 use crate::names;
-use crate::shared::certificate::SecretError;
+use crate::shared::certificate::{SecretError, proxy_tls};
 
 /// A certificate that expires within this time is reported.
 const EXPIRY_WARNING: TimeDelta = TimeDelta::days(14);
@@ -23,153 +24,234 @@ const EXPIRY_WARNING: TimeDelta = TimeDelta::days(14);
 /// The certificate of a spec, and whether brokers may be restarted onto it.
 #[derive(Default)]
 pub(crate) struct Verdict {
-    /// The certificate to render. `None`: there is no usable or previous one.
-    pub(crate) material: Option<render::Material>,
-    /// The Secret that the issuer has yet to provide, and the reason.
-    pub(crate) awaited: Option<String>,
+    /// The certificate to render: the one in use, if the spec's is unusable. `None`: there is neither.
+    pub(crate) material: Option<Material>,
+    pub(crate) unusable: Option<Unusable>,
     /// The certificate expires soon, and the spec names no issuer to renew it.
     pub(crate) ends_soon: bool,
-    /// The reason why the certificate is unusable.
-    pub(crate) problem: Option<String>,
-    /// The reason why brokers with the old and the new certificate would not trust each other.
-    pub(crate) trust_error: Option<String>,
-    /// A Secret that is missing or unreadable.
-    pub(crate) missing: Option<Prerequisite>,
     /// The dates of `material`, and whether its Secret still exists.
     pub(crate) validity: Option<Validity>,
 }
 
-/// Validates the certificate of a spec. On failure, the one `in_use` by the brokers stays rendered.
-pub(crate) fn validate(
-    read: Option<&Result<Arc<Certificate>, SecretError>>,
-    (cluster, spec): (&str, &RivvenClusterSpec),
-    host: impl Fn(u32) -> String,
-    in_use: Option<&render::Material>,
-    now: DateTime<Utc>,
-) -> Verdict {
-    let mut verdict = judge(read, spec, host, in_use, now);
-    let (Some(material), Some(secret)) = (&verdict.material, spec.tls.secret(cluster)) else {
-        return verdict;
-    };
-    let mut validity = Validity::default();
-    (validity.secret, validity.is_issued) = (secret, spec.tls.issuer_ref.is_some());
-    match read {
-        Some(Ok(certificate)) if certificate.shown == material.shown => {
-            let expiry = certificate.expiry;
-            validity.expires = expiry.certificate;
-            (validity.ca_expires, validity.client_ca_expires) = (expiry.ca, expiry.client_ca);
-        }
-        _ => validity.expires = Expiry::of_pem(&material.shown),
-    }
-    if let Some(Err(SecretError::Missing(what))) = read {
-        // It may be the Secret of the clients' CA.
-        what.trim_start_matches("Secret ")
-            .clone_into(&mut validity.secret);
-        validity.deleted = true;
-    }
-    verdict.validity = Some(validity);
-    verdict
+/// Why no broker may start with the certificate of a spec.
+pub(crate) enum Unusable {
+    /// An issuer or the operator has yet to provide it.
+    NotIssued(String),
+    Invalid(String),
+    /// Brokers with the old and the new certificate would not trust each other.
+    NotTrusted(String),
+    /// A Secret is missing or unreadable.
+    Missing(Prerequisite),
 }
 
-fn judge(
-    read: Option<&Result<Arc<Certificate>, SecretError>>,
-    spec: &RivvenClusterSpec,
-    host: impl Fn(u32) -> String,
-    in_use: Option<&render::Material>,
-    now: DateTime<Utc>,
-) -> Verdict {
-    let Some(read) = read else {
-        return Verdict::default();
-    };
-    let material = in_use.cloned();
-    let certificate = match read {
-        Ok(certificate) => certificate,
-        Err(SecretError::Invalid(why)) => {
-            return Verdict {
-                material,
-                problem: Some(why.clone()),
-                ..Verdict::default()
-            };
+impl Verdict {
+    /// Returns what the StatefulSet waits for, because there is no certificate to render.
+    pub(crate) fn awaited(&self) -> Option<String> {
+        match (&self.unusable, &self.material) {
+            (Some(Unusable::NotIssued(why)), None) => Some(why.clone()),
+            _ => None,
         }
-        // The issuer has not issued it yet.
-        Err(error) if spec.tls.issuer_ref.is_some() => {
-            let awaited = material.is_none().then(|| error.message());
-            return Verdict {
-                material,
-                awaited,
-                ..Verdict::default()
-            };
-        }
-        Err(error) => {
-            return Verdict {
-                material,
-                missing: Some(error.prerequisite()),
-                ..Verdict::default()
-            };
-        }
-    };
-    let problem = (0..spec.replicas).map(&host).find_map(|host| {
-        certificate
-            .problem(&host, now)
-            .map(|why| format!("the certificate cannot be used for {host}: {why}"))
-    });
-    let replaced = in_use.filter(|in_use| spec.replicas > 1 && in_use.hash != certificate.hash);
-    let trust_error = replaced.and_then(|in_use| trust_error(in_use, certificate, &host(0), now));
-    if problem.is_some() || trust_error.is_some() {
-        return Verdict {
-            material,
-            problem,
-            trust_error,
-            ..Verdict::default()
+    }
+}
+
+/// Checks the certificates of a cluster's specs.
+pub(crate) struct Checker<'a> {
+    pub live: &'a LiveCluster<'a>,
+    pub domain: &'a str,
+    pub own_ca: Option<&'a OwnCa>,
+    pub has_pods: bool,
+    pub now: DateTime<Utc>,
+}
+
+type Read = Result<Arc<Certificate>, SecretError>;
+
+impl Checker<'_> {
+    /// `read` is `None` for a spec without TLS.
+    pub(crate) fn verdict(&self, revision: &Revision, read: Option<&Read>) -> Verdict {
+        let Some(read) = read else {
+            return Verdict::default();
         };
+        let tls = &revision.spec.tls;
+        let mut verdict = match self.usable(revision, read) {
+            Ok(certificate) => Verdict {
+                material: Some(material(certificate, revision.has_proxy())),
+                ends_soon: tls.issuer_ref.is_none()
+                    && certificate.public().has_expired(self.now + EXPIRY_WARNING),
+                ..Verdict::default()
+            },
+            Err(unusable) => Verdict {
+                material: in_use(self.live),
+                unusable: Some(unusable),
+                ..Verdict::default()
+            },
+        };
+        let Some(material) = &verdict.material else {
+            return verdict;
+        };
+        let mut validity = validity(
+            self.live.key.name,
+            tls,
+            material,
+            read.as_deref().ok(),
+            self.now,
+        );
+        let is_issued_again = matches!(self.own_ca_delay(tls), Some(Unusable::NotIssued(_)))
+            && !self.live.cluster.spec.paused;
+        // It may be the Secret of the clients' CA.
+        if let Err(SecretError::Missing(secret)) = read
+            && !is_issued_again
+        {
+            validity.secret.clone_from(secret);
+            validity.deleted = true;
+        }
+        verdict.validity = Some(validity);
+        verdict
     }
-    let (hash, authorities) = (certificate.hash.clone(), certificate.authorities.clone());
-    let material = Some(render::Material {
-        hash,
-        authorities,
-        shown: certificate.shown.clone(),
-    });
-    let ends_soon = spec.tls.issuer_ref.is_none()
-        && certificate
-            .problem(&host(0), now + EXPIRY_WARNING)
-            .is_some();
-    Verdict {
-        material,
-        ends_soon,
-        ..Verdict::default()
-    }
-}
 
-/// Returns the reason, if any, why brokers with the old and the new certificate could not connect.
-fn trust_error(
-    old: &render::Material,
-    new: &Certificate,
-    host: &str,
-    now: DateTime<Utc>,
-) -> Option<String> {
-    let refused = tls::disbelief(&old.authorities, &new.shown, host, now)
-        .map(|why| format!("running brokers do not trust the new certificate ({why})"));
-    refused.or_else(|| {
-        tls::disbelief(&new.authorities, &old.shown, host, now).map(|why| {
-            format!("brokers would not trust those that still run with the old one ({why})")
+    fn usable<'r>(&self, revision: &Revision, read: &'r Read) -> Result<&'r Certificate, Unusable> {
+        let tls = &revision.spec.tls;
+        if let Some(delay) = self.own_ca_delay(tls) {
+            return Err(delay);
+        }
+        // A refused first spec gets no Certificate, so the issuer would never replace what an earlier cluster left.
+        let invalid = if tls.issuer_ref.is_some() && self.live.history.accepted.is_none() {
+            Unusable::NotIssued
+        } else {
+            Unusable::Invalid
+        };
+        let certificate = read.as_deref().map_err(|error| match error {
+            SecretError::Invalid(why) => invalid(why.clone()),
+            _ if tls.issuer_ref.is_some() => Unusable::NotIssued(error.message()),
+            _ => Unusable::Missing(error.prerequisite()),
+        })?;
+        if let Some(why) = self
+            .problem(revision, certificate)
+            .or_else(|| self.new_defect(tls, certificate))
+        {
+            let secret = tls.secret(self.live.key.name).unwrap_or_default();
+            return Err(invalid(format!("Secret {secret}: {why}")));
+        }
+        match self.trust_error(revision, certificate) {
+            Some(why) => Err(Unusable::NotTrusted(why)),
+            None => Ok(certificate),
+        }
+    }
+
+    /// Returns why the operator's CA has no certificate for these settings.
+    fn own_ca_delay(&self, tls: &TlsSpec) -> Option<Unusable> {
+        let own = self.own_ca.filter(|it| {
+            tls.has_generated_secret(self.live.key.name) && own_ca::lacks_certificate(it, self.now)
+        })?;
+        Some(match own_ca::obstacle(own) {
+            Some(obstacle) => Unusable::Invalid(obstacle.text()),
+            None => Unusable::NotIssued(format!(
+                "the operator is issuing a certificate into Secret {}",
+                own.certificate_secret.name
+            )),
         })
-    })
+    }
+
+    fn problem(&self, revision: &Revision, certificate: &Certificate) -> Option<String> {
+        if revision.has_proxy() {
+            return certificate.public().problem_alone(&self.host(0), self.now);
+        }
+        (0..revision.spec.replicas).find_map(|it| certificate.problem(&self.host(it), self.now))
+    }
+
+    /// Returns why our own clients, which can use the served certificate, could not use this one.
+    fn new_defect(&self, tls: &TlsSpec, certificate: &Certificate) -> Option<String> {
+        let live = self.live;
+        let of_proxy = proxy_tls(live.first_pod.as_ref()?);
+        // A proxy applies this rule to its own Secret.
+        if of_proxy == Some(tls.resolved(live.key.name)) {
+            return None;
+        }
+        let running = of_proxy.as_ref().unwrap_or(&live.running().spec.tls);
+        let served = in_use(live)
+            .filter(|_| running.is_mutual())?
+            .presented(true)?;
+        certificate
+            .public()
+            .held_back_by(&served, &self.host(0), self.now)
+    }
+
+    fn trust_error(&self, revision: &Revision, new: &Certificate) -> Option<String> {
+        let old =
+            in_use(self.live).filter(|it| revision.spec.replicas > 1 && it.hash != new.hash)?;
+        // Brokers that are stopped, or whose certificate has expired, have no connection to lose.
+        if !self.has_pods || old.presented(false)?.has_expired(self.now) {
+            return None;
+        }
+        let new = material(new, revision.has_proxy());
+        let distrust = |by: &Material, of: &Material| {
+            tls::disbelief(&by.authorities, &of.shown, &self.host(0), self.now)
+        };
+        match distrust(&old, &new) {
+            Some(why) => Some(format!(
+                "running brokers do not trust the new certificate ({why})"
+            )),
+            None => distrust(&new, &old).map(|why| {
+                format!("brokers would not trust those that still run with the old one ({why})")
+            }),
+        }
+    }
+
+    fn host(&self, ordinal: u32) -> String {
+        let key = self.live.key;
+        names::host(key.name, key.namespace, ordinal, self.domain)
+    }
 }
 
-/// Returns the certificate of the running brokers, from the live StatefulSet and ConfigMap.
-pub(crate) fn in_use(
-    set: Option<&StatefulSet>,
-    map: Option<&ConfigMap>,
-) -> Option<render::Material> {
-    let annotations = stateful_set::pod_annotations(set?);
-    let text = |key: &str| map?.data.as_ref()?.get(key).cloned();
-    Some(render::Material {
-        // Behind a proxy, the certificate is not part of the pod template.
-        hash: annotations
-            .load(annotations::CERTIFICATE_HASH)
-            .or(annotations.text(annotations::TLS_PROXY.key))?
-            .clone(),
-        authorities: text(names::AUTHORITIES_KEY)?,
-        shown: text(names::CERTIFICATE_KEY)?,
+pub(super) fn material(certificate: &Certificate, has_proxy: bool) -> Material {
+    // Brokers that terminate TLS themselves accept peers of their CAs, so they get no public root.
+    let authorities = if certificate.public().has_system_root() && !has_proxy {
+        &certificate.shown
+    } else {
+        &certificate.authorities
+    };
+    Material {
+        hash: certificate.hash.clone(),
+        authorities: authorities.clone(),
+        shown: certificate.shown.clone(),
+    }
+}
+
+/// Describes `material`. The dates of its CAs are known only while its Secret still has it, as `read`.
+pub(super) fn validity(
+    cluster: &str,
+    tls: &TlsSpec,
+    material: &Material,
+    read: Option<&Certificate>,
+    now: DateTime<Utc>,
+) -> Validity {
+    let mut validity = Validity::default();
+    validity.secret = tls.secret(cluster).unwrap_or_default();
+    validity.is_issued = tls.issuer_ref.is_some();
+    if let Some(certificate) = read.filter(|it| it.shown == material.shown) {
+        validity.ca_expires = certificate.expiry.ca;
+        validity.client_ca_expires = certificate.expiry.client_ca;
+    }
+    if let Some(presented) = material.presented(tls.is_mutual()) {
+        validity.expires = presented.expires();
+        let problem = if presented.has_expired(now) {
+            Some("a certificate in tls.crt has expired; renew it".to_owned())
+        } else {
+            presented.defect()
+        };
+        validity.problem = problem.map(|why| format!("Secret {}: {why}", validity.secret));
+    }
+    validity
+}
+
+/// Returns the certificate that was last rendered, from the live StatefulSet and ConfigMap.
+pub(super) fn in_use(live: &LiveCluster<'_>) -> Option<Material> {
+    let annotations = stateful_set::pod_annotations(live.own_set()?);
+    // Behind a proxy, the certificate is not part of the pod template.
+    let hash = annotations
+        .load(annotations::CERTIFICATE_HASH)
+        .or(annotations.text(annotations::TLS_PROXY.key))?;
+    Some(Material {
+        hash: hash.clone(),
+        ..render::tls::published(live.config_map.as_ref()?)?
     })
 }

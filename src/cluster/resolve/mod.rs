@@ -11,4 +11,5 @@ pub(super) mod objects;
 mod parts;
 pub(super) mod request;
 pub(super) mod resize;
+pub(super) mod served;
 pub(super) mod workload;

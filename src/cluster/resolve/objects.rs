@@ -7,6 +7,7 @@ use std::sync::Arc;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::ResourceExt;
+use rivven_fsm::Reason;
 use rivven_fsm::change::{Choice, Workload};
 use rivven_fsm::cluster::rebuild::{NO_VOLUME, Stage};
 use rivven_fsm::cluster::{self as fsm, Object};
@@ -15,13 +16,14 @@ use serde_json::{Value, json};
 use super::access::{self, Access};
 use super::acls::add_acls;
 use super::resize::Resizable;
+use super::served::Served;
 use super::workload::BrokerPods;
 use crate::annotations::{self, Annotations};
+use crate::api::RivvenClusterSpec;
 use crate::api::quantity::bytes;
-use crate::api::{RivvenClusterSpec, TlsSpec};
 use crate::cluster::observe::brokers::BrokerReports;
 use crate::cluster::observe::cluster::LiveCluster;
-use crate::cluster::observe::live::{cached_config_map, cached_object};
+use crate::cluster::observe::live::cached_object;
 use crate::cluster::revision::Revision;
 use crate::cluster::{history, render};
 use crate::k8s::caches::Caches;
@@ -32,7 +34,6 @@ use crate::k8s::{merge, object, stateful_set, volume};
 use crate::names;
 use crate::observer::Known;
 use crate::shared::brokers::broker_pod;
-use crate::shared::certificate::proxy_tls;
 
 /// The desired objects. Empty if no spec is in force or the cluster is being deleted.
 #[derive(Default)]
@@ -79,6 +80,7 @@ pub(crate) fn storage_bytes(
 pub(crate) fn render(
     pods: &BrokerPods<'_>,
     choice: &Choice<Revision>,
+    served: &Served,
     storage_bytes: u64,
 ) -> DesiredObjects {
     let BrokerPods {
@@ -121,9 +123,10 @@ pub(crate) fn render(
     if input.capabilities.acls && input.spec.auth.enabled {
         add_acls(known.caches, known.memory, live.cluster, map);
     }
-    keep_served_certificate(known.caches, live.key, &revision.spec.tls, map);
+    served.publish(&mut objects, &input);
 
     let mut objects = objects.into_json();
+    objects.extend(corrected_certificate(pods, choice).map(|it| (Object::Certificate, it)));
     objects.retain(|object, _| known.settings.allowed.has(*object));
     if let Some(policy) = objects.get_mut(&Object::NetworkPolicy)
         && let Some(namespace) = operator_namespace(known, live.key)
@@ -236,25 +239,19 @@ fn record_history(
     resizable
 }
 
-/// Keeps the running proxy's certificate in the desired ConfigMap while a change of `tls` waits for
-/// its restart, because backups and workers take their CA from there.
-fn keep_served_certificate(
-    caches: &Caches,
-    key: ObjectKey<'_>,
-    desired: &TlsSpec,
-    map: &mut ConfigMap,
-) {
-    let served = broker_pod(caches, key, 0).as_deref().and_then(proxy_tls);
-    if served.is_none_or(|served| served == desired.resolved(key.name)) {
-        return;
-    }
-    let live = cached_config_map(caches, key);
-    for file in [names::AUTHORITIES_KEY, names::CERTIFICATE_KEY] {
-        if let Some(content) = live.as_ref().and_then(|it| it.data.as_ref()?.get(file)) {
-            map.data
-                .get_or_insert_default()
-                .insert(file.to_owned(), content.clone());
+/// Returns the Certificate of a spec that is refused only for what its Secret holds. Without it, a corrected
+/// issuer or name would never replace that content.
+fn corrected_certificate(pods: &BrokerPods<'_>, choice: &Choice<Revision>) -> Option<Value> {
+    match choice.admission.refusals() {
+        [only]
+            if matches!(
+                only.reason,
+                Reason::CertificateInvalid | Reason::CertificateNotTrusted
+            ) =>
+        {
+            render::tls::certificate(&pods.input(&pods.live.requested))
         }
+        _ => None,
     }
 }
 

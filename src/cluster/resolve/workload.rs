@@ -4,10 +4,11 @@ use chrono::{DateTime, Utc};
 use rivven_fsm::change::{Logins, Network, Part, Proposal, Revision as _, Workload};
 use rivven_fsm::cluster as fsm;
 use rivven_fsm::status::Finding;
+use rivven_fsm::{Cause, Reason};
 use serde_json::json;
 
 use super::admission;
-use super::certificate::{self, Verdict};
+use super::certificate::{Checker, Unusable, Verdict};
 use super::parts;
 use super::resize::without_sizes;
 use crate::annotations::{self, Annotations};
@@ -15,12 +16,12 @@ use crate::api::reach::Reach;
 use crate::api::{AuthMechanism, RivvenClusterSpec, TlsSpec};
 use crate::cluster::observe::brokers::BrokerReports;
 use crate::cluster::observe::cluster::LiveCluster;
+use crate::cluster::observe::own_ca::LiveCa;
 use crate::cluster::observe::references::References;
 use crate::cluster::render;
 use crate::cluster::revision::Revision;
 use crate::k8s::pod_spec::Template;
 use crate::k8s::{compare, stateful_set};
-use crate::names;
 use crate::observer::Known;
 use crate::shared::pod_check::fields_that_change;
 
@@ -42,21 +43,11 @@ impl<'a> BrokerPods<'a> {
         live: &'a LiveCluster<'a>,
         reports: &'a BrokerReports,
         references: &'a References<'a>,
+        own_ca: Option<&LiveCa>,
         now: DateTime<Utc>,
     ) -> Self {
         let key = live.key;
         let domain = &known.settings.domain;
-        let in_use = certificate::in_use(live.own_set(), live.config_map.as_deref());
-        let host = |ordinal| names::host(key.name, key.namespace, ordinal, domain);
-        let mut certificates: Vec<(&TlsSpec, _)> = Vec::new();
-        for (spec, _) in live.specs() {
-            if certificates.iter().all(|(tls, _)| **tls != spec.tls) {
-                let read = references.certificate(spec);
-                let verdict =
-                    certificate::validate(read, (key.name, spec), host, in_use.as_ref(), now);
-                certificates.push((&spec.tls, verdict));
-            }
-        }
         let annotations = kube::ResourceExt::annotations(live.cluster);
         let base = render::Input {
             name: key.name,
@@ -72,6 +63,24 @@ impl<'a> BrokerPods<'a> {
             certificate: None,
             rules: &references.hashes,
         };
+        let own_ca = own_ca.map(|it| it.compare(known.memory, live, &base).facts);
+        let checker = Checker {
+            live,
+            domain,
+            own_ca: own_ca.as_ref(),
+            has_pods: reports.brokers.iter().any(|it| it.pod.is_some()),
+            now,
+        };
+        let mut certificates: Vec<(&TlsSpec, _)> = Vec::new();
+        for revision in live.revisions() {
+            let spec = &revision.spec;
+            if certificates.iter().all(|(tls, _)| **tls != spec.tls) {
+                certificates.push((
+                    &spec.tls,
+                    checker.verdict(revision, references.certificate(spec)),
+                ));
+            }
+        }
         Self {
             known,
             live,
@@ -106,18 +115,30 @@ impl<'a> BrokerPods<'a> {
 
     fn candidate(&self, proposal: &Proposal<'_, Revision>) -> fsm::Candidate {
         let spec = &self.live.cluster.spec;
-        let certificate = self.certificate(spec);
-        let candidate = fsm::Candidate {
-            prerequisites: self
-                .references
-                .prerequisites(spec, certificate.missing.clone()),
-            certificate_problem: certificate.problem.clone(),
-            certificate_divides: certificate.trust_error.clone(),
-            ..admission::candidate(self.known, self.live, self.reports, proposal)
-        };
+        let mut candidate = admission::candidate(self.known, self.live, self.reports, proposal);
+        let mut missing = None;
+        match &self.certificate(spec).unusable {
+            Some(Unusable::Invalid(why)) => candidate.certificate_problem = Some(why.clone()),
+            Some(Unusable::NotTrusted(why)) => candidate.certificate_divides = Some(why.clone()),
+            Some(Unusable::Missing(secret)) => missing = Some(secret.clone()),
+            Some(Unusable::NotIssued(_)) | None => {}
+        }
+        candidate.prerequisites = self.references.prerequisites(spec, missing);
         candidate
             .restarting_if_never_formed(&self.reports.brokers, self.live.has_history)
             .without_volumes(self.live.may_correct_storage)
+    }
+
+    /// A running cluster keeps its spec, and so stays Ready, until the operator has issued its first certificate.
+    fn awaited_certificate(&self, proposal: &Proposal<'_, Revision>) -> Option<Cause> {
+        let spec = &self.live.cluster.spec;
+        let is_switch = spec.tls.uses_own_ca() && !proposal.running?.spec.tls.uses_own_ca();
+        match &self.certificate(spec).unusable {
+            Some(Unusable::NotIssued(why)) if is_switch => {
+                Some(Cause::new(Reason::CertificateNotIssued, why))
+            }
+            _ => None,
+        }
     }
 }
 
@@ -164,6 +185,7 @@ impl Workload for BrokerPods<'_> {
 
     fn admit(&self, proposal: &Proposal<'_, Revision>) -> fsm::Admission {
         fsm::admit(&self.candidate(proposal))
+            .after_pod_check(self.awaited_certificate(proposal).as_ref())
     }
 
     fn refusals(&self, proposal: &Proposal<'_, Revision>) -> Vec<Finding> {

@@ -242,7 +242,7 @@ impl Fleet {
         Access::Piped(Arc::new(move |address, port| {
             let plain = fleet.reach(address, port);
             if address.tls.is_some() {
-                super::proxy::serve_tls(&fleet.0.sim, plain)
+                fleet.0.proxy.tls.serve(&fleet.0.sim, plain)
             } else {
                 plain
             }

@@ -8,13 +8,10 @@ use rivven_broker_client::access::{Mode, Policy, hash};
 use rivven_operator::api::quantity::bytes;
 use rivven_protocol::{Request, Response};
 use rivven_sim::Sim;
-use rustls::ServerConfig;
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use serde_json::{Value, json};
-use tokio::io::DuplexStream;
 use tokio::time::Instant;
-use tokio_rustls::TlsAcceptor;
+
+mod tls;
 
 /// The kubelet refreshes a mounted Secret after this time, or when its pod changes.
 const KUBELET_SYNC: Duration = Duration::from_secs(90);
@@ -34,6 +31,7 @@ pub struct Proxy {
     /// While this is set, the kubelet refreshes nothing.
     pub is_frozen: Mutex<bool>,
     pub disk: Mutex<Disk>,
+    pub tls: tls::Tls,
 }
 
 /// The disk of a broker, as its proxy measures it.
@@ -66,42 +64,6 @@ pub fn decoded(base64: &Value) -> Option<Vec<u8>> {
 
 fn encoded(bytes: &[u8]) -> String {
     serde_json::from_value(json!(ByteString(bytes.to_vec()))).unwrap()
-}
-
-/// Puts TLS before a connection to the broker, with the certificate that its pod names. Without one,
-/// the connection is closed.
-pub fn serve_tls(sim: &Sim, mut broker: DuplexStream) -> DuplexStream {
-    let (client, server) = tokio::io::duplex(1 << 16);
-    let config = tls_config(sim);
-    tokio::spawn(async move {
-        let mut server = TlsAcceptor::from(Arc::new(config?))
-            .accept(server)
-            .await
-            .ok()?;
-        tokio::io::copy_bidirectional(&mut server, &mut broker)
-            .await
-            .ok()
-    });
-    client
-}
-
-fn tls_config(sim: &Sim) -> Option<ServerConfig> {
-    let pod = sim.get("pods", "default", "rivven-x-0")?;
-    let tls: Value = pod["metadata"]["annotations"]["rivven.io/tls-proxy"]
-        .as_str()?
-        .parse()
-        .ok()?;
-    let data = sim.get("secrets", "default", tls["certSecretName"].as_str()?)?["data"].take();
-    let certificate = CertificateDer::from_pem_slice(&decoded(&data["tls.crt"])?).ok()?;
-    let key = PrivateKeyDer::from_pem_slice(&decoded(&data["tls.key"])?).ok()?;
-    let config =
-        ServerConfig::builder_with_provider(rustls::crypto::ring::default_provider().into());
-    config
-        .with_safe_default_protocol_versions()
-        .ok()?
-        .with_no_client_auth()
-        .with_single_cert(vec![certificate], key)
-        .ok()
 }
 
 impl Proxy {
@@ -175,8 +137,12 @@ impl Proxy {
 
     /// Returns the answer of `/proxy/status`.
     pub fn status(&self, sim: &Sim) -> Option<String> {
-        let (policy, hash) = self.policy(sim)?;
-        Some(json!({ "files": "", "access": { "policy": hash, "mode": policy.mode } }).to_string())
+        let mut status = self.tls.status(sim);
+        if let Some((policy, hash)) = self.policy(sim) {
+            let status = status.get_or_insert_with(|| json!({ "files": "" }));
+            status["access"] = json!({ "policy": hash, "mode": policy.mode });
+        }
+        status.as_ref().map(Value::to_string)
     }
 
     /// Returns the response to a request that does not reach the broker.

@@ -76,14 +76,14 @@ fn wrong_clusters() -> Vec<(&'static str, Value, Stopped)> {
             Schema,
         ),
         (
-            "tls.enabled",
-            json!(true),
-            ByServer("tls.enabled needs certSecretName or issuerRef"),
+            "tls",
+            json!({ "enabled": true, "dnsNames": ["https://rivven.example.com"] }),
+            ByServer("spec.tls.dnsNames"),
         ),
         (
             "tls",
-            json!({ "enabled": true, "certSecretName": null }),
-            ByServer("tls.enabled needs certSecretName or issuerRef"),
+            json!({ "enabled": true, "onlyDnsNames": true }),
+            ByOperator("tls.onlyDnsNames: needs tls.issuerRef"),
         ),
         (
             "tls",
@@ -473,9 +473,9 @@ fn wrong_connects() -> Vec<(&'static str, Value, Stopped)> {
         ),
         ("settings.health.port", json!(0), Schema),
         (
-            "tls.enabled",
-            json!(true),
-            ByServer("tls.enabled needs certSecretName or issuerRef"),
+            "tls.dnsNames",
+            json!(["rivven.example.com"]),
+            ByOperator("only a cluster has them"),
         ),
     ]
 }

@@ -1,0 +1,176 @@
+//! Reads the two Secrets of the operator's CA. No private key is kept.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use k8s_openapi::api::core::v1::Secret;
+use kube::ResourceExt;
+use rivven_fsm::cluster::Presence;
+use rivven_fsm::cluster::tls::{Ca, Issued, OwnCa, OwnSecret};
+use serde_json::Value;
+
+use super::cluster::LiveCluster;
+use crate::annotations::{self, Annotations};
+use crate::cluster::{ca, render};
+use crate::k8s::error::ObserveError;
+use crate::k8s::key::ObjectKey;
+use crate::k8s::object;
+use crate::k8s::ownership::{compare_object, has_label};
+use crate::k8s::read::Reader;
+use crate::k8s::read_cache::memory_of;
+use crate::k8s::secret::{texts, without_data};
+use crate::memory::Memory;
+use crate::names;
+use crate::shared::certificate::{SECRET_MAX_AGE, proxy_tls};
+
+/// What one of the Secrets holds.
+struct Content {
+    version: Option<String>,
+    /// The Secret without its data.
+    object: Value,
+    cas: Vec<Ca>,
+    certificate: Option<Issued>,
+    names: BTreeSet<String>,
+}
+
+type Read = Result<Option<Arc<Content>>, ObserveError>;
+
+pub(crate) struct LiveCa {
+    ca: Read,
+    certificate: Read,
+}
+
+/// The CA as a spec wants it and as it is, for the decision and for its steps.
+pub(crate) struct CaView {
+    pub(crate) facts: OwnCa,
+    pub(crate) ca: SecretView,
+    pub(crate) certificate: SecretView,
+    /// The names of the next certificate.
+    pub(crate) names: BTreeSet<String>,
+}
+
+pub(crate) struct SecretView {
+    pub(crate) desired: Value,
+    /// The `resourceVersion` that the decision is based on. `None`: the Secret does not exist.
+    pub(crate) version: Option<String>,
+}
+
+/// Returns `None` unless a spec or the running pod uses the operator's CA.
+pub(crate) async fn read(reader: &Reader, live: &LiveCluster<'_>) -> Option<LiveCa> {
+    let key = live.key;
+    let served = live.first_pod.as_deref().and_then(proxy_tls);
+    let mut settings = live.specs().map(|(spec, _)| &spec.tls).chain(&served);
+    if !settings.any(|it| it.has_generated_secret(key.name)) || reader.plan_only {
+        return None;
+    }
+    Some(LiveCa {
+        ca: read_secret(reader, key, &names::generated_ca(key.name)).await,
+        certificate: read_secret(reader, key, &names::generated_certificate(key.name)).await,
+    })
+}
+
+async fn read_secret(reader: &Reader, cluster: ObjectKey<'_>, name: &str) -> Read {
+    let version = reader
+        .secret_version(cluster.namespace, name, SECRET_MAX_AGE)
+        .await?;
+    let entry = cluster.cache_key(name);
+    let cached = reader
+        .cache
+        .get::<Arc<Content>>(&entry)
+        .filter(|it| it.version == version);
+    if version.is_none() || cached.is_some() {
+        return Ok(cached);
+    }
+    let Some(secret) = reader.get::<Secret>(cluster.namespace, name).await? else {
+        return Ok(None);
+    };
+    let data = texts(&secret);
+    let (certificate, names) = ca::read_certificate(&data).unzip();
+    let content = Arc::new(Content {
+        version: secret.resource_version(),
+        object: without_data(secret),
+        cas: ca::read_cas(&data),
+        certificate,
+        names: names.unwrap_or_default(),
+    });
+    let bytes = memory_of(&content.object) + data.values().map(String::len).sum::<usize>();
+    reader.cache.insert(entry, Arc::clone(&content), bytes);
+    Ok(Some(content))
+}
+
+impl LiveCa {
+    pub(crate) fn compare(
+        &self,
+        memory: &Memory,
+        live: &LiveCluster<'_>,
+        input: &render::Input<'_>,
+    ) -> CaView {
+        let view = |desired, read| SecretView {
+            desired,
+            version: content(read).and_then(|it| it.version.clone()),
+        };
+        let ca = view(render::tls::ca_secret(input), &self.ca);
+        let certificate = view(render::tls::certificate_secret(input), &self.certificate);
+        let mut facts = OwnCa::new(
+            compare_secret(memory, live.key, &ca.desired, &self.ca),
+            compare_secret(memory, live.key, &certificate.desired, &self.certificate),
+        );
+        let is_ours = matches!(
+            facts.certificate_secret.presence,
+            Presence::Current | Presence::Drifted
+        );
+        let issued = content(&self.certificate).filter(|it| is_ours && it.certificate.is_some());
+        let names = match issued {
+            // A certificate that is only served until the next restart keeps its names.
+            Some(issued) if !input.spec.tls.uses_own_ca() => issued.names.clone(),
+            _ => render::tls::dns_names(input).into_iter().collect(),
+        };
+        if let Some(issued) = issued {
+            facts.certificate = issued.certificate.clone().map(|mut certificate| {
+                certificate.has_names = issued.names == names;
+                certificate
+            });
+        }
+        facts.cas = content(&self.ca)
+            .map(|it| it.cas.clone())
+            .unwrap_or_default();
+        facts.recorded = live.cluster.annotations().load(annotations::CA).cloned();
+        let published = live.own_map().and_then(render::tls::published);
+        facts.published = published
+            .map(|it| ca::ids(&it.authorities))
+            .unwrap_or_default();
+        CaView {
+            facts,
+            ca,
+            certificate,
+            names,
+        }
+    }
+}
+
+fn content(read: &Read) -> Option<&Content> {
+    read.as_ref().ok()?.as_deref()
+}
+
+fn compare_secret(
+    memory: &Memory,
+    cluster: ObjectKey<'_>,
+    desired: &Value,
+    read: &Read,
+) -> OwnSecret {
+    let live = content(read).map(|it| &it.object);
+    let is_restored = live.map(object::metadata).is_some_and(|it| {
+        let (label, operator) = names::MANAGED_BY;
+        it.owner_references.is_none()
+            && has_label(&it, label, operator)
+            && has_label(&it, names::CLUSTER, cluster.name)
+    });
+    let presence = match read {
+        Err(error) => Presence::Unknown { why: error.cause() },
+        Ok(_) if is_restored => Presence::Drifted,
+        Ok(_) => compare_object(memory, desired, live, cluster.uid),
+    };
+    let mut secret = OwnSecret::new(object::metadata(desired).name.unwrap_or_default(), presence);
+    secret.is_restored = is_restored;
+    secret
+}

@@ -1,0 +1,119 @@
+//! Certificates from a Secret or an issuer: what is published and reported is what the pod serves.
+
+use super::*;
+use crate::one_broker::close_windows;
+use crate::support::{
+    as_wanted, assert_condition, assert_message, assert_phase, change, cluster, until_reason,
+};
+
+#[tokio::test(start_paused = true)]
+async fn a_public_certificate_is_requested_and_verified_by_its_own_name() {
+    let world: World = World::started();
+    install_certificate_kind(&world);
+    let tls = json!({ "enabled": true, "issuerRef": { "name": "acme" }, "dnsNames": [PUBLIC], "onlyDnsNames": true });
+    // An earlier cluster of this name has left its certificate.
+    let ca = Ca::new("public");
+    world.secret("rivven-x-tls", &ca.issue_valid(&[PUBLIC], 0..1).data());
+    world.apply(cluster(
+        &json!({ "replicas": 1, "version": "0.0.22", "tls": tls }),
+    ));
+    until_reason(&world, "CertificateNotIssued").await;
+    let requested = || world.get(CERTIFICATES, "rivven-x")["spec"].take();
+    assert_eq!(requested()["dnsNames"], json!([PUBLIC]));
+    assert!(!requested().to_string().contains("client auth"));
+
+    world.secret("rivven-x-tls", &ca.issue(&[PUBLIC]).data());
+    as_wanted(&world).await;
+    assert_eq!(published(&world)["server-name"], PUBLIC);
+
+    let (pod, before) = (pods(&world), served(&world));
+    change(&world, &json!({ "tls": { "onlyDnsNames": false } }));
+    world.secret("rivven-x-tls", &ca.issue(&[PUBLIC, PODS]).data());
+    renewed(&world, before).await;
+    assert_eq!(requested()["dnsNames"][5], PUBLIC);
+    assert_eq!(
+        (published(&world).get("server-name"), pods(&world)),
+        (None, pod)
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_proxy_that_is_too_old_for_a_public_name_is_reported_and_replaced_by_a_restart() {
+    let (mut world, ca) = (running().await, Ca::new("ca"));
+    world.image = "operator:0.1.1";
+    world.restart();
+    world.secret("brokers", &ca.issue(&[PODS]).data());
+    switch(&world, of_secret("brokers")).await;
+    world.image = "operator:newer";
+    world.restart();
+    world.settle().await.unwrap();
+    let (pod, before) = (pods(&world), published(&world));
+
+    world.secret("brokers", &ca.issue(&[PUBLIC]).data());
+    until_reason(&world, "CertificateInvalid").await;
+    assert_message(&validity(&world), "the running proxy is too old");
+    assert_eq!(published(&world), before);
+
+    world.annotate(CLUSTERS, "x", "rivven.io/restarted-at", Some("now"));
+    restarted(&world, &pod).await;
+    assert_eq!(published(&world)["server-name"], PUBLIC);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_ca_that_is_replaced_without_an_overlap_is_reported_until_that_is_acknowledged() {
+    let [first, second, third] = ["first", "second", "third"].map(Ca::new);
+    let world = serving(&first).await;
+    let replace = async |issuer: &Ca, trusted: &str| {
+        let before = served(&world);
+        world.secret("brokers", &issuer.issue(&[PODS]).trusting(trusted).data());
+        renewed(&world, before).await;
+    };
+    let both = first.pem() + &second.pem();
+    for (issuer, trusted) in [(&first, &both), (&second, &both), (&second, &second.pem())] {
+        replace(issuer, trusted).await;
+        assert_phase(&status(&world), "Ready", "AsWanted");
+    }
+    replace(&third, &third.pem()).await;
+    assert_phase(&status(&world), "Ready", "CaReplaced");
+    world.annotate(CLUSTERS, "x", "rivven.io/ca-replaced", None);
+    as_wanted(&world).await;
+
+    world.secret("clients", &[("ca.crt", &first.pem())]);
+    switch(
+        &world,
+        json!({ "enabled": true, "clientCaSecretName": "clients" }),
+    )
+    .await;
+    world.secret("clients", &[("ca.crt", &second.pem())]);
+    until_reason(&world, "CaReplaced").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_served_certificate_is_followed_while_another_waits_for_its_window() {
+    let ca = Ca::new("ca");
+    let world = serving(&ca).await;
+    close_windows(&world).await;
+    set_tls(&world, own_ca());
+    until_reason(&world, "OutsideMaintenanceWindow").await;
+
+    let (before, expires) = (served(&world), (world.sim.now() + DAY).timestamp());
+    world.secret("brokers", &ca.issue_valid(&[PODS], 0..expires).data());
+    renewed(&world, before).await;
+    assert_eq!(refusal(&world, HOST), None);
+    assert_condition(&validity(&world), "False", "CertificateEnding");
+    let series = format!(
+        r#"rivven_cluster_certificate_expiry_timestamp_seconds{{namespace="default",name="x",certificate="broker"}} {expires}"#
+    );
+    assert!(world.scrape().contains(&series));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_operator_that_starts_while_the_secret_is_damaged_can_switch_to_another() {
+    let mut world = serving(&Ca::new("ca")).await;
+    world.secret("brokers", &[("tls.crt", "damaged")]);
+    until_reason(&world, "CertificateInvalid").await;
+    world.restart();
+    world.pass(20).await;
+    assert_phase(&status(&world), "Ready", "CertificateInvalid");
+    switch(&world, own_ca()).await;
+}

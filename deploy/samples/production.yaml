@@ -23,7 +23,7 @@ spec:
     logSegmentBytes: 268435456
   tls:
     enabled: true
-    # A cert-manager Issuer of this namespace. Certificates are renewed without a restart.
+    # The Issuer at the end of this file. Certificates are renewed without a restart.
     issuerRef:
       name: rivven-ca
     # Clients must present a certificate of the CA in this Secret.
@@ -83,3 +83,37 @@ spec:
       topics: [payments]
       consumerGroup: log
       startOffset: earliest
+---
+# The CA, which needs cert-manager. Leave these three objects out if you have an Issuer rivven-ca already.
+apiVersion: cert-manager.io/v1
+kind: Issuer
+metadata:
+  name: self-signed
+  namespace: default
+spec:
+  selfSigned: {}
+---
+apiVersion: cert-manager.io/v1
+kind: Certificate
+metadata:
+  name: rivven-ca
+  namespace: default
+spec:
+  isCA: true
+  commonName: rivven-ca
+  secretName: rivven-ca
+  # By default, the CA would get a new key every 60 days, which locks out all clients.
+  duration: 87600h
+  privateKey:
+    rotationPolicy: Never
+  issuerRef:
+    name: self-signed
+---
+apiVersion: cert-manager.io/v1
+kind: Issuer
+metadata:
+  name: rivven-ca
+  namespace: default
+spec:
+  ca:
+    secretName: rivven-ca

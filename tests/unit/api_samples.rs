@@ -31,6 +31,8 @@ fn samples() -> Vec<(String, Value)> {
             all.extend(
                 documents
                     .into_iter()
+                    // The long suite `cluster` gives these to cert-manager.
+                    .filter(|document| document["apiVersion"] != "cert-manager.io/v1")
                     .map(|document| (file.clone(), document)),
             );
         }

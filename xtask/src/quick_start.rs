@@ -130,7 +130,7 @@ pub(crate) fn production(cluster: Cluster) -> Result<()> {
     const COMMANDS: &str = "
         helm upgrade rivven-operator charts/rivven-operator --namespace rivven-system --wait \
           --reuse-values --set volumeFigures.enabled=true
-        kubectl apply -f tests/cluster/issuer.yaml -f deploy/samples/production.yaml
+        kubectl apply -f deploy/samples/production.yaml
         kubectl wait rivventopic/payments rivvenconnect/payments --for=condition=Ready --timeout=5m";
     cluster.up()?;
     cluster.start_cert_manager()?;

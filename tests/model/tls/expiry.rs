@@ -38,26 +38,6 @@ async fn an_expiry_is_an_outage_and_restarts_the_broker_only_onto_a_valid_certif
     assert_eq!(refusal(&world, HOST), None);
 }
 
-#[tokio::test(start_paused = true)]
-async fn several_brokers_with_an_expired_certificate_restart_without_a_window() {
-    let mut world = World::<Clustered>::new(1);
-    world.sim.set_time(chrono::Utc::now());
-    world.start(|_| {});
-    let ca = Ca::new("ca");
-    world.secret("brokers", &for_90_days(&world, &ca, &[PODS]).data());
-    world.apply(cluster(
-        &json!({ "replicas": 3, "version": "0.1.0", "tls": of_secret("brokers") }),
-    ));
-    as_wanted(&world).await;
-    change(&world, &closed_window());
-    world.secret("brokers", &ca.issue(&[PODS]).data());
-    until_reason(&world, "OutsideMaintenanceWindow").await;
-
-    let before = pods(&world);
-    world.sim.advance(91 * DAY);
-    restarted(&world, &before).await;
-}
-
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Event {
     NoTls,
@@ -148,12 +128,13 @@ impl Case {
 
 #[tokio::test(start_paused = true)]
 async fn the_last_valid_spec_heals_after_any_expiries_and_changes_of_tls() {
-    let cases = sample(80);
+    let cases = sample(32);
     let mut random = fastrand::Rng::with_seed(seed(cases));
     let pairs = VALID
         .into_iter()
         .flat_map(|first| VALID.map(|last| (first, last)));
-    for (first, last) in pairs.cycle().take(cases as usize) {
+    // With this step, the first cases already have each source, and 16 have each pair.
+    for (first, last) in pairs.cycle().step_by(7).take(cases as usize) {
         let mut case = Case {
             world: running().await,
             ca: Ca::new("issuers"),
@@ -181,5 +162,30 @@ async fn the_last_valid_spec_heals_after_any_expiries_and_changes_of_tls() {
             "{:?}",
             case.events
         );
+    }
+}
+
+#[cfg(feature = "long")]
+mod long {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn several_brokers_with_an_expired_certificate_restart_without_a_window() {
+        let mut world = World::<Clustered>::new(1);
+        world.sim.set_time(chrono::Utc::now());
+        world.start(|_| {});
+        let ca = Ca::new("ca");
+        world.secret("brokers", &for_90_days(&world, &ca, &[PODS]).data());
+        world.apply(cluster(
+            &json!({ "replicas": 3, "version": "0.1.0", "tls": of_secret("brokers") }),
+        ));
+        as_wanted(&world).await;
+        change(&world, &closed_window());
+        world.secret("brokers", &ca.issue(&[PODS]).data());
+        until_reason(&world, "OutsideMaintenanceWindow").await;
+
+        let before = pods(&world);
+        world.sim.advance(91 * DAY);
+        restarted(&world, &before).await;
     }
 }

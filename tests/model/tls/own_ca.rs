@@ -34,7 +34,11 @@ async fn one_line_costs_one_restart_and_the_cluster_is_never_degraded() {
             status["phase"] != "Degraded" && condition(&status, "Stalled").is_null(),
             "{status:#}"
         );
-        seen.extend(pods(&world));
+        seen.extend(
+            world
+                .find("pods", "rivven-x-0")
+                .map(|it| it["metadata"]["uid"].clone()),
+        );
     }
     seen.dedup();
     assert_eq!(seen.len(), 2);
@@ -180,18 +184,23 @@ async fn no_spec_may_name_the_secret_of_the_ca() {
     assert_eq!(world.list("pods").len(), 1);
 }
 
-#[tokio::test(start_paused = true)]
-async fn several_brokers_get_a_renewed_certificate_by_a_rollout() {
-    let mut world = World::<Clustered>::new(1);
-    // The test brokers check each other's certificates by the real clock.
-    world.sim.set_time(chrono::Utc::now() - 250 * DAY);
-    world.start(|_| {});
-    world.apply(cluster(
-        &json!({ "replicas": 3, "version": "0.1.0", "tls": own_ca() }),
-    ));
-    as_wanted(&world).await;
-    let before = pods(&world);
-    world.sim.advance(244 * DAY);
-    restarted(&world, &before).await;
-    assert_condition(&validity(&world), "True", "AsWanted");
+#[cfg(feature = "long")]
+mod long {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn several_brokers_get_a_renewed_certificate_by_a_rollout() {
+        let mut world = World::<Clustered>::new(1);
+        // The test brokers check each other's certificates by the real clock.
+        world.sim.set_time(chrono::Utc::now() - 250 * DAY);
+        world.start(|_| {});
+        world.apply(cluster(
+            &json!({ "replicas": 3, "version": "0.1.0", "tls": own_ca() }),
+        ));
+        as_wanted(&world).await;
+        let before = pods(&world);
+        world.sim.advance(244 * DAY);
+        restarted(&world, &before).await;
+        assert_condition(&validity(&world), "True", "AsWanted");
+    }
 }

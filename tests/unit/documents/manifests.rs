@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use serde_json::{Value, json};
 
 /// The API groups of other operators, whose CRDs the tests do not install.
-const FOREIGN: [&str; 3] = ["argoproj.io", "cnpg.io", "fluxcd.io"];
+const FOREIGN: [&str; 4] = ["argoproj.io", "cert-manager.io", "cnpg.io", "fluxcd.io"];
 
 /// Returns the objects in the YAML blocks of all pages below a folder, each with its page.
 pub fn below(folder: &Path) -> Vec<(PathBuf, Value)> {

@@ -121,7 +121,7 @@ impl State {
         let [own, clients] = &self.files;
         let [chain, key, ca] =
             ["tls.crt", "tls.key", "ca.crt"].map(|it| decoded(&own[it]).unwrap_or_default());
-        let clients = decoded(&clients["ca.crt"]);
+        let clients = clients.get("ca.crt").and_then(decoded);
         let (presented, identity) = Presented::read(&chain, &key, Some(&ca), clients.as_deref())?;
         let held_back = || presented.held_back_by(&self.loaded.as_ref()?.presented, HOST, now);
         let problem = if self.is_older {

@@ -48,6 +48,29 @@ where
     Ok(api.create(&PostParams::default(), &made(object)?).await?)
 }
 
+/// Tries to give restored Secrets the owner of `owned`.
+async fn adopts_only_the_secrets_of_its_ca(
+    place: &Place,
+    secrets: &Api<Secret>,
+    owned: &ConfigMap,
+) -> Result<()> {
+    let labels =
+        json!({ "app.kubernetes.io/managed-by": "rivven-operator", "rivven.io/cluster": "x" });
+    for (name, is_allowed) in [
+        ("rivven-x-generated-ca", true),
+        ("rivven-x-generated-tls", true),
+        ("rivven-x-y-generated-ca", false),
+        ("rivven-x-tls", false),
+    ] {
+        let restored = json!({ "metadata": { "name": name, "labels": labels } });
+        let mut secret = create(&place.api::<Secret>(), restored).await?;
+        secret.metadata.owner_references = Some(owned.owner_references().to_vec());
+        let refused = refusal(secrets.replace(name, &PostParams::default(), &secret).await)?;
+        ensure!(refused.is_empty() == is_allowed, "{name}: {refused}");
+    }
+    Ok(())
+}
+
 #[tokio::test]
 async fn the_operator_service_account_can_write_only_objects_that_it_owns() -> Result<()> {
     let place = Place::new("own").await?;
@@ -76,6 +99,8 @@ async fn the_operator_service_account_can_write_only_objects_that_it_owns() -> R
     let secret = secrets.get("password").await?;
     let refused = refusal(secrets.replace("password", &post, &secret).await)?;
     ensure!(refused.contains("only objects that"), "altered: {refused}");
+
+    adopts_only_the_secrets_of_its_ca(&place, &secrets, &own).await?;
 
     let delete = DeleteParams::default().dry_run();
     let services = Api::<Service>::namespaced(client.clone(), namespace);

@@ -4,7 +4,6 @@ use anyhow::{Result, ensure};
 use rivven_e2e::commands::blocks;
 use rivven_e2e::{Place, wait};
 use rivven_operator::api::{RivvenConnect, RivvenUser};
-use rivven_test_support::certificates::Ca;
 use serde_json::json;
 
 use crate::http_server;
@@ -13,16 +12,7 @@ const PAGE: &str = "docs/run/records.md";
 
 /// Creates the objects that the page names, with a sink that posts to `url`.
 async fn create_shop(place: &Place, url: &str) -> Result<()> {
-    let domain = format!("{}.svc.cluster.local", place.namespace);
-    let ca = Ca::new("shop");
-    let certificate = ca
-        .issue(&[
-            &format!("*.rivven-shop-headless.{domain}"),
-            &format!("rivven-shop.{domain}"),
-        ])
-        .trusting(&ca.pem());
-    place.secret("own", &certificate.data()).await?;
-    let tls = json!({ "enabled": true, "certSecretName": "own" });
+    let tls = json!({ "enabled": true });
     let auth = json!({ "enabled": true, "mechanism": "scram", "rbac": { "enabled": true } });
     // As in the page's manifest, which would otherwise restart the broker.
     let config = json!({ "logSegmentBytes": 16_777_216 });
@@ -42,7 +32,7 @@ async fn create_shop(place: &Place, url: &str) -> Result<()> {
     let [_, create] = blocks("docs/run/logins.md", "Create a cluster with logins")?;
     place.shell(&create).await?;
     let sink = json!({ "name": "notify", "connector": "http", "topics": ["orders-events"], "consumerGroup": "notify", "startOffset": "earliest", "config": { "url": url } });
-    let spec = json!({ "clusterRef": shop, "image": "bundled", "tls": tls, "sinks": [sink] });
+    let spec = json!({ "clusterRef": shop, "image": "bundled", "sinks": [sink] });
     place
         .create_with::<RivvenConnect>("deliveries", spec)
         .await

@@ -212,7 +212,9 @@ async fn samples_are_accepted_and_no_field_is_dropped() {
         }
         let documents: Vec<Value> =
             serde_saphyr::from_multiple(&std::fs::read_to_string(&path).unwrap()).unwrap();
-        for mut sample in documents {
+        // The long suite `cluster` gives the others to cert-manager.
+        let is_installed = |it: &Value| it["apiVersion"] != "cert-manager.io/v1";
+        for mut sample in documents.into_iter().filter(is_installed) {
             sample["metadata"]["namespace"] = json!(place.namespace);
             let stored = place
                 .create(&sample)

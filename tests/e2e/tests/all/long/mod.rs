@@ -14,6 +14,7 @@ mod login;
 mod manual;
 mod monitoring;
 mod nodes;
+mod own_ca;
 mod pipeline;
 mod postgres;
 mod rebuild;

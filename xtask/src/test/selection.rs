@@ -41,7 +41,10 @@ fn run_program(mode: &Mode, program: &Program, mut tests: Vec<String>) -> Result
             };
             mode.count(run, &tests, Some(threads))
         }
-        Needs::Kubernetes => end_to_end::run(mode, program, &tests),
+        Needs::Kubernetes => {
+            optional::provide(program, &mut tests)?;
+            end_to_end::run(mode, program, &tests)
+        }
     }
 }
 

@@ -4,14 +4,16 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use anyhow::anyhow;
 use anyhow::{Context as _, Result, ensure};
 use async_trait::async_trait;
 use futures::FutureExt;
 
 pub(crate) use crate::context::Context;
 use crate::database::Database;
-use crate::error::{Permanent, permanent};
+use crate::error::Failure;
 use crate::retry::Backoff;
+use crate::status::CopyProgress;
 use crate::status::{State, Status};
 
 /// After running this long, even an idle connector starts again with the shortest backoff.
@@ -21,7 +23,7 @@ pub(crate) const MONITOR_INTERVAL: Duration = Duration::from_secs(2);
 #[async_trait]
 pub(crate) trait Connector: Send + Sync {
     /// Resumes at the last durable position, and runs until the input ends or the worker stops.
-    async fn run(&self, context: &Context) -> Result<()>;
+    async fn run(&self, context: &Context) -> Result<(), Failure>;
 
     /// Keeps the backlog in the status up to date. It is separate from `run`, because the backlog
     /// matters most while `run` is failing.
@@ -81,15 +83,18 @@ async fn run_with_retries(connector: &dyn Connector, context: &Context) {
             .catch_unwind()
             .await;
         let result = result.unwrap_or_else(|_| {
-            Err(permanent!(
-                "the connector panicked: report this bug with the log"
+            Err(Failure::Permanent(
+                "the connector panicked: report this bug with the log".to_owned(),
             ))
         });
-        let Err(error) = result else { return };
-        if error.is::<Permanent>() {
-            context.status.fail(&error);
-            return context.stop.cancelled().await;
-        }
+        let error = match result {
+            Ok(()) | Err(Failure::Shutdown) => return,
+            Err(Failure::Retriable(error)) => error,
+            Err(Failure::Permanent(cause)) => {
+                context.status.fail(&anyhow!(cause));
+                return context.stop.cancelled().await;
+            }
+        };
         context.status.error(&error);
         context.status.set(State::Unhealthy);
         if has_progressed(&context.status, &mut failed_copy) || started.elapsed() > STABLE_AFTER {
@@ -105,10 +110,12 @@ async fn run_with_retries(connector: &dyn Connector, context: &Context) {
 /// Whether a failed run got further than earlier runs. `events_processed` cannot show that, because it
 /// also grows while a source repeats records. `failed_copy` holds the table and the highest row count at
 /// which a copy has failed: on a busy database, checkpoints advance even while a copy is stuck.
-fn has_progressed(status: &Status, failed_copy: &mut Option<(String, u64)>) -> bool {
-    let copy = status.report().copy.map(|copy| (copy.table, copy.rows));
-    let is_stuck = matches!((&copy, &*failed_copy), (Some(now), Some(before))
-        if now.0 == before.0 && now.1 <= before.1);
+fn has_progressed(status: &Status, failed_copy: &mut Option<CopyProgress>) -> bool {
+    let copy = status.report().copy;
+    let is_stuck = match (&copy, &*failed_copy) {
+        (Some(now), Some(before)) => now.table == before.table && now.rows <= before.rows,
+        _ => false,
+    };
     if !is_stuck {
         *failed_copy = copy;
     }

@@ -9,6 +9,7 @@ mod context;
 mod database;
 mod error;
 mod http;
+mod json_array;
 mod lock;
 mod metrics;
 mod redact;
@@ -97,7 +98,12 @@ struct Created {
     schedule: Option<Schedule>,
 }
 
-type Configured = (Context, Result<Created>);
+/// An enabled entry of the configuration file.
+struct Configured {
+    context: Context,
+    /// An error if the entry is invalid, which does not stop the other connectors.
+    connector: Result<Created>,
+}
 
 // A fixed number of threads, so that memory does not grow with the size of the node.
 #[tokio::main(worker_threads = 2)]
@@ -214,7 +220,7 @@ fn validate(config: Result<Config>) -> Outcome {
     let connectors = create_all(&config, &CancellationToken::new());
     report_invalid(&connectors);
     let mut outcome = Outcome::default();
-    for (context, connector) in &connectors {
+    for Configured { context, connector } in &connectors {
         if let Err(error) = connector {
             outcome.add(&context.status, error);
         }
@@ -232,14 +238,12 @@ fn create_all(config: &Arc<Config>, stop: &CancellationToken) -> Vec<Configured>
             let status = Arc::new(Status::new(role, name, Redactor::new(&entry)));
             let connector =
                 create(role, entry).map_err(|error| validation::with_origin(error, written));
-            connectors.push((
-                Context {
-                    config: config.clone(),
-                    status,
-                    stop: stop.clone(),
-                },
-                connector,
-            ));
+            let context = Context {
+                config: config.clone(),
+                status,
+                stop: stop.clone(),
+            };
+            connectors.push(Configured { context, connector });
         }
     }
     connectors
@@ -264,7 +268,7 @@ fn create(role: Role, mut entry: Value) -> Result<Created> {
 /// Reports invalid and suspicious settings. Returns the number of invalid connectors.
 fn report_invalid(connectors: &[Configured]) -> usize {
     let mut count = 0;
-    for (context, connector) in connectors {
+    for Configured { context, connector } in connectors {
         match connector {
             Ok(Created { connector, .. }) => {
                 for warning in connector.warnings(context) {
@@ -281,9 +285,14 @@ fn report_invalid(connectors: &[Configured]) -> usize {
 }
 
 fn find_source(connectors: Vec<Configured>, name: &str) -> Result<(Context, Arc<dyn Connector>)> {
-    let (context, created) = connectors
+    let Configured {
+        context,
+        connector: created,
+    } = connectors
         .into_iter()
-        .find(|(context, _)| context.status.role == Role::Source && context.status.name == name)
+        .find(|Configured { context, .. }| {
+            context.status.role == Role::Source && context.status.name == name
+        })
         .with_context(|| format!("this worker has no source {name}: check the name and the pod"))?;
     Ok((context, created?.connector))
 }
@@ -295,11 +304,13 @@ async fn run(config: &Config, connectors: Vec<Configured>, stop: &CancellationTo
     }
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
-    let statuses = connectors.iter().map(|(context, _)| context.status.clone());
+    let statuses = connectors
+        .iter()
+        .map(|Configured { context, .. }| context.status.clone());
     server::start(&config.settings, statuses.collect()).await?;
 
     let (mut finite, mut endless) = (Vec::new(), Vec::new());
-    for (context, connector) in connectors {
+    for Configured { context, connector } in connectors {
         let Ok(Created {
             connector,
             schedule,

@@ -24,12 +24,18 @@ static BUDGET: Lock<Budget> = Lock::new(Budget {
     next_publish: None,
 });
 
+#[derive(Clone, Copy)]
+struct ReducedLimit {
+    connections: usize,
+    until: Instant,
+}
+
 struct Budget {
     /// The number of live clients. Each has at most one connection to a broker.
     clients: usize,
     shares: BTreeMap<u64, Usage>,
-    /// The lower connection limit that applies after a refusal, and when it expires.
-    reduced: Option<(usize, Instant)>,
+    /// Set after the broker has refused a connection.
+    reduced: Option<ReducedLimit>,
     next_publish: Option<Instant>,
 }
 
@@ -41,8 +47,8 @@ struct Usage {
 
 impl Budget {
     fn reduced(&self) -> Option<usize> {
-        let reduced = self.reduced.filter(|(_, end)| Instant::now() < *end);
-        reduced.map(|(limit, _)| limit)
+        let reduced = self.reduced.filter(|it| Instant::now() < it.until);
+        reduced.map(|it| it.connections)
     }
 
     fn limit(&self, configured: usize) -> usize {
@@ -132,7 +138,10 @@ pub(super) fn reduce() {
     }
     let (earlier, limit) = (budget.reduced(), budget.clients.saturating_sub(1) * 3 / 4);
     let limit = earlier.unwrap_or(limit).min(limit);
-    budget.reduced = Some((limit, Instant::now() + REDUCED_FOR));
+    budget.reduced = Some(ReducedLimit {
+        connections: limit,
+        until: Instant::now() + REDUCED_FOR,
+    });
     drop(budget);
     if earlier.is_none() {
         tracing::warn!(

@@ -14,12 +14,19 @@ use rivven_broker_client::{Class, Client, Refused};
 use rivven_protocol::{BatchRecord, Request, Response};
 
 pub(crate) use self::budget::Share;
-use self::transport::Router;
 pub(crate) use self::transport::is_closed;
+use self::transport::{AtMostOnce, Router, Session};
 use crate::connector::Context;
 
 /// Topics in which sources keep their checkpoints.
 pub(crate) const STATE_TOPIC_PREFIX: &str = "rivven-connect-state.";
+
+/// The broker's acknowledgement of a batch.
+pub(crate) struct Published {
+    /// The ID of the connection that carried the batch.
+    pub(crate) connection: u64,
+    pub(crate) first_offset: u64,
+}
 
 pub(crate) fn check_topic_name(name: &str) -> Result<()> {
     check_name(name).map_err(|why| anyhow!("the topic name {why}"))
@@ -39,42 +46,46 @@ pub(crate) struct Broker(Client<Router>);
 impl Broker {
     pub(crate) fn new(context: &Context) -> Self {
         let retries = context.config.settings.retry.max_retries;
-        Self(Client::new(Router::new(context, retries)))
+        Self(Client::new(Router::new(
+            context,
+            Session::Reconnecting,
+            retries,
+        )))
     }
 
     pub(crate) fn without_retries(context: &Context) -> Self {
-        Self(Client::new(Router::new(context, 0)))
+        Self(Client::new(Router::new(context, Session::Reconnecting, 0)))
     }
 
     /// Never replaces a connection, so that all requests reach the same process of the broker.
     pub(crate) fn pinned(context: &Context) -> Self {
-        let mut broker = Self::new(context);
-        broker.transport.is_pinned = true;
-        broker
+        let retries = context.config.settings.retry.max_retries;
+        Self(Client::new(Router::new(context, Session::Pinned, retries)))
     }
 
     /// Whether a pinned client has lost its connection.
     pub(crate) fn is_broken(&self) -> bool {
-        self.transport.is_broken
+        self.transport.session() == Session::Lost
     }
 
     /// Makes further requests fail at once.
     pub(crate) fn stop_retrying(&mut self) {
-        self.transport.retries = 0;
+        self.transport.stop_retrying();
     }
 
     /// Never sends the records a second time, because the broker may still execute the first request.
-    /// Returns the number of the connection and the offset of the first record.
     pub(crate) async fn publish_once(
         &mut self,
         partition: &Partition,
         records: Vec<BatchRecord>,
-    ) -> Result<(u64, u64)> {
+    ) -> Result<Published> {
         budget::pace().await;
-        self.transport.is_once = true;
-        let first = self.0.publish(partition, records).await;
-        self.transport.is_once = false;
-        Ok((self.transport.last_connection, first?))
+        let mut client = Client::new(AtMostOnce(&mut self.transport));
+        let first_offset = client.publish(partition, records).await?;
+        Ok(Published {
+            connection: self.transport.last_connection(),
+            first_offset,
+        })
     }
 
     /// The number of partitions, if the topic exists.

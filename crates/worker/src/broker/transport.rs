@@ -20,46 +20,135 @@ const MAX_PAUSE: Duration = Duration::from_secs(5);
 
 static NEXT_CONNECTION: AtomicU64 = AtomicU64::new(0);
 
-#[allow(clippy::struct_excessive_bools, reason = "they are independent")]
+/// What a router does when one of its connections fails.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Session {
+    /// It opens a new connection.
+    Reconnecting,
+    /// It becomes [`Self::Lost`], so that all requests reach the same process of the broker.
+    Pinned,
+    /// A pinned connection has failed, and so does every further request.
+    Lost,
+}
+
+/// Whether a request that may have reached the broker is sent again after a failure.
+#[derive(Clone, Copy, PartialEq)]
+enum Guarantee {
+    AtLeastOnce,
+    AtMostOnce,
+}
+
+/// Why the broker has probably closed new connections since its last response.
+#[derive(Clone, Copy, PartialEq)]
+enum RefusalCause {
+    /// The worker has too many connections.
+    ConnectionLimit,
+    /// The broker has closed a working connection too, so it was restarting.
+    Restart,
+}
+
+struct OpenConnection {
+    connection: Connection,
+    /// A number that no other connection of this process has.
+    id: u64,
+}
+
+/// The connections of one client, and its knowledge of which broker leads which partition.
 pub(crate) struct Router {
     context: Context,
-    pub(super) retries: u32,
-    /// The open connections by address, each with a number that is unique in the process.
-    connections: HashMap<String, (Connection, u64)>,
-    /// The number of the connection that carried the last response.
-    pub(super) last_connection: u64,
-    /// If true, a request that may have reached the broker is never sent again.
-    pub(super) is_once: bool,
-    /// Whether the broker has closed a working connection since the last response.
-    was_cut_off: bool,
-    _counted: Counted,
+    max_retries: u32,
+    session: Session,
+    /// The open connections, by the address of their broker.
+    connections: HashMap<String, OpenConnection>,
+    /// The ID of the connection that carried the last response.
+    last_connection: u64,
+    refusal_cause: RefusalCause,
+    /// The addresses of the leaders to which a broker has redirected this client.
     leaders: HashMap<Partition, String>,
+    /// The index of the bootstrap server that gets the requests without a known leader.
     bootstrap: usize,
-    /// If true, a failed connection is never replaced.
-    pub(super) is_pinned: bool,
-    /// Whether a pinned connection has failed. All further requests then fail.
-    pub(super) is_broken: bool,
+    _counted: Counted,
+}
+
+/// Sends through a router, but never repeats a request that the broker may still execute.
+pub(super) struct AtMostOnce<'a>(pub(super) &'a mut Router);
+
+impl Transport for AtMostOnce<'_> {
+    const READS_COMMITTED: bool = true;
+
+    fn send(
+        &mut self,
+        partition: Option<&Partition>,
+        request: &Request,
+    ) -> impl Future<Output = Result<Response>> + Send {
+        self.0.send_with(Guarantee::AtMostOnce, partition, request)
+    }
 }
 
 impl Transport for Router {
     const READS_COMMITTED: bool = true;
 
+    fn send(
+        &mut self,
+        partition: Option<&Partition>,
+        request: &Request,
+    ) -> impl Future<Output = Result<Response>> + Send {
+        self.send_with(Guarantee::AtLeastOnce, partition, request)
+    }
+}
+
+impl Router {
+    pub(super) fn new(context: &Context, session: Session, max_retries: u32) -> Self {
+        Self {
+            context: context.clone(),
+            max_retries,
+            session,
+            connections: HashMap::new(),
+            last_connection: 0,
+            refusal_cause: RefusalCause::ConnectionLimit,
+            leaders: HashMap::new(),
+            bootstrap: 0,
+            _counted: Counted::new(),
+        }
+    }
+
+    pub(super) fn session(&self) -> Session {
+        self.session
+    }
+
+    pub(super) fn last_connection(&self) -> u64 {
+        self.last_connection
+    }
+
+    pub(super) fn stop_retrying(&mut self) {
+        self.max_retries = 0;
+    }
+
     /// Retries while the broker is unavailable, so that its restart does not restart a snapshot.
     /// For the same reason it waits, without a limit, while the proxy has paused writes.
-    async fn send(&mut self, partition: Option<&Partition>, request: &Request) -> Result<Response> {
+    async fn send_with(
+        &mut self,
+        guarantee: Guarantee,
+        partition: Option<&Partition>,
+        request: &Request,
+    ) -> Result<Response> {
         let (mut failures, mut redirected) = (0, false);
         let mut pauses = 0;
         loop {
-            let result = self.route(partition, request).await;
-            // The broker may only have closed an idle connection. The next request will show that.
-            if result.is_ok() || !self.is_once {
+            let result = self.route(guarantee, partition, request).await;
+            let may_retry = guarantee == Guarantee::AtLeastOnce
+                && self.session != Session::Lost
+                && failures < self.max_retries;
+            // A request that is sent only once also fails if the broker has merely closed an idle connection,
+            // so its failure does not count as an outage.
+            if result.is_ok() || guarantee == Guarantee::AtLeastOnce {
                 self.context.status.lock().broker_connected = Some(result.is_ok());
             }
             match (result, partition) {
                 (Ok(Response::Error { message }), Some(partition))
                     if Class::of(&message) == Class::NotLeader && !redirected =>
                 {
-                    self.find_leader(partition).await?;
+                    self.find_leader(guarantee, partition).await?;
                     redirected = true;
                 }
                 (Ok(Response::Error { message }), _) if Refused::is_pause(&message) => {
@@ -68,7 +157,7 @@ impl Transport for Router {
                     }
                     pauses = pauses.saturating_add(1);
                 }
-                (Err(error), _) if failures < self.retries && !self.is_broken && !self.is_once => {
+                (Err(error), _) if may_retry => {
                     self.context.status.error(&error);
                     let backoff = self.context.config.settings.retry.backoff(failures);
                     if !self.context.pause(backoff).await {
@@ -80,28 +169,12 @@ impl Transport for Router {
             }
         }
     }
-}
-
-impl Router {
-    pub(crate) fn new(context: &Context, retries: u32) -> Self {
-        Self {
-            context: context.clone(),
-            retries,
-            connections: HashMap::new(),
-            last_connection: 0,
-            is_once: false,
-            was_cut_off: false,
-            _counted: Counted::new(),
-            leaders: HashMap::new(),
-            bootstrap: 0,
-            is_pinned: false,
-            is_broken: false,
-        }
-    }
 
     /// Opens a connection ahead of the first request, without any effect on the status.
     pub(crate) async fn connect(&mut self) -> Result<()> {
-        self.route(None, &Request::Ping).await.map(drop)
+        self.route(Guarantee::AtLeastOnce, None, &Request::Ping)
+            .await
+            .map(drop)
     }
 
     /// Reports the connector as unhealthy, and pauses. Returns false if the worker is stopping.
@@ -120,13 +193,13 @@ impl Router {
         context.pause(backoff.min(MAX_PAUSE)).await
     }
 
-    async fn find_leader(&mut self, partition: &Partition) -> Result<()> {
+    async fn find_leader(&mut self, guarantee: Guarantee, partition: &Partition) -> Result<()> {
         let request = Request::GetClusterMetadata {
             topics: vec![partition.topic.clone()],
         };
         if let Response::ClusterMetadata {
             brokers, topics, ..
-        } = self.route(None, &request).await?
+        } = self.route(guarantee, None, &request).await?
             && let Some(found) = topics
                 .iter()
                 .flat_map(|topic| &topic.partitions)
@@ -146,6 +219,7 @@ impl Router {
     /// Tries the leader, or else each bootstrap server once.
     async fn route(
         &mut self,
+        guarantee: Guarantee,
         partition: Option<&Partition>,
         request: &Request,
     ) -> Result<Response> {
@@ -154,42 +228,56 @@ impl Router {
             .cloned()
         {
             return self
-                .send_to(leader, request)
+                .send_to(guarantee, leader, request)
                 .await
                 .inspect_err(|_| self.leaders.clear());
         }
         let servers = self.context.config.broker.bootstrap_servers.clone();
         let mut last_error = None;
         for _ in &servers {
-            match self.send_to(servers[self.bootstrap].clone(), request).await {
+            match self
+                .send_to(guarantee, servers[self.bootstrap].clone(), request)
+                .await
+            {
                 Ok(response) => return Ok(response),
                 Err(error) => last_error = Some(error),
             }
             self.bootstrap = (self.bootstrap + 1) % servers.len();
-            if self.is_once {
+            if guarantee == Guarantee::AtMostOnce {
                 break;
             }
         }
         Err(last_error.unwrap_or_else(|| anyhow!("broker.bootstrap_servers is empty")))
     }
 
-    async fn send_to(&mut self, address: String, request: &Request) -> Result<Response> {
-        ensure!(!self.is_broken, "the connection to the broker was lost");
+    async fn send_to(
+        &mut self,
+        guarantee: Guarantee,
+        address: String,
+        request: &Request,
+    ) -> Result<Response> {
+        ensure!(
+            self.session != Session::Lost,
+            "the connection to the broker was lost"
+        );
         let config = &self.context.config.broker;
         let limit = Duration::from_millis(config.request_timeout_ms);
         // Removed from the cache, so that a cancelled request cannot leave its response to the next.
         let cached = self.connections.remove(&address);
-        let must_hold = self.is_pinned && cached.is_some();
-        let may_reconnect = !must_hold && !self.is_once;
-        let was_cut_off = &mut self.was_cut_off;
+        let is_irreplaceable = self.session == Session::Pinned && cached.is_some();
+        let may_reconnect = !is_irreplaceable && guarantee == Guarantee::AtLeastOnce;
+        let refusal_cause = &mut self.refusal_cause;
         let exchange = async {
             // The broker closes idle connections, so the failure of a cached one is not an error.
-            if let Some((mut connection, number)) = cached {
-                let result = connection.exchange(request, limit).await;
-                *was_cut_off = result.as_ref().is_err_and(is_closed);
+            if let Some(mut cached) = cached {
+                let result = cached.connection.exchange(request, limit).await;
+                *refusal_cause = match &result {
+                    Err(error) if is_closed(error) => RefusalCause::Restart,
+                    _ => RefusalCause::ConnectionLimit,
+                };
                 match result {
                     Err(error) if error.is::<io::Error>() && may_reconnect => {}
-                    result => return Ok((result?, (connection, number))),
+                    result => return Ok((result?, cached)),
                 }
             }
             // Boxed, or the future of every request would have the size of a TLS handshake.
@@ -201,14 +289,14 @@ impl Router {
                         budget::reduce();
                     }
                 })?;
-            let number = NEXT_CONNECTION.fetch_add(1, Ordering::Relaxed);
-            anyhow::Ok((
-                connection.exchange(request, limit).await?,
-                (connection, number),
-            ))
+            let id = NEXT_CONNECTION.fetch_add(1, Ordering::Relaxed);
+            let response = connection.exchange(request, limit).await?;
+            anyhow::Ok((response, OpenConnection { connection, id }))
         };
         let (response, connection) = exchange.await.map_err(|error| {
-            self.is_broken = must_hold;
+            if is_irreplaceable {
+                self.session = Session::Lost;
+            }
             if error.is::<RateLimited>() {
                 budget::reduce();
             }
@@ -218,10 +306,11 @@ impl Router {
             let advice = advice(&error, &address, config.tls.enabled);
             error.context(advice)
         })?;
-        if std::mem::take(&mut self.was_cut_off) {
+        if self.refusal_cause == RefusalCause::Restart {
+            self.refusal_cause = RefusalCause::ConnectionLimit;
             budget::forget_refusals();
         }
-        self.last_connection = connection.1;
+        self.last_connection = connection.id;
         self.connections.insert(address, connection);
         Ok(response)
     }
@@ -282,14 +371,16 @@ fn advice(error: &anyhow::Error, address: &str, tls: bool) -> String {
             "the broker {address} limits the rate of requests; if this goes on, use more workers"
         )
     } else if is_tls_error {
-        format!("TLS with the broker {address} failed; check the certificates in broker.tls")
+        format!(
+            "TLS with the broker {address} failed; see the condition CertificateValid of the RivvenCluster and of the RivvenConnect, and check spec.tls of both"
+        )
     } else if is_closed && tls {
         format!(
-            "the broker {address} closed the connection; unless it restarts, check that it accepts the certificate in broker.tls"
+            "the broker {address} closed the connection; unless it restarts, check that it accepts the certificate in spec.tls of the RivvenConnect"
         )
     } else if is_closed {
         format!(
-            "the broker {address} closed the connection; unless it restarts, check whether it needs broker.tls, or has too many connections from this address"
+            "the broker {address} closed the connection; unless it restarts, check whether the RivvenConnect needs spec.tls, or whether there are too many connections from this address"
         )
     } else {
         format!("the broker {address} is unavailable; check that it runs")

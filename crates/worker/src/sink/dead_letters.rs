@@ -13,7 +13,7 @@ use super::destination::{Batch, Rejection};
 use super::entry::Entry;
 use crate::broker::{Broker, Partition};
 use crate::connector::Context;
-use crate::error::permanent;
+use crate::error::Failure;
 use crate::status::Status;
 
 /// This many consecutive rejections suggest a broken destination rather than bad records.
@@ -56,7 +56,7 @@ pub(crate) async fn publish(
     broker: &mut Broker,
     batch: &Batch,
     mut rejections: Vec<Rejection>,
-) -> Result<()> {
+) -> Result<(), Failure> {
     let partition = &batch.partition;
     rejections.extend(batch.too_large.iter().map(|offset| Rejection {
         record: MessageData::new(*offset, note(partition, *offset), 0),
@@ -70,9 +70,9 @@ pub(crate) async fn publish(
             broker
                 .commit(&entry.consumer_group, partition, offset)
                 .await?;
-            return Err(permanent!(
+            return Err(Failure::Permanent(format!(
                 "{problem}: make the receiver accept it and restart the worker, or set a dead-letter topic"
-            ));
+            )));
         };
         tracing::warn!(
             "sink {}: {problem} and goes to {topic}",

@@ -36,7 +36,8 @@ impl Delivered {
         &self,
         broker: &mut Broker,
         status: &Status,
-        (group, partition): (&str, &Partition),
+        group: &str,
+        partition: &Partition,
         committed: u64,
     ) -> Result<u64> {
         let Some(last) = self.0.lock().await.get(partition).copied() else {

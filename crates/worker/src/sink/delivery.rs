@@ -10,13 +10,19 @@ use rivven_protocol::MessageData;
 use crate::http::InternalError;
 use crate::lock::Lock;
 
+/// What the destination has done with a record.
+enum Settlement {
+    Accepted,
+    Rejected { reason: String },
+}
+
 #[derive(Default)]
 pub(crate) struct Delivery(Lock<State>);
 
 #[derive(Default)]
 struct State {
-    /// The records that need no further request, with the reason if one was rejected.
-    settled: HashMap<Id, Option<String>>,
+    /// The records that need no further request.
+    settled: HashMap<Id, Settlement>,
     /// The maximum number of records per request, set after a request was refused.
     limit: Option<usize>,
     /// The first record that may have caused the failure of the last write.
@@ -39,12 +45,18 @@ impl Delivery {
     }
 
     pub(crate) fn accept(&self, record: &MessageData) {
-        self.0.lock().settled.insert(Id::of(record), None);
+        self.0
+            .lock()
+            .settled
+            .insert(Id::of(record), Settlement::Accepted);
     }
 
     pub(crate) fn reject(&self, record: &MessageData, reason: &dyn Display) {
-        let reason = Some(reason.to_string());
-        self.0.lock().settled.insert(Id::of(record), reason);
+        let reason = reason.to_string();
+        self.0
+            .lock()
+            .settled
+            .insert(Id::of(record), Settlement::Rejected { reason });
     }
 
     /// Handles a refused request: halves the next request, or rejects the record if there was only one.
@@ -97,6 +109,9 @@ impl Delivery {
 
     /// Why a record was rejected, if it was.
     pub(crate) fn reason(&self, record: &MessageData) -> Option<String> {
-        self.0.lock().settled.get(&Id::of(record))?.clone()
+        match self.0.lock().settled.get(&Id::of(record))? {
+            Settlement::Accepted => None,
+            Settlement::Rejected { reason } => Some(reason.clone()),
+        }
     }
 }

@@ -106,13 +106,20 @@ fn can_match(pattern: &str) -> bool {
 
 /// Whether a name can match both patterns.
 fn overlap(a: &str, b: &str) -> bool {
-    fn ends(pattern: &str) -> Option<(&str, &str)> {
-        Some((pattern.split_once('*')?.0, pattern.rsplit_once('*')?.1))
+    /// The text before the first `*` of a pattern, and after its last.
+    struct Ends<'a> {
+        prefix: &'a str,
+        suffix: &'a str,
+    }
+    fn ends(pattern: &str) -> Option<Ends<'_>> {
+        let (prefix, _) = pattern.split_once('*')?;
+        let (_, suffix) = pattern.rsplit_once('*')?;
+        Some(Ends { prefix, suffix })
     }
     match (ends(a), ends(b)) {
         (Some(a), Some(b)) => {
-            (a.0.starts_with(b.0) || b.0.starts_with(a.0))
-                && (a.1.ends_with(b.1) || b.1.ends_with(a.1))
+            (a.prefix.starts_with(b.prefix) || b.prefix.starts_with(a.prefix))
+                && (a.suffix.ends_with(b.suffix) || b.suffix.ends_with(a.suffix))
         }
         _ => matches(a, b) || matches(b, a),
     }

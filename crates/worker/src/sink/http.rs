@@ -48,13 +48,18 @@ fn bad_record_statuses() -> Vec<u16> {
     vec![400, 413, 422]
 }
 
+struct Accepted {
+    topic: String,
+    record: MessageData,
+}
+
 pub(crate) struct Webhook {
     client: Client,
     method: Method,
     url: Url,
     config: Config,
     /// The topic and the last record that the receiver has accepted.
-    last_accepted: Mutex<Option<(String, MessageData)>>,
+    last_accepted: Mutex<Option<Accepted>>,
 }
 
 impl Webhook {
@@ -150,8 +155,10 @@ impl Destination for Webhook {
             let _ = http::body(response, 64 << 10).await;
             match status.as_u16() {
                 200..300 => {
-                    *self.last_accepted.lock().await =
-                        records.last().map(|last| (topic.clone(), (*last).clone()));
+                    *self.last_accepted.lock().await = records.last().map(|last| Accepted {
+                        topic: topic.clone(),
+                        record: (*last).clone(),
+                    });
                     batch.delivery.widen();
                     for record in records {
                         batch.delivery.accept(record);
@@ -177,7 +184,7 @@ impl Destination for Webhook {
         previous: Option<&MessageData>,
     ) -> Result<bool> {
         let response = match (&*self.last_accepted.lock().await, previous) {
-            (Some((topic, record)), _) => self.send(topic, &[record]).await?,
+            (Some(Accepted { topic, record }), _) => self.send(topic, &[record]).await?,
             (None, Some(record)) => self.send(&batch.partition.topic, &[record]).await?,
             (None, None) => return Ok(false),
         };

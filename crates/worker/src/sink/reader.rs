@@ -273,9 +273,10 @@ impl<'a> Reader<'a> {
             start => start,
         };
         let (group, new) = (&self.entry.consumer_group, found.into_iter().collect());
-        let known = (&self.progress.delivered, &*self.context.status);
+        let delivered = &self.progress.delivered;
+        let status = &self.context.status;
         for (partition, committed) in
-            subscription::offsets(broker, self.entry, new, start, known).await?
+            subscription::offsets(broker, self.entry, new, start, delivered, status).await?
         {
             let next = match self.replica {
                 Some(replica) => replica.resume(&partition, committed).await?,

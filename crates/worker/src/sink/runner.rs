@@ -1,5 +1,7 @@
 //! Moves batches to a destination, and commits each when the destination has it.
 
+use std::convert::Infallible;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -20,7 +22,7 @@ use super::subscription;
 use super::trial::Trial;
 use crate::broker::Broker;
 use crate::connector::{Connector, Context, MONITOR_INTERVAL};
-use crate::error::Permanent;
+use crate::error::Failure;
 use crate::retry::Backoff;
 use crate::status::State;
 
@@ -47,7 +49,7 @@ pub(crate) struct Sink {
 
 #[async_trait]
 impl Connector for Sink {
-    async fn run(&self, context: &Context) -> Result<()> {
+    async fn run(&self, context: &Context) -> Result<(), Failure> {
         // Not with the reader's context, which a failed commit stops.
         if let Some(replica) = self.destination.replica() {
             replica.start(context);
@@ -58,10 +60,10 @@ impl Connector for Sink {
             let (broker, started) = (Mutex::new(Broker::pinned(context)), Instant::now());
             let result = tokio::select! {
                 result = self.deliver(context, &broker) => result,
-                never = keep_alive(&broker) => never,
+                never = keep_alive(&broker) => match never {},
             };
             match result {
-                Err(error)
+                Err(Failure::Retriable(error))
                     if broker.into_inner().is_broken() && started.elapsed() > STABLE_AFTER =>
                 {
                     context.status.error(&error);
@@ -89,7 +91,7 @@ impl Connector for Sink {
     }
 }
 
-async fn keep_alive(broker: &Mutex<Broker>) -> Result<()> {
+async fn keep_alive(broker: &Mutex<Broker>) -> Infallible {
     loop {
         tokio::time::sleep(PING_INTERVAL).await;
         // The next read or commit notices a broken connection.
@@ -122,7 +124,7 @@ impl Sink {
 
     /// Runs until the worker stops or something fails. If the broker fails, the writes in flight
     /// still finish, so that they are not repeated.
-    async fn deliver(&self, context: &Context, broker: &Mutex<Broker>) -> Result<()> {
+    async fn deliver(&self, context: &Context, broker: &Mutex<Broker>) -> Result<(), Failure> {
         let batching = self.destination.batching();
         let slots = &Semaphore::new(batching.concurrency);
         let reading = &Context {
@@ -158,23 +160,31 @@ impl Sink {
             let mut result = Ok(());
             // Writes come in the order of reading, so no commit passes a batch in flight.
             while let Some(mut write) = writes.recv().await {
-                if !self.complete(context, broker, &mut write).await? {
+                if self.complete(context, broker, &mut write).await.is_break() {
                     // Frees the slots for which the reader may wait.
                     drop(writes);
                     break;
                 }
-                let committed = self.finish(context, broker, &write.batch).await?;
+                let batch = &write.batch;
+                let rejections = batch.rejections();
+                let delivered = batch.records.len() - rejections.len();
+                let alarm = self.streak.add(delivered, &rejections);
+                let broker = &mut *broker.lock().await;
+                dead_letters::publish(context, &self.entry, broker, batch, rejections).await?;
+                let committed = self.commit(context, broker, batch, delivered, alarm).await;
                 if committed.is_err() {
                     reading.stop.cancel();
                 }
                 result = result.and(committed);
             }
-            anyhow::Ok(result)
+            Ok::<_, Failure>(result)
         };
         let (read, committed) = tokio::try_join!(read.map(Ok), commit)?;
         // A read that was waiting for the broker fails when the worker stops.
-        read.or_else(|error| context.stop.is_cancelled().then_some(()).ok_or(error))
-            .and(committed)
+        if !context.stop.is_cancelled() {
+            read?;
+        }
+        Ok(committed?)
     }
 
     /// Writes in a task of its own, so that reading goes on meanwhile.
@@ -195,14 +205,14 @@ impl Sink {
         }
     }
 
-    /// Retries a write until it succeeds, or returns false when the worker stops. A new start of the
+    /// Retries a write until it succeeds, or returns `Break` when the worker stops. A new start of the
     /// sink would repeat the delivered part of the batch, and the writes after it.
     async fn complete(
         &self,
         context: &Context,
         broker: &Mutex<Broker>,
         write: &mut Write<'_>,
-    ) -> Result<bool> {
+    ) -> ControlFlow<()> {
         let (mut backoff, mut settled) = (Backoff::default(), 0);
         let (batch, mut trial) = (&write.batch, Trial::default());
         let mut result = (&mut write.result).await;
@@ -210,9 +220,8 @@ impl Sink {
             if let (Ok(()), Some(replica)) = (&result, self.destination.replica()) {
                 result = replica.commit(context, batch).await;
             }
-            let mut error = match result {
-                Err(error) if !error.is::<Permanent>() => error,
-                result => return result.map(|()| true),
+            let Err(mut error) = result else {
+                return ControlFlow::Continue(());
             };
             if let Some(record) = batch.delivery.take_suspect() {
                 let mut problem = format!(
@@ -241,53 +250,51 @@ impl Sink {
             }
             context.status.error(&error);
             context.status.set(State::Unhealthy);
-            if std::mem::replace(&mut settled, batch.delivery.settled()) < settled {
+            if batch.delivery.settled() > settled {
+                settled = batch.delivery.settled();
                 backoff.reset();
             }
             let pause = backoff.after(&error, &context.config.settings.retry);
             if !context.pause_to_retry(pause).await {
-                return Ok(false);
+                return ControlFlow::Break(());
             }
             result = self.destination.write(batch.clone()).await;
         }
     }
 
-    /// Publishes the dead letters, or fails. Then commits the batch, and returns the result of the
-    /// commit.
-    async fn finish(
+    /// Commits the offset after a written batch, and updates the status. `delivered` counts the records that
+    /// were not rejected, and `alarm` reports a long run of rejections.
+    async fn commit(
         &self,
         context: &Context,
-        broker: &Mutex<Broker>,
+        broker: &mut Broker,
         batch: &Batch,
-    ) -> Result<Result<()>> {
+        delivered: usize,
+        alarm: Option<anyhow::Error>,
+    ) -> Result<()> {
         let Batch {
             partition, next, ..
         } = batch;
-        let rejections = batch.rejections();
-        let delivered = batch.records.len() - rejections.len();
-        let alarm = self.streak.add(delivered, &rejections);
-        let broker = &mut *broker.lock().await;
-        dead_letters::publish(context, &self.entry, broker, batch, rejections).await?;
         self.progress.delivered.add(batch).await;
         let committed = broker
             .commit(&self.entry.consumer_group, partition, *next)
             .await;
         context.status.add_records(delivered);
-        Ok(committed.inspect(|()| {
-            context.status.add_progress();
-            if let Some(alarm) = &alarm {
-                context.status.error(alarm);
-            }
-            let state = if self.streak.is_long() {
-                State::Unhealthy
-            } else {
-                State::Running
-            };
-            context.status.set(state);
-            tracing::debug!(
-                "sink {} committed offset {next} of {partition}",
-                context.status.name
-            );
-        }))
+        committed?;
+        context.status.add_progress();
+        if let Some(alarm) = &alarm {
+            context.status.error(alarm);
+        }
+        let state = if self.streak.is_long() {
+            State::Unhealthy
+        } else {
+            State::Running
+        };
+        context.status.set(state);
+        tracing::debug!(
+            "sink {} committed offset {next} of {partition}",
+            context.status.name
+        );
+        Ok(())
     }
 }

@@ -29,7 +29,8 @@ pub(crate) async fn offsets(
     entry: &Entry,
     partitions: Vec<Partition>,
     start: StartOffset,
-    (delivered, status): (&Delivered, &Status),
+    delivered: &Delivered,
+    status: &Status,
 ) -> Result<Vec<(Partition, u64)>> {
     let group = entry.consumer_group.as_str();
     let (mut offsets, mut uncommitted) = (Vec::new(), Vec::new());
@@ -64,7 +65,7 @@ pub(crate) async fn offsets(
     }
     for (partition, offset) in &mut offsets {
         *offset = delivered
-            .resume(broker, status, (group, partition), *offset)
+            .resume(broker, status, group, partition, *offset)
             .await?;
     }
     // If a killed broker forgot the first offsets, `latest` would skip to a later end.

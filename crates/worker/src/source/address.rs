@@ -82,7 +82,7 @@ fn parts(url: &Url) -> Result<Vec<(&'static str, Value)>> {
             !parts.iter().any(is_weaker),
             "the URL in host has sslrootcert=system: set its sslmode to verify-full"
         );
-        parts.retain(|part| *part != system && part.0 != "tls.mode");
+        parts.retain(|part| *part != system && !matches!(part, ("tls.mode", _)));
         parts.push(("tls.mode", "verify-full".into()));
     }
     Ok(parts)
@@ -102,7 +102,10 @@ fn tls_mode(name: &str) -> &str {
 /// The advice after a failed login. It names a setting that ends with a line break, as a Secret made from a
 /// file does. The break is not removed, because a password can really have one.
 pub(super) fn advice(is_refused: bool, settings: &[(&str, &str)], otherwise: &str) -> String {
-    match settings.iter().find(|it| it.1.ends_with(['\n', '\r'])) {
+    match settings
+        .iter()
+        .find(|(_, value)| value.ends_with(['\n', '\r']))
+    {
         Some((name, _)) if is_refused => format!("the {name} ends with a line break: remove it"),
         _ => format!("check host, port, {otherwise}"),
     }

@@ -29,6 +29,7 @@ use super::tail::{Own, Tail};
 use super::{command, history, overlap};
 use crate::broker::{Broker, Partition, STATE_TOPIC_PREFIX};
 use crate::connector::Context;
+use crate::json_array::serialize_as_array;
 
 const INTERVAL: Duration = Duration::from_secs(5);
 /// The first interval is shorter, so that a worker that is killed repeatedly still makes progress.
@@ -66,15 +67,53 @@ pub(crate) struct Checkpoint<T> {
     /// The offset of the attachment with the histories of its columns.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     histories: Option<u64>,
-    /// The fingerprint of the selected tables, and the `metadata.database` of the records.
+    /// What the source captured when it wrote the checkpoint.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    source: Option<(u32, String)>,
+    source: Option<SourceId>,
     /// The tables that have records of a transaction that is only partly published.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) unfinished: BTreeSet<String>,
     /// `state` includes the copies that were planned or begun up to this time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     last_copy: Option<i64>,
+}
+
+/// Shows at a restart whether the source has other tables or another database server than before.
+#[derive(Clone, PartialEq, Deserialize)]
+struct SourceId {
+    /// The fingerprint of the selected tables.
+    selection: u32,
+    /// The `metadata.database` of the records.
+    database: String,
+}
+
+serialize_as_array!(SourceId {
+    selection,
+    database
+});
+
+/// Where a source starts.
+pub(crate) enum Start<T> {
+    /// It continues at a checkpoint from the topic.
+    Resume(Checkpoint<T>),
+    /// It is new or starts over, with this empty checkpoint.
+    Fresh(Checkpoint<T>),
+}
+
+/// The result of reading the topic of checkpoints backwards.
+struct Search<T> {
+    found: Result<Checkpoint<T>, Gap>,
+    /// The user has run `start-over` since the newest checkpoint.
+    is_start_over_allowed: bool,
+    /// How many of the records read were requests, attachments or rules.
+    other_records: u64,
+}
+
+/// A checkpoint that the broker has.
+#[derive(Clone)]
+struct Saved<T> {
+    checkpoint: Checkpoint<T>,
+    offset: u64,
 }
 
 /// Why a source cannot resume.
@@ -96,18 +135,23 @@ pub(crate) enum Traces {
     Certain,
 }
 
-/// An attachment of the next checkpoint, and its offset if the broker has it.
+/// A large value that rarely changes. It is a record of its own, to which checkpoints refer by offset.
 #[derive(Default)]
-struct Attachment(Option<(Bytes, Option<u64>)>);
+struct Attachment {
+    json: Option<Bytes>,
+    /// `None` until the broker has this value.
+    offset: Option<u64>,
+}
 
 impl Attachment {
     /// Returns whether the value is new.
     fn set(&mut self, value: &impl Serialize) -> Result<bool> {
         // Wrapped in a list, so that an older worker version does not parse it as a checkpoint.
         let value = Bytes::from(serde_json::to_vec(&[value])?);
-        let is_new = self.0.as_ref().is_none_or(|(old, _)| *old != value);
+        let is_new = self.json.as_ref() != Some(&value);
         if is_new {
-            self.0 = Some((value, None));
+            self.json = Some(value);
+            self.offset = None;
         }
         Ok(is_new)
     }
@@ -115,7 +159,8 @@ impl Attachment {
     fn load<A: DeserializeOwned>(&mut self, record: Option<MessageData>) -> Option<A> {
         let record = record?;
         let [value] = serde_json::from_slice(&record.value).ok()?;
-        self.0 = Some((record.value, Some(record.offset)));
+        self.json = Some(record.value);
+        self.offset = Some(record.offset);
         Some(value)
     }
 }
@@ -127,7 +172,7 @@ pub(crate) struct Checkpoints<'a, T> {
     broker: Broker,
     partition: Partition,
     /// The newest checkpoint and its offset.
-    saved: Option<(Checkpoint<T>, u64)>,
+    saved: Option<Saved<T>>,
     /// The requests for copies before this offset have been returned.
     requests_end: u64,
     attachment: Attachment,
@@ -239,33 +284,38 @@ impl<'a, T: Clone + Default + PartialEq + Serialize + DeserializeOwned> Checkpoi
         traces: Traces,
         publisher: &mut Publisher,
         fit: impl Fn(&Checkpoint<T>, bool, &Tail) -> Option<Gap>,
-    ) -> Result<(Checkpoint<T>, bool)> {
+    ) -> Result<Start<T>> {
         self.own = Own {
             tables: topics,
             databases: vec![publisher.database.clone()],
         };
         let bounds = self.broker.bounds(&self.partition).await?;
-        let (found, is_allowed, others) = self.search(bounds.clone(), fit).await?;
+        let Search {
+            found,
+            is_start_over_allowed,
+            other_records,
+        } = self.search(bounds.clone(), fit).await?;
         self.context.status.set_changes_missing(None);
         self.has_unknown_rules |= self.saved.is_none();
         // Without a slot, a source that does not resume begins at the end of the log.
         self.has_unknown_rules &= traces != Traces::None;
         // The user can make requests before the first start.
-        let has_run = bounds.end > others || self.generation().is_some();
+        let has_run = bounds.end > other_records || self.generation().is_some();
         let loss = match found {
             Ok(checkpoint) => {
                 publisher.marks = Some(checkpoint.marks.clone());
-                return Ok((checkpoint, true));
+                return Ok(Start::Resume(checkpoint));
             }
             Err(Gap::NoCheckpoint) if !has_run => {
                 // After a rename of the source or with a new broker, consumers may still have older
                 // rows.
                 let has_records = self.has_records().await?;
                 if traces == Traces::None && !has_records {
-                    return Ok((Checkpoint::first(Generation::default()), false));
+                    return Ok(Start::Fresh(Checkpoint::first(Generation::default())));
                 }
                 // With `never`, no `truncate` follows.
-                if has_records && !is_allowed && self.source.mode != SnapshotMode::Never {
+                if has_records && !is_start_over_allowed && self.source.mode != SnapshotMode::Never
+                {
                     self.check_overlap().await?;
                 }
                 if traces == Traces::Certain {
@@ -282,7 +332,7 @@ impl<'a, T: Clone + Default + PartialEq + Serialize + DeserializeOwned> Checkpoi
         if let Some(reason) = loss {
             // `initial` copies each table that no checkpoint names.
             let is_initial = self.source.mode == SnapshotMode::Initial && self.saved.is_none();
-            if !(self.source.mode.may_start_over() || is_allowed || is_initial) {
+            if !(self.source.mode.may_start_over() || is_start_over_allowed || is_initial) {
                 let command = command::start_over(self.context);
                 self.context.status.set_changes_missing(Some(&reason));
                 bail!(
@@ -294,10 +344,10 @@ impl<'a, T: Clone + Default + PartialEq + Serialize + DeserializeOwned> Checkpoi
             );
             self.context.status.error(&report);
         }
-        let saved = self.saved.as_ref().map(|(saved, _)| saved.generation);
+        let saved = self.saved.as_ref().map(|saved| saved.checkpoint.generation);
         let newest = saved.max(self.generation()).unwrap_or_default();
         let generation = newest.max(self.tail.generation).next();
-        Ok((Checkpoint::first(generation), false))
+        Ok(Start::Fresh(Checkpoint::first(generation)))
     }
 
     fn generation(&self) -> Option<Generation> {
@@ -325,9 +375,9 @@ impl<'a, T: Clone + Default + PartialEq + Serialize + DeserializeOwned> Checkpoi
         &mut self,
         mut offsets: Range<u64>,
         fit: impl Fn(&Checkpoint<T>, bool, &Tail) -> Option<Gap>,
-    ) -> Result<(Result<Checkpoint<T>, Gap>, bool, u64)> {
-        let mut others = 0;
-        let (mut is_allowed, mut is_rebuilt, mut lost) = (false, false, None);
+    ) -> Result<Search<T>> {
+        let mut other_records = 0;
+        let (mut is_start_over_allowed, mut is_rebuilt, mut lost) = (false, false, None);
         let found = loop {
             let Some(record) = self.last_record(offsets.clone()).await? else {
                 break Err(lost.map_or(Gap::NoCheckpoint, Gap::Loss));
@@ -335,7 +385,7 @@ impl<'a, T: Clone + Default + PartialEq + Serialize + DeserializeOwned> Checkpoi
             is_rebuilt |= record.offset + 1 < offsets.end;
             offsets.end = record.offset;
             if record.key.as_deref() == Some(START_OVER.as_bytes()) {
-                is_allowed |= self.saved.is_none();
+                is_start_over_allowed |= self.saved.is_none();
             }
             if record.key.as_deref() == Some(RULES.as_bytes()) {
                 let rules = serde_json::from_slice::<Vec<Rule>>(&record.value);
@@ -345,15 +395,17 @@ impl<'a, T: Clone + Default + PartialEq + Serialize + DeserializeOwned> Checkpoi
                 .map(|key| Some(key.as_bytes()))
                 .contains(&record.key.as_deref())
             {
-                others += 1;
+                other_records += 1;
                 continue;
             }
             let Ok(mut checkpoint) = serde_json::from_slice::<Checkpoint<T>>(&record.value) else {
                 continue;
             };
             self.requests_end = checkpoint.requests_end.unwrap_or(record.offset);
-            self.saved
-                .get_or_insert_with(|| (checkpoint.clone(), record.offset));
+            self.saved.get_or_insert_with(|| Saved {
+                checkpoint: checkpoint.clone(),
+                offset: record.offset,
+            });
             // Consumers may have records of the later generation, which would override all new ones.
             if Some(checkpoint.generation) < self.generation() {
                 break Err(Gap::Loss("the broker has lost the last copy".to_owned()));
@@ -376,8 +428,10 @@ impl<'a, T: Clone + Default + PartialEq + Serialize + DeserializeOwned> Checkpoi
             }
             // The checkpoint that announced the first copy may be among the lost ones.
             checkpoint.is_new &= !is_rebuilt;
-            let (selection, database) = checkpoint.source.clone().unzip();
-            self.own.databases.extend(database);
+            let written_by = checkpoint.source.as_ref();
+            self.own
+                .databases
+                .extend(written_by.map(|it| it.database.clone()));
             let mut tail = Tail::read(
                 &mut self.broker,
                 &self.own,
@@ -386,7 +440,12 @@ impl<'a, T: Clone + Default + PartialEq + Serialize + DeserializeOwned> Checkpoi
             )
             .await?;
             // Readers would drop all further changes, because they sort before those records.
-            if Some(tail.generation) > self.saved.as_ref().map(|(newest, _)| newest.generation) {
+            if Some(tail.generation)
+                > self
+                    .saved
+                    .as_ref()
+                    .map(|newest| newest.checkpoint.generation)
+            {
                 self.tail.generation = tail.generation;
                 self.has_unknown_rules = true;
                 self.context.status.error(&anyhow!(
@@ -402,7 +461,7 @@ impl<'a, T: Clone + Default + PartialEq + Serialize + DeserializeOwned> Checkpoi
             if let Some(gap) = fit(&checkpoint, is_rebuilt, &tail) {
                 break Err(gap);
             }
-            if selection.is_some_and(|it| it != self.source.selection) {
+            if written_by.is_some_and(|it| it.selection != self.source.selection) {
                 self.renumbered = tail.positions.keys().cloned().collect();
             }
             self.tail = tail;
@@ -416,7 +475,11 @@ impl<'a, T: Clone + Default + PartialEq + Serialize + DeserializeOwned> Checkpoi
             }
             break Ok(checkpoint);
         };
-        Ok((found, is_allowed, others))
+        Ok(Search {
+            found,
+            is_start_over_allowed,
+            other_records,
+        })
     }
 
     async fn has_records(&mut self) -> Result<bool> {
@@ -442,7 +505,7 @@ impl<'a, T: Clone + Default + PartialEq + Serialize + DeserializeOwned> Checkpoi
 
     /// The state in the last checkpoint that was written.
     pub(crate) fn saved(&self) -> Option<&T> {
-        self.saved.as_ref().map(|(saved, _)| &saved.state)
+        self.saved.as_ref().map(|saved| &saved.checkpoint.state)
     }
 
     /// Makes `value` the attachment of the next checkpoints.
@@ -452,7 +515,7 @@ impl<'a, T: Clone + Default + PartialEq + Serialize + DeserializeOwned> Checkpoi
 
     /// Attaches the recipes and the histories of a roster to the next checkpoints.
     pub(crate) fn attach_roster(&mut self, roster: &Roster<'_>) -> Result<()> {
-        if !roster.histories.is_empty() || self.histories.0.is_some() {
+        if !roster.histories.is_empty() || self.histories.json.is_some() {
             self.histories.set(&roster.histories)?;
         }
         let recipes = &roster.recipes;
@@ -469,7 +532,10 @@ impl<'a, T: Clone + Default + PartialEq + Serialize + DeserializeOwned> Checkpoi
     pub(crate) async fn roster(&mut self, start: &Checkpoint<T>) -> Result<Roster<'a>> {
         let mut roster = Roster::new(self.context, self.source);
         // A source that starts over still has to report the tables that it does not copy.
-        if let Some((newest, _)) = self.saved.clone() {
+        if let Some(Saved {
+            checkpoint: newest, ..
+        }) = self.saved.clone()
+        {
             roster.last_copy = newest.last_copy;
             let record = self.attached(start.recipes.or(newest.recipes)).await?;
             let recipes = self.recipes.load(record);
@@ -602,7 +668,7 @@ impl<'a, T: Clone + Default + PartialEq + Serialize + DeserializeOwned> Checkpoi
 
     /// Whether records were published after the last checkpoint.
     pub(crate) fn is_behind(&self, publisher: &Publisher) -> bool {
-        let saved = self.saved.as_ref().map(|(saved, _)| &saved.marks);
+        let saved = self.saved.as_ref().map(|saved| &saved.checkpoint.marks);
         saved != publisher.marks.as_ref()
     }
 
@@ -618,17 +684,24 @@ impl<'a, T: Clone + Default + PartialEq + Serialize + DeserializeOwned> Checkpoi
             let (status, memory) = (&self.context.status, &self.source.memory);
             overlap::watch(&mut self.broker, status, memory, &self.own, shared).await?;
         }
-        checkpoint.source = Some((self.source.selection, publisher.database.clone()));
+        checkpoint.source = Some(SourceId {
+            selection: self.source.selection,
+            database: publisher.database.clone(),
+        });
         checkpoint.marks = publisher.marks.clone().unwrap_or_default();
         checkpoint.last_copy = checkpoint.last_copy.max(self.source.memory.copies.last());
         let end = self.broker.bounds(&self.partition).await?.end;
-        let last = self.saved.as_ref().filter(|(_, offset)| offset + 1 == end);
+        let last = self.saved.as_ref().filter(|saved| saved.offset + 1 == end);
         for (attachment, reference) in [
             (&mut self.attachment, &mut checkpoint.attachment),
             (&mut self.recipes, &mut checkpoint.recipes),
             (&mut self.histories, &mut checkpoint.histories),
         ] {
-            let Some((value, offset)) = &mut attachment.0 else {
+            let Attachment {
+                json: Some(value),
+                offset,
+            } = attachment
+            else {
                 continue;
             };
             // If the saved checkpoint is no longer last, a restore may have removed the attachment.
@@ -638,20 +711,25 @@ impl<'a, T: Clone + Default + PartialEq + Serialize + DeserializeOwned> Checkpoi
             }
             *reference = *offset;
         }
-        let is_saved = last.is_some_and(|(saved, _)| saved == checkpoint);
+        let is_saved = last.is_some_and(|saved| saved.checkpoint == *checkpoint);
         if !is_saved {
             // `end` alone would mark a copy request as done that arrived after the last check.
             checkpoint.requests_end = Some(self.requests_end.min(end));
             let record = batch("checkpoint", serde_json::to_vec(checkpoint)?);
             let offset = self.broker.publish(&self.partition, record).await?;
             // New records with an unchanged state are a partial transaction, which a retry repeats.
-            if let Some((saved, _)) = &self.saved
+            if let Some(Saved {
+                checkpoint: saved, ..
+            }) = &self.saved
                 && saved.marks != checkpoint.marks
                 && saved.state != checkpoint.state
             {
                 self.context.status.add_progress();
             }
-            self.saved = Some((checkpoint.clone(), offset));
+            self.saved = Some(Saved {
+                checkpoint: checkpoint.clone(),
+                offset,
+            });
             if self.requests_end >= offset {
                 self.requests_end = offset + 1;
             }
@@ -662,7 +740,10 @@ impl<'a, T: Clone + Default + PartialEq + Serialize + DeserializeOwned> Checkpoi
 
     /// Records that the source is starting over, before it changes anything in the database.
     pub(crate) async fn abandon(&mut self, publisher: &mut Publisher) -> Result<()> {
-        let Some((saved, _)) = &self.saved else {
+        let Some(Saved {
+            checkpoint: saved, ..
+        }) = &self.saved
+        else {
             return Ok(());
         };
         let generation = self.generation().unwrap_or_default().max(saved.generation);

@@ -18,11 +18,13 @@ pub(crate) async fn rest_after(read: Duration) {
 
 /// The `LIMIT` of the next chunk. It starts low, because the width of the rows is unknown.
 #[derive(Clone, Copy)]
-pub(crate) struct ChunkRows(pub(crate) usize);
+pub(crate) struct ChunkRows {
+    pub(crate) rows: usize,
+}
 
 impl Default for ChunkRows {
     fn default() -> Self {
-        Self(64)
+        Self { rows: 64 }
     }
 }
 
@@ -30,6 +32,6 @@ impl ChunkRows {
     /// Aims at half of [`CHUNK_BYTES`], so that a chunk rarely has to be cut short.
     pub(crate) fn adapt(&mut self, rows: usize, bytes: usize) {
         let fitting = rows * (CHUNK_BYTES / 2) / bytes.max(1);
-        self.0 = fitting.min(self.0 * 4).clamp(1, MAX_CHUNK_ROWS);
+        self.rows = fitting.min(self.rows * 4).clamp(1, MAX_CHUNK_ROWS);
     }
 }

@@ -14,6 +14,7 @@ use super::event::Event;
 use super::publisher::{Publisher, Route, Target};
 use crate::config::number;
 use crate::connector::{Connector, Context};
+use crate::error::Failure;
 use crate::status::State;
 
 #[derive(Deserialize)]
@@ -84,7 +85,7 @@ impl Datagen {
 
 #[async_trait]
 impl Connector for Datagen {
-    async fn run(&self, context: &Context) -> Result<()> {
+    async fn run(&self, context: &Context) -> Result<(), Failure> {
         let mut publisher = Publisher::open(context, &self.target).await?;
         context.status.set(State::Running);
         let interval = Duration::from_nanos(
@@ -119,7 +120,7 @@ impl Connector for Datagen {
                 .await?;
             due += interval;
         }
-        publisher.flush().await
+        Ok(publisher.flush().await?)
     }
 
     fn is_finite(&self) -> bool {

@@ -36,7 +36,11 @@ impl Generation {
 
     pub(crate) fn of(position: &str) -> Self {
         let number = position.strip_prefix('~').and_then(|it| it.split_once('/'));
-        Self(number.and_then(|it| it.0.parse().ok()).unwrap_or(0))
+        Self(
+            number
+                .and_then(|(digits, _)| digits.parse().ok())
+                .unwrap_or(0),
+        )
     }
 
     /// `~` sorts after the positions of generation 0.

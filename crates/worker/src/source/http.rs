@@ -11,6 +11,7 @@ use serde::Deserialize;
 use super::publisher::{MAX_RECORD_BYTES, Publisher, Route, Target};
 use crate::config::number;
 use crate::connector::{Connector, Context};
+use crate::error::Failure;
 use crate::http::{self, Auth, Headers};
 use crate::status::State;
 use crate::tls::Tls;
@@ -55,7 +56,7 @@ impl Poller {
 
 #[async_trait]
 impl Connector for Poller {
-    async fn run(&self, context: &Context) -> Result<()> {
+    async fn run(&self, context: &Context) -> Result<(), Failure> {
         let mut publisher = Publisher::open(context, &self.target).await?;
         loop {
             let response = http::send(self.client.get(self.url.clone())).await?;
@@ -64,7 +65,8 @@ impl Connector for Poller {
                     &response,
                     "the server",
                     "check url, auth and the server",
-                ));
+                )
+                .into());
             }
             let body = http::body(response, MAX_RECORD_BYTES).await?;
             if !body.is_empty() {

@@ -17,7 +17,7 @@ use super::selection::{Selection, SnapshotMode};
 use super::table_state::{Attempt, Doubt, Event, Pending, Repair, TableState};
 use super::verdicts::Verdict;
 use crate::connector::Context;
-use crate::error::{OfTable, permanent};
+use crate::error::{Failure, TableFailure};
 use crate::status::{CopyProgress, StaleTable};
 
 const SKIP: &str = "or set skip_failing_tables to go on with the other tables";
@@ -459,9 +459,13 @@ impl<'a> Roster<'a> {
     }
 
     /// Handles the error of one change. Returns it unless the source may go on without that change.
-    pub(crate) fn skip(&mut self, table: &str, error: anyhow::Error) -> Result<()> {
-        let OfTable(cause) = error.downcast()?;
-        ensure!(self.may_skip(table), permanent!("{cause}, {SKIP}"));
+    pub(crate) fn skip(&mut self, table: &str, failure: TableFailure) -> Result<(), Failure> {
+        let TableFailure::Permanent(cause) = failure else {
+            return Err(failure.into());
+        };
+        if !self.may_skip(table) {
+            return Err(Failure::Permanent(format!("{cause}, {SKIP}")));
+        }
         // A copy would fail at the same row, after its `truncate` has emptied the readers' table.
         self.doubt(
             table,

@@ -56,7 +56,8 @@ impl Rule {
     /// The rule for a table that inherits from this one, which has `topic` and `columns`.
     pub(crate) fn for_heir(
         &self,
-        (schema, table): (&str, &str),
+        schema: &str,
+        table: &str,
         topic: &str,
         columns: &[String],
     ) -> Self {

@@ -1,6 +1,6 @@
 //! Turns the changes of a table into records. Every row passes through here, so masks are applied here.
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 use rivven_protocol::BatchRecord;
 use serde::{Serialize, Serializer};
 
@@ -10,7 +10,7 @@ use super::event::{CopyId, Event, Origin, Pass};
 use super::publisher::{Order, Publisher, Route};
 use super::rule::{Rule, Visibility};
 use crate::column_type::ColumnType;
-use crate::error::table_error;
+use crate::error::TableFailure;
 
 /// The published values of a row, by the name of their column.
 struct Fields<'a>(&'a Table, &'a [Cell<'a>]);
@@ -149,7 +149,7 @@ impl Table {
         &self,
         pass: &mut Pass,
         publisher: &mut Publisher,
-    ) -> Result<Option<CopyId>> {
+    ) -> Result<Option<CopyId>, TableFailure> {
         let id = self.marks_copies().then(|| CopyId {
             position: pass.origin.position.clone(),
             sequence: pass.origin.sequence,
@@ -168,7 +168,7 @@ impl Table {
         mut last: Option<Change<'_>>,
         pass: &mut Pass,
         publisher: &mut Publisher,
-    ) -> Result<()> {
+    ) -> Result<(), TableFailure> {
         if let Some(mark) = &mut pass.origin.copy {
             // A reader that gets the end must find all other rows in their partitions.
             publisher.flush().await?;
@@ -201,7 +201,7 @@ impl Table {
         mut change: Change<'_>,
         origin: &mut Origin,
         publisher: &mut Publisher,
-    ) -> Result<()> {
+    ) -> Result<(), TableFailure> {
         let has_moved = self.complete(&mut change);
         if self.is_withheld && !matches!(change, Change::Truncate) {
             // Another run may publish this change, and later ones must keep their numbers.
@@ -223,7 +223,7 @@ impl Table {
         change: &Change<'_>,
         origin: &mut Origin,
         publisher: &mut Publisher,
-    ) -> Result<()> {
+    ) -> Result<(), TableFailure> {
         let encoded = self.encode(change, origin, publisher);
         // Also for a change that is skipped, because another run may publish it.
         origin.sequence += 1;
@@ -235,7 +235,7 @@ impl Table {
         } else {
             publisher.follow_log(origin.timestamp);
         }
-        publisher.push(&self.topic, route, record).await
+        Ok(publisher.push(&self.topic, route, record).await?)
     }
 
     fn encode(
@@ -243,7 +243,7 @@ impl Table {
         change: &Change<'_>,
         origin: &Origin,
         publisher: &mut Publisher,
-    ) -> Result<(Route, BatchRecord)> {
+    ) -> Result<(Route, BatchRecord), TableFailure> {
         let (kind, row, data) = match change {
             Change::Insert(row) => ("insert", Some(row), Data::Row(self.fields(row)?)),
             Change::Delete(row) => ("delete", Some(row), Data::Row(self.fields(row)?)),
@@ -273,11 +273,10 @@ impl Table {
             },
         };
         let too_large = |_| {
-            table_error!(
+            TableFailure::Permanent(format!(
                 "a row of {} at {} is larger than 8 MiB as JSON: add its large column to exclude_columns",
-                self.name,
-                origin.position
-            )
+                self.name, origin.position
+            ))
         };
         let value = publisher.encoder.json(&event).map_err(too_large)?;
         let key = row.map(|row| publisher.encoder.json(&(&self.name, self.key(row))));
@@ -289,26 +288,23 @@ impl Table {
         Ok((route, BatchRecord { key, value }))
     }
 
-    fn fields<'a>(&'a self, row: &'a Row<'_>) -> Result<Fields<'a>> {
+    fn fields<'a>(&'a self, row: &'a Row<'_>) -> Result<Fields<'a>, TableFailure> {
         if let Some(misfit) = &self.misfit {
-            return Err(table_error!("{misfit}"));
+            return Err(TableFailure::Permanent(misfit.clone()));
         }
-        ensure!(
-            row.len() == self.columns.len(),
-            table_error!(
+        if row.len() != self.columns.len() {
+            return Err(TableFailure::Permanent(format!(
                 "a row of {} lacks columns: make the database log full rows",
                 self.name
-            )
-        );
+            )));
+        }
         for (column, cell) in self.columns.iter().zip(row) {
-            ensure!(
-                *cell != Cell::Invalid || column.visibility != Visibility::Visible,
-                table_error!(
+            if *cell == Cell::Invalid && column.visibility == Visibility::Visible {
+                return Err(TableFailure::Permanent(format!(
                     "the column {} of {} has a value that is not UTF-8: add it to exclude_columns or column_masks",
-                    column.name,
-                    self.name
-                )
-            );
+                    column.name, self.name
+                )));
+            }
         }
         Ok(Fields(self, row))
     }

@@ -5,6 +5,11 @@ use std::time::Instant;
 
 use crate::lock::Lock;
 
+struct Comparison {
+    is_equal: bool,
+    began: Instant,
+}
+
 pub(crate) enum Verdict {
     Equal,
     Differs,
@@ -17,8 +22,8 @@ pub(crate) struct Verdicts(Lock<BTreeMap<String, Entry>>);
 
 #[derive(Default)]
 struct Entry {
-    /// Whether the table was equal, and when that comparison began.
-    verdict: Option<(bool, Instant)>,
+    /// The last comparison, until the source takes it.
+    latest: Option<Comparison>,
     /// When the source last had a reason of its own to doubt the table's records.
     doubted_at: Option<Instant>,
     has_differed: bool,
@@ -28,7 +33,7 @@ impl Verdicts {
     pub(crate) fn add(&self, table: &str, is_equal: bool, began: Instant) {
         let mut entries = self.0.lock();
         let entry = entries.entry(table.to_owned()).or_default();
-        entry.verdict = Some((is_equal, began));
+        entry.latest = Some(Comparison { is_equal, began });
         entry.has_differed &= !is_equal;
     }
 
@@ -43,19 +48,19 @@ impl Verdicts {
     /// Takes the new verdicts, and returns those that still hold for the tables that are `wanted`.
     pub(crate) fn take(&self, wanted: impl Fn(&str) -> bool) -> Vec<(String, Verdict)> {
         let take = |(table, entry): (&String, &mut Entry)| {
-            let (is_equal, began) = entry.verdict.take().filter(|_| wanted(table))?;
+            let Comparison { is_equal, began } = entry.latest.take().filter(|_| wanted(table))?;
             // The comparison may have read the rows before they changed.
             if entry.doubted_at >= Some(began) {
                 return None;
             }
-            let verdict = match (
-                is_equal,
-                std::mem::replace(&mut entry.has_differed, !is_equal),
-            ) {
-                (true, _) => Verdict::Equal,
-                (false, false) => Verdict::Differs,
-                (false, true) => Verdict::DiffersAgain,
+            let verdict = if is_equal {
+                Verdict::Equal
+            } else if entry.has_differed {
+                Verdict::DiffersAgain
+            } else {
+                Verdict::Differs
             };
+            entry.has_differed = !is_equal;
             Some((table.clone(), verdict))
         };
         self.0.lock().iter_mut().filter_map(take).collect()

@@ -12,6 +12,7 @@ use super::cdc::Cdc;
 use super::publisher::Order;
 use crate::connector::Context;
 use crate::database::Goal;
+use crate::error::Failure;
 use crate::status::{Report, State};
 
 const INTERVAL: Duration = Duration::from_secs(10);
@@ -38,11 +39,16 @@ pub(crate) enum Reconnect {
     Dropped,
 }
 
-/// What a probe has found on the server that the source reads.
-pub(crate) struct Observation {
-    /// The end of the log.
-    pub(crate) end: Goal,
-    pub(crate) obstacle: Option<Obstacle>,
+/// What a probe has found at the database's address.
+pub(crate) enum Observation {
+    /// The server that the source reads has answered.
+    SameServer {
+        /// Tests whether the source has reached what is now the end of the log.
+        end: Goal,
+        obstacle: Option<Obstacle>,
+    },
+    /// Another server has answered, as after a failover.
+    OtherServer,
 }
 
 /// The explanation of a stall, should there be one.
@@ -65,15 +71,18 @@ struct History {
     failures: u32,
 }
 
-type Warning = (&'static str, String);
+struct Warning {
+    reason: &'static str,
+    message: String,
+}
 
 /// Runs `work` until it ends, or until the source must [`Reconnect`], which `probe` can also decide.
 pub(crate) async fn guard<T, P: Future<Output = Result<Observation>>>(
     context: &Context,
     source: &Cdc,
-    work: impl Future<Output = Result<T>>,
+    work: impl Future<Output = Result<T, Failure>>,
     probe: impl Fn() -> P,
-) -> Result<T> {
+) -> Result<T, Failure> {
     let limit = Duration::from_secs(source.connect_timeout_secs).max(INTERVAL);
     let watch = async {
         let (mut history, mut due) = (History::default(), Instant::now() + INTERVAL);
@@ -95,7 +104,9 @@ pub(crate) async fn guard<T, P: Future<Output = Result<Observation>>>(
 
 fn warn(context: &Context, warning: Option<&Warning>) {
     for reason in [UNREACHABLE, STANDBY, STALLED, ORDERING] {
-        let message = warning.filter(|it| it.0 == reason).map(|it| it.1.as_str());
+        let message = warning
+            .filter(|it| it.reason == reason)
+            .map(|it| it.message.as_str());
         context.status.set_warning(reason, message);
     }
 }
@@ -106,15 +117,15 @@ impl History {
         found: Result<Observation>,
         report: Report,
         ordering: Order,
-    ) -> Result<Option<Warning>> {
+    ) -> Result<Option<Warning>, Reconnect> {
         let before = std::mem::replace(&mut self.report, report);
         let report = &self.report;
         let records = report.events_processed - before.events_processed;
         let has_moved = records > 0 || report.log_position != before.log_position;
         self.idle = if has_moved { 0 } else { self.idle + 1 };
-        let found = match found {
-            Ok(found) => found,
-            Err(error) if error.is::<Reconnect>() => return Err(error),
+        let (end, obstacle) = match found {
+            Ok(Observation::SameServer { end, obstacle }) => (end, obstacle),
+            Ok(Observation::OtherServer) => return Err(Reconnect::Replaced),
             // The stream may still work, as when the server has no free connection, so it is kept.
             Err(_) => {
                 self.failures += 1;
@@ -126,7 +137,7 @@ impl History {
         self.goal.take_if(|goal| is_reached(goal));
         // A source with a lasting backlog reaches each goal late, which does not end the count.
         let was_late = std::mem::replace(&mut self.is_late, self.goal.is_some());
-        let is_at_end = is_reached(&found.end);
+        let is_at_end = is_reached(&end);
         self.behind = if self.is_late {
             self.behind + 1
         } else if was_late && !is_at_end {
@@ -134,13 +145,13 @@ impl History {
         } else {
             0
         };
-        self.goal.get_or_insert(found.end);
+        self.goal.get_or_insert(end);
         // In any other state, an error says what is wrong.
         if self.behind < PATIENCE || report.status != State::Running {
             return Ok(None);
         }
         if self.idle >= PATIENCE {
-            return stalled(found.obstacle).map(Some);
+            return stalled(obstacle).map(Some);
         }
         let is_slow = ordering == Order::Partition
             && records >= BUSY_RECORDS
@@ -150,23 +161,34 @@ impl History {
     }
 }
 
-fn stalled(obstacle: Option<Obstacle>) -> Result<Warning> {
+fn stalled(obstacle: Option<Obstacle>) -> Result<Warning, Reconnect> {
     Ok(match obstacle {
-        Some(Obstacle::NoStream) => return Err(Reconnect::Dropped.into()),
-        Some(Obstacle::Standby(slot)) => (STANDBY, format!(
+        Some(Obstacle::NoStream) => return Err(Reconnect::Dropped),
+        Some(Obstacle::Standby(slot)) => Warning {
+            reason: STANDBY,
+            message: format!(
             "PostgreSQL holds back changes until the standby with the slot {slot} has them: repair that standby, or remove its slot from synchronized_standby_slots"
-        )),
-        None => (STALLED,
-            "the database's log has grown, but the source does not advance: check for a very large transaction, a locked table, and a connection that hangs".to_owned()),
+        ),
+        },
+        None => Warning {
+            reason: STALLED,
+            message: "the database's log has grown, but the source does not advance: check for a very large transaction, a locked table, and a connection that hangs".to_owned(),
+        },
     })
 }
 
 fn unreachable() -> Warning {
     let message = "new connections to the database fail, so the source cannot tell whether it gets all changes: check the server, its address, its limit of connections and the password";
-    (UNREACHABLE, message.to_owned())
+    Warning {
+        reason: UNREACHABLE,
+        message: message.to_owned(),
+    }
 }
 
 fn slow_ordering() -> Warning {
     let message = "the source falls behind with `ordering: partition`; `pack_changes: true` is many times faster in the same order, if every consumer can unpack; `ordering: row` is faster too, and is safe unless a consumer needs the changes of different rows in their order";
-    (ORDERING, message.to_owned())
+    Warning {
+        reason: ORDERING,
+        message: message.to_owned(),
+    }
 }

@@ -20,7 +20,16 @@ struct Position {
 
 /// Sorts as the manual says: by position, and then by sequence.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Place(Arc<Position>, i64);
+pub(crate) struct Place {
+    position: Arc<Position>,
+    sequence: i64,
+}
+
+/// The hashes of a record's sort key and of its change.
+struct Seen {
+    place: u64,
+    change: u32,
+}
 
 /// Makes places. Records that follow each other share their position, to save memory.
 #[derive(Default)]
@@ -29,7 +38,7 @@ pub(crate) struct Places {
     counter: Arc<()>,
     hasher: RandomState,
     /// Hashes of a place and of its record. A newer one replaces an older one.
-    seen: HashMap<u16, (u64, u32)>,
+    seen: HashMap<u16, Seen>,
 }
 
 impl Places {
@@ -41,7 +50,10 @@ impl Places {
                 counter: self.counter.clone(),
             })
         });
-        Place(self.last.insert(position).clone(), sequence)
+        Place {
+            position: self.last.insert(position).clone(),
+            sequence,
+        }
     }
 
     pub(crate) fn positions(&self) -> usize {
@@ -49,12 +61,20 @@ impl Places {
     }
 
     /// Whether another change of the table had this place. Readers would take it for a repeat.
-    pub(crate) fn is_taken(&mut self, table: usize, at: &Place, by: (Kind, Option<&[u8]>)) -> bool {
-        let place = self.hasher.hash_one((table, &at.0.text, at.1));
-        let change = u32::try_from(self.hasher.hash_one(by) >> 32).unwrap_or(0);
+    pub(crate) fn is_taken(
+        &mut self,
+        table: usize,
+        at: &Place,
+        kind: Kind,
+        key: Option<&[u8]>,
+    ) -> bool {
+        let place = self
+            .hasher
+            .hash_one((table, &at.position.text, at.sequence));
+        let change = u32::try_from(self.hasher.hash_one((kind, key)) >> 32).unwrap_or(0);
         let slot = u16::try_from(place % REMEMBERED).unwrap_or(0);
-        let earlier = self.seen.insert(slot, (place, change));
-        earlier.is_some_and(|earlier| earlier.0 == place && earlier.1 != change)
+        let earlier = self.seen.insert(slot, Seen { place, change });
+        earlier.is_some_and(|earlier| earlier.place == place && earlier.change != change)
     }
 }
 

@@ -129,14 +129,19 @@ impl Pass<'_> {
     async fn read(&mut self, number: usize) -> Option<Snapshot> {
         let (subject, replay) = (&self.subjects[number], &mut self.replay);
         replay.rows.forget_found(&keys_of(number));
-        // Rows that the topic lacks, and others.
-        let (rows, mut labelled) = (AtomicU64::new(0), [0; 2]);
+        let rows = AtomicU64::new(0);
+        let mut missing_labels = 0;
+        let mut other_labels = 0;
         let mut visit = |values: &[Option<&str>]| {
             rows.fetch_add(1, Relaxed);
             if let Some(key) = replay.find(number, values)?
                 && replay.rows.is_closed
             {
-                let count = &mut labelled[usize::from(replay.rows.replayed(key) > 0)];
+                let count = if replay.rows.replayed(key) == 0 {
+                    &mut missing_labels
+                } else {
+                    &mut other_labels
+                };
                 if *count < LABELS {
                     *count += 1;
                     self.labels.insert(key, subject.label(values));

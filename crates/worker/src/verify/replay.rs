@@ -71,8 +71,10 @@ impl<'a> Replay<'a> {
         if !history.counts(Some(&place)) {
             return Ok(());
         }
-        let change = (record.kind, message.key.as_deref());
-        if self.places.is_taken(number, &place, change) {
+        if self
+            .places
+            .is_taken(number, &place, record.kind, message.key.as_deref())
+        {
             raise(&mut history.ambiguous, &place);
         }
         let transaction = record.recent_transaction();

@@ -15,6 +15,13 @@ const ITEM_BYTES: usize = 96;
 /// Stands for the last `delete` among the carried values of a row.
 const DELETED: usize = usize::MAX;
 
+/// The last value of a column that updates can leave out, such as a large one in PostgreSQL.
+#[derive(Clone)]
+struct CarriedValue {
+    place: Place,
+    hash: u64,
+}
+
 #[derive(Default)]
 pub(crate) struct Entry {
     /// The last change.
@@ -52,7 +59,7 @@ pub(crate) struct Rows {
     pub(crate) range: Range<Key>,
     entries: BTreeMap<Key, Entry>,
     /// The last value of each carried column.
-    carried: BTreeMap<(Key, usize), (Place, u64)>,
+    carried: BTreeMap<(Key, usize), CarriedValue>,
     /// Each is kept, because only its place tells a repeat from an equal row.
     steps: BTreeMap<(Key, Option<Place>), Step>,
     /// The tables have been read, so that only the rows that are still in doubt matter.
@@ -89,9 +96,12 @@ impl Rows {
         }
         let found = entry.found;
         for (column, hash) in carried {
-            let new = (by.place.clone(), *hash);
+            let new = CarriedValue {
+                place: by.place.clone(),
+                hash: *hash,
+            };
             let last = self.carried.entry((key, *column)).or_insert(new.clone());
-            if last.0 < new.0 {
+            if last.place < new.place {
                 *last = new;
             }
         }
@@ -124,7 +134,7 @@ impl Rows {
             .extract_if(keys.clone(), |_, entry| is_older(entry.place.as_ref()))
             .for_each(drop);
         self.carried
-            .extract_if(within(keys), |_, (place, _)| is_older(Some(place)))
+            .extract_if(within(keys), |_, value| is_older(Some(&value.place)))
             .for_each(drop);
         self.steps
             .extract_if(within(keys), |(_, place), _| is_older(place.as_ref()))
@@ -219,13 +229,13 @@ fn sees(snapshot: Option<&Snapshot>, transaction: Option<u32>) -> bool {
         .is_none_or(|(sees, transaction)| sees(transaction))
 }
 
-fn with_carried(carried: &BTreeMap<(Key, usize), (Place, u64)>, key: Key, digest: u64) -> u64 {
+fn with_carried(carried: &BTreeMap<(Key, usize), CarriedValue>, key: Key, digest: u64) -> u64 {
     if digest == 0 {
         return 0;
     }
-    let deleted = carried.get(&(key, DELETED)).map(|(place, _)| place);
+    let deleted = carried.get(&(key, DELETED)).map(|value| &value.place);
     carried
         .range((key, 0)..(key, DELETED))
-        .filter(|(_, (place, _))| Some(place) > deleted)
-        .fold(digest, |digest, (_, (_, hash))| digest.wrapping_add(*hash))
+        .filter(|(_, value)| Some(&value.place) > deleted)
+        .fold(digest, |digest, (_, value)| digest.wrapping_add(value.hash))
 }

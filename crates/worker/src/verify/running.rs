@@ -16,6 +16,12 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// A longer wait is logged, so that the command does not seem to hang.
 const LONG_WAIT: Duration = Duration::from_secs(5);
 
+/// The health endpoint of a worker in another process.
+struct Remote {
+    address: SocketAddr,
+    client: reqwest::Client,
+}
+
 #[derive(Deserialize)]
 struct Health {
     sources: Vec<Report>,
@@ -25,7 +31,7 @@ pub(crate) struct RunningSource<'a> {
     status: &'a Status,
     database: &'a dyn Database,
     /// Where the source runs, unless that is this process.
-    remote: Option<(SocketAddr, reqwest::Client)>,
+    remote: Option<Remote>,
     timeout: Duration,
 }
 
@@ -48,7 +54,10 @@ impl<'a> RunningSource<'a> {
         let host = host.unwrap_or(Ipv4Addr::LOCALHOST.into());
         let client = reqwest::Client::builder().no_proxy().tls_certs_only([]);
         let address = SocketAddr::new(host, health.port.unwrap_or(8080));
-        self.remote = Some((address, client.timeout(REQUEST_TIMEOUT).build()?));
+        self.remote = Some(Remote {
+            address,
+            client: client.timeout(REQUEST_TIMEOUT).build()?,
+        });
         Ok(self)
     }
 
@@ -77,7 +86,7 @@ impl<'a> RunningSource<'a> {
     }
 
     async fn report(&self) -> Result<Report> {
-        let Some((address, client)) = &self.remote else {
+        let Some(Remote { address, client }) = &self.remote else {
             return Ok(self.status.report());
         };
         let name = self.status.name.as_str();
@@ -98,15 +107,16 @@ impl Report {
     fn obstacle(&self) -> String {
         const WAIT: &str = "run verify again later, or raise --timeout-secs";
         const BEHIND: &str = "the source has not reached the end of the database's log";
-        match (<&str>::from(self.status), &self.copy) {
-            (state @ ("unhealthy" | "failed"), _) => {
+        let state = <&str>::from(self.status);
+        match (self.status, &self.copy) {
+            (State::Unhealthy | State::Failed, _) => {
                 let error = self.last_error.as_deref().unwrap_or("see the worker's log");
                 format!("{BEHIND}, because its state is {state}: {error}")
             }
             (_, Some(CopyProgress { table, rows, .. })) => {
                 format!("a copy of {table} is still running ({rows} rows so far): {WAIT}")
             }
-            (state, None) => format!("{BEHIND}, and its state is {state}: {WAIT}"),
+            (_, None) => format!("{BEHIND}, and its state is {state}: {WAIT}"),
         }
     }
 }

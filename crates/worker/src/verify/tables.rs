@@ -41,7 +41,7 @@ pub(super) async fn compare(
         }
         let subjects: Vec<_> = (0..)
             .zip(tables)
-            .map(|it| Subject::new(it.0, it.1))
+            .map(|(number, table)| Subject::new(number, table))
             .collect();
         // A topic that lags can equal a table by chance, and go wrong with its next record.
         let report = comparison.source.catch_up().await?;

@@ -60,6 +60,6 @@ async fn connectors_use_mutual_tls_with_the_broker_and_http_servers() {
 
     config["broker"]["tls"]["enabled"] = json!(false);
     Worker::start(&broker, config)
-        .assert_error("trusting", "unhealthy", "broker.tls")
+        .assert_error("trusting", "unhealthy", "spec.tls")
         .await;
 }

@@ -14,10 +14,29 @@ use crate::http::InternalError;
 const PROBE: &str = "{rivven_probe}";
 const PROBE_ID: &str = "rivven-probe";
 
+/// The actions of the bulk API.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Action {
+    Create,
+    Index,
+    Update,
+    Delete,
+}
+
+impl Action {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Create => "create",
+            Self::Index => "index",
+            Self::Update => "update",
+            Self::Delete => "delete",
+        }
+    }
+}
+
 #[derive(Clone)]
 pub(super) struct Operation {
-    /// `create`, `index`, `update` or `delete`.
-    pub(super) action: &'static str,
+    pub(super) action: Action,
     pub(super) index: String,
     pub(super) id: String,
     /// The operation conflicts unless the document still has this version.
@@ -117,7 +136,7 @@ impl Item {
 impl Operation {
     pub(super) fn create(index: String, id: String, source: String) -> Self {
         Self {
-            action: "create",
+            action: Action::Create,
             index,
             id,
             version: None,
@@ -131,7 +150,7 @@ impl Operation {
             target["if_seq_no"] = version.seq_no.into();
             target["if_primary_term"] = version.primary_term.into();
         }
-        body.extend([&json!({ self.action: target }).to_string(), "\n"]);
+        body.extend([&json!({ self.action.name(): target }).to_string(), "\n"]);
         if let Some(source) = &self.source {
             body.extend([source, "\n"]);
         }
@@ -149,7 +168,7 @@ pub(super) async fn write(
         // A request that changes nothing. If it is refused too, the URL, a header or a proxy is at
         // fault.
         let harmless = Operation {
-            action: "update",
+            action: Action::Update,
             ..Operation::create(first.index.clone(), PROBE_ID.into(), r#"{"doc":{}}"#.into())
         };
         if let Err(status) = send(cluster, &[harmless]).await? {
@@ -169,7 +188,7 @@ async fn judge(cluster: &Cluster, operations: &[Operation], items: &[Item]) -> V
     // Updates and deletes do not show that an index works, because they bypass its pipeline.
     let working: HashSet<_> = pairs()
         .filter(|(operation, item)| {
-            item.is_done() && matches!(operation.action, "create" | "index")
+            item.is_done() && matches!(operation.action, Action::Create | Action::Index)
         })
         .map(|(operation, _)| &operation.index)
         .collect();
@@ -234,7 +253,7 @@ pub(super) async fn handles_empty_document(
 ) -> Result<bool> {
     const NEVER: u64 = 1 << 62;
     let probe = Operation {
-        action: "index",
+        action: Action::Index,
         version: Some(Version {
             seq_no: NEVER,
             primary_term: NEVER,

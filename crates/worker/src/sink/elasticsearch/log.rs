@@ -8,6 +8,7 @@ use rivven_protocol::MessageData;
 use serde_json::value::RawValue;
 use tokio::sync::Mutex;
 
+use super::bulk::Action;
 use super::bulk::{self, Operation, Outcome};
 use super::cluster::Cluster;
 use super::index::Template;
@@ -31,16 +32,16 @@ impl Log {
     ) -> Result<()> {
         let mut data_streams = self.data_streams.lock().await;
         let known = data_streams.clone();
-        let mut writes = (Vec::new(), Vec::new());
+        let mut writes = Vec::new();
         for record in records {
             match create(template, batch, record, &known) {
-                Ok(operation) => writes.extend([(*record, operation)]),
+                Ok(operation) => writes.push((*record, operation)),
                 Err(reason) => batch.delivery.reject(record, &reason),
             }
         }
         let mut failure = None;
-        while !writes.0.is_empty() {
-            let (records, operations) = std::mem::take(&mut writes);
+        while !writes.is_empty() {
+            let (records, operations): (Vec<_>, Vec<_>) = writes.drain(..).unzip();
             let written = bulk::write(cluster, &operations).await;
             let outcomes =
                 match written.inspect_err(|error| batch.delivery.fail(&records, error))? {
@@ -59,9 +60,9 @@ impl Log {
                     // so that a changed mapping or pipeline applies to it.
                     Outcome::Conflict {
                         in_data_stream: false,
-                    } if operation.action == "create" => {
-                        operation.action = "index";
-                        writes.extend([(record, operation)]);
+                    } if operation.action == Action::Create => {
+                        operation.action = Action::Index;
+                        writes.push((record, operation));
                     }
                     Outcome::Done | Outcome::Conflict { .. } => batch.delivery.accept(record),
                     Outcome::Rejected {

@@ -23,6 +23,7 @@ use self::change::{Change, Effect};
 use self::cluster::Cluster;
 use self::index::Template;
 use self::log::Log;
+use self::stamps::Address;
 use self::table::Tables;
 use super::destination::{Batch, Batching, Destination, Mirror};
 use crate::config::number;
@@ -142,10 +143,13 @@ impl Destination for Elasticsearch {
         suspect: &MessageData,
         _previous: Option<&MessageData>,
     ) -> Result<bool> {
-        let (index, id) = match self.writer {
+        let Address { index, id } = match self.writer {
             Writer::Log(_) => {
                 let operation = log::create(&self.index, batch, suspect, &HashSet::new())?;
-                (operation.index, operation.id)
+                Address {
+                    index: operation.index,
+                    id: operation.id,
+                }
             }
             Writer::Tables(_) => {
                 let topic = &batch.partition.topic;

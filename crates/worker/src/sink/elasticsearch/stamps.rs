@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use super::bulk::Version;
 use super::cluster::{Cluster, Request};
+use crate::json_array::serialize_as_array;
 
 /// The field of a document that holds its [`Stamp`].
 pub(super) const STAMP: &str = "_rivven";
@@ -26,27 +27,44 @@ pub(super) struct Stamp {
     /// The columns for which no change has supplied a value.
     pub(super) missing: BTreeSet<String>,
     /// The columns whose values come from an earlier change, each with the `order` of that change.
-    pub(super) kept: Vec<(String, String)>,
+    pub(super) kept: Vec<KeptColumn>,
 }
 
 impl Stamp {
     /// The `order` of the change that supplied the value of a column.
     pub(super) fn order_of(&self, column: &str) -> Option<&str> {
-        let kept = self.kept.iter().find(|(name, _)| name == column);
-        let order = kept.map_or(&self.order, |(_, order)| order);
+        let kept = self.kept.iter().find(|it| it.name == column);
+        let order = kept.map_or(&self.order, |it| &it.order);
         (!self.missing.contains(column)).then_some(order)
     }
 
     /// Records that the value of a column comes from an earlier change.
     pub(super) fn keep(&mut self, column: &str, order: &str) {
         self.missing.remove(column);
-        self.kept.retain(|(name, _)| name != column);
-        self.kept.push((column.to_owned(), order.to_owned()));
+        self.kept.retain(|it| it.name != column);
+        self.kept.push(KeptColumn {
+            name: column.to_owned(),
+            order: order.to_owned(),
+        });
     }
 }
 
-/// An index and an ID.
-pub(super) type Address = (String, String);
+/// A column whose value comes from an earlier change than the rest of its document.
+#[derive(Clone, Deserialize)]
+pub(super) struct KeptColumn {
+    name: String,
+    /// The [`Stamp::order`] of that change.
+    order: String,
+}
+
+serialize_as_array!(KeptColumn { name, order });
+
+/// Where a document is.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(super) struct Address {
+    pub(super) index: String,
+    pub(super) id: String,
+}
 
 pub(super) struct Stored {
     pub(super) version: Version,
@@ -116,7 +134,7 @@ pub(super) async fn read(cluster: &Cluster, addresses: HashSet<Address>) -> Resu
     for addresses in addresses.chunks(DOCUMENTS_PER_READ) {
         let wanted = addresses
             .iter()
-            .map(|(index, id)| json!({ "_index": index, "_id": id }));
+            .map(|Address { index, id }| json!({ "_index": index, "_id": id }));
         let body = json!({ "docs": wanted.collect::<Vec<_>>() }).to_string();
         let Response { docs } = cluster
             .send(&Request::post(&["_mget"], &query, body))
@@ -126,7 +144,7 @@ pub(super) async fn read(cluster: &Cluster, addresses: HashSet<Address>) -> Resu
             "Elasticsearch did not answer for every document: check urls"
         );
         for (address, document) in addresses.iter().zip(docs) {
-            let index = &address.0;
+            let index = &address.index;
             match (document.found, document.seq_no, document.primary_term) {
                 (Some(false), ..) => {}
                 (Some(true), Some(seq_no), Some(primary_term)) => {

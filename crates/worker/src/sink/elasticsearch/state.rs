@@ -4,6 +4,7 @@ use std::collections::{HashMap, HashSet};
 
 use anyhow::Result;
 
+use super::bulk::Action;
 use super::bulk::Operation;
 use super::change::{Change, Effect, Fields, document, truncate_id};
 use super::stamps::{Address, Stamp, Stored, deleted_index};
@@ -12,18 +13,24 @@ use super::stamps::{Address, Stamp, Stored, deleted_index};
 pub(super) struct State(pub(super) HashMap<Address, Stored>);
 
 pub(super) fn row(change: &Change) -> Address {
-    (change.index.clone(), change.id.clone())
+    Address {
+        index: change.index.clone(),
+        id: change.id.clone(),
+    }
 }
 
 pub(super) fn last_delete(change: &Change) -> Address {
-    (deleted_index(&change.index), change.id.clone())
+    Address {
+        index: deleted_index(&change.index),
+        id: change.id.clone(),
+    }
 }
 
 pub(super) fn last_truncate(change: &Change) -> Address {
-    (
-        deleted_index(&change.index),
-        truncate_id(&change.stamp.table),
-    )
+    Address {
+        index: deleted_index(&change.index),
+        id: truncate_id(&change.stamp.table),
+    }
 }
 
 /// The documents that a [`State`] needs for these changes.
@@ -81,7 +88,7 @@ impl State {
             operations.push(self.put(last_delete(change), &Fields::new(), &change.stamp)?);
         }
         operations.extend(self.0.get(&row(change)).map(|stored| Operation {
-            action: "delete",
+            action: Action::Delete,
             index: change.index.clone(),
             id: change.id.clone(),
             version: Some(stored.version),
@@ -134,16 +141,20 @@ impl State {
     ) -> Result<Operation> {
         let version = self.0.get(&address).map(|stored| stored.version);
         Ok(Operation {
-            action: if version.is_some() { "index" } else { "create" },
+            action: if version.is_some() {
+                Action::Index
+            } else {
+                Action::Create
+            },
             version,
-            ..Operation::create(address.0, address.1, document(fields, stamp)?)
+            ..Operation::create(address.index, address.id, document(fields, stamp)?)
         })
     }
 
     /// Updates only the given fields, so that the large values of the others need not be read.
     fn update(&self, address: Address, fields: &Fields, stamp: &Stamp) -> Result<Operation> {
         let mut operation = self.put(address, fields, stamp)?;
-        operation.action = "update";
+        operation.action = Action::Update;
         operation.source = operation.source.map(|doc| format!(r#"{{"doc":{doc}}}"#));
         Ok(operation)
     }

@@ -98,7 +98,7 @@ impl Tables {
     async fn read(&self, cluster: &Cluster, changes: &[Change<'_>]) -> Result<State> {
         let addresses = addresses(changes);
         let mut prepared = self.prepared.lock().await;
-        for (index, _) in &addresses {
+        for Address { index, .. } in &addresses {
             if !prepared.contains(index) {
                 stamps::prepare(cluster, index).await?;
                 prepared.insert(index.clone());

@@ -41,7 +41,7 @@ pub(super) async fn apply(cluster: &Cluster, state: &State, change: &Change<'_>)
         return Ok(());
     }
     delete_older(cluster, &change.index, &change.stamp).await?;
-    let deleted = address.0.clone();
+    let deleted = address.index.clone();
     let operation = state.put(address, &Fields::new(), &change.stamp)?;
     let outcomes = bulk::write(cluster, &[operation]).await?;
     match outcomes.ok().and_then(|mut outcomes| outcomes.pop()) {

@@ -10,6 +10,7 @@ use object_store::path::Path;
 
 use super::folder::Folder;
 use super::index::Index;
+use super::index::MERGE_AT_ONCE;
 use super::ledger::Offsets;
 use super::paths::Place;
 use super::schema::TextType;
@@ -28,8 +29,14 @@ struct Known {
     stale: Option<StaleTable>,
     /// When the broker stored its newest change.
     published_at: Option<i64>,
-    /// The beginning of a copy that has ended, and offsets that are after all its rows.
-    ended: Option<(Place, Option<Offsets>)>,
+    ended: Option<EndedCopy>,
+}
+
+/// A copy whose last record the sink has read. Its other rows may still wait in other partitions.
+struct EndedCopy {
+    begin: Place,
+    /// Offsets that are after all its rows. They are read from the broker at the next commit.
+    end_offsets: Option<Offsets>,
 }
 
 pub(super) struct Catalog {
@@ -86,7 +93,7 @@ impl Catalog {
             // Otherwise a table that no longer changes would keep its old types.
             if table.index.text_types != self.text_types {
                 table.index.text_types.clone_from(&self.text_types);
-                table.index.changed_at = Some(0);
+                table.index.changed_at = Some(MERGE_AT_ONCE);
             }
             change(&mut table)?;
             table.write(&self.url, known_view.as_deref()).await
@@ -109,15 +116,21 @@ impl Catalog {
         };
         known.has_index = true;
         known.published_at = index.newest().map(|it| it.published_at).max();
-        let changed_at = index.is_merging.then_some(0).or(index.changed_at);
+        let changed_at = index
+            .is_merging
+            .then_some(MERGE_AT_ONCE)
+            .or(index.changed_at);
         known.changed_at = changed_at.filter(|_| index.can_merge());
         let ended = index.copy.as_ref().filter(|copy| copy.has_ended);
         let same = |begin| {
             known
                 .ended
                 .take()
-                .filter(|it| it.0 == begin)
-                .unwrap_or((begin, None))
+                .filter(|it| it.begin == begin)
+                .unwrap_or(EndedCopy {
+                    begin,
+                    end_offsets: None,
+                })
         };
         known.ended = ended.map(|copy| copy.begin.clone()).map(same);
 
@@ -139,7 +152,8 @@ impl Catalog {
     /// The tables with a change that has waited this long for a merge.
     pub(super) fn due(&self, interval: Duration) -> Vec<Folder> {
         let (now, tables) = (Utc::now().timestamp_millis(), self.tables.lock());
-        let is_due = |at| at == 0 || Duration::from_millis(now.abs_diff(at)) >= interval;
+        let is_due =
+            |at| at == MERGE_AT_ONCE || Duration::from_millis(now.abs_diff(at)) >= interval;
         let due = tables
             .values()
             .filter(|it| it.changed_at.is_some_and(is_due));
@@ -174,11 +188,11 @@ impl Catalog {
     pub(super) fn copied(&self, topic: &Path, ends: &Offsets, stored: &Offsets) -> Vec<Folder> {
         let mut tables = self.tables.lock();
         let copied = tables.iter_mut().filter_map(|(path, known)| {
-            let (_, after) = known
+            let copy = known
                 .ended
                 .as_mut()
                 .filter(|_| path.prefix_matches(topic))?;
-            let mut after = after.get_or_insert_with(|| ends.clone()).iter();
+            let mut after = copy.end_offsets.get_or_insert_with(|| ends.clone()).iter();
             // A restore can move an end back.
             let is_stored = after
                 .all(|(it, end)| Some(stored.get(it).unwrap_or(&0)) >= Some(end).min(ends.get(it)));

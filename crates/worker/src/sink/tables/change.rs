@@ -7,7 +7,8 @@ use rivven_protocol::MessageData;
 
 use super::paths::{self, Place};
 use super::row::{Cell, Operation, Row};
-use super::schema::{Columns, Schema};
+use super::schema::Column;
+use super::schema::Schema;
 use crate::change_record::{CopyField, Fields, Kind, Record};
 use crate::column_type::ColumnType;
 
@@ -78,18 +79,25 @@ impl<'a> Parser<'a> {
         };
         let keyed = key.is_some();
         let layout = match (event.kind, metadata.columns) {
-            (Kind::Truncate, _) => checked(Vec::new(), false, true)?,
+            (Kind::Truncate, _) => checked(Schema {
+                columns: Vec::new(),
+                keyed: false,
+                partial: true,
+            })?,
             (_, Some(columns)) => self.typed(columns.get(), keyed)?,
             (operation, None) => {
                 self.has_seen_untyped = true;
                 let names = rows.iter().flat_map(|(_, fields)| fields.keys());
                 let names: BTreeSet<_> = names.chain(&metadata.unchanged).collect();
-                let text = |name: &String| (name.clone(), ColumnType::Text);
-                checked(
-                    names.into_iter().map(text).collect(),
+                let text = |name: &String| Column {
+                    name: name.clone(),
+                    kind: ColumnType::Text,
+                };
+                checked(Schema {
+                    columns: names.into_iter().map(text).collect(),
                     keyed,
-                    operation == Kind::Delete,
-                )?
+                    partial: operation == Kind::Delete,
+                })?
             }
         };
         let row = |(operation, fields)| {
@@ -135,24 +143,27 @@ impl<'a> Parser<'a> {
         if let Some(schema) = self.schemas.get(&(columns, keyed)) {
             return Some(schema.clone());
         }
-        let schema = checked(serde_json::from_str(columns).ok()?, keyed, false)?;
+        let schema = checked(Schema {
+            columns: serde_json::from_str(columns).ok()?,
+            keyed,
+            partial: false,
+        })?;
         self.schemas.insert((columns, keyed), schema.clone());
         Some(schema)
     }
 }
 
-/// Builds a schema. Refuses column names that no database allows and that SQL cannot express.
-fn checked(columns: Columns, keyed: bool, partial: bool) -> Option<Arc<Layout>> {
+/// Builds a layout. Refuses column names that no database allows and that SQL cannot express.
+fn checked(mut schema: Schema) -> Option<Arc<Layout>> {
+    let columns = &schema.columns;
     let mut seen = BTreeSet::new();
     let is_valid = columns.len() <= MAX_COLUMNS
-        && columns
-            .iter()
-            .all(|(name, _)| !name.is_empty() && !name.contains('\0') && seen.insert(name));
-    let mut schema = is_valid.then_some(Schema {
-        columns,
-        keyed,
-        partial,
-    })?;
+        && columns.iter().all(|Column { name, .. }| {
+            !name.is_empty() && !name.contains('\0') && seen.insert(name)
+        });
+    if !is_valid {
+        return None;
+    }
     let numeric = schema.take_numeric();
     let id = paths::schema(&schema).ok()?;
     Some(Arc::new(Layout {
@@ -164,7 +175,7 @@ fn checked(columns: Columns, keyed: bool, partial: bool) -> Option<Arc<Layout>> 
 
 /// Returns `None` if a field has no column in the schema, because its value would be lost.
 fn cells(schema: &Schema, mut fields: Fields) -> Option<Vec<Cell>> {
-    let cell = |(name, _): &(String, ColumnType)| match fields.remove(name) {
+    let cell = |column: &Column| match fields.remove(&column.name) {
         None => Cell::Absent,
         Some(None) => Cell::Null,
         Some(Some(text)) => Cell::Text(text),

@@ -7,6 +7,14 @@ use crate::column_type::ColumnType;
 const DAY: &str = r"\d{4}-\d\d-\d\d";
 const CLOCK: &str = r"\d\d:\d\d:\d\d(\.\d{1,6})?";
 
+/// The two SQL expressions that a view has for each column.
+pub(super) struct Converted {
+    /// The value in the column's present type, or NULL if it does not fit.
+    pub(super) value: String,
+    /// The text that readers get in `_rivven_unfit` instead.
+    pub(super) text: String,
+}
+
 pub(super) fn type_name(kind: &ColumnType) -> String {
     let name = match kind {
         ColumnType::Boolean => "BOOLEAN",
@@ -32,12 +40,7 @@ pub(super) fn type_name(kind: &ColumnType) -> String {
 
 /// Returns two expressions: the converted value (NULL if it does not fit `to`), and the fallback text.
 /// `column` has the type `from`, and `unfit` is the text stored for values that did not fit `from`.
-pub(super) fn convert(
-    column: &str,
-    unfit: &str,
-    from: &ColumnType,
-    to: &ColumnType,
-) -> (String, String) {
+pub(super) fn convert(column: &str, unfit: &str, from: &ColumnType, to: &ColumnType) -> Converted {
     use ColumnType::{Date, Float32, Float64, List, Time, Timestamp, Timestamptz};
     if from == to {
         let value = match to {
@@ -47,7 +50,10 @@ pub(super) fn convert(
             }
             _ => column.to_owned(),
         };
-        return (value, unfit.to_owned());
+        return Converted {
+            value,
+            text: unfit.to_owned(),
+        };
     }
     let text = format!("coalesce({unfit}, {})", to_text(column, from));
     let cast = format!("TRY_CAST({column} AS {})", type_name(to));
@@ -62,21 +68,24 @@ pub(super) fn convert(
         }
         _ => from_text(&text, to),
     };
-    (value, text)
+    Converted { value, text }
 }
 
 /// The same two expressions for the text of a `numeric`. `too_long` is the error for a value from before
 /// the column had that type, whose digits only a merge counts.
-pub(super) fn number(text: &str, to: &ColumnType, too_long: &str) -> (String, String) {
+pub(super) fn number(text: &str, to: &ColumnType, too_long: &str) -> Converted {
     let value = from_text(text, to);
     if *to == ColumnType::Float64 {
-        return (value, text.to_owned());
+        return Converted {
+            value,
+            text: text.to_owned(),
+        };
     }
     let is_finite = format!(r"regexp_full_match({text}, '-?\d+(\.\d*)?')");
-    (
-        format!("CASE WHEN {is_finite} THEN coalesce({value}, error({too_long})) END"),
-        format!("CASE WHEN NOT {is_finite} THEN {text} END"),
-    )
+    Converted {
+        value: format!("CASE WHEN {is_finite} THEN coalesce({value}, error({too_long})) END"),
+        text: format!("CASE WHEN NOT {is_finite} THEN {text} END"),
+    }
 }
 
 fn to_text(column: &str, kind: &ColumnType) -> String {

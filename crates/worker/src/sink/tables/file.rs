@@ -12,6 +12,7 @@ use parquet::schema::parser::parse_message_type;
 use parquet::schema::types::{Type as Field, TypePtr};
 
 use super::row::{Cell, Row};
+use super::schema::Column;
 use super::schema::Schema;
 use super::values::{self, Datum, MAX_INT64_PRECISION};
 use crate::column_type::ColumnType;
@@ -67,7 +68,7 @@ impl<'a> Writer<'a> {
     pub(super) fn write(&mut self, rows: &[Row]) -> Result<Vec<&'a str>> {
         let mut group = self.file.next_row_group()?;
         let (mut unfit, mut unfit_columns) = (vec![Vec::new(); rows.len()], Vec::new());
-        for (index, (name, kind)) in self.schema.columns.iter().enumerate() {
+        for (index, Column { name, kind }) in self.schema.columns.iter().enumerate() {
             let mut leaf = Leaf::default();
             for (row, unfit) in rows.iter().zip(&mut unfit) {
                 if let Some(text) = leaf.push_cell(kind, &row.cells[index]) {
@@ -135,7 +136,7 @@ fn write_origins(
         let columns = schema.columns.iter().zip(&row.cells);
         let columns = columns.filter(|(_, cell)| matches!(cell, Cell::Absent));
         absent.push_list(
-            columns.map(|((name, _), _)| Some(name.as_str().into())),
+            columns.map(|(column, _)| Some(column.name.as_str().into())),
             ELEMENT,
         );
     }
@@ -144,7 +145,7 @@ fn write_origins(
 
 fn message(schema: &Schema, own: Own) -> Result<TypePtr> {
     let mut fields = Vec::new();
-    for (name, (_, kind)) in schema.stored_names().iter().zip(&schema.columns) {
+    for (name, Column { kind, .. }) in schema.stored_names().iter().zip(&schema.columns) {
         fields.push(match kind {
             ColumnType::List(scalar) => {
                 let list = Field::group_type_builder("list")

@@ -8,10 +8,13 @@ use serde::{Deserialize, Serialize};
 
 use super::numeric::Digits;
 use super::paths::Place;
+use super::schema::Column;
 use super::schema::{Schema, TextType};
 
 /// The remedy of the errors that only new records end.
 pub(super) const COPY: &str = "copy the table again with rivven-worker copy";
+/// The value of [`Index::changed_at`] with which a merge does not wait for its interval.
+pub(super) const MERGE_AT_ONCE: i64 = 0;
 /// A restore can make a source forget a copy, whose table would then stand still for ever.
 const ABANDONED_COPY_MILLIS: i64 = 3_600_000;
 
@@ -52,6 +55,14 @@ pub(super) struct Version {
     newest: Option<Newest>,
     /// The newest before the ceiling.
     shown: Option<Newest>,
+}
+
+/// A schema of which readers get changes.
+pub(super) struct VisibleSchema<'a> {
+    /// The name of its folder.
+    pub(super) id: &'a String,
+    pub(super) schema: &'a Schema,
+    pub(super) newest: &'a Newest,
 }
 
 /// A copy of which the bucket does not have all rows yet.
@@ -121,7 +132,7 @@ pub(super) struct Index {
     /// The number of the last merge that began. No other may store its result.
     pub(super) merge: i64,
     pub(super) is_merging: bool,
-    /// The time of the first change since then, or 0 if it must be merged at once.
+    /// The time of the first change since then, or [`MERGE_AT_ONCE`].
     pub(super) changed_at: Option<i64>,
     pub(super) unmergeable: Option<String>,
     /// The types that the next merge writes to `current` as text.
@@ -141,28 +152,34 @@ impl Index {
 
     /// The schemas of which readers get changes.
     pub(super) fn schemas(&self) -> impl Iterator<Item = (&String, &Schema)> {
-        self.shown().map(|(id, schema, _)| (id, schema))
+        self.shown().map(|it| (it.id, it.schema))
     }
 
-    fn shown(&self) -> impl Iterator<Item = (&String, &Schema, &Newest)> {
+    fn shown(&self) -> impl Iterator<Item = VisibleSchema<'_>> {
         let versions = self
             .versions
             .iter()
             .filter(|(_, it)| !it.schema.is_of_truncates());
-        versions.filter_map(|(id, it)| Some((id, &it.schema, it.shown.as_ref()?)))
+        versions.filter_map(|(id, it)| {
+            Some(VisibleSchema {
+                id,
+                schema: &it.schema,
+                newest: it.shown.as_ref()?,
+            })
+        })
     }
 
     /// The schema with the newest change, so neither a repeated record nor a slow partition brings
     /// back older columns.
-    pub(super) fn current(&self) -> Option<(&String, &Schema, &Newest)> {
-        let tables = self.shown().filter(|(_, it, _)| it.describes_table());
-        tables.max_by_key(|(.., newest)| *newest)
+    pub(super) fn current(&self) -> Option<VisibleSchema<'_>> {
+        let tables = self.shown().filter(|it| it.schema.describes_table());
+        tables.max_by_key(|it| it.newest)
     }
 
     /// `schema` with the types that readers get.
     pub(super) fn with_numbers(&self, schema: &Schema, numeric: &BTreeSet<String>) -> Schema {
         let mut schema = schema.clone();
-        for (name, kind) in &mut schema.columns {
+        for Column { name, kind } in &mut schema.columns {
             if numeric.contains(name) {
                 *kind = self.digits.type_of(name);
             }
@@ -172,15 +189,15 @@ impl Index {
 
     /// The last change at which the table had no such column.
     pub(super) fn dropped_at(&self, column: &str) -> Option<&Place> {
-        let without = self.shown().filter(|(_, schema, _)| schema.lacks(column));
-        without.map(|(.., newest)| &newest.place).max()
+        let without = self.shown().filter(|it| it.schema.lacks(column));
+        without.map(|it| &it.newest.place).max()
     }
 
     /// For a delete without types, only the other schemas show whether it has the whole row.
     pub(super) fn has_whole_rows(&self, schema: &Schema) -> bool {
         let has_all = |table: &Schema| {
             let mut columns = table.columns.iter();
-            !table.partial && columns.all(|(name, _)| schema.find(name).is_some())
+            !table.partial && columns.all(|column| schema.find(&column.name).is_some())
         };
         !schema.partial || self.schemas().any(|(_, table)| has_all(table))
     }
@@ -304,7 +321,7 @@ impl Index {
                 sequence: copy.begin.sequence - 1,
             });
         }
-        (self.copied, self.changed_at) = (Some(copy.begin), Some(0));
+        (self.copied, self.changed_at) = (Some(copy.begin), Some(MERGE_AT_ONCE));
         self.raise_floor(copy.truncate.unwrap_or_default());
         for version in self.versions.values_mut() {
             version.shown.clone_from(&version.newest);

@@ -25,7 +25,8 @@ pub(super) struct Ledger {
 
 impl Ledger {
     pub(super) async fn read(topic: &Folder) -> Result<Option<Self>> {
-        Ok(topic.json(NAME).await.with_context(|| remedy(topic))?.0)
+        let (stored, _) = topic.json(NAME).await.with_context(|| remedy(topic))?;
+        Ok(stored)
     }
 
     pub(super) async fn update(topic: &Folder, change: impl FnOnce(&mut Self)) -> Result<Self> {

@@ -8,14 +8,24 @@ use serde::{Deserialize, Serialize};
 use super::row::Row;
 use super::schema::Schema;
 use crate::column_type::ColumnType;
+use crate::json_array::serialize_as_array;
 
 const PRECISION: u8 = 38;
 /// Enough for most columns, because each change of the type makes readers load the view again.
 const USUAL_SCALE: u8 = 9;
 
+/// The numbers of digits before and after the decimal point.
+#[derive(Clone, Copy, Default, PartialEq, Deserialize)]
+struct Width {
+    whole: u8,
+    fraction: u8,
+}
+
+serialize_as_array!(Width { whole, fraction });
+
 /// The most digits before and after the point, by column.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
-pub(super) struct Digits(BTreeMap<String, (u8, u8)>);
+pub(super) struct Digits(BTreeMap<String, Width>);
 
 impl Digits {
     pub(super) fn count(&mut self, schema: &Schema, numeric: &BTreeSet<String>, row: &Row) {
@@ -33,13 +43,14 @@ impl Digits {
         }
     }
 
-    fn widen(&mut self, name: &str, (whole, fraction): (u8, u8)) {
+    fn widen(&mut self, name: &str, width: Width) {
         let most = self.0.entry(name.to_owned()).or_default();
-        *most = (most.0.max(whole), most.1.max(fraction));
+        most.whole = most.whole.max(width.whole);
+        most.fraction = most.fraction.max(width.fraction);
     }
 
     pub(super) fn type_of(&self, name: &str) -> ColumnType {
-        let (whole, fraction) = self.0.get(name).copied().unwrap_or_default();
+        let Width { whole, fraction } = self.0.get(name).copied().unwrap_or_default();
         if whole.saturating_add(fraction) > PRECISION {
             return ColumnType::Float64;
         }
@@ -51,12 +62,15 @@ impl Digits {
 }
 
 /// Returns `None` for `NaN` and `Infinity`.
-fn count(text: &str) -> Option<(u8, u8)> {
+fn count(text: &str) -> Option<Width> {
     let text = text.trim_start_matches(['-', '0']);
     let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
     let length = |digits: &str| {
         let is_number = digits.bytes().all(|byte| byte.is_ascii_digit());
         is_number.then(|| digits.len().try_into().unwrap_or(u8::MAX))
     };
-    length(whole).zip(length(fraction.trim_end_matches('0')))
+    Some(Width {
+        whole: length(whole)?,
+        fraction: length(fraction.trim_end_matches('0'))?,
+    })
 }

@@ -111,7 +111,9 @@ pub(super) fn page(merge: i64, content: &[u8]) -> String {
 
 /// The number of the merge in a name from [`merged`], [`sorting`] or [`page`].
 pub(super) fn merge_of(name: &str) -> Option<i64> {
-    name.split_once('/')?.1.split_once('-')?.0.parse().ok()
+    let (_folder, file) = name.split_once('/')?;
+    let (merge, _) = file.split_once('-')?;
+    merge.parse().ok()
 }
 
 pub(super) fn hash(bytes: &[u8]) -> String {

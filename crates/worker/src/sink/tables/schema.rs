@@ -5,11 +5,20 @@ use std::collections::{BTreeSet, HashSet};
 use serde::{Deserialize, Serialize};
 
 use crate::column_type::ColumnType;
+use crate::json_array::serialize_as_array;
 
 /// The names of the sink's own columns begin with this.
 const RESERVED: &str = "_rivven_";
 
-pub(super) type Columns = Vec<(String, ColumnType)>;
+pub(super) type Columns = Vec<Column>;
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
+pub(super) struct Column {
+    pub(super) name: String,
+    pub(super) kind: ColumnType,
+}
+
+serialize_as_array!(Column { name, kind });
 
 /// A type that some readers of Parquet refuse, and that `current` can therefore have as text.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -49,7 +58,7 @@ impl Schema {
     /// called them `text`, and their objects must stay in the folder that loaded views read.
     pub(super) fn take_numeric(&mut self) -> BTreeSet<String> {
         let mut numeric = BTreeSet::new();
-        for (name, kind) in &mut self.columns {
+        for Column { name, kind } in &mut self.columns {
             match kind {
                 ColumnType::Numeric => {
                     numeric.insert(name.clone());
@@ -66,7 +75,7 @@ impl Schema {
 
     /// Makes these types text, also in lists.
     pub(super) fn with_text(mut self, types: &BTreeSet<TextType>) -> Self {
-        for (_, kind) in &mut self.columns {
+        for Column { kind, .. } in &mut self.columns {
             let scalar = match kind {
                 ColumnType::List(element) => &mut **element,
                 scalar => scalar,
@@ -85,12 +94,12 @@ impl Schema {
     }
 
     pub(super) fn find(&self, name: &str) -> Option<usize> {
-        self.columns.iter().position(|(known, _)| known == name)
+        self.columns.iter().position(|column| column.name == name)
     }
 
     /// The names in Parquet. None begins with [`RESERVED`].
     pub(super) fn stored_names(&self) -> Vec<String> {
-        distinct(self.columns.iter().map(|(name, _)| {
+        distinct(self.columns.iter().map(|Column { name, .. }| {
             let is_reserved = name.to_ascii_lowercase().starts_with(RESERVED);
             format!("{}{name}", if is_reserved { "~" } else { "" })
         }))
@@ -98,7 +107,7 @@ impl Schema {
 
     /// The names in the view.
     pub(super) fn shown_names(&self) -> Vec<String> {
-        distinct(self.columns.iter().map(|(name, _)| name.clone()))
+        distinct(self.columns.iter().map(|Column { name, .. }| name.clone()))
     }
 }
 

@@ -3,9 +3,11 @@
 //! Inside it, the table's columns are `value1`, `value2` and so on, so that no name collides.
 //! `text1` is the text of a value that does not fit.
 
+use super::conversion::Converted;
 use super::conversion::{convert, number, type_name};
 use super::index::{COPY, Index};
 use super::paths::{INDEX, VIEW, WORK, placeholder};
+use super::schema::Column;
 use super::schema::Schema;
 
 /// Whether a view is from a worker that keeps no index.
@@ -44,15 +46,15 @@ impl View<'_> {
             self.by_values()
         };
         let failures = self.each(|n, _| {
-            let kind = type_name(&self.shown.columns[n - 1].1);
+            let kind = type_name(&self.shown.columns[n - 1].kind);
             format!("failure::{kind} AS {}", identifier(&stored[n - 1]))
         });
-        let values = self.each(|n, _| self.result(n).0);
+        let values = self.each(|n, _| self.result(n).value);
         let texts = self.each(|n, name| {
             format!(
                 "{{'key': {}, 'value': {}}}",
                 literal(name),
-                self.result(n).1
+                self.result(n).text
             )
         });
         let columns = self.each(|n, _| {
@@ -158,10 +160,13 @@ SET dynamic_or_filter_threshold = 10000;
     }
 
     /// The value of a column in the view, and its text in `_rivven_unfit`.
-    fn result(&self, n: usize) -> (String, String) {
-        let (name, kind) = &self.shown.columns[n - 1];
-        if *kind == self.current.columns[n - 1].1 {
-            return (format!("value{n}::{}", type_name(kind)), format!("text{n}"));
+    fn result(&self, n: usize) -> Converted {
+        let Column { name, kind } = &self.shown.columns[n - 1];
+        if *kind == self.current.columns[n - 1].kind {
+            return Converted {
+                value: format!("value{n}::{}", type_name(kind)),
+                text: format!("text{n}"),
+            };
         }
         let too_long = literal(&format!(
             "{} has more digits in {name} than its type: after the next merge, load {VIEW} again",
@@ -173,7 +178,7 @@ SET dynamic_or_filter_threshold = 10000;
     /// A list with an entry for each column, from its number and name.
     fn each(&self, entry: impl Fn(usize, &str) -> String) -> String {
         let columns = self.current.columns.iter().zip(1..);
-        let entries: Vec<_> = columns.map(|((name, _), n)| entry(n, name)).collect();
+        let entries: Vec<_> = columns.map(|(column, n)| entry(n, &column.name)).collect();
         entries.join(",\n    ")
     }
 
@@ -181,17 +186,17 @@ SET dynamic_or_filter_threshold = 10000;
     fn source(&self, id: &str, schema: &Schema) -> String {
         let stored = schema.stored_names();
         let columns = self.each(|n, name| {
-            let to = &self.current.columns[n - 1].1;
-            let (value, text) = match schema.find(name) {
+            let to = &self.current.columns[n - 1].kind;
+            let Converted { value, text } = match schema.find(name) {
                 Some(index) => {
                     let column = format!("file.{}", identifier(&stored[index]));
                     let unfit = format!("_rivven_unfit[{}]", literal(name));
-                    convert(&column, &unfit, &schema.columns[index].1, to)
+                    convert(&column, &unfit, &schema.columns[index].kind, to)
                 }
-                None => (
-                    format!("NULL::{}", type_name(to)),
-                    "NULL::VARCHAR".to_owned(),
-                ),
+                None => Converted {
+                    value: format!("NULL::{}", type_name(to)),
+                    text: "NULL::VARCHAR".to_owned(),
+                },
             };
             format!("{value} AS value{n}, {text} AS text{n}")
         });

@@ -4,11 +4,13 @@ use std::collections::BTreeSet;
 
 use anyhow::Result;
 use futures::TryStreamExt;
+use futures::stream::TryChunksError;
 use object_store::PutMode;
 use tokio::sync::Mutex;
 
 use super::file::{Own, Writer};
 use super::folder::Folder;
+use super::index::MERGE_AT_ONCE;
 use super::index::{Entry, Index, Newest};
 use super::paths::{self, INDEX, SCHEMA_PREFIX, VIEW};
 use super::schema::Schema;
@@ -18,12 +20,18 @@ use crate::sink::formats::Compression;
 
 const PAGE_ENTRIES: usize = 250;
 
+/// An object with older entries of [`Index::changes`].
+struct Page {
+    name: String,
+    content: Vec<u8>,
+}
+
 pub(super) struct Table {
     pub(super) folder: Folder,
     pub(super) index: Index,
     stored: Index,
     /// The pages to store before the index.
-    pages: Vec<(String, Vec<u8>)>,
+    pages: Vec<Page>,
     mode: PutMode,
 }
 
@@ -59,7 +67,11 @@ impl Table {
                 continue;
             };
             let mut pages = self.folder.list(&id)?.try_chunks(PAGE_ENTRIES);
-            while let Some(names) = pages.try_next().await.map_err(|error| error.1)? {
+            while let Some(names) = pages
+                .try_next()
+                .await
+                .map_err(|TryChunksError(_, error)| error)?
+            {
                 let unlisted = uploads.lock().await.names(&self.folder);
                 for name in names.iter().filter(|name| !unlisted.contains(*name)) {
                     self.adopt_object(&id, &schema, name);
@@ -67,7 +79,7 @@ impl Table {
                 self.store_pages().await?;
             }
         }
-        self.index.changed_at = Some(0);
+        self.index.changed_at = Some(MERGE_AT_ONCE);
         Ok(())
     }
 
@@ -97,7 +109,10 @@ impl Table {
             let content = serde_json::to_vec(&entries)?;
             // The number of the next merge keeps a running one from deleting the page.
             let name = paths::page(index.merge + 1, &content);
-            self.pages.push((name.clone(), content));
+            self.pages.push(Page {
+                name: name.clone(),
+                content,
+            });
             index.pages.push(Entry::new(name, newest));
         }
         Ok(())
@@ -105,7 +120,7 @@ impl Table {
 
     async fn store_pages(&mut self) -> Result<()> {
         self.turn_page(PAGE_ENTRIES)?;
-        while let Some((name, content)) = self.pages.pop() {
+        while let Some(Page { name, content }) = self.pages.pop() {
             self.folder.put(&name, content).await?;
         }
         Ok(())
@@ -125,29 +140,28 @@ impl Table {
         }
         index.problem = index.find_problem();
         // Only a merge counts the digits of the values from before a column became numeric.
-        if let (Some((.., old)), Some((.., new))) = (stored.current(), index.current())
-            && !new.numeric.is_subset(&old.numeric)
+        if let (Some(old), Some(new)) = (stored.current(), index.current())
+            && !new.newest.numeric.is_subset(&old.newest.numeric)
         {
-            index.changed_at = Some(0);
+            index.changed_at = Some(MERGE_AT_ONCE);
         }
-        let shown =
-            (index.current()).map(|(_, it, newest)| index.with_numbers(it, &newest.numeric));
+        let shown = (index.current()).map(|it| index.with_numbers(it.schema, &it.newest.numeric));
         let ids: Vec<_> = index.schemas().map(|(id, _)| id).collect();
-        let version = serde_json::to_vec(&(ids, index.current().map(|it| it.0), &shown))?;
+        let version = serde_json::to_vec(&(ids, index.current().map(|it| it.id), &shown))?;
         paths::hash(&version)[..16].clone_into(&mut index.view);
         if index != stored {
             folder
                 .put_if(INDEX, serde_json::to_vec(&index)?, self.mode)
                 .await?;
         }
-        if let (Some((_, current, _)), Some(shown)) = (index.current(), &shown)
+        if let (Some(current), Some(shown)) = (index.current(), &shown)
             && (is_copied || stored.is_new() || known_view != Some(&index.view))
         {
             let view = View {
                 name: folder.name(),
                 url: &format!("{url}/{}", folder.path),
                 index: &index,
-                current,
+                current: current.schema,
                 shown,
             };
             let (new, (old, mode)) = (view.sql(), folder.get(VIEW).await?);

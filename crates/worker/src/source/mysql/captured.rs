@@ -18,8 +18,7 @@ pub(crate) struct Column {
     pub(super) data_type: String,
     /// The character set for decoding the column's bytes. `None` if it is not supported.
     pub(super) charset: Option<Charset>,
-    /// The names of its character set and its collation.
-    pub(super) collation: Option<(String, String)>,
+    pub(super) collation: Option<Collation>,
     kind: ColumnType,
     is_key: bool,
     is_row_end: bool,
@@ -30,12 +29,30 @@ pub(crate) struct Column {
 /// The index of a table's key, if a copy can read the rows in its order.
 pub(super) struct Index {
     pub(super) name: String,
-    /// The position of each column in the table, and whether its order is descending.
-    pub(super) parts: Vec<(usize, bool)>,
+    pub(super) parts: Vec<KeyPart>,
 }
 
-/// The names of an index and of one of its columns, and whether that is descending and partial.
-type IndexPart = (String, Option<String>, Option<bool>, bool);
+/// One column of an index.
+pub(super) struct KeyPart {
+    /// The column's position in the table.
+    pub(super) position: usize,
+    pub(super) is_descending: bool,
+}
+
+pub(super) struct Collation {
+    pub(super) charset: String,
+    pub(super) name: String,
+}
+
+/// A row of `information_schema.statistics`, which describes one column of an index.
+struct IndexPart {
+    index: String,
+    /// `None` for an expression.
+    column: Option<String>,
+    is_descending: Option<bool>,
+    /// The index has only a prefix or a hash of the column.
+    is_partial: bool,
+}
 
 pub(crate) struct Captured {
     pub(crate) rule: Rule,
@@ -99,16 +116,23 @@ impl Captured {
         let sql = "SELECT index_name, column_name, collation = 'D', sub_part IS NOT NULL OR index_type <> 'BTREE'
             FROM information_schema.statistics WHERE table_schema = ? AND table_name = ? AND non_unique = 0
             ORDER BY index_name <> 'PRIMARY', index_name, seq_in_index";
-        let mut parts: Vec<IndexPart> = connection
-            .exec(sql, (&self.rule.schema, &self.rule.table))
+        let parse = |(index, column, is_descending, is_partial)| IndexPart {
+            index,
+            column,
+            is_descending,
+            is_partial,
+        };
+        let mut parts = connection
+            .exec_map(sql, (&self.rule.schema, &self.rule.table), parse)
             .await?;
-        self.has_primary_key = parts.iter().any(|part| part.0 == "PRIMARY");
-        parts.retain(|part| part.1.is_none() || part.1 != self.row_end);
+        self.has_primary_key = parts.iter().any(|part| part.index == "PRIMARY");
+        parts.retain(|part| part.column.is_none() || part.column != self.row_end);
         // A prefix index does not order whole values, and a float has no exact literal.
-        let part = |(_, name, is_descending, is_partial): &IndexPart| {
-            let name = name
+        let part = |part: &IndexPart| {
+            let name = part
+                .column
                 .as_ref()
-                .filter(|name| self.key.contains(name) && !is_partial)?;
+                .filter(|name| self.key.contains(name) && !part.is_partial)?;
             let index = self
                 .columns
                 .iter()
@@ -117,13 +141,16 @@ impl Captured {
                 self.columns[index].kind,
                 ColumnType::Float32 | ColumnType::Float64
             );
-            (!is_float).then_some((index, *is_descending == Some(true)))
+            (!is_float).then_some(KeyPart {
+                position: index,
+                is_descending: part.is_descending == Some(true),
+            })
         };
-        let mut indexes = parts.chunk_by(|a, b| a.0 == b.0);
+        let mut indexes = parts.chunk_by(|a, b| a.index == b.index);
         Ok(indexes.find_map(|index| {
             let parts: Vec<_> = index.iter().map(part).collect::<Option<_>>()?;
             (parts.len() == self.key.len()).then(|| Index {
-                name: index[0].0.clone(),
+                name: index[0].index.clone(),
                 parts,
             })
         }))
@@ -168,10 +195,11 @@ fn column(row: Row, server: &Server) -> Column {
         from_row::<(_, String, Vec<u8>, _, _, _, _, _, _)>(row);
     // The labels of a binary `ENUM` need not be text.
     let full_type = String::from_utf8_lossy(&full_type);
-    let collation = Option::<String>::zip(charset, collation);
+    let collation =
+        Option::zip(charset, collation).map(|(charset, name)| Collation { charset, name });
     let charset = match (&collation, data_type.as_str()) {
         (_, "decimal" | "json") => server.charsets.named("utf8mb4"),
-        (Some((charset, _)), _) => server.charsets.named(charset),
+        (Some(Collation { charset, .. }), _) => server.charsets.named(charset),
         (None, _) => Some(Charset::Binary),
     };
     let integer = |bytes| integer_type(bytes, full_type.contains("unsigned"));

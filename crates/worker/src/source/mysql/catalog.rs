@@ -8,6 +8,7 @@ use mysql_async::{Conn, Row};
 
 use super::binlog::effect::Name;
 use super::binlog::references::{self, Reference};
+use super::binlog::rows::Action;
 use super::captured::{Captured, sql_name};
 use super::config::{Filter, originals};
 use super::connection::error_code;
@@ -20,6 +21,15 @@ pub(super) const MISSING: &str = "the table is missing, or is a view, whose chan
 pub(super) const NO_SUCH_TABLE: u16 = 1146;
 const NO_SUCH_SCHEMA: u16 = 1049;
 const TABLE_DENIED: u16 = 1142;
+
+/// A changed table whose children are still to be visited.
+struct Cascade<'a> {
+    name: &'a Name,
+    /// Its rows are deleted, and not updated.
+    is_delete: bool,
+    /// The change is the one in the binlog, and not the result of another cascade.
+    is_first: bool,
+}
 
 #[derive(Default)]
 pub(crate) struct Catalog {
@@ -171,12 +181,21 @@ impl Catalog {
     pub(super) fn descendants(
         &self,
         parent: &Name,
-        is_delete: bool,
+        action: Action,
         applies: impl Fn(&Reference) -> bool,
     ) -> BTreeSet<Name> {
         let mut found = BTreeSet::new();
-        let mut next = vec![(parent, is_delete, true)];
-        while let Some((name, is_delete, is_first)) = next.pop() {
+        let mut next = vec![Cascade {
+            name: parent,
+            is_delete: action == Action::Delete,
+            is_first: true,
+        }];
+        while let Some(Cascade {
+            name,
+            is_delete,
+            is_first,
+        }) = next.pop()
+        {
             for (child, reference) in self.children(name) {
                 let follows = if is_delete {
                     reference.follows_delete
@@ -188,7 +207,11 @@ impl Catalog {
                     && (!is_first || applies(reference))
                     && found.insert((child, deletes_child))
                 {
-                    next.push((child, deletes_child, false));
+                    next.push(Cascade {
+                        name: child,
+                        is_delete: deletes_child,
+                        is_first: false,
+                    });
                 }
             }
         }

@@ -11,10 +11,11 @@ use super::binlog::map::{self, TableMap};
 use super::binlog::rows::{self, Action, Rows};
 use super::layout::Layout;
 use super::log::{Disconnected, Log, Start};
+use super::output::LastChange;
 use super::output::{Mapped, Output};
 use super::server::Position;
 use super::transaction::{Entry, Extent, Transaction};
-use crate::error::{permanent, table_error};
+use crate::error::{Failure, TableFailure};
 use crate::source::event::Origin;
 use crate::source::selection::SnapshotMode;
 use crate::source::table::{Change, Row};
@@ -22,8 +23,16 @@ use crate::source::table::{Change, Row};
 /// A table gets a new ID whenever the server opens it again.
 const MAX_MAPS: usize = 256;
 
-fn unreadable(name: &Name, error: &anyhow::Error) -> anyhow::Error {
-    table_error!("cannot read a change of {name}: {error:#}")
+/// The commit of a prepared XA transaction, whose rows are earlier in the binlog.
+#[derive(Clone, Copy)]
+pub(super) struct XaCommit<'a> {
+    pub(super) position: &'a Position,
+    /// Seconds since 1970.
+    pub(super) time: u32,
+}
+
+fn unreadable(name: &Name, error: &anyhow::Error) -> TableFailure {
+    TableFailure::Permanent(format!("cannot read a change of {name}: {error:#}"))
 }
 
 pub(super) fn key(row: &Row<'_>, positions: &[usize]) -> Vec<Option<String>> {
@@ -38,8 +47,8 @@ impl Output<'_> {
         &mut self,
         extent: &Extent,
         entries: Option<Vec<Entry>>,
-        commit: Option<(&Position, u32)>,
-    ) -> Result<()> {
+        commit: Option<XaCommit<'_>>,
+    ) -> Result<(), Failure> {
         if self.notes.maps.len() > MAX_MAPS {
             self.notes.maps.clear();
         }
@@ -76,9 +85,9 @@ impl Output<'_> {
         &mut self,
         entry: &Entry,
         extent: &Extent,
-        commit: Option<(&Position, u32)>,
+        commit: Option<XaCommit<'_>>,
         origin: &mut Origin,
-    ) -> Result<()> {
+    ) -> Result<(), Failure> {
         let (header, data) = (entry.event.header(), entry.event.data());
         let code = header.event_type_raw();
         if code == TABLE_MAP {
@@ -88,7 +97,8 @@ impl Output<'_> {
             offset: entry.offset,
             ..extent.start.clone()
         };
-        let (position, time) = commit.unwrap_or((&own, header.timestamp()));
+        let position = commit.map_or(&own, |it| it.position);
+        let time = commit.map_or(header.timestamp(), |it| it.time);
         let position = self.progress.saved.generation.position(position);
         // Several events can have one position, and then share its sequence.
         if origin.position != position {
@@ -103,7 +113,7 @@ impl Output<'_> {
         }
     }
 
-    fn table_map(&mut self, event: &[u8]) -> Result<()> {
+    fn table_map(&mut self, event: &[u8]) -> Result<(), Failure> {
         let id = map::table_id(event)?;
         if self
             .notes
@@ -115,14 +125,17 @@ impl Output<'_> {
         }
         let name = map::table_name(event)?;
         let map = TableMap::parse(event, self.server.is_mariadb).map_err(|error| {
-            permanent!("cannot read the columns of {name} in the log: {error:#}")
+            Failure::Permanent(format!(
+                "cannot read the columns of {name} in the log: {error:#}"
+            ))
         })?;
         let layout = self.rule(&name).filter(|_| map.has_names).map(|rule| {
             let captured = self.catalog.tables.get(&rule.name());
             Layout::new(
                 &map,
                 self.server,
-                (&rule, self.filter.topic(&rule)),
+                &rule,
+                self.filter.topic(&rule),
                 captured,
                 &mut self.roster.histories,
                 self.config.include_types,
@@ -144,7 +157,7 @@ impl Output<'_> {
         action: Action,
         data: &[u8],
         origin: &mut Origin,
-    ) -> Result<()> {
+    ) -> Result<(), Failure> {
         let mapped = self
             .notes
             .maps
@@ -156,7 +169,7 @@ impl Output<'_> {
         } = &*mapped;
         let rows = match Rows::parse(code, data, map) {
             Ok(rows) => rows.filter(|_| map.has_names),
-            Err(error) if layout.is_none() => return Err(unreadable(name, &error)),
+            Err(error) if layout.is_none() => return Err(unreadable(name, &error).into()),
             Err(error) => {
                 self.cascade(name, Some(action), |_| true);
                 return self
@@ -196,7 +209,10 @@ impl Output<'_> {
                 window.is_changed = true;
                 let result = after.clone().map(Change::Insert);
                 if let Some(change) = result.or_else(|| before.clone().map(Change::Delete)) {
-                    window.newest = Some((mapped.clone(), change));
+                    window.newest = Some(LastChange {
+                        mapped: mapped.clone(),
+                        change,
+                    });
                 }
                 for row in before.iter().chain(&after) {
                     window.keys.remove(&key(row, &layout.key));

@@ -1,6 +1,7 @@
 //! Reads the next range of keys of a table, with one short query.
 
-use anyhow::{Context, Result};
+use anyhow::Result;
+use anyhow::ensure;
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 
@@ -41,11 +42,13 @@ pub(super) async fn read(
             None => return Ok(Some(chunk)),
         },
     };
-    let Some(sql) = select.chunk(order, &cursor.after, &cursor.last, limit.0) else {
+    let Some(sql) = select.chunk(order, &cursor.after, &cursor.last, limit.rows) else {
         // Without a saved cursor, the key was just read, so a retry would fail in the same way.
-        return (!cursor.after.is_empty())
-            .then_some(None)
-            .context("its key is unreadable: report this bug");
+        ensure!(
+            !cursor.after.is_empty(),
+            "its key is unreadable: report this bug"
+        );
+        return Ok(None);
     };
     let statement = connection.prep(sql).await?;
     let (mut result, mut bytes) = (connection.exec_iter(&statement, ()).await?, 0);
@@ -60,7 +63,7 @@ pub(super) async fn read(
     }
     result.drop_result().await?;
     connection.close(statement).await?;
-    if (bytes >= CHUNK_BYTES || chunk.rows.len() == limit.0) && cursor.after != cursor.last {
+    if (bytes >= CHUNK_BYTES || chunk.rows.len() == limit.rows) && cursor.after != cursor.last {
         chunk.cursor = Some(cursor);
     }
     limit.adapt(chunk.rows.len(), bytes);

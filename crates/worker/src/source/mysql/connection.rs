@@ -38,6 +38,11 @@ pub(crate) fn error_code(error: &anyhow::Error) -> Option<u16> {
     }
 }
 
+/// Whether a query or its connection has failed, as opposed to a request to the broker.
+pub(crate) fn is_driver_error(error: &anyhow::Error) -> bool {
+    error.is::<Error>()
+}
+
 pub(crate) fn quote(identifier: &str) -> String {
     format!("`{}`", identifier.replace('`', "``"))
 }

@@ -22,14 +22,16 @@ use super::catalog::{MISSING, NO_SUCH_TABLE};
 use super::changes::key;
 use super::chunk;
 use super::connection::{error_code, in_time};
+use super::copying::CopyFailure;
 use super::copying::{COMMITS, Outcome, begin, connect, finish, move_to_stream};
 use super::locks::LOCK_TIMEOUT;
+use super::output::{CurrentCopy, LastChange};
 use super::output::{Output, Window};
 use super::piece::Piece;
 use super::select::{Order, Select};
 use super::server::{self};
-use super::stream::{Stopping, Stream};
-use crate::error::OfTable;
+use super::stream::Stream;
+use crate::error::{Failure, TableFailure};
 use crate::source::copy::ChunkRows;
 use crate::source::event::Pass;
 use crate::source::roster::Problems;
@@ -71,7 +73,7 @@ impl Copier {
     }
 
     /// Copies one chunk, or a whole table if it has no key, unless the copy has to wait.
-    pub(super) async fn step(&mut self, stream: &mut Stream<'_>) -> Result<()> {
+    pub(super) async fn step(&mut self, stream: &mut Stream<'_>) -> Result<(), Failure> {
         // A killed worker may have published a `truncate` or rows at any position up to here, which
         // the new ones must sort after. And the log may still rename or alter the table.
         stream.catch_up().await?;
@@ -88,7 +90,7 @@ impl Copier {
         };
         match outcome {
             Outcome::Progress => {
-                output.notes.current.1 = None;
+                output.notes.current.waiting_for = None;
                 let is_done = !output.roster.copying().contains(&table);
                 if is_done
                     || self
@@ -100,13 +102,13 @@ impl Copier {
                 }
             }
             Outcome::WaitsFor(what) => {
-                output.notes.current.1 = Some(what);
+                output.notes.current.waiting_for = Some(what);
                 output.flush().await?;
                 output.context.pause(PAUSE).await;
             }
         }
         if output.context.stop.is_cancelled() {
-            return Err(Stopping.into());
+            return Err(Failure::Shutdown);
         }
         Ok(())
     }
@@ -114,7 +116,10 @@ impl Copier {
     /// Chooses the table to copy. It switches when a table is done or must wait, so none blocks the
     /// others.
     fn choose(&mut self, output: &mut Output<'_>) -> Option<String> {
-        let (current, waiting_for) = &output.notes.current;
+        let CurrentCopy {
+            table: current,
+            waiting_for,
+        } = &output.notes.current;
         let mut tables = output.roster.copying().iter();
         let next = tables
             .clone()
@@ -122,7 +127,13 @@ impl Copier {
         let next = next.or_else(|| tables.next())?.clone();
         if next != *current {
             tracing::debug!("copying the rows of {next}");
-            (output.notes.current, self.limit) = ((next.clone(), None), ChunkRows::default());
+            (output.notes.current, self.limit) = (
+                CurrentCopy {
+                    table: next.clone(),
+                    waiting_for: None,
+                },
+                ChunkRows::default(),
+            );
         }
         Some(next)
     }
@@ -131,24 +142,25 @@ impl Copier {
         &mut self,
         output: &mut Output<'_>,
         table: &str,
-        error: anyhow::Error,
-    ) -> Result<Outcome> {
-        let cause = match (error.downcast_ref(), error_code(&error)) {
-            (Some(OfTable(cause)), _) => Some(cause.clone()),
-            (_, Some(code)) if DENIED.contains(&code) => {
-                Some(format!("the user may not read {table}: grant SELECT on it"))
+        failure: CopyFailure,
+    ) -> Result<Outcome, Failure> {
+        // A source that ends could not keep reporting a table that it has left out.
+        let may_leave_out = output.config.snapshot.mode != SnapshotMode::InitialOnly;
+        let error = match failure {
+            CopyFailure::Permanent(cause) if may_leave_out => {
+                return Ok(self.give_up(output, table, cause).await?);
             }
-            _ => None,
+            CopyFailure::Permanent(cause) | CopyFailure::Source(Failure::Permanent(cause)) => {
+                return Err(Failure::Permanent(format!("cannot copy {table}: {cause}")));
+            }
+            CopyFailure::Source(Failure::Shutdown) => return Err(Failure::Shutdown),
+            CopyFailure::Source(Failure::Retriable(error)) => error,
         };
-        if let Some(cause) =
-            cause.filter(|_| output.config.snapshot.mode != SnapshotMode::InitialOnly)
-        {
-            output.roster.apply(table, Event::CopyFailed(cause));
-            // The query may not have ended.
-            self.connection = connect(output).await?;
-            return Ok(Outcome::Progress);
-        }
         let what = match error_code(&error) {
+            Some(code) if DENIED.contains(&code) && may_leave_out => {
+                let cause = format!("the user may not read {table}: grant SELECT on it");
+                return Ok(self.give_up(output, table, cause).await?);
+            }
             Some(LOCK_TIMEOUT | DEADLOCK) => {
                 format!("a lock on {table} that another session has or waits for")
             }
@@ -157,10 +169,23 @@ impl Copier {
                 output.reload(table).await?;
                 format!("the end of a change to the definition of {table}")
             }
-            _ => return Err(error.context(format!("cannot copy {table}"))),
+            _ => return Err(error.context(format!("cannot copy {table}")).into()),
         };
         self.connection.query_drop("ROLLBACK").await?;
         Ok(Outcome::WaitsFor(what))
+    }
+
+    /// Reports the copy as failed, so that the source goes on with its other tables.
+    async fn give_up(
+        &mut self,
+        output: &mut Output<'_>,
+        table: &str,
+        cause: String,
+    ) -> Result<Outcome> {
+        output.roster.apply(table, Event::CopyFailed(cause));
+        // The query may not have ended.
+        self.connection = connect(output).await?;
+        Ok(Outcome::Progress)
     }
 
     /// If changes have replaced all rows of the last chunk, the newest of them is repeated to mark the end.
@@ -171,11 +196,11 @@ impl Copier {
         table: &Table,
         last: Option<Row<'_>>,
         window: Window,
-    ) -> Result<()> {
+    ) -> Result<(), TableFailure> {
         let (pass, publisher) = (&mut self.pass, &mut output.publisher);
         if last.is_none()
             && pass.origin.copy.is_some()
-            && let Some((mapped, change)) = window.newest
+            && let Some(LastChange { mapped, change }) = window.newest
             && let Some(layout) = &mapped.layout
         {
             return layout.table.end_copy(Some(change), pass, publisher).await;
@@ -185,7 +210,7 @@ impl Copier {
             .await
     }
 
-    async fn copy(&mut self, stream: &mut Stream<'_>, name: &str) -> Result<Outcome> {
+    async fn copy(&mut self, stream: &mut Stream<'_>, name: &str) -> Result<Outcome, CopyFailure> {
         let output = &mut stream.output;
         if output.readable(name).is_none() {
             output.reload(name).await?;
@@ -208,7 +233,7 @@ impl Copier {
                 .await;
         };
         let (select, order) = (Select::new(captured, &table), Order::new(captured, index));
-        let mut positions: Vec<_> = index.parts.iter().map(|(position, _)| *position).collect();
+        let mut positions: Vec<_> = index.parts.iter().map(|part| part.position).collect();
         positions.sort_unstable();
         let pending = output.roster.state(name).copy();
         let cursor = pending.and_then(|copy| copy.cursor.clone());

@@ -5,11 +5,41 @@ use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 
 use super::output::Output;
+use crate::error::{Failure, TableFailure};
 use crate::source::event::Pass;
 use crate::source::table::Table;
 use crate::source::table_state::Event;
 
 pub(super) const COMMITS: &str = "commits that are in the binary log but not yet visible, as when a semi-synchronous replica does not answer";
+
+/// Why a step of a copy has failed. A step also follows the binlog, so the table need not be at fault.
+pub(super) enum CopyFailure {
+    /// A row of the copied table can never be published with these settings.
+    Permanent(String),
+    /// The database, the broker or the stream has failed.
+    Source(Failure),
+}
+
+impl<E: Into<anyhow::Error>> From<E> for CopyFailure {
+    fn from(error: E) -> Self {
+        Self::Source(Failure::Retriable(error.into()))
+    }
+}
+
+impl From<Failure> for CopyFailure {
+    fn from(failure: Failure) -> Self {
+        Self::Source(failure)
+    }
+}
+
+impl From<TableFailure> for CopyFailure {
+    fn from(failure: TableFailure) -> Self {
+        match failure {
+            TableFailure::Retriable(error) => error.into(),
+            TableFailure::Permanent(cause) => Self::Permanent(cause),
+        }
+    }
+}
 
 pub(super) enum Outcome {
     Progress,
@@ -39,7 +69,7 @@ pub(super) async fn begin(
     name: &str,
     table: &Table,
     pass: &mut Pass,
-) -> Result<()> {
+) -> Result<(), TableFailure> {
     output.roster.apply(name, Event::CopyBegan);
     let copy = output.roster.state(name).copy();
     let mut id = copy.and_then(|copy| copy.id.clone());

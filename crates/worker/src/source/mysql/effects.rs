@@ -9,7 +9,7 @@ use super::binlog::references::Reference;
 use super::binlog::rows::Action;
 use super::captured::Captured;
 use super::output::{GONE, Output, readings};
-use crate::error::permanent;
+use crate::error::Failure;
 use crate::source::event::Origin;
 use crate::source::roster::Problems;
 use crate::source::rule::Rule;
@@ -20,6 +20,7 @@ const STATEMENT: &str =
     "a session logged a statement instead of its rows (set binlog_format = ROW)";
 
 /// The effect of one statement on a table name.
+#[derive(Default)]
 struct Renaming {
     existed: bool,
     exists: bool,
@@ -32,7 +33,7 @@ impl Output<'_> {
         &mut self,
         effects: &[Effect],
         origin: &mut Origin,
-    ) -> Result<()> {
+    ) -> Result<(), Failure> {
         let known = if effects
             .iter()
             .all(|effect| matches!(effect, Effect::Written(_)))
@@ -92,9 +93,9 @@ impl Output<'_> {
                         .is_some_and(|rule| rule.is_evaded_by(from, to))
                     {
                         self.roster.histories.note_name(&name.to_string(), to);
-                        return Err(permanent!(
+                        return Err(Failure::Permanent(format!(
                             "the masked or excluded column {from:?} of {name} was renamed to {to:?}: add that to column_masks or exclude_columns"
-                        ));
+                        )));
                     }
                 }
                 Effect::Rewritten(name) => self.replaced(name, "DDL has changed its rows"),
@@ -171,7 +172,7 @@ impl Output<'_> {
         }
     }
 
-    async fn truncate(&mut self, rule: &Rule, origin: &mut Origin) -> Result<()> {
+    async fn truncate(&mut self, rule: &Rule, origin: &mut Origin) -> Result<(), Failure> {
         let table = Table::without_columns(rule.name(), self.filter.topic(rule));
         table
             .publish(Change::Truncate, origin, &mut self.publisher)
@@ -203,7 +204,7 @@ impl Output<'_> {
         }
     }
 
-    async fn dropped(&mut self, name: &Name, origin: &mut Origin) -> Result<()> {
+    async fn dropped(&mut self, name: &Name, origin: &mut Origin) -> Result<(), Failure> {
         let Some(rule) = self.rule(name) else {
             return Ok(());
         };
@@ -217,17 +218,15 @@ impl Output<'_> {
 
     fn note_renaming(&self, renamings: &mut BTreeMap<Name, Renaming>, from: &Name, to: &Name) {
         let is_secret = self.filter.is_excluded(from) || self.roster.is_hidden(&from.to_string());
-        let first = |existed, is_secret| Renaming {
-            existed,
-            exists: existed,
+
+        let source = renamings.entry(from.clone()).or_insert(Renaming {
+            existed: true,
+            exists: false,
             is_secret,
-        };
-        let source = renamings
-            .entry(from.clone())
-            .or_insert(first(true, is_secret));
+        });
         source.exists = false;
         let is_secret = source.is_secret;
-        let target = renamings.entry(to.clone()).or_insert(first(false, false));
+        let target = renamings.entry(to.clone()).or_default();
         (target.exists, target.is_secret) = (true, is_secret);
     }
 
@@ -236,7 +235,7 @@ impl Output<'_> {
         name: &Name,
         renaming: &Renaming,
         origin: &mut Origin,
-    ) -> Result<()> {
+    ) -> Result<(), Failure> {
         let table = name.to_string();
         if renaming.existed && !renaming.exists {
             self.dropped(name, origin).await?;
@@ -268,12 +267,11 @@ impl Output<'_> {
         action: Option<Action>,
         applies: impl Fn(&Reference) -> bool,
     ) {
-        let reached = |is_delete| self.catalog.descendants(parent, is_delete, &applies);
+        let reached = |action| self.catalog.descendants(parent, action, &applies);
         let affected = match action {
             Some(Action::Insert) => return,
-            Some(Action::Update) => reached(false),
-            Some(Action::Delete) => reached(true),
-            None => &reached(false) | &reached(true),
+            Some(action) => reached(action),
+            None => &reached(Action::Update) | &reached(Action::Delete),
         };
         for name in affected {
             if self.rule(&name).is_some() {

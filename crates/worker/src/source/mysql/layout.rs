@@ -21,11 +21,18 @@ const FOREVER: [&str; 3] = [
     "18446744073709551615",
 ];
 
+struct LoggedColumn {
+    /// The column's index in the table map.
+    index: usize,
+    /// `None` if the worker cannot decode it.
+    charset: Option<Charset>,
+}
+
 pub(super) struct Layout {
     pub(super) name: String,
     pub(super) table: Table,
-    /// The index in the log and the character set of each column that a query would return.
-    columns: Vec<(usize, Option<Charset>)>,
+    /// The columns that a query would return.
+    columns: Vec<LoggedColumn>,
     /// The positions of the key in `columns`.
     pub(super) key: Vec<usize>,
     row_end: Option<usize>,
@@ -36,7 +43,8 @@ impl Layout {
     pub(super) fn new(
         map: &TableMap,
         server: &Server,
-        (rule, topic): (&Rule, String),
+        rule: &Rule,
+        topic: String,
         captured: Option<&Captured>,
         histories: &mut Histories,
         include_types: bool,
@@ -67,7 +75,7 @@ impl Layout {
                 .collation
                 .map_or(Some(Charset::Binary), |id| server.charsets.of_collation(id));
             types.push(column_type(column, charset.as_ref()));
-            columns.push((index, charset));
+            columns.push(LoggedColumn { index, charset });
             names.push(column.name.clone());
         }
         let key_names: Vec<_> = key.iter().map(|index| names[*index].clone()).collect();
@@ -98,7 +106,7 @@ impl Layout {
                 return Ok(None);
             }
         }
-        let cell = |(position, (index, charset)): (usize, &(usize, Option<Charset>))| {
+        let cell = |(position, LoggedColumn { index, charset }): (usize, &LoggedColumn)| {
             let (column, value) = (&map.columns[*index], image[*index]);
             let Some(bytes) = value.filter(|_| self.table.needs(position)) else {
                 return Ok(Cell::Null);

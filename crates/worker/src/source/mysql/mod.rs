@@ -33,17 +33,19 @@ use std::sync::atomic::Ordering;
 
 use anyhow::{Result, anyhow, ensure};
 use async_trait::async_trait;
+use futures::TryFutureExt;
 use mysql_async::Conn;
 
 use self::catalog::Catalog;
 use self::config::{Config, Filter};
+use self::connection::is_driver_error;
 use self::connection::{connect, in_time};
 use self::copy::Copier;
 use self::log::Disconnected;
 use self::output::{Notes, Output};
 use self::progress::{Database, Progress};
 use self::server::Server;
-use self::stream::{Stopping, Stream};
+use self::stream::Stream;
 use super::cdc::{Cdc, Memory};
 use super::checkpoint::Checkpoints;
 use super::columns::Histories;
@@ -54,7 +56,7 @@ use super::roster::{self, Roster};
 use super::selection::{SnapshotMode, check_exclusions};
 use super::watchdog::{self, Reconnect};
 use crate::connector::{Connector, Context};
-use crate::error::Permanent;
+use crate::error::Failure;
 use crate::status::State;
 
 pub(crate) struct Mysql {
@@ -102,6 +104,7 @@ impl Mysql {
             .config
             .server_id
             .filter(|id| *id != 0 && !self.is_finite());
+        // The default is between 2^30 and 2^31, far above the IDs that people give their servers.
         configured.unwrap_or(crc32fast::hash(source.as_bytes()) >> 2 | 1 << 30)
     }
 
@@ -220,12 +223,12 @@ impl Mysql {
         Stream::open(output, self.server_id(context)).await
     }
 
-    async fn work(&self, stream: &mut Stream<'_>) -> Result<()> {
+    async fn work(&self, stream: &mut Stream<'_>) -> Result<(), Failure> {
         loop {
             if stream.output.roster.copying().is_empty() {
                 if self.is_finite() {
                     stream.output.flush().await?;
-                    return stream.output.publisher.check(Check::Full).await;
+                    return Ok(stream.output.publisher.check(Check::Full).await?);
                 }
                 stream.advance().await?;
                 continue;
@@ -239,9 +242,17 @@ impl Mysql {
     }
 }
 
+/// Whether the database has failed and not the broker, which can therefore still take a checkpoint.
+fn comes_from_database(error: &anyhow::Error) -> bool {
+    is_driver_error(error)
+        || error.is::<Disconnected>()
+        || error.is::<Reconnect>()
+        || error.is::<tokio::time::error::Elapsed>()
+}
+
 #[async_trait]
 impl Connector for Mysql {
-    async fn run(&self, context: &Context) -> Result<()> {
+    async fn run(&self, context: &Context) -> Result<(), Failure> {
         context.status.lock().log_position = None;
         let publisher = Publisher::open_checked(context, &self.cdc.target).await?;
         let mut connection = connect(&self.config).await?;
@@ -250,35 +261,28 @@ impl Connector for Mysql {
         let start = watchdog::guard(
             context,
             &self.cdc,
-            Box::pin(self.start(context, &server, connection, publisher)),
+            Box::pin(self.start(context, &server, connection, publisher)).err_into(),
             probe,
         );
         let Some(mut stream) = context.stop.run_until_cancelled(start).await.transpose()? else {
             return Ok(());
         };
-        let Err(error) =
+        let Err(failure) =
             watchdog::guard(context, &self.cdc, Box::pin(self.work(&mut stream)), probe).await
         else {
             return Ok(());
         };
-        // After a permanent error, the source must resume at the failed transaction. After losing the
-        // database, it must require every published transaction from the next server.
-        let is_of_database = error.is::<Disconnected>()
-            || error.is::<Reconnect>()
-            || error.is::<mysql_async::Error>()
-            || error.is::<tokio::time::error::Elapsed>();
-        // A checkpoint within a transaction would hide its records from that check.
-        if (is_of_database && !stream.is_publishing)
-            || error.is::<Permanent>()
-            || error.is::<Stopping>()
-        {
+        let must_save = match &failure {
+            // The source must resume at the transaction at which it has stopped.
+            Failure::Permanent(_) | Failure::Shutdown => true,
+            // After losing the database, the source must require every published transaction from the next
+            // server. A checkpoint within a transaction would hide its records from that check.
+            Failure::Retriable(error) => comes_from_database(error) && !stream.is_publishing,
+        };
+        if must_save {
             stream.output.save().await?;
         }
-        if error.is::<Stopping>() {
-            Ok(())
-        } else {
-            Err(error)
-        }
+        Err(failure)
     }
 
     fn database(&self) -> Option<&dyn crate::database::Database> {

@@ -15,6 +15,7 @@ use super::config::{Config, Filter};
 use super::connection::in_time;
 use super::layout::Layout;
 use super::pace::Pace;
+use super::progress::{Invalidation, Save};
 use super::progress::{Progress, UNLOGGED};
 use super::server::{self, Position, Server};
 use crate::connector::Context;
@@ -49,14 +50,27 @@ pub(super) struct Output<'a> {
 #[derive(Default)]
 pub(super) struct Notes {
     pub(super) window: Option<Window>,
-    /// The table that was last copied from, and what its copy waits for.
-    pub(super) current: (String, Option<String>),
+    pub(super) current: CurrentCopy,
     /// Table maps by their IDs.
     pub(super) maps: HashMap<u64, Arc<Mapped>>,
     repeated_copies: HashMap<String, u32>,
     /// The end of the log when the catalog was last read, until the stream gets there.
     catalog_position: Option<Position>,
     pub(super) paces: HashMap<String, Pace>,
+}
+
+/// The table that the copier has worked on last.
+#[derive(Default)]
+pub(super) struct CurrentCopy {
+    pub(super) table: String,
+    /// What its copy waits for, as the status shows it.
+    pub(super) waiting_for: Option<String>,
+}
+
+/// A change, with the columns that its table had then.
+pub(super) struct LastChange {
+    pub(super) mapped: Arc<Mapped>,
+    pub(super) change: Change<'static>,
 }
 
 pub(super) struct Mapped {
@@ -75,7 +89,7 @@ pub(super) struct Window {
     pub(super) keys: HashSet<Vec<Option<String>>>,
     pub(super) is_changed: bool,
     /// The result of the last change, unless that was a `TRUNCATE`.
-    pub(super) newest: Option<(Arc<Mapped>, Change<'static>)>,
+    pub(super) newest: Option<LastChange>,
 }
 
 impl Notes {
@@ -298,7 +312,7 @@ impl Output<'_> {
                 self.roster.plan(name, is_new);
             }
         }
-        for (table, cause) in std::mem::take(&mut self.progress.invalid) {
+        for Invalidation { table, cause } in std::mem::take(&mut self.progress.invalid) {
             self.roster.invalidate(&table, cause);
         }
         if let Some(store) = &self.progress.store {
@@ -363,7 +377,9 @@ impl Output<'_> {
             self.notes.paces.entry(table).or_default().note_repeat();
         }
         let publisher = &mut self.publisher;
-        self.progress.save(&self.roster, publisher, false).await?;
+        self.progress
+            .save(&self.roster, publisher, Save::IfWorthwhile)
+            .await?;
         self.report();
         Ok(())
     }
@@ -376,7 +392,9 @@ impl Output<'_> {
 
     pub(super) async fn save(&mut self) -> Result<()> {
         let publisher = &mut self.publisher;
-        self.progress.save(&self.roster, publisher, true).await?;
+        self.progress
+            .save(&self.roster, publisher, Save::Always)
+            .await?;
         self.report();
         Ok(())
     }
@@ -384,7 +402,10 @@ impl Output<'_> {
     /// Updates the status. The broker must have all records.
     fn report(&self) {
         let state = &self.progress.state;
-        let (current, waiting_for) = &self.notes.current;
+        let CurrentCopy {
+            table: current,
+            waiting_for,
+        } = &self.notes.current;
         let copying = self.roster.copying();
         let table = copying.get(current).or(copying.first());
         let rows = table.and_then(|it| self.catalog.tables.get(it)?.estimated_rows);

@@ -14,14 +14,17 @@ use mysql_async::prelude::Queryable;
 
 use super::captured::sql_name;
 use super::config::Config;
+use super::connection::is_driver_error;
 use super::connection::{error_code, in_time};
+use super::copying::CopyFailure;
 use super::copying::{COMMITS, Outcome, begin, connect, finish, move_to_stream};
 use super::locks::{LOCK_TIMEOUT, wait_for_ddl};
 use super::output::Output;
 use super::select::Select;
 use super::server::{self, Position, Server};
-use super::stream::{Stopping, Stream};
+use super::stream::Stream;
 use super::visibility;
+use crate::error::Failure;
 use crate::source::copy::pause_before_repeat;
 use crate::source::event::Pass;
 use crate::source::table::Change;
@@ -33,12 +36,32 @@ const ATTEMPTS: u32 = 10;
 /// A copy that ends sooner needs no second connection.
 const WATCH_DELAY: Duration = Duration::from_millis(100);
 
+/// How often DDL has interrupted the copy of a table, and when it may begin again.
+struct Interruptions {
+    count: u32,
+    due: Instant,
+}
+
+/// A snapshot sees every commit before `low`, and none after `high`.
+struct Watermarks {
+    low: Position,
+    high: Position,
+}
+
+/// How the query for all rows has ended.
+#[derive(PartialEq)]
+enum Scan {
+    Complete,
+    /// DDL has dropped or altered the table, or has waited for the query.
+    Interrupted,
+}
+
 #[derive(Default)]
 pub(super) struct Piece {
     /// The attempts that have failed, by table.
     failures: HashMap<String, u32>,
-    /// How often DDL has interrupted the copy of a table, and when it may begin again.
-    interruptions: HashMap<String, (u32, Instant)>,
+    /// The copies that DDL has interrupted, by table.
+    interruptions: HashMap<String, Interruptions>,
 }
 
 impl Piece {
@@ -48,11 +71,11 @@ impl Piece {
         connection: &mut Conn,
         name: &str,
         pass: &mut Pass,
-    ) -> Result<Outcome> {
+    ) -> Result<Outcome, CopyFailure> {
         if self
             .interruptions
             .get(name)
-            .is_some_and(|(_, due)| Instant::now() < *due)
+            .is_some_and(|it| Instant::now() < it.due)
         {
             return Ok(Outcome::WaitsFor(format!(
                 "a retry, because DDL has interrupted the copy of {name}, which has no usable key"
@@ -63,7 +86,7 @@ impl Piece {
         }
         let failures = self.failures.entry(name.to_owned()).or_default();
         let may_lock = *failures % ATTEMPTS == 1;
-        let Some([low, high]) =
+        let Some(Watermarks { low, high }) =
             in_time(snapshot(&stream.output, connection, name, may_lock)).await?
         else {
             return Ok(Outcome::WaitsFor(COMMITS.to_owned()));
@@ -83,10 +106,10 @@ impl Piece {
             )));
         }
         self.failures.remove(name);
-        if !self
+        let scan = self
             .read(&mut stream.output, connection, name, pass)
-            .await?
-        {
+            .await?;
+        if scan == Scan::Interrupted {
             return Ok(Outcome::WaitsFor(format!(
                 "the end of a change to the definition of {name}"
             )));
@@ -109,20 +132,20 @@ impl Piece {
         Ok(Outcome::Progress)
     }
 
-    /// Publishes the rows and ends the transaction. Returns false if DDL interrupted the read.
+    /// Publishes the rows and ends the transaction. A second connection watches for DDL meanwhile.
     async fn read(
         &mut self,
         output: &mut Output<'_>,
         connection: &mut Conn,
         name: &str,
         pass: &mut Pass,
-    ) -> Result<bool> {
+    ) -> Result<Scan, CopyFailure> {
         let table = output.catalog.tables.get(name);
         let (table, reader) = (table.map(|table| sql_name(&table.name())), connection.id());
         let (config, server, is_killed) = (output.config, output.server, AtomicBool::new(false));
         let watch = async {
             if let Some(table) = table
-                && let Err(error) = give_way(config, server, &table, (reader, &is_killed)).await
+                && let Err(error) = give_way(config, server, &table, reader, &is_killed).await
             {
                 tracing::warn!("the copy of {name} cannot notice DDL that waits for it: {error:#}");
             }
@@ -134,16 +157,24 @@ impl Piece {
             never = watch => never,
         };
         if !is_killed.into_inner() {
-            let is_complete = result?;
+            let scan = result?;
             connection.query_drop("ROLLBACK").await?;
-            return Ok(is_complete);
+            return Ok(scan);
         }
-        let count = self.interruptions.get(name).map_or(0, |(count, _)| *count);
+        let count = self.interruptions.get(name).map_or(0, |it| it.count);
         let due = Instant::now() + pause_before_repeat(count);
-        self.interruptions.insert(name.to_owned(), (count + 1, due));
+        self.interruptions.insert(
+            name.to_owned(),
+            Interruptions {
+                count: count + 1,
+                due,
+            },
+        );
         *connection = connect(output).await?;
         match result {
-            Err(error) if error.is::<mysql_async::Error>() => Ok(false),
+            Err(CopyFailure::Source(Failure::Retriable(error))) if is_driver_error(&error) => {
+                Ok(Scan::Interrupted)
+            }
             result => result,
         }
     }
@@ -154,7 +185,8 @@ async fn give_way(
     config: &Config,
     server: &Server,
     table: &str,
-    (reader, is_killed): (u32, &AtomicBool),
+    reader: u32,
+    is_killed: &AtomicBool,
 ) -> Result<()> {
     tokio::time::sleep(WATCH_DELAY).await;
     let mut watcher = server.connect(config).await?;
@@ -163,17 +195,20 @@ async fn give_way(
     Ok(watcher.query_drop(format!("KILL {reader}")).await?)
 }
 
-/// Begins a transaction that sees all commits before the first position, and none after the second.
+/// Begins a transaction with a consistent snapshot. Returns `None` while logged commits are not visible.
 async fn snapshot(
     output: &Output<'_>,
     connection: &mut Conn,
     name: &str,
     may_lock: bool,
-) -> Result<Option<[Position; 2]>> {
+) -> Result<Option<Watermarks>> {
     if output.server.is_mariadb {
         connection.query_drop(SNAPSHOT).await?;
         let position = visibility::snapshot_position(connection).await?;
-        return Ok(Some([position.clone(), position]));
+        return Ok(Some(Watermarks {
+            low: position.clone(),
+            high: position,
+        }));
     }
     let lock = if may_lock {
         lock(output, name).await?
@@ -190,7 +225,7 @@ async fn snapshot(
     if let Some(lock) = lock {
         lock.disconnect().await?;
     }
-    Ok(Some([low, high]))
+    Ok(Some(Watermarks { low, high }))
 }
 
 /// Blocks writes to one table during the next three requests. While this lock is pending, MySQL lets new
@@ -216,30 +251,30 @@ async fn lock(output: &Output<'_>, name: &str) -> Result<Option<Conn>> {
     }
 }
 
-/// Returns false if the log has dropped or altered the table since the copy was chosen.
+/// Queries all rows of the table, and publishes them.
 async fn rows(
     output: &mut Output<'_>,
     connection: &mut Conn,
     name: &str,
     pass: &mut Pass,
-) -> Result<bool> {
+) -> Result<Scan, CopyFailure> {
     let readable = output.readable(name);
     let Some((captured, table)) = readable.filter(|_| output.roster.copying().contains(name))
     else {
-        return Ok(false);
+        return Ok(Scan::Interrupted);
     };
     let select = Select::new(captured, &table);
     // Start the query first, so that no `truncate` is published if the query is blocked.
     let mut result = in_time(async { Ok(connection.exec_iter(select.all(), ()).await?) }).await?;
     begin(output, name, &table, pass).await?;
     output.roster.set_clean(name, false);
-    output.notes.current.1 = None;
+    output.notes.current.waiting_for = None;
     output.flush().await?;
     move_to_stream(output, pass);
     let mut last = None;
     while let Some(row) = in_time(async { Ok(result.next().await?) }).await? {
         if output.context.stop.is_cancelled() {
-            return Err(Stopping.into());
+            return Err(Failure::Shutdown.into());
         }
         if let Some(change) = last.replace(Change::Insert(select.cells(row)?)) {
             table
@@ -254,5 +289,5 @@ async fn rows(
         }
     }
     table.end_copy(last, pass, &mut output.publisher).await?;
-    Ok(true)
+    Ok(Scan::Complete)
 }

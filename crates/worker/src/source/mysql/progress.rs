@@ -11,6 +11,7 @@ use super::log::{self, Log, Start};
 use super::server::{self, Position, Server};
 use super::state::State;
 use super::visibility;
+use crate::source::checkpoint;
 use crate::source::checkpoint::{Checkpoint, Checkpoints, Gap, Traces};
 use crate::source::marks::Marks;
 use crate::source::publisher::Publisher;
@@ -20,7 +21,30 @@ use crate::source::table_state::{Event, Repair, TableState};
 use crate::source::tail::Tail;
 use crate::status::Status;
 
+/// A binlog file begins with a magic number of four bytes.
+const FIRST_EVENT_OFFSET: u64 = 4;
 pub(super) const UNLOGGED: &str = "the server does not log its changes: check binlog-do-db, binlog-ignore-db and log_replica_updates";
+
+/// Whether a checkpoint gets the stream's present position.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Save {
+    Always,
+    /// Changes of uncaptured tables alone do not move it, so that an idle source writes nothing.
+    IfWorthwhile,
+}
+
+/// A table that needs a new copy.
+pub(super) struct Invalidation {
+    pub(super) table: String,
+    pub(super) cause: &'static str,
+}
+
+/// The server's GTIDs, read after the stream's start. They include transactions that it has not reached.
+struct EarlyGtids {
+    gtids: Gtids,
+    /// From here on, they are exactly those of the published transactions.
+    exact_from: Position,
+}
 
 #[derive(Default)]
 pub(super) struct Progress<'a> {
@@ -29,10 +53,9 @@ pub(super) struct Progress<'a> {
     pub(super) saved: Checkpoint<State>,
     /// Covers what has been pushed to the publisher.
     pub(super) state: State,
-    /// GTIDs that are exact only from this position on, because they were read after the start.
-    early: Option<(Gtids, Position)>,
+    early: Option<EarlyGtids>,
     /// The tables whose records may not fit the start, with the cause. The first checkpoint must include them.
-    pub(super) invalid: Vec<(String, &'static str)>,
+    pub(super) invalid: Vec<Invalidation>,
     /// The source starts at the end of the log, not at a checkpoint.
     pub(super) skips_log: bool,
 }
@@ -48,7 +71,7 @@ impl Database<'_> {
     async fn state_at_end(&mut self) -> Result<State> {
         let position = server::log_end(self.connection).await?;
         let start = Position {
-            offset: 4,
+            offset: FIRST_EVENT_OFFSET,
             ..position.clone()
         };
         Ok(State {
@@ -139,9 +162,12 @@ impl<'a> Progress<'a> {
                 obstacle.clone().filter(|_| is_checked).map(Gap::Loss)
             };
             let start = store.start(topics.clone(), Traces::None, publisher, fit);
-            let (checkpoint, resumes) = start.await?;
-            if !resumes || checked.as_ref() == Some(&checkpoint.state) {
-                break (checkpoint, !resumes);
+            let checkpoint = match start.await? {
+                checkpoint::Start::Fresh(checkpoint) => break (checkpoint, true),
+                checkpoint::Start::Resume(checkpoint) => checkpoint,
+            };
+            if checked.as_ref() == Some(&checkpoint.state) {
+                break (checkpoint, false);
             }
             // The broker has lost records, so the server must have the log after this older one.
             publisher.marks = Some(Marks::default());
@@ -150,7 +176,10 @@ impl<'a> Progress<'a> {
         if skips_log {
             if checked.is_some() && database.config.snapshot.mode == SnapshotMode::Never {
                 let cause = "the source may have skipped changes, and made no copy";
-                invalid.extend(topics.keys().map(|it| (it.clone(), cause)));
+                invalid.extend(topics.keys().map(|it| Invalidation {
+                    table: it.clone(),
+                    cause,
+                }));
             }
             saved.state = database.state_at_end().await?;
             saved.state.hidden = checked.map(|state| state.hidden).unwrap_or_default();
@@ -167,7 +196,10 @@ impl<'a> Progress<'a> {
             state.server.clone_from(&server.identity);
             // These records have no GTIDs: the new server may lack their changes, or send them again.
             let cause = "it was changed between the last checkpoint and a failover";
-            invalid.extend(store.tail.positions.keys().map(|it| (it.clone(), cause)));
+            invalid.extend(store.tail.positions.keys().map(|it| Invalidation {
+                table: it.clone(),
+                cause,
+            }));
             (state.position, state.landmark) = (Position::default(), None);
             state.seeks_until = Some(server::log_end(connection).await?);
             for transaction in state.prepared.values_mut() {
@@ -183,10 +215,10 @@ impl<'a> Progress<'a> {
             } else {
                 "gtid_executed"
             };
-            early = Some((
-                server::gtids(connection, name).await?,
-                server::log_end(connection).await?,
-            ));
+            early = Some(EarlyGtids {
+                gtids: server::gtids(connection, name).await?,
+                exact_from: server::log_end(connection).await?,
+            });
         }
         let mut progress = Self {
             store: Some(store),
@@ -203,7 +235,7 @@ impl<'a> Progress<'a> {
 
     /// Records a transaction whose changes have been pushed to the publisher.
     pub(super) fn add(&mut self, gtid: Option<Gtid>) {
-        let early = self.early.as_mut().map(|(gtids, _)| gtids);
+        let early = self.early.as_mut().map(|it| &mut it.gtids);
         match (gtid, self.state.gtids.as_mut().or(early)) {
             (Some(gtid), Some(gtids)) => gtids.add(gtid),
             (Some(_), None) => {}
@@ -251,7 +283,9 @@ impl<'a> Progress<'a> {
 
     fn adopt_gtids(&mut self) {
         let position = &self.state.position;
-        if let Some((gtids, _)) = self.early.take_if(|(_, start)| !position.is_before(start)) {
+        if let Some(EarlyGtids { gtids, .. }) =
+            self.early.take_if(|it| !position.is_before(&it.exact_from))
+        {
             self.state.gtids = Some(gtids);
         }
     }
@@ -287,13 +321,13 @@ impl<'a> Progress<'a> {
         }
     }
 
-    /// Saves the position and the states of the tables, if that is worth it or `is_required`. It also
+    /// Saves the position and the states of the tables. It also
     /// notices if the broker has lost records, so an idle source calls it too.
     pub(super) async fn save(
         &mut self,
         roster: &Roster<'_>,
         publisher: &mut Publisher,
-        is_required: bool,
+        when: Save,
     ) -> Result<()> {
         publisher.flush().await?;
         let Some(store) = &mut self.store else {
@@ -304,7 +338,7 @@ impl<'a> Progress<'a> {
         self.state.hidden = roster.names(|state| *state == TableState::Hidden);
         store.attach_roster(roster)?;
         let is_behind = store.is_behind(publisher) || self.state.is_worth_saving(&self.saved.state);
-        if is_required || is_behind {
+        if when == Save::Always || is_behind {
             self.saved.state.clone_from(&self.state);
         }
         store.save(&mut self.saved, publisher).await.map(drop)

@@ -4,16 +4,31 @@ use anyhow::{Context, Result};
 use mysql_async::Value;
 
 use super::binlog::charset::Charset;
+use super::binlog::scalars::Fraction;
 use super::binlog::scalars::{clock, date};
 use super::captured::{Captured, Column, Index, sql_name};
+use super::captured::{Collation, KeyPart};
 use super::connection::quote;
 use crate::source::table::{Cell, Row, Table};
 
 pub(crate) struct Select {
     list: String,
     from: String,
-    /// For each column, how to read bytes, and whether it is a date without a time.
-    readers: Vec<(Charset, bool)>,
+    readers: Vec<ColumnReader>,
+}
+
+/// How the values of one column become text.
+struct ColumnReader {
+    charset: Charset,
+    /// The column is a `DATE`, which the protocol sends like a `DATETIME`.
+    is_date: bool,
+}
+
+/// A direction in the order of an index.
+#[derive(Clone, Copy, PartialEq)]
+enum Direction {
+    Forward,
+    Backward,
 }
 
 /// Reads a table in the order of its key. Only the server compares keys, because of collations.
@@ -35,7 +50,10 @@ enum Form {
     Ordinal,
     Text,
     /// The stored bytes in hexadecimal. The two strings are the SQL before and after them.
-    Bytes(String, String),
+    Bytes {
+        before: String,
+        after: String,
+    },
 }
 
 impl Select {
@@ -54,11 +72,9 @@ impl Select {
             .enumerate()
             .map(expression)
             .collect();
-        let reader = |column: &Column| {
-            (
-                column.charset.clone().unwrap_or(Charset::Binary),
-                column.data_type == "date",
-            )
+        let reader = |column: &Column| ColumnReader {
+            charset: column.charset.clone().unwrap_or(Charset::Binary),
+            is_date: column.data_type == "date",
         };
         Self {
             list: list.join(", "),
@@ -87,7 +103,7 @@ impl Select {
             .readers
             .iter()
             .zip(&mut values)
-            .map(|((charset, is_date), value)| cell(value, charset, *is_date));
+            .map(|(reader, value)| cell(value, reader));
         Ok((cells.collect(), key(values)?))
     }
 
@@ -98,7 +114,7 @@ impl Select {
             "SELECT {} FROM {from} FORCE INDEX ({}) ORDER BY {} LIMIT 1",
             order.key(),
             order.index,
-            order.by(true)
+            order.by(Direction::Backward)
         )
     }
 
@@ -112,15 +128,18 @@ impl Select {
         limit: usize,
     ) -> Option<String> {
         let Self { list, from, .. } = self;
-        let mut condition = order.beyond(last, true)?;
+        let mut condition = order.beyond(last, Direction::Backward)?;
         if !after.is_empty() {
-            condition = format!("({}) AND ({condition})", order.beyond(after, false)?);
+            condition = format!(
+                "({}) AND ({condition})",
+                order.beyond(after, Direction::Forward)?
+            );
         }
         Some(format!(
             "SELECT {list}, {} FROM {from} FORCE INDEX ({}) WHERE {condition} ORDER BY {} LIMIT {limit}",
             order.key(),
             order.index,
-            order.by(false)
+            order.by(Direction::Forward)
         ))
     }
 }
@@ -135,10 +154,10 @@ pub(super) fn key(values: impl IntoIterator<Item = Value>) -> Result<Vec<String>
     values.into_iter().map(text).collect()
 }
 
-fn cell(value: Value, charset: &Charset, is_date: bool) -> Cell<'static> {
+fn cell(value: Value, reader: &ColumnReader) -> Cell<'static> {
     let text = match value {
         Value::NULL => return Cell::Null,
-        Value::Bytes(bytes) => charset.decode(&bytes),
+        Value::Bytes(bytes) => reader.charset.decode(&bytes),
         Value::Int(number) => number.to_string(),
         Value::UInt(number) => number.to_string(),
         Value::Float(number) => number.to_string(),
@@ -146,10 +165,13 @@ fn cell(value: Value, charset: &Charset, is_date: bool) -> Cell<'static> {
         Value::Date(year, month, day, hour, minute, second, microseconds) => {
             let day = date(year.into(), month.into(), day.into());
             let time = [hour, minute, second].map(u64::from);
-            if is_date {
+            if reader.is_date {
                 day
             } else {
-                format!("{day} {}", clock(time, microseconds.into(), false))
+                format!(
+                    "{day} {}",
+                    clock(time, microseconds.into(), Fraction::UnlessZero)
+                )
             }
         }
         Value::Time(is_negative, days, hours, minutes, seconds, microseconds) => {
@@ -159,7 +181,10 @@ fn cell(value: Value, charset: &Charset, is_date: bool) -> Cell<'static> {
                 seconds.into(),
             ];
             let sign = if is_negative { "-" } else { "" };
-            format!("{sign}{}", clock(time, microseconds.into(), false))
+            format!(
+                "{sign}{}",
+                clock(time, microseconds.into(), Fraction::UnlessZero)
+            )
         }
     };
     Cell::Text(text.into())
@@ -167,8 +192,8 @@ fn cell(value: Value, charset: &Charset, is_date: bool) -> Cell<'static> {
 
 impl Order {
     pub(super) fn new(captured: &Captured, index: &Index) -> Self {
-        let part = |(position, is_descending): &(usize, bool)| {
-            let column = &captured.columns[*position];
+        let part = |part: &KeyPart| {
+            let column = &captured.columns[part.position];
             let form = match (column.data_type.as_str(), &column.collation) {
                 (
                     "tinyint" | "smallint" | "mediumint" | "int" | "bigint" | "decimal" | "year",
@@ -178,15 +203,18 @@ impl Order {
                 ("date" | "time" | "datetime" | "timestamp" | "uuid" | "inet4" | "inet6", _) => {
                     Form::Text
                 }
-                (_, Some((charset, collation))) => Form::Bytes(
-                    format!("_{charset} x'"),
-                    format!("' COLLATE {}", quote(collation)),
-                ),
-                (_, None) => Form::Bytes("x'".to_owned(), "'".to_owned()),
+                (_, Some(Collation { charset, name })) => Form::Bytes {
+                    before: format!("_{charset} x'"),
+                    after: format!("' COLLATE {}", quote(name)),
+                },
+                (_, None) => Form::Bytes {
+                    before: "x'".to_owned(),
+                    after: "'".to_owned(),
+                },
             };
             Part {
                 name: quote(&column.name),
-                is_descending: *is_descending,
+                is_descending: part.is_descending,
                 form,
             }
         };
@@ -201,12 +229,13 @@ impl Order {
             Form::Number => format!("CAST({name} + 0 AS CHAR)"),
             Form::Ordinal => format!("CAST(CAST({name} AS UNSIGNED) AS CHAR)"),
             Form::Text => format!("CAST({name} AS CHAR)"),
-            Form::Bytes(..) => format!("HEX({name})"),
+            Form::Bytes { .. } => format!("HEX({name})"),
         };
         self.parts.iter().map(text).collect::<Vec<_>>().join(", ")
     }
 
-    fn by(&self, is_reversed: bool) -> String {
+    fn by(&self, direction: Direction) -> String {
+        let is_reversed = direction == Direction::Backward;
         let direction = |part: &Part| {
             if part.is_descending == is_reversed {
                 "ASC"
@@ -221,10 +250,13 @@ impl Order {
         parts.collect::<Vec<_>>().join(", ")
     }
 
-    /// The condition for rows after this key, or with `is_end` for rows up to it. It compares column by
+    /// The condition for rows after this key, or `Backward` for rows up to it. It compares column by
     /// column, because the server uses no index for a row comparison.
-    fn beyond(&self, key: &[String], is_end: bool) -> Option<String> {
-        (key.len() == self.parts.len()).then_some(())?;
+    fn beyond(&self, key: &[String], direction: Direction) -> Option<String> {
+        if key.len() != self.parts.len() {
+            return None;
+        }
+        let is_end = direction == Direction::Backward;
         let (mut equal, mut choices) = (String::new(), Vec::new());
         for (part, value) in self.parts.iter().zip(key) {
             let (name, literal) = (&part.name, part.form.literal(value)?);
@@ -256,7 +288,7 @@ impl Form {
                 (value.parse::<f64>().is_ok() && has_only("-.", 10)).then(|| value.to_owned())
             }
             Self::Text => has_only("-.: ", 16).then(|| format!("'{value}'")),
-            Self::Bytes(before, after) => {
+            Self::Bytes { before, after } => {
                 has_only("", 16).then(|| format!("{before}{value}{after}"))
             }
         }

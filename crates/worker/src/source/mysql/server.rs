@@ -136,10 +136,13 @@ impl Server {
 
     /// Asks the server that the address leads to now.
     pub(crate) async fn probe(&self, config: &Config) -> Result<Observation> {
-        let mut connection = self.connect(config).await?;
+        let mut connection = connect(config).await?;
+        if identity(&mut connection).await? != self.identity {
+            return Ok(Observation::OtherServer);
+        }
         let end = log_end(&mut connection).await?;
         connection.disconnect().await?;
-        Ok(Observation {
+        Ok(Observation::SameServer {
             end: end.into_goal(),
             obstacle: None,
         })
@@ -168,9 +171,13 @@ impl Server {
                     .any(|state| state == "Yes")
             })
         };
+        let setting = if self.is_mariadb {
+            "log_slave_updates"
+        } else {
+            "log_replica_updates"
+        };
         Ok(is_replica.then(|| anyhow!(
-            "the server is a replica that does not log what it replicates: set {} = ON on it, or connect to its source",
-            names[usize::from(!self.is_mariadb)]
+            "the server is a replica that does not log what it replicates: set {setting} = ON on it, or connect to its source"
         )))
     }
 }
@@ -258,11 +265,15 @@ async fn either(connection: &mut Conn, first: &str, second: &str) -> Result<Vec<
 }
 
 async fn log_status(connection: &mut Conn) -> Result<Row> {
-    let mut names = ["SHOW MASTER STATUS", "SHOW BINARY LOG STATUS"];
-    if ((8, 4, 0)..(10, 0, 0)).contains(&connection.server_version()) {
-        names.reverse();
-    }
-    match either(connection, names[0], names[1]).await?.pop() {
+    const OLD: &str = "SHOW MASTER STATUS";
+    const NEW: &str = "SHOW BINARY LOG STATUS";
+    // MySQL 8.4 has removed the old statement. Versions from 10 on are MariaDB's, which keeps it.
+    let mut rows = if ((8, 4, 0)..(10, 0, 0)).contains(&connection.server_version()) {
+        either(connection, NEW, OLD).await?
+    } else {
+        either(connection, OLD, NEW).await?
+    };
+    match rows.pop() {
         Some(row) => Ok(row),
         None => bail!("there is no binary log: set log_bin on the server"),
     }
@@ -275,6 +286,7 @@ pub(crate) async fn log_end(connection: &mut Conn) -> Result<Position> {
 /// Tells whether `binlog-do-db` and `binlog-ignore-db` let the changes of a schema into the log.
 pub(crate) async fn log_filter(connection: &mut Conn) -> Result<impl Fn(&str) -> bool + use<>> {
     let status = log_status(connection).await?;
+    // These are the columns `Binlog_Do_DB` and `Binlog_Ignore_DB`.
     let [only, ignored] = [2, 3].map(|index| status.get::<String, _>(index).unwrap_or_default());
     Ok(move |schema: &str| {
         let names = |list: &str| list.split(',').any(|entry| entry == schema);

@@ -9,6 +9,7 @@ use mysql_async::binlog::events::Event;
 use tokio::time::{Instant, sleep_until};
 
 use super::binlog::event::{INCIDENT, ROTATE};
+use super::changes::XaCommit;
 use super::connection::in_time;
 use super::log::Log;
 use super::output::Output;
@@ -16,6 +17,7 @@ use super::server::{self, Position};
 use super::state::Prepared;
 use super::transaction::{End, Entry, Extent, MAX_BYTES, Transaction};
 use super::visibility;
+use crate::error::Failure;
 use crate::status::State;
 
 /// How long a change waits so that it can be published together with later ones.
@@ -23,17 +25,18 @@ const LINGER: Duration = Duration::from_millis(20);
 /// An upper bound for the number of sessions that commit XA transactions at the same time.
 const MAX_XA_COMMITS: usize = 1024;
 
-/// The worker is stopping.
-#[derive(Debug, thiserror::Error)]
-#[error("the worker is stopping")]
-pub(super) struct Stopping;
+/// The events of a prepared XA transaction, kept so that its commit need not read them again.
+struct HeldEvents {
+    entries: Vec<Entry>,
+    bytes: usize,
+}
 
 pub(super) struct Stream<'a> {
     pub(super) output: Output<'a>,
     log: Log,
     transaction: Option<Transaction>,
     /// The events of prepared XA transactions and their size, up to a memory limit.
-    held: HashMap<String, (Vec<Entry>, usize)>,
+    held: HashMap<String, HeldEvents>,
     /// The last XA transactions that MariaDB has committed in its log. Unlike others, they can be
     /// missing in a snapshot whose position is after them.
     pub(super) xa_commits: VecDeque<String>,
@@ -57,7 +60,7 @@ impl<'a> Stream<'a> {
     }
 
     /// Publishes the changes before `end`.
-    pub(super) async fn follow(&mut self, end: &Position) -> Result<()> {
+    pub(super) async fn follow(&mut self, end: &Position) -> Result<(), Failure> {
         while self.output.progress.state.position.is_before(end) {
             self.advance().await?;
         }
@@ -65,7 +68,7 @@ impl<'a> Stream<'a> {
     }
 
     /// Publishes the changes that the log has now.
-    pub(super) async fn catch_up(&mut self) -> Result<()> {
+    pub(super) async fn catch_up(&mut self) -> Result<(), Failure> {
         let end = in_time(server::log_end(&mut self.output.connection)).await?;
         self.follow(&end).await
     }
@@ -84,11 +87,11 @@ impl<'a> Stream<'a> {
     }
 
     /// Handles the next event, or what is due before it.
-    pub(super) async fn advance(&mut self) -> Result<()> {
+    pub(super) async fn advance(&mut self) -> Result<(), Failure> {
         let context = self.output.context;
         tokio::select! {
             biased;
-            () = context.stop.cancelled() => return Err(Stopping.into()),
+            () = context.stop.cancelled() => return Err(Failure::Shutdown),
             () = sleep_until(self.flush_at.unwrap_or_else(Instant::now)), if self.flush_at.is_some() => {
                 self.flush_at = self.output.publisher.is_busy().then(|| Instant::now() + LINGER);
                 if self.flush_at.is_none() {
@@ -102,10 +105,10 @@ impl<'a> Stream<'a> {
                 self.flush_at.get_or_insert_with(|| Instant::now() + LINGER);
             }
         }
-        self.output.tick().await
+        Ok(self.output.tick().await?)
     }
 
-    async fn handle(&mut self, event: Event) -> Result<()> {
+    async fn handle(&mut self, event: Event) -> Result<(), Failure> {
         let (header, position) = (event.header(), &self.log.position);
         if header.event_type_raw() == INCIDENT {
             self.output
@@ -149,7 +152,12 @@ impl<'a> Stream<'a> {
         Ok(())
     }
 
-    async fn finish(&mut self, transaction: Transaction, end: End, time: u32) -> Result<()> {
+    async fn finish(
+        &mut self,
+        transaction: Transaction,
+        end: End,
+        time: u32,
+    ) -> Result<(), Failure> {
         let Transaction {
             extent,
             gtid,
@@ -168,14 +176,14 @@ impl<'a> Stream<'a> {
                     tables: captured.map(ToString::to_string).collect(),
                     extent: (bytes > 0).then_some(extent),
                 };
-                let held: usize = self.held.values().map(|(_, bytes)| bytes).sum();
+                let held: usize = self.held.values().map(|it| it.bytes).sum();
                 if let Some(entries) = entries.filter(|_| held + bytes <= MAX_BYTES) {
-                    self.held.insert(xid.clone(), (entries, bytes));
+                    self.held.insert(xid.clone(), HeldEvents { entries, bytes });
                 }
                 self.output.progress.state.prepared.insert(xid, prepared);
             }
             End::Decision { xid, is_commit } => {
-                let entries = self.held.remove(&xid).map(|(entries, _)| entries);
+                let entries = self.held.remove(&xid).map(|it| it.entries);
                 if is_commit {
                     self.commit_prepared(&xid, entries, time).await?;
                 }
@@ -192,7 +200,7 @@ impl<'a> Stream<'a> {
         xid: &str,
         entries: Option<Vec<Entry>>,
         time: u32,
-    ) -> Result<()> {
+    ) -> Result<(), Failure> {
         const CAUSE: &str = "an XA transaction was committed whose rows are not in the log that the source can read";
         let state = &self.output.progress.state;
         let prepared = state.prepared.get(xid).cloned();
@@ -214,7 +222,10 @@ impl<'a> Stream<'a> {
             // The changes get the position of the commit, so that they sort after a copy that was
             // read while they were prepared.
             Some(extent) if entries.is_some() || self.is_in_log(&extent).await? => {
-                let commit = (&self.log.position, time);
+                let commit = XaCommit {
+                    position: &self.log.position,
+                    time,
+                };
                 self.output.publish(&extent, entries, Some(commit)).await?;
             }
             _ => tables

@@ -14,6 +14,7 @@ use super::catalog::{Captured, Survey};
 use super::description::{Attribute, Description, Part};
 use super::pgoutput::Lsn;
 use super::snapshot::Snapshot;
+use crate::json_array::serialize_as_array;
 use crate::source::columns::{ColumnId, Columns};
 use crate::source::rule::Visibility;
 use crate::source::table::Row;
@@ -23,7 +24,53 @@ const MAX_TRUNCATES: usize = 64;
 const MAX_NEW_LABELS: usize = 1024;
 const MAX_LABEL_BYTES: usize = 256;
 /// Marks a column that only older records have. A new column with that name would inherit their values.
-const GONE: (i16, u32, u32) = (0, 0, 0);
+const GONE: ColumnVersion = ColumnVersion {
+    number: 0,
+    type_oid: 0,
+    xmin: 0,
+};
+
+/// A column's row in `pg_attribute`.
+#[derive(Clone, Copy, PartialEq, Deserialize)]
+struct ColumnVersion {
+    number: i16,
+    type_oid: u32,
+    /// The transaction that last altered the column.
+    xmin: u32,
+}
+
+#[derive(PartialEq, Deserialize)]
+struct KeyColumn {
+    name: String,
+    collation: u32,
+}
+
+/// Where a table or partition keeps its rows.
+#[derive(Deserialize)]
+struct Storage {
+    relfilenode: u32,
+    /// Changes when the partition is detached and attached again.
+    attached_by: u32,
+}
+
+/// The entry of `tables` that a table is captured for, because it inherits from that one.
+#[derive(PartialEq, Deserialize)]
+pub(crate) struct ListedAncestor {
+    pub(crate) name: String,
+    pub(crate) topic: String,
+}
+
+serialize_as_array!(ColumnVersion {
+    number,
+    type_oid,
+    xmin
+});
+serialize_as_array!(KeyColumn { name, collation });
+serialize_as_array!(Storage {
+    relfilenode,
+    attached_by
+});
+serialize_as_array!(ListedAncestor { name, topic });
 
 /// A table's catalog state when its records were last known to match the table.
 #[derive(Default, Serialize, Deserialize)]
@@ -31,12 +78,12 @@ pub(crate) struct Baseline {
     pub(crate) oid: u32,
     publication: String,
     /// The names and collations of the key columns, on which the cursor of a copy also depends.
-    key: Vec<(String, u32)>,
+    key: Vec<KeyColumn>,
     last_column: i16,
     /// Number, type and version of each column that records may have.
-    columns: BTreeMap<String, (i16, u32, u32)>,
+    columns: BTreeMap<String, ColumnVersion>,
     /// The file and the attaching transaction of each partition (or of the table itself), by OID.
-    parts: BTreeMap<u32, (u32, u32)>,
+    parts: BTreeMap<u32, Storage>,
     /// The TOAST table of each of `parts`.
     #[serde(default)]
     toasts: BTreeMap<u32, u32>,
@@ -62,7 +109,7 @@ pub(crate) struct Baseline {
     new_labels: BTreeMap<String, Lsn>,
     /// The name and the topic of the listed table for whose sake this one is captured.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) ancestor: Option<(String, String)>,
+    pub(crate) ancestor: Option<ListedAncestor>,
 }
 
 impl Baseline {
@@ -72,20 +119,32 @@ impl Baseline {
         let key = description.key.iter();
         let key = key.filter_map(|name| description.attribute(name));
         let parts = description.parts.iter();
+        let storage = |it: &Part| Storage {
+            relfilenode: it.file,
+            attached_by: it.link,
+        };
         let ancestor = table.rule.ancestor.as_ref();
         Self {
             oid: description.oid,
             publication: format!("{publication}/{}", description.membership),
-            key: key.map(|it| (it.name.clone(), it.collation)).collect(),
+            key: key
+                .map(|it| KeyColumn {
+                    name: it.name.clone(),
+                    collation: it.collation,
+                })
+                .collect(),
             last_column: description.last_column,
             columns: shown(table)
                 .map(|it| (it.name.clone(), shape(it)))
                 .collect(),
             toasts: parts.clone().map(|it| (it.oid, it.toast)).collect(),
             placement: description.placement,
-            parts: parts.map(|it| (it.oid, (it.file, it.link))).collect(),
+            parts: parts.map(|it| (it.oid, storage(it))).collect(),
             notation: visible(table).flat_map(|it| it.notation.clone()).collect(),
-            ancestor: ancestor.map(|it| (it.name.clone(), table.topic.clone())),
+            ancestor: ancestor.map(|it| ListedAncestor {
+                name: it.name.clone(),
+                topic: table.topic.clone(),
+            }),
             ..Self::default()
         }
     }
@@ -98,7 +157,7 @@ impl Baseline {
         };
         let present = self.columns.iter().filter(|(_, it)| **it != GONE);
         present
-            .map(|(name, (number, ..))| (name.clone(), Some(id(*number))))
+            .map(|(name, column)| (name.clone(), Some(id(column.number))))
             .collect()
     }
 
@@ -108,7 +167,7 @@ impl Baseline {
 
     /// `key` is empty if the stream does not tell it.
     pub(crate) fn has_other_key(&self, key: &[String]) -> bool {
-        let own: BTreeSet<_> = self.key.iter().map(|(name, _)| name).collect();
+        let own: BTreeSet<_> = self.key.iter().map(|column| &column.name).collect();
         !key.is_empty() && !own.is_empty() && own != key.iter().collect()
     }
 
@@ -157,7 +216,7 @@ impl Baseline {
     /// Updates the baseline from a survey that the stream has passed. Returns any reason for a new copy.
     pub(crate) fn advance(&mut self, table: &Captured, survey: &Survey) -> Option<String> {
         let old = std::mem::replace(self, Self::of(table, survey));
-        let cause = old.compare(self, table, survey.between.0);
+        let cause = old.compare(self, table, survey.lsn_before);
         if cause.is_none() {
             for name in old.columns.into_keys() {
                 self.columns.entry(name).or_insert(GONE);
@@ -170,7 +229,7 @@ impl Baseline {
                 self.note_part(oid, position);
             }
             self.new_labels = old.new_labels;
-            self.new_labels.retain(|_, at| *at >= survey.between.0);
+            self.new_labels.retain(|_, at| *at >= survey.lsn_before);
             (self.truncates, self.copy) = (old.truncates, old.copy);
         }
         cause
@@ -216,8 +275,10 @@ impl Baseline {
         table.parts.iter().find_map(|part| {
             let what = match self.parts.get(&part.oid) {
                 None if !part.began_empty && !self.truncates.contains(&part.version) => "attached",
-                Some((_, link)) if *link != part.link => "detached and attached",
-                Some((file, _)) if *file != part.file && !self.explains_new_file(table, part) => {
+                Some(old) if old.attached_by != part.link => "detached and attached",
+                Some(old)
+                    if old.relfilenode != part.file && !self.explains_new_file(table, part) =>
+                {
                     "truncated or rewritten"
                 }
                 _ => return None,
@@ -243,9 +304,9 @@ impl Baseline {
     }
 
     fn compare_columns(&self, new: &Self, table: &Captured, surveyed: Lsn) -> Option<String> {
-        let is_rewritten = self.parts.iter().any(|(oid, (file, _))| {
+        let is_rewritten = self.parts.iter().any(|(oid, old)| {
             let now = new.parts.get(oid);
-            now.is_some_and(|(now, _)| now != file)
+            now.is_some_and(|now| now.relfilenode != old.relfilenode)
         });
         // Detect a column that was added and dropped again, because a new column may reuse its name.
         let numbers: BTreeSet<_> = table
@@ -256,10 +317,16 @@ impl Baseline {
             .collect();
         let has_no_gap = (self.last_column + 1..=new.last_column).all(|it| numbers.contains(&it));
         let cause = shown(table).find_map(|column| {
-            let (number, kind, version) = shape(column);
+            let ColumnVersion {
+                number,
+                type_oid,
+                xmin,
+            } = shape(column);
             let what = match self.columns.get(&column.name) {
-                Some(old) if old.0 != number => "replaced",
-                Some(old) if old.1 != kind || (old.2 != version && is_rewritten) => "converted",
+                Some(old) if old.number != number => "replaced",
+                Some(old) if old.type_oid != type_oid || (old.xmin != xmin && is_rewritten) => {
+                    "converted"
+                }
                 None if number <= self.last_column => "renamed, or newly selected",
                 None if column.fills_old_rows || is_rewritten => "added with values",
                 // The stream has left it out, because it could have been a column of this table only.
@@ -289,7 +356,7 @@ fn visible(table: &Captured) -> impl Iterator<Item = &Attribute> {
     shown(table).filter(|column| table.rule.visibility(&column.name) == Visibility::Visible)
 }
 
-fn shape(column: &Attribute) -> (i16, u32, u32) {
+fn shape(column: &Attribute) -> ColumnVersion {
     const TEXT: u32 = 25;
     const VARCHAR: u32 = 1043;
     // A change between `varchar` and `text` does not alter the values.
@@ -297,5 +364,9 @@ fn shape(column: &Attribute) -> (i16, u32, u32) {
         VARCHAR => TEXT,
         other => other,
     };
-    (column.number, kind, column.version)
+    ColumnVersion {
+        number: column.number,
+        type_oid: kind,
+        xmin: column.version,
+    }
 }

@@ -9,6 +9,7 @@ use tokio::time::sleep;
 
 use super::config::Config;
 use super::connection::{Connection, LOCKED, code};
+use super::description::TableRef;
 use super::description::{Description, describe};
 use super::pgoutput::Lsn;
 use super::publication::{self, Publication};
@@ -19,6 +20,7 @@ use crate::source::rule::Rule;
 use crate::source::selection::check_exclusions;
 use crate::status::Status;
 
+const WAIT_WITHOUT_LIMIT: u32 = u32::MAX;
 const NO_TABLE: &str = "there is no table to capture: check schemas and the publication";
 
 pub(crate) struct Captured {
@@ -33,8 +35,10 @@ pub(crate) type Known = BTreeMap<String, u32>;
 /// The result of reading the catalog once.
 #[derive(Default)]
 pub(crate) struct Survey {
-    /// The end of the WAL before and after the catalog was read.
-    pub(crate) between: (Lsn, Lsn),
+    /// The end of the WAL before the catalog was read. Later changes may be newer than this snapshot.
+    pub(crate) lsn_before: Lsn,
+    /// The end of the WAL afterwards. A stream that has reached it has passed all DDL in this snapshot.
+    pub(crate) lsn_after: Lsn,
     pub(crate) publication: Option<Publication>,
     /// The selected tables, also those that are not published.
     pub(crate) tables: Vec<Captured>,
@@ -45,7 +49,7 @@ pub(crate) struct Survey {
     /// The tables that the settings ask for, but that only the user may add to the publication.
     pub(crate) left_out: Problems,
     /// The OIDs and names of the tables of `exclude_tables`.
-    pub(crate) excluded: BTreeSet<(u32, String)>,
+    pub(crate) excluded: BTreeSet<TableRef>,
     /// The server's major version.
     pub(crate) version: u32,
 }
@@ -84,7 +88,10 @@ impl Survey {
         for description in described {
             let Some(rule) = selection.rule(&description.schema, &description.name) else {
                 let name = format!("{}.{}", description.schema, description.name);
-                survey.excluded.insert((description.oid, name));
+                survey.excluded.insert(TableRef {
+                    oid: description.oid,
+                    name,
+                });
                 continue;
             };
             let name = rule.name();
@@ -118,10 +125,11 @@ impl Survey {
             add_heirs(connection, config, &mut survey).await?;
         }
         for table in &mut survey.tables {
-            let heirs = &mut table.description.heirs;
-            heirs.retain(|(heir, _)| !survey.excluded.iter().any(|(oid, _)| oid == heir));
+            let heirs = &mut table.description.children;
+            heirs.retain(|heir| !survey.excluded.iter().any(|it| it.oid == heir.oid));
         }
-        survey.between = (before, Snapshot::take(connection).await?.flushed);
+        survey.lsn_before = before;
+        survey.lsn_after = Snapshot::take(connection).await?.flushed;
         Ok(survey)
     }
 
@@ -223,7 +231,7 @@ async fn add_heirs(
     let mut next = 0;
     while let Some(parent) = tables.get(next) {
         next += 1;
-        if parent.description.heirs.is_empty() {
+        if parent.description.children.is_empty() {
             continue;
         }
         // The rules of two parents could contradict each other.
@@ -233,12 +241,16 @@ async fn add_heirs(
             parent.description.oid
         );
         let heir = |description: Description| {
-            let name = (&*description.schema, &*description.name);
-            let rule = parent
-                .rule
-                .for_heir(name, &parent.topic, &parent.description.columns);
-            if config.selection.excludes(name.0, name.1) {
-                survey.excluded.insert((description.oid, rule.name()));
+            let Description { schema, name, .. } = &description;
+            let rule =
+                parent
+                    .rule
+                    .for_heir(schema, name, &parent.topic, &parent.description.columns);
+            if config.selection.excludes(schema, name) {
+                survey.excluded.insert(TableRef {
+                    oid: description.oid,
+                    name: rule.name(),
+                });
                 return None;
             }
             let is_listed = survey.problems.contains_key(&rule.name())
@@ -334,7 +346,7 @@ async fn first_survey(
     known: &Known,
     histories: &Histories,
 ) -> Result<Survey> {
-    let mut survey = take_patiently(connection, config, known, u32::MAX).await?;
+    let mut survey = take_patiently(connection, config, known, WAIT_WITHOUT_LIMIT).await?;
     let exists = |name: &String| {
         survey
             .tables
@@ -353,7 +365,7 @@ async fn first_survey(
         named(&selection.excluded)
     );
     let mut existing = connection.execute(&sql).await?;
-    existing.extend(survey.excluded.iter().map(|(_, name)| name.clone()));
+    existing.extend(survey.excluded.iter().map(|it| it.name.clone()));
     let names = selection.excluded.iter().map(Rule::name);
     let misspelled: Vec<_> = names.filter(|name| !existing.contains(name)).collect();
     check_exclusions(status, &misspelled, !known.is_empty()).map(|()| survey)
@@ -388,7 +400,7 @@ pub(crate) async fn prepare(
     }
     if !missing.is_empty() {
         let added = missing.iter().map(|table| table.oid).collect();
-        let mut survey = take_patiently(connection, config, known, u32::MAX).await?;
+        let mut survey = take_patiently(connection, config, known, WAIT_WITHOUT_LIMIT).await?;
         survey.check_rules(histories);
         return Ok((survey, added));
     }

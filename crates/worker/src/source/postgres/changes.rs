@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 
 use anyhow::{Context as _, Result};
+use postgres_protocol::message::backend::DataRowBody;
 
 use super::connection::{LOCKED, cells, code};
 use super::description::{Description, describe};
@@ -11,7 +12,7 @@ use super::lookup::{Lookup, PAUSE};
 use super::pgoutput::{Lsn, Relation};
 use super::tables::Tables;
 use super::types;
-use crate::error::table_error;
+use crate::error::{Failure, TableFailure};
 use crate::source::columns::{Fit, without_ids};
 use crate::source::event::Origin;
 use crate::source::publisher::Publisher;
@@ -21,10 +22,26 @@ use crate::source::table::{Cell, Change, Table};
 pub(crate) const OUT_OF_ORDER: &str =
     "PostgreSQL sent a change without its table or transaction: report this bug";
 
+/// What a change affects.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Scope {
+    Row,
+    /// The change is a `TRUNCATE`.
+    Table,
+}
+
 pub(crate) struct Transaction {
     pub(crate) origin: Origin,
     pub(crate) xid: u32,
     pub(crate) commit: Lsn,
+}
+
+/// With a deferrable key, the row that now has the key which a change has given up.
+enum Successor {
+    /// The key is not deferrable, or the change keeps it.
+    Impossible,
+    Absent,
+    Found(DataRowBody),
 }
 
 /// A selected table, as it was when the changes were logged.
@@ -115,7 +132,7 @@ impl Changes {
     pub(crate) async fn prepare(
         &mut self,
         oid: u32,
-        is_row: bool,
+        scope: Scope,
         position: Lsn,
         tables: &mut Tables<'_>,
     ) -> Result<Option<&str>> {
@@ -127,7 +144,10 @@ impl Changes {
             self.streamed.insert(oid, streamed);
         }
         // A partition is announced right before its first row, which has the OID of its parent.
-        let partition = self.last_announced.take().filter(|it| is_row && *it != oid);
+        let partition = self
+            .last_announced
+            .take()
+            .filter(|it| scope == Scope::Row && *it != oid);
         if partition.is_some() {
             let table = Partitioned {
                 announced_at: position,
@@ -258,15 +278,15 @@ impl Changes {
     }
 
     /// Skips a change of more than 32 MiB, if a copy can replace it without reading the large value.
-    pub(crate) fn skip_large(&self, oid: u32, tables: &mut Tables<'_>) -> Result<()> {
+    pub(crate) fn skip_large(&self, oid: u32, tables: &mut Tables<'_>) -> Result<(), Failure> {
         let Some(Some(Streamed { name, table, .. })) = self.streamed.get(&oid) else {
             return Ok(());
         };
         if (0..table.width()).all(|index| table.needs(index)) {
-            let error = table_error!(
+            let cause = format!(
                 "a change of {name} is too large, and the limit is 32 MiB: add its large column to exclude_columns"
             );
-            return tables.roster.skip(name, error);
+            return tables.roster.skip(name, TableFailure::Permanent(cause));
         }
         tables
             .roster
@@ -276,25 +296,21 @@ impl Changes {
 
     pub(crate) async fn publish(
         &mut self,
-        (oid, mut change): (u32, Change<'_>),
+        oid: u32,
+        mut change: Change<'_>,
         transaction: &mut Transaction,
         tables: &mut Tables<'_>,
         publisher: &mut Publisher,
-    ) -> Result<()> {
+    ) -> Result<(), Failure> {
         let Some(Some(streamed)) = self.streamed.get(&oid) else {
             return Ok(());
         };
         let (name, table) = (&streamed.name, &streamed.table);
         let description = tables.captured.get(name).map(|it| &it.description);
-        let (is_deferrable, is_partitioned, is_full) =
-            description.map_or((false, false, true), |it| {
-                let is_full = it.parts.iter().all(|part| part.is_full);
-                (
-                    it.is_key_deferrable && table.has_visible_key(),
-                    it.is_partitioned,
-                    is_full,
-                )
-            });
+        let is_deferrable =
+            description.is_some_and(|it| it.is_key_deferrable && table.has_visible_key());
+        let is_partitioned = description.is_some_and(|it| it.is_partitioned);
+        let is_full = description.is_none_or(|it| it.parts.iter().all(|part| part.is_full));
         let has_moved = table.complete(&mut change);
         let is_hidden = tables.roster.is_hidden(name);
         // A keyless table's pending first copy will include this row, and has no `truncate`.
@@ -359,26 +375,27 @@ impl Changes {
         // Another row may have taken the key already, and the `delete` would remove that one.
         let successor = match (&change, has_moved) {
             (Change::Delete(old), _) | (Change::Update(Some(old), _), true) if is_deferrable => {
-                Some(Box::pin(lookup.row(old)).await?)
+                let row = Box::pin(lookup.row(old)).await?;
+                row.map_or(Successor::Absent, Successor::Found)
             }
-            _ => None,
+            _ => Successor::Impossible,
         };
-        tables.progress.show(Lsn(transaction.commit.0 + 1));
+        tables.progress.show(transaction.commit.next());
         let origin = &mut transaction.origin;
         origin.awaits_copy = table.marks_copies() && tables.roster.awaits_copy(name);
         tables.progress.current.note_change(name);
         let result = table.publish(change, origin, publisher).await;
         result.or_else(|error| tables.roster.skip(name, error))?;
         match successor {
-            Some(Some(row)) => {
+            Successor::Found(row) => {
                 let result = table
                     .publish(Change::Insert(cells(&row)?), origin, publisher)
                     .await;
                 result.or_else(|error| tables.roster.skip(name, error))?;
             }
             // Repeated changes must get the same numbers, whatever the table holds by then.
-            Some(None) => origin.sequence += 1,
-            None => {}
+            Successor::Absent => origin.sequence += 1,
+            Successor::Impossible => {}
         }
         Ok(())
     }

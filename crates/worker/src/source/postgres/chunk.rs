@@ -1,5 +1,6 @@
 //! Reads the next rows of a table, in a transaction that ends before they are published.
 
+use std::ops::ControlFlow;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -8,15 +9,17 @@ use postgres_protocol::message::backend::DataRowBody;
 
 use super::catalog::Captured;
 use super::config::Config;
-use super::connection::{Connection, LOCKED, cells, code};
+use super::connection::{Connection, LOCKED, cells};
 use super::description::Description;
 use super::login::Lazy;
-use super::piece::{Interrupted, Piece};
+use super::pgoutput::TypeId;
+use super::piece::Piece;
+use super::reading::CopyFailure;
 use super::reading::{self, MISSING, is_current};
 use super::snapshot::Snapshot;
 use super::types;
 use crate::connector;
-use crate::error::table_error;
+use crate::error::TableFailure;
 use crate::source::copy::{CHUNK_BYTES, ChunkRows};
 use crate::source::event::Pass;
 use crate::source::publisher::Publisher;
@@ -24,6 +27,7 @@ use crate::source::table::{Change, Table};
 use crate::source::table_state::Cursor;
 
 pub(crate) const UNLOCK: &str = "another session to unlock the table";
+const INSUFFICIENT_PRIVILEGE: &str = "42501";
 const PAUSE: Duration = Duration::from_millis(300);
 
 pub(crate) struct Chunk {
@@ -61,21 +65,22 @@ pub(crate) async fn read(
     session: &mut Lazy,
     config: &Config,
     request: Request<'_>,
-) -> Result<Read> {
+) -> Result<Read, CopyFailure> {
     let name = request.table.rule.name();
     let result = read_in_transaction(session, config, request).await;
-    if let Some(connection) = &mut session.0
-        && result.as_ref().err().is_none_or(|it| !code(it).is_empty())
+    if let Some(connection) = &mut session.connection
+        && result.as_ref().err().is_none_or(|it| !it.code().is_empty())
     {
         connection.execute("ROLLBACK").await?;
     }
-    result.or_else(|error| match code(&error) {
+    result.or_else(|error| match error.code() {
         LOCKED => Ok(Read::Locked),
-        code if MISSING.contains(&code) || error.is::<Interrupted>() => Ok(Read::Altered),
-        "42501" => Err(error.context(format!(
+        code if MISSING.contains(&code) => Ok(Read::Altered),
+        _ if matches!(error, CopyFailure::Interrupted) => Ok(Read::Altered),
+        INSUFFICIENT_PRIVILEGE => Err(error.explain_retry(format!(
             "cannot copy {name}; grant SELECT on it, and give the user BYPASSRLS if it has row security"
         ))),
-        _ => Err(error.context(format!("cannot copy {name}"))),
+        _ => Err(error.explain_retry(format!("cannot copy {name}"))),
     })
 }
 
@@ -83,7 +88,7 @@ async fn read_in_transaction(
     session: &mut Lazy,
     config: &Config,
     request: Request<'_>,
-) -> Result<Read> {
+) -> Result<Read, CopyFailure> {
     let connection = session.get(config).await?;
     let description = &request.table.description;
     let table = layout(connection, config, request.table).await?;
@@ -97,8 +102,8 @@ async fn read_in_transaction(
     }
     let columns = column_list(&description.columns, |index| table.needs(index));
     let from = from(description);
-    if let Some(holder) = session.0.take_if(|_| !table.has_visible_key()) {
-        let mut piece = Piece::open(holder, config, description, (&columns, &from)).await?;
+    if let Some(holder) = session.connection.take_if(|_| !table.has_visible_key()) {
+        let mut piece = Piece::open(holder, config, description, &columns, &from).await?;
         let (rows, mut rest) = (piece.next(config).await?, Some(piece));
         if let Some(piece) = rest.take_if(|piece| piece.is_done) {
             piece.close().await;
@@ -118,7 +123,7 @@ async fn read_in_transaction(
     };
     let range = last.as_deref().map(|last| {
         let after = request.cursor.map(|cursor| &cursor.after[..]);
-        range(description, after, last, request.limit.0)
+        range(description, after, last, request.limit.rows)
     });
     let sql = format!("SELECT {columns} {from}{}", range.unwrap_or_default());
     connection.start(&sql).await?;
@@ -139,9 +144,9 @@ async fn read_in_transaction(
         return Ok(Read::Altered);
     }
     // Closing the connection quickly stops a query whose rows are much wider than expected.
-    session.0.take_if(|_| is_cut);
+    session.connection.take_if(|_| is_cut);
     let cursor = match (last, rows.last()) {
-        (Some(last), Some(row)) if is_cut || rows.len() == request.limit.0 => Some(Cursor {
+        (Some(last), Some(row)) if is_cut || rows.len() == request.limit.rows => Some(Cursor {
             after: key_of(row, request.table)?,
             last,
         }),
@@ -165,21 +170,22 @@ impl Chunk {
         Ok(Change::Insert(row))
     }
 
-    /// Publishes the chunk and calls `on_row` for each row. Returns false if the worker stops before
+    /// Publishes the chunk and calls `on_row` for each row. Returns `Break` if the worker stops before
     /// all rows are published.
     pub(crate) async fn publish(
         &mut self,
-        (context, config): (&connector::Context, &Config),
+        context: &connector::Context,
+        config: &Config,
         pass: &mut Pass,
         publisher: &mut Publisher,
         mut on_row: impl FnMut(),
-    ) -> Result<bool> {
+    ) -> Result<ControlFlow<()>, CopyFailure> {
         // Held back, because it may be the last row of the copy.
         let mut last = None;
         loop {
             for row in std::mem::take(&mut self.rows) {
                 if self.rest.is_some() && context.stop.is_cancelled() {
-                    return Ok(false);
+                    return Ok(ControlFlow::Break(()));
                 }
                 let due = if self.cursor.is_none() {
                     last.replace(row)
@@ -198,17 +204,17 @@ impl Chunk {
                     let last = last.as_ref().map(|row| self.insert(row)).transpose()?;
                     self.table.end_copy(last, pass, publisher).await?;
                 }
-                return Ok(true);
+                return Ok(ControlFlow::Continue(()));
             };
             let result = piece.next(config).await;
-            let is_locked = result.as_ref().is_err_and(|error| code(error) == LOCKED);
+            let is_locked = result.as_ref().is_err_and(|error| error.code() == LOCKED);
             if let Some(copy) = &mut context.status.lock().copy {
                 copy.waiting_for = is_locked.then(|| UNLOCK.to_owned());
             }
             if !is_locked {
                 self.rows = result?;
             } else if !context.pause(PAUSE).await {
-                return Ok(false);
+                return Ok(ControlFlow::Break(()));
             }
             if let Some(piece) = self.rest.take_if(|piece| piece.is_done) {
                 piece.close().await;
@@ -224,7 +230,10 @@ async fn layout(connection: &mut Connection, config: &Config, table: &Captured) 
     if !config.include_types {
         return Ok(layout);
     }
-    let kinds = description.sent().map(|it| (it.type_oid, it.modifier));
+    let kinds = description.sent().map(|it| TypeId {
+        oid: it.type_oid,
+        modifier: it.modifier,
+    });
     let kinds: Vec<_> = kinds.collect();
     Ok(layout.with_types(types::resolve(connection, &kinds).await?))
 }
@@ -297,14 +306,16 @@ fn key_list(table: &Description, suffix: &str) -> String {
     list.join(", ")
 }
 
-fn key_of(row: &DataRowBody, table: &Captured) -> Result<Vec<String>> {
+fn key_of(row: &DataRowBody, table: &Captured) -> Result<Vec<String>, TableFailure> {
     let (description, row) = (&table.description, cells(row)?);
     let value = |name: &String| {
         let index = description.columns.iter().position(|it| it == name);
         let cell = index.and_then(|index| row.get(index));
         let text = cell.context("a row lacks its key: report this bug")?.text();
         text.map(str::to_owned).ok_or_else(|| {
-            table_error!("the key column {name} has a value that is not UTF-8: correct the row")
+            TableFailure::Permanent(format!(
+                "the key column {name} has a value that is not UTF-8: correct the row"
+            ))
         })
     };
     description.key.iter().map(value).collect()

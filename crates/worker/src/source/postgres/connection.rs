@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use anyhow::anyhow;
 use anyhow::{Context, Result, bail, ensure};
 use bytes::{Buf, Bytes, BytesMut};
 use fallible_iterator::FallibleIterator;
@@ -13,7 +14,7 @@ use serde::de::DeserializeOwned;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::sync::Mutex;
 
-use crate::error::table_error;
+use crate::error::TableFailure;
 use crate::source::table::{Cell, Row};
 
 const MAX_MESSAGE_BYTES: usize = 32 << 20;
@@ -23,8 +24,10 @@ const HEADER_BYTES: usize = 5;
 const HEAD_BYTES: usize = 64;
 const COPY_BOTH_RESPONSE: u8 = b'W';
 const ENDED: &str = "PostgreSQL ended the replication: check that it runs";
+const UNASKED_STREAM: &str = "PostgreSQL began a replication stream unasked: report this bug";
 const LOST: &str = "lost the connection to PostgreSQL; check that it runs";
 
+const ROW_TOO_LARGE: &str = "PostgreSQL sent a row that is too large, and the limit is 32 MiB: add its large column to exclude_columns";
 /// The SQLSTATE of a statement that has reached `lock_timeout`.
 pub(crate) const LOCKED: &str = "55P03";
 
@@ -46,7 +49,13 @@ pub(crate) struct Connection {
 
 /// The sending half. It is shared, so that heartbeats go on while the reader waits for the broker.
 #[derive(Clone)]
-pub(crate) struct Writer(Arc<Mutex<(WriteHalf<Stream>, BytesMut)>>);
+pub(crate) struct Writer(Arc<Mutex<Outgoing>>);
+
+struct Outgoing {
+    stream: WriteHalf<Stream>,
+    /// The bytes that are not sent yet.
+    output: BytesMut,
+}
 
 pub(crate) enum CopyData {
     Whole(Bytes),
@@ -77,7 +86,7 @@ pub(crate) fn code(error: &anyhow::Error) -> &str {
 impl Writer {
     /// Safe to cancel, because the next call sends the rest.
     pub(crate) async fn send(&self, message: &[u8]) -> Result<()> {
-        let (stream, output) = &mut *self.0.lock().await;
+        let Outgoing { stream, output } = &mut *self.0.lock().await;
         output.extend_from_slice(message);
         stream.write_all_buf(output).await.context(LOST)?;
         stream.flush().await.context(LOST)
@@ -97,7 +106,10 @@ impl Connection {
             reader,
             input: BytesMut::new(),
             excess: 0,
-            writer: Writer(Arc::new(Mutex::new((writer, BytesMut::new())))),
+            writer: Writer(Arc::new(Mutex::new(Outgoing {
+                stream: writer,
+                output: BytesMut::new(),
+            }))),
             version: 0,
         }
     }
@@ -110,29 +122,41 @@ impl Connection {
     }
 
     /// After an error with a [`code`], the connection is ready for the next query.
-    pub(crate) async fn next_row(&mut self) -> Result<Option<DataRowBody>> {
+    pub(crate) async fn next_row(&mut self) -> Result<Option<DataRowBody>, TableFailure> {
         loop {
-            match self.receive().await {
-                Ok(Message::DataRow(row)) => return Ok(Some(row)),
-                Ok(Message::ReadyForQuery(_)) => return Ok(None),
-                Ok(_) => {}
-                Err(error) if code(&error).is_empty() => return Err(error),
+            match self.next_frame().await {
+                Ok(Frame::Message(Message::DataRow(row))) => return Ok(Some(row)),
+                Ok(Frame::Message(Message::ReadyForQuery(_))) => return Ok(None),
+                Ok(Frame::Message(_)) => {}
+                Ok(Frame::Head(_)) => {
+                    return Err(TableFailure::Permanent(ROW_TOO_LARGE.to_owned()));
+                }
+                Ok(Frame::CopyBoth) => return Err(anyhow!(UNASKED_STREAM).into()),
+                Err(error) if code(&error).is_empty() => return Err(error.into()),
                 Err(error) => loop {
                     match self.receive().await {
-                        Ok(Message::ReadyForQuery(_)) => return Err(error),
+                        Ok(Message::ReadyForQuery(_)) => return Err(error.into()),
                         Ok(_) => {}
-                        Err(_) => bail!("{LOST}: {error}"),
+                        Err(_) => return Err(anyhow!("{LOST}: {error}").into()),
                     }
                 },
             }
         }
     }
 
+    /// Like [`Self::next_row`], for rows that are not published. One that is too large stops no table.
+    pub(crate) async fn next_unpublished_row(&mut self) -> Result<Option<DataRowBody>> {
+        self.next_row().await.map_err(|failure| match failure {
+            TableFailure::Retriable(error) => error,
+            TableFailure::Permanent(cause) => anyhow!(cause),
+        })
+    }
+
     /// Runs a command, and returns the values of all its rows in one list.
     pub(crate) async fn execute(&mut self, sql: &str) -> Result<Vec<String>> {
         self.start(sql).await?;
         let mut values = Vec::new();
-        while let Some(row) = self.next_row().await? {
+        while let Some(row) = self.next_unpublished_row().await? {
             let mut ranges = row.ranges();
             while let Some(range) = ranges.next()? {
                 let bytes = &row.buffer()[range.unwrap_or_default()];
@@ -197,12 +221,8 @@ impl Connection {
     pub(crate) async fn receive(&mut self) -> Result<Message> {
         match self.next_frame().await? {
             Frame::Message(message) => Ok(message),
-            Frame::Head(_) => Err(table_error!(
-                "PostgreSQL sent a row that is too large, and the limit is 32 MiB: add its large column to exclude_columns"
-            )),
-            Frame::CopyBoth => {
-                bail!("PostgreSQL began a replication stream unasked: report this bug")
-            }
+            Frame::Head(_) => bail!(ROW_TOO_LARGE),
+            Frame::CopyBoth => bail!(UNASKED_STREAM),
         }
     }
 

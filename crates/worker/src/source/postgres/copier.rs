@@ -16,8 +16,10 @@
 //! is one chunk, and the stream leaves out the changes that the chunk has seen.
 
 use std::collections::BTreeMap;
+use std::ops::ControlFlow;
 use std::time::Duration;
 
+use anyhow::anyhow;
 use anyhow::{Context as _, Result};
 use tokio::time::Instant;
 
@@ -25,10 +27,11 @@ use super::chunk::{self, Chunk, Read, Request};
 use super::connection::code;
 use super::login::Lazy;
 use super::pgoutput::Lsn;
-use super::piece::Interrupted;
+use super::reading::{CopyFailure, INTERRUPTED};
 use super::snapshot::{self, Snapshot};
+use super::tables::DetachedChild;
 use super::tables::Tables;
-use crate::error::OfTable;
+use crate::error::Failure;
 use crate::source::copy::{ChunkRows, pause_before_repeat};
 use crate::source::event::Pass;
 use crate::source::publisher::Publisher;
@@ -36,6 +39,20 @@ use crate::source::table::Table;
 use crate::source::table_state::Event;
 
 const PAUSE: Duration = Duration::from_millis(300);
+
+/// The retries of a table whose copy has failed.
+struct Retry {
+    failures: u32,
+    due: Instant,
+}
+
+/// What a copy was doing when it failed.
+#[derive(Clone, Copy)]
+enum Stage {
+    Reading,
+    /// A retry publishes rows again, so it waits much longer.
+    Publishing,
+}
 
 struct Job {
     name: String,
@@ -59,7 +76,7 @@ pub(crate) struct Copier {
     pass: Pass,
     job: Option<Job>,
     /// How often the copy of a table has failed, and when it is tried again.
-    failures: BTreeMap<String, (u32, Instant)>,
+    failures: BTreeMap<String, Retry>,
 }
 
 impl Copier {
@@ -100,7 +117,7 @@ impl Copier {
         xid: u32,
         tables: &mut Tables<'_>,
         publisher: &mut Publisher,
-    ) -> Result<()> {
+    ) -> Result<(), Failure> {
         let chunk = self.job.as_ref().and_then(|job| job.chunk.as_ref());
         if chunk.is_some_and(|chunk| !chunk.snapshot.sees(xid)) {
             self.publish(tables, publisher).await?;
@@ -113,7 +130,7 @@ impl Copier {
         &mut self,
         tables: &mut Tables<'_>,
         publisher: &mut Publisher,
-    ) -> Result<bool> {
+    ) -> Result<bool, Failure> {
         self.drop_void_work(tables);
         if self.job.is_none() {
             self.begin(tables).await?;
@@ -124,7 +141,7 @@ impl Copier {
         };
         if job.chunk.is_none() && pushed >= job.start && Instant::now() >= job.next_try {
             if let Err(error) = job.read(&mut self.session, tables).await {
-                self.fail(error, tables, false)?;
+                self.fail(error, tables, Stage::Reading)?;
                 return Ok(true);
             }
             self.report(tables);
@@ -142,10 +159,10 @@ impl Copier {
         &mut self,
         tables: &mut Tables<'_>,
         publisher: &mut Publisher,
-    ) -> Result<()> {
-        for (name, topic) in std::mem::take(&mut tables.former_heirs) {
+    ) -> Result<(), Failure> {
+        for DetachedChild { name, topic } in std::mem::take(&mut tables.former_heirs) {
             let progress = &mut tables.progress;
-            let position = Lsn(progress.pushed.0.saturating_sub(1));
+            let position = progress.pushed.previous();
             self.pass = Pass::new(progress.current.generation.position(&position), false);
             Table::without_columns(name, topic)
                 .begin_copy(&mut self.pass, publisher)
@@ -165,7 +182,11 @@ impl Copier {
 
     async fn begin(&mut self, tables: &Tables<'_>) -> Result<()> {
         let now = Instant::now();
-        let is_due = |name: &&String| self.failures.get(*name).is_none_or(|(_, at)| now >= *at);
+        let is_due = |name: &&String| {
+            self.failures
+                .get(*name)
+                .is_none_or(|retry| now >= retry.due)
+        };
         let Some(name) = tables.pending().find(is_due) else {
             self.session.close().await;
             return Ok(());
@@ -189,7 +210,11 @@ impl Copier {
         Ok(())
     }
 
-    async fn publish(&mut self, tables: &mut Tables<'_>, publisher: &mut Publisher) -> Result<()> {
+    async fn publish(
+        &mut self,
+        tables: &mut Tables<'_>,
+        publisher: &mut Publisher,
+    ) -> Result<(), Failure> {
         self.drop_void_work(tables);
         let Some(job) = &mut self.job else {
             return Ok(());
@@ -199,7 +224,7 @@ impl Copier {
         };
         let (context, pushed) = (tables.context, tables.progress.pushed);
         // The next transaction can commit exactly at `pushed`, and must sort after the chunk.
-        let position = Lsn(pushed.0.saturating_sub(1));
+        let position = pushed.previous();
         tables.progress.show(chunk.snapshot.flushed.max(pushed));
         let generation = tables.progress.current.generation;
         self.pass.move_to(generation.position(&position));
@@ -230,14 +255,15 @@ impl Copier {
             }
         };
         let result = chunk
-            .publish((context, tables.config), &mut self.pass, publisher, count)
+            .publish(context, tables.config, &mut self.pass, publisher, count)
             .await;
-        match result.with_context(|| format!("cannot copy {name}")) {
-            Ok(true) => {}
-            Ok(false) => return Ok(()),
+        match result {
+            Ok(ControlFlow::Continue(())) => {}
+            Ok(ControlFlow::Break(())) => return Ok(()),
             Err(error) => {
                 tables.progress.current.state.position = Some(pushed);
-                return self.fail(error, tables, true);
+                let failure = error.explain_retry(format!("cannot copy {name}"));
+                return Ok(self.fail(failure, tables, Stage::Publishing)?);
             }
         }
         self.failures.remove(&name);
@@ -265,42 +291,34 @@ impl Copier {
     }
 
     /// Schedules a retry, so that an unreadable table blocks neither the stream nor the other copies.
-    fn fail(
-        &mut self,
-        error: anyhow::Error,
-        tables: &mut Tables<'_>,
-        repeats_rows: bool,
-    ) -> Result<()> {
-        if let Some(OfTable(cause)) = error.downcast_ref()
-            && let Some(job) = self.job.take()
-        {
-            // The query may not have ended.
-            self.session = Lazy::default();
-            self.failures.remove(&job.name);
-            tables
-                .roster
-                .apply(&job.name, Event::CopyFailed(cause.clone()));
-            self.report(tables);
-            return Ok(());
-        }
-        let is_interrupted = error.is::<Interrupted>();
-        let Some(job) = self
-            .job
-            .take()
-            .filter(|_| is_interrupted || !code(&error).is_empty())
-        else {
-            return Err(error);
+    fn fail(&mut self, failure: CopyFailure, tables: &mut Tables<'_>, stage: Stage) -> Result<()> {
+        let Job { name, .. } = self.job.take().context("no copy runs: report this bug")?;
+        let count = self.failures.get(&name).map_or(0, |retry| retry.failures);
+        let (error, delay) = match failure {
+            CopyFailure::Permanent(cause) => {
+                // The query may not have ended.
+                self.session = Lazy::default();
+                self.failures.remove(&name);
+                tables.roster.apply(&name, Event::CopyFailed(cause));
+                self.report(tables);
+                return Ok(());
+            }
+            CopyFailure::Interrupted => (
+                anyhow!("cannot copy {name}: {INTERRUPTED}"),
+                pause_before_repeat(count),
+            ),
+            // Without a SQLSTATE, a connection has failed and not the table, so the source restarts.
+            CopyFailure::Retriable(error) if code(&error).is_empty() => return Err(error),
+            CopyFailure::Retriable(error) => match stage {
+                Stage::Reading => (error, tables.context.config.settings.retry.backoff(count)),
+                Stage::Publishing => (error, Duration::from_mins(1 << count.min(10))),
+            },
         };
-        let count = self.failures.get(&job.name).map_or(0, |(count, _)| *count);
-        let delay = if is_interrupted {
-            pause_before_repeat(count)
-        } else if repeats_rows {
-            Duration::from_mins(1 << count.min(10))
-        } else {
-            tables.context.config.settings.retry.backoff(count)
+        let retry = Retry {
+            failures: count + 1,
+            due: Instant::now() + delay,
         };
-        self.failures
-            .insert(job.name, (count + 1, Instant::now() + delay));
+        self.failures.insert(name, retry);
         tables.context.status.error(&error);
         self.report(tables);
         Ok(())
@@ -322,7 +340,7 @@ impl Copier {
 }
 
 impl Job {
-    async fn read(&mut self, session: &mut Lazy, tables: &Tables<'_>) -> Result<()> {
+    async fn read(&mut self, session: &mut Lazy, tables: &Tables<'_>) -> Result<(), CopyFailure> {
         let pending = tables.roster.state(&self.name).copy();
         // A streamed transaction is visible within a round trip to the standby. The stream pauses
         // for that long, or on a busy table there would always be another one to wait for.

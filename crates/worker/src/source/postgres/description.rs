@@ -6,7 +6,17 @@ use serde::Deserialize;
 
 use super::config::Config;
 use super::connection::Connection;
+use crate::json_array::serialize_as_array;
 use crate::source::columns::{ColumnId, Columns};
+
+/// A table's OID, which survives a rename, with the name that it had when it was read.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
+pub(crate) struct TableRef {
+    pub(crate) oid: u32,
+    pub(crate) name: String,
+}
+
+serialize_as_array!(TableRef { oid, name });
 
 #[derive(Clone, Deserialize)]
 pub(crate) struct Description {
@@ -33,7 +43,7 @@ pub(crate) struct Description {
     /// The tables that hold the rows: the partitions, or the table itself.
     pub(crate) parts: Vec<Part>,
     /// Tables that inherit from this table but are not its partitions.
-    pub(crate) heirs: Vec<(u32, String)>,
+    pub(crate) children: Vec<TableRef>,
     pub(crate) estimated_rows: Option<u64>,
 }
 
@@ -186,7 +196,7 @@ pub(crate) async fn describe(
                 = ('pg_class'::regclass, c.oid, 'pg_namespace'::regclass)) AS placement,
             ARRAY(SELECT json_build_array(inhrelid::int8, inhrelid::regclass::text)
                 FROM pg_inherits WHERE inhparent = c.oid AND c.relkind = 'r' ORDER BY inhrelid
-            ) AS heirs,
+            ) AS children,
             coalesce(tree.parts, '[]') AS parts, tree.estimated_rows
         FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
         LEFT JOIN p ON (p.schemaname, p.tablename) = (n.nspname, c.relname)

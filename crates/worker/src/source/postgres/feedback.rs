@@ -1,5 +1,6 @@
 //! Reports the source's progress to the server.
 
+use std::convert::Infallible;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
@@ -40,7 +41,7 @@ impl Feedback {
 
     /// Keeps `wal_sender_timeout` from ending the stream while the source waits for the broker. A
     /// large transaction would otherwise begin again each time. Never returns.
-    pub(crate) async fn beat(&self) -> Result<()> {
+    pub(crate) async fn beat(&self) -> Infallible {
         loop {
             tokio::time::sleep(HEARTBEAT).await;
             // Ignore errors, because the stream's reader reports why the connection ended.

@@ -174,19 +174,21 @@ async fn connect(config: &Config) -> Result<Stream> {
 
 /// A connection for queries that is opened when it is first needed.
 #[derive(Default)]
-pub(crate) struct Lazy(pub(crate) Option<Connection>);
+pub(crate) struct Lazy {
+    pub(crate) connection: Option<Connection>,
+}
 
 impl Lazy {
     pub(crate) async fn get(&mut self, config: &Config) -> Result<&mut Connection> {
-        let connection = match self.0.take() {
+        let connection = match self.connection.take() {
             Some(connection) => connection,
             None => Connection::open(config, Purpose::Queries).await?,
         };
-        Ok(self.0.insert(connection))
+        Ok(self.connection.insert(connection))
     }
 
     pub(crate) async fn close(&mut self) {
-        if let Some(connection) = self.0.take() {
+        if let Some(connection) = self.connection.take() {
             // A clean close only avoids a warning in the server's log.
             let _ = connection.close().await;
         }

@@ -14,6 +14,7 @@ use super::login::Lazy;
 use super::pgoutput::Relation;
 use super::snapshot::Snapshot;
 use super::tables::Tables;
+use crate::error::{Failure, TableFailure};
 use crate::source::table::{Row, Table};
 
 pub(crate) const PAUSE: Duration = Duration::from_millis(100);
@@ -31,7 +32,7 @@ pub(crate) struct Lookup<'a, 'b> {
 
 impl Lookup<'_, '_> {
     /// The row that has the key of `row` now. If it cannot be read, the table needs a new copy.
-    pub(crate) async fn row(&mut self, row: &Row<'_>) -> Result<Option<DataRowBody>> {
+    pub(crate) async fn row(&mut self, row: &Row<'_>) -> Result<Option<DataRowBody>, Failure> {
         // A pending copy makes the lookup unnecessary, and it would probably fail for each row.
         let is_void = self.tables.roster.restarted.contains(self.name);
         let Some(sql) = self.query(row).filter(|_| !is_void) else {
@@ -44,13 +45,22 @@ impl Lookup<'_, '_> {
                 connection.start(&sql).await?;
                 match connection.next_row().await {
                     Ok(None) => return Ok(None),
-                    Ok(found) => return connection.next_row().await.map(|_| found),
-                    Err(error) if code(&error).is_empty() => {
-                        let error = error.context(format!("cannot read a row of {}", self.name));
-                        *self.session = Lazy::default();
-                        return self.tables.roster.skip(self.name, error).map(|()| None);
+                    Ok(found) => {
+                        // Reads to the end of the result, so that the connection takes the next query.
+                        connection.next_row().await?;
+                        return Ok(found);
                     }
-                    Err(error) => {
+                    Err(failure @ TableFailure::Permanent(_)) => {
+                        *self.session = Lazy::default();
+                        self.tables.roster.skip(self.name, failure)?;
+                        return Ok(None);
+                    }
+                    Err(TableFailure::Retriable(error)) if code(&error).is_empty() => {
+                        *self.session = Lazy::default();
+                        let error = error.context(format!("cannot read a row of {}", self.name));
+                        return Err(Failure::Retriable(error));
+                    }
+                    Err(TableFailure::Retriable(error)) => {
                         cause = error.to_string();
                         if code(&error) != LOCKED {
                             break;

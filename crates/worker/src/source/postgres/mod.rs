@@ -43,6 +43,7 @@ use super::publisher::{Publisher, Target};
 use super::selection::{Selection, SnapshotMode, parse_rules};
 use super::watchdog;
 use crate::connector::{Connector, Context, MONITOR_INTERVAL};
+use crate::error::Failure;
 use anyhow::{Context as _, Result, ensure};
 use async_trait::async_trait;
 use tokio::time::timeout;
@@ -157,7 +158,7 @@ impl Postgres {
 
 #[async_trait]
 impl Connector for Postgres {
-    async fn run(&self, context: &Context) -> Result<()> {
+    async fn run(&self, context: &Context) -> Result<(), Failure> {
         context.status.lock().log_position = None;
         let mut publisher = Publisher::open_checked(context, &self.cdc.target).await?;
         if self.is_finite() {
@@ -197,7 +198,7 @@ impl Connector for Postgres {
                 let wal = slot.and_then(|slot| slot.retained_bytes.zip(slot.restart));
                 // WAL that is kept for replay is normal, so it must not be reported as backlog.
                 let split = wal.map(|(all, restart)| {
-                    let published = self.shared.published().0.saturating_sub(restart.0);
+                    let published = self.shared.published().bytes_since(restart);
                     let replay = published.min(self.config.replay_bytes()).min(all);
                     (all - replay, replay)
                 });

@@ -2,22 +2,35 @@
 
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::Result;
+use anyhow::anyhow;
 
 use super::catalog;
 use super::chunk::{self, Read, Request};
 use super::config::Config;
 use super::connection::{Connection, Purpose};
 use super::login::Lazy;
-use super::pgoutput::Lsn;
+use super::reading::{CopyFailure, INTERRUPTED};
 use super::server;
 use super::snapshot::Snapshot;
 use crate::connector::Context;
+use crate::error::Failure;
 use crate::source::copy::ChunkRows;
 use crate::source::event::Pass;
 use crate::source::marks::Check;
 use crate::source::publisher::Publisher;
 use crate::status::{CopyProgress, State};
+
+/// A source that ends cannot go on without a table, so the failure of one copy is that of the source.
+fn source_failure(name: &str, failure: CopyFailure) -> Failure {
+    match failure {
+        CopyFailure::Retriable(error) => Failure::Retriable(error),
+        CopyFailure::Interrupted => {
+            Failure::Retriable(anyhow!("cannot copy {name}: {INTERRUPTED}"))
+        }
+        CopyFailure::Permanent(cause) => Failure::Permanent(format!("cannot copy {name}: {cause}")),
+    }
+}
 
 /// No later change repairs a row that moves between chunks, so all chunks share one snapshot. The
 /// transaction that holds it locks no table.
@@ -25,7 +38,7 @@ pub(crate) async fn copy(
     context: &Context,
     config: &Config,
     publisher: &mut Publisher,
-) -> Result<()> {
+) -> Result<(), Failure> {
     let mut holder = Connection::open(config, Purpose::Queries).await?;
     let tables = catalog::captured(&mut holder, &context.status, config).await?;
     publisher.database = server::database_id(&mut holder, config).await?;
@@ -33,7 +46,7 @@ pub(crate) async fn copy(
     let shared = holder.execute(export).await?.concat();
     let end = Snapshot::take(&mut holder).await?.flushed;
     // Use the sequence of a repeated copy, because an earlier run may have had the same position.
-    let mut pass = Pass::new(Lsn(end.0.saturating_sub(1)).to_string(), false);
+    let mut pass = Pass::new(end.previous().to_string(), false);
     (pass.replaces, pass.may_erase) = (false, false);
     let mut session = Lazy::default();
     context.status.set(State::Running);
@@ -63,17 +76,18 @@ pub(crate) async fn copy(
                 after: &[],
                 shared_snapshot: Some(&shared),
             };
-            match chunk::read(&mut session, config, request).await? {
+            let read = chunk::read(&mut session, config, request).await;
+            match read.map_err(|failure| source_failure(&name, failure))? {
                 Read::Chunk(mut chunk) => {
                     if cursor.is_none() {
                         chunk.table.begin_copy(&mut pass, publisher).await?;
                     }
-                    let result =
-                        chunk.publish((context, config), &mut pass, publisher, || report(1, None));
-                    if !result
+                    let flow = chunk
+                        .publish(context, config, &mut pass, publisher, || report(1, None))
                         .await
-                        .with_context(|| format!("cannot copy {name}"))?
-                    {
+                        .map_err(|failure| failure.explain_retry(format!("cannot copy {name}")))
+                        .map_err(|failure| source_failure(&name, failure))?;
+                    if flow.is_break() {
                         return Ok(());
                     }
                     cursor = chunk.cursor;
@@ -85,7 +99,10 @@ pub(crate) async fn copy(
                     report(0, Some(chunk::UNLOCK));
                     tokio::time::sleep(Duration::from_secs(1)).await;
                 }
-                Read::Altered => bail!("{name} was altered during the copy, which begins again"),
+                Read::Altered => {
+                    let error = anyhow!("{name} was altered during the copy, which begins again");
+                    return Err(error.into());
+                }
             }
         }
     }

@@ -10,11 +10,32 @@ use super::super::change::{Cell, Change, Row};
 /// PostgreSQL counts time from the year 2000.
 const EPOCH_MICROS: i64 = 946_684_800_000_000;
 
+/// The type of a column, as `atttypid` and `atttypmod` give it.
+#[derive(Clone, Copy)]
+pub(crate) struct TypeId {
+    pub(crate) oid: u32,
+    pub(crate) modifier: i32,
+}
+
 /// A position in the WAL.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Lsn(pub(crate) u64);
 
 impl Lsn {
+    /// The byte before this position. No WAL record begins there, so it sorts between two transactions.
+    pub(crate) fn previous(self) -> Self {
+        Self(self.0.saturating_sub(1))
+    }
+
+    /// The byte after this position.
+    pub(crate) fn next(self) -> Self {
+        Self(self.0.saturating_add(1))
+    }
+
+    pub(crate) fn bytes_since(self, earlier: Self) -> u64 {
+        self.0.saturating_sub(earlier.0)
+    }
+
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let (high, low) = text.split_once('/')?;
         let hex = |digits| u64::from_str_radix(digits, 16).ok();
@@ -40,8 +61,8 @@ pub(crate) struct Relation {
     pub(crate) schema: String,
     pub(crate) name: String,
     pub(crate) columns: Vec<String>,
-    /// The OID and the modifier of each column's type.
-    pub(crate) types: Vec<(u32, i32)>,
+    /// The type of each column.
+    pub(crate) types: Vec<TypeId>,
     /// Empty with `REPLICA IDENTITY FULL`, which marks every column as part of the key.
     pub(crate) key: Vec<String>,
 }
@@ -153,9 +174,10 @@ fn relation(input: &mut &[u8]) -> Result<Relation> {
     let identity = input.try_get_u8()?;
     for _ in 0..input.try_get_u16()? {
         let (flags, column) = (input.try_get_u8()?, string(input)?);
-        relation
-            .types
-            .push((input.try_get_u32()?, input.try_get_i32()?));
+        relation.types.push(TypeId {
+            oid: input.try_get_u32()?,
+            modifier: input.try_get_i32()?,
+        });
         if flags & 1 == 1 && identity != b'f' {
             relation.key.push(column.clone());
         }

@@ -3,26 +3,21 @@
 //! A transaction that locks no table holds the snapshot, and short ones read a few pages each with it.
 //! A row keeps its address (`ctid`) for as long as a snapshot sees it, unless the table is rewritten.
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use postgres_protocol::message::backend::DataRowBody;
 use serde::Deserialize;
 
 use super::config::Config;
-use super::connection::{Connection, cells, code};
+use super::connection::{Connection, cells};
 use super::description::Description;
 use super::locks::Guard;
 use super::login::Lazy;
+use super::reading::CopyFailure;
 use super::reading::{self, MISSING, is_current};
 use crate::source::copy::{CHUNK_BYTES, ChunkRows};
 
 /// How many pages one query scans, in all partitions together.
 const PAGES: u64 = 256;
-
-#[derive(Debug, thiserror::Error)]
-#[error(
-    "DDL has interrupted its copy, which begins again; with a visible primary key it would resume"
-)]
-pub(crate) struct Interrupted;
 
 pub(crate) struct Piece {
     /// Its transaction has the snapshot.
@@ -64,7 +59,8 @@ impl Piece {
         mut holder: Connection,
         config: &Config,
         table: &Description,
-        (columns, from): (&str, &str),
+        columns: &str,
+        from: &str,
     ) -> Result<Self> {
         let size = measure(&mut holder, table.oid).await?;
         // PostgreSQL 13 would scan the whole table for each range.
@@ -97,31 +93,38 @@ impl Piece {
 
     /// The next rows, which may have further values after the table's columns. If the table is
     /// locked, it can be called again.
-    pub(crate) async fn next(&mut self, config: &Config) -> Result<Vec<DataRowBody>> {
-        let rows;
-        (rows, self.is_done) = match &mut self.method {
+    pub(crate) async fn next(&mut self, config: &Config) -> Result<Vec<DataRowBody>, CopyFailure> {
+        match &mut self.method {
             Method::Pages(pages) => {
                 let result = pages.next(config, &self.table).await;
-                if let Err(error) = &result {
+                if let Err(failure) = &result {
                     pages.session = Lazy::default();
-                    ensure!(!MISSING.contains(&code(error)), Interrupted);
+                    if MISSING.contains(&failure.code()) {
+                        return Err(CopyFailure::Interrupted);
+                    }
                 }
-                (result?, pages.first >= pages.size.pages)
+                let rows = result?;
+                self.is_done = pages.first >= pages.size.pages;
+                Ok(rows)
             }
             Method::Query(guard) => {
                 let result = continue_query(&mut self.holder, &self.table).await;
-                ensure!(!guard.gave_way(), Interrupted);
-                result?
+                if guard.gave_way() {
+                    return Err(CopyFailure::Interrupted);
+                }
+                let (rows, is_done) = result?;
+                self.is_done = is_done;
+                Ok(rows)
             }
-        };
-        Ok(rows)
+        }
     }
 
     pub(crate) async fn close(mut self) {
         if let Method::Pages(pages) = &mut self.method {
             pages.session.close().await;
         }
-        Lazy(Some(self.holder)).close().await;
+        // A clean close only avoids a warning in the server's log.
+        let _ = self.holder.close().await;
     }
 }
 
@@ -129,13 +132,12 @@ impl Piece {
 async fn continue_query(
     connection: &mut Connection,
     table: &Description,
-) -> Result<(Vec<DataRowBody>, bool)> {
+) -> Result<(Vec<DataRowBody>, bool), CopyFailure> {
     let (rows, bytes) = reading::next_rows(connection).await?;
     let is_done = bytes <= CHUNK_BYTES;
-    ensure!(
-        !is_done || is_current(connection, table).await?,
-        Interrupted
-    );
+    if is_done && !is_current(connection, table).await? {
+        return Err(CopyFailure::Interrupted);
+    }
     Ok((rows, is_done))
 }
 
@@ -157,14 +159,18 @@ async fn measure(holder: &mut Connection, oid: u32) -> Result<Size> {
 }
 
 impl Pages {
-    async fn next(&mut self, config: &Config, table: &Description) -> Result<Vec<DataRowBody>> {
+    async fn next(
+        &mut self,
+        config: &Config,
+        table: &Description,
+    ) -> Result<Vec<DataRowBody>, CopyFailure> {
         let connection = self.session.get(config).await?;
         reading::begin(connection, Some(&self.snapshot)).await?;
         let end = self.first + PAGES.div_ceil(self.size.parts.max(1));
         let sql = format!(
             "SET LOCAL enable_seqscan = off;
             {} AND ctid >= '({},0)' AND ctid < '({end},0)' {} ORDER BY ctid, tableoid LIMIT {}",
-            self.select, self.first, self.rest, self.limit.0
+            self.select, self.first, self.rest, self.limit.rows
         );
         connection.start(&sql).await?;
         let (rows, bytes) = reading::next_rows(connection).await?;
@@ -173,10 +179,15 @@ impl Pages {
             // Stops the query. The last one is never cut, so a rewrite is still noticed.
             self.session = Lazy::default();
         } else {
-            ensure!(is_current(connection, table).await?, Interrupted);
+            if !is_current(connection, table).await? {
+                return Err(CopyFailure::Interrupted);
+            }
             connection.execute("ROLLBACK").await?;
         }
-        if let Some(last) = rows.last().filter(|_| is_cut || rows.len() == self.limit.0) {
+        if let Some(last) = rows
+            .last()
+            .filter(|_| is_cut || rows.len() == self.limit.rows)
+        {
             self.rest = after(last)?;
         } else {
             (self.first, self.rest) = (end, String::new());

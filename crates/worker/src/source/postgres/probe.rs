@@ -1,14 +1,14 @@
 //! Asks the server that the address leads to now whether it is the one that the source reads, and what
 //! could hold its stream back.
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 use postgres_protocol::escape::escape_literal;
 use serde::Deserialize;
 
 use super::config::Config;
 use super::connection::{Connection, Purpose};
 use super::pgoutput::Lsn;
-use crate::source::watchdog::{Observation, Obstacle, Reconnect};
+use crate::source::watchdog::{Observation, Obstacle};
 
 #[derive(Deserialize)]
 struct Found {
@@ -27,10 +27,9 @@ pub(crate) async fn start_time(connection: &mut Connection) -> Result<String> {
 
 pub(crate) async fn observe(config: &Config, started: &str) -> Result<Observation> {
     let mut connection = Connection::open(config, Purpose::Queries).await?;
-    ensure!(
-        start_time(&mut connection).await? == started,
-        Reconnect::Replaced
-    );
+    if start_time(&mut connection).await? != started {
+        return Ok(Observation::OtherServer);
+    }
     let sql = format!(
         r#"WITH own AS (SELECT * FROM pg_replication_slots WHERE slot_name = {})
         SELECT pg_current_wal_flush_lsn() - '0/0' AS flushed,
@@ -50,7 +49,7 @@ pub(crate) async fn observe(config: &Config, started: &str) -> Result<Observatio
         standby,
     } = connection.select_one(&sql).await?;
     connection.close().await?;
-    Ok(Observation {
+    Ok(Observation::SameServer {
         end: Box::new(move |position| Lsn::parse(position) >= Some(flushed)),
         obstacle: if is_streaming {
             standby.map(Obstacle::Standby)

@@ -10,12 +10,14 @@ use serde::{Deserialize, Serialize};
 use super::catalog::Captured;
 use super::config::Config;
 use super::connection::{Connection, Purpose};
+use super::description::TableRef;
 use super::pgoutput::Lsn;
 use super::server::{self, Identity, Server};
 use super::slot::{self, Slot};
 use super::window::{Signature, Window, is_from_window};
 use crate::connector::Context;
 use crate::lock::Lock;
+use crate::source::checkpoint::Start;
 use crate::source::checkpoint::{Checkpoint, Checkpoints, Gap, Traces};
 use crate::source::event::Generation;
 use crate::source::publisher::Publisher;
@@ -35,7 +37,7 @@ pub(crate) struct State {
     pub(crate) requested: BTreeSet<String>,
     /// The OIDs of the excluded tables, each with its entry in `exclude_tables`.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub(crate) excluded: BTreeSet<(u32, String)>,
+    pub(crate) excluded: BTreeSet<TableRef>,
     /// The end of the last transaction or copy that had records. Other transactions do not move
     /// it, so that an idle source writes no checkpoints.
     pub(crate) position: Option<Lsn>,
@@ -50,12 +52,19 @@ pub(crate) struct State {
     pub(crate) misnamed: BTreeSet<String>,
 }
 
+/// A position that can be compared across starts from scratch, which may be on another server.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct GenerationLsn {
+    generation: Generation,
+    lsn: Lsn,
+}
+
 /// The state that is kept when the source restarts within the process.
 #[derive(Default)]
 pub(crate) struct Shared {
     published: AtomicU64,
     /// [`State::shown`] with its generation, including what no checkpoint has.
-    shown: Lock<Option<(Generation, Lsn)>>,
+    shown: Lock<Option<GenerationLsn>>,
 }
 
 impl Shared {
@@ -103,13 +112,16 @@ impl<'a> Progress<'a> {
         let confirmed = confirmed(slot);
         let fit = |checkpoint: &Checkpoint<State>, is_rebuilt, tail: &Tail| {
             fit(
-                (checkpoint, shown(checkpoint, shared, tail, &server)),
+                checkpoint,
+                shown(checkpoint, shared, tail, &server),
                 is_rebuilt,
                 &server,
-                (&config.slot_name, confirmed),
+                &config.slot_name,
+                confirmed,
             )
         };
-        let (mut current, _) = store.start(topics, traces, publisher, fit).await?;
+        let (Start::Resume(mut current) | Start::Fresh(mut current)) =
+            store.start(topics, traces, publisher, fit).await?;
         let confirmed = if let Some(confirmed) = confirmed {
             confirmed
         } else {
@@ -145,7 +157,10 @@ impl<'a> Progress<'a> {
         if self.current.state.shown < Some(end) {
             self.current.state.shown = Some(end);
             let mut remembered = self.shared.shown.lock();
-            *remembered = (*remembered).max(Some((self.current.generation, end)));
+            *remembered = (*remembered).max(Some(GenerationLsn {
+                generation: self.current.generation,
+                lsn: end,
+            }));
         }
     }
 
@@ -205,14 +220,12 @@ fn shown(
     let remembered = shared
         .shown
         .lock()
-        .filter(|it| it.0 == checkpoint.generation)
-        .map(|it| it.1);
+        .filter(|it| it.generation == checkpoint.generation)
+        .map(|it| it.lsn);
     // Without a failover, a higher position can only be that of another source with the same tables.
     let has_failed_over = checkpoint.state.server.as_ref() != Some(&server.identity);
     let prefix = checkpoint.generation.position(&"");
-    let end = |position: &String| {
-        Lsn::parse(position.strip_prefix(&prefix)?).map(|it| Lsn(it.0.saturating_add(1)))
-    };
+    let end = |position: &String| Lsn::parse(position.strip_prefix(&prefix)?).map(Lsn::next);
     let published = tail
         .positions
         .values()
@@ -223,10 +236,12 @@ fn shown(
 }
 
 fn fit(
-    (checkpoint, shown): (&Checkpoint<State>, Option<Lsn>),
+    checkpoint: &Checkpoint<State>,
+    shown: Option<Lsn>,
     is_rebuilt: bool,
     server: &Server,
-    (slot, confirmed): (&str, Option<Lsn>),
+    slot: &str,
+    confirmed: Option<Lsn>,
 ) -> Option<Gap> {
     let loss = |reason: &str| Some(Gap::Loss(reason.to_owned()));
     let state = &checkpoint.state;

@@ -5,11 +5,58 @@ use postgres_protocol::escape::escape_literal;
 use postgres_protocol::message::backend::DataRowBody;
 
 use super::connection::Connection;
+use super::connection::code;
 use super::description::Description;
+use crate::error::TableFailure;
 use crate::source::copy::CHUNK_BYTES;
 
 /// The errors for a missing schema, table and column.
 pub(crate) const MISSING: [&str; 3] = ["3F000", "42P01", "42703"];
+
+pub(crate) const INTERRUPTED: &str =
+    "DDL has interrupted its copy, which begins again; with a visible primary key it would resume";
+
+/// A [`TableFailure`], or an interruption by DDL.
+pub(crate) enum CopyFailure {
+    Retriable(anyhow::Error),
+    /// DDL has ended the scan of a table without a key, which must begin again at its first row.
+    Interrupted,
+    /// A row of the table can never be published with these settings.
+    Permanent(String),
+}
+
+impl CopyFailure {
+    /// The SQLSTATE, which is empty unless the server has sent the error.
+    pub(crate) fn code(&self) -> &str {
+        match self {
+            Self::Retriable(error) => code(error),
+            Self::Interrupted | Self::Permanent(_) => "",
+        }
+    }
+
+    /// Puts `context` before the message of a retriable error.
+    pub(crate) fn explain_retry(self, context: String) -> Self {
+        match self {
+            Self::Retriable(error) => Self::Retriable(error.context(context)),
+            other => other,
+        }
+    }
+}
+
+impl From<anyhow::Error> for CopyFailure {
+    fn from(error: anyhow::Error) -> Self {
+        Self::Retriable(error)
+    }
+}
+
+impl From<TableFailure> for CopyFailure {
+    fn from(failure: TableFailure) -> Self {
+        match failure {
+            TableFailure::Retriable(error) => Self::Retriable(error),
+            TableFailure::Permanent(cause) => Self::Permanent(cause),
+        }
+    }
+}
 
 /// Begins a transaction, with an exported snapshot or a new one.
 pub(crate) async fn begin(connection: &mut Connection, snapshot: Option<&str>) -> Result<()> {
@@ -24,7 +71,9 @@ pub(crate) async fn begin(connection: &mut Connection, snapshot: Option<&str>) -
 }
 
 /// The next rows of the running query, and their size. It has ended unless that exceeds [`CHUNK_BYTES`].
-pub(crate) async fn next_rows(connection: &mut Connection) -> Result<(Vec<DataRowBody>, usize)> {
+pub(crate) async fn next_rows(
+    connection: &mut Connection,
+) -> Result<(Vec<DataRowBody>, usize), TableFailure> {
     let (mut rows, mut bytes) = (Vec::new(), 0);
     while bytes <= CHUNK_BYTES
         && let Some(row) = connection.next_row().await?

@@ -11,6 +11,11 @@ use crate::source::overlap;
 
 const SYNTAX_ERROR: &str = "42601";
 
+struct TimelineEnd {
+    timeline: String,
+    end: Lsn,
+}
+
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Identity {
     /// The system identifier, which standbys and physical backups share.
@@ -22,7 +27,7 @@ pub(crate) struct Identity {
 pub(crate) struct Server {
     pub(crate) identity: Identity,
     /// Where the WAL of each timeline ends, as far as this server has it.
-    ends: Vec<(String, Lsn)>,
+    ends: Vec<TimelineEnd>,
 }
 
 /// Also returns the end of the WAL. Needs a connection for replication.
@@ -60,14 +65,20 @@ impl Server {
     pub(crate) async fn inspect(config: &Config) -> Result<Self> {
         let mut connection = Connection::open(config, Purpose::Replication).await?;
         let (identity, end) = identify(&mut connection).await?;
-        let mut ends = vec![(identity.timeline.clone(), end)];
+        let mut ends = vec![TimelineEnd {
+            timeline: identity.timeline.clone(),
+            end,
+        }];
         if identity.timeline != "1" {
             let sql = format!("TIMELINE_HISTORY {}", identity.timeline);
             // Without the file, only checkpoints of the current timeline are usable.
             let history = connection.execute(&sql).await.unwrap_or_default().pop();
             ends.extend(history.unwrap_or_default().lines().filter_map(|line| {
                 let mut words = line.split_whitespace();
-                Some((words.next()?.to_owned(), Lsn::parse(words.next()?)?))
+                Some(TimelineEnd {
+                    timeline: words.next()?.to_owned(),
+                    end: Lsn::parse(words.next()?)?,
+                })
             }));
         }
         connection.close().await?;
@@ -76,8 +87,7 @@ impl Server {
 
     /// Whether this server has the WAL that `origin` wrote before `position`.
     pub(crate) fn continues(&self, origin: &Identity, position: Lsn) -> bool {
-        let reaches =
-            |(timeline, end): &(String, Lsn)| *timeline == origin.timeline && *end >= position;
+        let reaches = |it: &TimelineEnd| it.timeline == origin.timeline && it.end >= position;
         origin.system == self.identity.system && self.ends.iter().any(reaches)
     }
 }

@@ -9,6 +9,7 @@ use tokio::sync::mpsc::{self, Receiver};
 use tokio::time::{Instant, sleep_until};
 
 use super::catalog::Survey;
+use super::changes::Scope;
 use super::changes::{Changes, OUT_OF_ORDER, Transaction};
 use super::connection::{Connection, CopyData, Purpose, code};
 use super::copier::Copier;
@@ -17,7 +18,7 @@ use super::pgoutput::{self, Message};
 use super::server;
 use super::tables::{self, Tables};
 use super::watch::Watcher;
-use crate::error::{Permanent, permanent};
+use crate::error::Failure;
 use crate::source::event::Origin;
 use crate::source::publisher::Publisher;
 use crate::source::table::Change;
@@ -43,7 +44,7 @@ struct Stream<'a> {
 }
 
 /// Starts where the checkpoint is, which can be far ahead of the slot, and runs until the worker stops.
-pub(crate) async fn run(tables: Tables<'_>, publisher: &mut Publisher) -> Result<()> {
+pub(crate) async fn run(tables: Tables<'_>, publisher: &mut Publisher) -> Result<(), Failure> {
     let (context, config) = (tables.context, tables.config);
     let clean = tables
         .roster
@@ -67,15 +68,17 @@ pub(crate) async fn run(tables: Tables<'_>, publisher: &mut Publisher) -> Result
     };
     let result = tokio::select! {
         result = stream.follow(surveys) => result,
-        error = watcher.run(context, sender) => Err(error),
-        never = feedback.beat() => never,
+        error = watcher.run(context, sender) => Err(Failure::Retriable(error)),
+        never = feedback.beat() => match never {},
     };
     match &result {
-        Err(error) if code(error) == NO_PUBLICATION => stream.skip_unreadable().await?,
-        Err(error) if !error.is::<Permanent>() => {}
+        Err(Failure::Retriable(error)) if code(error) == NO_PUBLICATION => {
+            stream.skip_unreadable().await?;
+        }
+        Err(Failure::Retriable(_)) => {}
         // After a permanent error, the source must resume at the failed transaction, because the
         // corrected settings may not fit earlier transactions.
-        _ => {
+        Ok(()) | Err(Failure::Permanent(_) | Failure::Shutdown) => {
             stream.save().await?;
             stream.connection.close().await?;
         }
@@ -104,7 +107,7 @@ async fn open(tables: &Tables<'_>) -> Result<Connection> {
 }
 
 impl Stream<'_> {
-    async fn follow(&mut self, mut surveys: Receiver<Survey>) -> Result<()> {
+    async fn follow(&mut self, mut surveys: Receiver<Survey>) -> Result<(), Failure> {
         let context = self.tables.context;
         let mut due = Instant::now() + LINGER;
         // They outlive the loop's turns, because a new timer for each row would wake the other thread.
@@ -147,10 +150,10 @@ impl Stream<'_> {
     }
 
     /// Returns whether more work is ready.
-    async fn between_transactions(&mut self) -> Result<bool> {
+    async fn between_transactions(&mut self) -> Result<bool, Failure> {
         let pushed = self.tables.progress.pushed;
-        if let Some(survey) = self.survey.take_if(|survey| pushed >= survey.between.1) {
-            let (rules, surveyed) = (self.tables.inherited_rules(), survey.between.0);
+        if let Some(survey) = self.survey.take_if(|survey| pushed >= survey.lsn_after) {
+            let (rules, surveyed) = (self.tables.inherited_rules(), survey.lsn_before);
             self.tables.apply(survey);
             self.changes.update_names(surveyed, &mut self.tables);
             if self.tables.settle(surveyed) || rules != self.tables.inherited_rules() {
@@ -216,13 +219,14 @@ impl Stream<'_> {
         tables.save(self.publisher).await
     }
 
-    async fn handle(&mut self, data: &CopyData) -> Result<()> {
+    async fn handle(&mut self, data: &CopyData) -> Result<(), Failure> {
         let message = match data {
             CopyData::Whole(data) => pgoutput::decode(data),
             CopyData::Head(head) => pgoutput::decode_head(head),
         };
-        let message = message
-            .map_err(|error| permanent!("cannot decode a change ({error}): report this bug"))?;
+        let message = message.map_err(|error| {
+            Failure::Permanent(format!("cannot decode a change ({error}): report this bug"))
+        })?;
         let tables = &mut self.tables;
         match message {
             // Otherwise the slot would hold back the WAL of other tables while ours are idle.
@@ -260,7 +264,7 @@ impl Stream<'_> {
             Message::TooLarge { oid } => {
                 let transaction = self.transaction.as_ref().context(OUT_OF_ORDER)?;
                 self.changes
-                    .prepare(oid, true, transaction.commit, tables)
+                    .prepare(oid, Scope::Row, transaction.commit, tables)
                     .await?;
                 self.changes.skip_large(oid, tables)?;
             }
@@ -268,11 +272,14 @@ impl Stream<'_> {
                 let transaction = self.transaction.as_mut().context(OUT_OF_ORDER)?;
                 let (xid, commit) = (transaction.xid, transaction.commit);
                 for (oid, change) in changes {
-                    let is_row = !matches!(change, Change::Truncate);
-                    if let Some(name) = self.changes.prepare(oid, is_row, commit, tables).await? {
+                    let scope = match change {
+                        Change::Truncate => Scope::Table,
+                        _ => Scope::Row,
+                    };
+                    if let Some(name) = self.changes.prepare(oid, scope, commit, tables).await? {
                         self.copier.note_change(name, xid, commit);
                         self.changes
-                            .publish((oid, change), transaction, tables, self.publisher)
+                            .publish(oid, change, transaction, tables, self.publisher)
                             .await?;
                     }
                 }

@@ -7,6 +7,7 @@ use anyhow::{Result, anyhow};
 use super::baseline::Baseline;
 use super::catalog::{Captured, Known, Survey};
 use super::config::Config;
+use super::description::TableRef;
 use super::pgoutput::Lsn;
 use super::progress::{Progress, State};
 use crate::connector::Context;
@@ -19,6 +20,12 @@ use crate::source::table_state::{Event, TableState};
 
 pub(crate) type Baselines = BTreeMap<String, Baseline>;
 
+/// A table that no longer inherits from a captured one, so that readers must remove its rows.
+pub(crate) struct DetachedChild {
+    pub(crate) name: String,
+    pub(crate) topic: String,
+}
+
 pub(crate) struct Tables<'a> {
     pub(crate) context: &'a Context,
     pub(crate) config: &'a Config,
@@ -27,8 +34,8 @@ pub(crate) struct Tables<'a> {
     /// The captured tables by `stream` name, as of the last survey of the catalog.
     pub(crate) captured: BTreeMap<String, Captured>,
     pub(crate) baselines: Baselines,
-    /// Names and topics of the tables whose rows have left a captured parent. The copier clears this list.
-    pub(crate) former_heirs: Vec<(String, String)>,
+    /// The copier publishes a `truncate` for each of these, and clears the list.
+    pub(crate) former_heirs: Vec<DetachedChild>,
     /// Tables with records after the checkpoint at the start. The stream clears this set when it has caught up.
     pub(crate) repeated: BTreeSet<String>,
     /// Where the stream has last shown the columns of each table, since the last survey began.
@@ -105,7 +112,7 @@ impl<'a> Tables<'a> {
     /// Remembers the excluded tables by OID, because one that is renamed to `…_backup` must stay excluded.
     fn note_exclusions(&mut self, survey: &Survey) {
         let excluded = &mut self.progress.current.state.excluded;
-        excluded.retain(|(oid, name)| {
+        excluded.retain(|TableRef { oid, name }| {
             self.config
                 .selection
                 .excluded
@@ -120,7 +127,7 @@ impl<'a> Tables<'a> {
     pub(crate) fn conceal(&mut self, oid: u32, rule: &Rule) {
         let mut excluded = self.progress.current.state.excluded.iter();
         let name = rule.name();
-        if !rule.is_listed() && excluded.any(|(known, _)| *known == oid) {
+        if !rule.is_listed() && excluded.any(|it| it.oid == oid) {
             self.roster.apply(&name, Event::Concealed);
         } else {
             self.roster.reveal(&name);
@@ -227,11 +234,14 @@ impl<'a> Tables<'a> {
     fn forget_all_but(&mut self, kept: &BTreeSet<String>) {
         self.roster.note_vanished(|name| kept.contains(name));
         for (name, baseline) in &self.baselines {
-            if let Some((ancestor, topic)) = &baseline.ancestor
-                && kept.contains(ancestor)
+            if let Some(ancestor) = &baseline.ancestor
+                && kept.contains(&ancestor.name)
                 && !kept.contains(name)
             {
-                self.former_heirs.push((name.clone(), topic.clone()));
+                self.former_heirs.push(DetachedChild {
+                    name: name.clone(),
+                    topic: ancestor.topic.clone(),
+                });
             }
         }
         let mut all = self.roster.names(|_| true);
@@ -284,7 +294,7 @@ impl<'a> Tables<'a> {
             };
             let oid = self.captured.get(name).map(|it| it.description.oid);
             let excluded = &mut self.progress.current.state.excluded;
-            excluded.retain(|(known, _)| Some(*known) != oid);
+            excluded.retain(|it| Some(it.oid) != oid);
             self.roster.request(name);
         }
         Ok(())
@@ -345,10 +355,10 @@ fn gap(table: &Captured, captured: &BTreeSet<u32>, survey: &Survey) -> Option<St
             "the publication leaves out {omits}: set its parameter publish to the default"
         ));
     }
-    if let Some((_, heir)) = description
-        .heirs
+    if let Some(TableRef { name: heir, .. }) = description
+        .children
         .iter()
-        .find(|(oid, _)| !captured.contains(oid))
+        .find(|it| !captured.contains(&it.oid))
     {
         return Some(format!(
             "{heir} inherits from it and has rows of its own: capture that table too"

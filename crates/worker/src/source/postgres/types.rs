@@ -4,6 +4,7 @@ use anyhow::Result;
 use serde::Deserialize;
 
 use super::connection::Connection;
+use super::pgoutput::TypeId;
 use crate::column_type::ColumnType;
 
 /// A domain or an array. Arrays that are not written with commas count as text.
@@ -14,13 +15,17 @@ struct Derived {
     modifier: i32,
 }
 
-/// `columns` has the OID and the modifier of each type.
+/// Maps each type, and follows domains and arrays in `pg_type` down to a built-in type.
 pub(crate) async fn resolve(
     connection: &mut Connection,
-    columns: &[(u32, i32)],
+    columns: &[TypeId],
 ) -> Result<Vec<ColumnType>> {
     let mut types = Vec::new();
-    for &(mut oid, mut modifier) in columns {
+    for &TypeId {
+        mut oid,
+        mut modifier,
+    } in columns
+    {
         let mut arrays = 0;
         let element = loop {
             if let Some(known) = built_in(oid, modifier) {

@@ -23,6 +23,12 @@ use crate::source::roster::Problems;
 use crate::source::rule::Rule;
 use crate::source::table::Cell;
 
+/// How long `verify` waits for a migration to unlock a published table.
+const LOCK_WAIT_SECS: u32 = 4;
+/// The header of a WAL page, `SizeOfXLogShortPHD` in PostgreSQL.
+const PAGE_HEADER_BYTES: u64 = 24;
+/// The header of the first page of a WAL segment, `SizeOfXLogLongPHD` in PostgreSQL.
+const SEGMENT_HEADER_BYTES: u64 = 40;
 const UNEXPECTED: &str = "PostgreSQL gave an unexpected answer: report this bug";
 /// The place of the next record, because a commit can be visible before it is flushed.
 const LOG_END: &str = "SELECT
@@ -34,7 +40,8 @@ impl Database for Postgres {
     async fn tables(&self, context: &connector::Context) -> Result<(Vec<Table>, Problems)> {
         let mut connection = Connection::open(&self.config, Purpose::Queries).await?;
         let mut survey =
-            catalog::take_patiently(&mut connection, &self.config, &Known::new(), 4).await?;
+            catalog::take_patiently(&mut connection, &self.config, &Known::new(), LOCK_WAIT_SECS)
+                .await?;
         let mut store = Checkpoints::<State>::open(context, &self.cdc).await?;
         survey.check_rules(&store.newest_histories().await?);
         let problems = survey.all_problems(&self.config);
@@ -75,9 +82,12 @@ impl Database for Postgres {
         let next = Lsn::parse(next).context(UNEXPECTED)?.0;
         // After a full page, the next record begins behind a header that is not written yet. An
         // idle source would never get there.
-        let header = match (next % page.parse::<u64>()?, next % segment.parse::<u64>()?) {
-            (header @ 24, _) | (_, header @ 40) => header,
-            _ => 0,
+        let header = if next % page.parse::<u64>()? == PAGE_HEADER_BYTES {
+            PAGE_HEADER_BYTES
+        } else if next % segment.parse::<u64>()? == SEGMENT_HEADER_BYTES {
+            SEGMENT_HEADER_BYTES
+        } else {
+            0
         };
         Ok(Box::new(move |position| {
             Lsn::parse(position) >= Some(Lsn(next - header))
@@ -124,7 +134,7 @@ impl Database for Postgres {
             .filter(|it| it.key == table.key)
             .context(ALTERED)?;
         let first = snapshot::Snapshot::take(&mut reader).await?;
-        read_in_chunks(&mut reader, (table, &description), &key, visit).await?;
+        read_in_chunks(&mut reader, table, &description, &key, visit).await?;
         reader.close().await?;
         Ok(Some(Box::new(move |xid| first.sees(xid))))
     }
@@ -172,7 +182,7 @@ async fn read(reader: &mut Connection, table: &Table, visit: &mut Visitor<'_>) -
     let columns = chunk::column_list(&table.columns, |_| true);
     let query = format!("SELECT {columns} FROM {} WHERE {filter}", table.sql_name);
     reader.start(&query).await?;
-    while let Some(row) = reader.next_row().await.context(UNREADABLE)? {
+    while let Some(row) = reader.next_unpublished_row().await.context(UNREADABLE)? {
         visit(&cells(&row)?.iter().map(Cell::text).collect::<Vec<_>>())?;
     }
     reader.execute("COMMIT").await?;
@@ -182,7 +192,8 @@ async fn read(reader: &mut Connection, table: &Table, visit: &mut Visitor<'_>) -
 /// `key` has the positions of the key in the table's columns.
 async fn read_in_chunks(
     reader: &mut Connection,
-    (table, description): (&Table, &Description),
+    table: &Table,
+    description: &Description,
     key: &[usize],
     visit: &mut Visitor<'_>,
 ) -> Result<()> {
@@ -197,15 +208,15 @@ async fn read_in_chunks(
     let (mut after, mut limit) = (None::<Vec<String>>, ChunkRows::default());
     loop {
         let (started, mut rows, mut bytes) = (Instant::now(), 0, 0);
-        let range = chunk::range(description, after.take().as_deref(), &last, limit.0);
+        let range = chunk::range(description, after.take().as_deref(), &last, limit.rows);
         reading::begin(reader, None).await?;
         reader.start(&format!("{select}{range}")).await?;
-        while let Some(row) = reader.next_row().await.context(UNREADABLE)? {
+        while let Some(row) = reader.next_unpublished_row().await.context(UNREADABLE)? {
             (rows, bytes) = (rows + 1, bytes + row.buffer().len());
             let cells = cells(&row)?;
             let values: Vec<_> = cells.iter().map(Cell::text).collect();
             visit(&values)?;
-            if rows == limit.0 {
+            if rows == limit.rows {
                 let texts = key.iter().map(|index| values[*index].map(str::to_owned));
                 after = Some(texts.collect::<Option<_>>().context(UNREADABLE)?);
             }

@@ -18,16 +18,32 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_PUBLISHING: Duration = Duration::from_secs(10);
 /// How long the stream has to publish the last changes of a server that shuts down.
 const GRACE: Duration = Duration::from_secs(3);
+/// No table has this OID. A table that is known under it counts as recreated, and is published again.
+const INVALID_OID: u32 = 0;
 const SHUTTING_DOWN: &str = "57P03";
+
+/// The `xmax` and `xip` of a snapshot. While they stay the same, no DDL can have committed.
+#[derive(PartialEq)]
+struct EndedTransactions {
+    xmax: u64,
+    in_progress: Vec<u64>,
+}
+
+/// A selected table that the publication lacks.
+struct Unpublished {
+    next_try: Instant,
+    /// Why the last attempt to add it has failed.
+    problem: Option<String>,
+}
 
 pub(crate) struct Watcher<'a> {
     config: &'a Config,
     session: Lazy,
     known: Known,
     /// The transactions that had ended at the last survey.
-    surveyed: Option<(u64, Vec<u64>)>,
-    /// When to try to publish each selected table that is not published, and why that last failed.
-    unpublished: BTreeMap<u32, (Instant, Option<String>)>,
+    last_ended: Option<EndedTransactions>,
+    /// The tables to add to the publication, by OID.
+    unpublished: BTreeMap<u32, Unpublished>,
 }
 
 impl<'a> Watcher<'a> {
@@ -36,7 +52,7 @@ impl<'a> Watcher<'a> {
             config,
             session: Lazy::default(),
             known,
-            surveyed: None,
+            last_ended: None,
             unpublished: BTreeMap::new(),
         }
     }
@@ -57,7 +73,8 @@ impl<'a> Watcher<'a> {
                 Err(error) => {
                     self.session = Lazy::default();
                     failures += 1;
-                    // The first failure is usually a closed connection.
+                    // Reports the third failure in a row, and then one a minute. The first is usually only a
+                    // closed connection.
                     if failures % 60 == 3 {
                         let error = error.context("cannot check whether tables were altered");
                         context.status.error(&error);
@@ -72,8 +89,11 @@ impl<'a> Watcher<'a> {
 
     async fn look(&mut self, surveys: &Sender<Survey>) -> Result<()> {
         let snapshot = Snapshot::take(self.session.get(self.config).await?).await?;
-        let ended = Some((snapshot.next, snapshot.open));
-        let is_unchanged = ended == self.surveyed && self.unpublished.is_empty();
+        let ended = Some(EndedTransactions {
+            xmax: snapshot.next,
+            in_progress: snapshot.open,
+        });
+        let is_unchanged = ended == self.last_ended && self.unpublished.is_empty();
         let Some(permit) = surveys.try_reserve().ok().filter(|_| !is_unchanged) else {
             return Ok(());
         };
@@ -82,7 +102,7 @@ impl<'a> Watcher<'a> {
             // The publication is new, so no user can have removed the tables that it still lacks.
             if survey.publication.is_none() {
                 for table in &survey.tables {
-                    self.known.insert(table.rule.name(), 0);
+                    self.known.insert(table.rule.name(), INVALID_OID);
                 }
             }
             survey = self.survey().await?;
@@ -91,12 +111,14 @@ impl<'a> Watcher<'a> {
             let (name, description) = (table.rule.name(), &table.description);
             if description.is_published {
                 self.known.insert(name, description.oid);
-            } else if let Some((_, Some(problem))) = self.unpublished.get(&description.oid) {
+            } else if let Some(entry) = self.unpublished.get(&description.oid)
+                && let Some(problem) = &entry.problem
+            {
                 survey.problems.insert(name, problem.clone());
             }
         }
         permit.send(survey);
-        self.surveyed = ended;
+        self.last_ended = ended;
         Ok(())
     }
 
@@ -117,9 +139,12 @@ impl<'a> Watcher<'a> {
         for table in survey.unpublished() {
             let description = &table.description;
             // Wait one interval first, because a migration may be about to publish the table itself.
-            let first = (now + INTERVAL, None);
+            let first = Unpublished {
+                next_try: now + INTERVAL,
+                problem: None,
+            };
             let mut entry = earlier.remove(&description.oid).unwrap_or(first);
-            if now >= entry.0 {
+            if now >= entry.next_try {
                 let connection = self.session.get(self.config).await?;
                 entry = match survey.check(description, self.config) {
                     Ok(()) => {
@@ -129,9 +154,15 @@ impl<'a> Watcher<'a> {
                             has_added = true;
                             continue;
                         };
-                        (now + RETRY_PUBLISHING, Some(format!("{error:#}")))
+                        Unpublished {
+                            next_try: now + RETRY_PUBLISHING,
+                            problem: Some(format!("{error:#}")),
+                        }
                     }
-                    Err(error) => (now, Some(error.to_string())),
+                    Err(error) => Unpublished {
+                        next_try: now,
+                        problem: Some(error.to_string()),
+                    },
                 };
             }
             self.unpublished.insert(description.oid, entry);

@@ -14,6 +14,12 @@ use crate::source::event::Generation;
 /// An idle source moves its slot in steps of 8 MiB.
 const SIGNATURE_MASK: u64 = (8 << 20) - 1;
 
+#[derive(Clone, Copy)]
+struct Unconfirmed {
+    position: Lsn,
+    saved_at: Instant,
+}
+
 /// Low bits of a position that show that the source had nothing to publish since a given checkpoint.
 #[derive(Clone, Copy)]
 pub(crate) struct Signature(u64);
@@ -46,7 +52,7 @@ pub(crate) struct Window {
     delay: Duration,
     bytes: u64,
     /// The positions of the checkpoints that are not confirmed yet, and when they were saved.
-    waiting: VecDeque<(Lsn, Instant)>,
+    waiting: VecDeque<Unconfirmed>,
     confirmed: Lsn,
 }
 
@@ -63,16 +69,18 @@ impl Window {
     }
 
     pub(crate) fn add(&mut self, position: Lsn) {
-        self.waiting.push_back((position, Instant::now()));
+        self.waiting.push_back(Unconfirmed {
+            position,
+            saved_at: Instant::now(),
+        });
     }
 
     /// The position to confirm now, if it is a new one. The last checkpoint has `signature`, and
     /// covers all records before `pushed`.
     pub(crate) fn advance(&mut self, pushed: Lsn, signature: Signature) -> Option<Lsn> {
         let before = self.confirmed;
-        while let Some(&(position, saved)) = self.waiting.front()
-            && (saved.elapsed() >= self.delay
-                || pushed.0.saturating_sub(self.confirmed.0) > self.bytes)
+        while let Some(&Unconfirmed { position, saved_at }) = self.waiting.front()
+            && (saved_at.elapsed() >= self.delay || pushed.bytes_since(self.confirmed) > self.bytes)
         {
             // No WAL record begins one byte before a position, so confirming that byte is equivalent.
             self.confirmed = self.confirmed.max(Lsn(position.0.saturating_sub(1) | 1));

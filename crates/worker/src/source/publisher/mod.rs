@@ -199,13 +199,14 @@ impl Publisher {
             }
             // A row that changes all the time must not fill a buffer that is meant for many connections.
             self.is_at_barrier |= longest >= MAX_CHAIN && self.order != Order::Packed;
-            state.is_sending |=
-                state.queue.waiting >= LINGER_RECORDS || state.queue.bytes >= LINGER_BYTES;
+            if state.queue.waiting >= LINGER_RECORDS || state.queue.bytes >= LINGER_BYTES {
+                state.stop_lingering();
+            }
             if !state.is_saturated {
                 self.pool.dispatch(&mut state);
             }
             note_receipts(&mut state, self.marks.as_mut());
-            has_room(&state) && !state.is_paused
+            has_room(&state) && !state.is_recovering()
         };
         if !has_room {
             self.wait(should_refill).await?;
@@ -226,7 +227,7 @@ impl Publisher {
         let state = self.pool.lock();
         state.in_flight > 0
             && state.queue.records >= LINGER_RECORDS
-            && !state.is_paused
+            && !state.is_recovering()
             && self.flushed_at.elapsed() < BUSY_FLUSH_INTERVAL
     }
 
@@ -248,12 +249,12 @@ impl Publisher {
             let must_recover = {
                 let mut state = self.pool.lock();
                 note_receipts(&mut state, self.marks.as_mut());
-                if !state.is_paused && is_done(&state) {
+                if !state.is_recovering() && is_done(&state) {
                     return Ok(());
                 }
-                state.is_sending = true;
+                state.stop_lingering();
                 self.pool.dispatch(&mut state);
-                state.is_paused && state.in_flight == 0
+                state.is_recovering() && state.in_flight == 0
             };
             if must_recover {
                 Box::pin(self.recovery.step(&self.pool, self.marks.as_mut())).await?;

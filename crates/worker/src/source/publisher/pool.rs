@@ -11,6 +11,7 @@ use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use super::queue::{Batch, Queue};
+use crate::broker::Published;
 use crate::broker::{Broker, Share};
 use crate::connector::Context;
 use crate::lock::Lock;
@@ -26,15 +27,27 @@ const TICK: Duration = Duration::from_millis(500);
 /// The broker keeps a buffer as large as the largest request of a connection until that closes.
 const LARGE_REQUEST: usize = 512 << 10;
 
+/// Whether queued records are sent.
+#[derive(Clone, Copy, Default, PartialEq)]
+pub(super) enum Flow {
+    /// Records wait for more, so that they share requests.
+    #[default]
+    Lingering,
+    Sending,
+    /// A request has failed, and only `retries` are sent. A failed batch blocks its chains, so nothing
+    /// overtakes it.
+    Recovering,
+}
+
+struct IdleConnection {
+    broker: Box<Broker>,
+    since: Instant,
+}
+
 #[derive(Default)]
-#[allow(clippy::struct_excessive_bools, reason = "they are independent")]
 pub(super) struct State {
     pub(super) queue: Queue,
-    /// If false, queued records are held back until more arrive.
-    pub(super) is_sending: bool,
-    /// After a failure, only `retries` are sent. A failed batch blocks its chains, so nothing overtakes
-    /// it.
-    pub(super) is_paused: bool,
+    pub(super) flow: Flow,
     pub(super) failed: Vec<Batch>,
     pub(super) retries: Vec<Batch>,
     /// The first error among `failed`.
@@ -46,7 +59,7 @@ pub(super) struct State {
     pub(super) is_saturated: bool,
     is_own_busy: bool,
     /// Idle connections. The most recent is reused first, so that unneeded ones time out.
-    idle: Vec<(Box<Broker>, Instant)>,
+    idle: Vec<IdleConnection>,
     /// Connections besides the source's own: idle, in use or connecting.
     extra: usize,
     connecting: usize,
@@ -55,8 +68,18 @@ pub(super) struct State {
 }
 
 impl State {
+    pub(super) fn is_recovering(&self) -> bool {
+        self.flow == Flow::Recovering
+    }
+
+    pub(super) fn stop_lingering(&mut self) {
+        if self.flow == Flow::Lingering {
+            self.flow = Flow::Sending;
+        }
+    }
+
     fn has_work(&self) -> bool {
-        !self.retries.is_empty() || (self.is_sending && !self.is_paused && self.queue.has_ready())
+        !self.retries.is_empty() || (self.flow == Flow::Sending && self.queue.has_ready())
     }
 
     /// Closes idle connections after a failure. They are probably broken too, and each would cost a
@@ -115,7 +138,7 @@ impl Pool {
         loop {
             tokio::time::sleep(TICK).await;
             let mut state = self.lock();
-            while let Some((_, since)) = state.idle.first()
+            while let Some(IdleConnection { since, .. }) = state.idle.first()
                 && (since.elapsed() > IDLE_LIMIT || self.share.must_shrink(state.extra))
             {
                 state.idle.remove(0);
@@ -136,14 +159,16 @@ impl Pool {
                 break;
             };
             let extra = if std::mem::replace(&mut state.is_own_busy, true) {
-                state.idle.pop().map(|(broker, _)| broker)
+                state.idle.pop().map(|idle| idle.broker)
             } else {
                 None
             };
             state.in_flight += 1;
             self.spawn(self.clone().send(extra, batch));
         }
-        state.is_sending &= state.queue.waiting > 0;
+        if state.flow == Flow::Sending && state.queue.waiting == 0 {
+            state.flow = Flow::Lingering;
+        }
         let wants_more = state.has_work();
         let grows = wants_more
             && !state.has_failed_to_connect
@@ -208,7 +233,7 @@ impl Pool {
                 failed.push(batch);
                 state.failed.append(&mut failed);
                 state.error.get_or_insert(error);
-                state.is_paused = true;
+                state.flow = Flow::Recovering;
             }
         }
         // The task that is woken last runs first, and the broker must not wait while the source reads.
@@ -220,7 +245,10 @@ impl Pool {
         if self.share.must_shrink(state.extra) {
             state.extra -= 1;
         } else {
-            state.idle.push((broker, Instant::now()));
+            state.idle.push(IdleConnection {
+                broker,
+                since: Instant::now(),
+            });
         }
     }
 }
@@ -228,13 +256,16 @@ impl Pool {
 async fn publish(broker: &mut Broker, batch: &Batch) -> anyhow::Result<Receipt> {
     let packed = batch.pack_bytes.map(|limit| pack(&batch.records, limit));
     let records = packed.as_ref().unwrap_or(&batch.records);
-    let (connection, first) = broker
+    let Published {
+        connection,
+        first_offset,
+    } = broker
         .publish_once(&batch.partition, records.clone())
         .await?;
     Ok(Receipt {
         partition: batch.partition.clone(),
         connection,
-        offsets: first..first + records.len() as u64,
+        offsets: first_offset..first_offset + records.len() as u64,
         crc: records.last().map_or(0, |it| crc32fast::hash(&it.value)),
     })
 }

@@ -36,7 +36,7 @@ impl Batch {
             || pack::size(record) <= self.room
     }
 
-    fn add(&mut self, (number, record): Numbered) {
+    fn add(&mut self, Numbered { number, record }: Numbered) {
         if let Some(limit) = self.pack_bytes {
             let needed = pack::size(&record);
             let in_next = limit.saturating_sub(pack::EMPTY_BYTES + needed);
@@ -48,13 +48,23 @@ impl Batch {
     }
 }
 
-type Numbered = (u64, BatchRecord);
+struct Numbered {
+    /// How many records were pushed before this one.
+    number: u64,
+    record: BatchRecord,
+}
+
+/// The next record of a chain.
+struct Head {
+    chain: u64,
+    first: Numbered,
+}
 
 #[derive(Default)]
 struct Chains {
     /// The chains that are in no batch, each with its first record. Most chains have no other, and so
     /// need no allocation.
-    ready: VecDeque<(u64, Numbered)>,
+    ready: VecDeque<Head>,
     /// The other waiting records. A chain stays here until the broker has all of it.
     rest: HashMap<u64, VecDeque<Numbered>>,
     /// The records in `rest`. Without any, a batch needs no lookups there.
@@ -106,14 +116,17 @@ impl Queue {
         match chains.rest.entry(chain.unwrap_or(number)) {
             Entry::Occupied(mut entry) => {
                 chains.followers += 1;
-                entry.get_mut().push_back((number, record));
+                entry.get_mut().push_back(Numbered { number, record });
                 entry.get().len() + 1
             }
             Entry::Vacant(entry) => {
                 if chains.ready.is_empty() {
                     self.ready.push_back(partition.clone());
                 }
-                chains.ready.push_back((*entry.key(), (number, record)));
+                chains.ready.push_back(Head {
+                    chain: *entry.key(),
+                    first: Numbered { number, record },
+                });
                 entry.insert(VecDeque::new());
                 1
             }
@@ -144,13 +157,13 @@ impl Queue {
         };
         while batch.records.len() < wanted
             && batch.bytes < BATCH_BYTES
-            && let Some((chain, first)) = chains.ready.pop_front()
+            && let Some(Head { chain, first }) = chains.ready.pop_front()
         {
             batch.chains.push(chain);
             batch.add(first);
             while chains.followers > 0
                 && let Some(rest) = chains.rest.get_mut(&chain)
-                && let Some(next) = rest.pop_front_if(|(_, record)| batch.takes(record))
+                && let Some(next) = rest.pop_front_if(|it| batch.takes(&it.record))
             {
                 chains.followers -= 1;
                 batch.add(next);
@@ -185,7 +198,7 @@ impl Queue {
                 && let Some(first) = rest.pop_front()
             {
                 // At the front, because a flush takes as long as the longest chain.
-                chains.ready.push_front((chain, first));
+                chains.ready.push_front(Head { chain, first });
                 chains.followers -= 1;
                 chains.rest.insert(chain, rest);
             }

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, bail};
 use rivven_broker_client::Refused;
 
+use super::pool::Flow;
 use super::pool::Pool;
 use crate::broker::{Partition, is_closed};
 use crate::connector::Context;
@@ -58,7 +59,7 @@ impl Recovery {
         let _ = settle(pool, &partitions, expected, &mut self.polls_at_start).await;
     }
 
-    /// Call this when a paused pool has no request in flight. It lets the pool send the failed batches
+    /// Call this when a recovering pool has no request in flight. It lets the pool send the failed batches
     /// again, or continue if the broker has them.
     pub(super) async fn step(&mut self, pool: &Pool, mut marks: Option<&mut Marks>) -> Result<()> {
         let mut error = {
@@ -84,7 +85,11 @@ impl Recovery {
         let mut state = pool.lock();
         state.retries = std::mem::take(&mut state.failed);
         if state.retries.is_empty() {
-            state.is_paused = false;
+            state.flow = if state.queue.waiting > 0 {
+                Flow::Sending
+            } else {
+                Flow::Lingering
+            };
             self.failures = 0;
             self.doubtful.clear();
         }
@@ -127,7 +132,8 @@ impl Recovery {
         let lost = marks.find_loss(&mut broker, Check::Full).await?;
         drop(broker);
         if lost.is_none() {
-            settle(pool, &self.doubtful, Vec::new(), &mut { MAX_POLLS }).await?;
+            let mut polls = MAX_POLLS;
+            settle(pool, &self.doubtful, Vec::new(), &mut polls).await?;
         }
         Ok(lost)
     }

@@ -52,7 +52,10 @@ impl Challenges {
     pub(super) fn in_query(&self, query: Option<&str>) -> Option<Result<String, Outcome>> {
         let query = query.filter(|_| self.sender == Some(Challenger::Meta))?;
         let url = Url::parse(&format!("query:?{query}")).ok()?;
-        let value = |name: &str| Some(url.query_pairs().find(|pair| pair.0 == name)?.1);
+        let value = |name: &str| {
+            url.query_pairs()
+                .find_map(|(key, value)| (key == name).then_some(value))
+        };
         value("hub.mode").filter(|mode| mode == "subscribe")?;
         let given = value("hub.verify_token").unwrap_or_default();
         if self.verify_token.as_ref().is_some_and(|it| !it.is(&given)) {

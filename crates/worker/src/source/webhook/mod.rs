@@ -27,6 +27,7 @@ use self::request::Checks;
 use self::server::Server;
 use super::publisher::Target;
 use crate::connector::{Connector, Context};
+use crate::error::Failure;
 
 /// Limited because each connection has a buffer, and accepting one scans all others.
 const MAX_CONNECTIONS: usize = 1024;
@@ -70,7 +71,7 @@ impl Webhook {
 
 #[async_trait]
 impl Connector for Webhook {
-    async fn run(&self, context: &Context) -> Result<()> {
+    async fn run(&self, context: &Context) -> Result<(), Failure> {
         let port = self.addresses[0].port();
         let listener = TcpListener::bind(&self.addresses[..])
             .await

@@ -2,7 +2,9 @@
 
 use std::collections::HashSet;
 
+use anyhow::ensure;
 use anyhow::{Context, Result};
+use futures::stream::TryChunksError;
 use futures::{TryStreamExt, future};
 
 use crate::sink::tables::catalog::Catalog;
@@ -17,9 +19,17 @@ const OBJECTS_PER_REQUEST: usize = 1000;
 const BARRIER: &str = "_view.sql-must-be-loaded-again.parquet";
 const BARRIER_TEXT: &str = "Merged objects were deleted from this folder. Load view.sql again.\n";
 
+/// Which names of an index are wanted.
+#[derive(Clone, Copy, PartialEq)]
+enum Depth {
+    IndexOnly,
+    /// Also those in its pages, each of which costs a request.
+    WithPages,
+}
+
 /// Deletes what the merges up to `last` have written. None of them may still store its result.
 pub(super) async fn leftovers(folder: &Folder, last: i64) -> Result<()> {
-    let listed = listed(folder, false).await?;
+    let listed = listed(folder, Depth::IndexOnly).await?;
     for name in folder.folders().await? {
         if name == WORK || name.starts_with(SCHEMA_PREFIX) && name.ends_with(MERGED_SUFFIX) {
             let names = folder.list(&name)?.try_filter(|name| {
@@ -27,7 +37,11 @@ pub(super) async fn leftovers(folder: &Folder, last: i64) -> Result<()> {
                 future::ready(is_over && !listed.contains(name))
             });
             let mut chunks = names.try_chunks(OBJECTS_PER_REQUEST);
-            while let Some(names) = chunks.try_next().await.map_err(|error| error.1)? {
+            while let Some(names) = chunks
+                .try_next()
+                .await
+                .map_err(|TryChunksError(_, error)| error)?
+            {
                 folder.delete(&names).await?;
             }
         }
@@ -41,17 +55,22 @@ pub(super) async fn changes(catalog: &Catalog, folder: &Folder) -> Result<()> {
     ids.retain(|id| id.starts_with(SCHEMA_PREFIX) && !id.ends_with(MERGED_SUFFIX));
     for id in &ids {
         let name = format!("{id}/{BARRIER}");
-        if folder.get(&name).await?.0.is_none() {
+        let (barrier, _) = folder.get(&name).await?;
+        if barrier.is_none() {
             folder.put(&name, BARRIER_TEXT.into()).await?;
         }
     }
     for id in &ids {
         let mut chunks = folder.list(id)?.try_chunks(OBJECTS_PER_REQUEST);
-        while let Some(mut names) = chunks.try_next().await.map_err(|error| error.1)? {
+        while let Some(mut names) = chunks
+            .try_next()
+            .await
+            .map_err(|TryChunksError(_, error)| error)?
+        {
             // While this is locked, no upload begins: that of a repeated batch can have an old name.
             let uploads = catalog.uploads.lock().await;
             let mut needed = uploads.names(folder);
-            needed.extend(listed(folder, true).await?);
+            needed.extend(listed(folder, Depth::WithPages).await?);
             names.retain(|name| paths::newest(name).is_some() && !needed.contains(name));
             folder.delete(&names).await?;
         }
@@ -59,15 +78,12 @@ pub(super) async fn changes(catalog: &Catalog, folder: &Folder) -> Result<()> {
     Ok(())
 }
 
-async fn listed(folder: &Folder, with_pages: bool) -> Result<HashSet<String>> {
+async fn listed(folder: &Folder, depth: Depth) -> Result<HashSet<String>> {
     const DELETED: &str = "its index was deleted: restore it, or copy the table again";
-    let table = Some(Table::read(folder.clone()).await?);
+    let mut index = Table::read(folder.clone()).await?.index;
     // A new index does not know what a restored one would need.
-    let mut index = table
-        .filter(|it| it.index.merge > 0)
-        .context(DELETED)?
-        .index;
-    for page in index.pages.iter().filter(|_| with_pages) {
+    ensure!(index.merge > 0, DELETED);
+    for page in index.pages.iter().filter(|_| depth == Depth::WithPages) {
         let (entries, _) = folder.json::<Vec<Entry>>(&page.name).await?;
         index.changes.extend(entries.context(DELETED)?);
     }

@@ -9,6 +9,7 @@ use super::texts;
 use crate::column_type::ColumnType;
 use crate::sink::tables::file::{ELEMENT, Leaf};
 use crate::sink::tables::row::{Cell, Operation, Row};
+use crate::sink::tables::schema::Column;
 use crate::sink::tables::schema::Schema;
 use crate::sink::tables::values::Datum;
 
@@ -31,7 +32,7 @@ fn rows(group: &dyn RowGroupReader, schema: &Schema) -> Option<Vec<Row>> {
         ..Row::default()
     };
     let mut rows: Vec<_> = (0..count).map(empty).collect();
-    for (_, kind) in &schema.columns {
+    for Column { kind, .. } in &schema.columns {
         let texts: Vec<_> = match kind {
             ColumnType::List(scalar) => lists(next()?, ELEMENT)
                 .map(|list| Some(texts::list(scalar, list?)))
@@ -98,7 +99,8 @@ fn leaf(column: ColumnReader, rows: usize) -> Option<Leaf> {
             let read =
                 $reader.read_records(rows, Some(definitions), Some(repetitions), &mut values);
             leaf.values = values.into_iter().map($convert).collect();
-            read.ok()?.0
+            let (records, _values, _levels) = read.ok()?;
+            records
         }};
     }
     let read = match column {

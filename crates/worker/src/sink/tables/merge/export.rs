@@ -4,6 +4,7 @@
 use anyhow::Result;
 use object_store::MultipartUpload;
 
+use super::failure::MergeFailure;
 use super::run::Storage;
 use crate::column_type::ColumnType;
 use crate::sink::stores::explain;
@@ -20,7 +21,11 @@ const PART_BYTES: usize = 8 << 20;
 type Upload = Option<Box<dyn MultipartUpload>>;
 
 /// `shown` has the types that readers get.
-pub(super) fn export(storage: &Storage, rows: Vec<Entry>, shown: &Schema) -> Result<()> {
+pub(super) fn export(
+    storage: &Storage,
+    rows: Vec<Entry>,
+    shown: &Schema,
+) -> Result<(), MergeFailure> {
     let mut upload = None;
     let result = write(storage, rows, shown, &mut upload);
     if let (Err(_), Some(mut upload)) = (&result, upload) {
@@ -30,10 +35,15 @@ pub(super) fn export(storage: &Storage, rows: Vec<Entry>, shown: &Schema) -> Res
     result
 }
 
-fn write(storage: &Storage, rows: Vec<Entry>, shown: &Schema, upload: &mut Upload) -> Result<()> {
+fn write(
+    storage: &Storage,
+    rows: Vec<Entry>,
+    shown: &Schema,
+    upload: &mut Upload,
+) -> Result<(), MergeFailure> {
     let mut file = Writer::new(shown, Own::OnlyUnfit, storage.compression)?;
     let kinds = storage.schema.columns.iter().zip(&shown.columns);
-    let rounded = kinds.map(|((_, from), (_, to))| from != to && *to == ColumnType::Float64);
+    let rounded = kinds.map(|(from, to)| from.kind != to.kind && to.kind == ColumnType::Float64);
     let rounded: Vec<_> = rounded.collect();
     let (mut group, mut bytes) = (Vec::new(), 0);
     let mut rows = storage.read(rows, &storage.schema).peekable();
@@ -59,7 +69,8 @@ fn write(storage: &Storage, rows: Vec<Entry>, shown: &Schema, upload: &mut Uploa
         };
         upload.put_part(rest.into()).await.map_err(explain)?;
         upload.complete().await.map(drop).map_err(explain)
-    })
+    })?;
+    Ok(())
 }
 
 fn send_parts(storage: &Storage, output: &mut Vec<u8>, upload: &mut Upload) -> Result<()> {

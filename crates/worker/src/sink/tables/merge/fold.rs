@@ -2,12 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use anyhow::{Result, bail, ensure};
+use anyhow::Result;
 use chrono::Utc;
 use sha2::{Digest, Sha256};
 
+use super::failure::{LACKS_LARGE_VALUES, MergeFailure};
 use super::input::Input;
-use super::run::{Purpose, RunWriter, Unmergeable};
+use super::run::{Purpose, RunWriter};
+use super::sort::Hashed;
 use super::sort::{Hash, Sorter};
 use super::texts;
 use crate::sink::tables::index::Entry;
@@ -21,18 +23,13 @@ const TOMBSTONE_MILLIS: i64 = 3 * 86_400_000;
 /// How long a merge waits for the change that removes a row without its large values.
 const INCOMPLETE_MILLIS: i64 = 600_000;
 
-/// The merge must wait for a change that is on its way.
-#[derive(Debug, thiserror::Error)]
-#[error("a row lacks large values since its key was changed")]
-pub(super) struct Postponed;
-
 pub(super) struct Folded {
     pub(super) rows: Vec<Entry>,
     pub(super) tombstones: Vec<Entry>,
     pub(super) digits: Digits,
 }
 
-pub(super) fn fold(input: &Input<'_>, numeric: &BTreeSet<String>) -> Result<Folded> {
+pub(super) fn fold(input: &Input<'_>, numeric: &BTreeSet<String>) -> Result<Folded, MergeFailure> {
     let mut output = Output {
         schema: &input.storage.schema,
         numeric,
@@ -100,16 +97,16 @@ fn hash_values(row: &Row) -> Hash {
     hash.finalize().into()
 }
 
-fn by_key(input: &Input<'_>, output: &mut Output<'_>) -> Result<()> {
+fn by_key(input: &Input<'_>, output: &mut Output<'_>) -> Result<(), MergeFailure> {
     let (index, mut sorter) = (input.index, Sorter::new(input.storage, hash_key));
     input.changes(|row| sorter.push(row))?;
     let merged = vec![input.read(&index.rows)?, input.read(&index.tombstones)?];
     let mut changes = sorter.finish(merged)?.peekable();
-    while let Some((hash, mut row)) = changes.next().transpose()? {
+    while let Some(Hashed { hash, mut row }) = changes.next().transpose()? {
         // The oldest operation that was applied. Those before an insert are of another row.
         let mut oldest = row.operation;
-        while let Some(older) = changes.next_if(|it| !matches!(it, Ok(it) if it.0 != hash)) {
-            let (_, older) = older?;
+        while let Some(older) = changes.next_if(|it| !matches!(it, Ok(it) if it.hash != hash)) {
+            let older = older?.row;
             if oldest == Operation::Update && older.operation.sets_row() {
                 oldest = older.operation;
                 for (cell, older) in row.cells.iter_mut().zip(older.cells) {
@@ -124,8 +121,11 @@ fn by_key(input: &Input<'_>, output: &mut Output<'_>) -> Result<()> {
         } else if oldest == Operation::Insert && row.absent() > 0 {
             // The values are under the old key, which the merge would erase. A source leaves them out
             // only if a later change has removed the row.
-            ensure!(output.now - row.published_at > INCOMPLETE_MILLIS, Postponed);
-            bail!(Unmergeable(Postponed.to_string()));
+            return Err(if output.now - row.published_at > INCOMPLETE_MILLIS {
+                MergeFailure::Permanent(LACKS_LARGE_VALUES.to_owned())
+            } else {
+                MergeFailure::Postponed
+            });
         } else {
             output.keep(row)?;
         }
@@ -133,7 +133,7 @@ fn by_key(input: &Input<'_>, output: &mut Output<'_>) -> Result<()> {
     Ok(())
 }
 
-fn by_values(input: &Input<'_>, output: &mut Output<'_>) -> Result<()> {
+fn by_values(input: &Input<'_>, output: &mut Output<'_>) -> Result<(), MergeFailure> {
     let (index, storage) = (input.index, input.storage);
     // A tombstone has no values, so only the order of places brings it next to its repeats.
     let mut by_place = Sorter::new(storage, |_| Hash::default());
@@ -147,33 +147,41 @@ fn by_values(input: &Input<'_>, output: &mut Output<'_>) -> Result<()> {
     let mut sorter = Sorter::new(storage, hash_values);
     let (mut last, mut is_before_copy) = (None, false);
     for change in by_place.finish(Vec::new())? {
-        let (hash, row) = change?;
+        let Hashed { hash, row } = change?;
         is_before_copy |= row.snapshot;
-        ensure!(
-            row.snapshot || !is_before_copy,
-            Unmergeable("it has no key and changed during its copy".into())
-        );
-        let is_repeat = last.replace((row.place.clone(), row.operation)) == last;
-        match (is_repeat, row.is_tombstone()) {
-            (true, _) => {}
-            (false, true) => output.remove(&hash, row)?,
-            (false, false) => sorter.push(row)?,
+        if is_before_copy && !row.snapshot {
+            return Err(MergeFailure::Permanent(
+                "it has no key and changed during its copy".into(),
+            ));
+        }
+        let identity = Some((row.place.clone(), row.operation));
+        // A source repeats changes after a restart.
+        if identity == last {
+            continue;
+        }
+        last = identity;
+        if row.is_tombstone() {
+            output.remove(&hash, row)?;
+        } else {
+            sorter.push(row)?;
         }
     }
 
     let (mut values, mut removals) = (None, 0_u64);
     for change in sorter.finish(Vec::new())? {
-        let (hash, row) = change?;
+        let Hashed { hash, row } = change?;
         if values.replace(hash) != Some(hash) {
             removals = 0;
         }
         // A change removes the newest of the earlier rows with its old values.
-        match (row.operation.sets_row(), removals) {
-            (true, 0) => output.keep(row)?,
-            (sets_row, _) => {
-                removals = if sets_row { removals - 1 } else { removals + 1 };
-                output.remove(&hash, row)?;
-            }
+        if !row.operation.sets_row() {
+            removals += 1;
+            output.remove(&hash, row)?;
+        } else if removals > 0 {
+            removals -= 1;
+            output.remove(&hash, row)?;
+        } else {
+            output.keep(row)?;
         }
     }
     Ok(())

@@ -1,8 +1,9 @@
 //! The changes that a merge reads, with the columns that the table has now.
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 
-use super::run::{Rows, Storage, Unmergeable};
+use super::failure::MergeFailure;
+use super::run::{Rows, Storage};
 use super::texts;
 use crate::sink::tables::index::{Entry, Index};
 use crate::sink::tables::paths;
@@ -26,22 +27,24 @@ impl<'a> Input<'a> {
             .schema;
         let columns = to.columns.iter();
         let columns: Vec<_> = columns
-            .map(|(name, kind)| (from.find(name), kind, index.dropped_at(name)))
+            .map(|it| (from.find(&it.name), &it.kind, index.dropped_at(&it.name)))
             .collect();
         let has_whole_rows = index.has_whole_rows(from);
         let convert = move |mut row: Row| {
-            ensure!(
-                row.key.is_some() == to.keyed,
-                Unmergeable("it has changes with and without a key".into())
-            );
-            ensure!(
-                to.keyed || has_whole_rows && row.absent() == 0,
-                Unmergeable("a change has neither a key nor the whole old row".into())
-            );
+            if row.key.is_some() != to.keyed {
+                return Err(MergeFailure::Permanent(
+                    "it has changes with and without a key".into(),
+                ));
+            }
+            if !to.keyed && (!has_whole_rows || row.absent() > 0) {
+                return Err(MergeFailure::Permanent(
+                    "a change has neither a key nor the whole old row".into(),
+                ));
+            }
             let cells = columns.iter().map(|&(at, kind, dropped_at)| match at {
                 Some(at) if Some(&row.place) > dropped_at => {
                     let cell = std::mem::replace(&mut row.cells[at], Cell::Null);
-                    texts::convert(cell, &from.columns[at].1, kind)
+                    texts::convert(cell, &from.columns[at].kind, kind)
                 }
                 _ => Cell::Null,
             });
@@ -55,12 +58,17 @@ impl<'a> Input<'a> {
     }
 
     /// Visits the changes that are not merged yet.
-    pub(super) fn changes(&self, mut visit: impl FnMut(Row) -> Result<()>) -> Result<()> {
+    pub(super) fn changes(
+        &self,
+        mut visit: impl FnMut(Row) -> Result<(), MergeFailure>,
+    ) -> Result<(), MergeFailure> {
         for Entry { name, .. } in &self.index.pages {
             let page = self.storage.folder.json::<Vec<Entry>>(name);
             let (page, _) = self.storage.runtime.block_on(page)?;
-            for entry in page.ok_or_else(|| Unmergeable::object(name, "missing"))? {
-                self.read(&[entry])?.try_for_each(|row| visit(row?))?;
+            for entry in page.ok_or_else(|| MergeFailure::bad_object(name, "missing"))? {
+                for row in self.read(&[entry])? {
+                    visit(row?)?;
+                }
             }
         }
         Ok(())

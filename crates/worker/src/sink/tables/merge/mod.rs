@@ -6,6 +6,7 @@
 mod cleanup;
 mod decode;
 mod export;
+mod failure;
 mod fold;
 mod input;
 mod run;
@@ -21,12 +22,13 @@ use anyhow::{Context as _, Result, ensure};
 use chrono::Utc;
 use tokio::runtime::Handle;
 
-use self::fold::Postponed;
+use self::failure::{LACKS_LARGE_VALUES, MergeFailure};
 use self::input::Input;
-use self::run::{Storage, Unmergeable};
+use self::run::Storage;
 use super::catalog::Catalog;
 use super::folder::Folder;
 use super::index::Index;
+use super::index::VisibleSchema;
 use super::table::Table;
 use crate::connector::Context;
 use crate::sink::formats::Compression;
@@ -34,6 +36,14 @@ use crate::sink::formats::Compression;
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const LONGEST_RETRY_PAUSE: Duration = Duration::from_mins(10);
 const FAILED: &str = "a merge has failed, so a table's folder current falls behind: see the log, and check that the credentials can delete; merge_interval_secs: 0 turns merging off";
+
+/// How a merge has ended without an error.
+enum Outcome {
+    /// The index has the merged rows or the reason why there are none, or there was nothing to merge.
+    Finished,
+    /// The merge waits for a change that is on its way.
+    Postponed,
+}
 
 #[derive(Clone, Copy)]
 pub(crate) struct Merging {
@@ -56,11 +66,14 @@ impl Merging {
                 let merge = tokio::task::spawn_blocking(move || self.merge(&catalog, &folder));
                 let result = merge.await.context("report this bug with the log");
                 failed.remove(&path);
-                if let Err(error) = result.and_then(|result| result) {
-                    paused.insert(path.clone(), Instant::now());
-                    if error.is::<Postponed>() {
-                        tracing::info!("the merge of {path} waits, because {error}");
-                    } else {
+                match result.flatten() {
+                    Ok(Outcome::Finished) => {}
+                    Ok(Outcome::Postponed) => {
+                        tracing::info!("the merge of {path} waits, because {LACKS_LARGE_VALUES}");
+                        paused.insert(path, Instant::now());
+                    }
+                    Err(error) => {
+                        paused.insert(path.clone(), Instant::now());
                         // It is no error of the sink, which still delivers and may lack the right to delete.
                         context
                             .status
@@ -74,14 +87,16 @@ impl Merging {
         }
     }
 
-    fn merge(self, catalog: &Catalog, folder: &Folder) -> Result<()> {
+    fn merge(self, catalog: &Catalog, folder: &Folder) -> Result<Outcome> {
         let runtime = Handle::current();
         let Some(index) = runtime.block_on(begin(catalog, folder))? else {
-            return Ok(());
+            return Ok(Outcome::Finished);
         };
         let unmergeable = match self.write(catalog, folder, &index) {
             Ok(()) => None,
-            Err(error) => Some(error.downcast::<Unmergeable>()?.0),
+            Err(MergeFailure::Permanent(cause)) => Some(cause),
+            Err(MergeFailure::Postponed) => return Ok(Outcome::Postponed),
+            Err(MergeFailure::Retriable(error)) => return Err(error),
         };
         runtime.block_on(async {
             cleanup::leftovers(folder, index.merge).await?;
@@ -93,13 +108,15 @@ impl Merging {
                 now.unmergeable = unmergeable.filter(|_| now.floor == index.floor);
                 Ok(())
             };
-            catalog.update(folder, finish).await.map(drop)
+            catalog.update(folder, finish).await?;
+            Ok(Outcome::Finished)
         })
     }
 
-    fn write(self, catalog: &Catalog, folder: &Folder, index: &Index) -> Result<()> {
+    fn write(self, catalog: &Catalog, folder: &Folder, index: &Index) -> Result<(), MergeFailure> {
         let started = Instant::now();
-        let (id, schema, newest) = index.current().context("no columns: report this bug")?;
+        let VisibleSchema { id, schema, newest } =
+            index.current().context("no columns: report this bug")?;
         let storage = &Storage {
             runtime: Handle::current(),
             folder: folder.clone(),

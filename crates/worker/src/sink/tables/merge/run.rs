@@ -7,6 +7,7 @@ use anyhow::Result;
 use tokio::runtime::Handle;
 
 use super::decode;
+use super::failure::MergeFailure;
 use crate::sink::formats::Compression;
 use crate::sink::tables::file::{Own, Writer};
 use crate::sink::tables::folder::Folder;
@@ -15,18 +16,7 @@ use crate::sink::tables::paths::{self, Place};
 use crate::sink::tables::row::Row;
 use crate::sink::tables::schema::Schema;
 
-pub(super) type Rows<'a> = Box<dyn Iterator<Item = Result<Row>> + 'a>;
-
-/// Why the objects of a table do not give its rows. A retry does not help, but a copy does.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub(super) struct Unmergeable(pub(super) String);
-
-impl Unmergeable {
-    pub(super) fn object(name: &str, state: &str) -> anyhow::Error {
-        Self(format!("its object {name} is {state}")).into()
-    }
-}
+pub(super) type Rows<'a> = Box<dyn Iterator<Item = Result<Row, MergeFailure>> + 'a>;
 
 /// The bucket, for the thread of one merge.
 pub(super) struct Storage {
@@ -45,8 +35,8 @@ impl Storage {
     pub(super) fn read<'a>(&'a self, entries: Vec<Entry>, schema: &'a Schema) -> Rows<'a> {
         let object = move |Entry { name, .. }| {
             let (content, _) = self.runtime.block_on(self.folder.get(&name))?;
-            let content = content.ok_or_else(|| Unmergeable::object(&name, "missing"))?;
-            let damaged = move || Unmergeable::object(&name, "damaged");
+            let content = content.ok_or_else(|| MergeFailure::bad_object(&name, "missing"))?;
+            let damaged = move || MergeFailure::bad_object(&name, "damaged");
             let groups = decode::groups(content, schema).ok_or_else(&damaged)?;
             Ok(groups.flat_map(move |rows| {
                 flatten(rows.map(|it| it.into_iter().map(Ok)).ok_or_else(&damaged))
@@ -56,7 +46,9 @@ impl Storage {
     }
 }
 
-fn flatten<'a>(rows: Result<impl Iterator<Item = Result<Row>> + 'a>) -> Rows<'a> {
+fn flatten<'a>(
+    rows: Result<impl Iterator<Item = Result<Row, MergeFailure>> + 'a, MergeFailure>,
+) -> Rows<'a> {
     match rows {
         Ok(rows) => Box::new(rows),
         Err(error) => Box::new(iter::once(Err(error))),

@@ -6,6 +6,7 @@ use std::collections::VecDeque;
 
 use anyhow::Result;
 
+use super::failure::MergeFailure;
 use super::run::{Purpose, Rows, Run, RunWriter, Storage};
 use crate::sink::tables::row::Row;
 
@@ -13,13 +14,25 @@ const MEMORY: usize = 20 << 20;
 
 /// Rows with the same hash come out together, the newest first.
 pub(super) type Hash = [u8; 32];
-type Hashed = (Hash, Row);
+
+pub(super) struct Hashed {
+    pub(super) hash: Hash,
+    pub(super) row: Row,
+}
+
+/// A sorted input, of which the next row has been read.
+struct OpenRun<'a> {
+    next: Hashed,
+    rest: Rows<'a>,
+}
 
 /// Of the repeats of a change, the one that the view prefers comes first.
-fn compare((a_hash, a): &Hashed, (b_hash, b): &Hashed) -> Ordering {
+fn compare(left: &Hashed, right: &Hashed) -> Ordering {
+    let a = &left.row;
+    let b = &right.row;
     let rank = |row: &Row| (!row.is_tombstone(), row.absent(), Reverse(row.published_at));
-    a_hash
-        .cmp(b_hash)
+    left.hash
+        .cmp(&right.hash)
         .then_with(|| (&b.place, b.operation).cmp(&(&a.place, a.operation)))
         .then_with(|| rank(a).cmp(&rank(b)))
 }
@@ -43,17 +56,20 @@ impl<'a> Sorter<'a> {
         }
     }
 
-    pub(super) fn push(&mut self, row: Row) -> Result<()> {
+    pub(super) fn push(&mut self, row: Row) -> Result<(), MergeFailure> {
         if self.bytes >= MEMORY {
             self.spill()?;
         }
         self.bytes += row.size();
-        self.rows.push(((self.hash)(&row), row));
+        self.rows.push(Hashed {
+            hash: (self.hash)(&row),
+            row,
+        });
         Ok(())
     }
 
     /// Returns the pushed rows together with those of `sorted`, which are each in order already.
-    pub(super) fn finish(mut self, mut sorted: Vec<Rows<'a>>) -> Result<Sorted<'a>> {
+    pub(super) fn finish(mut self, mut sorted: Vec<Rows<'a>>) -> Result<Sorted<'a>, MergeFailure> {
         if self.runs.is_empty() {
             sorted.push(self.take_rows());
         } else {
@@ -65,7 +81,7 @@ impl<'a> Sorter<'a> {
                 sorted.extend(runs);
                 return Sorted::new(sorted, self.hash);
             }
-            self.store(Sorted::new(runs, self.hash)?.map(|row| Ok(row?.1)))?;
+            self.store(Sorted::new(runs, self.hash)?.map(|hashed| Ok(hashed?.row)))?;
         }
     }
 
@@ -73,7 +89,7 @@ impl<'a> Sorter<'a> {
         self.bytes = 0;
         self.rows.sort_unstable_by(compare);
         let rows = std::mem::take(&mut self.rows);
-        Box::new(rows.into_iter().map(|(_, row)| Ok(row)))
+        Box::new(rows.into_iter().map(|hashed| Ok(hashed.row)))
     }
 
     /// Opens as many runs as fit into memory, and at least two.
@@ -88,12 +104,15 @@ impl<'a> Sorter<'a> {
         runs
     }
 
-    fn spill(&mut self) -> Result<()> {
+    fn spill(&mut self) -> Result<(), MergeFailure> {
         let rows = self.take_rows();
         self.store(rows)
     }
 
-    fn store(&mut self, rows: impl Iterator<Item = Result<Row>>) -> Result<()> {
+    fn store(
+        &mut self,
+        rows: impl Iterator<Item = Result<Row, MergeFailure>>,
+    ) -> Result<(), MergeFailure> {
         let mut writer = RunWriter::new(self.storage, Purpose::Sorting);
         for row in rows {
             writer.push(row?)?;
@@ -106,32 +125,35 @@ impl<'a> Sorter<'a> {
 pub(super) struct Sorted<'a> {
     hash: fn(&Row) -> Hash,
     /// Each input with its next row, the first of all at the end.
-    inputs: Vec<(Hashed, Rows<'a>)>,
+    inputs: Vec<OpenRun<'a>>,
 }
 
 impl<'a> Sorted<'a> {
-    fn new(all: Vec<Rows<'a>>, hash: fn(&Row) -> Hash) -> Result<Self> {
+    fn new(all: Vec<Rows<'a>>, hash: fn(&Row) -> Hash) -> Result<Self, MergeFailure> {
         let inputs = Vec::new();
         let mut sorted = Self { hash, inputs };
         all.into_iter().try_for_each(|rows| sorted.advance(rows))?;
         Ok(sorted)
     }
 
-    fn advance(&mut self, mut rows: Rows<'a>) -> Result<()> {
+    fn advance(&mut self, mut rows: Rows<'a>) -> Result<(), MergeFailure> {
         if let Some(row) = rows.next().transpose()? {
-            let next = ((self.hash)(&row), row);
-            let at = (self.inputs).partition_point(|(other, _)| compare(other, &next).is_gt());
-            self.inputs.insert(at, (next, rows));
+            let next = Hashed {
+                hash: (self.hash)(&row),
+                row,
+            };
+            let at = (self.inputs).partition_point(|other| compare(&other.next, &next).is_gt());
+            self.inputs.insert(at, OpenRun { next, rest: rows });
         }
         Ok(())
     }
 }
 
 impl Iterator for Sorted<'_> {
-    type Item = Result<Hashed>;
+    type Item = Result<Hashed, MergeFailure>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let (first, rows) = self.inputs.pop()?;
-        Some(self.advance(rows).map(|()| first))
+        let OpenRun { next, rest } = self.inputs.pop()?;
+        Some(self.advance(rest).map(|()| next))
     }
 }

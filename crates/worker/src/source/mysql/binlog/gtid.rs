@@ -19,14 +19,28 @@ pub(crate) enum Gtid {
     },
 }
 
+/// Consecutive transaction numbers of one MySQL server, including both ends.
+#[derive(Clone, Copy, PartialEq)]
+struct Interval {
+    first: u64,
+    last: u64,
+}
+
+/// The last transaction of a MariaDB replication domain.
+#[derive(Clone, Copy, PartialEq)]
+struct DomainEnd {
+    server: u32,
+    number: u64,
+}
+
 /// The transactions up to some point of a log, in the server's notation.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub(crate) struct Gtids {
     /// The transaction numbers of each source, as sorted inclusive ranges that do not touch.
-    ranges: BTreeMap<String, Vec<(u64, u64)>>,
+    ranges: BTreeMap<String, Vec<Interval>>,
     /// The server and the number of each domain's last transaction.
-    domains: BTreeMap<u32, (u32, u64)>,
+    domains: BTreeMap<u32, DomainEnd>,
 }
 
 impl Gtid {
@@ -68,8 +82,13 @@ impl Gtids {
                 let mut parts = entry.split('-');
                 let mut part = || parts.next().context("a GTID is incomplete");
                 let domain = part()?.parse()?;
-                set.domains
-                    .insert(domain, (part()?.parse()?, part()?.parse()?));
+                set.domains.insert(
+                    domain,
+                    DomainEnd {
+                        server: part()?.parse()?,
+                        number: part()?.parse()?,
+                    },
+                );
                 continue;
             };
             let mut source = uuid.to_lowercase();
@@ -79,7 +98,7 @@ impl Gtids {
                     let (first, last) = range.split_once('-').unwrap_or((range, range));
                     let (first, last) = (first.parse()?, last.parse()?);
                     ensure!(first <= last, "a range of GTIDs is empty");
-                    set.add_range(source.clone(), (first, last));
+                    set.add_range(source.clone(), Interval { first, last });
                 } else {
                     source = format!("{uuid}:{part}").to_lowercase();
                 }
@@ -90,25 +109,38 @@ impl Gtids {
 
     pub(crate) fn add(&mut self, gtid: Gtid) {
         match gtid {
-            Gtid::Mysql { source, number } => self.add_range(source, (number, number)),
+            Gtid::Mysql { source, number } => self.add_range(
+                source,
+                Interval {
+                    first: number,
+                    last: number,
+                },
+            ),
             Gtid::Mariadb {
                 domain,
                 server,
                 number,
             } => {
-                self.domains.insert(domain, (server, number));
+                self.domains.insert(domain, DomainEnd { server, number });
             }
         }
     }
 
-    fn add_range(&mut self, source: String, (mut first, mut last): (u64, u64)) {
+    fn add_range(
+        &mut self,
+        source: String,
+        Interval {
+            mut first,
+            mut last,
+        }: Interval,
+    ) {
         let ranges = self.ranges.entry(source).or_default();
-        let start = ranges.partition_point(|range| range.1.saturating_add(1) < first);
-        let end = ranges.partition_point(|range| range.0 <= last.saturating_add(1));
+        let start = ranges.partition_point(|range| range.last.saturating_add(1) < first);
+        let end = ranges.partition_point(|range| range.first <= last.saturating_add(1));
         for range in ranges.drain(start..end) {
-            (first, last) = (first.min(range.0), last.max(range.1));
+            (first, last) = (first.min(range.first), last.max(range.last));
         }
-        ranges.insert(start, (first, last));
+        ranges.insert(start, Interval { first, last });
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -117,29 +149,31 @@ impl Gtids {
 
     /// For MariaDB this compares only numbers. The server checks the rest when a reader connects.
     pub(crate) fn contains(&self, other: &Self) -> bool {
-        let has_range = |(source, (first, last))| {
+        let has_range = |(source, Interval { first, last })| {
             self.ranges_of(source)
-                .any(|range| range.0 <= first && last <= range.1)
+                .any(|range| range.first <= first && last <= range.last)
         };
-        let has_domain = |(domain, (_, number)): (&u32, &(u32, u64))| {
-            self.domains.get(domain).is_some_and(|own| own.1 >= *number)
+        let has_domain = |(domain, end): (&u32, &DomainEnd)| {
+            self.domains
+                .get(domain)
+                .is_some_and(|own| own.number >= end.number)
         };
         other.ranges().all(has_range) && other.domains.iter().all(has_domain)
     }
 
     /// Whether the two sets have a MySQL transaction in common.
     pub(crate) fn overlaps(&self, other: &Self) -> bool {
-        other.ranges().any(|(source, (first, last))| {
+        other.ranges().any(|(source, Interval { first, last })| {
             self.ranges_of(source)
-                .any(|range| range.0 <= last && first <= range.1)
+                .any(|range| range.first <= last && first <= range.last)
         })
     }
 
-    fn ranges_of(&self, source: &str) -> impl Iterator<Item = &(u64, u64)> {
+    fn ranges_of(&self, source: &str) -> impl Iterator<Item = &Interval> {
         self.ranges.get(source).into_iter().flatten()
     }
 
-    fn ranges(&self) -> impl Iterator<Item = (&str, (u64, u64))> {
+    fn ranges(&self) -> impl Iterator<Item = (&str, Interval)> {
         let sources = self.ranges.iter();
         sources.flat_map(|(source, ranges)| ranges.iter().map(|range| (source.as_str(), *range)))
     }
@@ -149,7 +183,7 @@ impl Gtids {
         self.ranges.iter().map(|(source, ranges)| {
             let ranges: Vec<_> = ranges
                 .iter()
-                .map(|(first, last)| format!("{first}-{last}"))
+                .map(|Interval { first, last }| format!("{first}-{last}"))
                 .collect();
             format!("{source}:{}", ranges.join(":"))
         })
@@ -159,8 +193,8 @@ impl Gtids {
 impl Display for Gtids {
     fn fmt(&self, formatter: &mut Formatter<'_>) -> std::fmt::Result {
         let domains = self.domains.iter();
-        let domains =
-            domains.map(|(domain, (server, number))| format!("{domain}-{server}-{number}"));
+        let domains = domains
+            .map(|(domain, DomainEnd { server, number })| format!("{domain}-{server}-{number}"));
         formatter.write_str(&self.sources().chain(domains).collect::<Vec<_>>().join(","))
     }
 }

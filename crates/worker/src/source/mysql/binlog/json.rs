@@ -8,6 +8,7 @@ use base64::prelude::BASE64_STANDARD;
 
 use super::bytes::{Reader, signed};
 use super::scalars;
+use super::scalars::Fraction;
 
 /// The server allows 100.
 const MAX_DEPTH: usize = 128;
@@ -131,8 +132,8 @@ fn opaque(code: u8, bytes: &[u8]) -> Result<String> {
     let text = match code {
         246 => return scalars::decimal(reader.byte()?, reader.byte()?, reader.0),
         10 => scalars::packed_date(packed()?),
-        11 => scalars::packed_time(packed()?, true),
-        7 | 12 => scalars::packed_date_time(packed()?, true),
+        11 => scalars::packed_time(packed()?, Fraction::Always),
+        7 | 12 => scalars::packed_date_time(packed()?, Fraction::Always),
         253 => return string(bytes),
         _ => {
             let lines: Vec<_> = bytes

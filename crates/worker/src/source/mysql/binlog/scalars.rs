@@ -10,6 +10,13 @@ use super::bytes::{Reader, big_endian};
 /// How many bytes a decimal needs for up to nine digits.
 const GROUP_BYTES: [usize; 10] = [0, 1, 1, 2, 2, 3, 3, 4, 4, 4];
 
+/// When a time is written with its six decimals.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Fraction {
+    Always,
+    UnlessZero,
+}
+
 pub(super) fn decimal_bytes(precision: u8, scale: u8) -> usize {
     let bytes = |digits: u8| usize::from(digits / 9) * 4 + GROUP_BYTES[usize::from(digits % 9)];
     bytes(precision.saturating_sub(scale)) + bytes(scale)
@@ -74,11 +81,11 @@ pub(super) fn packed(bytes: &[u8], whole_bytes: usize) -> Result<i64> {
     Ok(if stored < zero { -packed } else { packed })
 }
 
-pub(super) fn packed_time(packed: i64, has_decimals: bool) -> String {
+pub(super) fn packed_time(packed: i64, fraction: Fraction) -> String {
     let size = packed.unsigned_abs();
     let time = [size >> 36 & 1023, size >> 30 & 63, size >> 24 & 63];
     let sign = if packed < 0 { "-" } else { "" };
-    format!("{sign}{}", clock(time, size & 0xFF_FFFF, has_decimals))
+    format!("{sign}{}", clock(time, size & 0xFF_FFFF, fraction))
 }
 
 pub(super) fn packed_date(packed: i64) -> String {
@@ -86,8 +93,8 @@ pub(super) fn packed_date(packed: i64) -> String {
     date((day >> 5) / 13, (day >> 5) % 13, day & 31)
 }
 
-pub(super) fn packed_date_time(packed: i64, has_decimals: bool) -> String {
-    let time = packed_time(packed & ((1 << 41) - 1), has_decimals);
+pub(super) fn packed_date_time(packed: i64, fraction: Fraction) -> String {
+    let time = packed_time(packed & ((1 << 41) - 1), fraction);
     format!("{} {time}", packed_date(packed))
 }
 
@@ -103,7 +110,7 @@ pub(super) fn timestamp(bytes: &[u8]) -> Result<String> {
     Ok(format!(
         "{} {}",
         day.date_naive(),
-        clock(time, microseconds, false)
+        clock(time, microseconds, Fraction::UnlessZero)
     ))
 }
 
@@ -111,13 +118,13 @@ pub(crate) fn date(year: u64, month: u64, day: u64) -> String {
     format!("{year:04}-{month:02}-{day:02}")
 }
 
-/// Formats a time with six decimals, or with none if they are zero and `has_decimals` is false.
+/// Formats a time as `HH:MM:SS`, perhaps with decimals.
 pub(crate) fn clock(
     [hours, minutes, seconds]: [u64; 3],
     microseconds: u64,
-    has_decimals: bool,
+    fraction: Fraction,
 ) -> String {
-    if microseconds == 0 && !has_decimals {
+    if microseconds == 0 && fraction == Fraction::UnlessZero {
         format!("{hours:02}:{minutes:02}:{seconds:02}")
     } else {
         format!("{hours:02}:{minutes:02}:{seconds:02}.{microseconds:06}")

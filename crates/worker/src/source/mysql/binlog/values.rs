@@ -6,6 +6,7 @@ use super::bytes::{Reader, has_bit, inflate, little_endian, signed};
 use super::charset::Charset;
 use super::json;
 use super::map::{Column, Type};
+use super::scalars::Fraction;
 use super::scalars::{date, decimal, packed, packed_date_time, packed_time, timestamp};
 
 pub(crate) fn text(column: &Column, charset: &Charset, bytes: &[u8]) -> Result<String> {
@@ -24,8 +25,8 @@ pub(crate) fn text(column: &Column, charset: &Charset, bytes: &[u8]) -> Result<S
             let day = little_endian(bytes);
             date(day >> 9, day >> 5 & 15, day & 31)
         }
-        Type::Time { .. } => packed_time(packed(bytes, 3)?, false),
-        Type::DateTime { .. } => packed_date_time(packed(bytes, 5)?, false),
+        Type::Time { .. } => packed_time(packed(bytes, 3)?, Fraction::UnlessZero),
+        Type::DateTime { .. } => packed_date_time(packed(bytes, 5)?, Fraction::UnlessZero),
         Type::Timestamp { .. } => timestamp(bytes)?,
         // Index 0 is the empty text that stands for an invalid value.
         Type::Enum { .. } => {

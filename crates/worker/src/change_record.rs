@@ -15,10 +15,12 @@ pub(crate) enum Kind {
     Truncate,
 }
 
+/// The JSON value of a change record. `source/table.rs` writes it.
 #[derive(Deserialize)]
 pub(crate) struct Record<'a> {
     #[serde(rename = "event_type")]
     pub(crate) kind: Kind,
+    /// The table, as `schema.table`.
     pub(crate) stream: String,
     pub(crate) timestamp: Option<DateTime<Utc>>,
     #[serde(borrow)]
@@ -28,30 +30,39 @@ pub(crate) struct Record<'a> {
 
 #[derive(Deserialize)]
 pub(crate) struct Metadata<'a> {
+    /// The position in the database's log. Changes are ordered by it, and then by `sequence`.
     pub(crate) position: String,
     pub(crate) sequence: i64,
     pub(crate) transaction_id: Option<String>,
-    /// Older worker versions wrote none.
+    /// A hash that identifies the database. Older worker versions did not write it.
     pub(crate) database: Option<String>,
+    /// The record comes from a copy of the table, and not from the log.
     #[serde(default)]
     pub(crate) snapshot: bool,
+    /// The columns whose large (TOAST) values the database did not log, because the update kept them.
     #[serde(default)]
     pub(crate) unchanged: Vec<String>,
+    /// The names and types of the columns, if the source has `include_types`.
     #[serde(borrow)]
     pub(crate) columns: Option<&'a RawValue>,
     pub(crate) copy: Option<CopyField>,
+    /// The first copy of the table has not ended, so its records are not the whole table yet.
     #[serde(default)]
     pub(crate) awaits_copy: bool,
 }
 
+/// `metadata.copy`, which names a record's copy by the position and sequence at which that began.
 #[derive(Deserialize)]
 pub(crate) struct CopyField {
     pub(crate) position: String,
     pub(crate) sequence: i64,
+    /// This is the last record of the copy.
     #[serde(default)]
     pub(crate) end: bool,
+    /// The table's records have a key. Only the last record says so.
     #[serde(default)]
     pub(crate) keyed: bool,
+    /// Rows from before the copy are obsolete. Only the last record says so.
     #[serde(default)]
     pub(crate) replaces: bool,
 }

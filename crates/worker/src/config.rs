@@ -229,7 +229,8 @@ pub(crate) fn parse<T: DeserializeOwned>(value: &Value) -> Result<T> {
     let empty = Value::Object(serde_json::Map::new());
     let value = if value.is_null() { &empty } else { value };
     serde_path_to_error::deserialize(value).map_err(|error| {
-        let (path, message) = (error.path(), error.inner().to_string());
+        let path = error.path();
+        let message = error.inner().to_string();
         let message = match message.rsplit_once(", expected ") {
             Some((_, expected)) if !message.starts_with("unknown field") => {
                 format!("invalid setting {path}: expected {expected}")
@@ -247,6 +248,6 @@ pub(crate) fn number<const N: u64>() -> u64 {
     N
 }
 
-pub(crate) fn yes() -> bool {
+pub(crate) fn default_true() -> bool {
     true
 }

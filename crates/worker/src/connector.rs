@@ -9,7 +9,7 @@ use anyhow::{Context as _, Result, ensure};
 use async_trait::async_trait;
 use futures::FutureExt;
 
-pub(crate) use crate::context::Context;
+use crate::context::Context;
 use crate::database::Database;
 use crate::error::Failure;
 use crate::retry::Backoff;
@@ -20,6 +20,7 @@ use crate::status::{State, Status};
 const STABLE_AFTER: Duration = Duration::from_mins(1);
 pub(crate) const MONITOR_INTERVAL: Duration = Duration::from_secs(2);
 
+/// A source or a sink. It is created once, and [`supervise`] runs it again after each retriable failure.
 #[async_trait]
 pub(crate) trait Connector: Send + Sync {
     /// Resumes at the last durable position, and runs until the input ends or the worker stops.
@@ -37,7 +38,7 @@ pub(crate) trait Connector: Send + Sync {
     }
 
     /// The database, if `verify` can compare its tables.
-    fn followed_database(&self) -> Result<&dyn Database> {
+    fn verifiable_database(&self) -> Result<&dyn Database> {
         let database = self
             .database()
             .context("only postgres-cdc and mysql-cdc have tables: verify such a source")?;
@@ -53,11 +54,13 @@ pub(crate) trait Connector: Send + Sync {
         Vec::new()
     }
 
+    /// Whether the connector ends by itself. The worker exits when all such connectors have ended.
     fn is_finite(&self) -> bool {
         false
     }
 }
 
+/// Runs a connector and its monitor, until the connector ends or the worker stops.
 pub(crate) async fn supervise(connector: Arc<dyn Connector>, context: Context) {
     let monitor = async {
         loop {
@@ -76,7 +79,8 @@ pub(crate) async fn supervise(connector: Arc<dyn Connector>, context: Context) {
 }
 
 async fn run_with_retries(connector: &dyn Connector, context: &Context) {
-    let (mut backoff, mut failed_copy) = (Backoff::default(), None);
+    let mut backoff = Backoff::default();
+    let mut failed_copy = None;
     loop {
         let started = Instant::now();
         let result = AssertUnwindSafe(connector.run(context))

@@ -26,7 +26,8 @@ impl Context {
 
     /// Like [`Self::pause`], but also logs the duration.
     pub(crate) async fn pause_to_retry(&self, duration: Duration) -> bool {
-        let (role, name) = (self.status.role.as_str(), &self.status.name);
+        let role = self.status.role.as_str();
+        let name = &self.status.name;
         tracing::info!("{role} {name} retries in {} ms", duration.as_millis());
         self.pause(duration).await
     }

@@ -30,13 +30,15 @@ pub(crate) struct Table {
 pub(crate) type Snapshot = Box<dyn Fn(u32) -> bool + Send + Sync>;
 
 /// Tests whether the `log_position` in the source's status has reached a target position.
-pub(crate) type Goal = Box<dyn Fn(&str) -> bool + Send>;
+pub(crate) type ReachedTest = Box<dyn Fn(&str) -> bool + Send>;
 
+/// Gets the values of each row, in the order of [`Table::columns`].
 pub(crate) type Visitor<'a> = dyn FnMut(&[Option<&str>]) -> Result<()> + Send + 'a;
 
+// These complete the sentence "TABLE: not compared, because …".
 pub(crate) const UNREADABLE: &str = "it cannot be read";
 pub(crate) const ALTERED: &str = "it was altered meanwhile";
-pub(crate) const GAVE_WAY: &str = "another session waits for a lock on it";
+pub(crate) const CANCELLED_FOR_DDL: &str = "another session waits for a lock on it";
 
 #[async_trait]
 pub(crate) trait Database: Sync {
@@ -44,7 +46,7 @@ pub(crate) trait Database: Sync {
     async fn tables(&self, context: &Context) -> Result<(Vec<Table>, BTreeMap<String, String>)>;
 
     /// Returns a target position that is after every commit visible to queries so far.
-    async fn log_end(&self) -> Result<Goal>;
+    async fn log_end(&self) -> Result<ReachedTest>;
 
     /// Reads all rows at one point in time. If it returns no snapshot, the read saw every change
     /// published before it. Fails rather than block a statement of the application.
@@ -52,7 +54,11 @@ pub(crate) trait Database: Sync {
 
     /// Reads each row once, in short reads with pauses, and returns the snapshot of the first. A table
     /// without a usable key is read as by [`Self::scan`].
-    async fn scan_paced(&self, table: &Table, visit: &mut Visitor<'_>) -> Result<Option<Snapshot>>;
+    async fn scan_throttled(
+        &self,
+        table: &Table,
+        visit: &mut Visitor<'_>,
+    ) -> Result<Option<Snapshot>>;
 
     /// Fails if the source is known not to capture a table whose copy the user requests.
     async fn check_request(&self, _context: &Context, _table: &str) -> Result<()> {
@@ -60,8 +66,8 @@ pub(crate) trait Database: Sync {
     }
 
     /// Tells the running source the result of a comparison.
-    fn compared(&self, table: &str, is_equal: bool, began: Instant);
+    fn report_comparison(&self, table: &str, is_equal: bool, began: Instant);
 
-    /// What the topic of the source's checkpoints is named for.
+    /// The text whose hash is part of the name of the source's checkpoint topic.
     fn identity(&self) -> &str;
 }

@@ -1,4 +1,4 @@
-//! A mutex that stays usable after a panic, because that must stop only its connector.
+//! A mutex that ignores poisoning, because a panic must stop only the connector in which it happens.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

@@ -1,4 +1,5 @@
-//! Runs the sources and sinks of a configuration file. `docs/reference/worker.md` is the manual.
+//! Runs the sources and sinks of a configuration file. The crate's `README.md` is the tour of the code and
+//! explains its terms, and `docs/reference/worker.md` is the manual.
 
 mod broker;
 mod change_record;
@@ -38,7 +39,8 @@ use tracing_subscriber::filter::{EnvFilter, filter_fn};
 use tracing_subscriber::prelude::*;
 
 use crate::config::Config;
-use crate::connector::{Connector, Context};
+use crate::connector::Connector;
+use crate::context::Context;
 use crate::redact::Redactor;
 use crate::source::checkpoint;
 use crate::status::{Role, Status};
@@ -93,6 +95,7 @@ enum Command {
     Verify(verify::Options),
 }
 
+/// A valid connector, with the schedule on which `verify` compares its tables.
 struct Created {
     connector: Arc<dyn Connector>,
     schedule: Option<Schedule>,
@@ -309,7 +312,8 @@ async fn run(config: &Config, connectors: Vec<Configured>, stop: &CancellationTo
         .map(|Configured { context, .. }| context.status.clone());
     server::start(&config.settings, statuses.collect()).await?;
 
-    let (mut finite, mut endless) = (Vec::new(), Vec::new());
+    let mut finite = Vec::new();
+    let mut endless = Vec::new();
     for Configured { context, connector } in connectors {
         let Ok(Created {
             connector,

@@ -39,10 +39,10 @@ pub(crate) fn encode(statuses: &[Arc<Status>], uptime: Duration) -> Result<Strin
             role,
             reports: own.map(|status| status.report()).collect(),
         };
-        metrics.of_all();
+        metrics.add_common();
         match role {
-            Role::Source => metrics.of_sources(),
-            Role::Sink => metrics.of_sinks(),
+            Role::Source => metrics.add_source_metrics(),
+            Role::Sink => metrics.add_sink_metrics(),
         }
     }
     let mut text = String::new();
@@ -84,7 +84,7 @@ impl Metrics<'_> {
         self.family(name, help, |it| Some((None, read(it)?)));
     }
 
-    fn of_all(&mut self) {
+    fn add_common(&mut self) {
         self.add("events", "Records delivered", |it| {
             Some(it.events_processed)
         });
@@ -104,13 +104,13 @@ impl Metrics<'_> {
         });
     }
 
-    fn of_sinks(&mut self) {
+    fn add_sink_metrics(&mut self) {
         self.add("lag", "Records after the committed offsets", |it| it.lag);
         let help = "Records sent to the dead-letter topic";
         self.add("dead_letters", help, |it| it.dead_letters);
     }
 
-    fn of_sources(mut self) {
+    fn add_source_metrics(mut self) {
         self.family("requests", "Requests to a webhook source", |it| {
             let all = it.requests.clone().into_iter();
             all.map(|(outcome, count)| labelled("outcome", outcome, count))
@@ -137,10 +137,10 @@ impl Metrics<'_> {
             Some(it.copy.as_ref()?.waiting_for.is_some().into())
         });
 
-        self.of_comparisons();
+        self.add_verify_metrics();
     }
 
-    fn of_comparisons(mut self) {
+    fn add_verify_metrics(mut self) {
         self.registry = self.registry.sub_registry_with_prefix("verify");
         self.reports.retain(|it| it.comparisons.is_some());
         let help = "1 for the last comparison's result";

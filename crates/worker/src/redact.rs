@@ -24,20 +24,20 @@ impl Redactor {
         Self { secrets }
     }
 
-    /// Like [`Self::whole`], but short enough for a status.
+    /// Like [`Self::full_message`], but short enough for a status.
     pub(crate) fn message(&self, error: &anyhow::Error) -> String {
-        let whole = self.whole(error);
-        match whole.char_indices().nth(MAX_MESSAGE_CHARS) {
+        let full_message = self.full_message(error);
+        match full_message.char_indices().nth(MAX_MESSAGE_CHARS) {
             Some(_) => {
-                let kept = whole.chars().take(MAX_MESSAGE_CHARS - CUT.len());
+                let kept = full_message.chars().take(MAX_MESSAGE_CHARS - CUT.len());
                 kept.chain(CUT.chars()).collect()
             }
-            None => whole,
+            None => full_message,
         }
     }
 
     /// The error and its causes on one line.
-    pub(crate) fn whole(&self, error: &anyhow::Error) -> String {
+    pub(crate) fn full_message(&self, error: &anyhow::Error) -> String {
         let mut message = error.to_string();
         for cause in error.chain().skip(1).map(ToString::to_string) {
             if !message.contains(&cause) {

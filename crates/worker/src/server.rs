@@ -51,7 +51,7 @@ async fn serve(listener: TcpListener, statuses: Arc<[Arc<Status>]>, handler: Han
 
 fn health(path: &str, statuses: &[Arc<Status>], uptime: Duration) -> Result<Response<String>> {
     let reports = || statuses.iter().map(|status| status.report());
-    let of = |role| -> Vec<_> {
+    let reports_of = |role| -> Vec<_> {
         statuses
             .iter()
             .filter(|status| status.role == role)
@@ -70,8 +70,8 @@ fn health(path: &str, statuses: &[Arc<Status>], uptime: Duration) -> Result<Resp
             &json!({
                 "status": if healthy { "healthy" } else { "unhealthy" },
                 "broker_connected": connected == Some(true),
-                "sources": of(Role::Source),
-                "sinks": of(Role::Sink),
+                "sources": reports_of(Role::Source),
+                "sinks": reports_of(Role::Sink),
                 "uptime_secs": uptime.as_secs(),
             }),
         ),

@@ -99,7 +99,7 @@ pub(crate) struct Verified {
 #[derive(Clone)]
 pub(crate) struct Comparisons {
     pub(crate) interval: Duration,
-    /// Before the first comparison, the start of the worker.
+    /// When the last comparison ended. Before the first one, this is when the worker started.
     pub(crate) last_end: Instant,
     pub(crate) differences: u64,
 }
@@ -159,6 +159,7 @@ pub(crate) struct Report {
     pub(crate) broker_connected: Option<bool>,
 }
 
+/// What a connector reports about itself. The health endpoint and the metrics read it.
 pub(crate) struct Status {
     pub(crate) role: Role,
     pub(crate) name: String,
@@ -224,8 +225,8 @@ impl Status {
     /// Reports a doubtful setting, without counting an error.
     pub(crate) fn warn(&self, warning: &str) {
         let warning = anyhow::anyhow!("{warning}");
-        let whole = self.redactor.whole(&warning);
-        tracing::warn!("{} {}: {whole}", self.role.as_str(), self.name);
+        let full_message = self.redactor.full_message(&warning);
+        tracing::warn!("{} {}: {full_message}", self.role.as_str(), self.name);
         self.lock().last_error = Some(self.redactor.message(&warning));
     }
 
@@ -245,10 +246,11 @@ impl Status {
             warnings.extend(new);
             warnings.sort_by_key(|it| it.reason);
         }
-        let (role, name) = (self.role.as_str(), &self.name);
+        let role = self.role.as_str();
+        let name = &self.name;
         if let Some(message) = message {
-            let whole = self.redactor.whole(&anyhow::anyhow!("{message}"));
-            tracing::warn!("{role} {name}: {whole}");
+            let full_message = self.redactor.full_message(&anyhow::anyhow!("{message}"));
+            tracing::warn!("{role} {name}: {full_message}");
         } else {
             tracing::info!("{role} {name}: the warning {reason} has ended");
         }
@@ -258,8 +260,8 @@ impl Status {
     pub(crate) fn error(&self, error: &anyhow::Error) {
         let message = self.redactor.message(error);
         // A statement that the user must run can be longer than a status allows.
-        let whole = self.redactor.whole(error);
-        tracing::error!("{} {}: {whole}", self.role.as_str(), self.name);
+        let full_message = self.redactor.full_message(error);
+        tracing::error!("{} {}: {full_message}", self.role.as_str(), self.name);
         let mut report = self.lock();
         report.errors_count += 1;
         report.last_error = Some(message);

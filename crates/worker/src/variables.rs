@@ -12,7 +12,7 @@ const ESCAPED_PREFIXES: [&str; 2] = ["SOURCE_KEY_", "SINK_KEY_"];
 const MARKER: &str = "__rivven_variable__";
 
 #[derive(Clone, Copy, PartialEq)]
-enum Place {
+enum YamlContext {
     Comment,
     DoubleQuotes,
     SingleQuotes,
@@ -34,7 +34,8 @@ pub(crate) enum Values {
 /// In quotes, a value is taken as it is. Elsewhere it is YAML, such as a number or a list. Values are
 /// not expanded again.
 pub(crate) fn substitute(mut text: &str, values: Values) -> Result<String> {
-    let (mut parts, mut marked) = (Vec::new(), String::new());
+    let mut parts = Vec::new();
+    let mut marked = String::new();
     while let Some((before, rest)) = text.split_once("${")
         && let Some((placeholder, after)) = rest.split_once('}')
     {
@@ -43,34 +44,35 @@ pub(crate) fn substitute(mut text: &str, values: Values) -> Result<String> {
         write!(marked, "{before}{MARKER}{}{MARKER}", parts.len())?;
         parts.push((before, variable));
     }
-    let (places, mut result) = (places(&(marked + text)), String::new());
+    let contexts = contexts(&(marked + text));
+    let mut result = String::new();
     for (number, (before, variable)) in parts.into_iter().enumerate() {
         result += before;
-        let place = places.get(&number).copied();
-        if place != Some(Place::Comment) {
+        let context = contexts.get(&number).copied();
+        if context != Some(YamlContext::Comment) {
             let variable = variable.context(
                 "the file has a \"${\" that starts no variable: write its $ as \\x24 in double quotes",
             )?;
-            result += &variable.text(place, values)?;
+            result += &variable.text(context, values)?;
         }
     }
     Ok(result + text)
 }
 
 /// Finds the markers in comments and quotes, as far as the file is valid without its variables.
-fn places(marked: &str) -> HashMap<usize, Place> {
-    let mut places = HashMap::new();
+fn contexts(marked: &str) -> HashMap<usize, YamlContext> {
+    let mut contexts = HashMap::new();
     for (event, _) in Parser::new_from_str(marked).map_while(Result::ok) {
-        let (text, place) = match event {
-            Event::Comment(text, ..) => (text, Place::Comment),
-            Event::Scalar(text, ScalarStyle::DoubleQuoted, ..) => (text, Place::DoubleQuotes),
-            Event::Scalar(text, ScalarStyle::SingleQuoted, ..) => (text, Place::SingleQuotes),
+        let (text, context) = match event {
+            Event::Comment(text, ..) => (text, YamlContext::Comment),
+            Event::Scalar(text, ScalarStyle::DoubleQuoted, ..) => (text, YamlContext::DoubleQuotes),
+            Event::Scalar(text, ScalarStyle::SingleQuoted, ..) => (text, YamlContext::SingleQuotes),
             _ => continue,
         };
         let numbers = text.split(MARKER).skip(1).step_by(2);
-        places.extend(numbers.filter_map(|it| Some((it.parse::<usize>().ok()?, place))));
+        contexts.extend(numbers.filter_map(|it| Some((it.parse::<usize>().ok()?, context))));
     }
-    places
+    contexts
 }
 
 impl<'a> Variable<'a> {
@@ -81,7 +83,7 @@ impl<'a> Variable<'a> {
         is_valid.then_some(Self { name, default })
     }
 
-    fn text(&self, place: Option<Place>, values: Values) -> Result<String> {
+    fn text(&self, context: Option<YamlContext>, values: Values) -> Result<String> {
         let name = self.name;
         let Ok(value) = std::env::var(name) else {
             return self.default.map(str::to_owned).with_context(|| {
@@ -90,12 +92,12 @@ impl<'a> Variable<'a> {
         };
         let is_escaped =
             values == Values::Escaped && ESCAPED_PREFIXES.iter().any(|it| name.starts_with(it));
-        Ok(match place {
-            Some(Place::DoubleQuotes) if !is_escaped => {
+        Ok(match context {
+            Some(YamlContext::DoubleQuotes) if !is_escaped => {
                 let quoted = serde_json::to_string(&value)?;
                 quoted[1..quoted.len() - 1].to_owned()
             }
-            Some(Place::SingleQuotes) => value.replace('\'', "''"),
+            Some(YamlContext::SingleQuotes) => value.replace('\'', "''"),
             _ => value,
         })
     }

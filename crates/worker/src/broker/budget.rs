@@ -36,9 +36,11 @@ struct Budget {
     shares: BTreeMap<u64, Usage>,
     /// Set after the broker has refused a connection.
     reduced: Option<ReducedLimit>,
+    /// The time up to which earlier requests have used the allowed rate.
     next_publish: Option<Instant>,
 }
 
+/// How many extra connections a source has for publishing, and whether records wait for another.
 #[derive(Clone, Copy, Default)]
 struct Usage {
     extra: usize,
@@ -56,24 +58,24 @@ impl Budget {
     }
 
     /// Whether a source with fewer than `extra` extra connections is waiting for another.
-    fn has_poorer(&self, extra: usize) -> bool {
+    fn is_smaller_share_waiting(&self, extra: usize) -> bool {
         let mut all = self.shares.values();
         all.any(|usage| usage.wants_more && usage.extra < extra)
     }
 }
 
-/// Counts a client while it lives. A connector cannot work without its own clients, so they never
-/// wait; the sources give up extra connections for them.
-pub(super) struct Counted(());
+/// Counts a client while it lives. A connector cannot work without its own clients, so they never wait for
+/// the budget. Instead, sources close the extra connections on which they publish in parallel.
+pub(super) struct ClientCount(());
 
-impl Counted {
+impl ClientCount {
     pub(super) fn new() -> Self {
         BUDGET.lock().clients += 1;
         Self(())
     }
 }
 
-impl Drop for Counted {
+impl Drop for ClientCount {
     fn drop(&mut self) {
         BUDGET.lock().clients -= 1;
     }
@@ -105,7 +107,7 @@ impl Share {
     /// Whether a source with `extra` connections may open another one.
     pub(crate) fn may_grow(&self, extra: usize) -> bool {
         let budget = BUDGET.lock();
-        budget.clients < budget.limit(self.configured) && !budget.has_poorer(extra)
+        budget.clients < budget.limit(self.configured) && !budget.is_smaller_share_waiting(extra)
     }
 
     /// Whether this source must close a connection. Sources may differ by one connection, because
@@ -114,7 +116,7 @@ impl Share {
         let budget = BUDGET.lock();
         let limit = budget.limit(self.configured);
         budget.clients > limit
-            || (budget.clients == limit && budget.has_poorer(extra.saturating_sub(1)))
+            || (budget.clients == limit && budget.is_smaller_share_waiting(extra.saturating_sub(1)))
     }
 
     /// The most connections that a source can get.
@@ -136,7 +138,8 @@ pub(super) fn reduce() {
     if budget.shares.values().all(|usage| usage.extra == 0) {
         return;
     }
-    let (earlier, limit) = (budget.reduced(), budget.clients.saturating_sub(1) * 3 / 4);
+    let earlier = budget.reduced();
+    let limit = budget.clients.saturating_sub(1) * 3 / 4;
     let limit = earlier.unwrap_or(limit).min(limit);
     budget.reduced = Some(ReducedLimit {
         connections: limit,
@@ -156,7 +159,7 @@ pub(super) fn forget_refusals() {
 }
 
 /// Waits until the worker may publish. Records queue up meanwhile, so the next requests are larger.
-pub(super) async fn pace() {
+pub(super) async fn throttle_publish() {
     let now = Instant::now();
     let turn = {
         let mut budget = BUDGET.lock();

@@ -16,7 +16,7 @@ use rivven_protocol::{BatchRecord, Request, Response};
 pub(crate) use self::budget::Share;
 pub(crate) use self::transport::is_closed;
 use self::transport::{AtMostOnce, Router, Session};
-use crate::connector::Context;
+use crate::context::Context;
 
 /// Topics in which sources keep their checkpoints.
 pub(crate) const STATE_TOPIC_PREFIX: &str = "rivven-connect-state.";
@@ -33,7 +33,7 @@ pub(crate) fn check_topic_name(name: &str) -> Result<()> {
 }
 
 /// The partitions of a topic that has `count` of them.
-pub(crate) fn numbered(topic: &str, count: u32) -> impl Iterator<Item = Partition> {
+pub(crate) fn partition_list(topic: &str, count: u32) -> impl Iterator<Item = Partition> {
     (0..count).map(|index| Partition {
         topic: topic.to_owned(),
         index,
@@ -79,7 +79,7 @@ impl Broker {
         partition: &Partition,
         records: Vec<BatchRecord>,
     ) -> Result<Published> {
-        budget::pace().await;
+        budget::throttle_publish().await;
         let mut client = Client::new(AtMostOnce(&mut self.transport));
         let first_offset = client.publish(partition, records).await?;
         Ok(Published {
@@ -103,7 +103,10 @@ impl Broker {
     ) -> Result<Vec<Partition>> {
         let mut partitions = Vec::new();
         for topic in topics {
-            partitions.extend(numbered(topic, self.partitions(topic).await?.unwrap_or(0)));
+            partitions.extend(partition_list(
+                topic,
+                self.partitions(topic).await?.unwrap_or(0),
+            ));
         }
         Ok(partitions)
     }

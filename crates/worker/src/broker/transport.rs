@@ -9,13 +9,13 @@ use anyhow::{Result, anyhow, ensure};
 use rivven_broker_client::{Class, Connection, Denied, Partition, RateLimited, Refused, Transport};
 use rivven_protocol::{Request, Response};
 
-use super::budget::{self, Counted};
+use super::budget::{self, ClientCount};
 use crate::config;
-use crate::connector::Context;
+use crate::context::Context;
 use crate::status::Role;
 use crate::tls::{Mode, Tls};
 
-/// How late a connector notices that the broker takes records again.
+/// The longest pause between attempts while the proxy refuses writes because the disk is full.
 const MAX_PAUSE: Duration = Duration::from_secs(5);
 
 static NEXT_CONNECTION: AtomicU64 = AtomicU64::new(0);
@@ -67,7 +67,7 @@ pub(crate) struct Router {
     leaders: HashMap<Partition, String>,
     /// The index of the bootstrap server that gets the requests without a known leader.
     bootstrap: usize,
-    _counted: Counted,
+    _client_count: ClientCount,
 }
 
 /// Sends through a router, but never repeats a request that the broker may still execute.
@@ -108,7 +108,7 @@ impl Router {
             refusal_cause: RefusalCause::ConnectionLimit,
             leaders: HashMap::new(),
             bootstrap: 0,
-            _counted: Counted::new(),
+            _client_count: ClientCount::new(),
         }
     }
 
@@ -132,7 +132,8 @@ impl Router {
         partition: Option<&Partition>,
         request: &Request,
     ) -> Result<Response> {
-        let (mut failures, mut redirected) = (0, false);
+        let mut failures = 0;
+        let mut redirected = false;
         let mut pauses = 0;
         loop {
             let result = self.route(guarantee, partition, request).await;
@@ -163,7 +164,8 @@ impl Router {
                     if !self.context.pause(backoff).await {
                         return Err(error);
                     }
-                    (failures, redirected) = (failures + 1, false);
+                    failures += 1;
+                    redirected = false;
                 }
                 (result, _) => return result,
             }
@@ -193,6 +195,7 @@ impl Router {
         context.pause(backoff.min(MAX_PAUSE)).await
     }
 
+    /// Asks which broker leads a partition, and remembers its address.
     async fn find_leader(&mut self, guarantee: Guarantee, partition: &Partition) -> Result<()> {
         let request = Request::GetClusterMetadata {
             topics: vec![partition.topic.clone()],
@@ -250,6 +253,7 @@ impl Router {
         Err(last_error.unwrap_or_else(|| anyhow!("broker.bootstrap_servers is empty")))
     }
 
+    /// Sends a request to one broker, on the cached connection or on a new one.
     async fn send_to(
         &mut self,
         guarantee: Guarantee,
@@ -331,7 +335,8 @@ async fn open(address: &str, config: &config::Broker, role: Role) -> Result<Conn
     };
     let tls = tls.map(|tls| (tls, settings.server_name.as_deref()));
     let limit = Duration::from_millis(config.connection_timeout_ms);
-    // The proxy ends a sink's partitions before an open transaction. A source would take that for a loss.
+    // The proxy hides the records after an open transaction from most clients. It knows a source by this name
+    // and shows it all, because a source would take its own hidden records for lost.
     let name = match role {
         Role::Source => "rivven-worker-source",
         Role::Sink => "rivven-worker",

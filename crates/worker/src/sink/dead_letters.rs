@@ -12,7 +12,7 @@ use serde_json::json;
 use super::destination::{Batch, Rejection};
 use super::entry::Entry;
 use crate::broker::{Broker, Partition};
-use crate::connector::Context;
+use crate::context::Context;
 use crate::error::Failure;
 use crate::status::Status;
 
@@ -26,9 +26,9 @@ const RECENT: Duration = Duration::from_hours(1);
 /// Counts the rejections since the last delivered record. A receiver that answers 400 to everything
 /// looks the same as bad records, so the sink continues but must not appear healthy.
 #[derive(Default)]
-pub(crate) struct Streak(AtomicUsize);
+pub(crate) struct RejectionStreak(AtomicUsize);
 
-impl Streak {
+impl RejectionStreak {
     /// Adds the outcome of a batch. Returns the error to report, if it continues a long streak.
     pub(crate) fn add(&self, delivered: usize, rejections: &[Rejection]) -> Option<anyhow::Error> {
         if delivered > 0 {
@@ -59,12 +59,13 @@ pub(crate) async fn publish(
 ) -> Result<(), Failure> {
     let partition = &batch.partition;
     rejections.extend(batch.too_large.iter().map(|offset| Rejection {
-        record: MessageData::new(*offset, note(partition, *offset), 0),
+        record: MessageData::new(*offset, pointer_to_record(partition, *offset), 0),
         reason: "it is too large for the broker to send, so only a dead-letter topic helps".into(),
     }));
     rejections.sort_by_key(|rejection| Id::of(&rejection.record));
     for Rejection { record, reason } in rejections {
-        let (id, offset) = (Id::of(&record), record.offset);
+        let id = Id::of(&record);
+        let offset = record.offset;
         let problem = format!("{id} of {partition} was rejected ({reason})");
         let Some(topic) = entry.dead_letter_topic.clone() else {
             broker
@@ -80,12 +81,13 @@ pub(crate) async fn publish(
         );
         let index = partition.index % broker.ensure_topic(&topic, 1).await?;
         // Keep the record unchanged for replay. With a longer topic name it may exceed the size limit.
-        let (key, value) = (record.key, record.value);
+        let key = record.key;
+        let value = record.value;
         let size = topic.len() + key.as_ref().map_or(0, Bytes::len) + value.len();
         let letter = if size + FRAME_BYTES <= MAX_MESSAGE_SIZE {
             BatchRecord { key, value }
         } else {
-            let value = note(partition, offset).into();
+            let value = pointer_to_record(partition, offset).into();
             BatchRecord { key: None, value }
         };
         broker
@@ -110,7 +112,7 @@ pub(crate) fn warn_of_recent(status: &Status, topic: &str) {
 }
 
 /// The dead letter for an oversized record. It holds only the location of the original.
-fn note(Partition { topic, index }: &Partition, offset: u64) -> String {
+fn pointer_to_record(Partition { topic, index }: &Partition, offset: u64) -> String {
     json!({ "error": "too large", "topic": topic, "partition": index, "offset": offset })
         .to_string()
 }

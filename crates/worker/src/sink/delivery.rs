@@ -60,7 +60,7 @@ impl Delivery {
     }
 
     /// Handles a refused request: halves the next request, or rejects the record if there was only one.
-    pub(crate) fn narrow(&self, records: &[&MessageData], reason: &dyn Display) {
+    pub(crate) fn split_or_reject(&self, records: &[&MessageData], reason: &dyn Display) {
         match records {
             [record] => self.reject(record, reason),
             _ => self.0.lock().limit = Some((records.len() / 2).max(1)),
@@ -78,7 +78,7 @@ impl Delivery {
                     .suspect
                     .get_or_insert_with(|| (*record).clone());
             }
-            _ => self.narrow(records, error),
+            _ => self.split_or_reject(records, error),
         }
     }
 
@@ -95,7 +95,7 @@ impl Delivery {
     }
 
     /// Doubles the size of the next request, after one was accepted.
-    pub(crate) fn widen(&self) {
+    pub(crate) fn grow_requests(&self) {
         if let Some(limit) = &mut self.0.lock().limit {
             *limit = limit.saturating_mul(2);
         }

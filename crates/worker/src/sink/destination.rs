@@ -9,7 +9,7 @@ use rivven_protocol::MessageData;
 
 use super::delivery::Delivery;
 use crate::broker::Partition;
-use crate::connector::Context;
+use crate::context::Context;
 
 /// Consecutive records of one partition.
 pub(crate) struct Batch {
@@ -70,9 +70,10 @@ pub(crate) struct Rejection {
     pub(crate) reason: String,
 }
 
-/// A destination that keeps track of how far it has each partition.
+/// A destination that stores its own offsets, and shows written batches to readers in a separate step. The
+/// lake's tables are one.
 #[async_trait]
-pub(crate) trait Replica: Send + Sync {
+pub(crate) trait Committer: Send + Sync {
     /// Starts its background work, unless that runs already. The work ends when `context` stops.
     fn start(&self, context: &Context);
 
@@ -83,32 +84,34 @@ pub(crate) trait Replica: Send + Sync {
     async fn commit(&self, context: &Context, batch: &Batch) -> Result<()>;
 }
 
-/// A destination that keeps the rows of tables, but not how far it has each partition.
+/// A destination that keeps the current rows of tables but no offsets, such as a search index. The sink looks
+/// up samples in it to notice that it was emptied.
 #[async_trait]
-pub(crate) trait Mirror: Send + Sync {
-    /// For how many of these changes it has neither the result nor that of a later change. It writes nothing.
+pub(crate) trait RowLookup: Send + Sync {
+    /// Counts the changes of which the destination has neither the result nor a later one. It writes nothing.
     async fn count_missing(&self, topic: &str, changes: &[MessageData]) -> Result<usize>;
 }
 
+/// Where a sink writes. The runner does the reading, the retries, the dead letters and the commits.
 #[async_trait]
 pub(crate) trait Destination: Send + Sync {
     fn batching(&self) -> Batching;
 
-    /// Returns once the destination has stored all records except those that it has rejected in the
-    /// batch's `delivery`. After an error, it is called again with the same batch.
+    /// Returns once the destination has durably stored all records, except those that it has rejected in the
+    /// batch's `delivery`. Every error is retriable: the runner calls this again with the same batch.
     async fn write(&self, batch: Arc<Batch>) -> Result<()>;
 
-    /// Set if the destination is right only with every record of a topic.
-    fn replica(&self) -> Option<&dyn Replica> {
+    /// Set if the destination stores its own offsets. Such a sink always reads its topics from the beginning.
+    fn committer(&self) -> Option<&dyn Committer> {
         None
     }
 
-    fn mirror(&self) -> Option<&dyn Mirror> {
+    fn row_lookup(&self) -> Option<&dyn RowLookup> {
         None
     }
 
-    /// Whether the destination handles another request, like the one with which `suspect` fails.
-    /// `previous` is the record before the batch. No later record may be sent, because of the order.
+    /// Tests whether the destination works while `suspect` keeps failing, with a harmless request of the same
+    /// kind. `previous` is the record before the batch. No later record may be sent, because of the order.
     async fn probe(
         &self,
         _batch: &Batch,

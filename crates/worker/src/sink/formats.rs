@@ -19,7 +19,7 @@ use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
 use super::envelope;
-use super::readable::is_readable;
+use super::portable_json::is_portable;
 
 const SCHEMA: &str = "message record {
     optional binary topic (STRING);
@@ -111,7 +111,7 @@ struct Line<'a> {
 fn json_lines(topic: &str, records: &[MessageData]) -> Result<Vec<u8>> {
     let mut output = Vec::new();
     for record in records {
-        let value = envelope::as_json(&record.value).filter(|json| is_readable(json.get()));
+        let value = envelope::as_json(&record.value).filter(|json| is_portable(json.get()));
         // DuckDB refuses an object that has a line of over 16 MiB.
         let key = record.key.as_deref().and_then(envelope::as_text);
         let line = Line {
@@ -184,7 +184,8 @@ impl Columns<'_> {
     }
 
     fn write<T: DataType>(&mut self, field: &dyn Fn(&MessageData) -> Option<T::T>) -> Result<()> {
-        let (mut values, mut levels) = (Vec::new(), vec![0; self.records.len()]);
+        let mut values = Vec::new();
+        let mut levels = vec![0; self.records.len()];
         for (record, level) in self.records.iter().zip(&mut levels) {
             if let Some(value) = field(record) {
                 values.push(value);

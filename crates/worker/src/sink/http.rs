@@ -15,7 +15,7 @@ use tokio::sync::Mutex;
 
 use super::destination::{Batch, Batching, Destination};
 use super::envelope;
-use crate::config::{number, yes};
+use crate::config::{default_true, number};
 use crate::http::{self, Auth, Headers};
 use crate::tls::Tls;
 
@@ -35,7 +35,7 @@ pub(crate) struct Config {
     batch_size: u64,
     #[serde(default = "number::<1000>")]
     batch_timeout_ms: u64,
-    #[serde(default = "yes")]
+    #[serde(default = "default_true")]
     include_metadata: bool,
     #[serde(default)]
     include_key: bool,
@@ -159,13 +159,13 @@ impl Destination for Webhook {
                         topic: topic.clone(),
                         record: (*last).clone(),
                     });
-                    batch.delivery.widen();
+                    batch.delivery.grow_requests();
                     for record in records {
                         batch.delivery.accept(record);
                     }
                 }
                 code if self.config.reject_statuses.contains(&code) => {
-                    batch.delivery.narrow(&records, &status);
+                    batch.delivery.split_or_reject(&records, &status);
                 }
                 _ => {
                     batch.delivery.fail(&records, &failure);

@@ -6,7 +6,8 @@ const MAX_INDENTED_BYTES: usize = 1 << 20;
 
 /// How deeply arrays and objects are nested.
 pub(crate) fn depth(json: &str) -> usize {
-    let (mut deepest, mut depth) = (0, 0_usize);
+    let mut deepest = 0;
+    let mut depth = 0_usize;
     for token in tokens(json) {
         match token {
             "[" | "{" => depth += 1,
@@ -21,9 +22,12 @@ pub(crate) fn depth(json: &str) -> usize {
 /// Indents the JSON. Returns `None` if it is large, or if indenting would multiply its size.
 pub(crate) fn indented(json: &str) -> Option<String> {
     let limit = (8 * json.len() + 1024).min(MAX_INDENTED_BYTES);
-    let (mut output, mut depth, mut previous) = (String::new(), 0_usize, "");
+    let mut output = String::new();
+    let mut depth = 0_usize;
+    let mut previous = "";
     for token in tokens(json) {
-        let (follows_start, is_end) = (matches!(previous, "[" | "{"), matches!(token, "]" | "}"));
+        let follows_start = matches!(previous, "[" | "{");
+        let is_end = matches!(token, "]" | "}");
         depth = (depth + usize::from(follows_start)).saturating_sub(is_end.into());
         if previous == "," || follows_start != is_end {
             output.push('\n');

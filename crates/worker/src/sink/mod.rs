@@ -1,8 +1,6 @@
 //! Connectors that read from topics.
 
-mod audit;
 mod dead_letters;
-mod delivered;
 mod delivery;
 mod destination;
 mod elasticsearch;
@@ -11,17 +9,19 @@ mod envelope;
 mod formats;
 mod http;
 mod json;
+mod last_delivered;
+mod missing_rows;
 mod names;
 mod objects;
+mod poison_record;
+mod portable_json;
 mod rate;
-mod readable;
 mod reader;
 mod runner;
 mod stdout;
 mod stores;
 mod subscription;
 mod tables;
-mod trial;
 
 use std::sync::Arc;
 

@@ -13,11 +13,11 @@ use object_store::{ObjectStore, ObjectStoreExt};
 use serde::Deserialize;
 use tokio::sync::mpsc;
 
-use super::destination::{Batch, Batching, Destination, Replica};
+use super::destination::{Batch, Batching, Committer, Destination};
 use super::formats::{Compression, Format};
 use super::names::{self, Partitioning};
 use super::stores::{self, Azure, Gcs, Provider, S3};
-use super::tables::{self, Addition, Merging, Tables, TextType};
+use super::tables::{self, MergeSettings, NewObject, Tables, TextType};
 use crate::broker::{Partition, is_name_character};
 use crate::config::number;
 
@@ -69,7 +69,7 @@ struct Object {
     path: Path,
     content: Vec<u8>,
     /// What to add to the table's index once the object is stored.
-    addition: Option<Addition>,
+    summary: Option<NewObject>,
 }
 
 #[derive(Clone)]
@@ -98,11 +98,11 @@ impl Encoder {
             };
             for group in groups {
                 let content = group.encode(self.compression)?;
-                let (path, addition) = group.locate(&folder, *index, self.partitioning)?;
+                let (path, summary) = group.locate(&folder, *index, self.partitioning)?;
                 send(Object {
                     path,
                     content,
-                    addition: Some(addition),
+                    summary: Some(summary),
                 })?;
             }
             if let (Some(first), Some(last)) = (others.first(), others.last()) {
@@ -112,7 +112,7 @@ impl Encoder {
                 send(Object {
                     path: Path::parse(format!("{folder}/{period}{name}.{extension}"))?,
                     content: self.format.encode(self.compression, topic, &others)?,
-                    addition: None,
+                    summary: None,
                 })?;
             }
         }
@@ -157,7 +157,8 @@ pub(crate) struct Objects {
 
 impl Objects {
     pub(crate) fn new(provider: Provider, config: Config) -> Result<Self> {
-        let (bucket, ca) = (&config.bucket, config.ca_cert.as_deref());
+        let bucket = &config.bucket;
+        let ca = config.ca_cert.as_deref();
         ensure!(
             bucket.len() >= 3 && bucket.chars().all(is_name_character),
             "bucket is invalid: give only its name, and put a path into prefix"
@@ -196,12 +197,13 @@ impl Objects {
             has_tables && interval > 0 || config.text_types.is_empty(),
             "text_types applies to merged tables: set layout to tables and merge_interval_secs to more than 0, or remove it"
         );
-        let merging = (interval > 0).then_some(Merging {
+        let merging = (interval > 0).then_some(MergeSettings {
             interval: Duration::from_secs(interval),
             deletes: config.delete_merged,
             compression: config.compression,
         });
-        let (store, prefix) = (Arc::from(store), prefix(&config.prefix, config.layout)?);
+        let store = Arc::from(store);
+        let prefix = prefix(&config.prefix, config.layout)?;
         let url = format!("{scheme}://{bucket}");
         Ok(Self {
             tables: has_tables.then(|| {
@@ -242,8 +244,8 @@ impl Objects {
         if delivery.has_object(object.path.as_ref()) {
             return Ok(());
         }
-        if let (Some(tables), Some(addition)) = (&self.tables, object.addition) {
-            tables.announce(batch, addition).await;
+        if let (Some(tables), Some(summary)) = (&self.tables, object.summary) {
+            tables.register_upload(batch, summary).await;
         }
         self.store
             .put(&object.path, object.content.into())
@@ -261,7 +263,7 @@ impl Destination for Objects {
         self.batching
     }
 
-    fn replica(&self) -> Option<&dyn Replica> {
+    fn committer(&self) -> Option<&dyn Committer> {
         Some(self.tables.as_ref()?)
     }
 
@@ -270,7 +272,8 @@ impl Destination for Objects {
     }
 
     async fn write(&self, batch: Arc<Batch>) -> Result<()> {
-        let (encoder, (sender, mut receiver)) = (self.encoder.clone(), mpsc::channel(1));
+        let encoder = self.encoder.clone();
+        let (sender, mut receiver) = mpsc::channel(1);
         let records = batch.clone();
         let encoding = tokio::task::spawn_blocking(move || encoder.encode(&records, &sender));
         stream::poll_fn(move |context| receiver.poll_recv(context))

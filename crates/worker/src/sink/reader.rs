@@ -1,5 +1,8 @@
 //! Reads batches from the partitions of a sink in turn. Records wait in the broker until a batch is
 //! due, so memory does not grow with the number of partitions. Only small batches are fetched ahead.
+//!
+//! A *pack* is one record of the broker that holds many changes. The reader unpacks it, so a batch can end in
+//! the middle of a pack, while a committed offset cannot.
 
 use std::collections::{HashSet, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,76 +13,85 @@ use rivven_broker_client::pack::{Id, unpack};
 use rivven_protocol::MessageData;
 use tokio::sync::Mutex;
 
-use super::delivered::Delivered;
 use super::delivery::Delivery;
-use super::destination::{Batch, Batching, Destination, Replica};
+use super::destination::{Batch, Batching, Committer, Destination};
 use super::entry::{Entry, StartOffset};
+use super::last_delivered::LastDelivered;
 use super::rate::Limiter;
 use super::subscription;
 use crate::broker::{Broker, Partition};
-use crate::connector::Context;
+use crate::context::Context;
 use crate::status::State;
 
 const DISCOVERY_INTERVAL: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Keeps idle polling far below the broker's limit on requests.
 const POLL_INTERVAL_PER_PARTITION: Duration = Duration::from_millis(2);
-/// A smaller batch is cut from a page of so many records, which the broker ends at about 400 KiB.
+/// A sink with smaller batches fetches this many records at once. The broker ends such a page at about 400
+/// KiB.
 const PAGE: usize = 100;
-/// No page is fetched ahead while the sink holds so many bytes of others.
-const MAX_BYTES_AHEAD: usize = 4 << 20;
+/// Nothing more is prefetched while the other partitions hold this many prefetched bytes.
+const MAX_PREFETCHED_BYTES: usize = 4 << 20;
 /// How long a stopping sink goes on with its packs. The rest of the worker's time is for the last commit.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// The unread changes before an offset.
+/// The number of unread changes before the offset `end`. It shows when a batch is full.
 #[derive(Default)]
-struct Counted {
+struct Backlog {
     end: u64,
     changes: u64,
 }
 
+/// The reader's position in one partition.
 struct Cursor {
     partition: Partition,
     /// The offset to commit. It stays at a pack until the last change of that is read.
     next: u64,
     /// The first change that is still to be read, if a batch has ended within the pack at `next`.
-    within: Option<Id>,
+    next_in_pack: Option<Id>,
     /// The time of the last record that was read.
     timestamp: Option<i64>,
     /// When the partition was first seen to have unread records.
     waiting_since: Option<Instant>,
     /// The records that follow, if they are fetched already.
-    ahead: VecDeque<MessageData>,
+    prefetched: VecDeque<MessageData>,
     /// Their size when they were fetched.
-    bytes_ahead: usize,
-    counted: Counted,
+    prefetched_bytes: usize,
+    backlog: Backlog,
 }
 
 impl Cursor {
     fn is_unread(&self, change: &MessageData) -> bool {
-        self.within.is_none_or(|id| id <= Id::of(change))
+        self.next_in_pack.is_none_or(|id| id <= Id::of(change))
     }
 
-    /// Goes back to the beginning of a batch that is not delivered. `within` is that from before it.
-    fn rewind(&mut self, batch: &Batch, within: Option<Id>) {
+    /// Goes back to the beginning of a batch that is not delivered. `next_in_pack` is the value from before
+    /// that batch was read.
+    fn rewind(&mut self, batch: &Batch, next_in_pack: Option<Id>) {
         self.next = batch.start;
-        self.within = within;
+        self.next_in_pack = next_in_pack;
         self.timestamp = None;
-        self.ahead.clear();
+        self.prefetched.clear();
     }
 
-    /// Continues with what is ahead of `last`.
+    /// Moves the cursor behind `last`, which ends a batch. The prefetched records follow.
     fn stop_after(&mut self, last: &MessageData) {
-        let following = self.ahead.front().map(Id::of);
-        self.within = following.filter(|it| it.offset == last.offset);
-        self.next = last.offset + u64::from(self.within.is_none());
+        let following = self.prefetched.front().map(Id::of);
+        self.next_in_pack = following.filter(|it| it.offset == last.offset);
+        self.next = match self.next_in_pack {
+            Some(_) => last.offset,
+            None => last.offset + 1,
+        };
         self.timestamp = Some(last.timestamp);
     }
 
-    /// The next `count` records that were fetched ahead, if there are so many.
-    fn take_ahead(&mut self, count: usize) -> Option<Batch> {
-        self.ahead.get(count.checked_sub(1)?)?;
-        let (start, records): (_, Vec<_>) = (self.next, self.ahead.drain(..count).collect());
+    /// The next `count` records that were fetched ahead, if there are this many.
+    fn take_prefetched(&mut self, count: usize) -> Option<Batch> {
+        if count == 0 || self.prefetched.len() < count {
+            return None;
+        }
+        let start = self.next;
+        let records: Vec<_> = self.prefetched.drain(..count).collect();
         self.stop_after(records.last()?);
         Some(Batch {
             partition: self.partition.clone(),
@@ -98,14 +110,14 @@ impl Cursor {
 pub(crate) struct Progress {
     /// Keeps `latest` from applying again after an error.
     has_started: AtomicBool,
-    pub(crate) delivered: Delivered,
+    pub(crate) delivered: LastDelivered,
 }
 
 pub(crate) struct Reader<'a> {
     context: &'a Context,
     entry: &'a Entry,
     batching: Batching,
-    replica: Option<&'a dyn Replica>,
+    committer: Option<&'a dyn Committer>,
     limiter: Limiter,
     broker: &'a Mutex<Broker>,
     cursors: VecDeque<Cursor>,
@@ -124,13 +136,14 @@ impl<'a> Reader<'a> {
         broker: &'a Mutex<Broker>,
         progress: &'a Progress,
     ) -> Self {
-        let (limiter, mut batching) = (Limiter::new(entry.rate_limit), destination.batching());
+        let limiter = Limiter::new(entry.rate_limit);
+        let mut batching = destination.batching();
         batching.records = batching.records.clamp(1, limiter.burst());
         Self {
             context,
             entry,
             batching,
-            replica: destination.replica(),
+            committer: destination.committer(),
             limiter,
             broker,
             cursors: VecDeque::new(),
@@ -155,22 +168,22 @@ impl<'a> Reader<'a> {
                 let Some(mut cursor) = self.cursors.pop_front() else {
                     break;
                 };
-                let within = cursor.within;
+                let next_in_pack = cursor.next_in_pack;
                 let Some(batch) = self.poll(&mut cursor).await? else {
                     self.cursors.push_back(cursor);
                     continue;
                 };
                 if !self.wait_for_rate(&batch).await {
-                    cursor.rewind(&batch, within);
+                    cursor.rewind(&batch, next_in_pack);
                     self.cursors.push_front(cursor);
                     return self.finish_packs().await;
                 }
-                cursor.counted.changes = cursor
-                    .counted
+                cursor.backlog.changes = cursor
+                    .backlog
                     .changes
                     .saturating_sub(batch.records.len() as u64);
                 // A partition keeps its turn within a pack, so that a stop has few packs to finish.
-                if cursor.within.is_some() && batch.start == batch.next {
+                if cursor.next_in_pack.is_some() && batch.start == batch.next {
                     self.cursors.push_front(cursor);
                 } else {
                     self.cursors.push_back(cursor);
@@ -207,14 +220,17 @@ impl<'a> Reader<'a> {
     /// repeat the delivered part of one.
     async fn finish_packs(&mut self) -> Result<Option<Batch>> {
         let stopped_at = *self.stopped_at.get_or_insert_with(Instant::now);
-        self.cursors.retain(|it| it.within.is_some());
+        self.cursors.retain(|it| it.next_in_pack.is_some());
         let Some(mut cursor) = self.cursors.pop_front() else {
             return Ok(None);
         };
         let pack = cursor.next;
-        cursor.ahead.retain(|it| it.offset == pack);
-        let count = cursor.ahead.len().min(self.batching.records.try_into()?);
-        let batch = match cursor.take_ahead(count) {
+        cursor.prefetched.retain(|it| it.offset == pack);
+        let count = cursor
+            .prefetched
+            .len()
+            .min(self.batching.records.try_into()?);
+        let batch = match cursor.take_prefetched(count) {
             Some(batch) => batch,
             None => self.read(&mut cursor, pack + 1).await?,
         };
@@ -232,6 +248,7 @@ impl<'a> Reader<'a> {
         Ok(Some(batch))
     }
 
+    /// Updates the list of partitions, and finds the starting offset of each new one.
     async fn discover(&mut self) -> Result<()> {
         let broker = &mut *self.broker.lock().await;
         let mut found: HashSet<_> = subscription::partitions(broker, self.entry)
@@ -264,22 +281,23 @@ impl<'a> Reader<'a> {
             is_listed
         });
         let start = match self.entry.start_offset {
-            // The offsets that a replica has noted may be those of an earlier topic with this name.
-            _ if self.replica.is_some() => StartOffset::Earliest,
+            // The offsets that a destination has noted may be those of an earlier topic with this name.
+            _ if self.committer.is_some() => StartOffset::Earliest,
             // Everything in a partition that appears now was written after the sink started.
             StartOffset::Latest if self.progress.has_started.load(Ordering::Relaxed) => {
                 StartOffset::Earliest
             }
             start => start,
         };
-        let (group, new) = (&self.entry.consumer_group, found.into_iter().collect());
+        let group = &self.entry.consumer_group;
+        let new = found.into_iter().collect();
         let delivered = &self.progress.delivered;
         let status = &self.context.status;
         for (partition, committed) in
             subscription::offsets(broker, self.entry, new, start, delivered, status).await?
         {
-            let next = match self.replica {
-                Some(replica) => replica.resume(&partition, committed).await?,
+            let next = match self.committer {
+                Some(committer) => committer.resume(&partition, committed).await?,
                 None => committed,
             };
             if next < committed {
@@ -292,12 +310,12 @@ impl<'a> Reader<'a> {
             self.cursors.push_back(Cursor {
                 partition,
                 next,
-                within: None,
+                next_in_pack: None,
                 timestamp: None,
                 waiting_since: None,
-                ahead: VecDeque::new(),
-                bytes_ahead: 0,
-                counted: Counted::default(),
+                prefetched: VecDeque::new(),
+                prefetched_bytes: 0,
+                backlog: Backlog::default(),
             });
         }
         let is_unmatched = self.cursors.is_empty() && self.entry.has_only_patterns();
@@ -315,27 +333,32 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
+    /// Returns a batch of the partition, if one is full or has waited long enough.
     async fn poll(&mut self, cursor: &mut Cursor) -> Result<Option<Batch>> {
-        if let Some(batch) = cursor.take_ahead(self.batching.records.try_into()?) {
+        if let Some(batch) = cursor.take_prefetched(self.batching.records.try_into()?) {
             return Ok(Some(batch));
         }
         // What is too little for a batch is fetched again with the records that follow.
-        (cursor.ahead, cursor.bytes_ahead) = (VecDeque::new(), 0);
+        cursor.prefetched = VecDeque::new();
+        cursor.prefetched_bytes = 0;
         let bounds = self.broker.lock().await.bounds(&cursor.partition).await?;
         if !(bounds.start..=bounds.end).contains(&cursor.next) {
             self.context.status.error(&anyhow!(
                 "offset {} is no longer in {}, so the sink continues at {}: check the topic's retention, and whether it was restored",
                 cursor.next, cursor.partition, bounds.start
             ));
-            (cursor.next, cursor.within, cursor.timestamp) = (bounds.start, None, None);
-            cursor.counted = Counted::default();
+            cursor.next = bounds.start;
+            cursor.next_in_pack = None;
+            cursor.timestamp = None;
+            cursor.backlog = Backlog::default();
             // A batch without records shows the gap even if the partition is idle.
-            if self.replica.is_some() {
+            if self.committer.is_some() {
                 return self.read(cursor, bounds.start).await.map(Some);
             }
         }
         if cursor.next == bounds.end {
-            (cursor.waiting_since, cursor.within) = (None, None);
+            cursor.waiting_since = None;
+            cursor.next_in_pack = None;
             return Ok(None);
         }
         self.has_found_records = true;
@@ -355,18 +378,18 @@ impl<'a> Reader<'a> {
 
     /// Whether enough changes wait before `end`. Any record may be a pack, so each is read once to count them.
     async fn has_full_batch(&self, cursor: &mut Cursor, end: u64) -> Result<bool> {
-        if cursor.counted.end <= cursor.next {
-            cursor.counted = Counted {
+        if cursor.backlog.end <= cursor.next {
+            cursor.backlog = Backlog {
                 end: cursor.next,
                 changes: 0,
             };
         }
         let mut pages = rivven_broker_client::Reader::new(
             cursor.partition.clone(),
-            cursor.counted.end..end,
+            cursor.backlog.end..end,
             cursor.timestamp,
         );
-        while cursor.counted.changes + end.saturating_sub(cursor.counted.end)
+        while cursor.backlog.changes + end.saturating_sub(cursor.backlog.end)
             < self.batching.records
         {
             if pages.rest.is_empty() {
@@ -374,19 +397,22 @@ impl<'a> Reader<'a> {
             }
             let broker = &mut *self.broker.lock().await;
             let changes = pages.next(broker, PAGE).await?.into_iter().flat_map(unpack);
-            cursor.counted.changes += changes.filter(|it| cursor.is_unread(it)).count() as u64;
-            cursor.counted.end = pages.rest.start;
+            cursor.backlog.changes += changes.filter(|it| cursor.is_unread(it)).count() as u64;
+            cursor.backlog.end = pages.rest.start;
         }
         Ok(true)
     }
 
+    /// Reads one batch from the offsets before `end`, and advances the cursor.
     async fn read(&self, cursor: &mut Cursor, end: u64) -> Result<Batch> {
-        let (partition, start) = (cursor.partition.clone(), cursor.next);
+        let partition = cursor.partition.clone();
+        let start = cursor.next;
         let limit = usize::try_from(self.batching.records)?;
         let mut pages = rivven_broker_client::Reader::new(partition, start..end, cursor.timestamp);
-        let (mut records, mut bytes) = (Vec::new(), 0);
-        let bytes_ahead: usize = self.cursors.iter().map(|it| it.bytes_ahead).sum();
-        let least = if bytes_ahead < MAX_BYTES_AHEAD {
+        let mut records = Vec::new();
+        let mut bytes = 0;
+        let prefetched_bytes: usize = self.cursors.iter().map(|it| it.prefetched_bytes).sum();
+        let min_page = if prefetched_bytes < MAX_PREFETCHED_BYTES {
             PAGE
         } else {
             1
@@ -394,7 +420,7 @@ impl<'a> Reader<'a> {
         while !pages.rest.is_empty() && records.len() < limit && bytes < self.batching.bytes {
             let broker = &mut *self.broker.lock().await;
             let wanted = limit - records.len();
-            let count = if limit < least { least } else { wanted };
+            let count = if limit < min_page { min_page } else { wanted };
             let page = pages
                 .next(broker, count)
                 .await?
@@ -402,21 +428,24 @@ impl<'a> Reader<'a> {
                 .flat_map(unpack);
             let mut page: Vec<_> = page.filter(|it| cursor.is_unread(it)).collect();
             if page.len() > wanted {
-                cursor.bytes_ahead = page.iter().map(size).sum();
-                cursor.ahead = page.split_off(wanted).into();
+                cursor.prefetched_bytes = page.iter().map(size).sum();
+                cursor.prefetched = page.split_off(wanted).into();
             }
             bytes += page.iter().map(size).sum::<usize>() as u64;
             records.extend(page);
         }
-        if let Some(last) = records.last().filter(|_| !cursor.ahead.is_empty()) {
+        if let Some(last) = records.last().filter(|_| !cursor.prefetched.is_empty()) {
             cursor.stop_after(last);
         } else {
-            (cursor.next, cursor.within, cursor.timestamp) =
-                (pages.rest.start, None, pages.timestamp);
+            cursor.next = pages.rest.start;
+            cursor.next_in_pack = None;
+            cursor.timestamp = pages.timestamp;
         }
-        // Packs overfill a page of any size, and the broker can send them again.
-        if bytes_ahead >= MAX_BYTES_AHEAD || cursor.ahead.len() < limit {
-            (cursor.ahead, cursor.bytes_ahead) = (VecDeque::new(), 0);
+        // Unpacking can exceed the memory limit with a page of any size. The surplus is then dropped, as is
+        // one too small for a batch, and fetched again later.
+        if prefetched_bytes >= MAX_PREFETCHED_BYTES || cursor.prefetched.len() < limit {
+            cursor.prefetched = VecDeque::new();
+            cursor.prefetched_bytes = 0;
         }
         // The broker also skips a record with a wrong checksum, so a gap may mean corruption.
         if pages.unreadable > 0 {

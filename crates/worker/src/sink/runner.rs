@@ -13,15 +13,16 @@ use rivven_broker_client::pack::Id;
 use rivven_protocol::Request;
 use tokio::sync::{Mutex, Semaphore, SemaphorePermit, mpsc};
 
-use super::audit::Audit;
-use super::dead_letters::{self, Streak};
+use super::dead_letters::{self, RejectionStreak};
 use super::destination::{Batch, Destination};
 use super::entry::Entry;
+use super::missing_rows::MissingRows;
+use super::poison_record::PoisonDetector;
 use super::reader::{Progress, Reader};
 use super::subscription;
-use super::trial::Trial;
 use crate::broker::Broker;
-use crate::connector::{Connector, Context, MONITOR_INTERVAL};
+use crate::connector::{Connector, MONITOR_INTERVAL};
+use crate::context::Context;
 use crate::error::Failure;
 use crate::retry::Backoff;
 use crate::status::State;
@@ -31,7 +32,7 @@ const PING_INTERVAL: Duration = Duration::from_secs(30);
 /// A connection that breaks after this time is replaced at once, without a backoff.
 const STABLE_AFTER: Duration = Duration::from_secs(10);
 
-/// A batch on its way to the destination. It holds its slots until it is committed.
+/// A batch on its way to the destination. Its permits limit the concurrent batches, until it is committed.
 struct Write<'a> {
     batch: Arc<Batch>,
     /// Dropping it cancels the write, so that the write cannot overtake its own retry.
@@ -43,21 +44,22 @@ pub(crate) struct Sink {
     entry: Entry,
     destination: Arc<dyn Destination>,
     progress: Progress,
-    streak: Streak,
-    audit: Mutex<Audit>,
+    streak: RejectionStreak,
+    missing_rows: Mutex<MissingRows>,
 }
 
 #[async_trait]
 impl Connector for Sink {
     async fn run(&self, context: &Context) -> Result<(), Failure> {
-        // Not with the reader's context, which a failed commit stops.
-        if let Some(replica) = self.destination.replica() {
-            replica.start(context);
+        // This gets the sink's context and not the reader's, which is cancelled when a commit fails.
+        if let Some(committer) = self.destination.committer() {
+            committer.start(context);
         }
         loop {
             // Reads and commits share one connection. On a new one the broker may have other records
             // at the same offsets, and a position or a late commit from before would skip them.
-            let (broker, started) = (Mutex::new(Broker::pinned(context)), Instant::now());
+            let broker = Mutex::new(Broker::pinned(context));
+            let started = Instant::now();
             let result = tokio::select! {
                 result = self.deliver(context, &broker) => result,
                 never = keep_alive(&broker) => match never {},
@@ -74,13 +76,13 @@ impl Connector for Sink {
     }
 
     async fn monitor(&self, context: &Context) -> Result<()> {
-        let Some(mirror) = self.destination.mirror() else {
+        let Some(row_lookup) = self.destination.row_lookup() else {
             return self.measure_lag(context).await;
         };
-        let mut audit = self.audit.lock().await;
+        let mut missing_rows = self.missing_rows.lock().await;
         tokio::select! {
             result = self.measure_lag(context) => result,
-            () = audit.run(context, &self.entry, mirror) => Ok(()),
+            () = missing_rows.run(context, &self.entry, row_lookup) => Ok(()),
         }
     }
 
@@ -105,8 +107,8 @@ impl Sink {
             entry,
             destination,
             progress: Progress::default(),
-            streak: Streak::default(),
-            audit: Mutex::default(),
+            streak: RejectionStreak::default(),
+            missing_rows: Mutex::default(),
         }
     }
 
@@ -160,7 +162,11 @@ impl Sink {
             let mut result = Ok(());
             // Writes come in the order of reading, so no commit passes a batch in flight.
             while let Some(mut write) = writes.recv().await {
-                if self.complete(context, broker, &mut write).await.is_break() {
+                if self
+                    .retry_until_written(context, broker, &mut write)
+                    .await
+                    .is_break()
+                {
                     // Frees the slots for which the reader may wait.
                     drop(writes);
                     break;
@@ -189,7 +195,8 @@ impl Sink {
 
     /// Writes in a task of its own, so that reading goes on meanwhile.
     fn write<'a>(&self, batch: Arc<Batch>, slots: SemaphorePermit<'a>) -> Write<'a> {
-        let (destination, records) = (self.destination.clone(), batch.clone());
+        let destination = self.destination.clone();
+        let records = batch.clone();
         let write = async move {
             if records.records.is_empty() {
                 return Ok(());
@@ -207,18 +214,20 @@ impl Sink {
 
     /// Retries a write until it succeeds, or returns `Break` when the worker stops. A new start of the
     /// sink would repeat the delivered part of the batch, and the writes after it.
-    async fn complete(
+    async fn retry_until_written(
         &self,
         context: &Context,
         broker: &Mutex<Broker>,
         write: &mut Write<'_>,
     ) -> ControlFlow<()> {
-        let (mut backoff, mut settled) = (Backoff::default(), 0);
-        let (batch, mut trial) = (&write.batch, Trial::default());
+        let mut backoff = Backoff::default();
+        let mut settled = 0;
+        let batch = &write.batch;
+        let mut detector = PoisonDetector::default();
         let mut result = (&mut write.result).await;
         loop {
-            if let (Ok(()), Some(replica)) = (&result, self.destination.replica()) {
-                result = replica.commit(context, batch).await;
+            if let (Ok(()), Some(committer)) = (&result, self.destination.committer()) {
+                result = committer.commit(context, batch).await;
             }
             let Err(mut error) = result else {
                 return ControlFlow::Continue(());
@@ -232,8 +241,8 @@ impl Sink {
                 // Without dead letters, a rejection would only stop the retries.
                 if self.entry.dead_letter_topic.is_none() {
                     problem += " (if only this record fails, set a dead-letter topic)";
-                } else if trial
-                    .blames(
+                } else if detector
+                    .is_poison(
                         &*self.destination,
                         broker,
                         self.entry.start_offset,

@@ -12,7 +12,7 @@ use serde::Deserialize;
 use super::destination::{Batch, Batching, Destination};
 use super::envelope;
 use super::json::indented;
-use crate::config::yes;
+use crate::config::default_true;
 
 #[derive(Clone, Copy, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -31,7 +31,7 @@ pub(crate) struct Stdout {
     format: Format,
     #[serde(default)]
     pretty: bool,
-    #[serde(default = "yes")]
+    #[serde(default = "default_true")]
     include_metadata: bool,
     #[serde(default)]
     color: bool,

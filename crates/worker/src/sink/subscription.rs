@@ -6,8 +6,8 @@ use anyhow::Result;
 use chrono::{DateTime, Utc};
 use rivven_broker_client::{COMMITS_PER_FLUSH, Reader};
 
-use super::delivered::Delivered;
 use super::entry::{Entry, StartOffset};
+use super::last_delivered::LastDelivered;
 use crate::broker::{Broker, Partition, check_topic_name};
 use crate::status::Status;
 
@@ -29,11 +29,12 @@ pub(crate) async fn offsets(
     entry: &Entry,
     partitions: Vec<Partition>,
     start: StartOffset,
-    delivered: &Delivered,
+    delivered: &LastDelivered,
     status: &Status,
 ) -> Result<Vec<(Partition, u64)>> {
     let group = entry.consumer_group.as_str();
-    let (mut offsets, mut uncommitted) = (Vec::new(), Vec::new());
+    let mut offsets = Vec::new();
+    let mut uncommitted = Vec::new();
     for partition in partitions {
         match broker.committed(group, &partition).await? {
             Some(offset) => offsets.push((partition, offset)),

@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::OnceLock;
 use std::sync::atomic::AtomicBool;
 
+use super::copy_times::CopyTimes;
 use super::event::Generation;
-use super::lost_copies::CopyTimes;
 use super::publisher::Target;
 use super::selection::SnapshotMode;
-use super::verdicts::Verdicts;
+use super::verify_results::VerifyResults;
 use crate::lock::Lock;
 
+/// The settings that PostgreSQL and MySQL sources share, and their state in memory.
 pub(crate) struct Cdc {
     pub(super) target: Target,
     /// Separates the checkpoints of sources of the same name that share a broker.
@@ -21,19 +22,21 @@ pub(crate) struct Cdc {
     pub(super) skip_failing_tables: bool,
     pub(super) include_types: bool,
     pub(super) connect_timeout_secs: u64,
-    pub(super) memory: Memory,
+    pub(super) process: ProcessState,
 }
 
 /// What a source keeps when it restarts after an error, also if the broker has lost checkpoints.
 #[derive(Default)]
-pub(crate) struct Memory {
-    /// Some copies begin once for each start of the worker, not after each error.
+pub(crate) struct ProcessState {
+    /// The source has completed a startup in this process. The snapshot mode `always` and the retry of failed
+    /// copies apply once for each start of the worker, and not after each error.
     pub(super) has_started: AtomicBool,
     /// The generation of the last saved checkpoint.
     pub(super) generation: Lock<Option<Generation>>,
     pub(super) copies: CopyTimes,
-    pub(super) verdicts: Verdicts,
-    /// Why a new source waits. Each retry would otherwise search the topics again.
+    pub(super) verify_results: VerifyResults,
+    /// Set if a new source has found records of another database in its topics, and so must not start. It is
+    /// cached, because each retry would otherwise search the topics again.
     pub(super) overlap: OnceLock<String>,
     /// The topics of the tables that have got records of another database since their last copy.
     pub(super) overlapping: Lock<BTreeMap<String, String>>,

@@ -4,6 +4,10 @@
 //! A restore or a rebuild can bring back that topic and the source's other partitions from different
 //! moments. So each checkpoint names the records that it relies on, and the source resumes at the
 //! newest one whose records exist.
+//!
+//! The topic also has the user's requests (`copy`, `start-over`), and attachments: large values that many
+//! checkpoints share. A source that cannot resume *starts over*: it begins a new [`Generation`], and copies
+//! its tables again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -16,19 +20,19 @@ use rivven_protocol::{BatchRecord, MessageData};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::after_checkpoint::{AfterCheckpoint, OwnTables};
+use super::capture_settings::SettingsByTable;
 use super::cdc::Cdc;
-use super::columns::Histories;
 use super::event::Generation;
-use super::marks::{Check, Marks};
+use super::last_records::{Check, LastRecords};
 use super::publisher::Publisher;
-use super::recipe::Recipes;
-use super::roster::Roster;
+use super::registry::TableRegistry;
 use super::rule::Rule;
+use super::schema_history::SchemaHistory;
 use super::selection::{Selection, SnapshotMode, WILDCARD};
-use super::tail::{Own, Tail};
-use super::{command, history, overlap};
+use super::{command, overlap, read_backwards};
 use crate::broker::{Broker, Partition, STATE_TOPIC_PREFIX};
-use crate::connector::Context;
+use crate::context::Context;
 use crate::json_array::serialize_as_array;
 
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -43,7 +47,8 @@ const ATTACHMENT: &str = "attachment";
 /// The key of a record with the rules for columns with which a worker has started.
 const RULES: &str = "rules";
 
-/// Older worker versions wrote only `state`.
+/// The stored form of a checkpoint. `T` is the part that depends on the database, such as the position in its
+/// log. Older worker versions wrote only that part, so every other field has a default.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Checkpoint<T> {
     #[serde(flatten)]
@@ -53,20 +58,21 @@ pub(crate) struct Checkpoint<T> {
     /// No copy has begun, so consumers have no rows that the first copy must replace.
     #[serde(default)]
     pub(crate) is_new: bool,
-    #[serde(default)]
-    marks: Marks,
+    /// The last record in each partition. The checkpoint is valid only while the broker has them all.
+    #[serde(rename = "marks", default)]
+    last_records: LastRecords,
     /// `state` includes the requests for copies before this offset.
     #[serde(default)]
     requests_end: Option<u64>,
-    /// The offset of its attachment.
+    /// The offset of the database's own attachment. PostgreSQL keeps the baselines of its tables there.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     attachment: Option<u64>,
-    /// The offset of the attachment with its recipes.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    recipes: Option<u64>,
-    /// The offset of the attachment with the histories of its columns.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    histories: Option<u64>,
+    /// The offset of the attachment with the settings under which each table is captured.
+    #[serde(rename = "recipes", default, skip_serializing_if = "Option::is_none")]
+    capture_settings: Option<u64>,
+    /// The offset of the attachment with the history of masked and excluded columns.
+    #[serde(rename = "histories", default, skip_serializing_if = "Option::is_none")]
+    schema_history: Option<u64>,
     /// What the source captured when it wrote the checkpoint.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     source: Option<SourceId>,
@@ -102,7 +108,7 @@ pub(crate) enum Start<T> {
 
 /// The result of reading the topic of checkpoints backwards.
 struct Search<T> {
-    found: Result<Checkpoint<T>, Gap>,
+    found: Result<Checkpoint<T>, CannotResume>,
     /// The user has run `start-over` since the newest checkpoint.
     is_start_over_allowed: bool,
     /// How many of the records read were requests, attachments or rules.
@@ -117,7 +123,7 @@ struct Saved<T> {
 }
 
 /// Why a source cannot resume.
-pub(crate) enum Gap {
+pub(crate) enum CannotResume {
     NoCheckpoint,
     /// Changes may be missing, for this reason.
     Loss(String),
@@ -127,7 +133,7 @@ pub(crate) enum Gap {
 
 /// What the database shows of earlier runs of a source.
 #[derive(Clone, Copy, PartialEq)]
-pub(crate) enum Traces {
+pub(crate) enum EarlierRuns {
     None,
     /// A replication slot exists, but the user may have created it.
     Possible,
@@ -144,7 +150,7 @@ struct Attachment {
 }
 
 impl Attachment {
-    /// Returns whether the value is new.
+    /// Sets the value for the next checkpoints, and returns whether it has changed.
     fn set(&mut self, value: &impl Serialize) -> Result<bool> {
         // Wrapped in a list, so that an older worker version does not parse it as a checkpoint.
         let value = Bytes::from(serde_json::to_vec(&[value])?);
@@ -165,6 +171,7 @@ impl Attachment {
     }
 }
 
+/// Reads and writes the checkpoint topic of one source.
 pub(crate) struct Checkpoints<'a, T> {
     context: &'a Context,
     source: &'a Cdc,
@@ -173,21 +180,21 @@ pub(crate) struct Checkpoints<'a, T> {
     partition: Partition,
     /// The newest checkpoint and its offset.
     saved: Option<Saved<T>>,
-    /// The requests for copies before this offset have been returned.
+    /// [`Self::take_requests`] has returned the requests for copies before this offset.
     requests_end: u64,
     attachment: Attachment,
-    recipes: Attachment,
-    histories: Attachment,
-    /// The rules of the starts after the checkpoint at which the source resumes.
+    capture_settings: Attachment,
+    schema_history: Attachment,
+    /// The column rules with which workers have started after the checkpoint at which the source resumes.
     later_rules: Vec<Rule>,
-    /// The source repeats changes that it may have read under another name, with other rules.
+    /// The source will repeat changes without knowing which masks applied to them, as after it was renamed.
     has_unknown_rules: bool,
-    own: Own,
+    own: OwnTables,
     /// The tables whose repeated changes may get other numbers than they had, so that readers would
     /// drop some and apply others twice. A `sequence` counts only the changes of selected tables.
     renumbered: BTreeSet<String>,
     /// What followed the checkpoint at which the source has resumed.
-    pub(crate) tail: Tail,
+    pub(crate) after_checkpoint: AfterCheckpoint,
     due: Instant,
 }
 
@@ -241,9 +248,9 @@ async fn partition(broker: &mut Broker, context: &Context, identity: &str) -> Re
     Ok(Partition { topic, index: 0 })
 }
 
-/// The histories for a checkpoint that has none.
-fn upgrade(recipes: &Recipes) -> Histories {
-    Histories::of_matched(recipes.values().map(|it| &it.rule))
+/// Derives the schema history for a checkpoint of a worker version that stored none.
+fn legacy_schema_history(capture_settings: &SettingsByTable) -> SchemaHistory {
+    SchemaHistory::from_legacy_rules(capture_settings.values().map(|it| &it.rule))
 }
 
 fn batch(key: &'static str, value: impl Into<Bytes>) -> Vec<BatchRecord> {
@@ -264,28 +271,31 @@ impl<'a, T: Clone + Default + PartialEq + Serialize + DeserializeOwned> Checkpoi
             saved: None,
             requests_end: 0,
             attachment: Attachment::default(),
-            recipes: Attachment::default(),
-            histories: Attachment::default(),
+            capture_settings: Attachment::default(),
+            schema_history: Attachment::default(),
             later_rules: Vec::new(),
             has_unknown_rules: false,
-            own: Own::default(),
+            own: OwnTables::default(),
             renumbered: BTreeSet::new(),
-            tail: Tail::default(),
+            after_checkpoint: AfterCheckpoint::default(),
             due: Instant::now() + FIRST_INTERVAL,
         })
     }
 
-    /// Decides where the source starts, and whether it resumes there. Fails if changes are missing and
-    /// starting over is not allowed. `topics` has that of each table. `fit` is also told whether the volume was
-    /// rebuilt right after the checkpoint. If it finds no gap, it is asked again with the records that followed.
+    /// Decides where the source starts. Fails if changes are missing and starting over is not allowed.
+    ///
+    /// `topics` has the topic of each table. `check_resume` says why the database cannot continue at a
+    /// checkpoint, if it cannot. Its second argument is whether the broker's volume was rebuilt after that
+    /// checkpoint. It is called first without the records that followed the checkpoint, which are costly to
+    /// read, and again with them.
     pub(crate) async fn start(
         &mut self,
         topics: BTreeMap<String, String>,
-        traces: Traces,
+        earlier_runs: EarlierRuns,
         publisher: &mut Publisher,
-        fit: impl Fn(&Checkpoint<T>, bool, &Tail) -> Option<Gap>,
+        check_resume: impl Fn(&Checkpoint<T>, bool, &AfterCheckpoint) -> Option<CannotResume>,
     ) -> Result<Start<T>> {
-        self.own = Own {
+        self.own = OwnTables {
             tables: topics,
             databases: vec![publisher.database.clone()],
         };
@@ -294,23 +304,23 @@ impl<'a, T: Clone + Default + PartialEq + Serialize + DeserializeOwned> Checkpoi
             found,
             is_start_over_allowed,
             other_records,
-        } = self.search(bounds.clone(), fit).await?;
+        } = self.search(bounds.clone(), check_resume).await?;
         self.context.status.set_changes_missing(None);
         self.has_unknown_rules |= self.saved.is_none();
         // Without a slot, a source that does not resume begins at the end of the log.
-        self.has_unknown_rules &= traces != Traces::None;
+        self.has_unknown_rules &= earlier_runs != EarlierRuns::None;
         // The user can make requests before the first start.
         let has_run = bounds.end > other_records || self.generation().is_some();
         let loss = match found {
             Ok(checkpoint) => {
-                publisher.marks = Some(checkpoint.marks.clone());
+                publisher.last_records = Some(checkpoint.last_records.clone());
                 return Ok(Start::Resume(checkpoint));
             }
-            Err(Gap::NoCheckpoint) if !has_run => {
+            Err(CannotResume::NoCheckpoint) if !has_run => {
                 // After a rename of the source or with a new broker, consumers may still have older
                 // rows.
                 let has_records = self.has_records().await?;
-                if traces == Traces::None && !has_records {
+                if earlier_runs == EarlierRuns::None && !has_records {
                     return Ok(Start::Fresh(Checkpoint::first(Generation::default())));
                 }
                 // With `never`, no `truncate` follows.
@@ -318,16 +328,18 @@ impl<'a, T: Clone + Default + PartialEq + Serialize + DeserializeOwned> Checkpoi
                 {
                     self.check_overlap().await?;
                 }
-                if traces == Traces::Certain {
+                if earlier_runs == EarlierRuns::Certain {
                     self.context.status.error(&anyhow!(
                         "the slot was used before, but the broker has no checkpoint; unless the source was renamed, changes may be missing. It continues from the database's current state"
                     ));
                 }
                 None
             }
-            Err(Gap::NoCheckpoint) => Some("the broker has lost all checkpoints".to_owned()),
-            Err(Gap::StartingOver) => None,
-            Err(Gap::Loss(reason)) => Some(reason),
+            Err(CannotResume::NoCheckpoint) => {
+                Some("the broker has lost all checkpoints".to_owned())
+            }
+            Err(CannotResume::StartingOver) => None,
+            Err(CannotResume::Loss(reason)) => Some(reason),
         };
         if let Some(reason) = loss {
             // `initial` copies each table that no checkpoint names.
@@ -346,16 +358,17 @@ impl<'a, T: Clone + Default + PartialEq + Serialize + DeserializeOwned> Checkpoi
         }
         let saved = self.saved.as_ref().map(|saved| saved.checkpoint.generation);
         let newest = saved.max(self.generation()).unwrap_or_default();
-        let generation = newest.max(self.tail.generation).next();
+        let generation = newest.max(self.after_checkpoint.generation).next();
         Ok(Start::Fresh(Checkpoint::first(generation)))
     }
 
     fn generation(&self) -> Option<Generation> {
-        *self.source.memory.generation.lock()
+        *self.source.process.generation.lock()
     }
 
+    /// Fails if another database publishes tables of the same names to the source's topics.
     async fn check_overlap(&mut self) -> Result<()> {
-        let overlap = match self.source.memory.overlap.get() {
+        let overlap = match self.source.process.overlap.get() {
             Some(known) => Some(known.clone()),
             None => overlap::search(&mut self.broker, &self.own).await?,
         };
@@ -364,24 +377,26 @@ impl<'a, T: Clone + Default + PartialEq + Serialize + DeserializeOwned> Checkpoi
         };
         bail!(
             "{}. If the database has moved, run `{}` to replace them",
-            self.source.memory.overlap.get_or_init(|| overlap),
+            self.source.process.overlap.get_or_init(|| overlap),
             command::start_over(self.context)
         )
     }
 
-    /// Searches backwards from the newest checkpoint. Also returns whether the user allowed starting
-    /// over, and how many requests and attachments were skipped.
+    /// Searches backwards for the newest checkpoint whose records the broker still has.
     async fn search(
         &mut self,
         mut offsets: Range<u64>,
-        fit: impl Fn(&Checkpoint<T>, bool, &Tail) -> Option<Gap>,
+        check_resume: impl Fn(&Checkpoint<T>, bool, &AfterCheckpoint) -> Option<CannotResume>,
     ) -> Result<Search<T>> {
         let mut other_records = 0;
-        let (mut is_start_over_allowed, mut is_rebuilt, mut lost) = (false, false, None);
+        let mut is_start_over_allowed = false;
+        let mut is_rebuilt = false;
+        let mut lost = None;
         let found = loop {
             let Some(record) = self.last_record(offsets.clone()).await? else {
-                break Err(lost.map_or(Gap::NoCheckpoint, Gap::Loss));
+                break Err(lost.map_or(CannotResume::NoCheckpoint, CannotResume::Loss));
             };
+            // A rebuild of the broker's volume leaves a gap in the offsets.
             is_rebuilt |= record.offset + 1 < offsets.end;
             offsets.end = record.offset;
             if record.key.as_deref() == Some(START_OVER.as_bytes()) {
@@ -408,18 +423,26 @@ impl<'a, T: Clone + Default + PartialEq + Serialize + DeserializeOwned> Checkpoi
             });
             // Consumers may have records of the later generation, which would override all new ones.
             if Some(checkpoint.generation) < self.generation() {
-                break Err(Gap::Loss("the broker has lost the last copy".to_owned()));
+                break Err(CannotResume::Loss(
+                    "the broker has lost the last copy".to_owned(),
+                ));
             }
-            match (fit(&checkpoint, is_rebuilt, &Tail::default()), &lost) {
+            match (
+                check_resume(&checkpoint, is_rebuilt, &AfterCheckpoint::default()),
+                &lost,
+            ) {
                 (None, _) => {}
-                (Some(Gap::Loss(reason)), Some(lost)) => {
-                    break Err(Gap::Loss(format!("{lost}, and {reason}")));
+                (Some(CannotResume::Loss(reason)), Some(lost)) => {
+                    break Err(CannotResume::Loss(format!("{lost}, and {reason}")));
                 }
-                (Some(gap), _) => break Err(gap),
+                (Some(obstacle), _) => break Err(obstacle),
             }
-            checkpoint.marks.retain(&self.own.topics());
-            let marks = &mut checkpoint.marks;
-            if let Some(partition) = marks.find_loss(&mut self.broker, Check::Saved).await? {
+            checkpoint.last_records.retain(&self.own.topics());
+            let last_records = &mut checkpoint.last_records;
+            if let Some(partition) = last_records
+                .find_loss(&mut self.broker, Check::Saved)
+                .await?
+            {
                 lost = Some(format!("the broker has lost records of {partition}"));
                 continue;
             }
@@ -432,42 +455,42 @@ impl<'a, T: Clone + Default + PartialEq + Serialize + DeserializeOwned> Checkpoi
             self.own
                 .databases
                 .extend(written_by.map(|it| it.database.clone()));
-            let mut tail = Tail::read(
+            let mut after_checkpoint = AfterCheckpoint::read(
                 &mut self.broker,
                 &self.own,
-                &checkpoint.marks,
+                &checkpoint.last_records,
                 record.timestamp,
             )
             .await?;
             // Readers would drop all further changes, because they sort before those records.
-            if Some(tail.generation)
+            if Some(after_checkpoint.generation)
                 > self
                     .saved
                     .as_ref()
                     .map(|newest| newest.checkpoint.generation)
             {
-                self.tail.generation = tail.generation;
+                self.after_checkpoint.generation = after_checkpoint.generation;
                 self.has_unknown_rules = true;
                 self.context.status.error(&anyhow!(
                     "the source discards its position, because its tables were copied after its checkpoint, as when it had another name, topic, slot_name or server_id for some time"
                 ));
-                break Err(Gap::StartingOver);
+                break Err(CannotResume::StartingOver);
             }
             for table in &checkpoint.unfinished {
                 if self.own.tables.contains_key(table) {
-                    tail.positions.entry(table.clone()).or_default();
+                    after_checkpoint.positions.entry(table.clone()).or_default();
                 }
             }
-            if let Some(gap) = fit(&checkpoint, is_rebuilt, &tail) {
-                break Err(gap);
+            if let Some(obstacle) = check_resume(&checkpoint, is_rebuilt, &after_checkpoint) {
+                break Err(obstacle);
             }
             if written_by.is_some_and(|it| it.selection != self.source.selection) {
-                self.renumbered = tail.positions.keys().cloned().collect();
+                self.renumbered = after_checkpoint.positions.keys().cloned().collect();
             }
-            self.tail = tail;
-            self.tail
+            self.after_checkpoint = after_checkpoint;
+            self.after_checkpoint
                 .copies
-                .extend(self.source.memory.copies.after(checkpoint.last_copy));
+                .extend(self.source.process.copies.after(checkpoint.last_copy));
             if is_rebuilt && self.generation().is_none() {
                 tracing::warn!(
                     "the broker was rebuilt from a backup; if a copy began after that backup, readers may have only a part of its table: request it again"
@@ -513,14 +536,14 @@ impl<'a, T: Clone + Default + PartialEq + Serialize + DeserializeOwned> Checkpoi
         self.attachment.set(value).map(drop)
     }
 
-    /// Attaches the recipes and the histories of a roster to the next checkpoints.
-    pub(crate) fn attach_roster(&mut self, roster: &Roster<'_>) -> Result<()> {
-        if !roster.histories.is_empty() || self.histories.json.is_some() {
-            self.histories.set(&roster.histories)?;
+    /// Attaches the capture settings and the schema history to the next checkpoints.
+    pub(crate) fn attach_registry(&mut self, registry: &TableRegistry<'_>) -> Result<()> {
+        if !registry.schema_history.is_empty() || self.schema_history.json.is_some() {
+            self.schema_history.set(&registry.schema_history)?;
         }
-        let recipes = &roster.recipes;
-        if self.recipes.set(recipes)? {
-            let selected = recipes.iter().filter(|(_, it)| !it.is_deselected);
+        let capture_settings = &registry.capture_settings;
+        if self.capture_settings.set(capture_settings)? {
+            let selected = capture_settings.iter().filter(|(_, it)| !it.is_deselected);
             self.own.tables = selected
                 .map(|(table, it)| (table.clone(), it.topic.clone()))
                 .collect();
@@ -528,66 +551,79 @@ impl<'a, T: Clone + Default + PartialEq + Serialize + DeserializeOwned> Checkpoi
         Ok(())
     }
 
-    /// A roster with the recipes of the checkpoint at which the source starts, but without states.
-    pub(crate) async fn roster(&mut self, start: &Checkpoint<T>) -> Result<Roster<'a>> {
-        let mut roster = Roster::new(self.context, self.source);
+    /// Loads the capture settings and the schema history of the checkpoint at which the source starts. The
+    /// caller adds the states of the tables.
+    pub(crate) async fn registry(&mut self, start: &Checkpoint<T>) -> Result<TableRegistry<'a>> {
+        let mut registry = TableRegistry::new(self.context, self.source);
         // A source that starts over still has to report the tables that it does not copy.
         if let Some(Saved {
             checkpoint: newest, ..
         }) = self.saved.clone()
         {
-            roster.last_copy = newest.last_copy;
-            let record = self.attached(start.recipes.or(newest.recipes)).await?;
-            let recipes = self.recipes.load(record);
-            roster.is_upgraded = recipes.is_none();
-            roster.recipes = recipes.unwrap_or_default();
-            let origin = if start.recipes.is_some() {
+            registry.last_copy = newest.last_copy;
+            let record = self
+                .attached(start.capture_settings.or(newest.capture_settings))
+                .await?;
+            let capture_settings = self.capture_settings.load(record);
+            registry.has_legacy_checkpoint = capture_settings.is_none();
+            registry.capture_settings = capture_settings.unwrap_or_default();
+            let origin = if start.capture_settings.is_some() {
                 start
             } else {
                 &newest
             };
-            let record = self.attached(origin.histories).await?;
-            let histories = self.histories.load(record);
-            // A checkpoint that refers to no history had no rules, or has them in its recipes.
-            self.has_unknown_rules |= origin.histories.is_some() && histories.is_none();
-            roster.histories = histories.unwrap_or_else(|| upgrade(&roster.recipes));
-            if start.recipes.is_none() {
-                roster.histories.rewind();
+            let record = self.attached(origin.schema_history).await?;
+            let schema_history = self.schema_history.load(record);
+            // A checkpoint that refers to no history had no rules, or has them in its capture settings.
+            self.has_unknown_rules |= origin.schema_history.is_some() && schema_history.is_none();
+            registry.schema_history =
+                schema_history.unwrap_or_else(|| legacy_schema_history(&registry.capture_settings));
+            if start.capture_settings.is_none() {
+                registry.schema_history.rewind();
             }
         }
         if self.has_unknown_rules {
-            roster.histories.note_loss();
+            registry.schema_history.note_lost_history();
         }
         for rule in &self.later_rules {
             if rule.table == WILDCARD {
-                let tables = roster.recipes.keys().chain(self.own.tables.keys());
+                let tables = registry
+                    .capture_settings
+                    .keys()
+                    .chain(self.own.tables.keys());
                 for (schema, table) in tables.filter_map(|it| it.split_once('.')) {
-                    roster.histories.note_rule(&rule.for_table(schema, table));
+                    registry
+                        .schema_history
+                        .note_rule(&rule.for_table(schema, table));
                 }
             } else {
-                roster.histories.note_rule(rule);
+                registry.schema_history.note_rule(rule);
             }
         }
-        Ok(roster)
+        Ok(registry)
     }
 
-    /// The histories of the newest checkpoint, against which the catalog is checked without a roster.
-    pub(crate) async fn newest_histories(&mut self) -> Result<Histories> {
+    /// The schema history of the newest checkpoint, for checks that run before the source knows where it
+    /// starts.
+    pub(crate) async fn newest_schema_history(&mut self) -> Result<SchemaHistory> {
         let newest = self.newest().await?.unwrap_or_default();
-        if let Some(histories) = Attachment::default().load(self.attached(newest.histories).await?)
+        if let Some(schema_history) =
+            Attachment::default().load(self.attached(newest.schema_history).await?)
         {
-            return Ok(histories);
+            return Ok(schema_history);
         }
-        let recipes = Attachment::default().load(self.attached(newest.recipes).await?);
-        Ok(upgrade(&recipes.unwrap_or_default()))
+        let capture_settings =
+            Attachment::default().load(self.attached(newest.capture_settings).await?);
+        Ok(legacy_schema_history(&capture_settings.unwrap_or_default()))
     }
 
-    /// Stores the rules before they are checked. One whose column is already gone can stop the source before
-    /// its next checkpoint, and must still hide the waiting changes when the user has removed it.
+    /// Stores the column rules before they are checked. A rule for a column that is already dropped can stop
+    /// the source before its next checkpoint. The user then removes the rule, but it must still hide the
+    /// values in the changes that wait in the log.
     pub(crate) async fn store_rules(&mut self, selection: &Selection) -> Result<()> {
         let rules = selection.rules.iter().chain([&selection.wildcard]);
         let rules: Vec<_> = rules.filter(|it| it.names_columns()).collect();
-        if rules.is_empty() || self.source.memory.has_started.load(Ordering::Relaxed) {
+        if rules.is_empty() || self.source.process.has_started.load(Ordering::Relaxed) {
             return Ok(());
         }
         let value = serde_json::to_vec(&rules)?;
@@ -604,17 +640,22 @@ impl<'a, T: Clone + Default + PartialEq + Serialize + DeserializeOwned> Checkpoi
         Ok(())
     }
 
-    /// Plans the copies that what followed the checkpoint calls for. The first checkpoint must include them.
-    pub(crate) fn repair(&self, roster: &mut Roster<'_>, is_captured: impl Fn(&str) -> bool) {
+    /// Plans a copy of each table whose records after the checkpoint cannot be repeated exactly. Call it
+    /// before the first checkpoint of this run.
+    pub(crate) fn plan_repairs(
+        &self,
+        registry: &mut TableRegistry<'_>,
+        is_captured: impl Fn(&str) -> bool,
+    ) {
         for table in &self.renumbered {
-            roster.invalidate(
+            registry.invalidate(
                 table,
                 "its changes were repeated while other tables were selected",
             );
         }
-        for table in &self.tail.copies {
-            if is_captured(table) && !roster.is_hidden(table) {
-                roster.request(table);
+        for table in &self.after_checkpoint.copies {
+            if is_captured(table) && !registry.is_hidden(table) {
+                registry.request(table);
             }
         }
     }
@@ -653,7 +694,7 @@ impl<'a, T: Clone + Default + PartialEq + Serialize + DeserializeOwned> Checkpoi
     }
 
     async fn last_record(&mut self, offsets: Range<u64>) -> Result<Option<MessageData>> {
-        history::last_record(&mut self.broker, &self.partition, offsets).await
+        read_backwards::last_record(&mut self.broker, &self.partition, offsets).await
     }
 
     /// Whether [`Self::save`] is due. If so, starts the next interval. An idle source must also save, in
@@ -668,8 +709,11 @@ impl<'a, T: Clone + Default + PartialEq + Serialize + DeserializeOwned> Checkpoi
 
     /// Whether records were published after the last checkpoint.
     pub(crate) fn is_behind(&self, publisher: &Publisher) -> bool {
-        let saved = self.saved.as_ref().map(|saved| &saved.checkpoint.marks);
-        saved != publisher.marks.as_ref()
+        let saved = self
+            .saved
+            .as_ref()
+            .map(|saved| &saved.checkpoint.last_records);
+        saved != publisher.last_records.as_ref()
     }
 
     /// Checks that the broker has every record so far. Then writes the checkpoint, unless it is
@@ -680,22 +724,34 @@ impl<'a, T: Clone + Default + PartialEq + Serialize + DeserializeOwned> Checkpoi
         publisher: &mut Publisher,
     ) -> Result<bool> {
         publisher.check(Check::Routine).await?;
-        if let Some(shared) = publisher.marks.as_mut().map(Marks::take_shared) {
-            let (status, memory) = (&self.context.status, &self.source.memory);
-            overlap::watch(&mut self.broker, status, memory, &self.own, shared).await?;
+        if let Some(foreign_offsets) = publisher
+            .last_records
+            .as_mut()
+            .map(LastRecords::take_foreign_offsets)
+        {
+            let status = &self.context.status;
+            let process = &self.source.process;
+            overlap::watch(
+                &mut self.broker,
+                status,
+                process,
+                &self.own,
+                foreign_offsets,
+            )
+            .await?;
         }
         checkpoint.source = Some(SourceId {
             selection: self.source.selection,
             database: publisher.database.clone(),
         });
-        checkpoint.marks = publisher.marks.clone().unwrap_or_default();
-        checkpoint.last_copy = checkpoint.last_copy.max(self.source.memory.copies.last());
+        checkpoint.last_records = publisher.last_records.clone().unwrap_or_default();
+        checkpoint.last_copy = checkpoint.last_copy.max(self.source.process.copies.last());
         let end = self.broker.bounds(&self.partition).await?.end;
         let last = self.saved.as_ref().filter(|saved| saved.offset + 1 == end);
         for (attachment, reference) in [
             (&mut self.attachment, &mut checkpoint.attachment),
-            (&mut self.recipes, &mut checkpoint.recipes),
-            (&mut self.histories, &mut checkpoint.histories),
+            (&mut self.capture_settings, &mut checkpoint.capture_settings),
+            (&mut self.schema_history, &mut checkpoint.schema_history),
         ] {
             let Attachment {
                 json: Some(value),
@@ -721,7 +777,7 @@ impl<'a, T: Clone + Default + PartialEq + Serialize + DeserializeOwned> Checkpoi
             if let Some(Saved {
                 checkpoint: saved, ..
             }) = &self.saved
-                && saved.marks != checkpoint.marks
+                && saved.last_records != checkpoint.last_records
                 && saved.state != checkpoint.state
             {
                 self.context.status.add_progress();
@@ -734,12 +790,12 @@ impl<'a, T: Clone + Default + PartialEq + Serialize + DeserializeOwned> Checkpoi
                 self.requests_end = offset + 1;
             }
         }
-        *self.source.memory.generation.lock() = Some(checkpoint.generation);
+        *self.source.process.generation.lock() = Some(checkpoint.generation);
         Ok(!is_saved)
     }
 
     /// Records that the source is starting over, before it changes anything in the database.
-    pub(crate) async fn abandon(&mut self, publisher: &mut Publisher) -> Result<()> {
+    pub(crate) async fn save_starting_over(&mut self, publisher: &mut Publisher) -> Result<()> {
         let Some(Saved {
             checkpoint: saved, ..
         }) = &self.saved
@@ -748,8 +804,8 @@ impl<'a, T: Clone + Default + PartialEq + Serialize + DeserializeOwned> Checkpoi
         };
         let generation = self.generation().unwrap_or_default().max(saved.generation);
         let mut checkpoint = Checkpoint::first(generation);
-        checkpoint.recipes = saved.recipes;
-        checkpoint.histories = saved.histories;
+        checkpoint.capture_settings = saved.capture_settings;
+        checkpoint.schema_history = saved.schema_history;
         self.save(&mut checkpoint, publisher).await.map(drop)
     }
 }

@@ -1,6 +1,6 @@
 //! Formats the repair commands that error messages suggest to the user.
 
-use crate::connector::Context;
+use crate::context::Context;
 
 pub(crate) fn start_over(context: &Context) -> String {
     command(context, "start-over")

@@ -13,7 +13,8 @@ use serde_json::{Map, Value, json};
 use super::event::Event;
 use super::publisher::{Publisher, Route, Target};
 use crate::config::number;
-use crate::connector::{Connector, Context};
+use crate::connector::Connector;
+use crate::context::Context;
 use crate::error::Failure;
 use crate::status::State;
 
@@ -131,7 +132,8 @@ impl Connector for Datagen {
 fn generate(pattern: Pattern, sequence: u64, random: &mut Rng) -> Value {
     let token = format!("{:016x}", random.u64(..));
     let user = format!("user_{:08}", random.u32(1..10_000));
-    let (quantity, cents) = (random.u32(1..10), random.u32(100..10_000));
+    let quantity = random.u32(1..10);
+    let cents = random.u32(100..10_000);
     match pattern {
         Pattern::Sequence => json!({ "value": sequence }),
         Pattern::KeyValue => json!({ "key": format!("key_{sequence:08}"), "value": token }),

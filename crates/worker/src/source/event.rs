@@ -34,6 +34,7 @@ impl Generation {
         Self(Utc::now().timestamp_millis().max(self.0 + 1))
     }
 
+    /// Reads the generation from a text that [`Self::position`] has made.
     pub(crate) fn of(position: &str) -> Self {
         let number = position.strip_prefix('~').and_then(|it| it.split_once('/'));
         Self(
@@ -43,7 +44,8 @@ impl Generation {
         )
     }
 
-    /// `~` sorts after the positions of generation 0.
+    /// Formats `metadata.position`. Later generations get a prefix with `~`, which sorts after the positions
+    /// of generation 0.
     pub(crate) fn position(self, position: &impl Display) -> String {
         match self.0 {
             0 => position.to_string(),
@@ -109,11 +111,11 @@ impl Origin {
 
     /// The first copy's sequence starts at 1, to sort after a `TRUNCATE` at the same position. Later
     /// copies start at the current time, because an idle MySQL is still at the previous copy's position.
-    fn snapshot(position: String, is_first: bool) -> Self {
+    fn snapshot(position: String, kind: CopyKind) -> Self {
         let now = Utc::now();
         Self {
             snapshot: true,
-            sequence: if is_first {
+            sequence: if kind == CopyKind::First {
                 1
             } else {
                 now.timestamp_micros().unsigned_abs()
@@ -123,25 +125,35 @@ impl Origin {
     }
 }
 
-/// One pass over the existing rows of some tables.
-pub(crate) struct Pass {
+/// Whether readers may already have rows of the copied tables.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum CopyKind {
+    /// The source is new, and has published nothing.
+    First,
+    Repeated,
+}
+
+/// Numbers the records of copies, and says how each copy begins and ends.
+pub(crate) struct CopyPass {
+    /// The metadata of the next record.
     pub(crate) origin: Origin,
     /// Each table begins with a `truncate`, which removes the rows whose deletes readers missed.
     pub(crate) replaces: bool,
-    /// The end of a marked copy lets readers remove earlier rows, and is a `truncate` for an empty table.
-    pub(crate) may_erase: bool,
+    /// The last record of a copy with `metadata.copy` lets readers remove earlier rows. For an empty table,
+    /// that record is a `truncate`.
+    pub(crate) end_replaces_rows: bool,
 }
 
-impl Pass {
-    pub(crate) fn new(position: String, is_first: bool) -> Self {
+impl CopyPass {
+    pub(crate) fn new(position: String, kind: CopyKind) -> Self {
         Self {
-            origin: Origin::snapshot(position, is_first),
-            replaces: !is_first,
-            may_erase: true,
+            origin: Origin::snapshot(position, kind),
+            replaces: kind == CopyKind::Repeated,
+            end_replaces_rows: true,
         }
     }
 
-    /// Sets the copy that the next records belong to. Without an ID, they are not marked.
+    /// Sets `metadata.copy` of the next records. Without an ID, they have none.
     pub(crate) fn mark(&mut self, id: Option<CopyId>) {
         self.origin.copy = id.map(|id| CopyMark {
             id,

@@ -10,7 +10,8 @@ use serde::Deserialize;
 
 use super::publisher::{MAX_RECORD_BYTES, Publisher, Route, Target};
 use crate::config::number;
-use crate::connector::{Connector, Context};
+use crate::connector::Connector;
+use crate::context::Context;
 use crate::error::Failure;
 use crate::http::{self, Auth, Headers};
 use crate::status::State;

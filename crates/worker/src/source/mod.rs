@@ -1,30 +1,30 @@
 //! Connectors that write to topics.
 
 mod address;
+mod after_checkpoint;
+mod capture_settings;
 mod cdc;
 mod change;
 pub(crate) mod checkpoint;
-mod columns;
 pub(crate) mod command;
-mod copy;
+mod copy_times;
 mod datagen;
 mod event;
-mod history;
 mod http;
-mod lost_copies;
-mod marks;
+mod last_records;
 mod mysql;
 mod overlap;
+mod pacing;
 mod postgres;
 mod publisher;
-mod recipe;
-mod roster;
+mod read_backwards;
+mod registry;
 mod rule;
+mod schema_history;
 mod selection;
 mod table;
 mod table_state;
-mod tail;
-mod verdicts;
+mod verify_results;
 mod watchdog;
 mod webhook;
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+/// An entry of the setting `tables`.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Rule {
@@ -24,15 +25,16 @@ pub(crate) struct Rule {
     pub(crate) is_implicit: bool,
 }
 
-/// The listed table from which a table inherits, and for whose sake it is captured.
+/// The entry of `tables` that a PostgreSQL table is captured for, because it `INHERITS` from that one.
 #[derive(Clone, PartialEq)]
 pub(crate) struct Ancestor {
     pub(crate) name: String,
-    /// The user has selected no other columns.
+    /// The ancestor's columns. Those that the child adds are not published, because the user has not selected
+    /// them.
     columns: Vec<String>,
 }
 
-/// The greater hides more.
+/// What records show of a column. The variants are ordered from the least to the most hidden.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Visibility {
     Visible,
@@ -54,7 +56,7 @@ impl Rule {
     }
 
     /// The rule for a table that inherits from this one, which has `topic` and `columns`.
-    pub(crate) fn for_heir(
+    pub(crate) fn for_child(
         &self,
         schema: &str,
         table: &str,
@@ -71,7 +73,7 @@ impl Rule {
     }
 
     /// Whether an inheriting table has added this column to those of the listed table.
-    pub(crate) fn is_added_by_heir(&self, column: &String) -> bool {
+    pub(crate) fn is_added_by_child(&self, column: &String) -> bool {
         self.ancestor
             .as_ref()
             .is_some_and(|it| !it.columns.contains(column))
@@ -83,7 +85,7 @@ impl Rule {
 
     pub(crate) fn visibility(&self, column: &String) -> Visibility {
         let listed = self.columns.is_empty() || self.columns.contains(column);
-        if !listed || self.is_added_by_heir(column) || self.exclude_columns.contains(column) {
+        if !listed || self.is_added_by_child(column) || self.exclude_columns.contains(column) {
             return Visibility::Excluded;
         }
         self.column_masks
@@ -94,7 +96,8 @@ impl Rule {
 
     /// The visible ones of `columns`, and the masked ones with their masks.
     pub(crate) fn published(&self, columns: &[String]) -> (Vec<String>, Vec<(String, String)>) {
-        let (mut visible, mut masked) = (Vec::new(), Vec::new());
+        let mut visible = Vec::new();
+        let mut masked = Vec::new();
         for column in columns {
             match self.visibility(column) {
                 Visibility::Visible => visible.push(column.clone()),
@@ -106,7 +109,7 @@ impl Rule {
     }
 
     /// Whether renaming a masked or excluded column to `new` would expose it. `old` may be in any case.
-    pub(crate) fn is_evaded_by(&self, old: &str, new: &String) -> bool {
+    pub(crate) fn is_bypassed_by_rename(&self, old: &str, new: &String) -> bool {
         self.hidden()
             .any(|column| column.to_lowercase() == old.to_lowercase())
             && self.shows(new)

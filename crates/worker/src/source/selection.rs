@@ -20,6 +20,7 @@ pub(crate) struct Snapshot {
     pub(crate) mode: SnapshotMode,
 }
 
+/// When the existing rows of tables are copied. The values are named after Debezium's `snapshot.mode`.
 #[derive(Clone, Copy, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum SnapshotMode {
@@ -79,7 +80,7 @@ pub(crate) fn parse_rules(entries: &[Value], default_schema: Option<&str>) -> Re
 
 #[derive(Default)]
 pub(crate) struct Selection {
-    /// Empty selects every table.
+    /// The entries of `tables`. If there are none, every table is selected.
     pub(crate) rules: Vec<Rule>,
     pub(crate) excluded: Vec<Rule>,
     /// The rule of each table if none is listed.
@@ -127,7 +128,8 @@ impl Selection {
         self.excluded.iter().any(|rule| rule.is_for(schema, table))
     }
 
-    /// Changes when other tables are selected. `schemas` are those that the source captures as a whole.
+    /// A hash that changes when other tables are selected. `schemas` are those that the source captures as a
+    /// whole.
     pub(crate) fn fingerprint(&self, schemas: &[String]) -> u32 {
         let names = |rules: &[Rule]| rules.iter().map(Rule::name).collect::<BTreeSet<_>>();
         let schemas: BTreeSet<_> = schemas.iter().filter(|_| self.rules.is_empty()).collect();

@@ -5,12 +5,17 @@ use rivven_protocol::BatchRecord;
 use serde::{Serialize, Serializer};
 
 pub(crate) use super::change::{Cell, Change, Row};
-use super::columns::Fit;
-use super::event::{CopyId, Event, Origin, Pass};
+use super::event::{CopyId, CopyPass, Event, Origin};
 use super::publisher::{Order, Publisher, Route};
 use super::rule::{Rule, Visibility};
+use super::schema_history::EffectiveRule;
 use crate::column_type::ColumnType;
 use crate::error::TableFailure;
+
+/// How many records a change becomes. An update of the key is published as a `delete` and an `insert`.
+pub(crate) fn record_count(changes_key: bool) -> u64 {
+    if changes_key { 2 } else { 1 }
+}
 
 /// The published values of a row, by the name of their column.
 struct Fields<'a>(&'a Table, &'a [Cell<'a>]);
@@ -57,6 +62,7 @@ struct Column {
     is_key: bool,
 }
 
+/// Encodes the rows of one table with one list of columns.
 #[derive(Default)]
 pub(crate) struct Table {
     name: String,
@@ -67,13 +73,13 @@ pub(crate) struct Table {
     /// Names and types, with `include_types`.
     types: Option<Vec<(String, String)>>,
     /// Why no row may be published.
-    misfit: Option<String>,
+    refusal: Option<String>,
     /// Its key or all its values are withheld, so readers could not apply its changes to any row.
     is_withheld: bool,
 }
 
 impl Table {
-    /// For columns from the catalog, against which the rule was checked.
+    /// Creates the encoder for a copy. The rule must have been checked against these columns.
     pub(crate) fn new(rule: &Rule, topic: String, columns: &[String], key: &[String]) -> Self {
         let column = |name: &String| Column {
             name: name.clone(),
@@ -88,19 +94,25 @@ impl Table {
             columns: columns.iter().map(column).collect(),
             by_name,
             types: None,
-            misfit: None,
+            refusal: None,
             is_withheld: false,
         }
     }
 
-    /// For columns from the log.
-    pub(crate) fn of_changes(fit: Fit, topic: String, columns: &[String], key: &[String]) -> Self {
-        let lacks_key = key.iter().any(|it| fit.doubtful.contains(it));
-        let lacks_values = !fit.doubtful.is_empty() && !columns.iter().any(|it| fit.rule.shows(it));
+    /// Creates the encoder for changes, with the columns that the log has for them.
+    pub(crate) fn from_log(
+        effective: EffectiveRule,
+        topic: String,
+        columns: &[String],
+        key: &[String],
+    ) -> Self {
+        let lacks_key = key.iter().any(|it| effective.possibly_hidden.contains(it));
+        let lacks_values = !effective.possibly_hidden.is_empty()
+            && !columns.iter().any(|it| effective.rule.shows(it));
         Self {
-            misfit: fit.misfit,
+            refusal: effective.refusal,
             is_withheld: lacks_key || lacks_values,
-            ..Self::new(&fit.rule, topic, columns, key)
+            ..Self::new(&effective.rule, topic, columns, key)
         }
     }
 
@@ -139,7 +151,8 @@ impl Table {
             .is_some_and(|column| column.is_key || column.visibility != Visibility::Excluded)
     }
 
-    /// Whether copies have `metadata.copy`. Only on request, because the end can take another record.
+    /// Whether the records of copies have `metadata.copy`. They do only with `include_types`, because marking
+    /// the end can take an additional record.
     pub(crate) fn marks_copies(&self) -> bool {
         self.types.is_some()
     }
@@ -147,7 +160,7 @@ impl Table {
     /// Starts a copy. Call it before publishing the table's existing rows.
     pub(crate) async fn begin_copy(
         &self,
-        pass: &mut Pass,
+        pass: &mut CopyPass,
         publisher: &mut Publisher,
     ) -> Result<Option<CopyId>, TableFailure> {
         let id = self.marks_copies().then(|| CopyId {
@@ -166,15 +179,16 @@ impl Table {
     pub(crate) async fn end_copy(
         &self,
         mut last: Option<Change<'_>>,
-        pass: &mut Pass,
+        pass: &mut CopyPass,
         publisher: &mut Publisher,
     ) -> Result<(), TableFailure> {
         if let Some(mark) = &mut pass.origin.copy {
             // A reader that gets the end must find all other rows in their partitions.
             publisher.flush().await?;
-            (mark.end, mark.keyed) = (true, Some(self.has_visible_key()));
-            mark.replaces = pass.may_erase;
-            last = last.or(pass.may_erase.then_some(Change::Truncate));
+            mark.end = true;
+            mark.keyed = Some(self.has_visible_key());
+            mark.replaces = pass.end_replaces_rows;
+            last = last.or(pass.end_replaces_rows.then_some(Change::Truncate));
         }
         match last {
             Some(change) => self.push(&change, &mut pass.origin, publisher).await,
@@ -183,7 +197,7 @@ impl Table {
     }
 
     /// Takes the values that an update lacks from the old row. Returns whether it changes the key.
-    pub(crate) fn complete(&self, change: &mut Change<'_>) -> bool {
+    pub(crate) fn fill_unchanged(&self, change: &mut Change<'_>) -> bool {
         let Change::Update(Some(before), after) = change else {
             return false;
         };
@@ -196,20 +210,21 @@ impl Table {
         self.key(before) != self.key(after)
     }
 
+    /// Queues the records of one change, and advances `origin.sequence`.
     pub(crate) async fn publish(
         &self,
         mut change: Change<'_>,
         origin: &mut Origin,
         publisher: &mut Publisher,
     ) -> Result<(), TableFailure> {
-        let has_moved = self.complete(&mut change);
+        let changes_key = self.fill_unchanged(&mut change);
         if self.is_withheld && !matches!(change, Change::Truncate) {
             // Another run may publish this change, and later ones must keep their numbers.
-            origin.sequence += 1 + u64::from(has_moved);
+            origin.sequence += record_count(changes_key);
             return Ok(());
         }
         // The new key may belong to another partition, so the old key needs its own `delete`.
-        if has_moved && let Change::Update(Some(before), after) = &mut change {
+        if changes_key && let Change::Update(Some(before), after) = &mut change {
             let delete = Change::Delete(std::mem::take(before));
             let deleted = self.push(&delete, origin, publisher).await;
             deleted.inspect_err(|_| origin.sequence += 1)?;
@@ -225,7 +240,7 @@ impl Table {
         publisher: &mut Publisher,
     ) -> Result<(), TableFailure> {
         let encoded = self.encode(change, origin, publisher);
-        // Also for a change that is skipped, because another run may publish it.
+        // A skipped change uses up its number too, because another run may publish it.
         origin.sequence += 1;
         let (route, record) = encoded?;
         if origin.snapshot {
@@ -289,8 +304,8 @@ impl Table {
     }
 
     fn fields<'a>(&'a self, row: &'a Row<'_>) -> Result<Fields<'a>, TableFailure> {
-        if let Some(misfit) = &self.misfit {
-            return Err(TableFailure::Permanent(misfit.clone()));
+        if let Some(refusal) = &self.refusal {
+            return Err(TableFailure::Permanent(refusal.clone()));
         }
         if row.len() != self.columns.len() {
             return Err(TableFailure::Permanent(format!(
@@ -329,6 +344,7 @@ impl Table {
             .collect()
     }
 
+    /// Whether records have a key. They have none if a column of the table's key is masked or excluded.
     pub(crate) fn has_visible_key(&self) -> bool {
         let mut key = self
             .columns

@@ -5,18 +5,18 @@ use serde::{Deserialize, Serialize};
 
 use super::event::CopyId;
 
-/// `is_copied` says whether a copy of the table has ever ended.
+/// Whether the records of a table add up to its rows. `is_copied` says whether a copy has ever ended.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) enum TableState {
     /// Its changes are published, but not the rows from before.
     #[default]
     Uncopied,
     InSync,
-    Copying(Attempt),
+    Copying(CopyAttempt),
     /// The copy has met a row that it cannot publish. It waits for a person, so that it does not loop.
-    CopyFailed(Attempt, String),
+    CopyFailed(CopyAttempt, String),
     Stale {
-        doubt: Doubt,
+        staleness: Staleness,
         is_copied: bool,
     },
     /// An excluded table was renamed to it, so nothing of it is published.
@@ -24,16 +24,16 @@ pub(crate) enum TableState {
 }
 
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Attempt {
-    pub(crate) copy: Pending,
-    /// What this copy may not repair.
-    pub(crate) doubt: Option<Doubt>,
+pub(crate) struct CopyAttempt {
+    pub(crate) copy: PendingCopy,
+    /// Why the table may still be stale after this copy.
+    pub(crate) staleness: Option<Staleness>,
     pub(crate) is_copied: bool,
 }
 
 /// Why the records of a table may differ from it.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Doubt {
+pub(crate) struct Staleness {
     pub(crate) cause: String,
     pub(crate) repair: Repair,
 }
@@ -47,20 +47,21 @@ pub(crate) enum Repair {
     WhenAllowed,
     /// Later, because the cause is likely to recur.
     At(DateTime<Utc>),
-    /// A copy that nobody has asked for would probably not help.
+    /// Only when the user asks for it, because an automatic copy would probably not help.
     OnRequest,
-    /// The cause lasts, and changes may be missing for as long as it does.
+    /// When the cause has ended. Changes may be missing for as long as it lasts.
     AfterCause,
 }
 
+/// The progress of an unfinished copy, as checkpoints store it.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Pending {
+pub(crate) struct PendingCopy {
     pub(crate) rows: u64,
     /// If `None`, the copy starts at the first row.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) cursor: Option<Cursor>,
-    /// Set once a copy with marks has begun.
+    /// Set once a copy whose records have `metadata.copy` has begun.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) id: Option<CopyId>,
     /// A requested copy also runs in the snapshot mode `never`.
@@ -71,7 +72,7 @@ pub(crate) struct Pending {
     pub(crate) repairs: Option<String>,
     /// The copy needs no `truncate`. It is not saved, because a killed run may have published rows.
     #[serde(skip)]
-    pub(crate) is_clean: bool,
+    pub(crate) skips_truncate: bool,
 }
 
 /// The range of keys that is left. Only the database compares keys, because of collations.
@@ -94,11 +95,12 @@ pub(crate) enum Event {
     Requested,
     /// Its records are wrong, and a copy makes them right.
     Invalidated(String),
-    Doubted(Doubt),
-    /// The cause of a doubt with [`Repair::AfterCause`] has ended.
+    MarkedStale(Staleness),
+    /// The cause that [`Repair::AfterCause`] waits for has ended.
     Unblocked,
     /// A comparison or a `TRUNCATE` has shown that the records equal the table.
     Matched,
+    /// The clock has reached this time, at which a delayed copy may be due.
     Time(DateTime<Utc>),
     /// The copy publishes its first row next, and so repairs all that has happened before.
     CopyBegan,
@@ -107,49 +109,59 @@ pub(crate) enum Event {
     CopyFailed(String),
     /// The table can no longer be read.
     CopyCancelled,
-    Concealed,
+    RenamedFromExcluded,
+}
+
+/// What has started a copy.
+#[derive(Clone, Copy, PartialEq)]
+enum Trigger {
+    Request,
+    Automatic,
 }
 
 impl TableState {
-    /// `may_copy` is false in the snapshot mode `never`.
+    /// The state after an event. `may_copy` is false in the snapshot mode `never`.
     pub(crate) fn next(self, event: Event, may_copy: bool) -> Self {
         use Repair::{AfterCause, At, WhenAllowed};
         use TableState::{CopyFailed, Copying, Hidden, InSync, Stale, Uncopied};
 
-        let (is_copied, repair) = (self.is_copied(), self.doubt().map(|doubt| doubt.repair));
+        let is_copied = self.is_copied();
+        let repair = self.staleness().map(|staleness| staleness.repair);
         let invalidated = |cause: &str| Event::Invalidated(cause.to_owned());
         match (self, event) {
-            (state, Event::Requested) => state.restart(true),
-            (Hidden, _) | (_, Event::Concealed) => Hidden,
+            (state, Event::Requested) => state.restart(Trigger::Request),
+            (Hidden, _) | (_, Event::RenamedFromExcluded) => Hidden,
 
             (state @ (Uncopied | Stale { .. }), Event::Found) if may_copy && !is_copied => {
-                state.restart(false)
+                state.restart(Trigger::Automatic)
             }
             (Uncopied, Event::Created) if may_copy => InSync,
             (state, Event::Invalidated(_)) if may_copy || state.copy().is_some() => {
-                state.restart(false)
+                state.restart(Trigger::Automatic)
             }
             (state @ Stale { .. }, Event::Time(now))
                 if may_copy
                     && (repair == Some(WhenAllowed)
                         || matches!(repair, Some(At(at)) if at <= now)) =>
             {
-                state.restart(false)
+                state.restart(Trigger::Automatic)
             }
 
             (state, Event::Invalidated(cause)) => {
                 let repair = WhenAllowed;
-                state.next(Event::Doubted(Doubt { cause, repair }), may_copy)
+                state.next(Event::MarkedStale(Staleness { cause, repair }), may_copy)
             }
             // The first cause stays, unless the new one lasts: its end brings a copy in any case.
-            (state, Event::Doubted(doubt)) if repair.is_none() || doubt.repair == AfterCause => {
-                state.with_doubt(Some(doubt))
+            (state, Event::MarkedStale(staleness))
+                if repair.is_none() || staleness.repair == AfterCause =>
+            {
+                state.with_staleness(Some(staleness))
             }
             (state, Event::Unblocked) if repair == Some(AfterCause) => {
                 let event = invalidated("it was not fully captured for some time");
-                state.with_doubt(None).next(event, may_copy)
+                state.with_staleness(None).next(event, may_copy)
             }
-            (state, Event::Matched) if repair != Some(AfterCause) => state.with_doubt(None),
+            (state, Event::Matched) if repair != Some(AfterCause) => state.with_staleness(None),
 
             (state, Event::Started)
                 if !may_copy && state.copy().is_some_and(|it| !it.is_requested) =>
@@ -159,51 +171,58 @@ impl TableState {
             }
             (CopyFailed(attempt, _), Event::Started) => Copying(attempt),
             (Copying(mut attempt), Event::CopyBegan) => {
-                let repaired = attempt.doubt.take_if(|it| it.repair != AfterCause);
+                let repaired = attempt.staleness.take_if(|it| it.repair != AfterCause);
                 attempt.copy.repairs = repaired.map(|it| it.cause).or(attempt.copy.repairs);
-                (attempt.copy.rows, attempt.copy.cursor) = (0, None);
+                attempt.copy.rows = 0;
+                attempt.copy.cursor = None;
                 Copying(attempt)
             }
-            (Copying(Attempt { mut doubt, .. }), Event::CopyEnded(next)) => {
-                if let (Some(Doubt { repair: At(at), .. }), Some(next)) = (&mut doubt, next) {
+            (Copying(CopyAttempt { mut staleness, .. }), Event::CopyEnded(next)) => {
+                if let (Some(Staleness { repair: At(at), .. }), Some(next)) = (&mut staleness, next)
+                {
                     *at = next;
                 }
-                InSync.with_doubt(doubt)
+                InSync.with_staleness(staleness)
             }
             (Copying(mut attempt), Event::CopyFailed(cause)) => {
-                attempt.copy.is_clean = false;
+                attempt.copy.skips_truncate = false;
                 CopyFailed(attempt, cause)
             }
             (Copying(attempt) | CopyFailed(attempt, _), Event::CopyCancelled) => {
-                Uncopied.with_doubt(attempt.doubt)
+                Uncopied.with_staleness(attempt.staleness)
             }
             (state, _) => state,
         }
     }
 
     /// Copies the table from its first row.
-    fn restart(self, is_requested: bool) -> Self {
+    fn restart(self, trigger: Trigger) -> Self {
         let old = self.copy();
-        Self::Copying(Attempt {
-            copy: Pending {
-                is_requested: is_requested || old.is_some_and(|it| it.is_requested),
+        Self::Copying(CopyAttempt {
+            copy: PendingCopy {
+                is_requested: trigger == Trigger::Request || old.is_some_and(|it| it.is_requested),
                 repairs: self
                     .failure()
                     .cloned()
                     .or(old.and_then(|it| it.repairs.clone())),
-                ..Pending::default()
+                ..PendingCopy::default()
             },
-            doubt: self.doubt().cloned(),
+            staleness: self.staleness().cloned(),
             is_copied: self.is_copied(),
         })
     }
 
-    pub(crate) fn with_doubt(mut self, new: Option<Doubt>) -> Self {
+    pub(crate) fn with_staleness(mut self, new: Option<Staleness>) -> Self {
         let is_copied = self.is_copied();
         match (&mut self, new) {
-            (Self::Copying(attempt) | Self::CopyFailed(attempt, _), new) => attempt.doubt = new,
+            (Self::Copying(attempt) | Self::CopyFailed(attempt, _), new) => attempt.staleness = new,
             (Self::Hidden, _) => {}
-            (_, Some(doubt)) => return Self::Stale { doubt, is_copied },
+            (_, Some(staleness)) => {
+                return Self::Stale {
+                    staleness,
+                    is_copied,
+                };
+            }
             (_, None) if is_copied => return Self::InSync,
             (_, None) => return Self::Uncopied,
         }
@@ -220,7 +239,7 @@ impl TableState {
     }
 
     /// The copy that has not ended, even if it has failed.
-    pub(crate) fn copy(&self) -> Option<&Pending> {
+    pub(crate) fn copy(&self) -> Option<&PendingCopy> {
         match self {
             Self::Copying(attempt) | Self::CopyFailed(attempt, _) => Some(&attempt.copy),
             _ => None,
@@ -234,25 +253,27 @@ impl TableState {
         }
     }
 
-    pub(crate) fn doubt(&self) -> Option<&Doubt> {
+    pub(crate) fn staleness(&self) -> Option<&Staleness> {
         match self {
-            Self::Copying(attempt) | Self::CopyFailed(attempt, _) => attempt.doubt.as_ref(),
-            Self::Stale { doubt, .. } => Some(doubt),
+            Self::Copying(attempt) | Self::CopyFailed(attempt, _) => attempt.staleness.as_ref(),
+            Self::Stale { staleness, .. } => Some(staleness),
             _ => None,
         }
     }
 
-    /// The cause, if one lasts.
+    /// The lasting problem that keeps the table from being captured, if there is one.
     pub(crate) fn blocker(&self) -> Option<&String> {
-        let doubt = self.doubt().filter(|it| it.repair == Repair::AfterCause);
-        doubt.map(|it| &it.cause)
+        let staleness = self
+            .staleness()
+            .filter(|it| it.repair == Repair::AfterCause);
+        staleness.map(|it| &it.cause)
     }
 
     /// Why the status lists the table.
     pub(crate) fn report(&self) -> Option<String> {
-        let doubt = self
-            .doubt()
-            .map(|Doubt { cause, repair }| match (self, repair) {
+        let staleness = self
+            .staleness()
+            .map(|Staleness { cause, repair }| match (self, repair) {
                 (Self::Stale { .. }, Repair::At(at)) => {
                     format!("{cause}; it is copied again at {}", at.format("%F %T UTC"))
                 }
@@ -261,7 +282,7 @@ impl TableState {
         match self {
             Self::Hidden => Some(HIDDEN.to_owned()),
             Self::CopyFailed(_, cause) => Some(format!("its copy has failed, because {cause}")),
-            _ => doubt.or_else(|| self.copy()?.repairs.clone()),
+            _ => staleness.or_else(|| self.copy()?.repairs.clone()),
         }
     }
 }

@@ -10,15 +10,15 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use super::cdc::Cdc;
 use super::publisher::Order;
-use crate::connector::Context;
-use crate::database::Goal;
+use crate::context::Context;
+use crate::database::ReachedTest;
 use crate::error::Failure;
 use crate::status::{Report, State};
 
 const INTERVAL: Duration = Duration::from_secs(10);
 /// How many probes in a row must agree. PostgreSQL can take 15 seconds to flush the rest of a record.
-const PATIENCE: u32 = 2;
-/// With fewer records between two probes, something else than their order holds the source back.
+const PROBES_IN_A_ROW: u32 = 2;
+/// A source that publishes fewer records between two probes is not held back by its `ordering`.
 const BUSY_RECORDS: u64 = 200;
 
 const UNREACHABLE: &str = "DatabaseUnreachable";
@@ -26,7 +26,7 @@ const STANDBY: &str = "WaitsForStandby";
 const STALLED: &str = "StreamStalled";
 const ORDERING: &str = "SlowOrdering";
 
-/// The source's connections are of no more use.
+/// Why a source must close its connections and start again.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Reconnect {
     #[error(
@@ -44,31 +44,34 @@ pub(crate) enum Observation {
     /// The server that the source reads has answered.
     SameServer {
         /// Tests whether the source has reached what is now the end of the log.
-        end: Goal,
-        obstacle: Option<Obstacle>,
+        end: ReachedTest,
+        stall_cause: Option<StallCause>,
     },
     /// Another server has answered, as after a failover.
     OtherServer,
 }
 
 /// The explanation of a stall, should there be one.
-pub(crate) enum Obstacle {
+pub(crate) enum StallCause {
     /// The server waits for the standby with this slot.
     Standby(String),
     NoStream,
 }
 
 #[derive(Default)]
-struct History {
+struct ProbeHistory {
+    /// The source's status at the last probe.
     report: Report,
     /// The oldest end of the log that the source has not reached.
-    goal: Option<Goal>,
-    /// The goal is older than the last probe.
+    target: Option<ReachedTest>,
+    /// The target was set before the last probe, and is still not reached.
     is_late: bool,
-    /// For how many probes the source has missed a goal, has not moved, and the server has not answered.
-    behind: u32,
-    idle: u32,
-    failures: u32,
+    /// At how many probes the source was late since it last kept up.
+    probes_behind: u32,
+    /// At how many probes in a row the source had not advanced.
+    probes_idle: u32,
+    /// How many probes in a row got no answer.
+    probes_failed: u32,
 }
 
 struct Warning {
@@ -77,7 +80,7 @@ struct Warning {
 }
 
 /// Runs `work` until it ends, or until the source must [`Reconnect`], which `probe` can also decide.
-pub(crate) async fn guard<T, P: Future<Output = Result<Observation>>>(
+pub(crate) async fn run_watched<T, P: Future<Output = Result<Observation>>>(
     context: &Context,
     source: &Cdc,
     work: impl Future<Output = Result<T, Failure>>,
@@ -85,12 +88,14 @@ pub(crate) async fn guard<T, P: Future<Output = Result<Observation>>>(
 ) -> Result<T, Failure> {
     let limit = Duration::from_secs(source.connect_timeout_secs).max(INTERVAL);
     let watch = async {
-        let (mut history, mut due) = (History::default(), Instant::now() + INTERVAL);
+        let mut history = ProbeHistory::default();
+        let mut due = Instant::now() + INTERVAL;
         loop {
             sleep_until(due).await;
             due = Instant::now() + INTERVAL;
             let found = timeout(limit, probe()).await.context("timed out").flatten();
-            let warning = history.judge(found, context.status.report(), source.target.ordering)?;
+            let warning =
+                history.evaluate(found, context.status.report(), source.target.ordering)?;
             warn(context, warning.as_ref());
         }
     };
@@ -111,8 +116,9 @@ fn warn(context: &Context, warning: Option<&Warning>) {
     }
 }
 
-impl History {
-    fn judge(
+impl ProbeHistory {
+    /// Adds the result of a probe, and returns the warning that the status should have now.
+    fn evaluate(
         &mut self,
         found: Result<Observation>,
         report: Report,
@@ -121,37 +127,41 @@ impl History {
         let before = std::mem::replace(&mut self.report, report);
         let report = &self.report;
         let records = report.events_processed - before.events_processed;
-        let has_moved = records > 0 || report.log_position != before.log_position;
-        self.idle = if has_moved { 0 } else { self.idle + 1 };
-        let (end, obstacle) = match found {
-            Ok(Observation::SameServer { end, obstacle }) => (end, obstacle),
+        let has_advanced = records > 0 || report.log_position != before.log_position;
+        self.probes_idle = if has_advanced {
+            0
+        } else {
+            self.probes_idle + 1
+        };
+        let (end, stall_cause) = match found {
+            Ok(Observation::SameServer { end, stall_cause }) => (end, stall_cause),
             Ok(Observation::OtherServer) => return Err(Reconnect::Replaced),
             // The stream may still work, as when the server has no free connection, so it is kept.
             Err(_) => {
-                self.failures += 1;
-                return Ok((self.failures >= PATIENCE).then(unreachable));
+                self.probes_failed += 1;
+                return Ok((self.probes_failed >= PROBES_IN_A_ROW).then(unreachable));
             }
         };
-        self.failures = 0;
-        let is_reached = |goal: &Goal| report.log_position.as_deref().is_some_and(goal);
-        self.goal.take_if(|goal| is_reached(goal));
-        // A source with a lasting backlog reaches each goal late, which does not end the count.
-        let was_late = std::mem::replace(&mut self.is_late, self.goal.is_some());
+        self.probes_failed = 0;
+        let is_reached = |target: &ReachedTest| report.log_position.as_deref().is_some_and(target);
+        self.target.take_if(|target| is_reached(target));
+        // A source with a lasting backlog reaches each target late, which does not end the count.
+        let was_late = std::mem::replace(&mut self.is_late, self.target.is_some());
         let is_at_end = is_reached(&end);
-        self.behind = if self.is_late {
-            self.behind + 1
+        self.probes_behind = if self.is_late {
+            self.probes_behind + 1
         } else if was_late && !is_at_end {
-            self.behind
+            self.probes_behind
         } else {
             0
         };
-        self.goal.get_or_insert(end);
+        self.target.get_or_insert(end);
         // In any other state, an error says what is wrong.
-        if self.behind < PATIENCE || report.status != State::Running {
+        if self.probes_behind < PROBES_IN_A_ROW || report.status != State::Running {
             return Ok(None);
         }
-        if self.idle >= PATIENCE {
-            return stalled(obstacle).map(Some);
+        if self.probes_idle >= PROBES_IN_A_ROW {
+            return stalled(stall_cause).map(Some);
         }
         let is_slow = ordering == Order::Partition
             && records >= BUSY_RECORDS
@@ -161,10 +171,10 @@ impl History {
     }
 }
 
-fn stalled(obstacle: Option<Obstacle>) -> Result<Warning, Reconnect> {
-    Ok(match obstacle {
-        Some(Obstacle::NoStream) => return Err(Reconnect::Dropped),
-        Some(Obstacle::Standby(slot)) => Warning {
+fn stalled(stall_cause: Option<StallCause>) -> Result<Warning, Reconnect> {
+    Ok(match stall_cause {
+        Some(StallCause::NoStream) => return Err(Reconnect::Dropped),
+        Some(StallCause::Standby(slot)) => Warning {
             reason: STANDBY,
             message: format!(
             "PostgreSQL holds back changes until the standby with the slot {slot} has them: repair that standby, or remove its slot from synchronized_standby_slots"

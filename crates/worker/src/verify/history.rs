@@ -1,4 +1,5 @@
-//! What the records of a table say beyond its rows.
+//! The order of a table's records, and what they show besides rows: truncates, omitted columns, and changes
+//! that readers cannot apply.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
@@ -8,41 +9,41 @@ use super::record::Row;
 use crate::broker::Partition;
 use crate::change_record::Kind;
 
-/// The number of records that [`Places`] remembers at most. They take 1 MiB.
+/// The number of records that [`SortKeys`] remembers at most. They take 1 MiB.
 const REMEMBERED: u64 = 1 << 16;
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Position {
     text: Box<str>,
-    /// Its count of references is the number of positions in memory.
+    /// All positions share this, so its reference count is the number of positions in memory.
     counter: Arc<()>,
 }
 
-/// Sorts as the manual says: by position, and then by sequence.
+/// Orders changes as consumers must: by `metadata.position`, and then by `metadata.sequence`.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Place {
+pub(crate) struct SortKey {
     position: Arc<Position>,
     sequence: i64,
 }
 
 /// The hashes of a record's sort key and of its change.
 struct Seen {
-    place: u64,
+    sort_key: u64,
     change: u32,
 }
 
-/// Makes places. Records that follow each other share their position, to save memory.
+/// Creates sort keys. Consecutive records share the text of their position, to save memory.
 #[derive(Default)]
-pub(crate) struct Places {
+pub(crate) struct SortKeys {
     last: Option<Arc<Position>>,
     counter: Arc<()>,
     hasher: RandomState,
-    /// Hashes of a place and of its record. A newer one replaces an older one.
+    /// A cache of recent records for [`Self::collides`]. A newer one replaces an older one in its slot.
     seen: HashMap<u16, Seen>,
 }
 
-impl Places {
-    pub(crate) fn make(&mut self, position: &str, sequence: i64) -> Place {
+impl SortKeys {
+    pub(crate) fn make(&mut self, position: &str, sequence: i64) -> SortKey {
         let last = self.last.take().filter(|last| *last.text == *position);
         let position = last.unwrap_or_else(|| {
             Arc::new(Position {
@@ -50,7 +51,7 @@ impl Places {
                 counter: self.counter.clone(),
             })
         });
-        Place {
+        SortKey {
             position: self.last.insert(position).clone(),
             sequence,
         }
@@ -60,57 +61,58 @@ impl Places {
         Arc::strong_count(&self.counter)
     }
 
-    /// Whether another change of the table had this place. Readers would take it for a repeat.
-    pub(crate) fn is_taken(
+    /// Whether another change of the table had this sort key. Readers would take it for a repeat.
+    pub(crate) fn collides(
         &mut self,
         table: usize,
-        at: &Place,
+        at: &SortKey,
         kind: Kind,
         key: Option<&[u8]>,
     ) -> bool {
-        let place = self
+        let sort_key = self
             .hasher
             .hash_one((table, &at.position.text, at.sequence));
         let change = u32::try_from(self.hasher.hash_one((kind, key)) >> 32).unwrap_or(0);
-        let slot = u16::try_from(place % REMEMBERED).unwrap_or(0);
-        let earlier = self.seen.insert(slot, Seen { place, change });
-        earlier.is_some_and(|earlier| earlier.place == place && earlier.change != change)
+        let slot = u16::try_from(sort_key % REMEMBERED).unwrap_or(0);
+        let earlier = self.seen.insert(slot, Seen { sort_key, change });
+        earlier.is_some_and(|earlier| earlier.sort_key == sort_key && earlier.change != change)
     }
 }
 
+/// The first change that has a column, and the last that omits it.
 #[derive(Clone, Default)]
 struct Column {
-    first_present: Option<Place>,
-    last_absent: Option<Place>,
+    first_present: Option<SortKey>,
+    last_absent: Option<SortKey>,
 }
 
 #[derive(Default)]
 pub(crate) struct History {
     /// The last `truncate`.
-    pub(crate) truncated: Option<Place>,
+    pub(crate) truncated: Option<SortKey>,
     /// The offset of the last `truncate` in each partition.
     pub(crate) truncate_offsets: HashMap<Partition, u64>,
     /// The last change that does not say which row it is about.
-    pub(crate) unusable: Option<Place>,
-    /// The last change that has the place of another.
-    pub(crate) ambiguous: Option<Place>,
+    pub(crate) unusable: Option<SortKey>,
+    /// The last change that has the sort key of another.
+    pub(crate) ambiguous: Option<SortKey>,
     /// Whether a `truncate` arrived after the table was read.
     pub(crate) is_outdated: bool,
     columns: Vec<Column>,
 }
 
 impl History {
-    pub(crate) fn counts(&self, place: Option<&Place>) -> bool {
-        place > self.truncated.as_ref()
+    pub(crate) fn is_after_truncate(&self, sort_key: Option<&SortKey>) -> bool {
+        sort_key > self.truncated.as_ref()
     }
 
-    pub(crate) fn note_columns(&mut self, row: &Row, place: &Place) {
+    pub(crate) fn note_columns(&mut self, row: &Row, sort_key: &SortKey) {
         self.columns.resize(row.has.len(), Column::default());
         for (column, has) in self.columns.iter_mut().zip(&row.has) {
             if !has {
-                raise(&mut column.last_absent, place);
-            } else if column.first_present.as_ref().is_none_or(|it| place < it) {
-                column.first_present = Some(place.clone());
+                keep_later(&mut column.last_absent, sort_key);
+            } else if column.first_present.as_ref().is_none_or(|it| sort_key < it) {
+                column.first_present = Some(sort_key.clone());
             }
         }
     }
@@ -118,7 +120,7 @@ impl History {
     /// Whether a record since the last `truncate` lacks a column.
     pub(crate) fn has_partial_rows(&self) -> bool {
         let mut columns = self.columns.iter();
-        columns.any(|column| self.counts(column.last_absent.as_ref()))
+        columns.any(|column| self.is_after_truncate(column.last_absent.as_ref()))
     }
 
     /// The columns whose value can come from an older record than the rest of its row, such as a
@@ -132,11 +134,11 @@ impl History {
     }
 }
 
-/// Keeps the later place, and returns whether that is the new one.
-pub(crate) fn raise(last: &mut Option<Place>, place: &Place) -> bool {
-    let is_later = last.as_ref() < Some(place);
+/// Keeps the later sort key, and returns whether that is the new one.
+pub(crate) fn keep_later(last: &mut Option<SortKey>, sort_key: &SortKey) -> bool {
+    let is_later = last.as_ref() < Some(sort_key);
     if is_later {
-        *last = Some(place.clone());
+        *last = Some(sort_key.clone());
     }
     is_later
 }

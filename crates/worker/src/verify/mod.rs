@@ -1,6 +1,7 @@
 //! The command `verify`, which compares the tables of a CDC source with their replayed topics.
 
 mod history;
+mod idle_timeout;
 mod outcome;
 mod pass;
 mod record;
@@ -8,7 +9,6 @@ mod replay;
 mod rows;
 mod running;
 mod schedule;
-mod silence;
 mod tables;
 mod topics;
 
@@ -19,7 +19,8 @@ use anyhow::{Result, anyhow};
 use self::pass::{Comparison, MEMORY_KIB, MIN_MEMORY_KIB};
 use self::running::RunningSource;
 pub(crate) use self::schedule::Schedule;
-use crate::connector::{Connector, Context};
+use crate::connector::Connector;
+use crate::context::Context;
 use crate::status::Verdict;
 
 /// The exit code if a table could not be compared.
@@ -49,7 +50,7 @@ pub(crate) async fn run(
         Ok(Verdict::Equal) => Ok(0),
         Ok(Verdict::Differs) => Ok(1),
         Ok(Verdict::Unknown) => Ok(UNKNOWN),
-        Err(error) => Err(anyhow!(context.status.redactor.whole(&error))),
+        Err(error) => Err(anyhow!(context.status.redactor.full_message(&error))),
     }
 }
 
@@ -58,7 +59,7 @@ async fn compare(
     connector: &dyn Connector,
     options: &Options,
 ) -> Result<Verdict> {
-    let database = connector.followed_database()?;
+    let database = connector.verifiable_database()?;
     let timeout = Duration::from_secs(options.timeout_secs);
     let comparison = Comparison {
         context,
@@ -66,7 +67,7 @@ async fn compare(
         source: RunningSource::new(&context.status, database, timeout)
             .in_other_process(&context.config.settings.health)?,
         memory: usize::try_from(options.memory_kib)? << 10,
-        is_paced: false,
+        is_throttled: false,
     };
     let mut worst = Verdict::Equal;
     let print = |name: &str, verdict, text: &str| {
@@ -75,7 +76,7 @@ async fn compare(
     };
     match tables::compare(&comparison, options.tables.clone(), print).await {
         Err(error) if worst == Verdict::Differs => {
-            let message = context.status.redactor.whole(&error);
+            let message = context.status.redactor.full_message(&error);
             println!("The other tables were not compared: {message}");
         }
         result => result?,

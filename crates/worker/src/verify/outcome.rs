@@ -5,7 +5,7 @@ use std::fmt::Write;
 use crate::status::Verdict;
 
 /// The most rows of each kind that are named.
-pub(crate) const NAMED: usize = 10;
+pub(crate) const MAX_LISTED_ROWS: usize = 10;
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum Difference {
@@ -24,7 +24,7 @@ pub(crate) struct Rows {
 pub(crate) struct Outcome {
     /// The rows in the database.
     pub(crate) rows: u64,
-    /// By [`Difference`].
+    /// The differing rows of each kind, indexed by [`Difference`].
     pub(crate) differences: [Rows; 3],
     /// Rows that were being written during each read.
     pub(crate) undecided: u64,
@@ -33,8 +33,10 @@ pub(crate) struct Outcome {
     /// A partition of which retention has removed records that the table may need.
     pub(crate) expired: Option<String>,
     pub(crate) is_keyed: bool,
+    /// Some records omit columns, whose values are in older records.
     pub(crate) has_partial_rows: bool,
     pub(crate) unusable: Option<Unusable>,
+    /// Different changes have the same position and sequence.
     pub(crate) is_ambiguous: bool,
 }
 
@@ -46,13 +48,15 @@ pub(crate) enum Unusable {
 }
 
 impl Outcome {
-    /// The text follows the name of the table. `copy` is the command that copies it again.
+    /// Returns the verdict, and the text to print after the table's name. `copy` is the command that copies
+    /// the table again, and `cause` says why the source lists it as stale.
     pub(crate) fn describe(&self, copy: &str, cause: Option<&str>) -> (Verdict, String) {
         let unknown = |why: String| (Verdict::Unknown, format!("not compared, because {why}"));
         let [missing, extra, different] = self.differences.each_ref().map(|rows| rows.count);
         let counts = format!("{missing} missing, {extra} extra, {different} different");
         let differs = missing + extra + different > 0;
-        // Retention removes the newest record of a key last, so it explains only what that record lacks.
+        // Retention removes the newest record of a key last. So it can explain a missing row or omitted
+        // values, but no other difference.
         let is_certain = self.is_keyed && (extra > 0 || (!self.has_partial_rows && different > 0));
         match (&self.interruption, self.unusable, &self.expired) {
             (Some(why), ..) => unknown(format!("{why}. Run verify again when no DDL runs")),

@@ -11,23 +11,24 @@ use std::time::Duration;
 
 use anyhow::Result;
 
-use super::outcome::{Difference, NAMED, Outcome, Unusable};
-use super::record::{Key, Subject, keys_of, table_of};
+use super::idle_timeout::with_idle_timeout;
+use super::outcome::{Difference, MAX_LISTED_ROWS, Outcome, Unusable};
+use super::record::{ComparedTable, Key, keys_of, table_of};
 use super::replay::Replay;
 use super::running::RunningSource;
-use super::silence::unless_silent;
 use super::topics::Topics;
-use crate::connector::Context;
+use crate::context::Context;
 use crate::database::{Database, Snapshot};
 
 pub(super) const MEMORY_KIB: u32 = 32 << 10;
 pub(super) const MIN_MEMORY_KIB: u32 = 16;
 /// A row differs if this many reads show it.
-const PROOFS: u8 = 2;
+const REQUIRED_CONFIRMATIONS: u8 = 2;
 const MAX_READS: usize = 6;
 const PAUSE: Duration = Duration::from_millis(500);
-/// More than are printed, because some turn out to be equal.
-const LABELS: usize = 4 * NAMED;
+/// For how many differing rows the readable key is kept. That is more than are printed, because some turn out
+/// to be equal.
+const LABELS: usize = 4 * MAX_LISTED_ROWS;
 
 pub(crate) struct Comparison<'a> {
     pub(crate) context: &'a Context,
@@ -35,12 +36,12 @@ pub(crate) struct Comparison<'a> {
     pub(crate) source: RunningSource<'a>,
     pub(crate) memory: usize,
     /// Whether tables and topics are read in short pieces, with pauses between them.
-    pub(crate) is_paced: bool,
+    pub(crate) is_throttled: bool,
 }
 
 struct Pass<'a> {
     comparison: &'a Comparison<'a>,
-    subjects: &'a [Subject],
+    compared_tables: &'a [ComparedTable],
     outcomes: &'a mut [Outcome],
     replay: Replay<'a>,
     topics: Topics,
@@ -48,19 +49,22 @@ struct Pass<'a> {
 }
 
 impl Comparison<'_> {
-    pub(crate) async fn run(&self, subjects: &[Subject]) -> Result<Vec<Outcome>> {
-        let mut outcomes: Vec<_> = subjects.iter().map(|_| Outcome::default()).collect();
-        let (mut start, mut carried) = (0, vec![Vec::new(); subjects.len()]);
-        while let Some(rest @ [next, ..]) = subjects.get(table_of(start)..) {
+    /// Compares the tables, in as many passes as the memory limit requires. A pass is repeated if it
+    /// discovers a column that updates omit.
+    pub(crate) async fn run(&self, compared_tables: &[ComparedTable]) -> Result<Vec<Outcome>> {
+        let mut outcomes: Vec<_> = compared_tables.iter().map(|_| Outcome::default()).collect();
+        let mut start = 0;
+        let mut carried = vec![Vec::new(); compared_tables.len()];
+        while let Some(rest @ [next, ..]) = compared_tables.get(table_of(start)..) {
             if start > 0 {
                 tracing::info!("another pass continues with {}", next.table.name);
             }
             let mut pass = Pass {
                 comparison: self,
-                subjects,
+                compared_tables,
                 outcomes: &mut outcomes,
-                replay: Replay::new(subjects, carried, start, self.memory),
-                topics: Topics::new(self.context, topics(rest), self.is_paced),
+                replay: Replay::new(compared_tables, carried, start, self.memory),
+                topics: Topics::new(self.context, topics(rest), self.is_throttled),
                 labels: HashMap::new(),
             };
             pass.follow().await?;
@@ -75,8 +79,11 @@ impl Comparison<'_> {
     }
 }
 
-fn topics(subjects: &[Subject]) -> BTreeSet<String> {
-    subjects.iter().map(|it| it.table.topic.clone()).collect()
+fn topics(compared_tables: &[ComparedTable]) -> BTreeSet<String> {
+    compared_tables
+        .iter()
+        .map(|it| it.table.topic.clone())
+        .collect()
 }
 
 impl Pass<'_> {
@@ -86,11 +93,13 @@ impl Pass<'_> {
         table_of(keys.start)..table_of(keys.end - 1) + 1
     }
 
+    /// Replays the records that are new in the topics.
     async fn follow(&mut self) -> Result<()> {
         let apply = |partition: &_, message: &_| self.replay.apply(partition, message);
         self.topics.read(apply).await
     }
 
+    /// Reads the tables until each remaining difference is confirmed, or [`MAX_READS`] is reached.
     async fn compare(&mut self) -> Result<()> {
         let mut open: Vec<_> = self.tables().collect();
         for _ in 0..MAX_READS {
@@ -102,20 +111,20 @@ impl Pass<'_> {
                     reads.push((number, self.read(number).await));
                 }
             }
-            self.replay.rows.is_closed = true;
-            self.replay.rows.sweep();
+            self.replay.rows.has_read_tables = true;
+            self.replay.rows.free_unused();
             self.comparison.source.catch_up().await?;
             self.follow().await?;
             for (number, snapshot) in reads {
-                if self.subjects[number].is_keyless {
+                if self.compared_tables[number].is_keyless {
                     let rows = &mut self.replay.rows;
                     rows.compare_counts(keys_of(number), snapshot.as_ref());
                 }
             }
             self.drop_interrupted();
             let is_open = |number: &usize| {
-                let mut rows = self.replay.rows.of(keys_of(*number));
-                rows.any(|(_, entry)| entry.proofs < PROOFS)
+                let mut rows = self.replay.rows.in_range(keys_of(*number));
+                rows.any(|(_, entry)| entry.confirmations < REQUIRED_CONFIRMATIONS)
             };
             open = self.tables().filter(is_open).collect();
             if open.is_empty() {
@@ -126,8 +135,10 @@ impl Pass<'_> {
         Ok(())
     }
 
+    /// Reads one table from the database. A failure is noted in its outcome.
     async fn read(&mut self, number: usize) -> Option<Snapshot> {
-        let (subject, replay) = (&self.subjects[number], &mut self.replay);
+        let compared = &self.compared_tables[number];
+        let replay = &mut self.replay;
         replay.rows.forget_found(&keys_of(number));
         let rows = AtomicU64::new(0);
         let mut missing_labels = 0;
@@ -135,7 +146,7 @@ impl Pass<'_> {
         let mut visit = |values: &[Option<&str>]| {
             rows.fetch_add(1, Relaxed);
             if let Some(key) = replay.find(number, values)?
-                && replay.rows.is_closed
+                && replay.rows.has_read_tables
             {
                 let count = if replay.rows.replayed(key) == 0 {
                     &mut missing_labels
@@ -144,24 +155,27 @@ impl Pass<'_> {
                 };
                 if *count < LABELS {
                     *count += 1;
-                    self.labels.insert(key, subject.label(values));
+                    self.labels.insert(key, compared.label(values));
                 }
             }
             Ok(())
         };
-        let (comparison, outcome) = (self.comparison, &mut self.outcomes[number]);
-        let read = if comparison.is_paced {
-            comparison.database.scan_paced(&subject.table, &mut visit)
+        let comparison = self.comparison;
+        let outcome = &mut self.outcomes[number];
+        let read = if comparison.is_throttled {
+            comparison
+                .database
+                .scan_throttled(&compared.table, &mut visit)
         } else {
-            comparison.database.scan(&subject.table, &mut visit)
+            comparison.database.scan(&compared.table, &mut visit)
         };
-        let read = unless_silent(read, || rows.load(Relaxed)).await;
+        let read = with_idle_timeout(read, || rows.load(Relaxed)).await;
         let snapshot = read.unwrap_or_else(|error| {
             outcome.interruption = Some(comparison.context.status.redactor.message(&error));
             None
         });
         outcome.rows = rows.into_inner();
-        if !subject.is_keyless {
+        if !compared.is_keyless {
             replay.rows.compare(keys_of(number), snapshot.as_ref());
         }
         snapshot
@@ -185,18 +199,19 @@ impl Pass<'_> {
         let mut named = Vec::new();
         for number in self.tables() {
             self.note_history(number);
-            let (outcome, rows) = (&mut self.outcomes[number], &self.replay.rows);
+            let outcome = &mut self.outcomes[number];
+            let rows = &self.replay.rows;
             let mut left = outcome
                 .differences
                 .each_ref()
-                .map(|it| NAMED - it.labels.len());
+                .map(|it| MAX_LISTED_ROWS - it.labels.len());
             // Those with a label come first, because another label costs a read of the topic.
             for has_label in [true, false] {
                 let is_due = |(key, _): &(&Key, _)| self.labels.contains_key(key) == has_label;
-                for (key, entry) in rows.of(keys_of(number)).filter(is_due) {
-                    let is_keyless = self.subjects[number].is_keyless;
+                for (key, entry) in rows.in_range(keys_of(number)).filter(is_due) {
+                    let is_keyless = self.compared_tables[number].is_keyless;
                     let (kind, count) = difference(is_keyless, rows.replayed(*key), entry.found);
-                    if entry.proofs < PROOFS || count == 0 {
+                    if entry.confirmations < REQUIRED_CONFIRMATIONS || count == 0 {
                         outcome.undecided += 1;
                         continue;
                     }
@@ -218,20 +233,21 @@ impl Pass<'_> {
     }
 
     fn note_history(&mut self, number: usize) {
-        let (subject, outcome) = (&self.subjects[number], &mut self.outcomes[number]);
+        let compared = &self.compared_tables[number];
+        let outcome = &mut self.outcomes[number];
         let history = &self.replay.histories[number];
-        outcome.is_keyed = !subject.is_keyless;
+        outcome.is_keyed = !compared.is_keyless;
         outcome.has_partial_rows |= history.has_partial_rows();
-        outcome.is_ambiguous |= history.counts(history.ambiguous.as_ref());
-        if history.counts(history.unusable.as_ref()) {
-            outcome.unusable = Some(if subject.is_keyless {
+        outcome.is_ambiguous |= history.is_after_truncate(history.ambiguous.as_ref());
+        if history.is_after_truncate(history.unusable.as_ref()) {
+            outcome.unusable = Some(if compared.is_keyless {
                 Unusable::NoOldRows
             } else {
                 Unusable::OtherKey
             });
         }
         for (partition, start) in &self.topics.deleted {
-            if partition.topic == subject.table.topic
+            if partition.topic == compared.table.topic
                 && history.truncate_offsets.get(partition) < Some(start)
             {
                 outcome.expired = Some(partition.to_string());
@@ -242,19 +258,19 @@ impl Pass<'_> {
     /// Only hashes are kept, so the key of an extra row must be found in the topic again.
     async fn find_labels(&mut self, mut keys: BTreeSet<Key>) -> Result<()> {
         keys.retain(|key| !self.labels.contains_key(key));
-        let topic = |key: &Key| self.subjects[table_of(*key)].table.topic.clone();
+        let topic = |key: &Key| self.compared_tables[table_of(*key)].table.topic.clone();
         let mut topics = Topics::new(
             self.comparison.context,
             keys.iter().map(topic).collect(),
-            self.comparison.is_paced,
+            self.comparison.is_throttled,
         );
         let visit = |partition: &_, message: &_| {
             if let Some((number, record)) = self.replay.parse(partition, message)
-                && let subject = &self.subjects[number]
-                && let Some((_, Some(row))) = record.rows(&subject.table)
-                && let Some(key) = keys.take(&subject.key(&row.values))
+                && let compared = &self.compared_tables[number]
+                && let Some((_, Some(row))) = record.rows(&compared.table)
+                && let Some(key) = keys.take(&compared.key(&row.values))
             {
-                self.labels.insert(key, subject.label(&row.values));
+                self.labels.insert(key, compared.label(&row.values));
             }
             Ok(())
         };

@@ -29,11 +29,13 @@ pub(crate) fn keys_of(table: usize) -> RangeInclusive<Key> {
 pub(crate) struct Row {
     /// A column that the record lacks reads as NULL.
     pub(crate) values: Vec<Option<String>>,
+    /// Whether the record has each column.
     pub(crate) has: Vec<bool>,
 }
 
 impl Record<'_> {
-    /// Transaction IDs wrap around, and every read sees an old transaction anyway.
+    /// The record's transaction ID, unless it is older than a day. IDs wrap around, and every read sees an
+    /// old transaction anyway.
     pub(crate) fn recent_transaction(&self) -> Option<u32> {
         let is_recent = Utc::now() - self.timestamp? < TimeDelta::days(1);
         let id = self.metadata.transaction_id.as_ref();
@@ -67,7 +69,7 @@ impl Record<'_> {
 }
 
 /// A table that is being compared.
-pub(crate) struct Subject {
+pub(crate) struct ComparedTable {
     pub(crate) table: Table,
     /// Without a key in its records, a row is known by all its values, and can exist several times.
     pub(crate) is_keyless: bool,
@@ -78,7 +80,7 @@ pub(crate) struct Subject {
     hasher: RandomState,
 }
 
-impl Subject {
+impl ComparedTable {
     pub(crate) fn new(number: usize, table: Table) -> Self {
         let index = |name| table.columns.iter().position(|column| column == name);
         let key: Option<Vec<_>> = table.key.iter().map(index).collect();
@@ -92,7 +94,8 @@ impl Subject {
         }
     }
 
-    /// A row of the database ends before the masked columns.
+    /// Hashes the columns that identify a row. `values` may lack the masked columns, as a row from the
+    /// database does.
     pub(crate) fn key(&self, values: &[Option<impl AsRef<str>>]) -> Key {
         let text = |index: &usize| values.get(*index)?.as_ref().map(AsRef::as_ref);
         let identity: Vec<Option<&str>> = self.identity.iter().map(text).collect();
@@ -100,7 +103,7 @@ impl Subject {
         self.first_key | (half(0) >> 32) << 64 | half(1)
     }
 
-    /// The digest of a row is 1 plus the sum of these, so 0 can stand for no row.
+    /// Hashes one value. The digest of a row is 1 plus the sum of these hashes, so 0 can stand for no row.
     pub(crate) fn hash(&self, column: usize, value: Option<&str>) -> u64 {
         value.map_or(0, |value| self.hasher.hash_one((column, value)))
     }

@@ -1,12 +1,14 @@
 //! The hashes of the rows in a range of keys, from the topic and from the database. The range gets
 //! shorter whenever they need too much memory. No result depends on the order of the records.
+//!
+//! A row is dropped as soon as both sides agree, so the entries that remain are the differences.
 
 use std::collections::BTreeMap;
 use std::ops::{Range, RangeInclusive};
 
 use anyhow::{Result, ensure};
 
-use super::history::{Place, raise};
+use super::history::{SortKey, keep_later};
 use super::record::Key;
 use crate::database::Snapshot;
 
@@ -18,21 +20,22 @@ const DELETED: usize = usize::MAX;
 /// The last value of a column that updates can leave out, such as a large one in PostgreSQL.
 #[derive(Clone)]
 struct CarriedValue {
-    place: Place,
+    sort_key: SortKey,
     hash: u64,
 }
 
+/// What the topic and the database have for one key.
 #[derive(Default)]
 pub(crate) struct Entry {
     /// The last change.
-    place: Option<Place>,
+    sort_key: Option<SortKey>,
     transaction: Option<u32>,
     /// The row's digest in the topic, without its carried values. Without a key, a count of rows.
     replayed: u64,
     /// The same for the database, with all values.
     pub(crate) found: u64,
     /// How many reads of the table have shown a difference that no write in flight explains.
-    pub(crate) proofs: u8,
+    pub(crate) confirmations: u8,
 }
 
 /// What a change does to the number of equal rows. An update can do both.
@@ -51,7 +54,7 @@ struct Step {
 }
 
 pub(crate) struct Origin {
-    pub(crate) place: Place,
+    pub(crate) sort_key: SortKey,
     pub(crate) transaction: Option<u32>,
 }
 
@@ -60,10 +63,11 @@ pub(crate) struct Rows {
     entries: BTreeMap<Key, Entry>,
     /// The last value of each carried column.
     carried: BTreeMap<(Key, usize), CarriedValue>,
-    /// Each is kept, because only its place tells a repeat from an equal row.
-    steps: BTreeMap<(Key, Option<Place>), Step>,
+    /// The changes of tables without a key. Each is kept, because only its sort key distinguishes a repeated
+    /// change from another equal row.
+    steps: BTreeMap<(Key, Option<SortKey>), Step>,
     /// The tables have been read, so that only the rows that are still in doubt matter.
-    pub(crate) is_closed: bool,
+    pub(crate) has_read_tables: bool,
 }
 
 impl Rows {
@@ -73,40 +77,44 @@ impl Rows {
             entries: BTreeMap::new(),
             carried: BTreeMap::new(),
             steps: BTreeMap::new(),
-            is_closed: false,
+            has_read_tables: false,
         }
     }
 
     pub(crate) fn entry(&mut self, key: Key) -> Option<&mut Entry> {
-        if self.is_closed || !self.range.contains(&key) {
+        if self.has_read_tables || !self.range.contains(&key) {
             return self.entries.get_mut(&key);
         }
         Some(self.entries.entry(key).or_default())
     }
 
-    pub(crate) fn of(&self, keys: RangeInclusive<Key>) -> impl Iterator<Item = (&Key, &Entry)> {
+    pub(crate) fn in_range(
+        &self,
+        keys: RangeInclusive<Key>,
+    ) -> impl Iterator<Item = (&Key, &Entry)> {
         self.entries.range(keys)
     }
 
     /// Sets a row of a table with a key. The digest of a deleted row is 0.
     pub(crate) fn set(&mut self, key: Key, digest: u64, carried: &[(usize, u64)], by: &Origin) {
         let Some(entry) = self.entry(key) else { return };
-        if raise(&mut entry.place, &by.place) {
-            (entry.replayed, entry.transaction) = (digest, by.transaction);
+        if keep_later(&mut entry.sort_key, &by.sort_key) {
+            entry.replayed = digest;
+            entry.transaction = by.transaction;
         }
         let found = entry.found;
         for (column, hash) in carried {
             let new = CarriedValue {
-                place: by.place.clone(),
+                sort_key: by.sort_key.clone(),
                 hash: *hash,
             };
             let last = self.carried.entry((key, *column)).or_insert(new.clone());
-            if last.place < new.place {
+            if last.sort_key < new.sort_key {
                 *last = new;
             }
         }
         // The read saw a change that had not been published yet.
-        if self.is_closed && self.replayed(key) == found {
+        if self.has_read_tables && self.replayed(key) == found {
             self.entries.remove(&key);
         }
     }
@@ -119,25 +127,25 @@ impl Rows {
     /// Adds or removes one row of a table without a key.
     pub(crate) fn step(&mut self, key: Key, effect: Effect, by: &Origin) {
         let Some(entry) = self.entry(key) else { return };
-        raise(&mut entry.place, &by.place);
-        let at = (key, Some(by.place.clone()));
+        keep_later(&mut entry.sort_key, &by.sort_key);
+        let at = (key, Some(by.sort_key.clone()));
         self.steps.entry(at).or_insert(Step {
             effect,
             transaction: by.transaction,
-            is_late: self.is_closed,
+            is_late: self.has_read_tables,
         });
     }
 
-    pub(crate) fn truncate(&mut self, keys: &RangeInclusive<Key>, at: &Place) {
-        let is_older = |place: Option<&Place>| place <= Some(at);
+    pub(crate) fn truncate(&mut self, keys: &RangeInclusive<Key>, at: &SortKey) {
+        let is_older = |sort_key: Option<&SortKey>| sort_key <= Some(at);
         self.entries
-            .extract_if(keys.clone(), |_, entry| is_older(entry.place.as_ref()))
+            .extract_if(keys.clone(), |_, entry| is_older(entry.sort_key.as_ref()))
             .for_each(drop);
         self.carried
-            .extract_if(within(keys), |_, value| is_older(Some(&value.place)))
+            .extract_if(within(keys), |_, value| is_older(Some(&value.sort_key)))
             .for_each(drop);
         self.steps
-            .extract_if(within(keys), |(_, place), _| is_older(place.as_ref()))
+            .extract_if(within(keys), |(_, sort_key), _| is_older(sort_key.as_ref()))
             .for_each(drop);
     }
 
@@ -147,7 +155,7 @@ impl Rows {
         with_carried(&self.carried, key, digest)
     }
 
-    /// Comes before each read of a table.
+    /// Forgets what the last read of a table has found. Call it before each read.
     pub(crate) fn forget_found(&mut self, keys: &RangeInclusive<Key>) {
         for (_, entry) in self.entries.range_mut(keys.clone()) {
             entry.found = 0;
@@ -162,7 +170,7 @@ impl Rows {
     pub(crate) fn compare(&mut self, keys: RangeInclusive<Key>, snapshot: Option<&Snapshot>) {
         let is_equal = |key: &Key, entry: &mut Entry| {
             // A commit that waits for a standby is published before queries see it.
-            entry.proofs += u8::from(sees(snapshot, entry.transaction));
+            entry.confirmations += u8::from(sees(snapshot, entry.transaction));
             with_carried(&self.carried, *key, entry.replayed) == entry.found
         };
         self.entries.extract_if(keys, is_equal).for_each(drop);
@@ -172,7 +180,8 @@ impl Rows {
     /// saw. A later count that happens to fit proves nothing here: the error would still be in it.
     pub(crate) fn compare_counts(&mut self, keys: RangeInclusive<Key>, read: Option<&Snapshot>) {
         let is_equal = |key: &Key, entry: &mut Entry| {
-            let (mut count, mut is_certain) = (0_u64, true);
+            let mut count = 0_u64;
+            let mut is_certain = true;
             for (_, step) in self.steps.range(within(&(*key..=*key))) {
                 if sees(read, step.transaction) {
                     is_certain &= read.is_some() || !step.is_late;
@@ -181,7 +190,7 @@ impl Rows {
                 }
             }
             entry.replayed = count;
-            entry.proofs += u8::from(is_certain);
+            entry.confirmations += u8::from(is_certain);
             is_certain && count == entry.found
         };
         self.entries.extract_if(keys, is_equal).for_each(drop);
@@ -192,14 +201,18 @@ impl Rows {
     }
 
     /// Frees what belongs to rows that are no longer in doubt.
-    pub(crate) fn sweep(&mut self) {
+    pub(crate) fn free_unused(&mut self) {
         let entries = &self.entries;
         self.carried.retain(|(key, _), _| entries.contains_key(key));
         self.steps.retain(|(key, _), _| entries.contains_key(key));
     }
 
     /// Leaves the last keys to the next pass until the rest fits.
-    pub(crate) fn fit(&mut self, bytes: usize, positions: impl Fn() -> usize) -> Result<()> {
+    pub(crate) fn shrink_to_memory(
+        &mut self,
+        bytes: usize,
+        positions: impl Fn() -> usize,
+    ) -> Result<()> {
         let is_full = |rows: &Self| {
             let items = rows.entries.len() + rows.carried.len() + rows.steps.len() + positions();
             items * ITEM_BYTES > bytes
@@ -212,7 +225,7 @@ impl Rows {
             );
             self.range.end = self.entries.keys().nth(kept).copied().unwrap_or_default();
             self.entries.split_off(&self.range.end);
-            self.sweep();
+            self.free_unused();
         }
         Ok(())
     }
@@ -233,9 +246,9 @@ fn with_carried(carried: &BTreeMap<(Key, usize), CarriedValue>, key: Key, digest
     if digest == 0 {
         return 0;
     }
-    let deleted = carried.get(&(key, DELETED)).map(|value| &value.place);
+    let deleted = carried.get(&(key, DELETED)).map(|value| &value.sort_key);
     carried
         .range((key, 0)..(key, DELETED))
-        .filter(|(_, value)| Some(&value.place) > deleted)
+        .filter(|(_, value)| Some(&value.sort_key) > deleted)
         .fold(digest, |digest, (_, value)| digest.wrapping_add(value.hash))
 }

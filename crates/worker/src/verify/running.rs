@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, ensure};
 use serde::Deserialize;
 
-use super::silence::unless_silent;
+use super::idle_timeout::with_idle_timeout;
 use crate::config::Listener;
 use crate::database::Database;
 use crate::status::{CopyProgress, Report, State, Status};
@@ -63,8 +63,9 @@ impl<'a> RunningSource<'a> {
 
     /// Waits until the topics have every commit that a query has seen so far, and no copy is pending.
     pub(crate) async fn catch_up(&self) -> Result<Report> {
-        let is_reached = unless_silent(self.database.log_end(), || 0).await?;
-        let (started, mut is_logged) = (Instant::now(), false);
+        let is_reached = with_idle_timeout(self.database.log_end(), || 0).await?;
+        let started = Instant::now();
+        let mut is_logged = false;
         loop {
             let obstacle = match self.report().await {
                 Ok(report) => {

@@ -20,13 +20,15 @@ use super::pass::{Comparison, MEMORY_KIB, MIN_MEMORY_KIB};
 use super::running::RunningSource;
 use super::tables;
 use crate::config::parse;
-use crate::connector::{Connector, Context};
+use crate::connector::Connector;
+use crate::context::Context;
 use crate::redact::Redactor;
 use crate::status::{Comparisons, Role, State, Status, Verdict, Verified};
 
-/// A worker that keeps crashing should not also read all tables.
+/// The delay of the first comparison, so that a worker that keeps crashing does not also read all tables.
 const FIRST_DELAY: Duration = Duration::from_secs(10);
-/// Twice the time that a source needs to begin a copy.
+/// The delay before unequal tables are compared again. It is twice the time that a source needs to begin a
+/// copy.
 const SECOND_TRY_DELAY: Duration = Duration::from_secs(10);
 const CATCH_UP_TIMEOUT: Duration = Duration::from_mins(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -52,7 +54,7 @@ struct Findings {
 
 impl Schedule {
     pub(crate) fn new(settings: &Value, connector: &dyn Connector) -> Result<Self> {
-        connector.followed_database()?;
+        connector.verifiable_database()?;
         let schedule: Self = parse(settings).context("verify")?;
         ensure!(
             schedule.memory_kib.is_none_or(|kib| kib >= MIN_MEMORY_KIB),
@@ -71,7 +73,8 @@ impl Schedule {
     }
 
     async fn run(&self, connector: &dyn Connector, context: &Context) -> Result<()> {
-        let (status, database) = (&*context.status, connector.followed_database()?);
+        let status = &*context.status;
+        let database = connector.verifiable_database()?;
         let redactor = Redactor::new(&context.config.sources[&status.name]);
         let comparison = Comparison {
             // With the source's status, a failed read of a topic would make the source unhealthy.
@@ -82,7 +85,7 @@ impl Schedule {
             database,
             source: RunningSource::new(status, database, CATCH_UP_TIMEOUT),
             memory: usize::try_from(self.memory_kib.unwrap_or(MEMORY_KIB))? << 10,
-            is_paced: true,
+            is_throttled: true,
         };
         let interval = Duration::from_secs(self.interval_secs.get().into());
         status.lock().comparisons = Some(Comparisons {
@@ -120,7 +123,8 @@ impl Findings {
         } else {
             self.tables.keys().cloned().collect()
         };
-        let (source, began) = (&status.name, Instant::now());
+        let source = &status.name;
+        let began = Instant::now();
         let note = |table: &str, verdict, text: &str| {
             // The other lines have values of rows, which do not belong in a log.
             let text = text.lines().next().unwrap_or_default();
@@ -130,7 +134,9 @@ impl Findings {
                 return;
             }
             let is_equal = verdict == Verdict::Equal;
-            comparison.database.compared(table, is_equal, began);
+            comparison
+                .database
+                .report_comparison(table, is_equal, began);
             if is_equal {
                 self.tables.remove(table);
             } else if self.tables.insert(table.to_owned(), verdict) != Some(verdict)
@@ -144,7 +150,7 @@ impl Findings {
         let result = result.unwrap_or_else(|_| Err(anyhow!("it panicked: report this bug")));
         self.has_failed = result.is_err();
         if let Err(error) = result {
-            let message = status.redactor.whole(&error);
+            let message = status.redactor.full_message(&error);
             tracing::warn!("source {source}: verify failed: {message}");
         }
     }
@@ -182,7 +188,8 @@ impl Findings {
     }
 }
 
-/// A copy or an outage can take hours, and is reported already.
+/// Whether a comparison can begin. It waits for the end of a copy or an outage, which can take hours and is
+/// reported already.
 fn is_streaming(status: &Status) -> bool {
     let report = status.report();
     report.status == State::Running && report.copy.is_none() && report.log_position.is_some()

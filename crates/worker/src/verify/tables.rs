@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use anyhow::{Result, ensure};
 
+use super::idle_timeout::with_idle_timeout;
 use super::pass::Comparison;
-use super::record::Subject;
-use super::silence::unless_silent;
+use super::record::ComparedTable;
 use crate::source::command;
 use crate::status::Verdict;
 
@@ -21,7 +21,7 @@ pub(super) async fn compare(
 ) -> Result<()> {
     for attempts_left in (0..ATTEMPTS).rev() {
         let (mut tables, mut problems) =
-            unless_silent(comparison.database.tables(comparison.context), || 0).await?;
+            with_idle_timeout(comparison.database.tables(comparison.context), || 0).await?;
         let all = tables
             .iter()
             .map(|table| &table.name)
@@ -39,9 +39,9 @@ pub(super) async fn compare(
         if tables.is_empty() {
             break;
         }
-        let subjects: Vec<_> = (0..)
+        let compared_tables: Vec<_> = (0..)
             .zip(tables)
-            .map(|(number, table)| Subject::new(number, table))
+            .map(|(number, table)| ComparedTable::new(number, table))
             .collect();
         // A topic that lags can equal a table by chance, and go wrong with its next record.
         let report = comparison.source.catch_up().await?;
@@ -53,8 +53,11 @@ pub(super) async fn compare(
             }
         }
         names.clear();
-        for (subject, outcome) in subjects.iter().zip(comparison.run(&subjects).await?) {
-            let name = &subject.table.name;
+        for (compared, outcome) in compared_tables
+            .iter()
+            .zip(comparison.run(&compared_tables).await?)
+        {
+            let name = &compared.table.name;
             if let Some(why) = outcome.interruption.as_ref().filter(|_| attempts_left > 0) {
                 tracing::info!("the comparison of {name} begins again, because {why}");
                 names.push(name.clone());

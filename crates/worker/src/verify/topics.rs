@@ -9,25 +9,25 @@ use rivven_broker_client::pack::unpack;
 use rivven_protocol::MessageData;
 
 use crate::broker::{Broker, Partition};
-use crate::connector::Context;
+use crate::context::Context;
 
 const PAGE: usize = 1000;
 
 pub(crate) struct Topics {
     broker: Broker,
     names: BTreeSet<String>,
-    is_paced: bool,
+    is_throttled: bool,
     next: HashMap<Partition, u64>,
     /// The partitions whose records before an offset were deleted before they were read.
     pub(crate) deleted: HashMap<Partition, u64>,
 }
 
 impl Topics {
-    pub(crate) fn new(context: &Context, names: BTreeSet<String>, is_paced: bool) -> Self {
+    pub(crate) fn new(context: &Context, names: BTreeSet<String>, is_throttled: bool) -> Self {
         Self {
             broker: Broker::new(context),
             names,
-            is_paced,
+            is_throttled,
             next: HashMap::new(),
             deleted: HashMap::new(),
         }
@@ -62,7 +62,7 @@ impl Topics {
             for message in page.into_iter().flat_map(unpack) {
                 visit(&partition, &message)?;
             }
-            if self.is_paced {
+            if self.is_throttled {
                 tokio::time::sleep(started.elapsed()).await;
             }
         }

@@ -2,14 +2,14 @@
 
 use serde_json::{Value, json};
 
-use self::columns::{ColumnId, Columns, Histories};
 use self::rule::Rule;
-#[path = "../../src/source/columns.rs"]
-#[expect(dead_code, reason = "the worker uses the rest")]
-mod columns;
+use self::schema_history::{ColumnId, Columns, SchemaHistory};
 #[path = "../../src/source/rule.rs"]
 #[expect(dead_code, reason = "the worker uses the rest")]
 mod rule;
+#[path = "../../src/source/schema_history.rs"]
+#[expect(dead_code, reason = "the worker uses the rest")]
+mod schema_history;
 
 fn rule(settings: Value) -> Rule {
     serde_json::from_value::<Rule>(settings)
@@ -38,39 +38,46 @@ fn columns(text: &str) -> Columns {
 
 struct Source {
     rule: Rule,
-    histories: Histories,
+    schema_history: SchemaHistory,
 }
 
 impl Source {
     fn running(rule: Rule) -> Self {
-        let mut histories = Histories::default();
-        histories.note_catalog(&rule, &columns("id:1 v:2 email:3"));
-        Self { rule, histories }
+        let mut schema_history = SchemaHistory::default();
+        schema_history.note_catalog(&rule, &columns("id:1 v:2 email:3"));
+        Self {
+            rule,
+            schema_history,
+        }
     }
 
     fn restart(&mut self, rule: Rule, catalog: &str) -> anyhow::Result<()> {
-        self.histories = serde_json::from_value(json!(self.histories))?;
-        self.histories.note_rule(&rule);
-        self.histories.check(&rule, &columns(catalog))?;
-        self.histories.note_catalog(&rule, &columns(catalog));
+        self.schema_history = serde_json::from_value(json!(self.schema_history))?;
+        self.schema_history.note_rule(&rule);
+        self.schema_history.check(&rule, &columns(catalog))?;
+        self.schema_history.note_catalog(&rule, &columns(catalog));
         self.rule = rule;
         Ok(())
     }
 
     /// The columns of a change whose values are published, or `None` if the source stops.
     fn shows(&mut self, logged: &str) -> Option<String> {
-        let fit = self.histories.fit(&self.rule, &columns(logged));
+        let effective = self
+            .schema_history
+            .effective_rule(&self.rule, &columns(logged));
         let shown: Vec<_> = columns(logged)
             .into_keys()
-            .filter(|it| fit.rule.shows(it))
+            .filter(|it| effective.rule.shows(it))
             .collect();
-        fit.misfit.is_none().then(|| shown.join(" "))
+        effective.refusal.is_none().then(|| shown.join(" "))
     }
 
     /// Returns the columns for which the table needs a copy.
     fn catch_up(&mut self, catalog: &str) -> Vec<String> {
-        self.histories.settle(&self.rule, &columns(catalog));
-        self.histories.take_withheld(&self.rule, &columns(catalog))
+        self.schema_history
+            .retire_old_rules(&self.rule, &columns(catalog));
+        self.schema_history
+            .take_withheld(&self.rule, &columns(catalog))
     }
 }
 
@@ -112,7 +119,7 @@ fn a_removed_rule_hides_the_waiting_changes_and_no_later_ones() {
         assert!(source.catch_up("id v").is_empty());
         assert_eq!(source.shows("id v email").unwrap(), "email id v");
 
-        source.histories.rewind();
+        source.schema_history.rewind();
         source.restart(hiding(&[]), "id v").unwrap();
         assert_eq!(source.shows("id v renamed").unwrap(), "id v");
         assert_eq!(source.shows("id v email").unwrap(), "id v");
@@ -131,10 +138,15 @@ fn a_new_column_with_the_old_name_gets_its_values_from_a_copy() {
 #[test]
 fn the_rules_of_an_earlier_worker_have_matched() {
     let rule = hiding(&["email"]);
-    let histories = Histories::of_matched([&rule].into_iter());
-    let mut source = Source { rule, histories };
+    let schema_history = SchemaHistory::from_legacy_rules([&rule].into_iter());
+    let mut source = Source {
+        rule,
+        schema_history,
+    };
     assert!(source.restart(hiding(&["email"]), "id v").is_err());
-    source.histories.recall("s.t", &columns("id v"));
+    source
+        .schema_history
+        .add_legacy_columns("s.t", &columns("id v"));
     assert!(source.restart(hiding(&["email"]), "id v mail").is_err());
     source.restart(hiding(&["email"]), "id v").unwrap();
 }
@@ -143,17 +155,17 @@ fn the_rules_of_an_earlier_worker_have_matched() {
 fn without_a_history_waiting_changes_show_only_the_present_columns() {
     let mut source = Source::running(hiding(&[]));
     assert_eq!(source.shows("id v other").unwrap(), "id other v");
-    source.histories.note_loss();
+    source.schema_history.note_lost_history();
     for _ in 0..2 {
         source.restart(hiding(&[]), "id v").unwrap();
         assert_eq!(source.shows("id v email").unwrap(), "id v");
         source.restart(hiding(&[]), "id v").unwrap();
-        assert_eq!(source.histories.pass_loss().unwrap(), ["s.t"]);
-        assert!(source.histories.take_incomplete("s.t"));
+        assert_eq!(source.schema_history.end_lost_history().unwrap(), ["s.t"]);
+        assert!(source.schema_history.take_incomplete("s.t"));
 
         source.restart(hiding(&[]), "id v").unwrap();
         assert_eq!(source.shows("id v new").unwrap(), "id new v");
-        assert!(!source.histories.take_incomplete("s.t"));
-        source.histories.rewind();
+        assert!(!source.schema_history.take_incomplete("s.t"));
+        source.schema_history.rewind();
     }
 }

@@ -2,7 +2,7 @@
 
 use chrono::DateTime;
 
-use self::table_state::{Doubt, Event, Repair, TableState};
+use self::table_state::{Event, Repair, Staleness, TableState};
 #[path = "../../src/source/event.rs"]
 #[expect(dead_code, reason = "the worker uses the rest")]
 mod event;
@@ -33,10 +33,10 @@ fn events() -> Vec<Event> {
         Event::CopyBegan,
         Event::CopyEnded(Some(at(2))),
         Event::CopyFailed(cause()),
-        Event::Concealed,
+        Event::RenamedFromExcluded,
     ];
     events.extend(repairs.map(|repair| {
-        Event::Doubted(Doubt {
+        Event::MarkedStale(Staleness {
             cause: cause(),
             repair,
         })
@@ -77,15 +77,15 @@ impl Truth {
                 self.has_lasting_cause &= !matches!(event, Event::Unblocked);
                 (self.is_wrong, self.has_begun) = (true, false);
             }
-            Event::Doubted(doubt) => {
-                self.has_lasting_cause |= doubt.repair == Repair::AfterCause;
+            Event::MarkedStale(staleness) => {
+                self.has_lasting_cause |= staleness.repair == Repair::AfterCause;
                 (self.is_wrong, self.is_being_repaired) = (true, false);
             }
             Event::Matched if !self.has_lasting_cause => {
                 (self.is_wrong, self.is_being_repaired) = (false, true);
             }
             // The source finds a lasting cause again after the table is revealed.
-            _ if *state == TableState::Hidden || matches!(event, Event::Concealed) => {
+            _ if *state == TableState::Hidden || matches!(event, Event::RenamedFromExcluded) => {
                 self = Self::default();
             }
             _ => {}
@@ -128,7 +128,7 @@ fn a_table_with_wrong_records_is_being_copied_or_is_listed() {
                 assert!(may_copy || is_requested, "{}", step());
             }
             if old.failure().is_some()
-                && matches!(event, Event::Time(_) | Event::Found | Event::Doubted(_))
+                && matches!(event, Event::Time(_) | Event::Found | Event::MarkedStale(_))
             {
                 assert!(new.failure().is_some(), "{}", step());
             }
@@ -145,7 +145,7 @@ fn a_table_that_cannot_be_read_gets_a_first_copy_when_it_returns() {
     let (cause, repair) = ("x".to_owned(), Repair::AfterCause);
     let events = [
         Event::Requested,
-        Event::Doubted(Doubt { cause, repair }),
+        Event::MarkedStale(Staleness { cause, repair }),
         Event::CopyCancelled,
     ];
     let apply = |state: TableState, event| state.next(event, true);

@@ -95,7 +95,7 @@ impl Item {
 
     /// Whether the document may have caused the error. Status and type are ambiguous: an
     /// `illegal_argument_exception` can mean a term that is too long, or a missing pipeline.
-    fn may_blame_document(&self) -> bool {
+    fn may_be_document_error(&self) -> bool {
         match self.kind() {
             "fail_processor_exception" => true,
             "validation_exception" => false,
@@ -104,7 +104,8 @@ impl Item {
     }
 
     fn failure(&self, index: &str, reason: &str) -> Outcome {
-        let (status, kind) = (self.status, self.kind());
+        let status = self.status;
+        let kind = self.kind();
         let message =
             format!("Elasticsearch answered {status} ({kind}{reason}): check the index {index}");
         Outcome::Failed(match status {
@@ -120,7 +121,7 @@ impl Item {
             Outcome::Done
         } else if self.status == 409 || self.kind() == "document_missing_exception" {
             Outcome::Conflict { in_data_stream }
-        } else if self.may_blame_document() {
+        } else if self.may_be_document_error() {
             let kind = self.kind().to_owned();
             Outcome::Rejected {
                 kind,
@@ -178,12 +179,17 @@ pub(super) async fn write(
         items = send(cluster, operations).await?;
     }
     match items {
-        Ok(items) => Ok(Ok(judge(cluster, operations, &items).await)),
+        Ok(items) => Ok(Ok(classify_items(cluster, operations, &items).await)),
         Err(status) => Ok(Err(status)),
     }
 }
 
-async fn judge(cluster: &Cluster, operations: &[Operation], items: &[Item]) -> Vec<Outcome> {
+/// Turns the items of a response into outcomes. An ambiguous error costs further requests.
+async fn classify_items(
+    cluster: &Cluster,
+    operations: &[Operation],
+    items: &[Item],
+) -> Vec<Outcome> {
     let pairs = || operations.iter().zip(items);
     // Updates and deletes do not show that an index works, because they bypass its pipeline.
     let working: HashSet<_> = pairs()
@@ -192,16 +198,17 @@ async fn judge(cluster: &Cluster, operations: &[Operation], items: &[Item]) -> V
         })
         .map(|(operation, _)| &operation.index)
         .collect();
-    let (mut outcomes, mut failing) = (Vec::new(), HashSet::new());
+    let mut outcomes = Vec::new();
+    let mut failing = HashSet::new();
     for (operation, item) in pairs() {
         let index = &operation.index;
         // A response names a data stream's backing index only if the document reached a shard.
-        let outcome = if !item.may_blame_document() || item.in_data_stream() {
+        let outcome = if !item.may_be_document_error() || item.in_data_stream() {
             item.outcome(index)
         } else if failing.contains(index) {
             item.failure(index, "")
         } else {
-            let examined = examine(cluster, operation, working.contains(index)).await;
+            let examined = find_cause(cluster, operation, working.contains(index)).await;
             examined.unwrap_or_else(Outcome::Failed)
         };
         if matches!(outcome, Outcome::Failed(_)) {
@@ -213,7 +220,11 @@ async fn judge(cluster: &Cluster, operations: &[Operation], items: &[Item]) -> V
 }
 
 /// Determines whether the document caused an error. Error messages are compared, but never parsed.
-async fn examine(cluster: &Cluster, operation: &Operation, index_works: bool) -> Result<Outcome> {
+async fn find_cause(
+    cluster: &Cluster,
+    operation: &Operation,
+    index_works: bool,
+) -> Result<Outcome> {
     let index = &operation.index;
     let alone = async || {
         let item = send_one(cluster, operation).await?;
@@ -221,7 +232,7 @@ async fn examine(cluster: &Cluster, operation: &Operation, index_works: bool) ->
     };
     // In a pipeline, one document that cannot be parsed gives its error to all others of a request.
     let first = alone().await?;
-    if index_works || !first.may_blame_document() {
+    if index_works || !first.may_be_document_error() {
         return Ok(first.outcome(index));
     }
     // A working index refuses the probe as malformed.
@@ -230,14 +241,16 @@ async fn examine(cluster: &Cluster, operation: &Operation, index_works: bool) ->
     // Retry the document, because the index may have recovered before the probe.
     let item = alone().await?;
     Ok(match probe {
-        _ if !item.may_blame_document() => item.outcome(index),
+        _ if !item.may_be_document_error() => item.outcome(index),
         // The probe got the same error, so the reason does not quote the document.
         Some(probe) if probe.error == item.error => {
             let reason = item.error["reason"].as_str().unwrap_or_default();
             item.failure(index, &format!(": {reason}"))
         }
         _ if first.kind() != item.kind() => item.failure(index, ""),
-        Some(probe) if !probe.is_done() && !probe.may_blame_document() => probe.failure(index, ""),
+        Some(probe) if !probe.is_done() && !probe.may_be_document_error() => {
+            probe.failure(index, "")
+        }
         // Without a result for the probe, only a parsing error is certainly the document's fault.
         None if !item.kind().ends_with("parsing_exception") => item.failure(index, ""),
         _ => item.outcome(index),
@@ -274,7 +287,8 @@ async fn send(
     cluster: &Cluster,
     operations: &[Operation],
 ) -> Result<Result<Vec<Item>, StatusCode>> {
-    let (count, mut body) = (operations.len(), String::new());
+    let count = operations.len();
+    let mut body = String::new();
     if count == 0 {
         return Ok(Ok(Vec::new()));
     }

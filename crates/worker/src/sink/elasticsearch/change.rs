@@ -63,8 +63,8 @@ impl<'a> Change<'a> {
     pub(super) fn new(topic: &str, record: &'a MessageData, index: String) -> Result<Self> {
         let json = envelope::encode(topic, record, false)?;
         let (stamp, effect) = match serde_json::from_str(&json) {
-            Ok(event) => of_event(event)?,
-            Err(_) => of_value(record, &json)?,
+            Ok(event) => from_change_event(event)?,
+            Err(_) => from_plain_value(record, &json)?,
         };
         let id = match (&effect, &record.key) {
             (Effect::Truncate, _) => String::new(),
@@ -82,7 +82,7 @@ impl<'a> Change<'a> {
     }
 }
 
-fn of_event(event: Event) -> Result<(Stamp, Effect)> {
+fn from_change_event(event: Event) -> Result<(Stamp, Effect)> {
     let Metadata {
         position,
         sequence,
@@ -117,7 +117,7 @@ fn of_event(event: Event) -> Result<(Stamp, Effect)> {
 
 /// Uses the value of a non-CDC record as the document. Such records are ordered by timestamp first,
 /// because a restored broker reuses offsets.
-fn of_value(record: &MessageData, json: &str) -> Result<(Stamp, Effect)> {
+fn from_plain_value(record: &MessageData, json: &str) -> Result<(Stamp, Effect)> {
     let stamp = Stamp {
         order: format!("{:020} {:020}", record.timestamp, record.offset),
         ..Stamp::default()

@@ -89,7 +89,8 @@ impl Cluster {
         let builder = self.client.request(request.method.clone(), url);
         let builder = builder.header("content-type", content_type);
         let response = http::send(builder.body(request.body.clone())).await?;
-        let (status, path) = (response.status(), request.path.join("/"));
+        let status = response.status();
+        let path = request.path.join("/");
         if expected.contains(&status.as_u16()) {
             return Ok(Err(status));
         }

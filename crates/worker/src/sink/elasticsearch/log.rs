@@ -1,4 +1,4 @@
-//! Stores each record as a document of its own.
+//! `document_id: offset`, which stores each record as a document of its own.
 
 use std::collections::{HashMap, HashSet};
 
@@ -22,7 +22,8 @@ pub(super) struct Log {
 }
 
 impl Log {
-    /// Each call accepts or rejects at least one record, changes the next request, or fails.
+    /// Sends one round of requests for `records`. Each call accepts or rejects at least one record, changes
+    /// the next request, or fails, so the caller's loop ends.
     pub(super) async fn write(
         &self,
         cluster: &Cluster,
@@ -47,11 +48,11 @@ impl Log {
                 match written.inspect_err(|error| batch.delivery.fail(&records, error))? {
                     Ok(outcomes) => outcomes,
                     Err(status) => {
-                        batch.delivery.narrow(&records, &status);
+                        batch.delivery.split_or_reject(&records, &status);
                         break;
                     }
                 };
-            batch.delivery.widen();
+            batch.delivery.grow_requests();
             for ((record, mut operation), outcome) in
                 records.into_iter().zip(operations).zip(outcomes)
             {
@@ -90,7 +91,8 @@ pub(super) fn create(
     record: &MessageData,
     data_streams: &HashSet<String>,
 ) -> Result<Operation> {
-    let (topic, partition) = (&batch.partition.topic, batch.partition.index);
+    let topic = &batch.partition.topic;
+    let partition = batch.partition.index;
     let index = template.name(topic, record)?;
     let mut source = envelope::encode(topic, record, false)?;
     ensure!(source.starts_with('{'), "its value is not a JSON object");

@@ -25,7 +25,7 @@ use self::index::Template;
 use self::log::Log;
 use self::stamps::Address;
 use self::table::Tables;
-use super::destination::{Batch, Batching, Destination, Mirror};
+use super::destination::{Batch, Batching, Destination, RowLookup};
 use crate::config::number;
 use crate::http::{self, Auth, Headers};
 use crate::tls::Tls;
@@ -127,7 +127,8 @@ impl Destination for Elasticsearch {
     }
 
     async fn write(&self, batch: Arc<Batch>) -> Result<()> {
-        let (cluster, index) = (&self.cluster, &self.index);
+        let cluster = &self.cluster;
+        let index = &self.index;
         while let Some(records) = batch.next_request() {
             match &self.writer {
                 Writer::Log(log) => log.write(cluster, index, &batch, &records).await?,
@@ -164,7 +165,7 @@ impl Destination for Elasticsearch {
         bulk::handles_empty_document(&self.cluster, index, id).await
     }
 
-    fn mirror(&self) -> Option<&dyn Mirror> {
+    fn row_lookup(&self) -> Option<&dyn RowLookup> {
         matches!(self.writer, Writer::Tables(_)).then_some(self)
     }
 
@@ -174,7 +175,7 @@ impl Destination for Elasticsearch {
 }
 
 #[async_trait]
-impl Mirror for Elasticsearch {
+impl RowLookup for Elasticsearch {
     async fn count_missing(&self, topic: &str, changes: &[MessageData]) -> Result<usize> {
         let parse = |record| Change::new(topic, record, self.index.name(topic, record)?);
         let changes: Vec<_> = changes.iter().flat_map(parse).collect();

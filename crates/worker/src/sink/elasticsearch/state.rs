@@ -9,7 +9,8 @@ use super::bulk::Operation;
 use super::change::{Change, Effect, Fields, document, truncate_id};
 use super::stamps::{Address, Stamp, Stored, deleted_index};
 
-/// The stored documents that affect some changes: their rows, deletes and table truncates.
+/// The stamps that decide what some changes do. A stamp has the `order` of the last change applied to a row,
+/// of its last delete, or of its table's last truncate.
 pub(super) struct State(pub(super) HashMap<Address, Stored>);
 
 pub(super) fn row(change: &Change) -> Address {
@@ -47,7 +48,7 @@ pub(super) fn addresses(changes: &[Change]) -> HashSet<Address> {
 
 /// Whether the change has a newer value for a column than the document. Even an old change can: after
 /// partitions were added, an update that omits large values can overtake its insert.
-fn improves(change: &Change, document: &Stamp, column: &str) -> bool {
+fn has_newer_value(change: &Change, document: &Stamp, column: &str) -> bool {
     document.order_of(column) < Some(&change.stamp.order)
 }
 
@@ -71,7 +72,11 @@ impl State {
         let is_old = order <= stamp.order.as_str();
         match &change.effect {
             Effect::Upsert(fields) => {
-                is_removed || (is_old && !fields.keys().any(|name| improves(change, stamp, name)))
+                is_removed
+                    || (is_old
+                        && !fields
+                            .keys()
+                            .any(|name| has_newer_value(change, stamp, name)))
             }
             // A delete has two operations, of which only the first may have succeeded.
             Effect::Delete | Effect::Truncate => is_old,
@@ -97,13 +102,17 @@ impl State {
         Ok(operations)
     }
 
+    /// Builds the write for an insert or an update. A change that is older than the document only fills in
+    /// columns, one that omits large values keeps the stored ones, and any other replaces the document.
     fn upsert(&self, change: &Change, fields: &Fields) -> Result<Operation> {
-        let (new, stored) = (&change.stamp, self.0.get(&row(change)));
+        let new = &change.stamp;
+        let stored = self.0.get(&row(change));
         let old = stored.map(|stored| &stored.stamp);
         match old.filter(|old| old.order.as_str() > self.removed(change)) {
             Some(old) if new.order <= old.order => {
-                let (mut fields, mut stamp) = (fields.clone(), old.clone());
-                fields.retain(|column, _| improves(change, old, column));
+                let mut fields = fields.clone();
+                let mut stamp = old.clone();
+                fields.retain(|column, _| has_newer_value(change, old, column));
                 for column in fields.keys() {
                     stamp.keep(column, &new.order);
                 }

@@ -31,7 +31,8 @@ struct Step<'a> {
 }
 
 impl Tables {
-    /// Each call accepts or rejects at least one record, changes the next request, or fails.
+    /// Sends one round of requests for `records`. Each call accepts or rejects at least one record, shrinks
+    /// the next request, or fails, so the caller's loop ends.
     pub(super) async fn write(
         &self,
         cluster: &Cluster,
@@ -39,8 +40,10 @@ impl Tables {
         batch: &Batch,
         records: &[&MessageData],
     ) -> Result<()> {
-        let (topic, delivery) = (&batch.partition.topic, &batch.delivery);
-        let (settled, mut changes) = (delivery.settled(), Vec::new());
+        let topic = &batch.partition.topic;
+        let delivery = &batch.delivery;
+        let settled = delivery.settled();
+        let mut changes = Vec::new();
         for record in records {
             let index = template.name(topic, record);
             match index.and_then(|index| Change::new(topic, record, index)) {
@@ -67,10 +70,11 @@ impl Tables {
                 keys.entry(row(change)).or_default().push(change);
             }
         }
-        let (mut steps, mut operations) = (Vec::new(), Vec::new());
+        let mut steps = Vec::new();
+        let mut operations = Vec::new();
         for mut changes in keys.into_values() {
             changes.sort_by_key(|change| &change.stamp.order);
-            let (replaced, change) = next(&changes);
+            let (replaced, change) = newest_complete(&changes);
             let own = state.operations(change)?;
             steps.push(Step {
                 record: change.record,
@@ -82,9 +86,9 @@ impl Tables {
         let sent: Vec<_> = steps.iter().map(|step| step.record).collect();
         let written = bulk::write(cluster, &operations).await;
         match written.inspect_err(|error| delivery.fail(&sent, error))? {
-            Ok(outcomes) => settle(batch, steps, outcomes)?,
+            Ok(outcomes) => record_outcomes(batch, steps, outcomes)?,
             Err(status) => {
-                delivery.narrow(&sent, &status);
+                delivery.split_or_reject(&sent, &status);
                 return Ok(());
             }
         }
@@ -95,6 +99,7 @@ impl Tables {
         Ok(())
     }
 
+    /// Reads the stamps that these changes depend on, and first creates the indices that are new.
     async fn read(&self, cluster: &Cluster, changes: &[Change<'_>]) -> Result<State> {
         let addresses = addresses(changes);
         let mut prepared = self.prepared.lock().await;
@@ -117,20 +122,24 @@ impl Tables {
 
 /// Returns the superseded changes of a key, and the change to write: the newest one that has every
 /// column that the earlier ones have. So a row that changes often is written once.
-fn next<'a, 'b>(changes: &'a [&'a Change<'b>]) -> (&'a [&'a Change<'b>], &'a Change<'b>) {
-    let (mut chosen, mut never_brought) = (0, changes[0].stamp.missing.clone());
+fn newest_complete<'a, 'b>(
+    changes: &'a [&'a Change<'b>],
+) -> (&'a [&'a Change<'b>], &'a Change<'b>) {
+    let mut chosen = 0;
+    let mut always_missing = changes[0].stamp.missing.clone();
     for (number, change) in changes.iter().enumerate() {
-        if change.stamp.missing.is_subset(&never_brought) {
+        if change.stamp.missing.is_subset(&always_missing) {
             chosen = number;
         }
-        never_brought.retain(|column| change.stamp.missing.contains(column));
+        always_missing.retain(|column| change.stamp.missing.contains(column));
     }
     (&changes[..chosen], changes[chosen])
 }
 
-fn settle(batch: &Batch, steps: Vec<Step>, outcomes: Vec<Outcome>) -> Result<()> {
-    let (mut outcomes, mut failure) = (outcomes.into_iter(), None);
-    batch.delivery.widen();
+fn record_outcomes(batch: &Batch, steps: Vec<Step>, outcomes: Vec<Outcome>) -> Result<()> {
+    let mut outcomes = outcomes.into_iter();
+    let mut failure = None;
+    batch.delivery.grow_requests();
     for step in steps {
         let own: Vec<_> = outcomes.by_ref().take(step.operations).collect();
         match own.into_iter().find(|own| !matches!(own, Outcome::Done)) {

@@ -63,7 +63,8 @@ async fn delete_older(cluster: &Cluster, index: &str, truncate: &Stamp) -> Resul
         ("conflicts", "proceed"),
         ("max_docs", DOCUMENTS_PER_REQUEST),
     ];
-    let (refresh, delete) = ([index, "_refresh"], [index, "_delete_by_query"]);
+    let refresh = [index, "_refresh"];
+    let delete = [index, "_delete_by_query"];
     let refresh = Request::post(&refresh, &[], String::new());
     let delete = Request::post(&delete, &query, body.to_string());
     loop {

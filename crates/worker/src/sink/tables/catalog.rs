@@ -11,20 +11,21 @@ use object_store::path::Path;
 use super::folder::Folder;
 use super::index::Index;
 use super::index::MERGE_AT_ONCE;
-use super::ledger::Offsets;
-use super::paths::Place;
+use super::paths::SortKey;
 use super::schema::TextType;
 use super::table::Table;
+use super::topic_offsets::Offsets;
 use super::uploads::Uploads;
 use crate::lock::Lock;
 use crate::status::{StaleTable, Status};
 
-struct Known {
+/// What the sink has last read in a table's index.
+struct KnownTable {
     folder: Folder,
     has_index: bool,
     /// The version of the stored view. It is locked during an update.
     view: Arc<tokio::sync::Mutex<Option<String>>>,
-    /// Since when a merge has had something to do.
+    /// The time of the oldest unmerged change, if the table can be merged.
     changed_at: Option<i64>,
     stale: Option<StaleTable>,
     /// When the broker stored its newest change.
@@ -34,7 +35,7 @@ struct Known {
 
 /// A copy whose last record the sink has read. Its other rows may still wait in other partitions.
 struct EndedCopy {
-    begin: Place,
+    begin: SortKey,
     /// Offsets that are after all its rows. They are read from the broker at the next commit.
     end_offsets: Option<Offsets>,
 }
@@ -43,7 +44,7 @@ pub(super) struct Catalog {
     /// The address of the bucket for DuckDB.
     url: String,
     text_types: BTreeSet<TextType>,
-    tables: Lock<BTreeMap<Path, Known>>,
+    tables: Lock<BTreeMap<Path, KnownTable>>,
     pub(super) uploads: tokio::sync::Mutex<Uploads>,
     pub(super) status: OnceLock<Arc<Status>>,
 }
@@ -65,7 +66,7 @@ impl Catalog {
         folder: &Folder,
         change: impl FnOnce(&mut Table) -> Result<()>,
     ) -> Result<Index> {
-        let new = || Known {
+        let new = || KnownTable {
             folder: folder.clone(),
             has_index: false,
             view: Arc::default(),
@@ -87,8 +88,8 @@ impl Catalog {
         let known_view = view.take();
         let update = async {
             let mut table = Table::read(folder.clone()).await?;
-            if known_view.is_none() && Table::is_inherited(folder).await? {
-                table.adopt(&self.uploads).await?;
+            if known_view.is_none() && Table::is_legacy(folder).await? {
+                table.import_legacy(&self.uploads).await?;
             }
             // Otherwise a table that no longer changes would keep its old types.
             if table.index.text_types != self.text_types {
@@ -109,6 +110,7 @@ impl Catalog {
         Ok(index)
     }
 
+    /// Caches what the schedule of merges needs from an index, and updates the stale tables in the status.
     fn remember(&self, folder: &Folder, index: &Index) {
         let mut tables = self.tables.lock();
         let Some(known) = tables.get_mut(&folder.path) else {
@@ -151,7 +153,8 @@ impl Catalog {
 
     /// The tables with a change that has waited this long for a merge.
     pub(super) fn due(&self, interval: Duration) -> Vec<Folder> {
-        let (now, tables) = (Utc::now().timestamp_millis(), self.tables.lock());
+        let now = Utc::now().timestamp_millis();
+        let tables = self.tables.lock();
         let is_due =
             |at| at == MERGE_AT_ONCE || Duration::from_millis(now.abs_diff(at)) >= interval;
         let due = tables
@@ -183,8 +186,9 @@ impl Catalog {
             .any(|(path, it)| it.ended.is_some() && path.prefix_matches(topic))
     }
 
-    /// The tables whose copy is all in the bucket. The source ends a copy when the broker has its rows,
-    /// so they are before the `ends` of the partitions at any later time.
+    /// The tables whose ended copy is completely in the bucket. `ends` has the end of each partition in the
+    /// broker, and `stored` how far the bucket has it. A source ends a copy only when the broker has all its
+    /// rows, so they lie before any end that is read afterwards.
     pub(super) fn copied(&self, topic: &Path, ends: &Offsets, stored: &Offsets) -> Vec<Folder> {
         let mut tables = self.tables.lock();
         let copied = tables.iter_mut().filter_map(|(path, known)| {

@@ -1,11 +1,11 @@
-//! Reads the records of the CDC sources.
+//! Parses the records of CDC sources into the rows of Parquet objects.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use rivven_protocol::MessageData;
 
-use super::paths::{self, Place};
+use super::paths::{self, SortKey};
 use super::row::{Cell, Operation, Row};
 use super::schema::Column;
 use super::schema::Schema;
@@ -25,15 +25,17 @@ pub(super) struct Layout {
 }
 
 /// What a record says about its whole table.
-pub(super) struct Mark {
-    pub(super) place: Place,
+pub(super) struct TableFacts {
+    pub(super) sort_key: SortKey,
+    /// The record comes from a copy, and not from the log.
     pub(super) is_copied: bool,
+    /// The table's first copy has not ended.
     pub(super) awaits_copy: bool,
     /// Where the record's copy began, if the source publishes its end.
-    pub(super) copy: Option<Place>,
-    /// The table's columns, if the record is that end.
+    pub(super) copy: Option<SortKey>,
+    /// The table's columns, if this is the last record of a copy.
     pub(super) end: Option<Arc<Layout>>,
-    /// That end makes the rows from before the copy obsolete.
+    /// The copy that ends here makes all earlier rows obsolete.
     pub(super) replaces: bool,
     pub(super) database: Option<String>,
 }
@@ -41,7 +43,7 @@ pub(super) struct Mark {
 pub(super) struct Change {
     pub(super) table: String,
     pub(super) layout: Arc<Layout>,
-    pub(super) mark: Mark,
+    pub(super) facts: TableFacts,
     /// One row, or two for an update without a key, because only the old values identify the row.
     pub(super) rows: Vec<Row>,
 }
@@ -60,11 +62,11 @@ impl<'a> Parser<'a> {
         let key = record.key.as_deref().map(str::from_utf8).transpose().ok()?;
         let (before, fields) = event.fields()?;
         let metadata = event.metadata;
-        let place = Place {
+        let sort_key = SortKey {
             position: metadata.position,
             sequence: metadata.sequence,
         };
-        if !place.is_valid() {
+        if !sort_key.is_valid() {
             return None;
         }
         let rows = match event.kind {
@@ -79,12 +81,12 @@ impl<'a> Parser<'a> {
         };
         let keyed = key.is_some();
         let layout = match (event.kind, metadata.columns) {
-            (Kind::Truncate, _) => checked(Schema {
+            (Kind::Truncate, _) => checked_layout(Schema {
                 columns: Vec::new(),
                 keyed: false,
                 partial: true,
             })?,
-            (_, Some(columns)) => self.typed(columns.get(), keyed)?,
+            (_, Some(columns)) => self.typed_layout(columns.get(), keyed)?,
             (operation, None) => {
                 self.has_seen_untyped = true;
                 let names = rows.iter().flat_map(|(_, fields)| fields.keys());
@@ -93,7 +95,7 @@ impl<'a> Parser<'a> {
                     name: name.clone(),
                     kind: ColumnType::Text,
                 };
-                checked(Schema {
+                checked_layout(Schema {
                     columns: names.into_iter().map(text).collect(),
                     keyed,
                     partial: operation == Kind::Delete,
@@ -103,7 +105,7 @@ impl<'a> Parser<'a> {
         let row = |(operation, fields)| {
             Some(Row {
                 operation,
-                place: place.clone(),
+                sort_key: sort_key.clone(),
                 key: key.map(str::to_owned),
                 changed_at: event.timestamp.map(|time| time.timestamp_micros()),
                 transaction: metadata.transaction_id.clone(),
@@ -116,34 +118,34 @@ impl<'a> Parser<'a> {
         };
         let rows = rows.into_iter().map(row).collect::<Option<_>>()?;
         let end = match &metadata.copy {
-            Some(copy) if copy.end => Some(self.typed(metadata.columns?.get(), copy.keyed)?),
+            Some(copy) if copy.end => Some(self.typed_layout(metadata.columns?.get(), copy.keyed)?),
             _ => None,
         };
         let begin = |CopyField {
                          position, sequence, ..
-                     }| Place { position, sequence };
-        let mark = Mark {
-            place,
+                     }| SortKey { position, sequence };
+        let facts = TableFacts {
+            sort_key,
             is_copied: metadata.snapshot,
             awaits_copy: metadata.awaits_copy,
             replaces: metadata.copy.as_ref().is_some_and(|it| it.replaces),
             database: metadata.database,
-            copy: metadata.copy.map(begin).filter(Place::is_valid),
+            copy: metadata.copy.map(begin).filter(SortKey::is_valid),
             end,
         };
         Some(Change {
             table: event.stream,
             layout,
-            mark,
+            facts,
             rows,
         })
     }
 
-    fn typed(&mut self, columns: &'a str, keyed: bool) -> Option<Arc<Layout>> {
+    fn typed_layout(&mut self, columns: &'a str, keyed: bool) -> Option<Arc<Layout>> {
         if let Some(schema) = self.schemas.get(&(columns, keyed)) {
             return Some(schema.clone());
         }
-        let schema = checked(Schema {
+        let schema = checked_layout(Schema {
             columns: serde_json::from_str(columns).ok()?,
             keyed,
             partial: false,
@@ -154,7 +156,7 @@ impl<'a> Parser<'a> {
 }
 
 /// Builds a layout. Refuses column names that no database allows and that SQL cannot express.
-fn checked(mut schema: Schema) -> Option<Arc<Layout>> {
+fn checked_layout(mut schema: Schema) -> Option<Arc<Layout>> {
     let columns = &schema.columns;
     let mut seen = BTreeSet::new();
     let is_valid = columns.len() <= MAX_COLUMNS

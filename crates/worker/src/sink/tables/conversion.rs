@@ -38,8 +38,8 @@ pub(super) fn type_name(kind: &ColumnType) -> String {
     name.to_owned()
 }
 
-/// Returns two expressions: the converted value (NULL if it does not fit `to`), and the fallback text.
-/// `column` has the type `from`, and `unfit` is the text stored for values that did not fit `from`.
+/// Converts `column` from the type `from` to `to`. `unfit` is the SQL for the text that was stored for values
+/// that did not fit `from`.
 pub(super) fn convert(column: &str, unfit: &str, from: &ColumnType, to: &ColumnType) -> Converted {
     use ColumnType::{Date, Float32, Float64, List, Time, Timestamp, Timestamptz};
     if from == to {
@@ -71,8 +71,9 @@ pub(super) fn convert(column: &str, unfit: &str, from: &ColumnType, to: &ColumnT
     Converted { value, text }
 }
 
-/// The same two expressions for the text of a `numeric`. `too_long` is the error for a value from before
-/// the column had that type, whose digits only a merge counts.
+/// Converts the text of a `numeric`. The query fails with the message `too_long` if a value has more digits
+/// than `to`. That can happen until a merge has counted the digits of values from before the column became
+/// `numeric`.
 pub(super) fn number(text: &str, to: &ColumnType, too_long: &str) -> Converted {
     let value = from_text(text, to);
     if *to == ColumnType::Float64 {

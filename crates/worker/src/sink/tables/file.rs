@@ -18,7 +18,7 @@ use super::values::{self, Datum, MAX_INT64_PRECISION};
 use crate::column_type::ColumnType;
 use crate::sink::formats::Compression;
 
-const OWN_COLUMNS: &str = "message change {
+const META_COLUMNS: &str = "message change {
     optional binary _rivven_operation (STRING);
     optional binary _rivven_position (STRING);
     optional int64 _rivven_sequence;
@@ -42,32 +42,37 @@ pub(super) const ELEMENT: i16 = 3;
 
 /// Which of the sink's own columns a file has.
 #[derive(Clone, Copy, PartialEq)]
-pub(super) enum Own {
+pub(super) enum MetaColumns {
     All,
     OnlyUnfit,
 }
 
 pub(super) struct Writer<'a> {
     schema: &'a Schema,
-    own: Own,
+    meta: MetaColumns,
     file: SerializedFileWriter<Vec<u8>>,
 }
 
 impl<'a> Writer<'a> {
-    pub(super) fn new(schema: &'a Schema, own: Own, compression: Compression) -> Result<Self> {
+    pub(super) fn new(
+        schema: &'a Schema,
+        meta: MetaColumns,
+        compression: Compression,
+    ) -> Result<Self> {
         let properties = WriterProperties::builder()
             .set_compression(compression.codec())
             .set_statistics_enabled(EnabledStatistics::Chunk)
             .build();
         let file =
-            SerializedFileWriter::new(Vec::new(), message(schema, own)?, Arc::new(properties))?;
-        Ok(Self { schema, own, file })
+            SerializedFileWriter::new(Vec::new(), message(schema, meta)?, Arc::new(properties))?;
+        Ok(Self { schema, meta, file })
     }
 
     /// Writes a row group. Returns the columns in which a value does not fit the column's type.
     pub(super) fn write(&mut self, rows: &[Row]) -> Result<Vec<&'a str>> {
         let mut group = self.file.next_row_group()?;
-        let (mut unfit, mut unfit_columns) = (vec![Vec::new(); rows.len()], Vec::new());
+        let mut unfit = vec![Vec::new(); rows.len()];
+        let mut unfit_columns = Vec::new();
         for (index, Column { name, kind }) in self.schema.columns.iter().enumerate() {
             let mut leaf = Leaf::default();
             for (row, unfit) in rows.iter().zip(&mut unfit) {
@@ -79,8 +84,8 @@ impl<'a> Writer<'a> {
             }
             leaf.write(&mut group)?;
         }
-        if self.own == Own::All {
-            write_origins(self.schema, rows, &mut group)?;
+        if self.meta == MetaColumns::All {
+            write_meta_columns(self.schema, rows, &mut group)?;
         }
         let [mut names, mut texts]: [Leaf; 2] = Default::default();
         for unfit in &unfit {
@@ -107,15 +112,15 @@ impl<'a> Writer<'a> {
 }
 
 /// Writes the sink's own columns before `_rivven_unfit`.
-fn write_origins(
+fn write_meta_columns(
     schema: &Schema,
     rows: &[Row],
     group: &mut SerializedRowGroupWriter<'_, Vec<u8>>,
 ) -> Result<()> {
-    let own: [fn(&Row) -> Option<Datum>; 10] = [
+    let meta: [fn(&Row) -> Option<Datum>; 10] = [
         |row| Some(row.operation.name().into()),
-        |row| Some(row.place.position.as_str().into()),
-        |row| Some(Datum::Int64(row.place.sequence)),
+        |row| Some(row.sort_key.position.as_str().into()),
+        |row| Some(Datum::Int64(row.sort_key.sequence)),
         |row| row.key.as_deref().map(Datum::from),
         |row| row.changed_at.map(Datum::Int64),
         |row| row.transaction.as_deref().map(Datum::from),
@@ -124,7 +129,7 @@ fn write_origins(
         |row| row.offset.map(Datum::Int64),
         |row| Some(Datum::Int64(row.published_at)),
     ];
-    for value in own {
+    for value in meta {
         let mut leaf = Leaf::default();
         for row in rows {
             leaf.push(value(row));
@@ -143,7 +148,7 @@ fn write_origins(
     absent.write(group)
 }
 
-fn message(schema: &Schema, own: Own) -> Result<TypePtr> {
+fn message(schema: &Schema, meta: MetaColumns) -> Result<TypePtr> {
     let mut fields = Vec::new();
     for (name, Column { kind, .. }) in schema.stored_names().iter().zip(&schema.columns) {
         fields.push(match kind {
@@ -160,10 +165,10 @@ fn message(schema: &Schema, own: Own) -> Result<TypePtr> {
             scalar => primitive(name, scalar)?,
         });
     }
-    let all = parse_message_type(OWN_COLUMNS)?;
-    match own {
-        Own::All => fields.extend_from_slice(all.get_fields()),
-        Own::OnlyUnfit => fields.extend(all.get_fields().last().cloned()),
+    let all = parse_message_type(META_COLUMNS)?;
+    match meta {
+        MetaColumns::All => fields.extend_from_slice(all.get_fields()),
+        MetaColumns::OnlyUnfit => fields.extend(all.get_fields().last().cloned()),
     }
     Ok(Field::group_type_builder("change")
         .with_fields(fields)

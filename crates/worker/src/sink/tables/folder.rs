@@ -13,7 +13,7 @@ use serde::de::DeserializeOwned;
 
 use crate::sink::stores::explain;
 
-/// Its methods take and return names relative to `path`.
+/// A folder of the bucket. Its methods take and return names relative to `path`.
 #[derive(Clone)]
 pub(super) struct Folder {
     pub(super) store: Arc<dyn ObjectStore>,
@@ -36,8 +36,8 @@ impl Folder {
         self.path.filename().unwrap_or_default()
     }
 
-    /// Also returns the condition for the next write: a killed worker's write can arrive after its
-    /// successor's.
+    /// Reads an object, if it exists. Also returns the condition under which [`Self::put_if`] replaces only
+    /// this version, because a killed worker's write can arrive after its successor's.
     pub(super) async fn get(&self, name: &str) -> Result<(Option<Bytes>, PutMode)> {
         match self.store.get(&self.locate(name)?).await {
             Ok(object) => {

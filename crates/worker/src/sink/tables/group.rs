@@ -7,9 +7,9 @@ use anyhow::{Context, Result};
 use object_store::path::Path;
 use rivven_protocol::MessageData;
 
-use super::addition::Addition;
-use super::change::{Layout, Mark, Parser};
-use super::file::{Own, Writer};
+use super::change::{Layout, Parser, TableFacts};
+use super::file::{MetaColumns, Writer};
+use super::new_object::NewObject;
 use super::numeric::Digits;
 use super::paths;
 use super::row::Row;
@@ -17,7 +17,8 @@ use crate::lock::Lock;
 use crate::sink::formats::Compression;
 use crate::sink::names::{self, Partitioning};
 
-/// Unlike the sink's columns it has no leading `_`, because many readers pass over such folders.
+/// Begins the names of the folders of days and hours. Unlike the sink's columns it has no leading `_`,
+/// because many query engines skip such folders.
 const PERIOD_PREFIX: &str = "rivven_";
 const MAX_REMEMBERED_WARNINGS: usize = 1000;
 
@@ -27,7 +28,7 @@ pub(crate) struct Group<'a> {
     layout: Arc<Layout>,
     records: Vec<&'a MessageData>,
     rows: Vec<Row>,
-    marks: Vec<Mark>,
+    table_facts: Vec<TableFacts>,
 }
 
 /// Returns the groups, and the records that are not table changes. A record's group depends only on the
@@ -36,7 +37,8 @@ pub(crate) fn group<'a>(
     topic: &str,
     records: &'a [MessageData],
 ) -> (Vec<Group<'a>>, Vec<MessageData>) {
-    let (mut parser, mut others) = (Parser::default(), Vec::new());
+    let mut parser = Parser::default();
+    let mut others = Vec::new();
     let mut groups = BTreeMap::new();
     for record in records {
         let Some(change) = parser.parse(record) else {
@@ -49,11 +51,11 @@ pub(crate) fn group<'a>(
             layout: layout.clone(),
             records: Vec::new(),
             rows: Vec::new(),
-            marks: Vec::new(),
+            table_facts: Vec::new(),
         });
         group.records.push(record);
         group.rows.extend(change.rows);
-        group.add_mark(change.mark);
+        group.add_facts(change.facts);
     }
     if !others.is_empty() {
         warn_once(format!(
@@ -69,14 +71,14 @@ pub(crate) fn group<'a>(
 }
 
 impl Group<'_> {
-    /// Most rows say the same as the one before.
-    fn add_mark(&mut self, new: Mark) {
-        let is_known = self.marks.last().is_some_and(|old| {
+    /// Keeps what a record says about its table, unless the previous record has said the same.
+    fn add_facts(&mut self, new: TableFacts) {
+        let is_known = self.table_facts.last().is_some_and(|old| {
             (old.is_copied, old.awaits_copy, &old.copy, &old.database)
                 == (new.is_copied, new.awaits_copy, &new.copy, &new.database)
         });
-        if !is_known || new.end.is_some() || self.layout.schema.is_of_truncates() {
-            self.marks.push(new);
+        if !is_known || new.end.is_some() || self.layout.schema.is_truncate_schema() {
+            self.table_facts.push(new);
         }
     }
 
@@ -86,16 +88,19 @@ impl Group<'_> {
         topic: &Path,
         partition: u32,
         partitioning: Partitioning,
-    ) -> Result<(Path, Addition)> {
-        let (layout, records, mut digits) = (self.layout, self.records, Digits::default());
-        let mut places = Vec::with_capacity(self.rows.len());
+    ) -> Result<(Path, NewObject)> {
+        let layout = self.layout;
+        let records = self.records;
+        let mut digits = Digits::default();
+        let mut sort_keys = Vec::with_capacity(self.rows.len());
         for row in self.rows {
             digits.count(&layout.schema, &layout.numeric, &row);
-            places.push(row.place);
+            sort_keys.push(row.sort_key);
         }
-        let newest = places.iter().max();
+        let newest = sort_keys.iter().max();
         let newest = newest.context("a group has no change: report this bug")?;
-        let (first, last) = (records[0], records[records.len() - 1]);
+        let first = records[0];
+        let last = records[records.len() - 1];
         let name = format!(
             "{}/{}{}",
             layout.id,
@@ -104,21 +109,21 @@ impl Group<'_> {
         );
         let folder = Path::parse(format!("{topic}/{}", paths::table(&self.table)))?;
         let path = Path::parse(format!("{folder}/{name}"))?;
-        let addition = Addition {
+        let new_object = NewObject {
             table: self.table,
             folder,
             name,
             layout,
             digits,
-            places,
+            sort_keys,
             published_at: last.timestamp,
-            marks: self.marks,
+            table_facts: self.table_facts,
         };
-        Ok((path, addition))
+        Ok((path, new_object))
     }
 
     pub(crate) fn encode(&self, compression: Compression) -> Result<Vec<u8>> {
-        let mut file = Writer::new(&self.layout.schema, Own::All, compression)?;
+        let mut file = Writer::new(&self.layout.schema, MetaColumns::All, compression)?;
         for column in file.write(&self.rows)? {
             warn_once(format!(
                 "the column {column:?} of {:?} has a value that does not fit its type in Parquet: read its text from _rivven_unfit",

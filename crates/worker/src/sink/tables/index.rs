@@ -1,5 +1,11 @@
 //! A table's `index.json`: which objects give its rows. Views read it at each query, so one write of it
 //! applies a batch, a truncate, a copy or a merge.
+//!
+//! Readers get the changes between two bounds. The *floor* is the last truncate. The *ceiling* is the
+//! beginning of a copy that is not complete in the bucket, so readers keep the old rows until they can have
+//! all new ones. A *gap* is a range of a partition that expired before the sink read it.
+//!
+//! The views' SQL reads these fields by name, so their stored names must not change.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,31 +13,35 @@ use chrono::Utc;
 use serde::{Deserialize, Serialize};
 
 use super::numeric::Digits;
-use super::paths::Place;
+use super::paths::SortKey;
 use super::schema::Column;
 use super::schema::{Schema, TextType};
 
-/// The remedy of the errors that only new records end.
+/// The remedy for the errors that only a new copy of the table ends.
 pub(super) const COPY: &str = "copy the table again with rivven-worker copy";
 /// The value of [`Index::changed_at`] with which a merge does not wait for its interval.
 pub(super) const MERGE_AT_ONCE: i64 = 0;
-/// A restore can make a source forget a copy, whose table would then stand still for ever.
+/// A copy without a new row for this long is reported. A restore can make a source forget a copy, and the
+/// ceiling would then hide all later changes.
 const ABANDONED_COPY_MILLIS: i64 = 3_600_000;
 
 /// How often the sink has missed records of each partition of a topic.
 pub(super) type Gaps = BTreeMap<u32, u32>;
 
+/// An object that the index lists.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub(super) struct Entry {
-    /// Below the table's folder.
+    /// The object's path, relative to the table's folder.
     pub(super) name: String,
-    pub(super) newest: Place,
-    /// A query that began before this time can do without the object.
+    /// The sort key of its newest change.
+    pub(super) newest: SortKey,
+    /// When it was listed, in milliseconds. A query that began earlier may not have found the object, and
+    /// need not fail for that. With 0, every query needs it.
     pub(super) listed_at: i64,
 }
 
 impl Entry {
-    pub(super) fn new(name: String, newest: Place) -> Self {
+    pub(super) fn new(name: String, newest: SortKey) -> Self {
         Self {
             name,
             newest,
@@ -40,21 +50,24 @@ impl Entry {
     }
 }
 
-/// The newest change with some columns.
+/// The newest change that has a given schema.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(super) struct Newest {
-    pub(super) place: Place,
+pub(super) struct NewestChange {
+    #[serde(rename = "place")]
+    pub(super) sort_key: SortKey,
     /// Breaks the tie if a source has published one change twice, with different settings.
     pub(super) published_at: i64,
+    /// The columns of the type `numeric`, which the schema lists as text.
     pub(super) numeric: BTreeSet<String>,
 }
 
+/// One of the schemas that the table has had.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub(super) struct Version {
     pub(super) schema: Schema,
-    newest: Option<Newest>,
-    /// The newest before the ceiling.
-    shown: Option<Newest>,
+    newest: Option<NewestChange>,
+    /// Its newest change below the ceiling, if readers get any.
+    shown: Option<NewestChange>,
 }
 
 /// A schema of which readers get changes.
@@ -62,35 +75,36 @@ pub(super) struct VisibleSchema<'a> {
     /// The name of its folder.
     pub(super) id: &'a String,
     pub(super) schema: &'a Schema,
-    pub(super) newest: &'a Newest,
+    pub(super) newest: &'a NewestChange,
 }
 
 /// A copy of which the bucket does not have all rows yet.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub(super) struct Copying {
     /// Readers get the changes before this.
-    ceiling: Place,
-    /// Later than the ceiling if the copy began again.
-    pub(super) begin: Place,
-    truncate: Option<Place>,
+    ceiling: SortKey,
+    /// Where the latest attempt began. That is after the ceiling if the copy was restarted.
+    pub(super) begin: SortKey,
+    /// The copy's `truncate`, which becomes the floor when the copy is complete.
+    truncate: Option<SortKey>,
     /// The broker has all its rows.
     pub(super) has_ended: bool,
     /// When its last row was published.
     pub(super) active_at: i64,
-    /// Its source follows the table, unlike one with `initial_only`.
+    /// The copy makes earlier rows obsolete. One from a source with `initial_only` does not.
     #[serde(default)]
     pub(super) replaces: bool,
 }
 
 /// Rows from an earlier topic of the same name, whose deletes the present one may lack.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
-struct Leftovers {
-    newest: Place,
+struct OrphanedRows {
+    newest: SortKey,
     /// Some records of the present topic sort before them, so no copy can be relied on to remove them.
     are_ahead: bool,
 }
 
-impl Leftovers {
+impl OrphanedRows {
     fn cause(&self) -> &'static str {
         if self.are_ahead {
             "rows of an earlier pipeline override its new ones, so give the sink another prefix, or delete its folder while no worker runs and then copy it"
@@ -103,37 +117,39 @@ impl Leftovers {
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Index {
-    /// Its name in records.
+    /// The table's name in records, `schema.table`.
     pub(super) table: Option<String>,
     /// The version of `view.sql` that is right for these objects.
     pub(super) view: String,
     /// Why views must fail.
     pub(super) problem: Option<String>,
     /// The last truncate. Readers get the changes after it.
-    pub(super) floor: Place,
+    pub(super) floor: SortKey,
     pub(super) copy: Option<Copying>,
     /// Where the last complete copy began. Set once readers have had the whole table.
-    pub(super) copied: Option<Place>,
+    pub(super) copied: Option<SortKey>,
     /// The source has announced a first copy.
     pub(super) awaits_copy: bool,
     /// Why the objects since the floor are not the whole table.
     pub(super) lacks: Option<String>,
-    /// The gaps that came before a truncate, and so do not matter.
+    /// How many gaps each partition had at the table's last truncate. Those no longer matter.
     pub(super) gaps: Gaps,
-    /// By the name of their folder.
+    /// The table's schemas, by the name of their folder.
     pub(super) versions: BTreeMap<String, Version>,
     pub(super) digits: Digits,
     /// The result of the last merge.
     pub(super) rows: Vec<Entry>,
     pub(super) tombstones: Vec<Entry>,
-    /// The objects since then. Older entries move to pages, so that the index stays small.
+    /// The objects since the last merge. Older entries move to `pages`, so that the index stays small.
     pub(super) changes: Vec<Entry>,
+    /// JSON objects, each of which lists older entries of `changes`.
     pub(super) pages: Vec<Entry>,
     /// The number of the last merge that began. No other may store its result.
     pub(super) merge: i64,
     pub(super) is_merging: bool,
     /// The time of the first change since then, or [`MERGE_AT_ONCE`].
     pub(super) changed_at: Option<i64>,
+    /// Why the last merge has failed permanently.
     pub(super) unmergeable: Option<String>,
     /// The types that the next merge writes to `current` as text.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
@@ -141,8 +157,8 @@ pub(super) struct Index {
     /// The `metadata.database` of the records since the last truncate. An unknown one is empty.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     databases: BTreeSet<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    leftovers: Option<Leftovers>,
+    #[serde(rename = "leftovers", skip_serializing_if = "Option::is_none")]
+    orphaned: Option<OrphanedRows>,
 }
 
 impl Index {
@@ -159,7 +175,7 @@ impl Index {
         let versions = self
             .versions
             .iter()
-            .filter(|(_, it)| !it.schema.is_of_truncates());
+            .filter(|(_, it)| !it.schema.is_truncate_schema());
         versions.filter_map(|(id, it)| {
             Some(VisibleSchema {
                 id,
@@ -188,12 +204,13 @@ impl Index {
     }
 
     /// The last change at which the table had no such column.
-    pub(super) fn dropped_at(&self, column: &str) -> Option<&Place> {
+    pub(super) fn dropped_at(&self, column: &str) -> Option<&SortKey> {
         let without = self.shown().filter(|it| it.schema.lacks(column));
-        without.map(|it| &it.newest.place).max()
+        without.map(|it| &it.newest.sort_key).max()
     }
 
-    /// For a delete without types, only the other schemas show whether it has the whole row.
+    /// Whether changes with this schema have every column. For a delete without types, only a comparison with
+    /// the other schemas shows that.
     pub(super) fn has_whole_rows(&self, schema: &Schema) -> bool {
         let has_all = |table: &Schema| {
             let mut columns = table.columns.iter();
@@ -202,13 +219,16 @@ impl Index {
         !schema.partial || self.schemas().any(|(_, table)| has_all(table))
     }
 
-    pub(super) fn shows(&self, place: &Place) -> bool {
-        self.copy.as_ref().is_none_or(|copy| *place < copy.ceiling)
+    /// Whether a change is below the ceiling.
+    pub(super) fn shows(&self, sort_key: &SortKey) -> bool {
+        self.copy
+            .as_ref()
+            .is_none_or(|copy| *sort_key < copy.ceiling)
     }
 
     /// Notes that the table had these columns at a change.
-    pub(super) fn add_version(&mut self, id: &str, schema: &Schema, newest: Newest) {
-        let shown = self.shows(&newest.place).then(|| newest.clone());
+    pub(super) fn add_version(&mut self, id: &str, schema: &Schema, newest: NewestChange) {
+        let shown = self.shows(&newest.sort_key).then(|| newest.clone());
         let version = self
             .versions
             .entry(id.to_owned())
@@ -221,7 +241,7 @@ impl Index {
         version.newest = version.newest.take().max(Some(newest));
     }
 
-    pub(super) fn add_object(&mut self, name: &str, newest: &Place) {
+    pub(super) fn add_object(&mut self, name: &str, newest: &SortKey) {
         let now = Utc::now().timestamp_millis();
         self.changed_at.get_or_insert(now);
         if *newest > self.floor && !self.changes.iter().any(|entry| entry.name == name) {
@@ -233,16 +253,16 @@ impl Index {
     }
 
     /// The newest change with each list of columns.
-    pub(super) fn newest(&self) -> impl Iterator<Item = &Newest> {
+    pub(super) fn newest(&self) -> impl Iterator<Item = &NewestChange> {
         self.versions.values().flat_map(|it| &it.newest)
     }
 
     /// Notes that the topic was created again after all changes so far.
     pub(super) fn note_new_topic(&mut self) {
-        let newest = self.newest().map(|it| &it.place).max().cloned();
+        let newest = self.newest().map(|it| &it.sort_key).max().cloned();
         // The first batch of each partition can come here, and must not undo what an earlier one has shown.
-        if self.leftovers.as_ref().map(|it| &it.newest) != newest.as_ref() {
-            self.leftovers = newest.map(|newest| Leftovers {
+        if self.orphaned.as_ref().map(|it| &it.newest) != newest.as_ref() {
+            self.orphaned = newest.map(|newest| OrphanedRows {
                 newest,
                 are_ahead: false,
             });
@@ -256,25 +276,29 @@ impl Index {
     pub(super) fn note_origin(
         &mut self,
         database: Option<&String>,
-        place: &Place,
+        sort_key: &SortKey,
         is_truncate: bool,
     ) {
-        if let Some(leftovers) = &mut self.leftovers {
-            leftovers.are_ahead |= *place <= leftovers.newest;
-        } else if is_truncate && *place > self.floor {
+        if let Some(orphaned) = &mut self.orphaned {
+            orphaned.are_ahead |= *sort_key <= orphaned.newest;
+        } else if is_truncate && *sort_key > self.floor {
             self.databases.clear();
         }
         self.databases.extend(database.cloned());
     }
 
-    /// Applies a truncate that does not begin a copy with an end.
-    pub(super) fn truncate(&mut self, place: &Place) {
-        if self.copy.as_ref().is_some_and(|copy| *place > copy.begin) {
+    /// Applies a truncate without `metadata.copy`, such as a `TRUNCATE` in the database.
+    pub(super) fn truncate(&mut self, sort_key: &SortKey) {
+        if self
+            .copy
+            .as_ref()
+            .is_some_and(|copy| *sort_key > copy.begin)
+        {
             self.finish_copy();
         }
-        if self.shows(place) {
+        if self.shows(sort_key) {
             self.copied.get_or_insert_default();
-            self.raise_floor(place.clone());
+            self.raise_floor(sort_key.clone());
         }
     }
 
@@ -282,8 +306,8 @@ impl Index {
     /// own end, has made it obsolete.
     pub(super) fn continue_copy(
         &mut self,
-        begin: &Place,
-        truncate: Option<&Place>,
+        begin: &SortKey,
+        truncate: Option<&SortKey>,
     ) -> Option<&mut Copying> {
         if *begin <= self.floor || Some(begin) <= self.copied.as_ref() {
             return None;
@@ -297,31 +321,32 @@ impl Index {
             replaces: false,
         });
         if *begin > copy.begin {
-            (copy.begin, copy.has_ended) = (begin.clone(), false);
+            copy.begin = begin.clone();
+            copy.has_ended = false;
             copy.replaces = false;
         }
         copy.truncate = copy.truncate.take().max(truncate.cloned());
         (copy.begin == *begin).then_some(copy)
     }
 
+    /// Shows a complete copy to readers: it removes the ceiling, and raises the floor to the copy's truncate.
     pub(super) fn finish_copy(&mut self) {
         let Some(copy) = self.copy.take() else { return };
-        // The first copy of a new source has no truncate. It says nothing about another database's rows.
-        let follows_leftovers = self
-            .leftovers
+        // The first copy of a new source has no truncate, so the floor is raised here to remove orphaned
+        // rows. That is safe only if they came from the same database.
+        let follows_orphaned = self
+            .orphaned
             .as_ref()
             .is_some_and(|it| it.newest < copy.begin);
-        if follows_leftovers
-            && copy.replaces
-            && self.databases.len() == 1
-            && copy.begin.sequence > 0
+        if follows_orphaned && copy.replaces && self.databases.len() == 1 && copy.begin.sequence > 0
         {
-            self.raise_floor(Place {
+            self.raise_floor(SortKey {
                 position: copy.begin.position.clone(),
                 sequence: copy.begin.sequence - 1,
             });
         }
-        (self.copied, self.changed_at) = (Some(copy.begin), Some(MERGE_AT_ONCE));
+        self.copied = Some(copy.begin);
+        self.changed_at = Some(MERGE_AT_ONCE);
         self.raise_floor(copy.truncate.unwrap_or_default());
         for version in self.versions.values_mut() {
             version.shown.clone_from(&version.newest);
@@ -332,14 +357,15 @@ impl Index {
         }
     }
 
-    fn raise_floor(&mut self, floor: Place) {
+    fn raise_floor(&mut self, floor: SortKey) {
         if floor > self.floor {
             self.changed_at.get_or_insert(Utc::now().timestamp_millis());
             for entries in self.lists() {
                 entries.retain(|entry| entry.newest > floor);
             }
-            self.leftovers.take_if(|it| it.newest <= floor);
-            (self.floor, self.unmergeable) = (floor, None);
+            self.orphaned.take_if(|it| it.newest <= floor);
+            self.floor = floor;
+            self.unmergeable = None;
         }
     }
 
@@ -352,7 +378,8 @@ impl Index {
         ]
     }
 
-    /// The table is whole once each partition has had a truncate after its last gap.
+    /// Marks the table as incomplete if its topic has new gaps. It is whole again once each partition has had
+    /// a truncate after its last gap.
     pub(super) fn check(&mut self, gaps: &Gaps) {
         if (gaps.iter()).any(|(partition, count)| self.gaps.get(partition) < Some(count)) {
             let cause = "records of its topic expired before the sink read them";
@@ -362,6 +389,7 @@ impl Index {
         }
     }
 
+    /// Why the view must fail instead of returning a part of the table.
     pub(super) fn find_problem(&self) -> Option<String> {
         let is_first = self.copied.is_none() && (self.awaits_copy || self.copy.is_some());
         match &self.lacks {
@@ -381,9 +409,9 @@ impl Index {
         });
         let abandoned =
             is_abandoned.then_some("its changes wait for a copy that has stood still for an hour");
-        self.leftovers
+        self.orphaned
             .as_ref()
-            .map(Leftovers::cause)
+            .map(OrphanedRows::cause)
             .or(self.lacks.as_deref())
             .or(self.unmergeable.as_deref())
             .or(abandoned)

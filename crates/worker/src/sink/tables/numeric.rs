@@ -11,7 +11,8 @@ use crate::column_type::ColumnType;
 use crate::json_array::serialize_as_array;
 
 const PRECISION: u8 = 38;
-/// Enough for most columns, because each change of the type makes readers load the view again.
+/// The preferred number of decimals. It is generous, because each change of the type makes readers load the
+/// view again.
 const USUAL_SCALE: u8 = 9;
 
 /// The numbers of digits before and after the decimal point.
@@ -49,6 +50,7 @@ impl Digits {
         most.fraction = most.fraction.max(width.fraction);
     }
 
+    /// The decimal type that holds all values of the column, or a float if none does.
     pub(super) fn type_of(&self, name: &str) -> ColumnType {
         let Width { whole, fraction } = self.0.get(name).copied().unwrap_or_default();
         if whole.saturating_add(fraction) > PRECISION {

@@ -21,12 +21,12 @@ const MAX_POSITION_BYTES: usize = 150;
 /// Where a change is in the database's log. In JSON it is the text by which a view orders changes.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub(super) struct Place {
+pub(super) struct SortKey {
     pub(super) position: String,
     pub(super) sequence: i64,
 }
 
-impl Place {
+impl SortKey {
     /// Whether the position fits into an object name, and sorts the same in the view as in Rust.
     pub(super) fn is_valid(&self) -> bool {
         self.sequence >= 0
@@ -36,13 +36,13 @@ impl Place {
     }
 }
 
-impl From<Place> for String {
-    fn from(place: Place) -> Self {
-        format!("{}\u{1}{:019}", place.position, place.sequence)
+impl From<SortKey> for String {
+    fn from(sort_key: SortKey) -> Self {
+        format!("{}\u{1}{:019}", sort_key.position, sort_key.sequence)
     }
 }
 
-impl TryFrom<String> for Place {
+impl TryFrom<String> for SortKey {
     type Error = anyhow::Error;
 
     fn try_from(text: String) -> Result<Self> {
@@ -91,7 +91,8 @@ pub(super) fn schema_of(name: &str) -> &str {
     name.split(['.', '/']).next().unwrap_or_default()
 }
 
-/// It does not end in `.parquet`, so that queries for the changes of a table do not find it.
+/// Names an object of merged rows. It does not end in `.parquet`, so that queries for the changes of a table
+/// do not find it.
 pub(super) fn merged(schema: &str, merge: i64, number: u64) -> String {
     format!("{schema}{MERGED_SUFFIX}/{merge}-{number}.part")
 }
@@ -121,7 +122,7 @@ pub(super) fn hash(bytes: &[u8]) -> String {
 }
 
 /// An object's name. It includes the newest change, so that a listing shows which schema is current.
-pub(super) fn file(range: &str, newest: &Place) -> String {
+pub(super) fn file(range: &str, newest: &SortKey) -> String {
     format!(
         "{range}_{}_{}.parquet",
         escape(&newest.position),
@@ -130,10 +131,10 @@ pub(super) fn file(range: &str, newest: &Place) -> String {
 }
 
 /// The newest change and the time of the last record, if [`file`] has named the object.
-pub(super) fn newest(name: &str) -> Option<(Place, i64)> {
+pub(super) fn newest(name: &str) -> Option<(SortKey, i64)> {
     let file = name.rsplit('/').next()?;
-    let (range, place) = file.strip_suffix(".parquet")?.split_once('_')?;
-    let (position, sequence) = place.rsplit_once('_')?;
+    let (range, sort_key) = file.strip_suffix(".parquet")?.split_once('_')?;
+    let (position, sequence) = sort_key.rsplit_once('_')?;
     let mut parts = position.split('~');
     let mut bytes = parts.next()?.as_bytes().to_vec();
     for part in parts {
@@ -141,11 +142,11 @@ pub(super) fn newest(name: &str) -> Option<(Place, i64)> {
         bytes.push(u8::from_str_radix(code, 16).ok()?);
         bytes.extend(rest.bytes());
     }
-    let place = Place {
+    let sort_key = SortKey {
         position: String::from_utf8(bytes).ok()?,
         sequence: sequence.parse().ok()?,
     };
-    Some((place, range.split('-').nth(3)?.parse().unwrap_or(0)))
+    Some((sort_key, range.split('-').nth(3)?.parse().unwrap_or(0)))
 }
 
 fn escape(position: &str) -> String {

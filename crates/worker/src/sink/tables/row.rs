@@ -1,6 +1,6 @@
 //! A change of a table, as one row of an object.
 
-use super::paths::Place;
+use super::paths::SortKey;
 
 #[derive(Clone, PartialEq)]
 pub(super) enum Cell {
@@ -23,7 +23,7 @@ impl Cell {
     }
 }
 
-/// `BeforeUpdate` sorts before the `Update` whose place it shares.
+/// `BeforeUpdate` sorts before the `Update` whose sort key it shares.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Operation {
     #[default]
@@ -61,7 +61,7 @@ impl Operation {
 #[derive(Default)]
 pub(super) struct Row {
     pub(super) operation: Operation,
-    pub(super) place: Place,
+    pub(super) sort_key: SortKey,
     pub(super) key: Option<String>,
     /// In microseconds.
     pub(super) changed_at: Option<i64>,
@@ -90,7 +90,7 @@ impl Row {
     pub(super) fn size(&self) -> usize {
         const ALLOCATION: usize = 24;
         let own = [
-            Some(&*self.place.position),
+            Some(&*self.sort_key.position),
             self.key.as_deref(),
             self.transaction.as_deref(),
         ];

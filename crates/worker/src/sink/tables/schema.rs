@@ -45,7 +45,7 @@ impl Schema {
         !self.partial && !self.columns.is_empty()
     }
 
-    pub(super) fn is_of_truncates(&self) -> bool {
+    pub(super) fn is_truncate_schema(&self) -> bool {
         self.partial && self.columns.is_empty()
     }
 

@@ -27,19 +27,21 @@ pub(super) struct View<'a> {
 
 impl View<'_> {
     pub(super) fn sql(&self) -> String {
-        let (stored, shown) = (self.current.stored_names(), self.current.shown_names());
-        let (name, with_unfit) = (
-            identifier(self.name),
-            identifier(&format!("{}+unfit", self.name)),
-        );
+        let stored = self.current.stored_names();
+        let shown = self.current.shown_names();
+        let name = identifier(self.name);
+        let with_unfit = identifier(&format!("{}+unfit", self.name));
         let sources: Vec<_> = self
             .index
             .schemas()
             .map(|(id, schema)| self.source(id, schema))
             .collect();
-        let (version, listed, check) = (&self.index.view, self.listed(), self.check());
+        let version = &self.index.view;
+        let listed = self.listed();
+        let check = self.check();
         let sources = sources.join("\n  UNION ALL\n");
-        let (live, guard) = (self.each(|n, name| self.live(n, name)), self.guard());
+        let live = self.each(|n, name| self.live(n, name));
+        let guard = self.guard();
         let rows = if self.current.keyed {
             self.by_key()
         } else {
@@ -115,7 +117,8 @@ SET dynamic_or_filter_threshold = 10000;
     /// Reads the index, at each query.
     fn listed(&self) -> String {
         let path = |name: &str| literal(&format!("{}/{name}", self.url));
-        let (index, pages) = (path(INDEX), path(&format!("{WORK}/*.json")));
+        let index = path(INDEX);
+        let pages = path(&format!("{WORK}/*.json"));
         let entries = r#"'[{"name": "VARCHAR", "newest": "VARCHAR", "listed_at": "BIGINT"}]'"#;
         let folders = self.folders(|_| true).unwrap_or_default();
         format!(
@@ -137,7 +140,8 @@ SET dynamic_or_filter_threshold = 10000;
 
     /// SQL that makes the view fail if it is outdated, or would lack rows.
     fn check(&self) -> String {
-        let (name, version) = (self.name, literal(&self.index.view));
+        let name = self.name;
+        let version = literal(&self.index.view);
         let view = literal(&format!("{}/{VIEW}", self.url));
         let fail = |message: String| literal(&format!("{name} {message}"));
         let no_index = fail(format!("has no {INDEX}: restore it, or {COPY}"));
@@ -182,7 +186,8 @@ SET dynamic_or_filter_threshold = 10000;
         entries.join(",\n    ")
     }
 
-    /// Each folder is read separately, because DuckDB would round values to find a common type.
+    /// The query for the objects of one schema. Each is read separately, because DuckDB would round values to
+    /// find a common type.
     fn source(&self, id: &str, schema: &Schema) -> String {
         let stored = schema.stored_names();
         let columns = self.each(|n, name| {
@@ -217,21 +222,22 @@ SET dynamic_or_filter_threshold = 10000;
         )
     }
 
-    /// A column that is added again does not get its old values back.
+    /// The SQL for column `n`, without its values from before it was dropped. A column that is added again
+    /// must not get them back.
     fn live(&self, n: usize, name: &str) -> String {
         let text = format!("CASE WHEN value{n} IS NULL THEN text{n} END");
         let without = self
             .index
             .schemas()
             .filter(|(_, schema)| schema.lacks(name));
-        let places: Vec<_> = without
+        let sort_keys: Vec<_> = without
             .map(|(id, _)| format!("fields->>'/versions/{id}/shown/place'"))
             .collect();
-        if places.is_empty() {
+        if sort_keys.is_empty() {
             return format!("value{n}, {text} AS text{n}");
         }
-        let places = places.join(", ");
-        let dropped = format!("place <= (SELECT greatest({places}) FROM state)");
+        let sort_keys = sort_keys.join(", ");
+        let dropped = format!("place <= (SELECT greatest({sort_keys}) FROM state)");
         format!(
             "CASE WHEN {dropped} THEN NULL ELSE value{n} END AS value{n},
     CASE WHEN {dropped} THEN NULL ELSE {text} END AS text{n}"
@@ -287,6 +293,7 @@ SET dynamic_or_filter_threshold = 10000;
         format!("{mixed}\n{incomplete}\n{overtaken}")
     }
 
+    /// The SQL that reduces the changes of a table with a key to its current rows.
     fn by_key(&self) -> String {
         let columns = self.each(|n, name| {
             let filter = format!("FILTER (NOT list_contains(absent, {}))", literal(name));
@@ -319,6 +326,7 @@ SET dynamic_or_filter_threshold = 10000;
         )
     }
 
+    /// The same for a table without a key, whose rows are identified by all their values.
     fn by_values(&self) -> String {
         let columns = self.each(|n, _| format!("value{n}, text{n}"));
         format!(

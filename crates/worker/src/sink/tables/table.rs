@@ -8,10 +8,10 @@ use futures::stream::TryChunksError;
 use object_store::PutMode;
 use tokio::sync::Mutex;
 
-use super::file::{Own, Writer};
+use super::file::{MetaColumns, Writer};
 use super::folder::Folder;
 use super::index::MERGE_AT_ONCE;
-use super::index::{Entry, Index, Newest};
+use super::index::{Entry, Index, NewestChange};
 use super::paths::{self, INDEX, SCHEMA_PREFIX, VIEW};
 use super::schema::Schema;
 use super::sql::{self, View};
@@ -29,9 +29,11 @@ struct Page {
 pub(super) struct Table {
     pub(super) folder: Folder,
     pub(super) index: Index,
+    /// The index as it was read, to detect changes.
     stored: Index,
     /// The pages to store before the index.
     pages: Vec<Page>,
+    /// The condition that keeps the write from replacing a newer index.
     mode: PutMode,
 }
 
@@ -49,14 +51,15 @@ impl Table {
     }
 
     /// Whether a worker without indexes has written here last, before an upgrade or after a rollback.
-    pub(super) async fn is_inherited(folder: &Folder) -> Result<bool> {
+    pub(super) async fn is_legacy(folder: &Folder) -> Result<bool> {
         let (view, _) = folder.get(VIEW).await?;
         Ok(view.is_some_and(|view| sql::is_without_index(&view)))
     }
 
-    /// Lists the objects of such a worker. The `uploads` are ours, and wait for their turn.
-    pub(super) async fn adopt(&mut self, uploads: &Mutex<Uploads>) -> Result<()> {
-        // That worker has passed over the end of a copy.
+    /// Adds the objects of a worker version without indexes to the index. It leaves out the `uploads` of this
+    /// sink, which are added when their batch is committed.
+    pub(super) async fn import_legacy(&mut self, uploads: &Mutex<Uploads>) -> Result<()> {
+        // The older worker has ignored the record that ends a copy, so nothing else would end it.
         self.index.finish_copy();
         self.index.copied.get_or_insert_default();
         for id in self.folder.folders().await? {
@@ -74,7 +77,7 @@ impl Table {
             {
                 let unlisted = uploads.lock().await.names(&self.folder);
                 for name in names.iter().filter(|name| !unlisted.contains(*name)) {
-                    self.adopt_object(&id, &schema, name);
+                    self.import_object(&id, &schema, name);
                 }
                 self.store_pages().await?;
             }
@@ -83,16 +86,16 @@ impl Table {
         Ok(())
     }
 
-    fn adopt_object(&mut self, id: &str, schema: &Schema, name: &str) {
-        let Some((place, published_at)) = paths::newest(name) else {
+    fn import_object(&mut self, id: &str, schema: &Schema, name: &str) {
+        let Some((sort_key, published_at)) = paths::newest(name) else {
             return;
         };
-        if schema.is_of_truncates() {
-            return self.index.truncate(&place);
+        if schema.is_truncate_schema() {
+            return self.index.truncate(&sort_key);
         }
-        self.index.add_object(name, &place);
-        let newest = Newest {
-            place,
+        self.index.add_object(name, &sort_key);
+        let newest = NewestChange {
+            sort_key,
             published_at,
             numeric: BTreeSet::new(),
         };
@@ -100,7 +103,7 @@ impl Table {
     }
 
     /// Moves the entries of the changes to a page, if there are at least `count`.
-    pub(super) fn turn_page(&mut self, count: usize) -> Result<()> {
+    pub(super) fn move_changes_to_page(&mut self, count: usize) -> Result<()> {
         let index = &mut self.index;
         let newest = index.changes.iter().map(|it| &it.newest).max().cloned();
         if let Some(newest) = newest.filter(|_| index.changes.len() >= count) {
@@ -119,7 +122,7 @@ impl Table {
     }
 
     async fn store_pages(&mut self) -> Result<()> {
-        self.turn_page(PAGE_ENTRIES)?;
+        self.move_changes_to_page(PAGE_ENTRIES)?;
         while let Some(Page { name, content }) = self.pages.pop() {
             self.folder.put(&name, content).await?;
         }
@@ -130,8 +133,11 @@ impl Table {
     /// `url` is the address of the bucket for DuckDB.
     pub(super) async fn write(mut self, url: &str, known_view: Option<&str>) -> Result<Index> {
         self.store_pages().await?;
-        let (folder, mut index, stored) = (self.folder, self.index, self.stored);
-        // A copy also brings back what has expired.
+        let folder = self.folder;
+        let mut index = self.index;
+        let stored = self.stored;
+        // After a new copy, the schemas and the view are written again, in case a lifecycle rule has deleted
+        // them.
         let is_copied = stored.copied.is_some() && stored.copied != index.copied;
         for (id, version) in &index.versions {
             if !stored.versions.contains_key(id) || is_copied {
@@ -164,7 +170,8 @@ impl Table {
                 current: current.schema,
                 shown,
             };
-            let (new, (old, mode)) = (view.sql(), folder.get(VIEW).await?);
+            let new = view.sql();
+            let (old, mode) = folder.get(VIEW).await?;
             if old.is_none_or(|old| old != new) {
                 folder.put_if(VIEW, new.into(), mode).await?;
             }
@@ -173,10 +180,10 @@ impl Table {
     }
 }
 
-/// Stores what belongs beside the folder of a schema.
+/// Stores a schema as JSON, and an empty Parquet object from which DuckDB takes its columns.
 async fn describe(folder: &Folder, id: &str, schema: &Schema) -> Result<()> {
-    if !schema.is_of_truncates() {
-        let empty = Writer::new(schema, Own::All, Compression::None)?.finish()?;
+    if !schema.is_truncate_schema() {
+        let empty = Writer::new(schema, MetaColumns::All, Compression::None)?.finish()?;
         folder.put(&paths::placeholder(id), empty).await?;
     }
     folder

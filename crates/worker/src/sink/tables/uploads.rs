@@ -1,54 +1,57 @@
 //! The objects that are being stored, and that no index lists yet.
+//!
+//! A merge deletes unlisted objects, and must spare these.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::{Arc, Weak};
 
 use object_store::path::Path;
 
-use super::addition::Addition;
 use super::folder::Folder;
+use super::new_object::NewObject;
 use crate::sink::destination::Batch;
 
-/// By the folder of their table. They count only while their batch exists, because it is read again
-/// after a failure.
+/// The uploads, by the folder of their table. One counts only while its batch exists, because a dropped batch
+/// is read and uploaded again.
 #[derive(Default)]
 pub(super) struct Uploads(BTreeMap<Path, Vec<Upload>>);
 
 struct Upload {
     batch: Weak<Batch>,
-    addition: Arc<Addition>,
+    new_object: Arc<NewObject>,
 }
 
 impl Upload {
-    fn is_of(&self, batch: &Batch) -> bool {
+    fn belongs_to(&self, batch: &Batch) -> bool {
         std::ptr::eq(self.batch.as_ptr(), batch)
     }
 }
 
 impl Uploads {
-    pub(super) fn add(&mut self, batch: &Arc<Batch>, addition: Addition) {
-        let uploads = self.0.entry(addition.folder.clone()).or_default();
+    pub(super) fn add(&mut self, batch: &Arc<Batch>, new_object: NewObject) {
+        let uploads = self.0.entry(new_object.folder.clone()).or_default();
         uploads.retain(|it| {
-            it.batch.strong_count() > 0 && !(it.is_of(batch) && it.addition.name == addition.name)
+            it.batch.strong_count() > 0
+                && !(it.belongs_to(batch) && it.new_object.name == new_object.name)
         });
         uploads.push(Upload {
             batch: Arc::downgrade(batch),
-            addition: addition.into(),
+            new_object: new_object.into(),
         });
     }
 
-    pub(super) fn of(&self, batch: &Batch) -> Vec<(Path, Vec<Arc<Addition>>)> {
+    pub(super) fn for_batch(&self, batch: &Batch) -> Vec<(Path, Vec<Arc<NewObject>>)> {
         let tables = self.0.iter().filter_map(|(folder, uploads)| {
-            let uploads = uploads.iter().filter(|it| it.is_of(batch));
-            let additions: Vec<_> = uploads.map(|it| it.addition.clone()).collect();
-            (!additions.is_empty()).then(|| (folder.clone(), additions))
+            let uploads = uploads.iter().filter(|it| it.belongs_to(batch));
+            let new_objects: Vec<_> = uploads.map(|it| it.new_object.clone()).collect();
+            (!new_objects.is_empty()).then(|| (folder.clone(), new_objects))
         });
         tables.collect()
     }
 
     pub(super) fn remove(&mut self, batch: &Batch, table: &Path) {
         let mut uploads = self.0.remove(table).unwrap_or_default();
-        uploads.retain(|it| !it.is_of(batch));
+        uploads.retain(|it| !it.belongs_to(batch));
         if !uploads.is_empty() {
             self.0.insert(table.clone(), uploads);
         }
@@ -57,6 +60,6 @@ impl Uploads {
     pub(super) fn names(&self, table: &Folder) -> HashSet<String> {
         let uploads = self.0.get(&table.path).into_iter().flatten();
         let uploads = uploads.filter(|it| it.batch.strong_count() > 0);
-        uploads.map(|it| it.addition.name.clone()).collect()
+        uploads.map(|it| it.new_object.name.clone()).collect()
     }
 }

@@ -8,7 +8,7 @@ use chrono::NaiveDate;
 use serde_json::value::RawValue;
 
 use crate::column_type::ColumnType;
-use crate::sink::readable::has_lone_surrogate;
+use crate::sink::portable_json::has_lone_surrogate;
 
 /// A decimal with more digits is stored in 16 bytes.
 pub(super) const MAX_INT64_PRECISION: u8 = 18;
@@ -97,7 +97,8 @@ fn element(text: &str) -> Option<(Cow<'_, str>, &str)> {
         let is_plain = !element.is_empty() && !element.contains(['{', '}', '"', '\\']);
         return is_plain.then_some((element.into(), rest));
     };
-    let (mut element, mut characters) = (String::new(), quoted.chars());
+    let mut element = String::new();
+    let mut characters = quoted.chars();
     loop {
         match characters.next()? {
             '"' => return Some((element.into(), characters.as_str())),
@@ -162,7 +163,8 @@ fn days(date: &str, is_bc: bool) -> Option<i32> {
 
 fn micros_of_day(text: &str) -> Option<i64> {
     let (clock, fraction) = text.split_once('.').unwrap_or((text, ""));
-    let (mut parts, mut seconds) = (clock.splitn(3, ':'), 0);
+    let mut parts = clock.splitn(3, ':');
+    let mut seconds = 0;
     for limit in [24, 60, 60] {
         seconds = seconds * 60 + digits::<i64>(parts.next()?).filter(|part| *part < limit)?;
     }

@@ -14,7 +14,7 @@ use crate::source::table::Table;
 
 pub(crate) struct Column {
     pub(crate) name: String,
-    /// As in `information_schema`.
+    /// The type's name in `information_schema.columns`, such as `varchar`.
     pub(super) data_type: String,
     /// The character set for decoding the column's bytes. `None` if it is not supported.
     pub(super) charset: Option<Charset>,
@@ -54,7 +54,7 @@ struct IndexPart {
     is_partial: bool,
 }
 
-pub(crate) struct Captured {
+pub(crate) struct CapturedTable {
     pub(crate) rule: Rule,
     pub(crate) columns: Vec<Column>,
     pub(crate) key: Vec<String>,
@@ -65,6 +65,7 @@ pub(crate) struct Captured {
     /// Why the table cannot be captured as it is.
     pub(super) problem: Option<String>,
     pub(super) estimated_rows: Option<u64>,
+    /// The table's engine is `InnoDB`, which has consistent snapshots.
     pub(super) has_snapshots: bool,
 }
 
@@ -72,7 +73,7 @@ pub(super) fn sql_name(name: &Name) -> String {
     format!("{}.{}", quote(&name.schema), quote(&name.table))
 }
 
-impl Captured {
+impl CapturedTable {
     /// Returns `None` if the table no longer exists.
     pub(super) async fn load(
         connection: &mut Conn,
@@ -112,6 +113,7 @@ impl Captured {
         Ok(Some(table))
     }
 
+    /// Finds the unique index on exactly the key's columns, and notes whether there is a primary key.
     async fn find_index(&mut self, connection: &mut Conn) -> Result<Option<Index>> {
         let sql = "SELECT index_name, column_name, collation = 'D', sub_part IS NOT NULL OR index_type <> 'BTREE'
             FROM information_schema.statistics WHERE table_schema = ? AND table_name = ? AND non_unique = 0
@@ -170,6 +172,7 @@ impl Captured {
             .collect()
     }
 
+    /// The encoder for the table's copied rows.
     pub(crate) fn table(&self, topic: String, include_types: bool) -> Table {
         let table = Table::new(&self.rule, topic, &self.names(), &self.key);
         let types = self.columns.iter().map(|column| column.kind.clone());

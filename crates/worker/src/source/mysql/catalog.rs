@@ -7,15 +7,15 @@ use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Row};
 
 use super::binlog::effect::Name;
-use super::binlog::references::{self, Reference};
+use super::binlog::foreign_keys::{self, ForeignKey};
 use super::binlog::rows::Action;
-use super::captured::{Captured, sql_name};
+use super::captured::{CapturedTable, sql_name};
 use super::config::{Filter, originals};
 use super::connection::error_code;
 use super::server::Server;
-use crate::source::columns::{Histories, without_ids};
-use crate::source::roster::Problems;
+use crate::source::registry::Problems;
 use crate::source::rule::Rule;
+use crate::source::schema_history::{SchemaHistory, without_ids};
 
 pub(super) const MISSING: &str = "the table is missing, or is a view, whose changes are not in the log: create it, grant SELECT on it, or correct include_tables";
 pub(super) const NO_SUCH_TABLE: u16 = 1146;
@@ -34,11 +34,11 @@ struct Cascade<'a> {
 #[derive(Default)]
 pub(crate) struct Catalog {
     /// The captured tables, by `stream` name.
-    pub(crate) tables: BTreeMap<String, Captured>,
+    pub(crate) tables: BTreeMap<String, CapturedTable>,
     /// Views and sequences. DDL names them like tables, and the log has a sequence's state as rows.
     others: BTreeSet<Name>,
     /// The cascading foreign keys of the captured tables, and of the tables that those refer to.
-    references: BTreeMap<Name, Vec<Reference>>,
+    foreign_keys: BTreeMap<Name, Vec<ForeignKey>>,
 }
 
 impl Catalog {
@@ -46,7 +46,7 @@ impl Catalog {
         connection: &mut Conn,
         server: &Server,
         filter: &Filter,
-        histories: &Histories,
+        schema_history: &SchemaHistory,
     ) -> Result<Self> {
         let sql = "SELECT table_schema, table_name FROM information_schema.tables WHERE table_type <> 'VIEW'";
         let names = connection.query_map(sql, |(schema, table)| Name { schema, table });
@@ -57,7 +57,7 @@ impl Catalog {
         for name in &names {
             if filter.rule(name).is_some() && !catalog.ignores(name, filter) {
                 catalog
-                    .refresh(connection, server, filter, histories, name)
+                    .refresh(connection, server, filter, schema_history, name)
                     .await?;
             }
         }
@@ -67,7 +67,7 @@ impl Catalog {
     /// The tables whose rule does not fit, or that have a column that cannot be read from the log.
     pub(super) fn unfit(&self) -> Problems {
         let problem =
-            |(name, table): (&String, &Captured)| Some((name.clone(), table.problem.clone()?));
+            |(name, table): (&String, &CapturedTable)| Some((name.clone(), table.problem.clone()?));
         self.tables.iter().filter_map(problem).collect()
     }
 
@@ -97,7 +97,7 @@ impl Catalog {
         connection: &mut Conn,
         server: &Server,
         filter: &Filter,
-        histories: &Histories,
+        schema_history: &SchemaHistory,
         name: &Name,
     ) -> Result<()> {
         self.others.remove(name);
@@ -118,39 +118,41 @@ impl Catalog {
             }
             // MySQL logs DDL before it commits it. This waits for the table's lock, so it must come first:
             // `information_schema` does not wait, and would return the old columns and key.
-            self.read_references(connection, name).await?;
+            self.read_foreign_keys(connection, name).await?;
             let is_versioned = kind == "SYSTEM VERSIONED";
-            let Some(mut table) = Captured::load(connection, server, rule, is_versioned).await?
+            let Some(mut table) =
+                CapturedTable::load(connection, server, rule, is_versioned).await?
             else {
                 return Ok(());
             };
-            (table.estimated_rows, table.has_snapshots) = (rows, engine == "InnoDB");
-            if let Err(error) = histories.check(&table.rule, &without_ids(&table.names())) {
+            table.estimated_rows = rows;
+            table.has_snapshots = engine == "InnoDB";
+            if let Err(error) = schema_history.check(&table.rule, &without_ids(&table.names())) {
                 table.problem = Some(error.to_string());
             }
             self.tables.insert(table.rule.name(), table);
-        } else if self.references.contains_key(name) {
-            self.read_references(connection, name).await?;
+        } else if self.foreign_keys.contains_key(name) {
+            self.read_foreign_keys(connection, name).await?;
         }
         Ok(())
     }
 
     /// Reads the foreign keys of a table, and of the parents that are not known yet.
-    async fn read_references(&mut self, connection: &mut Conn, name: &Name) -> Result<()> {
+    async fn read_foreign_keys(&mut self, connection: &mut Conn, name: &Name) -> Result<()> {
         let mut names = vec![name.clone()];
         while let Some(name) = names.pop() {
             let row = show_create(connection, &name).await?.ok();
             let definition: Vec<u8> = row.and_then(|row| row.get(1)).unwrap_or_default();
-            let found = references::parse(&String::from_utf8_lossy(&definition), &name.schema);
+            let found = foreign_keys::parse(&String::from_utf8_lossy(&definition), &name.schema);
             let parents: Vec<_> = found
                 .iter()
-                .map(|reference| reference.parent.clone())
+                .map(|foreign_key| foreign_key.parent.clone())
                 .collect();
-            self.references.insert(name, found);
+            self.foreign_keys.insert(name, found);
             names.extend(
                 parents
                     .into_iter()
-                    .filter(|parent| !self.references.contains_key(parent)),
+                    .filter(|parent| !self.foreign_keys.contains_key(parent)),
             );
         }
         Ok(())
@@ -160,19 +162,19 @@ impl Catalog {
     pub(super) fn children<'a>(
         &'a self,
         parent: &'a Name,
-    ) -> impl Iterator<Item = (&'a Name, &'a Reference)> {
+    ) -> impl Iterator<Item = (&'a Name, &'a ForeignKey)> {
         // Every parent has an entry, so most tables need no search.
         let all = self
-            .references
+            .foreign_keys
             .contains_key(parent)
-            .then_some(&self.references);
+            .then_some(&self.foreign_keys);
         all.into_iter()
             .flatten()
-            .flat_map(move |(child, references)| {
-                let own = references
+            .flat_map(move |(child, foreign_keys)| {
+                let own = foreign_keys
                     .iter()
-                    .filter(move |reference| reference.parent == *parent);
-                own.map(move |reference| (child, reference))
+                    .filter(move |foreign_key| foreign_key.parent == *parent);
+                own.map(move |foreign_key| (child, foreign_key))
             })
     }
 
@@ -182,7 +184,7 @@ impl Catalog {
         &self,
         parent: &Name,
         action: Action,
-        applies: impl Fn(&Reference) -> bool,
+        applies: impl Fn(&ForeignKey) -> bool,
     ) -> BTreeSet<Name> {
         let mut found = BTreeSet::new();
         let mut next = vec![Cascade {
@@ -196,15 +198,15 @@ impl Catalog {
             is_first,
         }) = next.pop()
         {
-            for (child, reference) in self.children(name) {
+            for (child, foreign_key) in self.children(name) {
                 let follows = if is_delete {
-                    reference.follows_delete
+                    foreign_key.cascades_delete
                 } else {
-                    reference.follows_update
+                    foreign_key.cascades_update
                 };
-                let deletes_child = is_delete && !reference.sets_null;
+                let deletes_child = is_delete && !foreign_key.sets_null;
                 if follows
-                    && (!is_first || applies(reference))
+                    && (!is_first || applies(foreign_key))
                     && found.insert((child, deletes_child))
                 {
                     next.push(Cascade {

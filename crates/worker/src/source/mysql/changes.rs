@@ -9,18 +9,18 @@ use super::binlog::effect::Name;
 use super::binlog::event::TABLE_MAP;
 use super::binlog::map::{self, TableMap};
 use super::binlog::rows::{self, Action, Rows};
+use super::binlog_reader::{BinlogReader, Disconnected, Start};
+use super::dispatcher::LastChange;
+use super::dispatcher::{Dispatcher, MappedTable};
 use super::layout::Layout;
-use super::log::{Disconnected, Log, Start};
-use super::output::LastChange;
-use super::output::{Mapped, Output};
 use super::server::Position;
-use super::transaction::{Entry, Extent, Transaction};
+use super::transaction::{BinlogRange, Entry, Transaction};
 use crate::error::{Failure, TableFailure};
 use crate::source::event::Origin;
 use crate::source::selection::SnapshotMode;
 use crate::source::table::{Change, Row};
 
-/// A table gets a new ID whenever the server opens it again.
+/// Limits the cache of table maps, because a table gets a new ID whenever the server opens it again.
 const MAX_MAPS: usize = 256;
 
 /// The commit of a prepared XA transaction, whose rows are earlier in the binlog.
@@ -40,26 +40,33 @@ pub(super) fn key(row: &Row<'_>, positions: &[usize]) -> Vec<Option<String>> {
     positions.iter().map(text).collect()
 }
 
-impl Output<'_> {
+impl Dispatcher<'_> {
     /// Publishes a transaction, reading it from the log again if `entries` is `None`. If `commit` is
     /// given, all changes get its position and time.
     pub(super) async fn publish(
         &mut self,
-        extent: &Extent,
+        binlog_range: &BinlogRange,
         entries: Option<Vec<Entry>>,
         commit: Option<XaCommit<'_>>,
     ) -> Result<(), Failure> {
-        if self.notes.maps.len() > MAX_MAPS {
-            self.notes.maps.clear();
+        if self.transient.maps.len() > MAX_MAPS {
+            self.transient.maps.clear();
         }
         let mut origin = Origin::log(String::new(), DateTime::default());
         if let Some(entries) = entries {
             for entry in entries {
-                self.entry(&entry, extent, commit, &mut origin).await?;
+                self.publish_entry(&entry, binlog_range, commit, &mut origin)
+                    .await?;
             }
             return Ok(());
         }
-        let mut log = Log::open(self.config, self.server, Start::At(&extent.start), None).await?;
+        let mut log = BinlogReader::open(
+            self.config,
+            self.server,
+            Start::At(&binlog_range.start),
+            None,
+        )
+        .await?;
         let mut transaction = loop {
             let event = log.next().await?;
             if let Some(transaction) = Transaction::begin(&event, &log.position)? {
@@ -70,10 +77,11 @@ impl Output<'_> {
             let event = log.next().await?;
             let (entry, end) =
                 transaction.read(event, log.position.offset, self.server, |name| {
-                    self.matters(name)
+                    self.is_relevant(name)
                 })?;
             if let Some(entry) = entry {
-                self.entry(&entry, extent, commit, &mut origin).await?;
+                self.publish_entry(&entry, binlog_range, commit, &mut origin)
+                    .await?;
             }
             if end.is_some() {
                 return Ok(());
@@ -81,42 +89,45 @@ impl Output<'_> {
         }
     }
 
-    async fn entry(
+    async fn publish_entry(
         &mut self,
         entry: &Entry,
-        extent: &Extent,
+        binlog_range: &BinlogRange,
         commit: Option<XaCommit<'_>>,
         origin: &mut Origin,
     ) -> Result<(), Failure> {
-        let (header, data) = (entry.event.header(), entry.event.data());
+        let header = entry.event.header();
+        let data = entry.event.data();
         let code = header.event_type_raw();
         if code == TABLE_MAP {
-            return self.table_map(data);
+            return self.on_table_map(data);
         }
         let own = Position {
             offset: entry.offset,
-            ..extent.start.clone()
+            ..binlog_range.start.clone()
         };
         let position = commit.map_or(&own, |it| it.position);
         let time = commit.map_or(header.timestamp(), |it| it.time);
         let position = self.progress.saved.generation.position(position);
         // Several events can have one position, and then share its sequence.
         if origin.position != position {
-            (origin.position, origin.sequence) = (position, 0);
+            origin.position = position;
+            origin.sequence = 0;
         }
         origin.timestamp = DateTime::from_timestamp(time.into(), 0).unwrap_or_default();
         origin.awaits_copy = false;
         match rows::action(code) {
-            None => self.statement(&entry.effects, origin).await,
-            Some(_) if extent.is_undone(entry.index) => Ok(()),
-            Some(action) => self.rows(code, action, data, origin).await,
+            None => self.apply_statement(&entry.effects, origin).await,
+            Some(_) if binlog_range.is_rolled_back(entry.index) => Ok(()),
+            Some(action) => self.publish_rows(code, action, data, origin).await,
         }
     }
 
-    fn table_map(&mut self, event: &[u8]) -> Result<(), Failure> {
+    /// Remembers the columns for the row events that follow.
+    fn on_table_map(&mut self, event: &[u8]) -> Result<(), Failure> {
         let id = map::table_id(event)?;
         if self
-            .notes
+            .transient
             .maps
             .get(&id)
             .is_some_and(|known| known.event == event)
@@ -137,21 +148,22 @@ impl Output<'_> {
                 &rule,
                 self.filter.topic(&rule),
                 captured,
-                &mut self.roster.histories,
+                &mut self.registry.schema_history,
                 self.config.include_types,
             )
         });
-        let mapped = Mapped {
+        let mapped = MappedTable {
             event: event.to_vec(),
             name,
             map,
             layout,
         };
-        self.notes.maps.insert(id, Arc::new(mapped));
+        self.transient.maps.insert(id, Arc::new(mapped));
         Ok(())
     }
 
-    async fn rows(
+    /// Publishes the changes of one row event, and marks the tables as stale to which they may cascade.
+    async fn publish_rows(
         &mut self,
         code: u8,
         action: Action,
@@ -159,12 +171,12 @@ impl Output<'_> {
         origin: &mut Origin,
     ) -> Result<(), Failure> {
         let mapped = self
-            .notes
+            .transient
             .maps
             .get(&map::table_id(data)?)
             .cloned()
             .context(Disconnected)?;
-        let Mapped {
+        let MappedTable {
             name, map, layout, ..
         } = &*mapped;
         let rows = match Rows::parse(code, data, map) {
@@ -173,39 +185,39 @@ impl Output<'_> {
             Err(error) => {
                 self.cascade(name, Some(action), |_| true);
                 return self
-                    .roster
+                    .registry
                     .skip(&name.to_string(), unreadable(name, &error));
             }
         };
-        self.cascade(name, Some(action), |reference| {
+        self.cascade(name, Some(action), |foreign_key| {
             rows.as_ref()
-                .is_none_or(|rows| changes_columns(rows, map, &reference.columns))
+                .is_none_or(|rows| changes_columns(rows, map, &foreign_key.columns))
         });
         let (Some(layout), Some(rows)) = (layout, &rows) else {
             if self.rule(name).is_some() {
-                self.lacks_rows(&name.to_string(), "a change was logged without all columns or their names (set binlog_row_image and binlog_row_metadata to FULL, and clear binlog_row_value_options)");
+                self.on_unlogged_rows(&name.to_string(), "a change was logged without all columns or their names (set binlog_row_image and binlog_row_metadata to FULL, and clear binlog_row_value_options)");
             }
             return Ok(());
         };
         // Without a key, copying a row that was already published would duplicate it.
         if !layout.table.has_visible_key() {
-            self.roster.set_clean(&layout.name, false);
+            self.registry.set_skips_truncate(&layout.name, false);
         }
         origin.awaits_copy = layout.table.marks_copies()
             && self.config.snapshot.mode != SnapshotMode::InitialOnly
-            && self.roster.awaits_copy(&layout.name);
+            && self.registry.awaits_copy(&layout.name);
         self.progress.saved.note_change(&layout.name);
         for images in rows.changes() {
             let row = |image: Option<_>| image.map_or(Ok(None), |image| layout.row(map, &image));
             let (before, after) = match images.and_then(|[old, new]| Ok((row(old)?, row(new)?))) {
                 Ok(rows) => rows,
                 Err(error) => {
-                    self.roster.skip(&layout.name, unreadable(name, &error))?;
+                    self.registry.skip(&layout.name, unreadable(name, &error))?;
                     origin.sequence += 1;
                     continue;
                 }
             };
-            if let Some(window) = self.notes.window(&layout.name) {
+            if let Some(window) = self.transient.window(&layout.name) {
                 window.is_changed = true;
                 let result = after.clone().map(Change::Insert);
                 if let Some(change) = result.or_else(|| before.clone().map(Change::Delete)) {
@@ -228,7 +240,7 @@ impl Output<'_> {
                 .table
                 .publish(change, origin, &mut self.publisher)
                 .await;
-            published.or_else(|error| self.roster.skip(&layout.name, error))?;
+            published.or_else(|error| self.registry.skip(&layout.name, error))?;
         }
         Ok(())
     }

@@ -6,7 +6,7 @@ use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 
 use super::select::{self, Order, Select};
-use crate::source::copy::{CHUNK_BYTES, ChunkRows};
+use crate::source::pacing::{CHUNK_BYTES, ChunkLimit};
 use crate::source::table::{Cell, Row};
 use crate::source::table_state::Cursor;
 
@@ -20,7 +20,7 @@ pub(super) struct Chunk {
 /// Returns `None` if the cursor does not fit the key.
 pub(super) async fn read(
     connection: &mut Conn,
-    limit: &mut ChunkRows,
+    limit: &mut ChunkLimit,
     select: &Select,
     order: &Order,
     cursor: Option<Cursor>,
@@ -51,7 +51,8 @@ pub(super) async fn read(
         return Ok(None);
     };
     let statement = connection.prep(sql).await?;
-    let (mut result, mut bytes) = (connection.exec_iter(&statement, ()).await?, 0);
+    let mut result = connection.exec_iter(&statement, ()).await?;
+    let mut bytes = 0;
     while bytes < CHUNK_BYTES
         && let Some(row) = result.next().await?
     {

@@ -25,7 +25,7 @@ const SESSION: &str = "SET NAMES utf8mb4, character_set_results = NULL, time_zon
         idle_readonly_transaction_timeout = 0, system_versioning_asof = DEFAULT */";
 
 /// Fails if the server does not answer.
-pub(crate) async fn in_time<T>(query: impl Future<Output = Result<T>>) -> Result<T> {
+pub(crate) async fn with_timeout<T>(query: impl Future<Output = Result<T>>) -> Result<T> {
     let result = tokio::time::timeout(READ_TIMEOUT, query).await;
     result.context("MySQL does not answer; check that it runs")?
 }

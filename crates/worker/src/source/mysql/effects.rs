@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::Result;
 
 use super::binlog::effect::{Effect, Name};
-use super::binlog::references::Reference;
+use super::binlog::foreign_keys::ForeignKey;
 use super::binlog::rows::Action;
-use super::captured::Captured;
-use super::output::{GONE, Output, readings};
+use super::captured::CapturedTable;
+use super::dispatcher::{Dispatcher, GONE, possible_names};
 use crate::error::Failure;
 use crate::source::event::Origin;
-use crate::source::roster::Problems;
+use crate::source::registry::Problems;
 use crate::source::rule::Rule;
 use crate::source::table::{Change, Table};
 use crate::source::table_state::{Event, TableState};
@@ -25,11 +25,11 @@ struct Renaming {
     existed: bool,
     exists: bool,
     /// The name now refers to the rows of an excluded table.
-    is_secret: bool,
+    has_excluded_rows: bool,
 }
 
-impl Output<'_> {
-    pub(super) async fn statement(
+impl Dispatcher<'_> {
+    pub(super) async fn apply_statement(
         &mut self,
         effects: &[Effect],
         origin: &mut Origin,
@@ -40,7 +40,7 @@ impl Output<'_> {
         {
             BTreeSet::new()
         } else {
-            self.notes.maps.clear();
+            self.transient.maps.clear();
             self.known_tables()
         };
         // Refresh first, because the catalog determines which names are captured.
@@ -53,23 +53,23 @@ impl Output<'_> {
                         self.truncate(&rule, origin).await?;
                     }
                 }
-                Effect::Created(name) => self.created(name),
+                Effect::Created(name) => self.on_create(name),
                 Effect::Dropped { name, if_exists } => {
                     if !if_exists || known.contains(&name.to_string()) {
-                        self.dropped(name, origin).await?;
+                        self.on_drop(name, origin).await?;
                     }
-                    self.roster.reveal(&name.to_string());
+                    self.registry.unhide(&name.to_string());
                 }
                 Effect::SchemaDropped(schema) => {
-                    let hidden = self.roster.names(|state| *state == TableState::Hidden);
+                    let hidden = self.registry.names(|state| *state == TableState::Hidden);
                     let names = known
                         .iter()
                         .chain(&hidden)
-                        .flat_map(|table| readings(table));
+                        .flat_map(|table| possible_names(table));
                     let names: Vec<_> = names.filter(|name| name.schema == *schema).collect();
                     for name in names {
-                        self.dropped(&name, origin).await?;
-                        self.roster.reveal(&name.to_string());
+                        self.on_drop(&name, origin).await?;
+                        self.registry.unhide(&name.to_string());
                     }
                 }
                 Effect::Renamed { from, to } => self.note_renaming(&mut renamings, from, to),
@@ -78,10 +78,10 @@ impl Output<'_> {
                 Effect::Reindexed(name) => {
                     let table = self.catalog.tables.get(&name.to_string());
                     if table.is_some_and(|table| !table.has_primary_key) {
-                        self.replaced(name, "its key may have changed");
+                        self.invalidate_if_captured(name, "its key may have changed");
                     }
                 }
-                Effect::Unknown => self.doubt_all(&format!(
+                Effect::Unknown => self.mark_all_stale(&format!(
                     "the statement that ends at {} is not known to keep its rows",
                     origin.position
                 )),
@@ -90,31 +90,35 @@ impl Output<'_> {
                 Effect::ColumnRenamed { name, from, to } => {
                     if self
                         .rule(name)
-                        .is_some_and(|rule| rule.is_evaded_by(from, to))
+                        .is_some_and(|rule| rule.is_bypassed_by_rename(from, to))
                     {
-                        self.roster.histories.note_name(&name.to_string(), to);
+                        self.registry
+                            .schema_history
+                            .note_name(&name.to_string(), to);
                         return Err(Failure::Permanent(format!(
                             "the masked or excluded column {from:?} of {name} was renamed to {to:?}: add that to column_masks or exclude_columns"
                         )));
                     }
                 }
-                Effect::Rewritten(name) => self.replaced(name, "DDL has changed its rows"),
+                Effect::Rewritten(name) => {
+                    self.invalidate_if_captured(name, "DDL has changed its rows");
+                }
                 Effect::Written(name) => {
                     if self.rule(name).is_some()
                         && self.catalog.tables.contains_key(&name.to_string())
                     {
-                        self.lacks_rows(&name.to_string(), STATEMENT);
+                        self.on_unlogged_rows(&name.to_string(), STATEMENT);
                     }
                     self.cascade(name, None, |_| true);
                 }
-                Effect::WrittenAnywhere => self.doubt_all(STATEMENT),
+                Effect::WrittenAnywhere => self.mark_all_stale(STATEMENT),
             }
         }
         for (name, renaming) in renamings {
-            self.renamed(&name, &renaming, origin).await?;
+            self.on_rename(&name, &renaming, origin).await?;
         }
         if !refreshed.is_empty() {
-            self.review(&refreshed, Problems::new());
+            self.capture_or_report(&refreshed, Problems::new());
         }
         Ok(())
     }
@@ -143,7 +147,7 @@ impl Output<'_> {
                         .tables
                         .values()
                         .filter(|table| table.rule.schema == *schema);
-                    names.extend(tables.map(Captured::name));
+                    names.extend(tables.map(CapturedTable::name));
                 }
                 _ => {}
             }
@@ -157,18 +161,18 @@ impl Output<'_> {
             };
             // Without a primary key, a unique index serves as one. After a restart the catalog has
             // the new key already, while the cursor of a copy may still be of the old one.
-            let pending = self.roster.state(&table).copy();
+            let pending = self.registry.state(&table).copy();
             let has_cursor = pending.is_some_and(|copy| copy.cursor.is_some());
             if old_key.is_some_and(|key| key != new.key) || (has_cursor && !new.has_primary_key) {
-                self.replaced(name, "its key may have changed");
+                self.invalidate_if_captured(name, "its key may have changed");
             }
         }
         Ok(names.iter().map(Name::to_string).collect())
     }
 
-    fn replaced(&mut self, name: &Name, cause: &str) {
+    fn invalidate_if_captured(&mut self, name: &Name, cause: &str) {
         if self.rule(name).is_some() {
-            self.roster.invalidate(&name.to_string(), cause);
+            self.registry.invalidate(&name.to_string(), cause);
         }
     }
 
@@ -177,20 +181,21 @@ impl Output<'_> {
         table
             .publish(Change::Truncate, origin, &mut self.publisher)
             .await?;
-        if let Some(window) = self.notes.window(&rule.name()) {
+        if let Some(window) = self.transient.window(&rule.name()) {
             window.keys.clear();
-            (window.is_changed, window.newest) = (true, None);
+            window.is_changed = true;
+            window.newest = None;
         }
-        self.roster.apply(&rule.name(), Event::Matched);
+        self.registry.apply(&rule.name(), Event::Matched);
         Ok(())
     }
 
     /// The log has all rows of a new table. `CREATE TABLE IF NOT EXISTS` may have done nothing, but
     /// then the table is known already.
-    fn created(&mut self, name: &Name) {
+    fn on_create(&mut self, name: &Name) {
         let table = name.to_string();
         if self.is_gone(&table) {
-            self.roster.apply(&table, Event::Matched);
+            self.registry.apply(&table, Event::Matched);
         }
         let captured = self.catalog.tables.get(&table);
         if self.rule(name).is_some() && captured.is_none_or(|it| it.problem.is_none()) {
@@ -200,37 +205,39 @@ impl Output<'_> {
             } else {
                 Event::Created
             };
-            self.roster.apply(&table, event);
+            self.registry.apply(&table, event);
         }
     }
 
-    async fn dropped(&mut self, name: &Name, origin: &mut Origin) -> Result<(), Failure> {
+    async fn on_drop(&mut self, name: &Name, origin: &mut Origin) -> Result<(), Failure> {
         let Some(rule) = self.rule(name) else {
             return Ok(());
         };
         self.truncate(&rule, origin).await?;
-        self.roster.forget(&rule.name());
+        self.registry.forget(&rule.name());
         if self.filter.is_listed(name) {
-            self.roster.list(&rule.name(), GONE);
+            self.registry.list_as_stale(&rule.name(), GONE);
         }
         Ok(())
     }
 
     fn note_renaming(&self, renamings: &mut BTreeMap<Name, Renaming>, from: &Name, to: &Name) {
-        let is_secret = self.filter.is_excluded(from) || self.roster.is_hidden(&from.to_string());
+        let has_excluded_rows =
+            self.filter.is_excluded(from) || self.registry.is_hidden(&from.to_string());
 
         let source = renamings.entry(from.clone()).or_insert(Renaming {
             existed: true,
             exists: false,
-            is_secret,
+            has_excluded_rows,
         });
         source.exists = false;
-        let is_secret = source.is_secret;
+        let has_excluded_rows = source.has_excluded_rows;
         let target = renamings.entry(to.clone()).or_default();
-        (target.exists, target.is_secret) = (true, is_secret);
+        target.exists = true;
+        target.has_excluded_rows = has_excluded_rows;
     }
 
-    async fn renamed(
+    async fn on_rename(
         &mut self,
         name: &Name,
         renaming: &Renaming,
@@ -238,22 +245,22 @@ impl Output<'_> {
     ) -> Result<(), Failure> {
         let table = name.to_string();
         if renaming.existed && !renaming.exists {
-            self.dropped(name, origin).await?;
+            self.on_drop(name, origin).await?;
         }
-        self.roster.reveal(&table);
+        self.registry.unhide(&table);
         if !renaming.exists || self.rule(name).is_none() {
             return Ok(());
         }
         // Rules match by name, but an excluded table that is renamed to `…_backup` must stay excluded. A
         // table that replaces a captured table is meant to be captured.
         let takes_place = self.filter.is_listed(name)
-            || (renaming.existed && self.roster.state(&table).is_copied());
-        if renaming.is_secret && !takes_place {
-            self.roster.apply(&table, Event::Concealed);
+            || (renaming.existed && self.registry.state(&table).is_copied());
+        if renaming.has_excluded_rows && !takes_place {
+            self.registry.apply(&table, Event::RenamedFromExcluded);
         } else {
             // The cause of an earlier entry, such as that the table is gone, no longer holds.
-            self.roster.apply(&table, Event::Matched);
-            self.roster
+            self.registry.apply(&table, Event::Matched);
+            self.registry
                 .invalidate(&table, "another table was renamed to it");
         }
         Ok(())
@@ -265,7 +272,7 @@ impl Output<'_> {
         &mut self,
         parent: &Name,
         action: Option<Action>,
-        applies: impl Fn(&Reference) -> bool,
+        applies: impl Fn(&ForeignKey) -> bool,
     ) {
         let reached = |action| self.catalog.descendants(parent, action, &applies);
         let affected = match action {
@@ -278,7 +285,7 @@ impl Output<'_> {
                 let cause = format!(
                     "a foreign key can pass changes of {parent} on to it, which the log lacks"
                 );
-                self.doubt(&name.to_string(), &cause);
+                self.mark_stale(&name.to_string(), &cause);
             }
         }
     }

@@ -6,11 +6,11 @@ use super::binlog::charset::Charset;
 use super::binlog::map::{Column, TableMap, Type};
 use super::binlog::rows::Image;
 use super::binlog::values;
-use super::captured::{Captured, integer_type};
+use super::captured::{CapturedTable, integer_type};
 use super::server::Server;
 use crate::column_type::ColumnType;
-use crate::source::columns::{Histories, without_ids};
 use crate::source::rule::Rule;
+use crate::source::schema_history::{SchemaHistory, without_ids};
 use crate::source::table::{Cell, Row, Table};
 
 /// The `row_end` values that mark a current row in a system-versioned table, by MariaDB version and
@@ -39,17 +39,17 @@ pub(super) struct Layout {
 }
 
 impl Layout {
-    /// `captured` is missing if the table no longer exists.
+    /// Combines a table map with the table's rule. `captured` is `None` if the table no longer exists.
     pub(super) fn new(
         map: &TableMap,
         server: &Server,
         rule: &Rule,
         topic: String,
-        captured: Option<&Captured>,
-        histories: &mut Histories,
+        captured: Option<&CapturedTable>,
+        schema_history: &mut SchemaHistory,
         include_types: bool,
     ) -> Self {
-        let declared = captured.map(Captured::names).unwrap_or_default();
+        let declared = captured.map(CapturedTable::names).unwrap_or_default();
         let row_end = captured.and_then(|table| table.row_end.as_ref());
         // Skip MariaDB's internal columns. The hash of a long unique value would bypass its mask.
         let is_internal = |name: &String| {
@@ -62,8 +62,10 @@ impl Layout {
             .columns
             .iter()
             .position(|column| Some(&column.name) == row_end);
-        let (mut columns, mut names, mut types, mut key) =
-            (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+        let mut columns = Vec::new();
+        let mut names = Vec::new();
+        let mut types = Vec::new();
+        let mut key = Vec::new();
         for (index, column) in map.columns.iter().enumerate() {
             if is_internal(&column.name) {
                 continue;
@@ -79,8 +81,8 @@ impl Layout {
             names.push(column.name.clone());
         }
         let key_names: Vec<_> = key.iter().map(|index| names[*index].clone()).collect();
-        let fit = histories.fit(rule, &without_ids(&names));
-        let table = Table::of_changes(fit, topic, &names, &key_names);
+        let effective = schema_history.effective_rule(rule, &without_ids(&names));
+        let table = Table::from_log(effective, topic, &names, &key_names);
         Self {
             name: rule.name(),
             table: if include_types {
@@ -94,7 +96,7 @@ impl Layout {
         }
     }
 
-    /// Returns `None` for a row in the history of a versioned table.
+    /// Decodes a row image. Returns `None` for a row in the history of a system-versioned table.
     pub(super) fn row(&self, map: &TableMap, image: &Image<'_>) -> Result<Option<Row<'static>>> {
         if let Some(index) = self.row_end {
             let end = values::text(
@@ -107,7 +109,8 @@ impl Layout {
             }
         }
         let cell = |(position, LoggedColumn { index, charset }): (usize, &LoggedColumn)| {
-            let (column, value) = (&map.columns[*index], image[*index]);
+            let column = &map.columns[*index];
+            let value = image[*index];
             let Some(bytes) = value.filter(|_| self.table.needs(position)) else {
                 return Ok(Cell::Null);
             };

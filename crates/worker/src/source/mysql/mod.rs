@@ -1,25 +1,25 @@
 //! The source `mysql-cdc`, for MySQL and MariaDB.
 //!
-//! `log` reads events, `transaction` collects them, and `stream` hands each committed transaction to
-//! `changes` and `effects`. `copy` and `piece` add the existing rows between transactions.
+//! [`binlog_reader`] reads events, [`transaction`] collects them, and [`stream`] hands each committed
+//! transaction to the [`dispatcher`]. [`copier`] and [`keyless`] add the existing rows between transactions.
 
 mod binlog;
+mod binlog_reader;
 mod captured;
 mod catalog;
 mod changes;
 mod chunk;
 mod config;
 mod connection;
-mod copy;
-mod copying;
+mod copier;
+mod copy_steps;
+mod dispatcher;
 mod effects;
+mod keyless;
 mod layout;
 mod locks;
-mod log;
-mod output;
-mod pace;
-mod piece;
 mod progress;
+mod recopy_backoff;
 mod select;
 mod server;
 mod state;
@@ -36,26 +36,27 @@ use async_trait::async_trait;
 use futures::TryFutureExt;
 use mysql_async::Conn;
 
+use self::binlog_reader::Disconnected;
 use self::catalog::Catalog;
 use self::config::{Config, Filter};
 use self::connection::is_driver_error;
-use self::connection::{connect, in_time};
-use self::copy::Copier;
-use self::log::Disconnected;
-use self::output::{Notes, Output};
+use self::connection::{connect, with_timeout};
+use self::copier::Copier;
+use self::dispatcher::{Dispatcher, Transient};
 use self::progress::{Database, Progress};
 use self::server::Server;
 use self::stream::Stream;
-use super::cdc::{Cdc, Memory};
+use super::cdc::{Cdc, ProcessState};
 use super::checkpoint::Checkpoints;
-use super::columns::Histories;
-use super::marks::Check;
+use super::last_records::Check;
 use super::overlap;
 use super::publisher::{Publisher, Target};
-use super::roster::{self, Roster};
+use super::registry::{self, TableRegistry};
+use super::schema_history::SchemaHistory;
 use super::selection::{SnapshotMode, check_exclusions};
 use super::watchdog::{self, Reconnect};
-use crate::connector::{Connector, Context};
+use crate::connector::Connector;
+use crate::context::Context;
 use crate::error::Failure;
 use crate::status::State;
 
@@ -78,7 +79,7 @@ impl Mysql {
             skip_failing_tables: config.skip_failing_tables && mode != SnapshotMode::InitialOnly,
             include_types: config.include_types,
             connect_timeout_secs: config.connect_timeout_secs,
-            memory: Memory::default(),
+            process: ProcessState::default(),
         };
         Ok(Self {
             cdc,
@@ -141,7 +142,10 @@ impl Mysql {
         let has_table = catalog.tables.values().any(|it| it.problem.is_none());
         // A source that ends could not keep reporting a problem.
         let may_list = (has_table || has_run) && !self.is_finite();
-        ensure!(problems.is_empty() || may_list, roster::describe(&problems));
+        ensure!(
+            problems.is_empty() || may_list,
+            registry::describe(&problems)
+        );
         ensure!(
             has_table || !problems.is_empty(),
             "there is no table to capture: check database, and grant SELECT"
@@ -150,6 +154,7 @@ impl Mysql {
         check_exclusions(&context.status, &misspelled, has_run)
     }
 
+    /// Reads the catalog and the checkpoint, plans the copies, and opens the binlog.
     async fn start<'a>(
         &'a self,
         context: &'a Context,
@@ -158,16 +163,16 @@ impl Mysql {
         mut publisher: Publisher,
     ) -> Result<Stream<'a>> {
         let Self { config, filter, .. } = self;
-        let mut store = None;
+        let mut checkpoints = None;
         let mut has_run = false;
-        let mut histories = Histories::default();
+        let mut schema_history = SchemaHistory::default();
         if !self.is_finite() {
-            let store = store.insert(Checkpoints::open(context, &self.cdc).await?);
-            store.store_rules(&filter.selection).await?;
-            has_run = store.newest().await?.is_some();
-            histories = store.newest_histories().await?;
+            let checkpoints = checkpoints.insert(Checkpoints::open(context, &self.cdc).await?);
+            checkpoints.store_rules(&filter.selection).await?;
+            has_run = checkpoints.newest().await?.is_some();
+            schema_history = checkpoints.newest_schema_history().await?;
         }
-        let mut catalog = Catalog::load(&mut connection, server, filter, &histories).await?;
+        let mut catalog = Catalog::load(&mut connection, server, filter, &schema_history).await?;
         let (unlogged, refusal) = Self::unlogged(&mut connection, server, &catalog).await?;
         let mut refusal = refusal.filter(|_| !self.is_finite());
         let parts = [&*server.identity, &config.host, ""];
@@ -183,15 +188,22 @@ impl Mysql {
             server,
             connection: &mut connection,
         };
-        let (progress, roster) = if let Some(store) = store {
+        let (progress, registry) = if let Some(checkpoints) = checkpoints {
             let topics = (catalog.tables.iter())
                 .map(|(name, table)| (name.clone(), filter.topic(&table.rule)))
                 .collect();
-            Progress::load(store, &topics, database, &mut publisher, &context.status).await?
+            Progress::load(
+                checkpoints,
+                &topics,
+                database,
+                &mut publisher,
+                &context.status,
+            )
+            .await?
         } else {
-            let roster = Roster::new(context, &self.cdc);
-            let is_new = roster.is_first_attempt();
-            (Progress::unsaved(database, is_new).await?, roster)
+            let registry = TableRegistry::new(context, &self.cdc);
+            let is_new = registry.is_first_attempt();
+            (Progress::unsaved(database, is_new).await?, registry)
         };
         if progress.skips_log {
             if config.snapshot.mode != SnapshotMode::Never {
@@ -200,9 +212,9 @@ impl Mysql {
             }
             // The stream misses the DDL between the first load and its start, so a copy would lack the
             // new columns and tables.
-            catalog = Catalog::load(&mut connection, server, filter, &histories).await?;
+            catalog = Catalog::load(&mut connection, server, filter, &schema_history).await?;
         }
-        let mut output = Output {
+        let mut dispatcher = Dispatcher {
             context,
             config,
             filter,
@@ -211,31 +223,32 @@ impl Mysql {
             catalog,
             publisher,
             progress,
-            roster,
+            registry,
             unlogged,
-            notes: Notes::default(),
+            transient: Transient::default(),
         };
-        output.plan().await?;
-        self.cdc.memory.has_started.store(true, Ordering::Relaxed);
+        dispatcher.plan().await?;
+        self.cdc.process.has_started.store(true, Ordering::Relaxed);
         if let Some(error) = refusal {
             return Err(error);
         }
-        Stream::open(output, self.server_id(context)).await
+        Stream::open(dispatcher, self.server_id(context)).await
     }
 
+    /// Follows the binlog, and runs the copies that become due.
     async fn work(&self, stream: &mut Stream<'_>) -> Result<(), Failure> {
         loop {
-            if stream.output.roster.copying().is_empty() {
+            if stream.dispatcher.registry.copying().is_empty() {
                 if self.is_finite() {
-                    stream.output.flush().await?;
-                    return Ok(stream.output.publisher.check(Check::Full).await?);
+                    stream.dispatcher.flush().await?;
+                    return Ok(stream.dispatcher.publisher.check(Check::Full).await?);
                 }
                 stream.advance().await?;
                 continue;
             }
-            let mut copier = Copier::open(&stream.output).await?;
-            stream.output.context.status.set(State::Running);
-            while !stream.output.roster.copying().is_empty() {
+            let mut copier = Copier::open(&stream.dispatcher).await?;
+            stream.dispatcher.context.status.set(State::Running);
+            while !stream.dispatcher.registry.copying().is_empty() {
                 copier.step(stream).await?;
             }
         }
@@ -256,9 +269,9 @@ impl Connector for Mysql {
         context.status.lock().log_position = None;
         let publisher = Publisher::open_checked(context, &self.cdc.target).await?;
         let mut connection = connect(&self.config).await?;
-        let server = in_time(Server::inspect(&mut connection)).await?;
+        let server = with_timeout(Server::inspect(&mut connection)).await?;
         let probe = || server.probe(&self.config);
-        let start = watchdog::guard(
+        let start = watchdog::run_watched(
             context,
             &self.cdc,
             Box::pin(self.start(context, &server, connection, publisher)).err_into(),
@@ -268,7 +281,8 @@ impl Connector for Mysql {
             return Ok(());
         };
         let Err(failure) =
-            watchdog::guard(context, &self.cdc, Box::pin(self.work(&mut stream)), probe).await
+            watchdog::run_watched(context, &self.cdc, Box::pin(self.work(&mut stream)), probe)
+                .await
         else {
             return Ok(());
         };
@@ -280,7 +294,7 @@ impl Connector for Mysql {
             Failure::Retriable(error) => comes_from_database(error) && !stream.is_publishing,
         };
         if must_save {
-            stream.output.save().await?;
+            stream.dispatcher.save().await?;
         }
         Err(failure)
     }

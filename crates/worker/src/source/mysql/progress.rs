@@ -6,19 +6,19 @@ use anyhow::{Result, ensure};
 use mysql_async::Conn;
 
 use super::binlog::gtid::{Gtid, Gtids};
+use super::binlog_reader::{self, BinlogReader, Start};
 use super::config::Config;
-use super::log::{self, Log, Start};
 use super::server::{self, Position, Server};
 use super::state::State;
 use super::visibility;
+use crate::source::after_checkpoint::AfterCheckpoint;
 use crate::source::checkpoint;
-use crate::source::checkpoint::{Checkpoint, Checkpoints, Gap, Traces};
-use crate::source::marks::Marks;
+use crate::source::checkpoint::{CannotResume, Checkpoint, Checkpoints, EarlierRuns};
+use crate::source::last_records::LastRecords;
 use crate::source::publisher::Publisher;
-use crate::source::roster::Roster;
+use crate::source::registry::TableRegistry;
 use crate::source::selection::SnapshotMode;
 use crate::source::table_state::{Event, Repair, TableState};
-use crate::source::tail::Tail;
 use crate::status::Status;
 
 /// A binlog file begins with a magic number of four bytes.
@@ -48,13 +48,14 @@ struct EarlyGtids {
 
 #[derive(Default)]
 pub(super) struct Progress<'a> {
-    /// `None` in the snapshot mode `initial_only`.
-    pub(super) store: Option<Checkpoints<'a, State>>,
+    /// The checkpoint topic, which a source in the snapshot mode `initial_only` does not have.
+    pub(super) checkpoints: Option<Checkpoints<'a, State>>,
     pub(super) saved: Checkpoint<State>,
-    /// Covers what has been pushed to the publisher.
+    /// The state after all changes that were pushed to the publisher. It becomes `saved` at a checkpoint.
     pub(super) state: State,
     early: Option<EarlyGtids>,
-    /// The tables whose records may not fit the start, with the cause. The first checkpoint must include them.
+    /// The tables that a failover or a skipped part of the binlog has made stale. Their copies must be
+    /// planned before the first checkpoint.
     pub(super) invalid: Vec<Invalidation>,
     /// The source starts at the end of the log, not at a checkpoint.
     pub(super) skips_log: bool,
@@ -76,26 +77,33 @@ impl Database<'_> {
         };
         Ok(State {
             server: self.server.identity.clone(),
-            landmark: log::first_landmark(self.config, self.server, Start::At(&start)).await?,
+            fingerprint: binlog_reader::first_fingerprint(
+                self.config,
+                self.server,
+                Start::At(&start),
+            )
+            .await?,
             position,
-            began_with_prepared: true,
+            tracks_prepared: true,
             ..State::default()
         })
     }
 
     fn has_log_of(&self, state: &State) -> bool {
-        state.server == self.server.identity && state.seeks_until.is_none()
+        state.server == self.server.identity && state.gtid_only_until.is_none()
     }
 
     /// Returns the reason, if any, why the server cannot send every change after a checkpoint.
-    async fn obstacle(&mut self, state: &State) -> Result<Option<String>> {
-        let (config, server, position) = (self.config, self.server, &state.position);
+    async fn why_not_resumable(&mut self, state: &State) -> Result<Option<String>> {
+        let config = self.config;
+        let server = self.server;
+        let position = &state.position;
         if self.has_log_of(state) {
             let files = server::log_files(self.connection).await?;
             let holds = |end: &Position| end.file == position.file && end.offset >= position.offset;
             let is_there = files.iter().any(holds)
-                && match state.landmark {
-                    Some(landmark) => landmark.is_in(&position.file, config, server).await?,
+                && match state.fingerprint {
+                    Some(fingerprint) => fingerprint.is_in(&position.file, config, server).await?,
                     None => true,
                 };
             return Ok((!is_there).then(|| format!("the log at {position} was purged or reset")));
@@ -116,7 +124,7 @@ impl Database<'_> {
         };
         let cause = if !server::gtids(self.connection, name).await?.contains(gtids) {
             "lacks transactions that the source has read"
-        } else if log::first_landmark(config, server, Start::After(gtids))
+        } else if binlog_reader::first_fingerprint(config, server, Start::After(gtids))
             .await?
             .is_none()
         {
@@ -144,24 +152,31 @@ impl<'a> Progress<'a> {
 
     /// Loads a checkpoint, or starts at the end of the log.
     pub(super) async fn load(
-        mut store: Checkpoints<'a, State>,
+        mut checkpoints: Checkpoints<'a, State>,
         topics: &BTreeMap<String, String>,
         mut database: Database<'_>,
         publisher: &mut Publisher,
         status: &Status,
-    ) -> Result<(Self, Roster<'a>)> {
-        let mut checked = store.newest().await?.map(|checkpoint| checkpoint.state);
+    ) -> Result<(Self, TableRegistry<'a>)> {
+        let mut checked = checkpoints
+            .newest()
+            .await?
+            .map(|checkpoint| checkpoint.state);
         let mut invalid = Vec::new();
         let (mut saved, skips_log) = loop {
             let obstacle = match &checked {
-                Some(state) => database.obstacle(state).await?,
+                Some(state) => database.why_not_resumable(state).await?,
                 None => None,
             };
-            let fit = |checkpoint: &Checkpoint<State>, _, _: &Tail| {
+            let check_resume = |checkpoint: &Checkpoint<State>, _, _: &AfterCheckpoint| {
                 let is_checked = checked.as_ref() == Some(&checkpoint.state);
-                obstacle.clone().filter(|_| is_checked).map(Gap::Loss)
+                obstacle
+                    .clone()
+                    .filter(|_| is_checked)
+                    .map(CannotResume::Loss)
             };
-            let start = store.start(topics.clone(), Traces::None, publisher, fit);
+            let start =
+                checkpoints.start(topics.clone(), EarlierRuns::None, publisher, check_resume);
             let checkpoint = match start.await? {
                 checkpoint::Start::Fresh(checkpoint) => break (checkpoint, true),
                 checkpoint::Start::Resume(checkpoint) => checkpoint,
@@ -170,7 +185,7 @@ impl<'a> Progress<'a> {
                 break (checkpoint, false);
             }
             // The broker has lost records, so the server must have the log after this older one.
-            publisher.marks = Some(Marks::default());
+            publisher.last_records = Some(LastRecords::default());
             checked = Some(checkpoint.state);
         };
         if skips_log {
@@ -184,7 +199,7 @@ impl<'a> Progress<'a> {
             saved.state = database.state_at_end().await?;
             saved.state.hidden = checked.map(|state| state.hidden).unwrap_or_default();
         }
-        let mut roster = store.roster(&saved).await?;
+        let mut registry = checkpoints.registry(&saved).await?;
         let Database {
             server, connection, ..
         } = database;
@@ -196,14 +211,21 @@ impl<'a> Progress<'a> {
             state.server.clone_from(&server.identity);
             // These records have no GTIDs: the new server may lack their changes, or send them again.
             let cause = "it was changed between the last checkpoint and a failover";
-            invalid.extend(store.tail.positions.keys().map(|it| Invalidation {
-                table: it.clone(),
-                cause,
-            }));
-            (state.position, state.landmark) = (Position::default(), None);
-            state.seeks_until = Some(server::log_end(connection).await?);
+            invalid.extend(
+                checkpoints
+                    .after_checkpoint
+                    .positions
+                    .keys()
+                    .map(|it| Invalidation {
+                        table: it.clone(),
+                        cause,
+                    }),
+            );
+            state.position = Position::default();
+            state.fingerprint = None;
+            state.gtid_only_until = Some(server::log_end(connection).await?);
             for transaction in state.prepared.values_mut() {
-                transaction.extent = None;
+                transaction.binlog_range = None;
             }
         }
         let mut early = None;
@@ -221,7 +243,7 @@ impl<'a> Progress<'a> {
             });
         }
         let mut progress = Self {
-            store: Some(store),
+            checkpoints: Some(checkpoints),
             state: state.clone(),
             saved,
             early,
@@ -229,8 +251,8 @@ impl<'a> Progress<'a> {
             skips_log,
         };
         progress.adopt_gtids();
-        progress.load_tables(&mut roster);
-        Ok((progress, roster))
+        progress.load_tables(&mut registry);
+        Ok((progress, registry))
     }
 
     /// Records a transaction whose changes have been pushed to the publisher.
@@ -244,27 +266,28 @@ impl<'a> Progress<'a> {
     }
 
     /// Advances to the reader's position. Call it between transactions, after pushing all changes.
-    pub(super) fn follow(&mut self, log: &Log) {
+    pub(super) fn follow(&mut self, log: &BinlogReader) {
         let state = &mut self.state;
         // A reader that starts by GTIDs first gets the beginning of a file.
         if !state.position.is_before(&log.position) {
             return;
         }
-        if log.landmark.is_some() || state.position.file != log.position.file {
-            state.landmark = log.landmark;
+        if log.fingerprint.is_some() || state.position.file != log.position.file {
+            state.fingerprint = log.fingerprint;
         }
         state.position.clone_from(&log.position);
         state
-            .seeks_until
+            .gtid_only_until
             .take_if(|end| !log.position.is_before(end));
         self.adopt_gtids();
     }
 
-    /// Returns whether the next file has begun a new generation, which must be saved at once.
+    /// Handles the switch to the next binlog file. If its name sorts before the last one, positions need a
+    /// new generation. Returns true then, and the caller must save a checkpoint at once.
     pub(super) fn rotate(&mut self, next: &Position) -> Result<bool> {
         let state = &mut self.state;
         let is_in_order = next.file >= state.position.file && !next.is_before(&state.position);
-        if is_in_order || state.seeks_until.is_some() {
+        if is_in_order || state.gtid_only_until.is_some() {
             return Ok(false);
         }
         // Unless the log was reset, `log_bin` was renamed or the file number gained a digit.
@@ -277,7 +300,8 @@ impl<'a> Progress<'a> {
             "the binary log was reset; the source checks whether changes are missing"
         );
         self.saved.generation = self.saved.generation.next();
-        (state.position, state.landmark) = (next.clone(), None);
+        state.position = next.clone();
+        state.fingerprint = None;
         Ok(true)
     }
 
@@ -292,21 +316,25 @@ impl<'a> Progress<'a> {
 
     /// Whether it is time for [`Self::save`].
     pub(super) fn take_due(&mut self) -> bool {
-        self.store.as_mut().is_some_and(Checkpoints::take_due)
+        self.checkpoints.as_mut().is_some_and(Checkpoints::take_due)
     }
 
     /// Reads the states of the tables from a checkpoint of any worker version.
-    fn load_tables(&mut self, roster: &mut Roster<'_>) {
+    fn load_tables(&mut self, registry: &mut TableRegistry<'_>) {
         let state = &mut self.state;
         let mut stored = state.copies.clone();
         // Older versions finished a copy in any snapshot mode.
         for copy in stored.pending.values_mut() {
-            copy.is_requested |= roster.is_upgraded;
+            copy.is_requested |= registry.has_legacy_checkpoint;
         }
         for (table, due) in std::mem::take(&mut state.repairs) {
             stored.repairs.insert(table, Repair::At(due));
         }
-        for table in stored.stale.keys().filter(|_| roster.is_upgraded) {
+        for table in stored
+            .stale
+            .keys()
+            .filter(|_| registry.has_legacy_checkpoint)
+        {
             stored
                 .repairs
                 .entry(table.clone())
@@ -315,9 +343,9 @@ impl<'a> Progress<'a> {
         for table in std::mem::take(&mut state.unlogged) {
             stored.block(&table, UNLOGGED);
         }
-        roster.load(stored, state.copied.clone());
+        registry.load(stored, state.copied.clone());
         for table in &state.hidden {
-            roster.apply(table, Event::Concealed);
+            registry.apply(table, Event::RenamedFromExcluded);
         }
     }
 
@@ -325,22 +353,23 @@ impl<'a> Progress<'a> {
     /// notices if the broker has lost records, so an idle source calls it too.
     pub(super) async fn save(
         &mut self,
-        roster: &Roster<'_>,
+        registry: &TableRegistry<'_>,
         publisher: &mut Publisher,
         when: Save,
     ) -> Result<()> {
         publisher.flush().await?;
-        let Some(store) = &mut self.store else {
+        let Some(checkpoints) = &mut self.checkpoints else {
             return Ok(());
         };
-        self.state.copies = roster.stored();
-        self.state.copied = roster.names(TableState::is_copied);
-        self.state.hidden = roster.names(|state| *state == TableState::Hidden);
-        store.attach_roster(roster)?;
-        let is_behind = store.is_behind(publisher) || self.state.is_worth_saving(&self.saved.state);
+        self.state.copies = registry.stored();
+        self.state.copied = registry.names(TableState::is_copied);
+        self.state.hidden = registry.names(|state| *state == TableState::Hidden);
+        checkpoints.attach_registry(registry)?;
+        let is_behind =
+            checkpoints.is_behind(publisher) || self.state.is_worth_saving(&self.saved.state);
         if when == Save::Always || is_behind {
             self.saved.state.clone_from(&self.state);
         }
-        store.save(&mut self.saved, publisher).await.map(drop)
+        checkpoints.save(&mut self.saved, publisher).await.map(drop)
     }
 }

@@ -6,7 +6,7 @@ use mysql_async::Value;
 use super::binlog::charset::Charset;
 use super::binlog::scalars::Fraction;
 use super::binlog::scalars::{clock, date};
-use super::captured::{Captured, Column, Index, sql_name};
+use super::captured::{CapturedTable, Column, Index, sql_name};
 use super::captured::{Collation, KeyPart};
 use super::connection::quote;
 use crate::source::table::{Cell, Row, Table};
@@ -57,7 +57,7 @@ enum Form {
 }
 
 impl Select {
-    pub(crate) fn new(captured: &Captured, table: &Table) -> Self {
+    pub(crate) fn new(captured: &CapturedTable, table: &Table) -> Self {
         let expression = |(index, column): (usize, &Column)| match column.data_type.as_str() {
             _ if !table.needs(index) => "NULL".to_owned(),
             // The log has these types as bytes, and a copy must produce the same key.
@@ -114,7 +114,7 @@ impl Select {
             "SELECT {} FROM {from} FORCE INDEX ({}) ORDER BY {} LIMIT 1",
             order.key(),
             order.index,
-            order.by(Direction::Backward)
+            order.order_by(Direction::Backward)
         )
     }
 
@@ -128,18 +128,18 @@ impl Select {
         limit: usize,
     ) -> Option<String> {
         let Self { list, from, .. } = self;
-        let mut condition = order.beyond(last, Direction::Backward)?;
+        let mut condition = order.key_condition(last, Direction::Backward)?;
         if !after.is_empty() {
             condition = format!(
                 "({}) AND ({condition})",
-                order.beyond(after, Direction::Forward)?
+                order.key_condition(after, Direction::Forward)?
             );
         }
         Some(format!(
             "SELECT {list}, {} FROM {from} FORCE INDEX ({}) WHERE {condition} ORDER BY {} LIMIT {limit}",
             order.key(),
             order.index,
-            order.by(Direction::Forward)
+            order.order_by(Direction::Forward)
         ))
     }
 }
@@ -191,7 +191,7 @@ fn cell(value: Value, reader: &ColumnReader) -> Cell<'static> {
 }
 
 impl Order {
-    pub(super) fn new(captured: &Captured, index: &Index) -> Self {
+    pub(super) fn new(captured: &CapturedTable, index: &Index) -> Self {
         let part = |part: &KeyPart| {
             let column = &captured.columns[part.position];
             let form = match (column.data_type.as_str(), &column.collation) {
@@ -234,7 +234,7 @@ impl Order {
         self.parts.iter().map(text).collect::<Vec<_>>().join(", ")
     }
 
-    fn by(&self, direction: Direction) -> String {
+    fn order_by(&self, direction: Direction) -> String {
         let is_reversed = direction == Direction::Backward;
         let direction = |part: &Part| {
             if part.is_descending == is_reversed {
@@ -252,14 +252,16 @@ impl Order {
 
     /// The condition for rows after this key, or `Backward` for rows up to it. It compares column by
     /// column, because the server uses no index for a row comparison.
-    fn beyond(&self, key: &[String], direction: Direction) -> Option<String> {
+    fn key_condition(&self, key: &[String], direction: Direction) -> Option<String> {
         if key.len() != self.parts.len() {
             return None;
         }
         let is_end = direction == Direction::Backward;
-        let (mut equal, mut choices) = (String::new(), Vec::new());
+        let mut equal = String::new();
+        let mut choices = Vec::new();
         for (part, value) in self.parts.iter().zip(key) {
-            let (name, literal) = (&part.name, part.form.literal(value)?);
+            let name = &part.name;
+            let literal = part.form.literal(value)?;
             let sign = if part.is_descending == is_end {
                 ">"
             } else {

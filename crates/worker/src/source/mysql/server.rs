@@ -12,10 +12,11 @@ use super::binlog::charset::{Charsets, hexadecimal};
 use super::binlog::gtid::Gtids;
 use super::config::Config;
 use super::connection::{connect, quote};
-use crate::database::Goal;
+use crate::database::ReachedTest;
 use crate::source::watchdog::{Observation, Reconnect};
 
 const SYNTAX_ERROR: u16 = 1064;
+/// The server variables that the source needs, with their values.
 const REQUIRED: [(&str, &str); 4] = [
     ("log_bin", "ON"),
     ("binlog_format", "ROW"),
@@ -25,6 +26,7 @@ const REQUIRED: [(&str, &str); 4] = [
     ("binlog_row_metadata", "FULL"),
 ];
 
+/// A position in the binlog.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Position {
     pub(crate) file: String,
@@ -32,15 +34,17 @@ pub(crate) struct Position {
 }
 
 impl Position {
-    pub(crate) fn into_goal(self) -> Goal {
+    pub(crate) fn into_reached_test(self) -> ReachedTest {
         let parse = |text: &str| {
             let (file, offset) = text.rsplit_once(':')?;
-            let (file, offset) = (file.to_owned(), offset.parse().ok()?);
+            let file = file.to_owned();
+            let offset = offset.parse().ok()?;
             Some(Self { file, offset })
         };
         Box::new(move |text| parse(text).is_some_and(|position| !position.is_before(&self)))
     }
 
+    /// Compares the lengths of the file names first, because their number can gain a digit.
     pub(crate) fn is_before(&self, other: &Self) -> bool {
         (self.file.len(), &self.file, self.offset) < (other.file.len(), &other.file, other.offset)
     }
@@ -62,6 +66,7 @@ pub(crate) struct Server {
     pub(crate) has_gtids: bool,
     /// MySQL commits transactions in the order of its log.
     pub(crate) orders_commits: bool,
+    /// The server has `lower_case_table_names = 1`.
     pub(crate) lowers_names: bool,
     pub(crate) charsets: Charsets,
 }
@@ -93,6 +98,7 @@ async fn identity(connection: &mut Conn) -> Result<String> {
 }
 
 impl Server {
+    /// Reads the server's settings, and fails if its binlog is unusable.
     pub(crate) async fn inspect(connection: &mut Conn) -> Result<Self> {
         let mut names = vec![
             "version",
@@ -134,7 +140,7 @@ impl Server {
         Ok(connection)
     }
 
-    /// Asks the server that the address leads to now.
+    /// Opens a new connection for the watchdog, and reads the end of the binlog.
     pub(crate) async fn probe(&self, config: &Config) -> Result<Observation> {
         let mut connection = connect(config).await?;
         if identity(&mut connection).await? != self.identity {
@@ -143,8 +149,8 @@ impl Server {
         let end = log_end(&mut connection).await?;
         connection.disconnect().await?;
         Ok(Observation::SameServer {
-            end: end.into_goal(),
-            obstacle: None,
+            end: end.into_reached_test(),
+            stall_cause: None,
         })
     }
 
@@ -163,7 +169,8 @@ impl Server {
             let values = Values::read(connection, "GLOBAL STATUS", &["Slaves_running"]).await?;
             !matches!(values.get("Slaves_running"), "" | "0")
         } else {
-            let channels = either(connection, "SHOW REPLICA STATUS", "SHOW SLAVE STATUS").await?;
+            let channels =
+                query_with_fallback(connection, "SHOW REPLICA STATUS", "SHOW SLAVE STATUS").await?;
             channels.iter().any(|channel| {
                 let state = ["Replica_SQL_Running", "Slave_SQL_Running"].into_iter();
                 state
@@ -190,6 +197,8 @@ pub(crate) async fn gtids(connection: &mut Conn, variable: &str) -> Result<Gtids
     Gtids::parse(&text.unwrap_or_default())
 }
 
+/// Reads the collations. For each single-byte character set that the worker does not know, it lets the server
+/// convert all 256 bytes, and keeps the result as a table.
 async fn charsets(connection: &mut Conn) -> Result<Charsets> {
     let from = |table| {
         format!(
@@ -256,7 +265,7 @@ fn position(row: &Row) -> Result<Position> {
 }
 
 /// Runs the second statement if the server does not know the first.
-async fn either(connection: &mut Conn, first: &str, second: &str) -> Result<Vec<Row>> {
+async fn query_with_fallback(connection: &mut Conn, first: &str, second: &str) -> Result<Vec<Row>> {
     let rows = match connection.query(first).await {
         Err(Error::Server(error)) if error.code == SYNTAX_ERROR => connection.query(second).await,
         result => result,
@@ -269,9 +278,9 @@ async fn log_status(connection: &mut Conn) -> Result<Row> {
     const NEW: &str = "SHOW BINARY LOG STATUS";
     // MySQL 8.4 has removed the old statement. Versions from 10 on are MariaDB's, which keeps it.
     let mut rows = if ((8, 4, 0)..(10, 0, 0)).contains(&connection.server_version()) {
-        either(connection, NEW, OLD).await?
+        query_with_fallback(connection, NEW, OLD).await?
     } else {
-        either(connection, OLD, NEW).await?
+        query_with_fallback(connection, OLD, NEW).await?
     };
     match rows.pop() {
         Some(row) => Ok(row),

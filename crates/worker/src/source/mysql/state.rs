@@ -6,12 +6,12 @@ use chrono::{DateTime, Utc};
 use serde::{Deserialize, Serialize};
 
 use super::binlog::gtid::Gtids;
-use super::log::{Landmark, Start};
+use super::binlog_reader::{EventFingerprint, Start};
 use super::server::Position;
-use super::transaction::Extent;
-use crate::source::roster::Stored;
+use super::transaction::BinlogRange;
+use crate::source::registry::StoredStates;
 
-/// Older worker versions wrote only `server`, `position` and `copied`.
+/// MySQL's part of a checkpoint. Older worker versions wrote only `server`, `position` and `copied`.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct State {
     pub(super) server: String,
@@ -20,30 +20,32 @@ pub(super) struct State {
     /// The tables whose first copy is complete.
     pub(super) copied: BTreeSet<String>,
     #[serde(default)]
-    pub(super) copies: Stored,
-    /// How older worker versions noted when stale tables are copied again.
+    pub(super) copies: StoredStates,
+    /// When an older worker version would have copied each stale table. It is only read.
     #[serde(default, skip_serializing)]
     pub(super) repairs: BTreeMap<String, DateTime<Utc>>,
     /// Names that an excluded table was renamed to.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(super) hidden: BTreeSet<String>,
-    /// How they noted the tables whose changes the server does not log.
+    /// The tables that an older worker version has found missing in the binlog. It is only read.
     #[serde(default, skip_serializing)]
     pub(super) unlogged: BTreeSet<String>,
     /// An event that identifies the log file of `position`.
-    pub(super) landmark: Option<Landmark>,
+    #[serde(rename = "landmark")]
+    pub(super) fingerprint: Option<EventFingerprint>,
     /// The transactions before `position`, if all of them have GTIDs.
     pub(super) gtids: Option<Gtids>,
     /// After a failover: the end of the new server's log at that time. Before it, published
     /// transactions and new ones can alternate, so only `gtids` says where to continue.
-    pub(super) seeks_until: Option<Position>,
+    #[serde(rename = "seeks_until")]
+    pub(super) gtid_only_until: Option<Position>,
     /// The XA transactions that wait for their commit, by their IDs.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) prepared: BTreeMap<String, Prepared>,
     /// Older worker versions published an XA transaction when it was prepared. After such a checkpoint,
     /// a commit that has no entry in `prepared` needs no records.
-    #[serde(default)]
-    pub(super) began_with_prepared: bool,
+    #[serde(rename = "began_with_prepared", default)]
+    pub(super) tracks_prepared: bool,
 }
 
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
@@ -52,12 +54,13 @@ pub(super) struct Prepared {
     pub(super) tables: BTreeSet<String>,
     /// The transaction's place in the log. `None` if it has no relevant events, or is in another
     /// server's log.
-    pub(super) extent: Option<Extent>,
+    #[serde(rename = "extent")]
+    pub(super) binlog_range: Option<BinlogRange>,
 }
 
 impl State {
     pub(super) fn start(&self) -> Start<'_> {
-        match (&self.gtids, &self.seeks_until) {
+        match (&self.gtids, &self.gtid_only_until) {
             (Some(gtids), Some(_)) => Start::After(gtids),
             _ => Start::At(&self.position),
         }
@@ -66,9 +69,9 @@ impl State {
     /// Changes of other tables cause a checkpoint only once for each file of the log, so that the
     /// server may purge the files before it.
     pub(super) fn is_worth_saving(&self, saved: &Self) -> bool {
-        (self.position.file != saved.position.file && self.landmark.is_some())
+        (self.position.file != saved.position.file && self.fingerprint.is_some())
             || self.gtids.is_some() != saved.gtids.is_some()
-            || self.seeks_until != saved.seeks_until
+            || self.gtid_only_until != saved.gtid_only_until
             || (&self.copied, &self.copies, &self.hidden)
                 != (&saved.copied, &saved.copies, &saved.hidden)
     }

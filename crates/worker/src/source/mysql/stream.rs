@@ -9,13 +9,13 @@ use mysql_async::binlog::events::Event;
 use tokio::time::{Instant, sleep_until};
 
 use super::binlog::event::{INCIDENT, ROTATE};
+use super::binlog_reader::BinlogReader;
 use super::changes::XaCommit;
-use super::connection::in_time;
-use super::log::Log;
-use super::output::Output;
+use super::connection::with_timeout;
+use super::dispatcher::Dispatcher;
 use super::server::{self, Position};
 use super::state::Prepared;
-use super::transaction::{End, Entry, Extent, MAX_BYTES, Transaction};
+use super::transaction::{BinlogRange, End, Entry, MAX_BYTES, Transaction};
 use super::visibility;
 use crate::error::Failure;
 use crate::status::State;
@@ -32,8 +32,8 @@ struct HeldEvents {
 }
 
 pub(super) struct Stream<'a> {
-    pub(super) output: Output<'a>,
-    log: Log,
+    pub(super) dispatcher: Dispatcher<'a>,
+    log: BinlogReader,
     transaction: Option<Transaction>,
     /// The events of prepared XA transactions and their size, up to a memory limit.
     held: HashMap<String, HeldEvents>,
@@ -46,11 +46,12 @@ pub(super) struct Stream<'a> {
 }
 
 impl<'a> Stream<'a> {
-    pub(super) async fn open(output: Output<'a>, server_id: u32) -> Result<Self> {
-        let start = output.progress.state.start();
+    pub(super) async fn open(dispatcher: Dispatcher<'a>, server_id: u32) -> Result<Self> {
+        let start = dispatcher.progress.state.start();
         Ok(Self {
-            log: Log::open(output.config, output.server, start, Some(server_id)).await?,
-            output,
+            log: BinlogReader::open(dispatcher.config, dispatcher.server, start, Some(server_id))
+                .await?,
+            dispatcher,
             transaction: None,
             held: HashMap::new(),
             xa_commits: VecDeque::new(),
@@ -61,7 +62,7 @@ impl<'a> Stream<'a> {
 
     /// Publishes the changes before `end`.
     pub(super) async fn follow(&mut self, end: &Position) -> Result<(), Failure> {
-        while self.output.progress.state.position.is_before(end) {
+        while self.dispatcher.progress.state.position.is_before(end) {
             self.advance().await?;
         }
         Ok(())
@@ -69,33 +70,37 @@ impl<'a> Stream<'a> {
 
     /// Publishes the changes that the log has now.
     pub(super) async fn catch_up(&mut self) -> Result<(), Failure> {
-        let end = in_time(server::log_end(&mut self.output.connection)).await?;
+        let end = with_timeout(server::log_end(&mut self.dispatcher.connection)).await?;
         self.follow(&end).await
     }
 
     /// Waits a moment until a new query sees every published change, and returns whether it does.
-    pub(super) async fn settle(&mut self, connection: &mut Conn) -> Result<bool> {
+    pub(super) async fn wait_until_visible(&mut self, connection: &mut Conn) -> Result<bool> {
         if !self.xa_commits.is_empty() {
-            let prepared = in_time(visibility::prepared(connection)).await?;
+            let prepared = with_timeout(visibility::prepared(connection)).await?;
             // An XA transaction ID can be reused.
-            let known = &self.output.progress.state.prepared;
+            let known = &self.dispatcher.progress.state.prepared;
             self.xa_commits
                 .retain(|xid| prepared.contains(xid) && !known.contains_key(xid));
         }
         Ok(self.xa_commits.is_empty()
-            && in_time(visibility::settle(connection, self.output.server)).await?)
+            && with_timeout(visibility::wait_until_visible(
+                connection,
+                self.dispatcher.server,
+            ))
+            .await?)
     }
 
     /// Handles the next event, or what is due before it.
     pub(super) async fn advance(&mut self) -> Result<(), Failure> {
-        let context = self.output.context;
+        let context = self.dispatcher.context;
         tokio::select! {
             biased;
             () = context.stop.cancelled() => return Err(Failure::Shutdown),
             () = sleep_until(self.flush_at.unwrap_or_else(Instant::now)), if self.flush_at.is_some() => {
-                self.flush_at = self.output.publisher.is_busy().then(|| Instant::now() + LINGER);
+                self.flush_at = self.dispatcher.publisher.is_busy().then(|| Instant::now() + LINGER);
                 if self.flush_at.is_none() {
-                    self.output.flush().await?;
+                    self.dispatcher.flush().await?;
                 }
             }
             event = self.log.next() => {
@@ -105,20 +110,21 @@ impl<'a> Stream<'a> {
                 self.flush_at.get_or_insert_with(|| Instant::now() + LINGER);
             }
         }
-        Ok(self.output.tick().await?)
+        Ok(self.dispatcher.tick().await?)
     }
 
     async fn handle(&mut self, event: Event) -> Result<(), Failure> {
-        let (header, position) = (event.header(), &self.log.position);
+        let header = event.header();
+        let position = &self.log.position;
         if header.event_type_raw() == INCIDENT {
-            self.output
-                .doubt_all("the server reports that its log lacks changes");
+            self.dispatcher
+                .mark_all_stale("the server reports that its log lacks changes");
         }
         if header.event_type_raw() == ROTATE {
             // A transaction that a crash has cut off ends with its file.
             self.transaction = None;
-            if self.output.progress.rotate(position)? {
-                self.output.save().await?;
+            if self.dispatcher.progress.rotate(position)? {
+                self.dispatcher.save().await?;
             }
         } else if let Some(next) = Transaction::begin(&event, position)? {
             if self
@@ -126,14 +132,15 @@ impl<'a> Stream<'a> {
                 .replace(next)
                 .is_some_and(|last| last.bytes > 0)
             {
-                self.output
-                    .doubt_all("the log has a transaction without an end");
+                self.dispatcher
+                    .mark_all_stale("the log has a transaction without an end");
             }
         } else if let Some(mut transaction) = self.transaction.take() {
-            let output = &self.output;
-            let (entry, end) = transaction.read(event, position.offset, output.server, |name| {
-                output.matters(name)
-            })?;
+            let dispatcher = &self.dispatcher;
+            let (entry, end) =
+                transaction.read(event, position.offset, dispatcher.server, |name| {
+                    dispatcher.is_relevant(name)
+                })?;
             if let Some(entry) = entry {
                 transaction.keep(entry);
             }
@@ -147,11 +154,12 @@ impl<'a> Stream<'a> {
             }
         }
         if self.transaction.is_none() {
-            self.output.progress.follow(&self.log);
+            self.dispatcher.progress.follow(&self.log);
         }
         Ok(())
     }
 
+    /// Publishes a committed transaction, or remembers a prepared one until its commit.
     async fn finish(
         &mut self,
         transaction: Transaction,
@@ -159,7 +167,7 @@ impl<'a> Stream<'a> {
         time: u32,
     ) -> Result<(), Failure> {
         let Transaction {
-            extent,
+            binlog_range,
             gtid,
             entries,
             bytes,
@@ -167,34 +175,44 @@ impl<'a> Stream<'a> {
             ..
         } = transaction;
         match end {
-            End::Commit => self.output.publish(&extent, entries, None).await?,
+            End::Commit => {
+                self.dispatcher
+                    .publish(&binlog_range, entries, None)
+                    .await?;
+            }
             End::Prepare(xid) => {
                 let captured = tables
                     .iter()
-                    .filter(|name| self.output.rule(name).is_some());
+                    .filter(|name| self.dispatcher.rule(name).is_some());
                 let prepared = Prepared {
                     tables: captured.map(ToString::to_string).collect(),
-                    extent: (bytes > 0).then_some(extent),
+                    binlog_range: (bytes > 0).then_some(binlog_range),
                 };
                 let held: usize = self.held.values().map(|it| it.bytes).sum();
                 if let Some(entries) = entries.filter(|_| held + bytes <= MAX_BYTES) {
                     self.held.insert(xid.clone(), HeldEvents { entries, bytes });
                 }
-                self.output.progress.state.prepared.insert(xid, prepared);
+                self.dispatcher
+                    .progress
+                    .state
+                    .prepared
+                    .insert(xid, prepared);
             }
-            End::Decision { xid, is_commit } => {
+            End::XaOutcome { xid, is_commit } => {
                 let entries = self.held.remove(&xid).map(|it| it.entries);
                 if is_commit {
                     self.commit_prepared(&xid, entries, time).await?;
                 }
-                self.output.progress.state.prepared.remove(&xid);
+                self.dispatcher.progress.state.prepared.remove(&xid);
             }
         }
-        self.output.progress.add(gtid);
-        self.output.progress.saved.unfinished.clear();
+        self.dispatcher.progress.add(gtid);
+        self.dispatcher.progress.saved.unfinished.clear();
         Ok(())
     }
 
+    /// Publishes the rows of an XA transaction. If the binlog no longer has them, its tables are copied
+    /// again.
     async fn commit_prepared(
         &mut self,
         xid: &str,
@@ -202,9 +220,9 @@ impl<'a> Stream<'a> {
         time: u32,
     ) -> Result<(), Failure> {
         const CAUSE: &str = "an XA transaction was committed whose rows are not in the log that the source can read";
-        let state = &self.output.progress.state;
+        let state = &self.dispatcher.progress.state;
         let prepared = state.prepared.get(xid).cloned();
-        if self.output.server.is_mariadb
+        if self.dispatcher.server.is_mariadb
             && prepared
                 .as_ref()
                 .is_none_or(|known| !known.tables.is_empty())
@@ -212,31 +230,37 @@ impl<'a> Stream<'a> {
             self.xa_commits.truncate(MAX_XA_COMMITS);
             self.xa_commits.push_front(xid.to_owned());
         }
-        let Some(Prepared { tables, extent }) = prepared else {
-            if state.began_with_prepared {
-                self.output.invalidate_all(CAUSE);
+        let Some(Prepared {
+            tables,
+            binlog_range,
+        }) = prepared
+        else {
+            if state.tracks_prepared {
+                self.dispatcher.invalidate_all(CAUSE);
             }
             return Ok(());
         };
-        match extent {
+        match binlog_range {
             // The changes get the position of the commit, so that they sort after a copy that was
             // read while they were prepared.
-            Some(extent) if entries.is_some() || self.is_in_log(&extent).await? => {
+            Some(binlog_range) if entries.is_some() || self.is_in_log(&binlog_range).await? => {
                 let commit = XaCommit {
                     position: &self.log.position,
                     time,
                 };
-                self.output.publish(&extent, entries, Some(commit)).await?;
+                self.dispatcher
+                    .publish(&binlog_range, entries, Some(commit))
+                    .await?;
             }
             _ => tables
                 .iter()
-                .for_each(|table| self.output.roster.invalidate(table, CAUSE)),
+                .for_each(|table| self.dispatcher.registry.invalidate(table, CAUSE)),
         }
         Ok(())
     }
 
-    async fn is_in_log(&mut self, extent: &Extent) -> Result<bool> {
-        let files = in_time(server::log_files(&mut self.output.connection)).await?;
-        Ok(files.iter().any(|end| end.file == extent.start.file))
+    async fn is_in_log(&mut self, binlog_range: &BinlogRange) -> Result<bool> {
+        let files = with_timeout(server::log_files(&mut self.dispatcher.connection)).await?;
+        Ok(files.iter().any(|end| end.file == binlog_range.start.file))
     }
 }

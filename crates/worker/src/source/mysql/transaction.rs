@@ -15,12 +15,13 @@ use super::binlog::statement::Statement;
 use super::binlog::{map, rows};
 use super::server::{Position, Server};
 
-/// A larger transaction is read a second time when its end is known.
+/// The most memory for the events of a transaction. A larger one is read from the binlog a second time when
+/// its commit is known.
 pub(super) const MAX_BYTES: usize = 8 << 20;
 /// The memory overhead of an entry, in addition to its data.
 const ENTRY_BYTES: usize = 512;
 
-/// An event that matters to the source.
+/// A table map or row event of a relevant table, or a statement that affects tables.
 pub(super) struct Entry {
     /// How many events of the transaction are before it.
     pub(super) index: u64,
@@ -32,26 +33,26 @@ pub(super) struct Entry {
 
 /// Where a transaction is in the log.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
-pub(super) struct Extent {
+pub(super) struct BinlogRange {
     pub(super) start: Position,
     pub(super) events: u64,
     /// The indexes of the events whose rows were rolled back, in order.
-    undone: Vec<Range<u64>>,
+    #[serde(rename = "undone")]
+    rolled_back: Vec<Range<u64>>,
 }
 
 pub(super) enum End {
+    /// The transaction is complete. That includes a rollback, whose rows are marked as rolled back.
     Commit,
+    /// `XA PREPARE`, with the transaction's ID.
     Prepare(String),
     /// The commit or rollback of a prepared transaction.
-    Decision {
-        xid: String,
-        is_commit: bool,
-    },
+    XaOutcome { xid: String, is_commit: bool },
 }
 
 #[derive(Default)]
 pub(super) struct Transaction {
-    pub(super) extent: Extent,
+    pub(super) binlog_range: BinlogRange,
     pub(super) gtid: Option<Gtid>,
     /// `None` if the events exceed [`MAX_BYTES`].
     pub(super) entries: Option<Vec<Entry>>,
@@ -59,23 +60,26 @@ pub(super) struct Transaction {
     /// The relevant tables for which the transaction has row events.
     pub(super) tables: BTreeSet<Name>,
     table_ids: HashSet<u64>,
+    /// The index of the event at which each savepoint was set.
     savepoints: HashMap<String, u64>,
     /// If false, the transaction ends with its first statement.
     needs_commit: bool,
 }
 
-impl Extent {
-    pub(super) fn is_undone(&self, index: u64) -> bool {
-        let next = self.undone.partition_point(|range| range.end <= index);
-        self.undone
+impl BinlogRange {
+    pub(super) fn is_rolled_back(&self, index: u64) -> bool {
+        let next = self.rolled_back.partition_point(|range| range.end <= index);
+        self.rolled_back
             .get(next)
             .is_some_and(|range| range.contains(&index))
     }
 
-    fn undo_from(&mut self, start: u64) {
-        self.undone
-            .truncate(self.undone.partition_point(|range| range.start < start));
-        self.undone.push(start..self.events);
+    fn roll_back_from(&mut self, start: u64) {
+        self.rolled_back.truncate(
+            self.rolled_back
+                .partition_point(|range| range.start < start),
+        );
+        self.rolled_back.push(start..self.events);
     }
 }
 
@@ -102,10 +106,10 @@ impl Transaction {
         let mut start = position.clone();
         start.offset = start.offset.saturating_sub(header.event_size().into());
         Ok(Some(Self {
-            extent: Extent {
+            binlog_range: BinlogRange {
                 start,
                 events: 1,
-                undone: Vec::new(),
+                rolled_back: Vec::new(),
             },
             gtid,
             entries: Some(Vec::new()),
@@ -114,25 +118,27 @@ impl Transaction {
         }))
     }
 
-    /// Returns the event if it matters, and whether it is the last.
+    /// Takes the next event. Returns it as an entry if the source needs it, and how the transaction ends if
+    /// this is its last event.
     pub(super) fn read(
         &mut self,
         event: Event,
         offset: u64,
         server: &Server,
-        matters: impl Fn(&Name) -> bool,
+        is_relevant: impl Fn(&Name) -> bool,
     ) -> Result<(Option<Entry>, Option<End>)> {
-        let (code, data, index) = (
-            event.header().event_type_raw(),
-            event.data(),
-            self.extent.events,
-        );
-        let (mut effects, mut end, mut is_kept) = (Vec::new(), None, false);
+        let code = event.header().event_type_raw();
+        let data = event.data();
+        let index = self.binlog_range.events;
+        let mut effects = Vec::new();
+        let mut end = None;
+        let mut is_kept = false;
         match code {
             event::HEARTBEAT => return Ok((None, None)),
             event::TABLE_MAP => {
-                let (id, name) = (map::table_id(data)?, map::table_name(data)?);
-                is_kept = matters(&name);
+                let id = map::table_id(data)?;
+                let name = map::table_name(data)?;
+                is_kept = is_relevant(&name);
                 if is_kept {
                     self.table_ids.insert(id);
                     self.tables.insert(name);
@@ -156,7 +162,7 @@ impl Transaction {
             }
             _ => {}
         }
-        self.extent.events += 1;
+        self.binlog_range.events += 1;
         let is_kept = is_kept || !effects.is_empty();
         Ok((
             is_kept.then_some(Entry {
@@ -176,15 +182,17 @@ impl Transaction {
             Statement::Commit => end = Some(End::Commit),
             // This undoes no rows of non-transactional tables, because the server logs those separately.
             Statement::Rollback => {
-                self.extent.undo_from(0);
+                self.binlog_range.roll_back_from(0);
                 end = Some(End::Commit);
             }
-            Statement::Savepoint(name) => drop(self.savepoints.insert(name, self.extent.events)),
+            Statement::Savepoint(name) => {
+                self.savepoints.insert(name, self.binlog_range.events);
+            }
             // A savepoint from before the first change may be missing in the log.
             Statement::RollbackTo(name) => self
-                .extent
-                .undo_from(self.savepoints.get(&name).copied().unwrap_or(0)),
-            Statement::XaEnd { xid, is_commit } => end = Some(End::Decision { xid, is_commit }),
+                .binlog_range
+                .roll_back_from(self.savepoints.get(&name).copied().unwrap_or(0)),
+            Statement::XaEnd { xid, is_commit } => end = Some(End::XaOutcome { xid, is_commit }),
             Statement::Other { effects, begins } => {
                 self.needs_commit |= begins;
                 return (effects, (!self.needs_commit).then_some(End::Commit));
@@ -193,6 +201,7 @@ impl Transaction {
         (Vec::new(), end)
     }
 
+    /// Buffers an entry, or drops the whole buffer once it exceeds [`MAX_BYTES`].
     pub(super) fn keep(&mut self, entry: Entry) {
         self.bytes += entry.event.data().len() + ENTRY_BYTES;
         match &mut self.entries {

@@ -10,7 +10,8 @@ use super::binlog::event::xid;
 use super::server::{Position, Server, Values, gtids, log_end};
 use crate::status::Status;
 
-/// Enough for some hundred sessions that commit at the same time.
+/// How many binlog events are searched for later transactions. That is enough for some hundred sessions that
+/// commit at the same time.
 const MAX_EVENTS: u32 = 5000;
 
 /// Waits a moment until a new query sees every commit that is in the log now, and returns whether it does.
@@ -18,7 +19,7 @@ const MAX_EVENTS: u32 = 5000;
 /// The server logs a transaction, and sends it to its readers, before its engine commits it. That takes
 /// as long as a disk or a semi-synchronous replica does. A row that is read meanwhile has its old
 /// value, and would undo a change that the source has published already.
-pub(crate) async fn settle(connection: &mut Conn, server: &Server) -> Result<bool> {
+pub(crate) async fn wait_until_visible(connection: &mut Conn, server: &Server) -> Result<bool> {
     let mut pauses = (0..8).map(|doublings| Duration::from_millis(1 << doublings));
     // A session of MySQL owns its GTID from before the log has it until its commit is visible.
     let (committing, end) = if server.has_gtids && !server.is_mariadb {
@@ -42,10 +43,10 @@ pub(crate) async fn settle(connection: &mut Conn, server: &Server) -> Result<boo
     }
 }
 
-/// Like [`settle`], but waits for as long as it takes, with a warning in the status.
+/// Like [`wait_until_visible`], but waits for as long as it takes, with a warning in the status.
 pub(crate) async fn wait(connection: &mut Conn, server: &Server, status: &Status) -> Result<()> {
     let warning = WaitWarning(status);
-    while !settle(connection, server).await? {
+    while !wait_until_visible(connection, server).await? {
         warning.report(server);
     }
     Ok(())

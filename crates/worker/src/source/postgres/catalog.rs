@@ -8,40 +8,41 @@ use postgres_protocol::escape::escape_literal;
 use tokio::time::sleep;
 
 use super::config::Config;
-use super::connection::{Connection, LOCKED, code};
+use super::connection::{Connection, LOCK_NOT_AVAILABLE, sqlstate};
 use super::description::TableRef;
 use super::description::{Description, describe};
 use super::pgoutput::Lsn;
+use super::publication::Run;
 use super::publication::{self, Publication};
 use super::snapshot::Snapshot;
-use crate::source::columns::Histories;
-use crate::source::roster::{self, Problems};
+use crate::source::registry::{self, Problems};
 use crate::source::rule::Rule;
+use crate::source::schema_history::SchemaHistory;
 use crate::source::selection::check_exclusions;
 use crate::status::Status;
 
 const WAIT_WITHOUT_LIMIT: u32 = u32::MAX;
 const NO_TABLE: &str = "there is no table to capture: check schemas and the publication";
 
-pub(crate) struct Captured {
+pub(crate) struct CapturedTable {
     pub(crate) rule: Rule,
     pub(crate) topic: String,
     pub(crate) description: Description,
 }
 
 /// The OIDs of the tables that the source has captured before, by name.
-pub(crate) type Known = BTreeMap<String, u32>;
+pub(crate) type KnownOids = BTreeMap<String, u32>;
 
 /// The result of reading the catalog once.
 #[derive(Default)]
-pub(crate) struct Survey {
+pub(crate) struct CatalogSnapshot {
     /// The end of the WAL before the catalog was read. Later changes may be newer than this snapshot.
     pub(crate) lsn_before: Lsn,
     /// The end of the WAL afterwards. A stream that has reached it has passed all DDL in this snapshot.
     pub(crate) lsn_after: Lsn,
     pub(crate) publication: Option<Publication>,
     /// The selected tables, also those that are not published.
-    pub(crate) tables: Vec<Captured>,
+    pub(crate) tables: Vec<CapturedTable>,
     /// Why selected tables are not in `tables`, by name.
     pub(crate) problems: Problems,
     /// Those of `problems` whose changes arrive, but do not fit their rule.
@@ -54,33 +55,37 @@ pub(crate) struct Survey {
     pub(crate) version: u32,
 }
 
-impl Survey {
-    /// Changes nothing in the database. No row may be read before [`Self::check_rules`].
+impl CatalogSnapshot {
+    /// Reads the catalog, and changes nothing in the database. No row of the tables may be read before
+    /// [`Self::check_rules`].
     pub(crate) async fn take(
         connection: &mut Connection,
         config: &Config,
-        known: &Known,
+        known: &KnownOids,
     ) -> Result<Self> {
         let before = Snapshot::take(connection).await?.flushed;
         let publication = publication::find(connection, config).await?;
+        // Whether the source may add every table of its schemas to the publication.
         let takes_all = match &publication {
             Some(publication) => publication.follows_schemas && !config.schemas.is_empty(),
             None => known.is_empty(),
         };
+        // Whether the user expects every table of those schemas, so that a missing one is reported.
         let asks_for_all =
             !config.schemas.is_empty() || publication.as_ref().is_some_and(|it| it.follows_schemas);
         let selection = &config.selection;
-        let mut survey = Self {
+        let mut catalog = Self {
             publication,
             version: connection.version,
             ..Self::default()
         };
+        // Each listed table counts as missing until it is found below.
         for rule in &selection.rules {
             let name = rule.name();
             let problem = format!(
                 "the table {name} does not exist, or is a view or an unlogged or foreign table, whose changes are not in the WAL: create it, or correct tables"
             );
-            survey.problems.insert(name, problem);
+            catalog.problems.insert(name, problem);
         }
         let described = describe(connection, config, &condition(config)).await?;
         let published = described.iter().filter(|it| it.is_published);
@@ -88,7 +93,7 @@ impl Survey {
         for description in described {
             let Some(rule) = selection.rule(&description.schema, &description.name) else {
                 let name = format!("{}.{}", description.schema, description.name);
-                survey.excluded.insert(TableRef {
+                catalog.excluded.insert(TableRef {
                     oid: description.oid,
                     name,
                 });
@@ -96,48 +101,48 @@ impl Survey {
             };
             let name = rule.name();
             // A table that the user has removed from the publication is not added again.
-            let is_successor = known
+            let is_recreated = known
                 .get(&name)
-                .is_some_and(|oid| *oid != description.oid || survey.publication.is_none());
-            let is_listed = survey.problems.remove(&name).is_some();
-            if !(is_listed || description.is_published || is_successor || takes_all) {
+                .is_some_and(|oid| *oid != description.oid || catalog.publication.is_none());
+            let is_listed = catalog.problems.remove(&name).is_some();
+            if !(is_listed || description.is_published || is_recreated || takes_all) {
                 // The user may publish the partitions of a table under their own names.
                 if asks_for_all
                     && !description
-                        .parts
+                        .leaves
                         .iter()
                         .any(|it| published.contains(&it.oid))
                 {
-                    let harm = survey.check(&description, config);
-                    let problem =
-                        harm.map_or_else(|it| it.to_string(), |()| publication::left_out(config));
-                    survey.left_out.insert(name, problem);
+                    let checked = catalog.check(&description, config);
+                    let problem = checked
+                        .map_or_else(|it| it.to_string(), |()| publication::left_out(config));
+                    catalog.left_out.insert(name, problem);
                 }
                 continue;
             }
-            survey.tables.push(Captured {
+            catalog.tables.push(CapturedTable {
                 topic: selection.topic(&config.database, &rule),
                 rule,
                 description,
             });
         }
         if !selection.rules.is_empty() {
-            add_heirs(connection, config, &mut survey).await?;
+            add_inheriting_tables(connection, config, &mut catalog).await?;
         }
-        for table in &mut survey.tables {
-            let heirs = &mut table.description.children;
-            heirs.retain(|heir| !survey.excluded.iter().any(|it| it.oid == heir.oid));
+        for table in &mut catalog.tables {
+            let children = &mut table.description.children;
+            children.retain(|child| !catalog.excluded.iter().any(|it| it.oid == child.oid));
         }
-        survey.lsn_before = before;
-        survey.lsn_after = Snapshot::take(connection).await?.flushed;
-        Ok(survey)
+        catalog.lsn_before = before;
+        catalog.lsn_after = Snapshot::take(connection).await?.flushed;
+        Ok(catalog)
     }
 
     /// Turns the tables whose rules do not fit into problems, and leaves out those that inherit such a rule.
-    pub(crate) fn check_rules(&mut self, histories: &Histories) {
+    pub(crate) fn check_rules(&mut self, schema_history: &SchemaHistory) {
         let mut refused = BTreeSet::new();
         self.tables.retain(
-            |Captured {
+            |CapturedTable {
                  rule, description, ..
              }| {
                 if rule
@@ -147,7 +152,7 @@ impl Survey {
                 {
                     return false;
                 }
-                let Err(error) = histories.check(rule, &description.columns_with_ids()) else {
+                let Err(error) = schema_history.check(rule, &description.columns_with_ids()) else {
                     return true;
                 };
                 if description.is_published {
@@ -164,7 +169,7 @@ impl Survey {
     pub(crate) async fn add_unlogged(
         &mut self,
         connection: &mut Connection,
-        known: &Known,
+        known: &KnownOids,
     ) -> Result<()> {
         let sql = "SELECT oid FROM pg_class WHERE relpersistence = 'u' AND relkind = 'r'";
         let unlogged = connection.execute(sql).await?;
@@ -181,11 +186,12 @@ impl Survey {
         Ok(())
     }
 
-    pub(crate) fn unpublished(&self) -> impl Iterator<Item = &Captured> {
+    pub(crate) fn unpublished(&self) -> impl Iterator<Item = &CapturedTable> {
         let tables = self.tables.iter();
         tables.filter(|table| !table.description.is_published)
     }
 
+    /// Fails if the table must not be added to the publication.
     pub(crate) fn check(&self, table: &Description, config: &Config) -> Result<()> {
         let publication = self.publication.as_ref();
         publication::check(table, publication, config, self.version)
@@ -203,7 +209,7 @@ impl Survey {
 
     /// All problems, also those of the tables that cannot be added to the publication.
     pub(crate) fn all_problems(&self, config: &Config) -> Problems {
-        let refusal = |table: &Captured| {
+        let refusal = |table: &CapturedTable| {
             Some((
                 table.rule.name(),
                 self.check(&table.description, config).err()?.to_string(),
@@ -222,12 +228,12 @@ impl Survey {
 
 /// Adds the tables that inherit from the listed ones, whose queries return their rows too. Each has
 /// its own stream, because a key is not unique across them.
-async fn add_heirs(
+async fn add_inheriting_tables(
     connection: &mut Connection,
     config: &Config,
-    survey: &mut Survey,
+    catalog: &mut CatalogSnapshot,
 ) -> Result<()> {
-    let tables = &mut survey.tables;
+    let tables = &mut catalog.tables;
     let mut next = 0;
     while let Some(parent) = tables.get(next) {
         next += 1;
@@ -240,34 +246,34 @@ async fn add_heirs(
                 AND has_schema_privilege(n.oid, 'USAGE') AND has_table_privilege(c.oid, 'SELECT')",
             parent.description.oid
         );
-        let heir = |description: Description| {
+        let child = |description: Description| {
             let Description { schema, name, .. } = &description;
             let rule =
                 parent
                     .rule
-                    .for_heir(schema, name, &parent.topic, &parent.description.columns);
+                    .for_child(schema, name, &parent.topic, &parent.description.columns);
             if config.selection.excludes(schema, name) {
-                survey.excluded.insert(TableRef {
+                catalog.excluded.insert(TableRef {
                     oid: description.oid,
                     name: rule.name(),
                 });
                 return None;
             }
-            let is_listed = survey.problems.contains_key(&rule.name())
+            let is_listed = catalog.problems.contains_key(&rule.name())
                 || tables
                     .iter()
                     .any(|it| it.description.oid == description.oid);
             let fits = description.row_filter == parent.description.row_filter
-                && !description.key.iter().any(|it| rule.is_added_by_heir(it));
-            (fits && !is_listed).then(|| Captured {
+                && !description.key.iter().any(|it| rule.is_added_by_child(it));
+            (fits && !is_listed).then(|| CapturedTable {
                 rule,
                 topic: parent.topic.clone(),
                 description,
             })
         };
         let described = describe(connection, config, &condition).await?;
-        let heirs: Vec<_> = described.into_iter().filter_map(heir).collect();
-        tables.extend(heirs);
+        let children: Vec<_> = described.into_iter().filter_map(child).collect();
+        tables.extend(children);
     }
     Ok(())
 }
@@ -282,6 +288,7 @@ fn named(rules: &[Rule]) -> String {
     format!("(n.nspname, c.relname) IN (VALUES {})", pairs.join(", "))
 }
 
+/// The SQL condition for [`describe`] that selects the configured tables.
 fn condition(config: &Config) -> String {
     if !config.selection.rules.is_empty() {
         return named(&config.selection.rules);
@@ -294,41 +301,45 @@ fn condition(config: &Config) -> String {
     }
 }
 
-/// The selected tables, for a source that cannot report problems later. It changes nothing in the database.
+/// The selected tables for `initial_only`. It fails at any problem, because such a source ends, and could not
+/// keep reporting it.
 pub(crate) async fn captured(
     connection: &mut Connection,
     status: &Status,
     config: &Config,
-) -> Result<Vec<Captured>> {
-    let survey = first_survey(
+) -> Result<Vec<CapturedTable>> {
+    let catalog = read_at_startup(
         connection,
         status,
         config,
-        &Known::new(),
-        &Histories::default(),
+        &KnownOids::new(),
+        &SchemaHistory::default(),
     )
     .await?;
     ensure!(
-        survey.problems.is_empty(),
-        roster::describe(&survey.problems)
+        catalog.problems.is_empty(),
+        registry::describe(&catalog.problems)
     );
-    ensure!(!survey.tables.is_empty(), NO_TABLE);
-    if !survey.left_out.is_empty() {
-        status.warn(&roster::describe(&survey.left_out));
+    ensure!(!catalog.tables.is_empty(), NO_TABLE);
+    if !catalog.left_out.is_empty() {
+        status.warn(&registry::describe(&catalog.left_out));
     }
-    Ok(survey.tables)
+    Ok(catalog.tables)
 }
 
-/// Waits up to `seconds` while a table is locked. Newer servers lock all tables of a publication to list them.
-pub(crate) async fn take_patiently(
+/// Reads the catalog, and retries for up to `seconds` while a table is locked. Newer servers lock all tables
+/// of a publication to list them.
+pub(crate) async fn read_when_unlocked(
     connection: &mut Connection,
     config: &Config,
-    known: &Known,
+    known: &KnownOids,
     seconds: u32,
-) -> Result<Survey> {
+) -> Result<CatalogSnapshot> {
     for second in 0..seconds {
-        match Survey::take(connection, config, known).await {
-            Err(error) if code(&error) == LOCKED => sleep(Duration::from_secs(1)).await,
+        match CatalogSnapshot::take(connection, config, known).await {
+            Err(error) if sqlstate(&error) == LOCK_NOT_AVAILABLE => {
+                sleep(Duration::from_secs(1)).await;
+            }
             result => return result,
         }
         if second % 10 == 0 {
@@ -338,26 +349,27 @@ pub(crate) async fn take_patiently(
     bail!("another session has locked a published table: try again after the migration")
 }
 
-/// Also checks for entries of `exclude_tables` that exclude nothing. A partition goes with its parent.
-async fn first_survey(
+/// Reads the catalog, and checks the column rules and `exclude_tables` against it. A partition cannot be
+/// excluded without its parent.
+async fn read_at_startup(
     connection: &mut Connection,
     status: &Status,
     config: &Config,
-    known: &Known,
-    histories: &Histories,
-) -> Result<Survey> {
-    let mut survey = take_patiently(connection, config, known, WAIT_WITHOUT_LIMIT).await?;
+    known: &KnownOids,
+    schema_history: &SchemaHistory,
+) -> Result<CatalogSnapshot> {
+    let mut catalog = read_when_unlocked(connection, config, known, WAIT_WITHOUT_LIMIT).await?;
     let exists = |name: &String| {
-        survey
+        catalog
             .tables
             .iter()
             .any(|it| it.description.columns.contains(name))
     };
-    histories.check_wildcard(&config.selection.wildcard, exists)?;
-    survey.check_rules(histories);
+    schema_history.check_wildcard(&config.selection.wildcard, exists)?;
+    catalog.check_rules(schema_history);
     let selection = &config.selection;
     if selection.excluded.is_empty() || !selection.rules.is_empty() {
-        return Ok(survey);
+        return Ok(catalog);
     }
     let sql = format!(
         "SELECT nspname || '.' || relname FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
@@ -365,10 +377,10 @@ async fn first_survey(
         named(&selection.excluded)
     );
     let mut existing = connection.execute(&sql).await?;
-    existing.extend(survey.excluded.iter().map(|it| it.name.clone()));
+    existing.extend(catalog.excluded.iter().map(|it| it.name.clone()));
     let names = selection.excluded.iter().map(Rule::name);
     let misspelled: Vec<_> = names.filter(|name| !existing.contains(name)).collect();
-    check_exclusions(status, &misspelled, !known.is_empty()).map(|()| survey)
+    check_exclusions(status, &misspelled, !known.is_empty()).map(|()| catalog)
 }
 
 /// Adds the tables that are required at startup to the publication, and also returns their OIDs. It fails
@@ -377,43 +389,47 @@ pub(crate) async fn prepare(
     connection: &mut Connection,
     status: &Status,
     config: &Config,
-    known: &Known,
-    histories: &Histories,
-) -> Result<(Survey, Vec<u32>)> {
-    let survey = first_survey(connection, status, config, known, histories).await?;
-    let is_first = known.is_empty();
+    known: &KnownOids,
+    schema_history: &SchemaHistory,
+) -> Result<(CatalogSnapshot, Vec<u32>)> {
+    let catalog = read_at_startup(connection, status, config, known, schema_history).await?;
+    let run = if known.is_empty() {
+        Run::First
+    } else {
+        Run::Later
+    };
     // A new table of `schemas` is added to the publication shortly after.
-    let is_required = !config.selection.rules.is_empty() || survey.publication.is_none();
-    let missing = survey
+    let is_required = !config.selection.rules.is_empty() || catalog.publication.is_none();
+    let missing = catalog
         .unpublished()
-        .filter(|it| is_required && survey.check(&it.description, config).is_ok());
+        .filter(|it| is_required && catalog.check(&it.description, config).is_ok());
     let mut missing: Vec<_> = missing.map(|table| &table.description).collect();
     let mut errors = Vec::new();
     if !missing.is_empty()
-        && let Err(error) = publication::add(connection, config, &missing, is_first).await
+        && let Err(error) = publication::add(connection, config, &missing, run).await
     {
         errors.push(format!("{error:#}"));
         for table in std::mem::take(&mut missing) {
-            let added = publication::add(connection, config, &[table], is_first).await;
+            let added = publication::add(connection, config, &[table], run).await;
             missing.extend(added.is_ok().then_some(table));
         }
     }
     if !missing.is_empty() {
         let added = missing.iter().map(|table| table.oid).collect();
-        let mut survey = take_patiently(connection, config, known, WAIT_WITHOUT_LIMIT).await?;
-        survey.check_rules(histories);
-        return Ok((survey, added));
+        let mut catalog = read_when_unlocked(connection, config, known, WAIT_WITHOUT_LIMIT).await?;
+        catalog.check_rules(schema_history);
+        return Ok((catalog, added));
     }
     // A source that has run must go on even without a table, or its slot would fill the disk.
-    let has_work = survey
+    let has_work = catalog
         .tables
         .iter()
         .any(|it| it.description.is_published || !is_required)
-        || (!is_first && survey.publication.is_some() && !survey.names().is_empty());
-    let problems = survey.all_problems(config);
-    errors.extend((!problems.is_empty()).then(|| roster::describe(&problems)));
+        || (run == Run::Later && catalog.publication.is_some() && !catalog.names().is_empty());
+    let problems = catalog.all_problems(config);
+    errors.extend((!problems.is_empty()).then(|| registry::describe(&problems)));
     errors.reverse();
     ensure!(has_work || errors.is_empty(), errors.join("; and "));
     ensure!(has_work, NO_TABLE);
-    Ok((survey, Vec::new()))
+    Ok((catalog, Vec::new()))
 }

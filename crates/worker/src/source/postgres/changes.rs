@@ -1,22 +1,26 @@
 //! Turns the changes of the stream into records.
+//!
+//! `pgoutput` *announces* a table in a `Relation` message, with its name and columns. Changes have only its
+//! OID.
 
 use std::collections::HashMap;
 
 use anyhow::{Context as _, Result};
 use postgres_protocol::message::backend::DataRowBody;
 
-use super::connection::{LOCKED, cells, code};
+use super::connection::{LOCK_NOT_AVAILABLE, cells, sqlstate};
 use super::description::{Description, describe};
-use super::login::Lazy;
+use super::login::LazyConnection;
 use super::lookup::{Lookup, PAUSE};
 use super::pgoutput::{Lsn, Relation};
 use super::tables::Tables;
 use super::types;
 use crate::error::{Failure, TableFailure};
-use crate::source::columns::{Fit, without_ids};
 use crate::source::event::Origin;
 use crate::source::publisher::Publisher;
 use crate::source::rule::{Rule, Visibility};
+use crate::source::schema_history::{EffectiveRule, without_ids};
+use crate::source::table::record_count;
 use crate::source::table::{Cell, Change, Table};
 
 pub(crate) const OUT_OF_ORDER: &str =
@@ -30,6 +34,7 @@ pub(crate) enum Scope {
     Table,
 }
 
+/// The transaction whose changes are arriving.
 pub(crate) struct Transaction {
     pub(crate) origin: Origin,
     pub(crate) xid: u32,
@@ -45,7 +50,7 @@ enum Successor {
 }
 
 /// A selected table, as it was when the changes were logged.
-struct Streamed {
+struct StreamedTable {
     name: String,
     relation: Relation,
     table: Table,
@@ -53,30 +58,31 @@ struct Streamed {
 
 /// A table whose rows come from its partitions.
 struct Partitioned {
-    announced_at: Lsn,
-    /// A later survey has not found it among the captured tables, whatever its announced name is.
+    relation_lsn: Lsn,
+    /// A later catalog snapshot has not found it among the captured tables, whatever its announced name is.
     is_ignored: bool,
 }
 
 #[derive(Default)]
 pub(crate) struct Changes {
-    session: Lazy,
+    /// A connection for the queries that some changes need.
+    session: LazyConnection,
     /// The last announcement of each table.
-    announced: HashMap<u32, Relation>,
-    last_announced: Option<u32>,
+    relations: HashMap<u32, Relation>,
+    last_relation: Option<u32>,
     partitioned: HashMap<u32, Partitioned>,
-    /// `None` for a table that is published but not selected.
-    streamed: HashMap<u32, Option<Streamed>>,
+    /// The encoder of each table, by OID. It is `None` for a table that is published but not selected.
+    streamed: HashMap<u32, Option<StreamedTable>>,
 }
 
 impl Changes {
-    pub(crate) fn announce(&mut self, relation: Relation, tables: &mut Tables<'_>) {
-        self.last_announced = Some(relation.oid);
+    pub(crate) fn on_relation(&mut self, relation: Relation, tables: &mut Tables<'_>) {
+        self.last_relation = Some(relation.oid);
         self.streamed.remove(&relation.oid);
         if let Some(table) = self.partitioned.get_mut(&relation.oid) {
             table.is_ignored = false;
-            // The next survey would find the right name, and miss the changes under the old one.
-            let old = self.announced.get(&relation.oid);
+            // The next catalog snapshot would find the right name, and miss the changes under the old one.
+            let old = self.relations.get(&relation.oid);
             let name = format!("{}.{}", relation.schema, relation.name);
             if old.is_some_and(|old| old.schema != relation.schema || old.name != relation.name)
                 && tables.baselines.contains_key(&name)
@@ -84,15 +90,16 @@ impl Changes {
                 tables.invalidate_misnamed(&name);
             }
         }
-        self.announced.insert(relation.oid, relation);
+        self.relations.insert(relation.oid, relation);
     }
 
-    /// Takes the names of partitioned tables from the survey that began at `surveyed`. PostgreSQL
-    /// does not announce their new name or schema, so their changes keep arriving under the old one.
-    pub(crate) fn update_names(&mut self, surveyed: Lsn, tables: &mut Tables<'_>) {
+    /// Takes the names of partitioned tables from the catalog snapshot that began at `catalog_lsn`.
+    /// PostgreSQL does not announce their new name or schema, so their changes keep arriving under the old
+    /// one.
+    pub(crate) fn update_names(&mut self, catalog_lsn: Lsn, tables: &mut Tables<'_>) {
         for (oid, table) in &mut self.partitioned {
-            let relation = self.announced.get_mut(oid);
-            let Some(relation) = relation.filter(|_| table.announced_at < surveyed) else {
+            let relation = self.relations.get_mut(oid);
+            let Some(relation) = relation.filter(|_| table.relation_lsn < catalog_lsn) else {
                 continue;
             };
             let mut captured = tables.captured.iter();
@@ -110,7 +117,7 @@ impl Changes {
                 tables.invalidate_misnamed(&name.clone());
             }
         }
-        // A name that was announced during the survey may still be wrong.
+        // A name that was announced during the catalog snapshot may still be wrong.
         tables.progress.current.state.misnamed.clear();
         for (oid, _) in self.partitioned.iter().filter(|(_, it)| !it.is_ignored) {
             self.check_name(*oid, tables);
@@ -118,7 +125,7 @@ impl Changes {
     }
 
     fn check_name(&self, oid: u32, tables: &mut Tables<'_>) {
-        if let Some(relation) = self.announced.get(&oid) {
+        if let Some(relation) = self.relations.get(&oid) {
             tables.note_misnamed(oid, &format!("{}.{}", relation.schema, relation.name));
         }
     }
@@ -137,7 +144,7 @@ impl Changes {
         tables: &mut Tables<'_>,
     ) -> Result<Option<&str>> {
         if !self.streamed.contains_key(&oid)
-            && let Some(relation) = self.announced.get(&oid).cloned()
+            && let Some(relation) = self.relations.get(&oid).cloned()
         {
             // The rare branches are boxed, because each row would otherwise move their large futures.
             let streamed = Box::pin(self.resolve(relation, position, tables)).await?;
@@ -145,12 +152,12 @@ impl Changes {
         }
         // A partition is announced right before its first row, which has the OID of its parent.
         let partition = self
-            .last_announced
+            .last_relation
             .take()
             .filter(|it| scope == Scope::Row && *it != oid);
         if partition.is_some() {
             let table = Partitioned {
-                announced_at: position,
+                relation_lsn: position,
                 is_ignored: false,
             };
             self.partitioned.insert(oid, table);
@@ -159,9 +166,9 @@ impl Changes {
         let streamed = self.streamed.get(&oid).context(OUT_OF_ORDER)?;
         let mut baselines = tables.baselines.iter();
         if let Some((name, _)) =
-            partition.and_then(|part| baselines.find(|(_, it)| it.oid != oid && it.has_part(part)))
+            partition.and_then(|leaf| baselines.find(|(_, it)| it.oid != oid && it.has_leaf(leaf)))
         {
-            tables.roster.invalidate(
+            tables.registry.invalidate(
                 &name.clone(),
                 "it was written to as a partition of another table",
             );
@@ -169,33 +176,31 @@ impl Changes {
         if let Some((partition, streamed)) = partition.zip(streamed.as_ref())
             && let Some(baseline) = tables.baselines.get_mut(&streamed.name)
         {
-            baseline.note_part(partition, position);
+            baseline.note_leaf(partition, position);
         }
         Ok(streamed.as_ref().map(|streamed| &*streamed.name))
     }
 
-    /// Matches rules by table name, so that changes of a swapped-out table are not attributed to the
-    /// table that replaced it.
+    /// Builds the encoder for a table, unless it is not selected. Rules match by name, so that changes of a
+    /// swapped-out table are not attributed to the table that replaced it.
     async fn resolve(
         &mut self,
         relation: Relation,
         position: Lsn,
         tables: &mut Tables<'_>,
-    ) -> Result<Option<Streamed>> {
+    ) -> Result<Option<StreamedTable>> {
         let partitioned = self.partitioned.get(&relation.oid);
         if partitioned.is_some_and(|it| it.is_ignored) {
             return Ok(None);
         }
-        let (config, name) = (
-            tables.config,
-            format!("{}.{}", relation.schema, relation.name),
-        );
-        // A survey would miss names that were changed and changed back.
+        let config = tables.config;
+        let name = format!("{}.{}", relation.schema, relation.name);
+        // A catalog snapshot would miss names that were changed and changed back.
         let mut baselines = tables.baselines.iter();
         let renamed = baselines.find(|(other, it)| it.oid == relation.oid && **other != name);
         if let Some(other) = renamed.map(|(other, _)| other.clone()) {
             tables
-                .roster
+                .registry
                 .invalidate(&other, &format!("it was written to under the name {name}"));
         }
         let rule = config.rule(&relation.schema, &relation.name);
@@ -206,16 +211,16 @@ impl Changes {
         let Some(rule) = rule.or_else(inherited) else {
             return Ok(None);
         };
-        tables.conceal(relation.oid, &rule);
+        tables.hide_if_excluded(relation.oid, &rule);
         let baseline = tables.baselines.get(&name);
         if baseline.is_some_and(|it| it.oid != relation.oid) {
             tables
-                .roster
+                .registry
                 .invalidate(&name, "another table has taken its name");
         }
-        // A survey would also miss a key that was changed and changed back.
+        // A catalog snapshot would also miss a key that was changed and changed back.
         if baseline.is_some_and(|it| it.has_other_key(&relation.key)) {
-            tables.roster.invalidate(&name, "its key was changed");
+            tables.registry.invalidate(&name, "its key was changed");
         }
         let known = tables.captured.get(&name).map(|it| &it.description);
         let known = known.filter(|it| it.oid == relation.oid);
@@ -228,11 +233,11 @@ impl Changes {
             }
             (key, _) => key.to_vec(),
         };
-        let fit = self.fit(&rule, &relation, tables).await?;
-        let rule = fit.rule.clone();
+        let effective = self.effective_rule(&rule, &relation, tables).await?;
+        let rule = effective.rule.clone();
         tables.columns_seen_at.insert(name.clone(), position);
         let topic = config.selection.topic(&config.database, &rule);
-        let mut table = Table::of_changes(fit, topic, &relation.columns, &key);
+        let mut table = Table::from_log(effective, topic, &relation.columns, &key);
         if config.include_types {
             let connection = self.session.get(config).await?;
             table = table.with_types(types::resolve(connection, &relation.types).await?);
@@ -243,35 +248,43 @@ impl Changes {
                 baseline.note_column(column, position);
             }
         }
-        Ok(Some(Streamed {
+        Ok(Some(StreamedTable {
             name,
             relation,
             table,
         }))
     }
 
-    async fn fit(
+    async fn effective_rule(
         &mut self,
         rule: &Rule,
         relation: &Relation,
         tables: &mut Tables<'_>,
-    ) -> Result<Fit> {
+    ) -> Result<EffectiveRule> {
         let mut columns = without_ids(&relation.columns);
         // Only the catalog shows that a hidden column has taken the name of a dropped one.
-        if tables.roster.histories.lacks_hidden(&rule.name(), &columns)
+        if tables
+            .registry
+            .schema_history
+            .lacks_hidden(&rule.name(), &columns)
             && let Some(current) = self.describe(relation.oid, tables).await?
         {
             let current = current.columns_with_ids().into_iter();
             columns.extend(current.filter(|(name, _)| relation.columns.contains(name)));
         }
-        Ok(tables.roster.histories.fit(rule, &columns))
+        Ok(tables
+            .registry
+            .schema_history
+            .effective_rule(rule, &columns))
     }
 
     async fn describe(&mut self, oid: u32, tables: &Tables<'_>) -> Result<Option<Description>> {
         let connection = self.session.get(tables.config).await?;
         loop {
             match describe(connection, tables.config, &format!("c.oid = {oid}")).await {
-                Err(error) if code(&error) == LOCKED => tokio::time::sleep(PAUSE).await,
+                Err(error) if sqlstate(&error) == LOCK_NOT_AVAILABLE => {
+                    tokio::time::sleep(PAUSE).await;
+                }
                 found => return Ok(found?.pop()),
             }
         }
@@ -279,21 +292,23 @@ impl Changes {
 
     /// Skips a change of more than 32 MiB, if a copy can replace it without reading the large value.
     pub(crate) fn skip_large(&self, oid: u32, tables: &mut Tables<'_>) -> Result<(), Failure> {
-        let Some(Some(Streamed { name, table, .. })) = self.streamed.get(&oid) else {
+        let Some(Some(StreamedTable { name, table, .. })) = self.streamed.get(&oid) else {
             return Ok(());
         };
         if (0..table.width()).all(|index| table.needs(index)) {
             let cause = format!(
                 "a change of {name} is too large, and the limit is 32 MiB: add its large column to exclude_columns"
             );
-            return tables.roster.skip(name, TableFailure::Permanent(cause));
+            return tables.registry.skip(name, TableFailure::Permanent(cause));
         }
         tables
-            .roster
+            .registry
             .invalidate(name, "a change was larger than 32 MiB");
         Ok(())
     }
 
+    /// Publishes one change, unless the table is hidden or a copy already has it. Call [`Self::prepare`]
+    /// first.
     pub(crate) async fn publish(
         &mut self,
         oid: u32,
@@ -305,20 +320,21 @@ impl Changes {
         let Some(Some(streamed)) = self.streamed.get(&oid) else {
             return Ok(());
         };
-        let (name, table) = (&streamed.name, &streamed.table);
+        let name = &streamed.name;
+        let table = &streamed.table;
         let description = tables.captured.get(name).map(|it| &it.description);
         let is_deferrable =
             description.is_some_and(|it| it.is_key_deferrable && table.has_visible_key());
         let is_partitioned = description.is_some_and(|it| it.is_partitioned);
-        let is_full = description.is_none_or(|it| it.parts.iter().all(|part| part.is_full));
-        let has_moved = table.complete(&mut change);
-        let is_hidden = tables.roster.is_hidden(name);
+        let is_full = description.is_none_or(|it| it.leaves.iter().all(|leaf| leaf.is_full));
+        let changes_key = table.fill_unchanged(&mut change);
+        let is_hidden = tables.registry.is_hidden(name);
         // A keyless table's pending first copy will include this row, and has no `truncate`.
         let mut is_in_copy = !table.has_visible_key()
             && tables
-                .roster
+                .registry
                 .copy_mut(name)
-                .is_some_and(|copy| copy.is_clean);
+                .is_some_and(|copy| copy.skips_truncate);
         if let Some(baseline) = tables.baselines.get_mut(name).filter(|_| !is_hidden) {
             if is_partitioned && matches!(change, Change::Truncate) {
                 baseline.note_truncate(transaction.xid);
@@ -341,7 +357,7 @@ impl Changes {
         }
         if is_in_copy || is_hidden {
             // Another run may publish this change, so skip its numbers to keep later ones the same.
-            transaction.origin.sequence += 1 + u64::from(has_moved);
+            transaction.origin.sequence += record_count(changes_key);
             return Ok(());
         }
         // With FULL on the parent only, the columns that a partition did not log come as NULL.
@@ -362,7 +378,8 @@ impl Changes {
             tables,
         };
         // Readers have no earlier row from which they could take an unchanged large value.
-        if let (Change::Insert(row), _) | (Change::Update(_, row), true) = (&mut change, has_moved)
+        if let (Change::Insert(row), _) | (Change::Update(_, row), true) =
+            (&mut change, changes_key)
             && (0..row.len()).any(|index| row[index] == Cell::Absent && table.needs(index))
             && let Some(current) = Box::pin(lookup.row(row)).await?
         {
@@ -373,25 +390,25 @@ impl Changes {
             }
         }
         // Another row may have taken the key already, and the `delete` would remove that one.
-        let successor = match (&change, has_moved) {
+        let successor = match (&change, changes_key) {
             (Change::Delete(old), _) | (Change::Update(Some(old), _), true) if is_deferrable => {
                 let row = Box::pin(lookup.row(old)).await?;
                 row.map_or(Successor::Absent, Successor::Found)
             }
             _ => Successor::Impossible,
         };
-        tables.progress.show(transaction.commit.next());
+        tables.progress.require_wal(transaction.commit.next());
         let origin = &mut transaction.origin;
-        origin.awaits_copy = table.marks_copies() && tables.roster.awaits_copy(name);
+        origin.awaits_copy = table.marks_copies() && tables.registry.awaits_copy(name);
         tables.progress.current.note_change(name);
         let result = table.publish(change, origin, publisher).await;
-        result.or_else(|error| tables.roster.skip(name, error))?;
+        result.or_else(|error| tables.registry.skip(name, error))?;
         match successor {
             Successor::Found(row) => {
                 let result = table
                     .publish(Change::Insert(cells(&row)?), origin, publisher)
                     .await;
-                result.or_else(|error| tables.roster.skip(name, error))?;
+                result.or_else(|error| tables.registry.skip(name, error))?;
             }
             // Repeated changes must get the same numbers, whatever the table holds by then.
             Successor::Absent => origin.sequence += 1,

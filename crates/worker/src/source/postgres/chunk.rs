@@ -3,29 +3,30 @@
 use std::ops::ControlFlow;
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context as _, Result};
 use postgres_protocol::escape::{escape_identifier, escape_literal};
 use postgres_protocol::message::backend::DataRowBody;
 
-use super::catalog::Captured;
+use super::catalog::CapturedTable;
 use super::config::Config;
-use super::connection::{Connection, LOCKED, cells};
+use super::connection::{Connection, LOCK_NOT_AVAILABLE, cells};
+use super::copy_steps::CopyFailure;
+use super::copy_steps::{self, UNDEFINED_OBJECTS, is_current};
 use super::description::Description;
-use super::login::Lazy;
+use super::keyless::KeylessScan;
+use super::login::LazyConnection;
 use super::pgoutput::TypeId;
-use super::piece::Piece;
-use super::reading::CopyFailure;
-use super::reading::{self, MISSING, is_current};
 use super::snapshot::Snapshot;
 use super::types;
-use crate::connector;
+use crate::context::Context;
 use crate::error::TableFailure;
-use crate::source::copy::{CHUNK_BYTES, ChunkRows};
-use crate::source::event::Pass;
+use crate::source::event::CopyPass;
+use crate::source::pacing::{CHUNK_BYTES, ChunkLimit};
 use crate::source::publisher::Publisher;
 use crate::source::table::{Change, Table};
 use crate::source::table_state::Cursor;
 
+/// The status says that the copy waits for this.
 pub(crate) const UNLOCK: &str = "another session to unlock the table";
 const INSUFFICIENT_PRIVILEGE: &str = "42501";
 const PAUSE: Duration = Duration::from_millis(300);
@@ -35,8 +36,8 @@ pub(crate) struct Chunk {
     pub(crate) table: Table,
     rows: Vec<DataRowBody>,
     /// A table without a visible key is one chunk, whose other rows are read while it is published.
-    rest: Option<Piece>,
-    /// `None` after the last chunk.
+    rest: Option<KeylessScan>,
+    /// Where the next chunk begins, or `None` if this is the last.
     pub(crate) cursor: Option<Cursor>,
 }
 
@@ -50,10 +51,11 @@ pub(crate) enum Read {
 }
 
 pub(crate) struct Request<'a> {
-    pub(crate) table: &'a Captured,
+    pub(crate) table: &'a CapturedTable,
     pub(crate) cursor: Option<&'a Cursor>,
-    pub(crate) limit: &'a mut ChunkRows,
-    /// The last chunk needs a row to mark the end with, unless the table is empty.
+    pub(crate) limit: &'a mut ChunkLimit,
+    /// The copy's last record must have `metadata.copy.end`, so the last chunk needs a row unless the table
+    /// is empty.
     pub(crate) is_marked: bool,
     /// Transactions that must have ended.
     pub(crate) after: &'a [u32],
@@ -61,21 +63,25 @@ pub(crate) struct Request<'a> {
     pub(crate) shared_snapshot: Option<&'a str>,
 }
 
+/// Reads one chunk, or says what it must wait for.
 pub(crate) async fn read(
-    session: &mut Lazy,
+    session: &mut LazyConnection,
     config: &Config,
     request: Request<'_>,
 ) -> Result<Read, CopyFailure> {
     let name = request.table.rule.name();
     let result = read_in_transaction(session, config, request).await;
     if let Some(connection) = &mut session.connection
-        && result.as_ref().err().is_none_or(|it| !it.code().is_empty())
+        && result
+            .as_ref()
+            .err()
+            .is_none_or(|it| !it.sqlstate().is_empty())
     {
         connection.execute("ROLLBACK").await?;
     }
-    result.or_else(|error| match error.code() {
-        LOCKED => Ok(Read::Locked),
-        code if MISSING.contains(&code) => Ok(Read::Altered),
+    result.or_else(|error| match error.sqlstate() {
+        LOCK_NOT_AVAILABLE => Ok(Read::Locked),
+        sqlstate if UNDEFINED_OBJECTS.contains(&sqlstate) => Ok(Read::Altered),
         _ if matches!(error, CopyFailure::Interrupted) => Ok(Read::Altered),
         INSUFFICIENT_PRIVILEGE => Err(error.explain_retry(format!(
             "cannot copy {name}; grant SELECT on it, and give the user BYPASSRLS if it has row security"
@@ -85,14 +91,14 @@ pub(crate) async fn read(
 }
 
 async fn read_in_transaction(
-    session: &mut Lazy,
+    session: &mut LazyConnection,
     config: &Config,
     request: Request<'_>,
 ) -> Result<Read, CopyFailure> {
     let connection = session.get(config).await?;
     let description = &request.table.description;
     let table = layout(connection, config, request.table).await?;
-    reading::begin(connection, request.shared_snapshot).await?;
+    copy_steps::begin(connection, request.shared_snapshot).await?;
     let snapshot = Snapshot::take(connection).await?;
     if let Some(xid) = request.after.iter().find(|xid| !snapshot.sees(**xid)) {
         return Ok(Read::Unseen(*xid));
@@ -101,12 +107,14 @@ async fn read_in_transaction(
         return Ok(Read::Altered);
     }
     let columns = column_list(&description.columns, |index| table.needs(index));
-    let from = from(description);
-    if let Some(holder) = session.connection.take_if(|_| !table.has_visible_key()) {
-        let mut piece = Piece::open(holder, config, description, &columns, &from).await?;
-        let (rows, mut rest) = (piece.next(config).await?, Some(piece));
-        if let Some(piece) = rest.take_if(|piece| piece.is_done) {
-            piece.close().await;
+    let from = from_clause(description);
+    if let Some(snapshot_holder) = session.connection.take_if(|_| !table.has_visible_key()) {
+        let mut scan =
+            KeylessScan::open(snapshot_holder, config, description, &columns, &from).await?;
+        let rows = scan.next(config).await?;
+        let mut rest = Some(scan);
+        if let Some(scan) = rest.take_if(|scan| scan.is_done) {
+            scan.close().await;
         }
         return Ok(Read::Chunk(Box::new(Chunk {
             snapshot,
@@ -127,7 +135,7 @@ async fn read_in_transaction(
     });
     let sql = format!("SELECT {columns} {from}{}", range.unwrap_or_default());
     connection.start(&sql).await?;
-    let (mut rows, bytes) = reading::next_rows(connection).await?;
+    let (mut rows, bytes) = copy_steps::next_rows(connection).await?;
     let is_exhausted = rows.is_empty();
     if is_exhausted && request.is_marked {
         // The remaining rows were deleted. Any other one can be published twice, because it has a key.
@@ -138,18 +146,20 @@ async fn read_in_transaction(
             rows.push(row);
         }
     }
-    let is_cut = bytes > CHUNK_BYTES;
+    let is_oversized = bytes > CHUNK_BYTES;
     // The lock came after the snapshot. A table that was rewritten in between looks empty.
-    if !is_cut && !is_current(connection, description).await? {
+    if !is_oversized && !is_current(connection, description).await? {
         return Ok(Read::Altered);
     }
     // Closing the connection quickly stops a query whose rows are much wider than expected.
-    session.connection.take_if(|_| is_cut);
+    session.connection.take_if(|_| is_oversized);
     let cursor = match (last, rows.last()) {
-        (Some(last), Some(row)) if is_cut || rows.len() == request.limit.rows => Some(Cursor {
-            after: key_of(row, request.table)?,
-            last,
-        }),
+        (Some(last), Some(row)) if is_oversized || rows.len() == request.limit.rows => {
+            Some(Cursor {
+                after: key_of(row, request.table)?,
+                last,
+            })
+        }
         _ => None,
     };
     let cursor = cursor.filter(|cursor| !is_exhausted && cursor.after != cursor.last);
@@ -174,9 +184,9 @@ impl Chunk {
     /// all rows are published.
     pub(crate) async fn publish(
         &mut self,
-        context: &connector::Context,
+        context: &Context,
         config: &Config,
-        pass: &mut Pass,
+        pass: &mut CopyPass,
         publisher: &mut Publisher,
         mut on_row: impl FnMut(),
     ) -> Result<ControlFlow<()>, CopyFailure> {
@@ -199,15 +209,17 @@ impl Chunk {
                 }
                 on_row();
             }
-            let Some(piece) = &mut self.rest else {
+            let Some(scan) = &mut self.rest else {
                 if self.cursor.is_none() {
                     let last = last.as_ref().map(|row| self.insert(row)).transpose()?;
                     self.table.end_copy(last, pass, publisher).await?;
                 }
                 return Ok(ControlFlow::Continue(()));
             };
-            let result = piece.next(config).await;
-            let is_locked = result.as_ref().is_err_and(|error| error.code() == LOCKED);
+            let result = scan.next(config).await;
+            let is_locked = result
+                .as_ref()
+                .is_err_and(|error| error.sqlstate() == LOCK_NOT_AVAILABLE);
             if let Some(copy) = &mut context.status.lock().copy {
                 copy.waiting_for = is_locked.then(|| UNLOCK.to_owned());
             }
@@ -216,16 +228,21 @@ impl Chunk {
             } else if !context.pause(PAUSE).await {
                 return Ok(ControlFlow::Break(()));
             }
-            if let Some(piece) = self.rest.take_if(|piece| piece.is_done) {
-                piece.close().await;
+            if let Some(scan) = self.rest.take_if(|scan| scan.is_done) {
+                scan.close().await;
             }
         }
     }
 }
 
-async fn layout(connection: &mut Connection, config: &Config, table: &Captured) -> Result<Table> {
+async fn layout(
+    connection: &mut Connection,
+    config: &Config,
+    table: &CapturedTable,
+) -> Result<Table> {
     let description = &table.description;
-    let (columns, topic) = (&description.columns, table.topic.clone());
+    let columns = &description.columns;
+    let topic = table.topic.clone();
     let layout = Table::new(&table.rule, topic, columns, &description.key);
     if !config.include_types {
         return Ok(layout);
@@ -252,23 +269,28 @@ pub(crate) fn column_list(columns: &[String], is_needed: impl Fn(usize) -> bool)
 }
 
 /// The `FROM` and `WHERE` clauses for a table. More conditions can be appended.
-pub(crate) fn from(table: &Description) -> String {
+pub(crate) fn from_clause(table: &Description) -> String {
     let filter = table.row_filter.as_deref().unwrap_or("true");
     format!("FROM {} WHERE ({filter})", table.sql_name())
 }
 
-/// `None` if the table has no rows.
+/// The highest key of the table, or `None` if it has no rows.
 pub(crate) async fn last_key(
     connection: &mut Connection,
     table: &Description,
 ) -> Result<Option<Vec<String>>> {
-    let (key, order) = (key_list(table, ""), key_list(table, " USING >"));
-    let sql = format!("SELECT {key} {} ORDER BY {order} LIMIT 1", from(table));
+    let key = key_list(table, "");
+    let order = key_list(table, " USING >");
+    let sql = format!(
+        "SELECT {key} {} ORDER BY {order} LIMIT 1",
+        from_clause(table)
+    );
     Ok(Some(connection.execute(&sql).await?).filter(|key| !key.is_empty()))
 }
 
-/// `USING` sorts with the operator that also compares. A type whose operators are not on the search
-/// path would otherwise be sorted in one order and compared in another.
+/// The SQL that limits [`from_clause`] to the next chunk. `USING` sorts with the operator that also compares.
+/// A type whose operators are not on the search path would otherwise be sorted in one order and compared in
+/// another.
 pub(crate) fn range(
     table: &Description,
     after: Option<&[String]>,
@@ -284,7 +306,7 @@ pub(crate) fn range(
     )
 }
 
-/// A further condition for [`from`]. The collation of each column applies.
+/// A further condition for [`from_clause`]. The collation of each column applies.
 pub(crate) fn compare_key(table: &Description, operator: &str, key: &[String]) -> String {
     let columns = table.key.iter().filter_map(|name| table.attribute(name));
     let values: Vec<_> = columns
@@ -306,8 +328,9 @@ fn key_list(table: &Description, suffix: &str) -> String {
     list.join(", ")
 }
 
-fn key_of(row: &DataRowBody, table: &Captured) -> Result<Vec<String>, TableFailure> {
-    let (description, row) = (&table.description, cells(row)?);
+fn key_of(row: &DataRowBody, table: &CapturedTable) -> Result<Vec<String>, TableFailure> {
+    let description = &table.description;
+    let row = cells(row)?;
     let value = |name: &String| {
         let index = description.columns.iter().position(|it| it == name);
         let cell = index.and_then(|index| row.get(index));

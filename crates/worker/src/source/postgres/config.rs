@@ -3,7 +3,7 @@
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::config::{number, yes};
+use crate::config::{default_true, number};
 use crate::source::rule::Rule;
 use crate::source::selection::{Selection, Snapshot};
 use crate::tls::Tls;
@@ -28,9 +28,9 @@ pub(crate) struct Config {
     pub(crate) slot_name: String,
     #[serde(default = "default_publication")]
     pub(crate) publication_name: String,
-    #[serde(default = "yes")]
+    #[serde(default = "default_true")]
     pub(crate) auto_create_slot: bool,
-    #[serde(default = "yes")]
+    #[serde(default = "default_true")]
     pub(crate) auto_create_publication: bool,
     #[serde(default)]
     pub(crate) schemas: Vec<String>,

@@ -29,7 +29,7 @@ const LOST: &str = "lost the connection to PostgreSQL; check that it runs";
 
 const ROW_TOO_LARGE: &str = "PostgreSQL sent a row that is too large, and the limit is 32 MiB: add its large column to exclude_columns";
 /// The SQLSTATE of a statement that has reached `lock_timeout`.
-pub(crate) const LOCKED: &str = "55P03";
+pub(crate) const LOCK_NOT_AVAILABLE: &str = "55P03";
 
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Purpose {
@@ -73,14 +73,14 @@ enum Frame {
 #[derive(Debug, thiserror::Error)]
 #[error("PostgreSQL reports: {text}")]
 struct ServerError {
-    code: String,
+    sqlstate: String,
     text: String,
 }
 
 /// The SQLSTATE of an error. It is empty unless the server has sent the error.
-pub(crate) fn code(error: &anyhow::Error) -> &str {
+pub(crate) fn sqlstate(error: &anyhow::Error) -> &str {
     let error = error.downcast_ref::<ServerError>();
-    error.map_or("", |error| &error.code)
+    error.map_or("", |error| &error.sqlstate)
 }
 
 impl Writer {
@@ -121,7 +121,7 @@ impl Connection {
         self.writer.send(&message).await
     }
 
-    /// After an error with a [`code`], the connection is ready for the next query.
+    /// After an error with a [`sqlstate`], the connection is ready for the next query.
     pub(crate) async fn next_row(&mut self) -> Result<Option<DataRowBody>, TableFailure> {
         loop {
             match self.next_frame().await {
@@ -132,7 +132,7 @@ impl Connection {
                     return Err(TableFailure::Permanent(ROW_TOO_LARGE.to_owned()));
                 }
                 Ok(Frame::CopyBoth) => return Err(anyhow!(UNASKED_STREAM).into()),
-                Err(error) if code(&error).is_empty() => return Err(error.into()),
+                Err(error) if sqlstate(&error).is_empty() => return Err(error.into()),
                 Err(error) => loop {
                     match self.receive().await {
                         Ok(Message::ReadyForQuery(_)) => return Err(error.into()),
@@ -284,7 +284,7 @@ fn server_error(body: &ErrorResponseBody) -> ServerError {
         parts.join(". ")
     };
     ServerError {
-        code: values(b"C"),
+        sqlstate: values(b"C"),
         text: values(b"MH"),
     }
 }

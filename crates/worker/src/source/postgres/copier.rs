@@ -1,4 +1,4 @@
-//! Copies tables in chunks between the transactions of the stream.
+//! Copies tables in chunks between the transactions of the stream, like Debezium's incremental snapshot.
 //!
 //! A chunk is published at a position of the stream, and one rule makes that right: **its snapshot
 //! sees every transaction before that position.** It may also have seen later ones. Their changes
@@ -24,16 +24,17 @@ use anyhow::{Context as _, Result};
 use tokio::time::Instant;
 
 use super::chunk::{self, Chunk, Read, Request};
-use super::connection::code;
-use super::login::Lazy;
+use super::connection::sqlstate;
+use super::copy_steps::{CopyFailure, INTERRUPTED};
+use super::login::LazyConnection;
 use super::pgoutput::Lsn;
-use super::reading::{CopyFailure, INTERRUPTED};
 use super::snapshot::{self, Snapshot};
 use super::tables::DetachedChild;
 use super::tables::Tables;
 use crate::error::Failure;
-use crate::source::copy::{ChunkRows, pause_before_repeat};
-use crate::source::event::Pass;
+use crate::source::event::CopyKind;
+use crate::source::event::CopyPass;
+use crate::source::pacing::{ChunkLimit, pause_before_repeat};
 use crate::source::publisher::Publisher;
 use crate::source::table::Table;
 use crate::source::table_state::Event;
@@ -54,6 +55,7 @@ enum Stage {
     Publishing,
 }
 
+/// The copy of one table. Only one runs at a time.
 struct Job {
     name: String,
     /// The end of the WAL when the job began. No chunk comes before it, because the `truncate` of a
@@ -64,7 +66,7 @@ struct Job {
     required: Vec<u32>,
     /// A transaction in `required` that was still not visible after a pause.
     blocker: Option<u32>,
-    limit: ChunkRows,
+    limit: ChunkLimit,
     /// A chunk that was read and waits for the stream to reach its position.
     chunk: Option<Box<Chunk>>,
     waiting_for: Option<String>,
@@ -72,18 +74,18 @@ struct Job {
 }
 
 pub(crate) struct Copier {
-    session: Lazy,
-    pass: Pass,
+    session: LazyConnection,
+    pass: CopyPass,
     job: Option<Job>,
     /// How often the copy of a table has failed, and when it is tried again.
     failures: BTreeMap<String, Retry>,
 }
 
 impl Copier {
-    pub(crate) fn new(is_first: bool) -> Self {
+    pub(crate) fn new(kind: CopyKind) -> Self {
         Self {
-            session: Lazy::default(),
-            pass: Pass::new(String::new(), is_first),
+            session: LazyConnection::default(),
+            pass: CopyPass::new(String::new(), kind),
             job: None,
             failures: BTreeMap::new(),
         }
@@ -131,15 +133,15 @@ impl Copier {
         tables: &mut Tables<'_>,
         publisher: &mut Publisher,
     ) -> Result<bool, Failure> {
-        self.drop_void_work(tables);
+        self.drop_obsolete_work(tables);
         if self.job.is_none() {
             self.begin(tables).await?;
         }
-        let pushed = tables.progress.pushed;
+        let processed_lsn = tables.progress.processed_lsn;
         let Some(job) = &mut self.job else {
             return Ok(false);
         };
-        if job.chunk.is_none() && pushed >= job.start && Instant::now() >= job.next_try {
+        if job.chunk.is_none() && processed_lsn >= job.start && Instant::now() >= job.next_try {
             if let Err(error) = job.read(&mut self.session, tables).await {
                 self.fail(error, tables, Stage::Reading)?;
                 return Ok(true);
@@ -147,7 +149,7 @@ impl Copier {
             self.report(tables);
         }
         let chunk = self.job.as_ref().and_then(|job| job.chunk.as_ref());
-        let is_due = chunk.is_some_and(|chunk| pushed >= chunk.snapshot.flushed);
+        let is_due = chunk.is_some_and(|chunk| processed_lsn >= chunk.snapshot.flushed);
         if is_due {
             self.publish(tables, publisher).await?;
         }
@@ -155,31 +157,36 @@ impl Copier {
     }
 
     /// Removes the rows of the tables that no longer inherit from a captured one.
-    pub(crate) async fn clear_former_heirs(
+    pub(crate) async fn truncate_detached_children(
         &mut self,
         tables: &mut Tables<'_>,
         publisher: &mut Publisher,
     ) -> Result<(), Failure> {
-        for DetachedChild { name, topic } in std::mem::take(&mut tables.former_heirs) {
+        for DetachedChild { name, topic } in std::mem::take(&mut tables.detached_children) {
             let progress = &mut tables.progress;
-            let position = progress.pushed.previous();
-            self.pass = Pass::new(progress.current.generation.position(&position), false);
+            let position = progress.processed_lsn.previous();
+            self.pass = CopyPass::new(
+                progress.current.generation.position(&position),
+                CopyKind::Repeated,
+            );
             Table::without_columns(name, topic)
                 .begin_copy(&mut self.pass, publisher)
                 .await?;
-            progress.current.state.position = Some(progress.pushed);
+            progress.current.state.position = Some(progress.processed_lsn);
         }
         Ok(())
     }
 
-    fn drop_void_work(&mut self, tables: &mut Tables<'_>) {
-        let restarted = std::mem::take(&mut tables.roster.restarted);
+    /// Forgets the job and the retries of tables that were dropped, or whose copy must begin again.
+    fn drop_obsolete_work(&mut self, tables: &mut Tables<'_>) {
+        let restarted = std::mem::take(&mut tables.registry.restarted);
         let is_valid =
             |name: &String| !restarted.contains(name) && tables.captured.contains_key(name);
         self.job.take_if(|job| !is_valid(&job.name));
         self.failures.retain(|name, _| is_valid(name));
     }
 
+    /// Starts the job for the next table that needs a copy.
     async fn begin(&mut self, tables: &Tables<'_>) -> Result<()> {
         let now = Instant::now();
         let is_due = |name: &&String| {
@@ -201,7 +208,7 @@ impl Copier {
             start,
             required,
             blocker: None,
-            limit: ChunkRows::default(),
+            limit: ChunkLimit::default(),
             chunk: None,
             waiting_for: Some("the stream to catch up".to_owned()),
             next_try: now,
@@ -210,44 +217,48 @@ impl Copier {
         Ok(())
     }
 
+    /// Publishes the waiting chunk at the stream's position, and advances or ends its copy.
     async fn publish(
         &mut self,
         tables: &mut Tables<'_>,
         publisher: &mut Publisher,
     ) -> Result<(), Failure> {
-        self.drop_void_work(tables);
+        self.drop_obsolete_work(tables);
         let Some(job) = &mut self.job else {
             return Ok(());
         };
         let (Some(mut chunk), name) = (job.chunk.take(), job.name.clone()) else {
             return Ok(());
         };
-        let (context, pushed) = (tables.context, tables.progress.pushed);
-        // The next transaction can commit exactly at `pushed`, and must sort after the chunk.
-        let position = pushed.previous();
-        tables.progress.show(chunk.snapshot.flushed.max(pushed));
+        let context = tables.context;
+        let processed_lsn = tables.progress.processed_lsn;
+        // The next transaction can commit exactly at `processed_lsn`, and must sort after the chunk.
+        let position = processed_lsn.previous();
+        tables
+            .progress
+            .require_wal(chunk.snapshot.flushed.max(processed_lsn));
         let generation = tables.progress.current.generation;
         self.pass.move_to(generation.position(&position));
-        let old = tables.roster.state(&name).copy();
+        let old = tables.registry.state(&name).copy();
         let begins = old.is_none_or(|it| it.cursor.is_none()) || !chunk.table.has_visible_key();
         let mut id = old.and_then(|it| it.id.clone());
         if begins {
-            self.pass.replaces = !old.is_some_and(|it| it.is_clean);
-            tables.roster.set_clean(&name, false);
-            tables.roster.apply(&name, Event::CopyBegan);
+            self.pass.replaces = !old.is_some_and(|it| it.skips_truncate);
+            tables.registry.set_skips_truncate(&name, false);
+            tables.registry.apply(&name, Event::CopyBegan);
             // After a kill, the next run must know that consumers have an empty table.
-            let saved = tables.progress.store.saved();
+            let saved = tables.progress.checkpoints.saved();
             let saved = saved.and_then(|state| state.copies.pending.get(&name));
             if self.pass.replaces && saved.is_none_or(|saved| saved.cursor.is_some()) {
                 tables.save(publisher).await?;
             }
             if self.pass.replaces {
-                tables.roster.note_copy(&name);
+                tables.registry.note_copy(&name);
             }
             id = chunk.table.begin_copy(&mut self.pass, publisher).await?;
         }
         self.pass.mark(id.clone());
-        let mut rows = tables.roster.state(&name).copy().map_or(0, |it| it.rows);
+        let mut rows = tables.registry.state(&name).copy().map_or(0, |it| it.rows);
         let count = || {
             rows += 1;
             if let Some(copy) = &mut context.status.lock().copy {
@@ -261,16 +272,18 @@ impl Copier {
             Ok(ControlFlow::Continue(())) => {}
             Ok(ControlFlow::Break(())) => return Ok(()),
             Err(error) => {
-                tables.progress.current.state.position = Some(pushed);
+                tables.progress.current.state.position = Some(processed_lsn);
                 let failure = error.explain_retry(format!("cannot copy {name}"));
                 return Ok(self.fail(failure, tables, Stage::Publishing)?);
             }
         }
         self.failures.remove(&name);
-        tables.progress.current.state.position = Some(pushed);
+        tables.progress.current.state.position = Some(processed_lsn);
         if chunk.cursor.is_some() {
-            if let Some(copy) = tables.roster.copy_mut(&name) {
-                (copy.id, copy.rows, copy.cursor) = (id, rows, chunk.cursor);
+            if let Some(copy) = tables.registry.copy_mut(&name) {
+                copy.id = id;
+                copy.rows = rows;
+                copy.cursor = chunk.cursor;
             }
         } else {
             tracing::info!("copied {rows} rows of {name}");
@@ -279,7 +292,7 @@ impl Copier {
             {
                 baseline.copy = Some(chunk.snapshot);
             }
-            tables.roster.apply(&name, Event::CopyEnded(None));
+            tables.registry.apply(&name, Event::CopyEnded(None));
             self.job = None;
             // The status may report all copies as finished only when the broker has their records.
             if tables.pending().next().is_none() {
@@ -297,9 +310,9 @@ impl Copier {
         let (error, delay) = match failure {
             CopyFailure::Permanent(cause) => {
                 // The query may not have ended.
-                self.session = Lazy::default();
+                self.session = LazyConnection::default();
                 self.failures.remove(&name);
-                tables.roster.apply(&name, Event::CopyFailed(cause));
+                tables.registry.apply(&name, Event::CopyFailed(cause));
                 self.report(tables);
                 return Ok(());
             }
@@ -308,7 +321,7 @@ impl Copier {
                 pause_before_repeat(count),
             ),
             // Without a SQLSTATE, a connection has failed and not the table, so the source restarts.
-            CopyFailure::Retriable(error) if code(&error).is_empty() => return Err(error),
+            CopyFailure::Retriable(error) if sqlstate(&error).is_empty() => return Err(error),
             CopyFailure::Retriable(error) => match stage {
                 Stage::Reading => (error, tables.context.config.settings.retry.backoff(count)),
                 Stage::Publishing => (error, Duration::from_mins(1 << count.min(10))),
@@ -335,13 +348,18 @@ impl Copier {
             Some(job) => job.waiting_for.clone(),
             None => has_failed.then(|| "a retry after last_error".into()),
         };
-        tables.roster.report(name, rows, waiting_for);
+        tables.registry.report(name, rows, waiting_for);
     }
 }
 
 impl Job {
-    async fn read(&mut self, session: &mut Lazy, tables: &Tables<'_>) -> Result<(), CopyFailure> {
-        let pending = tables.roster.state(&self.name).copy();
+    /// Reads the next chunk, or notes what the copy waits for.
+    async fn read(
+        &mut self,
+        session: &mut LazyConnection,
+        tables: &Tables<'_>,
+    ) -> Result<(), CopyFailure> {
+        let pending = tables.registry.state(&self.name).copy();
         // A streamed transaction is visible within a round trip to the standby. The stream pauses
         // for that long, or on a busy table there would always be another one to wait for.
         let mut pauses = [1, 4, 15, 80].into_iter().map(Duration::from_millis);
@@ -367,7 +385,8 @@ impl Job {
         let waiting_for = match read {
             Read::Chunk(chunk) => {
                 self.required.clear();
-                (self.chunk, self.waiting_for) = (Some(chunk), None);
+                self.chunk = Some(chunk);
+                self.waiting_for = None;
                 return Ok(());
             }
             Read::Unseen(xid) => {

@@ -7,7 +7,7 @@ use serde::Deserialize;
 use super::config::Config;
 use super::connection::Connection;
 use crate::json_array::serialize_as_array;
-use crate::source::columns::{ColumnId, Columns};
+use crate::source::schema_history::{ColumnId, Columns};
 
 /// A table's OID, which survives a rename, with the name that it had when it was read.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
@@ -36,17 +36,18 @@ pub(crate) struct Description {
     pub(crate) row_filter: Option<String>,
     pub(crate) is_partitioned: bool,
     pub(crate) is_published: bool,
-    /// The entries that put the table into the publication.
+    /// The OIDs of the entries that publish the table and its schema, as `TABLE/SCHEMA`. Either can be empty.
     pub(crate) membership: String,
     /// The transaction that put the table into its schema.
-    pub(crate) placement: Option<u32>,
+    pub(crate) schema_xmin: Option<u32>,
     /// The tables that hold the rows: the partitions, or the table itself.
-    pub(crate) parts: Vec<Part>,
+    pub(crate) leaves: Vec<Leaf>,
     /// Tables that inherit from this table but are not its partitions.
     pub(crate) children: Vec<TableRef>,
     pub(crate) estimated_rows: Option<u64>,
 }
 
+/// A column, from `pg_attribute`.
 #[derive(Clone, Deserialize)]
 pub(crate) struct Attribute {
     pub(crate) name: String,
@@ -59,23 +60,25 @@ pub(crate) struct Attribute {
     pub(crate) version: u32,
     /// `s` for stored, `v` for virtual, or empty.
     pub(crate) generated: String,
+    /// Logical replication sends the column.
     pub(crate) is_sent: bool,
     pub(crate) is_in_key: bool,
     /// Rows that are older than the column have its default, which the WAL does not show.
     pub(crate) fills_old_rows: bool,
     /// The OID and the version of each enum label and composite type that its values can contain.
-    pub(crate) notation: Vec<(u32, String)>,
+    pub(crate) type_versions: Vec<(u32, String)>,
     /// The labels of its type, if that is an enum.
     pub(crate) labels: Vec<String>,
 }
 
+/// A table that holds rows: a leaf partition, or a table without partitions.
 #[derive(Clone, Deserialize)]
 #[expect(clippy::struct_excessive_bools, reason = "the columns of a query")]
-pub(crate) struct Part {
+pub(crate) struct Leaf {
     pub(crate) oid: u32,
     pub(crate) name: String,
     /// The file node, which changes with a rewrite or a `TRUNCATE`.
-    pub(crate) file: u32,
+    pub(crate) relfilenode: u32,
     /// The OID of its TOAST table, or 0. A rewrite by `ALTER TABLE` replaces it, unlike `TRUNCATE`,
     /// `VACUUM FULL`, `CLUSTER` and a move to another tablespace.
     pub(crate) toast: u32,
@@ -84,10 +87,12 @@ pub(crate) struct Part {
     /// The transaction that last altered this table or partition.
     pub(crate) version: u32,
     /// The transaction that attached the partition.
-    pub(crate) link: u32,
+    pub(crate) attached_by: u32,
     /// The table was created as a partition, or has never had a row.
     pub(crate) began_empty: bool,
+    /// It has a usable replica identity.
     pub(crate) has_identity: bool,
+    /// It has `REPLICA IDENTITY FULL`.
     pub(crate) is_full: bool,
 }
 
@@ -128,15 +133,18 @@ impl Description {
 
     /// The table and its partitions, as an SQL array.
     pub(crate) fn oids(&self) -> String {
-        let parts = self.parts.iter().map(|part| part.oid);
-        let oids: Vec<_> = parts.chain([self.oid]).map(|oid| oid.to_string()).collect();
+        let leaves = self.leaves.iter().map(|leaf| leaf.oid);
+        let oids: Vec<_> = leaves
+            .chain([self.oid])
+            .map(|oid| oid.to_string())
+            .collect();
         format!("'{{{}}}'::oid[]", oids.join(","))
     }
 }
 
-/// The query for [`Attribute::notation`] of `a`. It looks into arrays, domains, composite types, ranges
+/// The query for [`Attribute::type_versions`] of `a`. It looks into arrays, domains, composite types, ranges
 /// and multiranges. Types with an OID below 16384 are built in, and never change.
-const NOTATION: &str = "WITH RECURSIVE used(id) AS (
+const TYPE_VERSIONS: &str = "WITH RECURSIVE used(id) AS (
         SELECT a.atttypid WHERE a.atttypid >= 16384
         UNION SELECT unnest((SELECT ARRAY[typelem, typbasetype]
                 || ARRAY(SELECT atttypid FROM pg_attribute WHERE attrelid = typrelid AND attnum > 0)
@@ -178,7 +186,7 @@ pub(crate) async fn describe(
                     'is_sent', coalesce(p.entry -> 'attnames' ? attname, attgenerated = '')
                         AND (attgenerated = '' OR {version} >= 18),
                     'is_in_key', attnum = ANY((k.indkey::int2[])[0:k.indnkeyatts - 1]) IS TRUE,
-                    'notation', ARRAY({NOTATION}),
+                    'type_versions', ARRAY({TYPE_VERSIONS}),
                     'labels', ARRAY(SELECT enumlabel FROM pg_enum WHERE enumtypid = atttypid),
                     'fills_old_rows', attname = ANY(filled.names))
                 FROM pg_attribute a WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped
@@ -193,11 +201,11 @@ pub(crate) async fn describe(
             concat((SELECT oid FROM pg_publication_rel WHERE (prpubid, prrelid) = (p.oid, c.oid)),
                 '/', {by_schema}) AS membership,
             (SELECT max(d.xmin::text::int8) FROM pg_depend d WHERE (classid, objid, refclassid)
-                = ('pg_class'::regclass, c.oid, 'pg_namespace'::regclass)) AS placement,
+                = ('pg_class'::regclass, c.oid, 'pg_namespace'::regclass)) AS schema_xmin,
             ARRAY(SELECT json_build_array(inhrelid::int8, inhrelid::regclass::text)
                 FROM pg_inherits WHERE inhparent = c.oid AND c.relkind = 'r' ORDER BY inhrelid
             ) AS children,
-            coalesce(tree.parts, '[]') AS parts, tree.estimated_rows
+            coalesce(tree.leaves, '[]') AS leaves, tree.estimated_rows
         FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
         LEFT JOIN p ON (p.schemaname, p.tablename) = (n.nspname, c.relname)
         LEFT JOIN pg_index k ON k.indrelid = c.oid
@@ -209,7 +217,7 @@ pub(crate) async fn describe(
             SELECT array_agg(t.oid) AS oids,
                 (sum(t.reltuples::float8) FILTER (WHERE t.reltuples > 0))::int8 AS estimated_rows,
                 json_agg(json_build_object('oid', t.oid::int8, 'name', t.oid::regclass::text,
-                    'file', t.relfilenode::int8, 'version', t.xmin::text::int8, 'link', link,
+                    'relfilenode', t.relfilenode::int8, 'version', t.xmin::text::int8, 'attached_by', link,
                     'toast', t.reltoastrelid::int8,
                     'is_logged', t.relkind = 'r' AND t.relpersistence = 'p',
                     'began_empty', t.relispartition AND t.relfilenode = t.oid AND CASE
@@ -221,7 +229,7 @@ pub(crate) async fn describe(
                     'has_identity', t.relreplident = 'f' OR EXISTS(SELECT FROM pg_index
                         WHERE indrelid = t.oid AND indimmediate AND CASE t.relreplident
                             WHEN 'i' THEN indisreplident WHEN 'd' THEN indisprimary END)
-                ) ORDER BY t.oid) AS parts
+                ) ORDER BY t.oid) AS leaves
             FROM member JOIN pg_class t USING (oid) WHERE t.relkind <> 'p') tree,
         LATERAL (SELECT ARRAY(SELECT attname FROM pg_attribute
             WHERE attrelid = ANY(tree.oids) AND atthasmissing) AS names OFFSET 0) filled

@@ -1,4 +1,4 @@
-//! Reports the source's progress to the server.
+//! Sends the standby status updates of the replication protocol, which report the source's progress.
 
 use std::convert::Infallible;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
@@ -14,6 +14,7 @@ pub(crate) const HEARTBEAT: Duration = Duration::from_secs(1);
 pub(crate) struct Feedback {
     writer: Writer,
     published: AtomicU64,
+    /// No copy is pending, so the position is also reported as applied.
     is_copied: AtomicBool,
 }
 
@@ -26,13 +27,14 @@ impl Feedback {
         }
     }
 
-    /// The broker has every change before `published`.
+    /// Notes for the next updates that the broker has every change before `published`.
     pub(crate) fn advance(&self, published: Lsn, is_copied: bool) {
         self.published.store(published.0, Relaxed);
         self.is_copied.store(is_copied, Relaxed);
     }
 
-    /// Sends a status update, to which the server responds with its own position.
+    /// Sends a status update, to which the server responds with its own position. With `confirmed`, the slot
+    /// advances to there.
     pub(crate) async fn send(&self, confirmed: Option<Lsn>) -> Result<()> {
         let published = Lsn(self.published.load(Relaxed));
         let update = pgoutput::status_update(published, confirmed, self.is_copied.load(Relaxed));
@@ -41,7 +43,7 @@ impl Feedback {
 
     /// Keeps `wal_sender_timeout` from ending the stream while the source waits for the broker. A
     /// large transaction would otherwise begin again each time. Never returns.
-    pub(crate) async fn beat(&self) -> Infallible {
+    pub(crate) async fn send_heartbeats(&self) -> Infallible {
         loop {
             tokio::time::sleep(HEARTBEAT).await;
             // Ignore errors, because the stream's reader reports why the connection ended.

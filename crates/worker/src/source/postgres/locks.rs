@@ -12,18 +12,19 @@ use super::connection::{Connection, Purpose};
 const WATCH_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Ends a session as soon as DDL waits for it, also while the source waits for the broker.
-pub(crate) struct Guard {
-    gave_way: CancellationToken,
+pub(crate) struct DdlGuard {
+    has_terminated_reader: CancellationToken,
     _task: JoinSet<()>,
 }
 
-impl Guard {
+impl DdlGuard {
     pub(crate) async fn start(reader: &mut Connection, config: &Config) -> Result<Self> {
         let process = reader.execute("SELECT pg_backend_pid()").await?;
         let process: u32 = process.concat().parse()?;
         let mut watcher = Connection::open(config, Purpose::Queries).await?;
-        let (gave_way, mut task) = (CancellationToken::new(), JoinSet::new());
-        let token = gave_way.clone();
+        let has_terminated_reader = CancellationToken::new();
+        let mut task = JoinSet::new();
+        let token = has_terminated_reader.clone();
         task.spawn(async move {
             let watch = async {
                 wait_for_ddl(&mut watcher, process).await?;
@@ -37,13 +38,13 @@ impl Guard {
             }
         });
         Ok(Self {
-            gave_way,
+            has_terminated_reader,
             _task: task,
         })
     }
 
-    pub(crate) fn gave_way(&self) -> bool {
-        self.gave_way.is_cancelled()
+    pub(crate) fn has_terminated_reader(&self) -> bool {
+        self.has_terminated_reader.is_cancelled()
     }
 }
 

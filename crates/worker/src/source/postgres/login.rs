@@ -17,7 +17,7 @@ use x509_cert::Certificate;
 use x509_cert::der::Decode;
 
 use super::config::{Binding, Config};
-use super::connection::{Connection, Purpose, code};
+use super::connection::{Connection, Purpose, sqlstate};
 use crate::source::address;
 use crate::tls::Mode;
 
@@ -51,10 +51,12 @@ impl Connection {
                 ("user", &config.user),
                 ("database", &config.database),
             ];
-            let advice = match code(&error) {
+            let advice = match sqlstate(&error) {
                 // PgBouncer refuses the startup settings with this error code.
                 "08P01" => POOLER.to_owned(),
-                code => address::advice(!code.is_empty(), &login, "database, user and password"),
+                sqlstate => {
+                    address::advice(!sqlstate.is_empty(), &login, "database, user and password")
+                }
             };
             error.context(format!("cannot connect to PostgreSQL; {advice}"))
         })
@@ -174,11 +176,11 @@ async fn connect(config: &Config) -> Result<Stream> {
 
 /// A connection for queries that is opened when it is first needed.
 #[derive(Default)]
-pub(crate) struct Lazy {
+pub(crate) struct LazyConnection {
     pub(crate) connection: Option<Connection>,
 }
 
-impl Lazy {
+impl LazyConnection {
     pub(crate) async fn get(&mut self, config: &Config) -> Result<&mut Connection> {
         let connection = match self.connection.take() {
             Some(connection) => connection,

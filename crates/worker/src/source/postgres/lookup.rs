@@ -2,6 +2,9 @@
 //!
 //! The row may be newer than the change, or gone. That is right for the same reason as a chunk of a
 //! copy: the query sees the change, and every later change of the row follows in the stream.
+//!
+//! A change is not enough if an update of the key leaves out a large (TOAST) value, or if a deferrable key
+//! has passed from one row to another.
 
 use std::time::Duration;
 
@@ -9,8 +12,8 @@ use anyhow::Result;
 use postgres_protocol::message::backend::DataRowBody;
 
 use super::chunk;
-use super::connection::{LOCKED, code};
-use super::login::Lazy;
+use super::connection::{LOCK_NOT_AVAILABLE, sqlstate};
+use super::login::LazyConnection;
 use super::pgoutput::Relation;
 use super::snapshot::Snapshot;
 use super::tables::Tables;
@@ -22,7 +25,7 @@ pub(crate) const PAUSE: Duration = Duration::from_millis(100);
 const MAX_PAUSES: usize = 100;
 
 pub(crate) struct Lookup<'a, 'b> {
-    pub(crate) session: &'a mut Lazy,
+    pub(crate) session: &'a mut LazyConnection,
     pub(crate) name: &'a str,
     pub(crate) relation: &'a Relation,
     pub(crate) table: &'a Table,
@@ -34,8 +37,8 @@ impl Lookup<'_, '_> {
     /// The row that has the key of `row` now. If it cannot be read, the table needs a new copy.
     pub(crate) async fn row(&mut self, row: &Row<'_>) -> Result<Option<DataRowBody>, Failure> {
         // A pending copy makes the lookup unnecessary, and it would probably fail for each row.
-        let is_void = self.tables.roster.restarted.contains(self.name);
-        let Some(sql) = self.query(row).filter(|_| !is_void) else {
+        let is_copied_again = self.tables.registry.restarted.contains(self.name);
+        let Some(sql) = self.query(row).filter(|_| !is_copied_again) else {
             return Ok(None);
         };
         let connection = self.session.get(self.tables.config).await?;
@@ -51,18 +54,18 @@ impl Lookup<'_, '_> {
                         return Ok(found);
                     }
                     Err(failure @ TableFailure::Permanent(_)) => {
-                        *self.session = Lazy::default();
-                        self.tables.roster.skip(self.name, failure)?;
+                        *self.session = LazyConnection::default();
+                        self.tables.registry.skip(self.name, failure)?;
                         return Ok(None);
                     }
-                    Err(TableFailure::Retriable(error)) if code(&error).is_empty() => {
-                        *self.session = Lazy::default();
+                    Err(TableFailure::Retriable(error)) if sqlstate(&error).is_empty() => {
+                        *self.session = LazyConnection::default();
                         let error = error.context(format!("cannot read a row of {}", self.name));
                         return Err(Failure::Retriable(error));
                     }
                     Err(TableFailure::Retriable(error)) => {
                         cause = error.to_string();
-                        if code(&error) != LOCKED {
+                        if sqlstate(&error) != LOCK_NOT_AVAILABLE {
                             break;
                         }
                     }
@@ -71,11 +74,11 @@ impl Lookup<'_, '_> {
             tokio::time::sleep(PAUSE).await;
         }
         let cause = format!("a changed row could not be read ({cause})");
-        self.tables.roster.invalidate(self.name, &cause);
+        self.tables.registry.invalidate(self.name, &cause);
         Ok(None)
     }
 
-    /// `None` if the table has changed so much that it is copied anyway.
+    /// The query for the row. Returns `None` if the table has changed so much that it is copied again anyway.
     fn query(&self, row: &Row<'_>) -> Option<String> {
         let description = &self.tables.captured.get(self.name)?.description;
         let columns = &self.relation.columns;
@@ -91,10 +94,8 @@ impl Lookup<'_, '_> {
         };
         let is_needed = |index| self.table.needs(index) && !is_dropped(&columns[index]);
         let list = chunk::column_list(columns, is_needed);
-        let (from, condition) = (
-            chunk::from(description),
-            chunk::compare_key(description, "=", &key),
-        );
+        let from = chunk::from_clause(description);
+        let condition = chunk::compare_key(description, "=", &key);
         let sql = format!("SELECT {list} {from}{condition} LIMIT 1");
         (description.oid == self.relation.oid && !key.is_empty()).then_some(sql)
     }

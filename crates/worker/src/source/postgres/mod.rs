@@ -1,25 +1,31 @@
 //! The source `postgres-cdc`.
+//!
+//! [`stream`] reads a logical replication slot, and [`changes`] turns its messages into records. [`copier`]
+//! adds the existing rows between transactions. The WAL has no DDL, so [`catalog_poller`] reads the catalog,
+//! and [`baseline`] decides whether a table must be copied again. [`progress`] saves the position.
 
 mod baseline;
 mod catalog;
+mod catalog_poller;
 mod changes;
 mod chunk;
 mod config;
 mod connection;
 mod copier;
+mod copy_steps;
 mod description;
 mod feedback;
-mod harm;
+mod initial_only;
+mod keyless;
 mod locks;
 mod login;
 mod lookup;
-mod once;
 mod pgoutput;
-mod piece;
 mod probe;
 mod progress;
 mod publication;
-mod reading;
+mod replay_window;
+mod replica_identity;
 mod server;
 mod slot;
 mod snapshot;
@@ -27,8 +33,6 @@ mod stream;
 mod tables;
 mod types;
 mod verify;
-mod watch;
-mod window;
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -37,12 +41,13 @@ use self::config::Config;
 use self::connection::{Connection, Purpose};
 use self::progress::{Progress, Shared};
 use self::tables::Tables;
-use super::cdc::{Cdc, Memory};
+use super::cdc::{Cdc, ProcessState};
 use super::checkpoint::Checkpoints;
 use super::publisher::{Publisher, Target};
 use super::selection::{Selection, SnapshotMode, parse_rules};
 use super::watchdog;
-use crate::connector::{Connector, Context, MONITOR_INTERVAL};
+use crate::connector::{Connector, MONITOR_INTERVAL};
+use crate::context::Context;
 use crate::error::Failure;
 use anyhow::{Context as _, Result, ensure};
 use async_trait::async_trait;
@@ -50,7 +55,7 @@ use tokio::time::timeout;
 
 const QUERY_TIMEOUT: Duration = Duration::from_secs(30);
 const MEASUREMENTS_PER_CONNECTION: usize = 15;
-const MEASUREMENTS_PER_HARM_CHECK: usize = 3;
+const MEASUREMENTS_PER_IDENTITY_CHECK: usize = 3;
 
 pub(crate) struct Postgres {
     cdc: Cdc,
@@ -79,7 +84,7 @@ impl Postgres {
             skip_failing_tables: config.skip_failing_tables,
             include_types: config.include_types,
             connect_timeout_secs: config.connect_timeout_secs,
-            memory: Memory::default(),
+            process: ProcessState::default(),
         };
         Ok(Self {
             cdc,
@@ -88,7 +93,7 @@ impl Postgres {
         })
     }
 
-    /// Also returns when the server has started.
+    /// Opens a connection for queries. Also returns the server's start time, by which a failover is noticed.
     async fn connect(&self) -> Result<(Connection, String)> {
         let mut connection = Connection::open(&self.config, Purpose::Queries).await?;
         let started = timeout(QUERY_TIMEOUT, probe::start_time(&mut connection)).await;
@@ -109,41 +114,47 @@ impl Postgres {
         let config = &self.config;
 
         slot::require_primary(&mut connection).await?;
-        let mut store = Checkpoints::open(context, &self.cdc).await?;
-        store.store_rules(&config.selection).await?;
-        let newest = store.newest().await?.unwrap_or_default();
-        let baselines = store.attachment(&newest).await?.unwrap_or_default();
+        let mut checkpoints = Checkpoints::open(context, &self.cdc).await?;
+        checkpoints.store_rules(&config.selection).await?;
+        let newest = checkpoints.newest().await?.unwrap_or_default();
+        let baselines = checkpoints.attachment(&newest).await?.unwrap_or_default();
         let known = tables::known(&baselines);
-        let mut histories = store.newest_histories().await?;
-        tables::recall(&mut histories, &baselines);
+        let mut schema_history = checkpoints.newest_schema_history().await?;
+        tables::add_legacy_columns(&mut schema_history, &baselines);
         // The publication comes first, because a slot cannot decode changes that are older than it.
-        let (survey, added) =
-            catalog::prepare(&mut connection, &context.status, config, &known, &histories).await?;
+        let (catalog, added) = catalog::prepare(
+            &mut connection,
+            &context.status,
+            config,
+            &known,
+            &schema_history,
+        )
+        .await?;
         publisher.database = server::database_id(&mut connection, config).await?;
         let mut progress = Progress::load(
             &self.shared,
             context,
             config,
-            store,
-            &survey.tables,
+            checkpoints,
+            &catalog.tables,
             &mut connection,
             publisher,
         )
         .await?;
         connection.close().await?;
 
-        let baselines = progress.store.attachment(&progress.current).await?;
-        let roster = progress.store.roster(&progress.current).await?;
+        let baselines = progress.checkpoints.attachment(&progress.current).await?;
+        let registry = progress.checkpoints.registry(&progress.current).await?;
         let copied = &mut progress.current.state.copied;
         let has_started_over = baselines.is_none() && copied.is_empty();
         // Newly published tables have missed changes, which a checkpoint without baselines cannot show.
         copied.retain(|oid| !added.contains(oid));
         let baselines = baselines.unwrap_or_default();
-        let mut tables = Tables::new(context, config, progress, roster, baselines);
-        tables.begin(survey)?;
+        let mut tables = Tables::new(context, config, progress, registry, baselines);
+        tables.begin(catalog)?;
         if has_started_over && config.snapshot.mode == SnapshotMode::Never {
             for name in known.keys() {
-                tables.roster.invalidate(
+                tables.registry.invalidate(
                     name,
                     "the source may have skipped changes, and made no copy",
                 );
@@ -151,7 +162,7 @@ impl Postgres {
         }
         tables.take_requests(publisher).await?;
         tables.save(publisher).await?;
-        self.cdc.memory.has_started.store(true, Ordering::Relaxed);
+        self.cdc.process.has_started.store(true, Ordering::Relaxed);
         Ok(tables)
     }
 }
@@ -162,7 +173,7 @@ impl Connector for Postgres {
         context.status.lock().log_position = None;
         let mut publisher = Publisher::open_checked(context, &self.cdc.target).await?;
         if self.is_finite() {
-            let copy = once::copy(context, &self.config, &mut publisher);
+            let copy = initial_only::copy(context, &self.config, &mut publisher);
             let copied = context.stop.run_until_cancelled(copy).await;
             return copied.unwrap_or(Ok(()));
         }
@@ -182,7 +193,7 @@ impl Connector for Postgres {
                 None => Ok(()),
             }
         };
-        watchdog::guard(context, &self.cdc, work, || {
+        watchdog::run_watched(context, &self.cdc, work, || {
             probe::observe(&self.config, &started)
         })
         .await
@@ -206,9 +217,11 @@ impl Connector for Postgres {
                     let mut report = context.status.lock();
                     (report.retained_wal_bytes, report.replay_wal_bytes) = split.unzip();
                 }
-                // The publication also harms the application while the stream is stopped or behind.
-                if measurement % MEASUREMENTS_PER_HARM_CHECK == 0 && !self.is_finite() {
-                    let check = harm::check(&mut connection, &self.config, &context.status);
+                // This check runs here, because PostgreSQL refuses the application's updates even while the
+                // stream is stopped or behind.
+                if measurement % MEASUREMENTS_PER_IDENTITY_CHECK == 0 && !self.is_finite() {
+                    let check =
+                        replica_identity::check(&mut connection, &self.config, &context.status);
                     timeout(QUERY_TIMEOUT, check).await??;
                 }
                 tokio::time::sleep(MONITOR_INTERVAL).await;

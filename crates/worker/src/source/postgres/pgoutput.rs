@@ -134,7 +134,8 @@ pub(crate) fn decode(mut input: &[u8]) -> Result<Message<'_>> {
         }
         b'R' => Message::Relation(relation(input)?),
         tag @ (b'I' | b'U' | b'D') => {
-            let (oid, first) = (input.try_get_u32()?, row(input)?);
+            let oid = input.try_get_u32()?;
+            let first = row(input)?;
             let change = match tag {
                 b'I' => Change::Insert(first),
                 b'D' => Change::Delete(first),
@@ -144,7 +145,8 @@ pub(crate) fn decode(mut input: &[u8]) -> Result<Message<'_>> {
             Message::Changes(vec![(oid, change)])
         }
         b'T' => {
-            let (count, _options) = (input.try_get_u32()?, input.try_get_u8()?);
+            let count = input.try_get_u32()?;
+            let _options = input.try_get_u8()?;
             let changes = (0..count).map(|_| Ok((input.try_get_u32()?, Change::Truncate)));
             Message::Changes(changes.collect::<Result<_>>()?)
         }
@@ -173,7 +175,8 @@ fn relation(input: &mut &[u8]) -> Result<Relation> {
     };
     let identity = input.try_get_u8()?;
     for _ in 0..input.try_get_u16()? {
-        let (flags, column) = (input.try_get_u8()?, string(input)?);
+        let flags = input.try_get_u8()?;
+        let column = string(input)?;
         relation.types.push(TypeId {
             oid: input.try_get_u32()?,
             modifier: input.try_get_i32()?,

@@ -8,7 +8,7 @@ use serde::Deserialize;
 use super::config::Config;
 use super::connection::{Connection, Purpose};
 use super::pgoutput::Lsn;
-use crate::source::watchdog::{Observation, Obstacle};
+use crate::source::watchdog::{Observation, StallCause};
 
 #[derive(Deserialize)]
 struct Found {
@@ -51,10 +51,10 @@ pub(crate) async fn observe(config: &Config, started: &str) -> Result<Observatio
     connection.close().await?;
     Ok(Observation::SameServer {
         end: Box::new(move |position| Lsn::parse(position) >= Some(flushed)),
-        obstacle: if is_streaming {
-            standby.map(Obstacle::Standby)
+        stall_cause: if is_streaming {
+            standby.map(StallCause::Standby)
         } else {
-            Some(Obstacle::NoStream)
+            Some(StallCause::NoStream)
         },
     })
 }

@@ -7,32 +7,33 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use serde::{Deserialize, Serialize};
 
-use super::catalog::Captured;
+use super::catalog::CapturedTable;
 use super::config::Config;
 use super::connection::{Connection, Purpose};
 use super::description::TableRef;
 use super::pgoutput::Lsn;
+use super::replay_window::{ReplayWindow, Signature, is_from_window};
 use super::server::{self, Identity, Server};
 use super::slot::{self, Slot};
-use super::window::{Signature, Window, is_from_window};
-use crate::connector::Context;
+use crate::context::Context;
 use crate::lock::Lock;
+use crate::source::after_checkpoint::AfterCheckpoint;
 use crate::source::checkpoint::Start;
-use crate::source::checkpoint::{Checkpoint, Checkpoints, Gap, Traces};
+use crate::source::checkpoint::{CannotResume, Checkpoint, Checkpoints, EarlierRuns};
 use crate::source::event::Generation;
 use crate::source::publisher::Publisher;
-use crate::source::roster::Stored;
-use crate::source::tail::Tail;
+use crate::source::registry::StoredStates;
 
-/// Older worker versions wrote neither `position` nor `server`.
+/// PostgreSQL's part of a checkpoint. Older worker versions wrote neither `position` nor `server`.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct State {
+    /// False in the checkpoint that a source writes before it creates a new slot.
     has_slot: bool,
     /// The OIDs of the tables that were copied at least once.
     pub(crate) copied: BTreeSet<u32>,
     #[serde(default)]
-    pub(crate) copies: Stored,
-    /// How older worker versions noted the copies that the user had requested.
+    pub(crate) copies: StoredStates,
+    /// The copies that the user had requested from an older worker version. It is only read.
     #[serde(default, skip_serializing)]
     pub(crate) requested: BTreeSet<String>,
     /// The OIDs of the excluded tables, each with its entry in `exclude_tables`.
@@ -42,12 +43,13 @@ pub(crate) struct State {
     /// it, so that an idle source writes no checkpoints.
     pub(crate) position: Option<Lsn>,
     server: Option<Identity>,
-    /// Records show the WAL up to here. That is after `position` within a transaction, and when a copy
-    /// has read rows ahead of the stream.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    shown: Option<Lsn>,
-    /// The tables for which the stream has a wrong name, so that they lack changes or get foreign ones.
-    /// A new stream has the right names, and could not find that out.
+    /// Published records depend on the WAL up to here, so a server must have it after a failover. It is after
+    /// `position` within a transaction, and when a copy has read rows ahead of the stream.
+    #[serde(rename = "shown", default, skip_serializing_if = "Option::is_none")]
+    required_lsn: Option<Lsn>,
+    /// The tables that lack changes, or get those of another table, because a partitioned table was renamed
+    /// and the stream still uses its old name. This is stored because a new stream has the right names, and
+    /// could not detect it.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) misnamed: BTreeSet<String>,
 }
@@ -63,8 +65,8 @@ struct GenerationLsn {
 #[derive(Default)]
 pub(crate) struct Shared {
     published: AtomicU64,
-    /// [`State::shown`] with its generation, including what no checkpoint has.
-    shown: Lock<Option<GenerationLsn>>,
+    /// [`State::required_lsn`] with its generation, including what no checkpoint has.
+    required_lsn: Lock<Option<GenerationLsn>>,
 }
 
 impl Shared {
@@ -75,12 +77,13 @@ impl Shared {
 }
 
 pub(crate) struct Progress<'a> {
-    pub(crate) store: Checkpoints<'a, State>,
+    pub(crate) checkpoints: Checkpoints<'a, State>,
     shared: &'a Shared,
-    window: Window,
+    window: ReplayWindow,
+    /// The checkpoint that is written next.
     pub(crate) current: Checkpoint<State>,
     /// Every transaction before this position has been pushed to the publisher.
-    pub(crate) pushed: Lsn,
+    pub(crate) processed_lsn: Lsn,
 }
 
 impl<'a> Progress<'a> {
@@ -89,8 +92,8 @@ impl<'a> Progress<'a> {
         shared: &'a Shared,
         context: &Context,
         config: &Config,
-        mut store: Checkpoints<'a, State>,
-        tables: &[Captured],
+        mut checkpoints: Checkpoints<'a, State>,
+        tables: &[CapturedTable],
         connection: &mut Connection,
         publisher: &mut Publisher,
     ) -> Result<Self> {
@@ -102,32 +105,34 @@ impl<'a> Progress<'a> {
             slot::allow_failover(config).await;
         }
         let server = Server::inspect(config).await?;
-        let traces = match &slot {
-            Some(slot) if slot.confirmed.is_some_and(is_from_window) => Traces::Certain,
-            Some(_) => Traces::Possible,
-            None => Traces::None,
+        let earlier_runs = match &slot {
+            Some(slot) if slot.confirmed.is_some_and(is_from_window) => EarlierRuns::Certain,
+            Some(_) => EarlierRuns::Possible,
+            None => EarlierRuns::None,
         };
-        let topic = |it: &Captured| (it.rule.name(), it.topic.clone());
+        let topic = |it: &CapturedTable| (it.rule.name(), it.topic.clone());
         let topics = tables.iter().map(topic).collect();
         let confirmed = confirmed(slot);
-        let fit = |checkpoint: &Checkpoint<State>, is_rebuilt, tail: &Tail| {
-            fit(
-                checkpoint,
-                shown(checkpoint, shared, tail, &server),
-                is_rebuilt,
-                &server,
-                &config.slot_name,
-                confirmed,
-            )
-        };
-        let (Start::Resume(mut current) | Start::Fresh(mut current)) =
-            store.start(topics, traces, publisher, fit).await?;
+        let check_resume =
+            |checkpoint: &Checkpoint<State>, is_rebuilt, after_checkpoint: &AfterCheckpoint| {
+                check_resume(
+                    checkpoint,
+                    required_lsn(checkpoint, shared, after_checkpoint, &server),
+                    is_rebuilt,
+                    &server,
+                    &config.slot_name,
+                    confirmed,
+                )
+            };
+        let (Start::Resume(mut current) | Start::Fresh(mut current)) = checkpoints
+            .start(topics, earlier_runs, publisher, check_resume)
+            .await?;
         let confirmed = if let Some(confirmed) = confirmed {
             confirmed
         } else {
             // Save first, or after a kill the new slot would seem to match a checkpoint without
             // position.
-            store.abandon(publisher).await?;
+            checkpoints.save_starting_over(publisher).await?;
             slot::create(connection, context, config, tables).await?;
             self::confirmed(slot::find(connection, config).await?)
                 .context("the new slot is gone: check who drops it")?
@@ -137,26 +142,26 @@ impl<'a> Progress<'a> {
         let position = *current.state.position.get_or_insert(confirmed);
         // The WAL kept for replay must stay below the limit at which the server invalidates the slot.
         let allowed = slot::keep_limit(connection).await?.unwrap_or(u64::MAX) / 2;
-        let mut window = Window::new(
+        let mut window = ReplayWindow::new(
             Duration::from_secs(config.replay_window_secs),
             config.replay_bytes().min(allowed),
             confirmed,
         );
         window.add(position);
         Ok(Self {
-            store,
+            checkpoints,
             shared,
             window,
             current,
-            pushed: position.max(confirmed),
+            processed_lsn: position.max(confirmed),
         })
     }
 
     /// Notes that the next records depend on the WAL before `end`, which a later server must have too.
-    pub(crate) fn show(&mut self, end: Lsn) {
-        if self.current.state.shown < Some(end) {
-            self.current.state.shown = Some(end);
-            let mut remembered = self.shared.shown.lock();
+    pub(crate) fn require_wal(&mut self, end: Lsn) {
+        if self.current.state.required_lsn < Some(end) {
+            self.current.state.required_lsn = Some(end);
+            let mut remembered = self.shared.required_lsn.lock();
             *remembered = (*remembered).max(Some(GenerationLsn {
                 generation: self.current.generation,
                 lsn: end,
@@ -168,7 +173,7 @@ impl<'a> Progress<'a> {
     pub(crate) async fn check_server(&self, connection: &mut Connection) -> Result<()> {
         let (identity, end) = server::identify(connection).await?;
         ensure!(
-            self.current.state.server == Some(identity) && end >= self.pushed,
+            self.current.state.server == Some(identity) && end >= self.processed_lsn,
             "the PostgreSQL server was replaced; the source checks whether changes are missing"
         );
         Ok(())
@@ -179,7 +184,7 @@ impl<'a> Progress<'a> {
         let mut connection = Connection::open(config, Purpose::Queries).await?;
         let confirmed = confirmed(slot::find(&mut connection, config).await?);
         ensure!(
-            confirmed.is_some_and(|confirmed| confirmed <= self.pushed),
+            confirmed.is_some_and(|confirmed| confirmed <= self.processed_lsn),
             "the slot {} was moved or created again; the source checks whether changes are missing",
             config.slot_name
         );
@@ -187,21 +192,21 @@ impl<'a> Progress<'a> {
     }
 
     pub(crate) async fn save(&mut self, publisher: &mut Publisher) -> Result<()> {
-        if self.store.save(&mut self.current, publisher).await?
+        if self.checkpoints.save(&mut self.current, publisher).await?
             && let Some(position) = self.current.state.position
         {
             self.window.add(position);
         }
         self.shared
             .published
-            .store(self.pushed.0, Ordering::Relaxed);
+            .store(self.processed_lsn.0, Ordering::Relaxed);
         Ok(())
     }
 
     /// The position to confirm, if there is a new one. Valid only right after [`Self::save`].
     pub(crate) fn confirm(&mut self) -> Option<Lsn> {
-        let signature = Signature::of(self.current.generation, self.current.state.position?);
-        self.window.advance(self.pushed, signature)
+        let signature = Signature::new(self.current.generation, self.current.state.position?);
+        self.window.advance(self.processed_lsn, signature)
     }
 }
 
@@ -210,15 +215,15 @@ fn confirmed(slot: Option<Slot>) -> Option<Lsn> {
     slot.filter(|slot| !slot.is_lost)?.confirmed
 }
 
-/// How far the records of a checkpoint, and those after it, show the WAL.
-fn shown(
+/// The end of the WAL on which the records of a checkpoint, and those after it, depend.
+fn required_lsn(
     checkpoint: &Checkpoint<State>,
     shared: &Shared,
-    tail: &Tail,
+    after_checkpoint: &AfterCheckpoint,
     server: &Server,
 ) -> Option<Lsn> {
     let remembered = shared
-        .shown
+        .required_lsn
         .lock()
         .filter(|it| it.generation == checkpoint.generation)
         .map(|it| it.lsn);
@@ -226,27 +231,29 @@ fn shown(
     let has_failed_over = checkpoint.state.server.as_ref() != Some(&server.identity);
     let prefix = checkpoint.generation.position(&"");
     let end = |position: &String| Lsn::parse(position.strip_prefix(&prefix)?).map(Lsn::next);
-    let published = tail
+    let published = after_checkpoint
         .positions
         .values()
         .filter_map(end)
         .max()
         .filter(|_| has_failed_over);
-    checkpoint.state.shown.max(remembered).max(published)
+    checkpoint.state.required_lsn.max(remembered).max(published)
 }
 
-fn fit(
+/// Says why this server and slot cannot continue at a checkpoint. `confirmed` is the slot's
+/// `confirmed_flush_lsn`, if the slot is usable.
+fn check_resume(
     checkpoint: &Checkpoint<State>,
-    shown: Option<Lsn>,
+    required_lsn: Option<Lsn>,
     is_rebuilt: bool,
     server: &Server,
     slot: &str,
     confirmed: Option<Lsn>,
-) -> Option<Gap> {
-    let loss = |reason: &str| Some(Gap::Loss(reason.to_owned()));
+) -> Option<CannotResume> {
+    let loss = |reason: &str| Some(CannotResume::Loss(reason.to_owned()));
     let state = &checkpoint.state;
     if !state.has_slot {
-        return Some(Gap::StartingOver);
+        return Some(CannotResume::StartingOver);
     }
     let Some(confirmed) = confirmed else {
         return loss(&format!("the slot {slot} was dropped or invalidated"));
@@ -262,12 +269,12 @@ fn fit(
     if !server.continues(origin, position) {
         return loss("the database is another one, or back at an earlier state");
     }
-    if shown.is_some_and(|shown| !server.continues(origin, shown)) {
+    if required_lsn.is_some_and(|required_lsn| !server.continues(origin, required_lsn)) {
         return loss(
             "the database lacks changes that were published, as after a failover to a standby that was behind",
         );
     }
-    if confirmed > position && !Signature::of(checkpoint.generation, position).is_on(confirmed) {
+    if confirmed > position && !Signature::new(checkpoint.generation, position).is_on(confirmed) {
         return loss(&format!(
             "the slot {slot} is ahead of the checkpoint (after a restore of the broker, or a new slot)"
         ));

@@ -14,6 +14,13 @@ use super::description::{Description, describe};
 /// the user has chosen which tables may leave the database.
 const FOLLOWS_SCHEMAS: &str = "rivven-worker adds new tables";
 
+/// Whether the source has captured tables before.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Run {
+    First,
+    Later,
+}
+
 #[derive(Deserialize)]
 #[expect(clippy::struct_excessive_bools, reason = "the columns of a query")]
 pub(crate) struct Publication {
@@ -47,13 +54,13 @@ pub(crate) async fn find(
 }
 
 /// Returns the reason, if any, why publishing a table would make its updates and deletes fail.
-pub(crate) fn harm(
+pub(crate) fn identity_problem(
     table: &Description,
     publication: Option<&Publication>,
     version: u32,
 ) -> Option<String> {
-    if let Some(part) = table.parts.iter().find(|part| !part.has_identity) {
-        let name = &part.name;
+    if let Some(leaf) = table.leaves.iter().find(|leaf| !leaf.has_identity) {
+        let name = &leaf.name;
         return Some(if table.is_key_deferrable {
             format!("the primary key of {name} is deferrable: set REPLICA IDENTITY FULL")
         } else if table.key.is_empty() {
@@ -62,7 +69,7 @@ pub(crate) fn harm(
             format!("{name} has no replica identity: set REPLICA IDENTITY DEFAULT")
         });
     }
-    let is_full = table.parts.iter().any(|part| part.is_full);
+    let is_full = table.leaves.iter().any(|leaf| leaf.is_full);
     let sends_generated = publication.is_some_and(|publication| publication.sends_generated);
     let column = table.attributes.iter().find(|column| {
         let is_sent = column.is_sent || (column.generated == "s" && sends_generated);
@@ -88,9 +95,9 @@ pub(crate) fn check(
     version: u32,
 ) -> Result<()> {
     let name = format!("{}.{}", table.schema, table.name);
-    if let Some(harm) = harm(table, publication, version) {
+    if let Some(identity_problem) = identity_problem(table, publication, version) {
         bail!(
-            "publishing {name} would make PostgreSQL refuse its updates and deletes, because {harm}"
+            "publishing {name} would make PostgreSQL refuse its updates and deletes, because {identity_problem}"
         );
     }
     ensure!(
@@ -114,25 +121,23 @@ pub(crate) fn left_out(config: &Config) -> String {
     )
 }
 
-/// Adds all of the tables or none. With `is_first`, a new publication gets [`FOLLOWS_SCHEMAS`]. A later one
-/// does not, because it may replace one that the user has made.
+/// Adds all of the tables or none, and creates the publication if it is missing. Only in the first run does a
+/// new publication get [`FOLLOWS_SCHEMAS`], because a later one may replace one that the user has made.
 pub(crate) async fn add(
     connection: &mut Connection,
     config: &Config,
     tables: &[&Description],
-    is_first: bool,
+    run: Run,
 ) -> Result<()> {
     let names: Vec<_> = tables.iter().map(|table| table.sql_name()).collect();
-    let (publication, names) = (
-        escape_identifier(&config.publication_name),
-        names.join(", "),
-    );
+    let publication = escape_identifier(&config.publication_name);
+    let names = names.join(", ");
     let create = format!(
         "CREATE PUBLICATION {publication} FOR TABLE {names} WITH (publish_via_partition_root)"
     );
     let sql = match find(connection, config).await? {
         Some(_) => format!("ALTER PUBLICATION {publication} ADD TABLE {names}"),
-        None if is_first => {
+        None if run == Run::First => {
             format!("{create}; COMMENT ON PUBLICATION {publication} IS '{FOLLOWS_SCHEMAS}'")
         }
         None => create,

@@ -4,7 +4,7 @@ use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
 
 use super::config::Config;
-use super::connection::{Connection, Purpose, code};
+use super::connection::{Connection, Purpose, sqlstate};
 use super::login::POOLER;
 use super::pgoutput::Lsn;
 use crate::source::overlap;
@@ -30,10 +30,10 @@ pub(crate) struct Server {
     ends: Vec<TimelineEnd>,
 }
 
-/// Also returns the end of the WAL. Needs a connection for replication.
+/// Runs `IDENTIFY_SYSTEM`, which needs a replication connection. Also returns the end of the WAL.
 pub(crate) async fn identify(connection: &mut Connection) -> Result<(Identity, Lsn)> {
     let mut values = match connection.execute("IDENTIFY_SYSTEM").await {
-        Err(error) if code(&error) == SYNTAX_ERROR => {
+        Err(error) if sqlstate(&error) == SYNTAX_ERROR => {
             let advice = format!("the server has opened an ordinary session; {POOLER}");
             return Err(error.context(advice));
         }
@@ -54,7 +54,7 @@ pub(crate) async fn database_id(connection: &mut Connection, config: &Config) ->
     let sql = "SELECT system_identifier FROM pg_control_system()";
     let system = match connection.execute(sql).await {
         // A managed service may withhold the function.
-        Err(error) if !code(&error).is_empty() => String::new(),
+        Err(error) if !sqlstate(&error).is_empty() => String::new(),
         system => system?.concat(),
     };
     let parts = [&*system, &config.host, &config.database];

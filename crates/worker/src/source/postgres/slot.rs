@@ -6,13 +6,13 @@ use anyhow::{Context as _, Result, bail, ensure};
 use postgres_protocol::escape::{escape_identifier, escape_literal};
 use serde::Deserialize;
 
-use super::catalog::Captured;
+use super::catalog::CapturedTable;
 use super::config::Config;
 use super::connection::{Connection, Purpose};
-use super::login::Lazy;
+use super::login::LazyConnection;
 use super::pgoutput::Lsn;
 use super::snapshot;
-use crate::connector::Context;
+use crate::context::Context;
 use crate::status::CopyProgress;
 
 const REQUIREMENTS: &str = "cannot create a replication slot; it needs wal_level = logical, a user with REPLICATION and room in max_replication_slots";
@@ -82,7 +82,7 @@ pub(crate) async fn create(
     connection: &mut Connection,
     context: &Context,
     config: &Config,
-    tables: &[Captured],
+    tables: &[CapturedTable],
 ) -> Result<()> {
     let name = escape_literal(&config.slot_name);
     let failover = if connection.version >= 17 {
@@ -109,8 +109,9 @@ pub(crate) async fn create(
 }
 
 /// Reports in the status what the creation of the slot waits for. Never returns.
-async fn report_waiting(context: &Context, config: &Config, tables: &[Captured]) {
-    let (mut session, mut reported) = (Lazy::default(), None);
+async fn report_waiting(context: &Context, config: &Config, tables: &[CapturedTable]) {
+    let mut session = LazyConnection::default();
+    let mut reported = None;
     loop {
         tokio::time::sleep(Duration::from_secs(2)).await;
         let oldest = async { snapshot::name_transaction(session.get(config).await?, None).await };

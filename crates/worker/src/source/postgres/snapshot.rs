@@ -12,9 +12,12 @@ use super::pgoutput::Lsn;
 /// positions cannot tell what a query has seen, and transaction IDs must.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Snapshot {
-    /// The first transaction that had not ended.
-    pub(crate) next: u64,
-    pub(crate) open: Vec<u64>,
+    /// No transaction with this ID or a higher one had ended.
+    #[serde(rename = "next")]
+    pub(crate) xmax: u64,
+    /// The transactions below `xmax` that were still running.
+    #[serde(rename = "open")]
+    pub(crate) in_progress: Vec<u64>,
     /// The stream can reach this position without further writes.
     pub(crate) flushed: Lsn,
     /// Every visible transaction, even an asynchronous one, committed before this position.
@@ -37,8 +40,11 @@ impl Snapshot {
     /// Whether the transaction had ended. The stream has only the low half of its ID.
     #[expect(clippy::cast_possible_truncation, reason = "IDs wrap around")]
     pub(crate) fn sees(&self, xid: u32) -> bool {
-        xid.wrapping_sub(self.next as u32).cast_signed() < 0
-            && !self.open.iter().any(|open| *open as u32 == xid)
+        xid.wrapping_sub(self.xmax as u32).cast_signed() < 0
+            && !self
+                .in_progress
+                .iter()
+                .any(|in_progress| *in_progress as u32 == xid)
     }
 }
 

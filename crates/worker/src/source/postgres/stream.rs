@@ -1,4 +1,7 @@
 //! Publishes the changes in the slot, and runs the copies between its transactions.
+//!
+//! The WAL has no DDL, so a poller sends snapshots of the catalog. A snapshot is applied only when the stream
+//! has passed it, because the changes before it belong to the older definitions.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -8,17 +11,18 @@ use postgres_protocol::escape::escape_identifier;
 use tokio::sync::mpsc::{self, Receiver};
 use tokio::time::{Instant, sleep_until};
 
-use super::catalog::Survey;
+use super::catalog::CatalogSnapshot;
+use super::catalog_poller::CatalogPoller;
 use super::changes::Scope;
 use super::changes::{Changes, OUT_OF_ORDER, Transaction};
-use super::connection::{Connection, CopyData, Purpose, code};
+use super::connection::{Connection, CopyData, Purpose, sqlstate};
 use super::copier::Copier;
 use super::feedback::{Feedback, HEARTBEAT};
 use super::pgoutput::{self, Message};
 use super::server;
 use super::tables::{self, Tables};
-use super::watch::Watcher;
 use crate::error::Failure;
+use crate::source::event::CopyKind;
 use crate::source::event::Origin;
 use crate::source::publisher::Publisher;
 use crate::source::table::Change;
@@ -36,25 +40,31 @@ struct Stream<'a> {
     copier: Copier,
     changes: Changes,
     transaction: Option<Transaction>,
-    /// A survey of the catalog, which is applied once the stream has passed its position.
-    survey: Option<Survey>,
-    /// Until the first survey is applied, it is unknown which tables need a copy.
-    is_surveyed: bool,
+    /// A snapshot of the catalog, which is applied once the stream has passed its position.
+    catalog: Option<CatalogSnapshot>,
+    /// Until the first catalog snapshot is applied, it is unknown which tables need a copy.
+    has_applied_catalog: bool,
     feedback: &'a Feedback,
 }
 
 /// Starts where the checkpoint is, which can be far ahead of the slot, and runs until the worker stops.
 pub(crate) async fn run(tables: Tables<'_>, publisher: &mut Publisher) -> Result<(), Failure> {
-    let (context, config) = (tables.context, tables.config);
-    let clean = tables
-        .roster
-        .names(|state| state.copy().is_some_and(|copy| copy.is_clean));
-    let copier = Copier::new(!clean.is_empty());
+    let context = tables.context;
+    let config = tables.config;
+    let first_copies = tables
+        .registry
+        .names(|state| state.copy().is_some_and(|copy| copy.skips_truncate));
+    let kind = if first_copies.is_empty() {
+        CopyKind::Repeated
+    } else {
+        CopyKind::First
+    };
+    let copier = Copier::new(kind);
     copier.report(&tables);
     let connection = open(&tables).await?;
     let feedback = Feedback::new(connection.writer.clone());
-    let watcher = Watcher::new(config, tables::known(&tables.baselines));
-    let (sender, surveys) = mpsc::channel(1);
+    let poller = CatalogPoller::new(config, tables::known(&tables.baselines));
+    let (sender, catalogs) = mpsc::channel(1);
     let mut stream = Stream {
         connection,
         publisher,
@@ -62,17 +72,17 @@ pub(crate) async fn run(tables: Tables<'_>, publisher: &mut Publisher) -> Result
         copier,
         changes: Changes::default(),
         transaction: None,
-        survey: None,
-        is_surveyed: false,
+        catalog: None,
+        has_applied_catalog: false,
         feedback: &feedback,
     };
     let result = tokio::select! {
-        result = stream.follow(surveys) => result,
-        error = watcher.run(context, sender) => Err(Failure::Retriable(error)),
-        never = feedback.beat() => match never {},
+        result = stream.follow(catalogs) => result,
+        error = poller.run(context, sender) => Err(Failure::Retriable(error)),
+        never = feedback.send_heartbeats() => match never {},
     };
     match &result {
-        Err(Failure::Retriable(error)) if code(error) == NO_PUBLICATION => {
+        Err(Failure::Retriable(error)) if sqlstate(error) == NO_PUBLICATION => {
             stream.skip_unreadable().await?;
         }
         Err(Failure::Retriable(_)) => {}
@@ -87,14 +97,15 @@ pub(crate) async fn run(tables: Tables<'_>, publisher: &mut Publisher) -> Result
 }
 
 async fn open(tables: &Tables<'_>) -> Result<Connection> {
-    let (config, progress) = (tables.config, &tables.progress);
+    let config = tables.config;
+    let progress = &tables.progress;
     let mut connection = Connection::open(config, Purpose::Replication).await?;
     progress.check_server(&mut connection).await?;
     let slot = escape_identifier(&config.slot_name);
     // Replication commands do not know the E'' strings of `escape_literal`.
     let publication = escape_identifier(&config.publication_name).replace('\'', "''");
     let options = format!("proto_version '1', publication_names '{publication}'");
-    let start = progress.pushed;
+    let start = progress.processed_lsn;
     connection.execute("SET lock_timeout = 0").await?;
     connection
         .start_replication(&format!(
@@ -107,15 +118,17 @@ async fn open(tables: &Tables<'_>) -> Result<Connection> {
 }
 
 impl Stream<'_> {
-    async fn follow(&mut self, mut surveys: Receiver<Survey>) -> Result<(), Failure> {
+    /// Handles messages, catalog snapshots and the flush timer, until the worker stops.
+    async fn follow(&mut self, mut catalogs: Receiver<CatalogSnapshot>) -> Result<(), Failure> {
         let context = self.tables.context;
         let mut due = Instant::now() + LINGER;
-        // They outlive the loop's turns, because a new timer for each row would wake the other thread.
-        let (mut timer, mut stopped) = (pin!(sleep_until(due)), pin!(context.stop.cancelled()));
+        // These futures are reused, because a new timer for each row would wake the runtime's other thread.
+        let mut timer = pin!(sleep_until(due));
+        let mut stopped = pin!(context.stop.cancelled());
         loop {
             let is_ready = self.transaction.is_none() && self.between_transactions().await?;
-            // Each report also requests the server's position, for which surveys and chunks wait.
-            let needs_position = self.survey.is_some() || self.copier.is_busy();
+            // Each report also requests the server's position, for which catalog snapshots and chunks wait.
+            let needs_position = self.catalog.is_some() || self.copier.is_busy();
             if self.transaction.is_some() || needs_position {
                 due = due.min(Instant::now() + LINGER);
             }
@@ -137,7 +150,7 @@ impl Stream<'_> {
                     self.flush().await?;
                     due = Instant::now() + HEARTBEAT;
                 }
-                Some(survey) = surveys.recv(), if self.survey.is_none() => self.survey = Some(survey),
+                Some(catalog) = catalogs.recv(), if self.catalog.is_none() => self.catalog = Some(catalog),
                 data = self.connection.next_copy_data() => {
                     let data = data?;
                     let is_failing = self.copier.is_failing();
@@ -149,29 +162,35 @@ impl Stream<'_> {
         }
     }
 
-    /// Returns whether more work is ready.
+    /// Applies a catalog snapshot that the stream has passed, and advances the copy. Returns whether the copy
+    /// can continue at once.
     async fn between_transactions(&mut self) -> Result<bool, Failure> {
-        let pushed = self.tables.progress.pushed;
-        if let Some(survey) = self.survey.take_if(|survey| pushed >= survey.lsn_after) {
-            let (rules, surveyed) = (self.tables.inherited_rules(), survey.lsn_before);
-            self.tables.apply(survey);
-            self.changes.update_names(surveyed, &mut self.tables);
-            if self.tables.settle(surveyed) || rules != self.tables.inherited_rules() {
+        let processed_lsn = self.tables.progress.processed_lsn;
+        if let Some(catalog) = self
+            .catalog
+            .take_if(|catalog| processed_lsn >= catalog.lsn_after)
+        {
+            let rules = self.tables.inherited_rules();
+            let catalog_lsn = catalog.lsn_before;
+            self.tables.apply(catalog);
+            self.changes.update_names(catalog_lsn, &mut self.tables);
+            if self.tables.retire_old_rules(catalog_lsn) || rules != self.tables.inherited_rules() {
                 self.changes.forget_rules();
             }
             self.copier
-                .clear_former_heirs(&mut self.tables, self.publisher)
+                .truncate_detached_children(&mut self.tables, self.publisher)
                 .await?;
-            self.is_surveyed = true;
+            self.has_applied_catalog = true;
             self.tables.repeated.clear();
             self.copier.report(&self.tables);
         }
-        Ok(self.is_surveyed && self.copier.step(&mut self.tables, self.publisher).await?)
+        Ok(self.has_applied_catalog && self.copier.step(&mut self.tables, self.publisher).await?)
     }
 
+    /// Waits until the broker has all records, reports the position, and saves a checkpoint if one is due.
     async fn flush(&mut self) -> Result<()> {
         self.publisher.flush().await?;
-        if self.tables.progress.store.take_due() {
+        if self.tables.progress.checkpoints.take_due() {
             self.tables.take_requests(self.publisher).await?;
             self.save().await?;
         } else {
@@ -179,26 +198,29 @@ impl Stream<'_> {
             self.feedback.send(None).await?;
         }
         self.copier.report(&self.tables);
-        let position = self.tables.progress.pushed.to_string();
-        self.tables.context.status.lock().log_position = self.is_surveyed.then_some(position);
+        let position = self.tables.progress.processed_lsn.to_string();
+        self.tables.context.status.lock().log_position =
+            self.has_applied_catalog.then_some(position);
         Ok(())
     }
 
+    /// Writes a checkpoint, and confirms to the slot what has left the replay window.
     async fn save(&mut self) -> Result<()> {
         self.tables.save(self.publisher).await?;
         self.advance();
         if let Some(position) = self.tables.progress.confirm() {
             self.feedback.send(Some(position)).await?;
         }
-        // Also right after a confirmation, which a shutdown would otherwise wait for.
+        // A server that shuts down waits for the last confirmed position to reach the end of the WAL, unless
+        // the last update confirms nothing. So such an update always follows.
         self.feedback.send(None).await
     }
 
-    /// Valid only right after a flush.
+    /// Sets the position that heartbeats report. Call it only right after a flush.
     fn advance(&self) {
-        let is_copied = self.is_surveyed && self.tables.pending().next().is_none();
+        let is_copied = self.has_applied_catalog && self.tables.pending().next().is_none();
         self.feedback
-            .advance(self.tables.progress.pushed, is_copied);
+            .advance(self.tables.progress.processed_lsn, is_copied);
     }
 
     /// Makes the next start begin after a change that the slot can never decode.
@@ -210,10 +232,10 @@ impl Stream<'_> {
         connection.close().await?;
         for name in tables::known(&tables.baselines).keys() {
             tables
-                .roster
+                .registry
                 .invalidate(name, "the publication was dropped");
         }
-        tables.progress.pushed = end;
+        tables.progress.processed_lsn = end;
         tables.progress.current.state.position = Some(end);
         self.copier.report(tables);
         tables.save(self.publisher).await
@@ -229,9 +251,10 @@ impl Stream<'_> {
         })?;
         let tables = &mut self.tables;
         match message {
-            // Otherwise the slot would hold back the WAL of other tables while ours are idle.
+            // The position advances without a change too, or the slot would hold back the WAL of other tables
+            // while the captured ones are idle.
             Message::Keepalive { sent } if self.transaction.is_none() => {
-                tables.progress.pushed = tables.progress.pushed.max(sent);
+                tables.progress.processed_lsn = tables.progress.processed_lsn.max(sent);
             }
             Message::Keepalive { .. } | Message::Irrelevant => {}
             Message::Begin { commit, time, xid } => {
@@ -250,7 +273,7 @@ impl Stream<'_> {
                 });
             }
             Message::Commit { end } => {
-                tables.progress.pushed = end;
+                tables.progress.processed_lsn = end;
                 tables.progress.current.unfinished.clear();
                 if self
                     .transaction
@@ -260,7 +283,7 @@ impl Stream<'_> {
                     tables.progress.current.state.position = Some(end);
                 }
             }
-            Message::Relation(relation) => self.changes.announce(relation, tables),
+            Message::Relation(relation) => self.changes.on_relation(relation, tables),
             Message::TooLarge { oid } => {
                 let transaction = self.transaction.as_ref().context(OUT_OF_ORDER)?;
                 self.changes
@@ -270,7 +293,8 @@ impl Stream<'_> {
             }
             Message::Changes(changes) => {
                 let transaction = self.transaction.as_mut().context(OUT_OF_ORDER)?;
-                let (xid, commit) = (transaction.xid, transaction.commit);
+                let xid = transaction.xid;
+                let commit = transaction.commit;
                 for (oid, change) in changes {
                     let scope = match change {
                         Change::Truncate => Scope::Table,

@@ -5,16 +5,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::{Result, anyhow};
 
 use super::baseline::Baseline;
-use super::catalog::{Captured, Known, Survey};
+use super::catalog::{CapturedTable, CatalogSnapshot, KnownOids};
 use super::config::Config;
 use super::description::TableRef;
 use super::pgoutput::Lsn;
 use super::progress::{Progress, State};
-use crate::connector::Context;
-use crate::source::columns::Histories;
+use crate::context::Context;
 use crate::source::publisher::Publisher;
-use crate::source::roster::Roster;
+use crate::source::registry::TableRegistry;
 use crate::source::rule::Rule;
+use crate::source::schema_history::SchemaHistory;
 use crate::source::selection::SnapshotMode;
 use crate::source::table_state::{Event, TableState};
 
@@ -26,32 +26,35 @@ pub(crate) struct DetachedChild {
     pub(crate) topic: String,
 }
 
+/// The state that the stream and the copier share.
 pub(crate) struct Tables<'a> {
     pub(crate) context: &'a Context,
     pub(crate) config: &'a Config,
     pub(crate) progress: Progress<'a>,
-    pub(crate) roster: Roster<'a>,
-    /// The captured tables by `stream` name, as of the last survey of the catalog.
-    pub(crate) captured: BTreeMap<String, Captured>,
+    pub(crate) registry: TableRegistry<'a>,
+    /// The captured tables by `stream` name, as of the last snapshot of the catalog.
+    pub(crate) captured: BTreeMap<String, CapturedTable>,
     pub(crate) baselines: Baselines,
     /// The copier publishes a `truncate` for each of these, and clears the list.
-    pub(crate) former_heirs: Vec<DetachedChild>,
-    /// Tables with records after the checkpoint at the start. The stream clears this set when it has caught up.
+    pub(crate) detached_children: Vec<DetachedChild>,
+    /// The tables that had records after the checkpoint, whose changes this run therefore repeats. The stream
+    /// clears this set when it has caught up.
     pub(crate) repeated: BTreeSet<String>,
-    /// Where the stream has last shown the columns of each table, since the last survey began.
+    /// Where the stream has last shown the columns of each table, since the last catalog snapshot began.
     pub(crate) columns_seen_at: BTreeMap<String, Lsn>,
+    /// The warnings that were logged, so that each is logged once.
     warnings: BTreeSet<String>,
 }
 
-pub(crate) fn known(baselines: &Baselines) -> Known {
+pub(crate) fn known(baselines: &Baselines) -> KnownOids {
     let entry = |(name, baseline): (&String, &Baseline)| (name.clone(), baseline.oid);
     baselines.iter().map(entry).collect()
 }
 
 /// Adds the columns that an earlier worker version has noted only in its baselines.
-pub(crate) fn recall(histories: &mut Histories, baselines: &Baselines) {
+pub(crate) fn add_legacy_columns(schema_history: &mut SchemaHistory, baselines: &Baselines) {
     for (name, baseline) in baselines {
-        histories.recall(name, &baseline.published());
+        schema_history.add_legacy_columns(name, &baseline.published());
     }
 }
 
@@ -60,57 +63,67 @@ impl<'a> Tables<'a> {
         context: &'a Context,
         config: &'a Config,
         progress: Progress<'a>,
-        roster: Roster<'a>,
+        registry: TableRegistry<'a>,
         baselines: Baselines,
     ) -> Self {
         Self {
             context,
             config,
-            repeated: progress.store.tail.positions.keys().cloned().collect(),
+            repeated: progress
+                .checkpoints
+                .after_checkpoint
+                .positions
+                .keys()
+                .cloned()
+                .collect(),
             progress,
-            roster,
+            registry,
             captured: BTreeMap::new(),
             baselines,
-            former_heirs: Vec::new(),
+            detached_children: Vec::new(),
             columns_seen_at: BTreeMap::new(),
             warnings: BTreeSet::new(),
         }
     }
 
     /// Loads the tables at startup. Baselines are compared only when the stream has caught up.
-    pub(crate) fn begin(&mut self, mut survey: Survey) -> Result<()> {
+    pub(crate) fn begin(&mut self, mut catalog: CatalogSnapshot) -> Result<()> {
         let state = &mut self.progress.current.state;
-        load(&mut self.roster, state, &self.baselines, &survey);
-        recall(&mut self.roster.histories, &self.baselines);
-        // This cannot wait for the next survey, because the stream passes over their changes from now on.
-        let names = survey.names();
-        self.roster.deselect(&self.config.selection, |name, rule| {
-            let is_selected = |it: &Rule| self.config.rule(&it.schema, &it.table).is_some();
-            names.contains(name) || rule.is_none_or(is_selected)
-        });
-        self.roster.start(std::mem::take(&mut survey.unfit))?;
-        self.note_exclusions(&survey);
-        survey.tables.retain(|it| it.description.is_published);
+        load(&mut self.registry, state, &self.baselines, &catalog);
+        add_legacy_columns(&mut self.registry.schema_history, &self.baselines);
+        // This cannot wait for the next catalog snapshot, because the stream passes over their changes from
+        // now on.
+        let names = catalog.names();
+        self.registry
+            .deselect(&self.config.selection, |name, rule| {
+                let is_selected = |it: &Rule| self.config.rule(&it.schema, &it.table).is_some();
+                names.contains(name) || rule.is_none_or(is_selected)
+            });
+        self.registry.start(std::mem::take(&mut catalog.unfit))?;
+        self.note_exclusions(&catalog);
+        catalog.tables.retain(|it| it.description.is_published);
         let is_new = std::mem::take(&mut self.progress.current.is_new);
-        for table in &survey.tables {
+        for table in &catalog.tables {
             if !is_new {
-                self.notice_heir(table);
+                self.warn_of_inheritance(table);
             }
-            self.capture(table, &survey);
-            self.roster.plan(&table.rule.name(), is_new);
+            self.capture(table, &catalog);
+            self.registry.plan(&table.rule.name(), is_new);
         }
-        let tables = survey.tables.into_iter();
+        let tables = catalog.tables.into_iter();
         self.captured = tables.map(|table| (table.rule.name(), table)).collect();
         for name in std::mem::take(&mut self.progress.current.state.misnamed) {
             self.invalidate_misnamed(&name);
         }
         let is_captured = |name: &str| self.baselines.contains_key(name);
-        self.progress.store.repair(&mut self.roster, is_captured);
+        self.progress
+            .checkpoints
+            .plan_repairs(&mut self.registry, is_captured);
         Ok(())
     }
 
     /// Remembers the excluded tables by OID, because one that is renamed to `…_backup` must stay excluded.
-    fn note_exclusions(&mut self, survey: &Survey) {
+    fn note_exclusions(&mut self, catalog: &CatalogSnapshot) {
         let excluded = &mut self.progress.current.state.excluded;
         excluded.retain(|TableRef { oid, name }| {
             self.config
@@ -118,24 +131,24 @@ impl<'a> Tables<'a> {
                 .excluded
                 .iter()
                 .any(|rule| rule.name() == *name)
-                && survey.tables.iter().any(|it| it.description.oid == *oid)
+                && catalog.tables.iter().any(|it| it.description.oid == *oid)
         });
-        excluded.extend(survey.excluded.iter().cloned());
+        excluded.extend(catalog.excluded.iter().cloned());
     }
 
     /// Hides a table that was excluded under another name, unless the user has listed it.
-    pub(crate) fn conceal(&mut self, oid: u32, rule: &Rule) {
+    pub(crate) fn hide_if_excluded(&mut self, oid: u32, rule: &Rule) {
         let mut excluded = self.progress.current.state.excluded.iter();
         let name = rule.name();
         if !rule.is_listed() && excluded.any(|it| it.oid == oid) {
-            self.roster.apply(&name, Event::Concealed);
+            self.registry.apply(&name, Event::RenamedFromExcluded);
         } else {
-            self.roster.reveal(&name);
+            self.registry.unhide(&name);
         }
     }
 
     /// Reports where an inheriting table's rows are, because a reader of the parent's stream misses them.
-    fn notice_heir(&mut self, table: &Captured) {
+    fn warn_of_inheritance(&mut self, table: &CapturedTable) {
         let Some(ancestor) = &table.rule.ancestor else {
             return;
         };
@@ -149,7 +162,7 @@ impl<'a> Tables<'a> {
         }
         // Without a copy, the rows of a new inheriting table are missing in the topic.
         if self.config.snapshot.mode == SnapshotMode::Never && !self.baselines.contains_key(&name) {
-            self.roster.invalidate(
+            self.registry.invalidate(
                 &name,
                 &format!("it has begun to inherit from {}", ancestor.name),
             );
@@ -165,30 +178,30 @@ impl<'a> Tables<'a> {
             .collect()
     }
 
-    fn capture(&mut self, table: &Captured, survey: &Survey) {
+    fn capture(&mut self, table: &CapturedTable, catalog: &CatalogSnapshot) {
         let name = table.rule.name();
-        self.conceal(table.description.oid, &table.rule);
+        self.hide_if_excluded(table.description.oid, &table.rule);
         let baseline = self.baselines.entry(name.clone());
-        baseline.or_insert_with(|| Baseline::of(table, survey));
+        baseline.or_insert_with(|| Baseline::new(table, catalog));
         let description = &table.description;
-        self.roster.capture(
+        self.registry.capture(
             &table.rule,
             table.topic.clone(),
             &description.columns_with_ids(),
             &description.key,
         );
-        self.roster.apply(&name, Event::Found);
+        self.registry.apply(&name, Event::Found);
     }
 
-    /// Applies a survey. The stream must have passed it, so that it has shown each `TRUNCATE`.
-    pub(crate) fn apply(&mut self, mut survey: Survey) {
-        survey.check_rules(&self.roster.histories);
+    /// Applies a catalog snapshot. The stream must have passed it, so that it has shown each `TRUNCATE`.
+    pub(crate) fn apply(&mut self, mut catalog: CatalogSnapshot) {
+        catalog.check_rules(&self.registry.schema_history);
         // A table that is about to be published keeps its baseline, and so does one with a problem.
-        self.forget_all_but(&survey.names());
-        self.note_exclusions(&survey);
-        let tables = std::mem::take(&mut survey.tables);
-        let mut problems = std::mem::take(&mut survey.left_out);
-        problems.append(&mut survey.problems);
+        self.forget_all_but(&catalog.names());
+        self.note_exclusions(&catalog);
+        let tables = std::mem::take(&mut catalog.tables);
+        let mut problems = std::mem::take(&mut catalog.left_out);
+        problems.append(&mut catalog.problems);
         let usable = tables
             .iter()
             .filter(|it| !problems.contains_key(&it.rule.name()));
@@ -200,61 +213,62 @@ impl<'a> Tables<'a> {
         for table in &tables {
             let name = table.rule.name();
             let baseline = self.baselines.get_mut(&name);
-            if let Some(cause) = baseline.and_then(|it| it.advance(table, &survey)) {
-                self.roster.invalidate(&name, &cause);
+            if let Some(cause) = baseline.and_then(|it| it.advance(table, &catalog)) {
+                self.registry.invalidate(&name, &cause);
             }
-            self.notice_heir(table);
-            self.capture(table, &survey);
-            if let Some(gap) = gap(table, &usable, &survey) {
-                problems.entry(name.clone()).or_insert(gap);
+            self.warn_of_inheritance(table);
+            self.capture(table, &catalog);
+            if let Some(capture_gap) = capture_gap(table, &usable, &catalog) {
+                problems.entry(name.clone()).or_insert(capture_gap);
             }
         }
         let tables = tables.into_iter();
         self.captured = tables.map(|table| (table.rule.name(), table)).collect();
-        self.roster
+        self.registry
             .block(&problems, |name| self.captured.contains_key(name));
     }
 
-    /// Notes that no change waits from before the applied survey, which began at `surveyed`. Returns
-    /// whether the next changes must look for their rules again.
-    pub(crate) fn settle(&mut self, surveyed: Lsn) -> bool {
-        // The stream can be ahead, and have shown a hidden column that the survey lacks.
-        self.columns_seen_at.retain(|_, at| *at >= surveyed);
-        let mut has_changed = self.roster.pass_loss();
+    /// Notes that no change waits from before the applied catalog snapshot, which began at `catalog_lsn`.
+    /// Returns whether the next changes must look for their rules again.
+    pub(crate) fn retire_old_rules(&mut self, catalog_lsn: Lsn) -> bool {
+        // The stream can be ahead, and have shown a hidden column that the catalog snapshot lacks.
+        self.columns_seen_at.retain(|_, at| *at >= catalog_lsn);
+        let mut has_changed = self.registry.end_lost_history();
         for (name, table) in &self.captured {
             if !self.columns_seen_at.contains_key(name) {
                 has_changed |= self
-                    .roster
-                    .settle(&table.rule, &table.description.columns_with_ids());
+                    .registry
+                    .retire_old_rules(&table.rule, &table.description.columns_with_ids());
             }
         }
         has_changed
     }
 
+    /// Forgets the tables that the catalog no longer has.
     fn forget_all_but(&mut self, kept: &BTreeSet<String>) {
-        self.roster.note_vanished(|name| kept.contains(name));
+        self.registry.report_dropped(|name| kept.contains(name));
         for (name, baseline) in &self.baselines {
             if let Some(ancestor) = &baseline.ancestor
                 && kept.contains(&ancestor.name)
                 && !kept.contains(name)
             {
-                self.former_heirs.push(DetachedChild {
+                self.detached_children.push(DetachedChild {
                     name: name.clone(),
                     topic: ancestor.topic.clone(),
                 });
             }
         }
-        let mut all = self.roster.names(|_| true);
+        let mut all = self.registry.names(|_| true);
         all.extend(self.baselines.keys().cloned());
         for name in all.difference(kept) {
-            self.roster.forget(name);
+            self.registry.forget(name);
             self.baselines.remove(name);
         }
     }
 
     /// Handles a table whose changes have arrived under a wrong name, which is right from now on.
     pub(crate) fn invalidate_misnamed(&mut self, name: &str) {
-        self.roster
+        self.registry
             .invalidate(name, "it was written to under another name");
         self.invalidate_repeated();
     }
@@ -274,16 +288,16 @@ impl<'a> Tables<'a> {
     /// name, the changes that this run repeats get other numbers, and readers would take them for new ones.
     fn invalidate_repeated(&mut self) {
         for name in std::mem::take(&mut self.repeated) {
-            self.roster
+            self.registry
                 .invalidate(&name, "its changes were repeated while a table was renamed");
         }
     }
 
     /// Schedules the copies that the user or a comparison has requested, or that are due.
     pub(crate) async fn take_requests(&mut self, publisher: &mut Publisher) -> Result<()> {
-        self.roster.check_partitions(publisher).await?;
-        self.roster.tick(|name| self.captured.contains_key(name));
-        for request in self.progress.store.take_requests().await? {
+        self.registry.check_partitions(publisher).await?;
+        self.registry.tick(|name| self.captured.contains_key(name));
+        for request in self.progress.checkpoints.take_requests().await? {
             let schema = self.config.schemas.first().map_or("public", String::as_str);
             let names = [request.clone(), format!("{schema}.{request}")];
             let Some(name) = names.iter().find(|it| self.baselines.contains_key(*it)) else {
@@ -295,31 +309,37 @@ impl<'a> Tables<'a> {
             let oid = self.captured.get(name).map(|it| it.description.oid);
             let excluded = &mut self.progress.current.state.excluded;
             excluded.retain(|it| Some(it.oid) != oid);
-            self.roster.request(name);
+            self.registry.request(name);
         }
         Ok(())
     }
 
     /// The tables that need a copy and can be read.
     pub(crate) fn pending(&self) -> impl Iterator<Item = &String> {
-        let pending = self.roster.copying().iter();
+        let pending = self.registry.copying().iter();
         pending.filter(|name| self.captured.contains_key(*name))
     }
 
     pub(crate) async fn save(&mut self, publisher: &mut Publisher) -> Result<()> {
-        let (store, state) = (&mut self.progress.store, &mut self.progress.current.state);
-        let copied = self.roster.names(TableState::is_copied);
+        let checkpoints = &mut self.progress.checkpoints;
+        let state = &mut self.progress.current.state;
+        let copied = self.registry.names(TableState::is_copied);
         let copied = copied.iter().filter_map(|name| self.baselines.get(name));
         state.copied = copied.map(|baseline| baseline.oid).collect();
-        state.copies = self.roster.stored();
-        store.attach(&self.baselines)?;
-        store.attach_roster(&self.roster)?;
+        state.copies = self.registry.stored();
+        checkpoints.attach(&self.baselines)?;
+        checkpoints.attach_registry(&self.registry)?;
         self.progress.save(publisher).await
     }
 }
 
 /// Reads the states of the tables from a checkpoint of any worker version.
-fn load(roster: &mut Roster<'_>, state: &mut State, baselines: &Baselines, survey: &Survey) {
+fn load(
+    registry: &mut TableRegistry<'_>,
+    state: &mut State,
+    baselines: &Baselines,
+    catalog: &CatalogSnapshot,
+) {
     let mut stored = state.copies.clone();
     for (name, copy) in &mut stored.pending {
         copy.is_requested |= state.requested.remove(name);
@@ -334,7 +354,7 @@ fn load(roster: &mut Roster<'_>, state: &mut State, baselines: &Baselines, surve
     // The oldest versions kept only OIDs. A table that was renamed has been copied only under its old name.
     let mut oids = known(baselines);
     let taken: BTreeSet<_> = oids.values().copied().collect();
-    for table in survey
+    for table in catalog
         .tables
         .iter()
         .filter(|it| !taken.contains(&it.description.oid))
@@ -343,38 +363,42 @@ fn load(roster: &mut Roster<'_>, state: &mut State, baselines: &Baselines, surve
             .or_insert(table.description.oid);
     }
     oids.retain(|_, oid| state.copied.contains(oid));
-    roster.load(stored, oids.into_keys().collect());
+    registry.load(stored, oids.into_keys().collect());
 }
 
 /// Why the stream of a published table lacks rows or changes.
-fn gap(table: &Captured, captured: &BTreeSet<u32>, survey: &Survey) -> Option<String> {
+fn capture_gap(
+    table: &CapturedTable,
+    captured: &BTreeSet<u32>,
+    catalog: &CatalogSnapshot,
+) -> Option<String> {
     let description = &table.description;
-    let omits = &survey.publication.as_ref()?.omits;
+    let omits = &catalog.publication.as_ref()?.omits;
     if !omits.is_empty() {
         return Some(format!(
             "the publication leaves out {omits}: set its parameter publish to the default"
         ));
     }
-    if let Some(TableRef { name: heir, .. }) = description
+    if let Some(TableRef { name: child, .. }) = description
         .children
         .iter()
         .find(|it| !captured.contains(&it.oid))
     {
         return Some(format!(
-            "{heir} inherits from it and has rows of its own: capture that table too"
+            "{child} inherits from it and has rows of its own: capture that table too"
         ));
     }
-    if let Some(part) = description.parts.iter().find(|part| !part.is_logged) {
+    if let Some(leaf) = description.leaves.iter().find(|leaf| !leaf.is_logged) {
         return Some(format!(
             "its partition {} is unlogged or foreign: run SET LOGGED on it, or detach it",
-            part.name
+            leaf.name
         ));
     }
-    let mut parts = description.parts.iter();
-    let part =
-        parts.find(|part| description.key.is_empty() && part.has_identity && !part.is_full)?;
+    let mut leaves = description.leaves.iter();
+    let leaf =
+        leaves.find(|leaf| description.key.is_empty() && leaf.has_identity && !leaf.is_full)?;
     Some(format!(
         "it has no key, and {} does not log whole rows: set REPLICA IDENTITY FULL",
-        part.name
+        leaf.name
     ))
 }

@@ -41,7 +41,8 @@ pub(crate) async fn resolve(
                 break ColumnType::Text;
             };
             arrays += usize::from(derived.is_array);
-            (oid, modifier) = (derived.base, modifier.max(derived.modifier));
+            oid = derived.base;
+            modifier = modifier.max(derived.modifier);
         };
         types.push(match arrays {
             0 => element,

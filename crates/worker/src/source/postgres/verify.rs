@@ -2,24 +2,26 @@
 
 use std::time::Instant;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use async_trait::async_trait;
 use postgres_protocol::escape::escape_literal;
 
 use super::Postgres;
-use super::catalog::{self, Captured, Known};
+use super::catalog::{self, CapturedTable, KnownOids};
 use super::connection::{Connection, Purpose, cells};
 use super::description::{Description, describe};
 use super::locks::wait_for_ddl;
 use super::pgoutput::Lsn;
 use super::progress::State;
-use super::{chunk, reading, snapshot};
-use crate::connector;
+use super::{chunk, copy_steps, snapshot};
 use crate::connector::Connector;
-use crate::database::{ALTERED, Database, GAVE_WAY, Goal, Snapshot, Table, UNREADABLE, Visitor};
+use crate::context::Context;
+use crate::database::{
+    ALTERED, CANCELLED_FOR_DDL, Database, ReachedTest, Snapshot, Table, UNREADABLE, Visitor,
+};
 use crate::source::checkpoint::Checkpoints;
-use crate::source::copy::{ChunkRows, rest_after};
-use crate::source::roster::Problems;
+use crate::source::pacing::{ChunkLimit, throttle_after};
+use crate::source::registry::Problems;
 use crate::source::rule::Rule;
 use crate::source::table::Cell;
 
@@ -30,32 +32,37 @@ const PAGE_HEADER_BYTES: u64 = 24;
 /// The header of the first page of a WAL segment, `SizeOfXLogLongPHD` in PostgreSQL.
 const SEGMENT_HEADER_BYTES: u64 = 40;
 const UNEXPECTED: &str = "PostgreSQL gave an unexpected answer: report this bug";
-/// The place of the next record, because a commit can be visible before it is flushed.
+/// Queries where the next WAL record will be inserted, and the sizes of WAL pages and segments. The flush
+/// position would not do, because an asynchronous commit is visible before it is flushed.
 const LOG_END: &str = "SELECT
     CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_insert_lsn() END,
     current_setting('wal_block_size'), pg_size_bytes(current_setting('wal_segment_size'))";
 
 #[async_trait]
 impl Database for Postgres {
-    async fn tables(&self, context: &connector::Context) -> Result<(Vec<Table>, Problems)> {
+    async fn tables(&self, context: &Context) -> Result<(Vec<Table>, Problems)> {
         let mut connection = Connection::open(&self.config, Purpose::Queries).await?;
-        let mut survey =
-            catalog::take_patiently(&mut connection, &self.config, &Known::new(), LOCK_WAIT_SECS)
-                .await?;
-        let mut store = Checkpoints::<State>::open(context, &self.cdc).await?;
-        survey.check_rules(&store.newest_histories().await?);
-        let problems = survey.all_problems(&self.config);
-        survey
+        let mut catalog = catalog::read_when_unlocked(
+            &mut connection,
+            &self.config,
+            &KnownOids::new(),
+            LOCK_WAIT_SECS,
+        )
+        .await?;
+        let mut checkpoints = Checkpoints::<State>::open(context, &self.cdc).await?;
+        catalog.check_rules(&checkpoints.newest_schema_history().await?);
+        let problems = catalog.all_problems(&self.config);
+        catalog
             .tables
             .retain(|it| !problems.contains_key(&it.rule.name()));
         let sql = "SELECT oid FROM pg_class WHERE relreplident = 'f'";
         let full = connection.execute(sql).await?;
         connection.close().await?;
-        let table = |Captured {
+        let table = |CapturedTable {
                          rule,
                          topic,
                          description,
-                     }: &Captured| {
+                     }: &CapturedTable| {
             let (columns, masks) = rule.published(&description.columns);
             Table {
                 name: rule.name(),
@@ -69,10 +76,10 @@ impl Database for Postgres {
                 row_filter: description.row_filter.clone(),
             }
         };
-        Ok((survey.tables.iter().map(table).collect(), problems))
+        Ok((catalog.tables.iter().map(table).collect(), problems))
     }
 
-    async fn log_end(&self) -> Result<Goal> {
+    async fn log_end(&self) -> Result<ReachedTest> {
         let mut connection = Connection::open(&self.config, Purpose::Queries).await?;
         let values = connection.execute(LOG_END).await?;
         connection.close().await?;
@@ -80,8 +87,8 @@ impl Database for Postgres {
             bail!(UNEXPECTED)
         };
         let next = Lsn::parse(next).context(UNEXPECTED)?.0;
-        // After a full page, the next record begins behind a header that is not written yet. An
-        // idle source would never get there.
+        // If the WAL ends exactly at a page boundary, the insert position is after the header of the next
+        // page. The stream stops at the boundary, so an idle source would never reach that position.
         let header = if next % page.parse::<u64>()? == PAGE_HEADER_BYTES {
             PAGE_HEADER_BYTES
         } else if next % segment.parse::<u64>()? == SEGMENT_HEADER_BYTES {
@@ -105,7 +112,7 @@ impl Database for Postgres {
                 result?;
                 // Closing the connection would not stop a query that sends no rows.
                 watcher.execute(&format!("SELECT pg_cancel_backend({process})")).await?;
-                bail!(GAVE_WAY)
+                bail!(CANCELLED_FOR_DDL)
             }
         };
         reader.close().await?;
@@ -113,7 +120,11 @@ impl Database for Postgres {
         Ok(Some(snapshot))
     }
 
-    async fn scan_paced(&self, table: &Table, visit: &mut Visitor<'_>) -> Result<Option<Snapshot>> {
+    async fn scan_throttled(
+        &self,
+        table: &Table,
+        visit: &mut Visitor<'_>,
+    ) -> Result<Option<Snapshot>> {
         let position = |name| table.columns.iter().position(|it| it == name);
         let key: Option<Vec<_>> = table.key.iter().map(position).collect();
         let Some(key) = key.filter(|key| !key.is_empty()) else {
@@ -139,7 +150,7 @@ impl Database for Postgres {
         Ok(Some(Box::new(move |xid| first.sees(xid))))
     }
 
-    async fn check_request(&self, context: &connector::Context, table: &str) -> Result<()> {
+    async fn check_request(&self, context: &Context, table: &str) -> Result<()> {
         let rules = &self.config.selection.rules;
         ensure!(
             !self.is_finite(),
@@ -158,8 +169,8 @@ impl Database for Postgres {
         Ok(())
     }
 
-    fn compared(&self, table: &str, is_equal: bool, began: Instant) {
-        self.cdc.memory.verdicts.add(table, is_equal, began);
+    fn report_comparison(&self, table: &str, is_equal: bool, began: Instant) {
+        self.cdc.process.verify_results.add(table, is_equal, began);
     }
 
     fn identity(&self) -> &str {
@@ -167,6 +178,7 @@ impl Database for Postgres {
     }
 }
 
+/// Visits all rows in one transaction, and returns a test for the transactions that it has seen.
 async fn read(reader: &mut Connection, table: &Table, visit: &mut Visitor<'_>) -> Result<Snapshot> {
     // The lock comes before the snapshot, to which a table that is rewritten later looks empty.
     let begin = format!(
@@ -189,7 +201,8 @@ async fn read(reader: &mut Connection, table: &Table, visit: &mut Visitor<'_>) -
     Ok(Box::new(move |xid| snapshot.sees(xid)))
 }
 
-/// `key` has the positions of the key in the table's columns.
+/// Visits all rows in the order of the key, with one short transaction for each chunk. `key` has the
+/// positions of the key in the table's columns.
 async fn read_in_chunks(
     reader: &mut Connection,
     table: &Table,
@@ -204,15 +217,19 @@ async fn read_in_chunks(
         return Ok(());
     };
     let columns = chunk::column_list(&table.columns, |_| true);
-    let select = format!("SELECT {columns} {}", chunk::from(description));
-    let (mut after, mut limit) = (None::<Vec<String>>, ChunkRows::default());
+    let select = format!("SELECT {columns} {}", chunk::from_clause(description));
+    let mut after = None::<Vec<String>>;
+    let mut limit = ChunkLimit::default();
     loop {
-        let (started, mut rows, mut bytes) = (Instant::now(), 0, 0);
+        let started = Instant::now();
+        let mut rows = 0;
+        let mut bytes = 0;
         let range = chunk::range(description, after.take().as_deref(), &last, limit.rows);
-        reading::begin(reader, None).await?;
+        copy_steps::begin(reader, None).await?;
         reader.start(&format!("{select}{range}")).await?;
         while let Some(row) = reader.next_unpublished_row().await.context(UNREADABLE)? {
-            (rows, bytes) = (rows + 1, bytes + row.buffer().len());
+            rows += 1;
+            bytes += row.buffer().len();
             let cells = cells(&row)?;
             let values: Vec<_> = cells.iter().map(Cell::text).collect();
             visit(&values)?;
@@ -222,12 +239,12 @@ async fn read_in_chunks(
             }
         }
         // A table that was rewritten between the snapshot and the lock looks empty.
-        ensure!(reading::is_current(reader, description).await?, ALTERED);
+        ensure!(copy_steps::is_current(reader, description).await?, ALTERED);
         reader.execute("ROLLBACK").await?;
         if after.is_none() {
             return Ok(());
         }
         limit.adapt(rows, bytes);
-        rest_after(started.elapsed()).await;
+        throttle_after(started.elapsed()).await;
     }
 }

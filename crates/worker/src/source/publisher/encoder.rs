@@ -7,7 +7,7 @@ use bytes::{Bytes, BytesMut};
 use serde::Serialize;
 
 pub(crate) const MAX_RECORD_BYTES: usize = 8 << 20;
-/// It is small, because one waiting record keeps its whole block in memory.
+/// Blocks are small, because one waiting record keeps its whole block in memory.
 const BLOCK_BYTES: usize = 8 << 10;
 
 #[derive(Default)]
@@ -35,7 +35,8 @@ impl Encoder {
     }
 }
 
-/// `bytes::buf::Limit` is slow for the many small writes of JSON.
+/// A buffer that refuses to grow beyond [`MAX_RECORD_BYTES`]. `bytes::buf::Limit` would be slow for the many
+/// small writes of JSON.
 #[derive(Default)]
 struct Limited(Vec<u8>);
 

@@ -1,4 +1,7 @@
 //! Publishes the records of a source in the background, and holds the source back while too many wait.
+//!
+//! [`queue`] keeps the order, [`pool`] sends the requests, and [`recovery`] continues after one has failed. A
+//! *pack* is one record of the broker that holds many changes (`pack_changes`).
 
 mod encoder;
 mod pool;
@@ -20,16 +23,17 @@ pub(crate) use self::encoder::{Encoder, MAX_RECORD_BYTES};
 use self::pool::{Pool, State};
 use self::queue::MAX_CHAIN;
 use self::recovery::Recovery;
-use super::marks::{self, Check, Marks};
-use crate::broker::{Broker, Partition, check_topic_name, numbered};
-use crate::connector::Context;
+use super::last_records::{self, Check, LastRecords};
+use crate::broker::{Broker, Partition, check_topic_name, partition_list};
+use crate::context::Context;
 
 /// Less than the largest record, so that only one of those is in memory.
 const BUFFER_BYTES: usize = 4 << 20;
 /// The buffer grows with the requests in flight, so that a flush takes about a second at any rate.
 const BUFFER_RECORDS: usize = 500;
 const RECORDS_PER_REQUEST: usize = 128;
-/// With packs the buffer takes so many times the records, so that a full request waits behind each one.
+/// With packs, the buffer holds this many times more records, so that a full request waits behind each one in
+/// flight.
 const PACKED_BUFFER: usize = 8;
 const COMPACTED: &str = "TopicCompacted";
 /// With fewer records than this, sending waits for a flush, so that records share requests.
@@ -37,9 +41,11 @@ const LINGER_RECORDS: usize = 100;
 const LINGER_BYTES: usize = 256 << 10;
 /// A flush lets the connections run empty, so a busy source flushes only as often as it saves checkpoints.
 const BUSY_FLUSH_INTERVAL: Duration = Duration::from_secs(5);
-/// A source that writes no checkpoints checks for lost records when this many marks are unchecked.
+/// A source that writes no checkpoints checks for lost records when this many connections' last records are
+/// unchecked.
 const MAX_UNCHECKED: usize = 2000;
 
+/// Where a source publishes, from its settings.
 pub(crate) struct Target {
     pub(crate) topic: String,
     pub(crate) config: TopicConfig,
@@ -85,7 +91,9 @@ pub(crate) struct Publisher {
     pub(crate) database: String,
     context: Context,
     config: TopicConfig,
+    /// The configured order, which applies to changes from the log.
     ordering: Order,
+    /// The order of the next records. Copies need less order than changes.
     order: Order,
     /// The next record must wait for all earlier ones.
     is_at_barrier: bool,
@@ -98,9 +106,9 @@ pub(crate) struct Publisher {
     /// When the database logged the last change in the buffer.
     logged_at: Option<DateTime<Utc>>,
     flushed_at: Instant,
-    /// Detects lost records. Set only for a source that can publish them again. They may be saved only
-    /// right after [`Self::check`].
-    pub(crate) marks: Option<Marks>,
+    /// Detects lost records, and is set only for a source that can publish them again. It may go into a
+    /// checkpoint only right after [`Self::check`].
+    pub(crate) last_records: Option<LastRecords>,
 }
 
 impl Publisher {
@@ -121,7 +129,7 @@ impl Publisher {
             used: HashMap::new(),
             logged_at: None,
             flushed_at: Instant::now(),
-            marks: None,
+            last_records: None,
         };
         context.status.set_warning(COMPACTED, None);
         publisher.partitions(&target.topic).await?;
@@ -132,7 +140,7 @@ impl Publisher {
     /// Opens a publisher that fails when the broker has lost its records.
     pub(crate) async fn open_checked(context: &Context, target: &Target) -> Result<Self> {
         let mut publisher = Self::open(context, target).await?;
-        publisher.marks = Some(Marks::default());
+        publisher.last_records = Some(LastRecords::default());
         Ok(publisher)
     }
 
@@ -141,10 +149,10 @@ impl Publisher {
     pub(crate) async fn check(&mut self, check: Check) -> Result<()> {
         self.flush().await?;
         let broker = &mut *self.pool.broker.lock().await;
-        if let Some(marks) = &mut self.marks
-            && let Some(partition) = marks.find_loss(broker, check).await?
+        if let Some(last_records) = &mut self.last_records
+            && let Some(partition) = last_records.find_loss(broker, check).await?
         {
-            bail!(marks::lost(&partition));
+            bail!(last_records::lost(&partition));
         }
         Ok(())
     }
@@ -162,7 +170,8 @@ impl Publisher {
         self.logged_at = Some(logged_at);
     }
 
-    /// The broker is only known to have the record after the next [`Self::flush`].
+    /// Queues a record, and waits if the buffer is full. The broker is only known to have the record after
+    /// the next [`Self::flush`].
     pub(crate) async fn push(
         &mut self,
         topic: &str,
@@ -192,7 +201,8 @@ impl Publisher {
         }
         self.is_at_barrier = is_barrier;
         let has_room = {
-            let (mut state, mut longest) = (self.pool.lock(), 0);
+            let mut state = self.pool.lock();
+            let mut longest = 0;
             let records = std::iter::repeat_n(record, targets.len());
             for (partition, record) in targets.iter().zip(records) {
                 longest = state.queue.push(partition, chain, record);
@@ -205,16 +215,16 @@ impl Publisher {
             if !state.is_saturated {
                 self.pool.dispatch(&mut state);
             }
-            note_receipts(&mut state, self.marks.as_mut());
+            note_receipts(&mut state, self.last_records.as_mut());
             has_room(&state) && !state.is_recovering()
         };
         if !has_room {
             self.wait(should_refill).await?;
         }
         if self
-            .marks
+            .last_records
             .as_ref()
-            .is_some_and(|marks| marks.unchecked() > MAX_UNCHECKED)
+            .is_some_and(|last_records| last_records.unchecked() > MAX_UNCHECKED)
         {
             Box::pin(self.check(Check::Routine)).await?;
         }
@@ -231,7 +241,7 @@ impl Publisher {
             && self.flushed_at.elapsed() < BUSY_FLUSH_INTERVAL
     }
 
-    /// Keeps unsent records after an error, so that success covers every record pushed so far.
+    /// Waits until the broker has every record pushed so far. After an error, unsent records stay queued.
     pub(crate) async fn flush(&mut self) -> Result<()> {
         self.wait(is_empty).await?;
         self.flushed_at = Instant::now();
@@ -248,7 +258,7 @@ impl Publisher {
         loop {
             let must_recover = {
                 let mut state = self.pool.lock();
-                note_receipts(&mut state, self.marks.as_mut());
+                note_receipts(&mut state, self.last_records.as_mut());
                 if !state.is_recovering() && is_done(&state) {
                     return Ok(());
                 }
@@ -257,7 +267,7 @@ impl Publisher {
                 state.is_recovering() && state.in_flight == 0
             };
             if must_recover {
-                Box::pin(self.recovery.step(&self.pool, self.marks.as_mut())).await?;
+                Box::pin(self.recovery.step(&self.pool, self.last_records.as_mut())).await?;
             } else {
                 self.pool.changed.notified().await;
             }
@@ -266,13 +276,13 @@ impl Publisher {
 
     /// Prepares the first record of a topic, and returns its partitions.
     async fn begin(&mut self, topic: &str) -> Result<Arc<[Partition]>> {
-        let partitions: Arc<[_]> = numbered(topic, self.partitions(topic).await?).collect();
+        let partitions: Arc<[_]> = partition_list(topic, self.partitions(topic).await?).collect();
         if self.order == Order::Packed {
             self.allow_packs(topic).await?;
         }
-        if let Some(marks) = &self.marks {
+        if let Some(last_records) = &self.last_records {
             self.recovery
-                .outwait_earlier_run(&self.pool, marks, &partitions)
+                .wait_for_earlier_run(&self.pool, last_records, &partitions)
                 .await;
         }
         self.used.insert(topic.to_owned(), partitions.clone());
@@ -366,9 +376,9 @@ fn is_below_percent(state: &State, percent: usize) -> bool {
         && state.queue.bytes < BUFFER_BYTES * percent / 100
 }
 
-fn note_receipts(state: &mut State, marks: Option<&mut Marks>) {
+fn note_receipts(state: &mut State, last_records: Option<&mut LastRecords>) {
     let receipts = state.receipts.drain(..);
-    if let Some(marks) = marks {
-        receipts.for_each(|receipt| marks.note(receipt));
+    if let Some(last_records) = last_records {
+        receipts.for_each(|receipt| last_records.note(receipt));
     }
 }

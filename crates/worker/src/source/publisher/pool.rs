@@ -13,9 +13,9 @@ use tokio_util::sync::CancellationToken;
 use super::queue::{Batch, Queue};
 use crate::broker::Published;
 use crate::broker::{Broker, Share};
-use crate::connector::Context;
+use crate::context::Context;
 use crate::lock::Lock;
-use crate::source::marks::Receipt;
+use crate::source::last_records::Receipt;
 
 const MIN_BATCH: usize = 8;
 const MAX_BATCH: usize = 64;
@@ -24,7 +24,8 @@ const MAX_BATCH: usize = 64;
 const MAX_CONNECTING: usize = 8;
 const IDLE_LIMIT: Duration = Duration::from_secs(5);
 const TICK: Duration = Duration::from_millis(500);
-/// The broker keeps a buffer as large as the largest request of a connection until that closes.
+/// An extra connection is closed after a larger request, because the broker keeps a buffer of that size for
+/// as long as the connection is open.
 const LARGE_REQUEST: usize = 512 << 10;
 
 /// Whether queued records are sent.
@@ -48,6 +49,7 @@ struct IdleConnection {
 pub(super) struct State {
     pub(super) queue: Queue,
     pub(super) flow: Flow,
+    /// The batches whose request has failed. Recovery moves them to `retries` when that is safe.
     pub(super) failed: Vec<Batch>,
     pub(super) retries: Vec<Batch>,
     /// The first error among `failed`.
@@ -57,6 +59,7 @@ pub(super) struct State {
     /// Records wait, and no connection is free or may be opened. Another record changes nothing then: the
     /// next response, connection or tick dispatches it.
     pub(super) is_saturated: bool,
+    /// [`Pool::broker`] has a batch in flight.
     is_own_busy: bool,
     /// Idle connections. The most recent is reused first, so that unneeded ones time out.
     idle: Vec<IdleConnection>,

@@ -1,5 +1,7 @@
 //! Decides which records may be sent. Records that must stay in order form a chain, and a chain is
 //! in at most one request at a time.
+//!
+//! With `ordering: partition`, each partition has one chain. With `ordering: row`, each key has one.
 
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, VecDeque};
@@ -30,7 +32,8 @@ pub(super) struct Batch {
 }
 
 impl Batch {
-    /// A full batch still fills its last pack, because the broker needs as long for a half-empty one.
+    /// Whether a record still fits. A full batch fills its last pack, because the broker needs as long to
+    /// store a half-empty one.
     fn takes(&self, record: &BatchRecord) -> bool {
         (self.records.len() < MAX_CHAIN && self.bytes < BATCH_BYTES)
             || pack::size(record) <= self.room
@@ -60,6 +63,7 @@ struct Head {
     first: Numbered,
 }
 
+/// The unacknowledged records of one partition.
 #[derive(Default)]
 struct Chains {
     /// The chains that are in no batch, each with its first record. Most chains have no other, and so

@@ -12,13 +12,15 @@ use rivven_broker_client::Refused;
 use super::pool::Flow;
 use super::pool::Pool;
 use crate::broker::{Partition, is_closed};
-use crate::connector::Context;
-use crate::source::marks::{self, Check, Marks};
+use crate::context::Context;
+use crate::source::last_records::{self, Check, LastRecords};
 
-/// About a hundred times as long as the broker needs for a record.
+/// A partition has stopped growing if it gets no record for this long, which is about a hundred times what
+/// the broker needs to store one.
 const QUIET: Duration = Duration::from_millis(250);
-/// Other producers can keep a partition growing.
+/// Limits the wait, because other producers can keep a partition growing.
 const MAX_POLLS: u32 = 20;
+/// After this time, no request of an earlier run is expected to be running in the broker.
 const EARLIER_RUN_LIMIT: Duration = Duration::from_secs(30);
 
 pub(super) struct Recovery {
@@ -26,8 +28,9 @@ pub(super) struct Recovery {
     /// The number of failures since the last success.
     failures: u32,
     /// The partitions of failed requests.
-    doubtful: HashSet<Partition>,
-    /// One poll count for all topics, because the requests of an earlier run all end at the same time.
+    failed_partitions: HashSet<Partition>,
+    /// The polls left for waiting on an earlier run. All topics share them, because its requests all end at
+    /// about the same time.
     polls_at_start: u32,
     started: Instant,
 }
@@ -37,35 +40,39 @@ impl Recovery {
         Self {
             context: context.clone(),
             failures: 0,
-            doubtful: HashSet::new(),
+            failed_partitions: HashSet::new(),
             polls_at_start: MAX_POLLS,
             started: Instant::now(),
         }
     }
 
     /// Waits for requests that a failed or killed run of the source may have left in the broker.
-    pub(super) async fn outwait_earlier_run(
+    pub(super) async fn wait_for_earlier_run(
         &mut self,
         pool: &Pool,
-        marks: &Marks,
+        last_records: &LastRecords,
         partitions: &[Partition],
     ) {
         if self.started.elapsed() > EARLIER_RUN_LIMIT {
             return;
         }
         let partitions: HashSet<_> = partitions.iter().cloned().collect();
-        let expected = partitions.iter().map(|it| marks.end(it)).collect();
+        let expected = partitions.iter().map(|it| last_records.end(it)).collect();
         // Ignore an error here, because the first batch gets the same error and is retried.
-        let _ = settle(pool, &partitions, expected, &mut self.polls_at_start).await;
+        let _ = wait_until_quiet(pool, &partitions, expected, &mut self.polls_at_start).await;
     }
 
     /// Call this when a recovering pool has no request in flight. It lets the pool send the failed batches
     /// again, or continue if the broker has them.
-    pub(super) async fn step(&mut self, pool: &Pool, mut marks: Option<&mut Marks>) -> Result<()> {
+    pub(super) async fn step(
+        &mut self,
+        pool: &Pool,
+        mut last_records: Option<&mut LastRecords>,
+    ) -> Result<()> {
         let mut error = {
             let mut state = pool.lock();
             let failed = state.failed.iter().map(|batch| batch.partition.clone());
-            self.doubtful.extend(failed);
+            self.failed_partitions.extend(failed);
             if state.error.is_some() {
                 state.close_idle();
             }
@@ -76,9 +83,9 @@ impl Recovery {
                 self.back_off(error).await?;
             }
             // Also check after a retry, because a stalled broker may start both requests only then.
-            match self.examine(pool, marks.as_deref_mut()).await {
+            match self.check_broker(pool, last_records.as_deref_mut()).await {
                 Ok(None) => break,
-                Ok(Some(partition)) => bail!(marks::lost(&partition)),
+                Ok(Some(partition)) => bail!(last_records::lost(&partition)),
                 Err(next) => error = Some(next),
             }
         }
@@ -91,7 +98,7 @@ impl Recovery {
                 Flow::Lingering
             };
             self.failures = 0;
-            self.doubtful.clear();
+            self.failed_partitions.clear();
         }
         Ok(())
     }
@@ -121,26 +128,30 @@ impl Recovery {
     }
 
     /// Fails while the broker is unavailable. Returns a partition that has lost records, if there is one.
-    async fn examine(&self, pool: &Pool, marks: Option<&mut Marks>) -> Result<Option<Partition>> {
+    async fn check_broker(
+        &self,
+        pool: &Pool,
+        last_records: Option<&mut LastRecords>,
+    ) -> Result<Option<Partition>> {
         let mut broker = pool.broker.lock().await;
-        let Some(marks) = marks else {
-            if let Some(partition) = self.doubtful.iter().next() {
+        let Some(last_records) = last_records else {
+            if let Some(partition) = self.failed_partitions.iter().next() {
                 broker.partitions(&partition.topic).await?;
             }
             return Ok(None);
         };
-        let lost = marks.find_loss(&mut broker, Check::Full).await?;
+        let lost = last_records.find_loss(&mut broker, Check::Full).await?;
         drop(broker);
         if lost.is_none() {
             let mut polls = MAX_POLLS;
-            settle(pool, &self.doubtful, Vec::new(), &mut polls).await?;
+            wait_until_quiet(pool, &self.failed_partitions, Vec::new(), &mut polls).await?;
         }
         Ok(lost)
     }
 }
 
 /// Waits until the partitions end at `expected`, or stop growing.
-async fn settle(
+async fn wait_until_quiet(
     pool: &Pool,
     partitions: &HashSet<Partition>,
     mut expected: Vec<u64>,

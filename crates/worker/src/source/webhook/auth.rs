@@ -33,7 +33,8 @@ impl Auth {
             !(has_login && config.allow_unauthenticated),
             "allow_unauthenticated contradicts token and secret: remove one"
         );
-        let (token, secret) = (("token", &config.token), ("secret", &config.secret));
+        let token = ("token", &config.token);
+        let secret = ("secret", &config.secret);
         for (setting, is_set, (needed, value)) in [
             ("signature", config.signature.is_some(), secret),
             ("previous_secret", config.previous_secret.is_some(), secret),

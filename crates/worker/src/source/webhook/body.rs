@@ -54,7 +54,8 @@ impl Bodies {
     }
 
     pub(super) fn gunzip(&self, compressed: &[u8]) -> Result<Body, Outcome> {
-        let (mut decoder, mut buffer) = (MultiGzDecoder::new(compressed), [0; 8 << 10]);
+        let mut decoder = MultiGzDecoder::new(compressed);
+        let mut buffer = [0; 8 << 10];
         let mut body = self.hold(Vec::new())?;
         loop {
             match decoder.read(&mut buffer).map_err(|_| Outcome::NotGzip)? {

@@ -19,17 +19,20 @@ pub(crate) struct Config {
     pub(super) address: Option<IpAddr>,
     pub(super) port: u16,
     pub(super) token: Option<String>,
+    /// A second valid token, for the time of a rotation. `previous_secret` does the same for signatures.
     pub(super) previous_token: Option<String>,
     pub(super) token_header: Option<String>,
     pub(super) secret: Option<String>,
     pub(super) previous_secret: Option<String>,
     pub(super) signature: Option<Signature>,
     pub(super) allow_unauthenticated: bool,
+    /// The header whose value becomes the record's key.
     pub(super) key_header: Option<String>,
     pub(super) keep_headers: Vec<String>,
-    /// Unset, it acts as false, but a compressed body gives a warning.
+    /// Whether gzip bodies are unpacked. If unset they are not, and a compressed body causes a warning.
     pub(super) decompress: Option<bool>,
     pub(super) challenge: Option<Challenger>,
+    /// The token that Meta sends with its challenge.
     pub(super) verify_token: Option<String>,
     pub(super) max_body_bytes: usize,
     pub(super) max_connections: usize,

@@ -26,7 +26,8 @@ use self::refusals::Refusals;
 use self::request::Checks;
 use self::server::Server;
 use super::publisher::Target;
-use crate::connector::{Connector, Context};
+use crate::connector::Connector;
+use crate::context::Context;
 use crate::error::Failure;
 
 /// Limited because each connection has a buffer, and accepting one scans all others.

@@ -8,13 +8,14 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use crate::connector::Context;
+use crate::context::Context;
 use crate::lock::Lock;
 use crate::source::publisher::{Order, Publisher, Route, Target};
 use crate::status::State;
 
 const BATCH_RECORDS: usize = 256;
-/// Senders get 503 during this pause, also if the broker is back.
+/// The longest pause before a reconnect. It is short, because senders get 503 meanwhile even if the broker is
+/// back.
 const MAX_BACKOFF: Duration = Duration::from_secs(2);
 
 struct Entry {
@@ -65,6 +66,7 @@ impl Queue {
         }
     }
 
+    /// Connects to the broker, and publishes until the worker stops or the broker fails.
     async fn connect(&self, context: &Context, target: &Target, failures: &mut u32) -> Result<()> {
         // A cancelled context turns off the broker client's retries. The HTTP sender retries instead.
         let without_retries = Context {
@@ -83,7 +85,8 @@ impl Queue {
         *self.sender.lock() = sender;
         context.status.set(State::Running);
 
-        let (mut batch, mut turn) = (Vec::new(), 0);
+        let mut batch = Vec::new();
+        let mut turn = 0;
         loop {
             tokio::select! {
                 biased;

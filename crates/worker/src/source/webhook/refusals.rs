@@ -33,7 +33,8 @@ impl Refusals {
             }
             Outcome::TooLarge => "the body is too large: raise max_body_bytes",
             Outcome::TooSlow => "the body arrives too slowly: raise read_timeout_ms",
-            // These are no events, pass by themselves, or make the source unhealthy.
+            // These requests carried no event, or their cause is temporary or already makes the source
+            // unhealthy.
             Outcome::Probe
             | Outcome::Challenge
             | Outcome::WrongMethod

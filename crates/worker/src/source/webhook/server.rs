@@ -23,10 +23,10 @@ use super::outcome::Outcome;
 use super::queue::Queue;
 use super::refusals::{HANDSHAKE, Refusals};
 use super::request::{Admitted, Checks};
-use crate::connector::Context;
+use crate::context::Context;
 use crate::status::Status;
 
-/// Also the limit for the headers of a request.
+/// The read buffer of a connection, which also limits the headers of a request.
 const BUFFER_BYTES: usize = 32 << 10;
 /// How long a stopping worker still accepts connections, because the Service may still route to it.
 const GRACE: Duration = Duration::from_secs(1);
@@ -147,7 +147,8 @@ impl Connection {
     }
 
     async fn answer(&self, request: Request<Incoming>) -> Response<String> {
-        let (server, status) = (&self.server, &self.status);
+        let server = &self.server;
+        let status = &self.status;
         let outcome = match server.checks.admit(request, self.deadline, status).await {
             Ok(Admitted::Record(record, memory)) => {
                 self.is_admitted.store(true, Ordering::Relaxed);

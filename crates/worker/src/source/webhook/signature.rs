@@ -90,7 +90,8 @@ impl Verifier {
                 (vec![value], format!("v0:{time}:"), Some(time))
             }
             Scheme::Standard => {
-                let (id, time) = (header("webhook-id")?, header("webhook-timestamp")?);
+                let id = header("webhook-id")?;
+                let time = header("webhook-timestamp")?;
                 (
                     value.split(' ').collect(),
                     format!("{id}.{time}."),

@@ -15,7 +15,7 @@ use self::binlog::gtid::{Gtid, Gtids};
 use self::binlog::map::{self, TableMap};
 use self::binlog::rows::{self, Rows};
 use self::binlog::statement::{self};
-use self::binlog::{references, values};
+use self::binlog::{foreign_keys, values};
 use super::case::{flavors, is_long, random};
 use crate::support::broker::Broker;
 use crate::support::mysql::{Flavor, Mysql};
@@ -43,7 +43,7 @@ fn decode(code: u8, data: &[u8], table: &[u8], is_mariadb: bool) -> anyhow::Resu
     let text = String::from_utf8_lossy(data);
     let _ = (
         statement::parse(&text, SESSION),
-        references::parse(&text, "s"),
+        foreign_keys::parse(&text, "s"),
         Gtids::parse(&text),
     );
     if rows::action(code).is_none() {

@@ -14,8 +14,8 @@ use crate::sink::tables::paths::{self, MERGED_SUFFIX, SCHEMA_PREFIX, WORK};
 use crate::sink::tables::table::Table;
 
 const OBJECTS_PER_REQUEST: usize = 1000;
-/// A view without an index would show what is left of a folder. It fails at this object, which is not
-/// Parquet, and prints its name.
+/// The view of an older worker version reads whole folders, and would silently lack the deleted rows. This
+/// object is not Parquet, so that view fails and prints its name.
 const BARRIER: &str = "_view.sql-must-be-loaded-again.parquet";
 const BARRIER_TEXT: &str = "Merged objects were deleted from this folder. Load view.sql again.\n";
 
@@ -27,8 +27,9 @@ enum Depth {
     WithPages,
 }
 
-/// Deletes what the merges up to `last` have written. None of them may still store its result.
-pub(super) async fn leftovers(folder: &Folder, last: i64) -> Result<()> {
+/// Deletes the objects of the merges up to number `last` that the index does not list. None of those merges
+/// may still be able to store its result.
+pub(super) async fn delete_unlisted_results(folder: &Folder, last: i64) -> Result<()> {
     let listed = listed(folder, Depth::IndexOnly).await?;
     for name in folder.folders().await? {
         if name == WORK || name.starts_with(SCHEMA_PREFIX) && name.ends_with(MERGED_SUFFIX) {
@@ -50,7 +51,7 @@ pub(super) async fn leftovers(folder: &Folder, last: i64) -> Result<()> {
 }
 
 /// Deletes the objects of changes that are merged, truncated, or from a batch that will be repeated.
-pub(super) async fn changes(catalog: &Catalog, folder: &Folder) -> Result<()> {
+pub(super) async fn delete_merged_changes(catalog: &Catalog, folder: &Folder) -> Result<()> {
     let mut ids = folder.folders().await?;
     ids.retain(|id| id.starts_with(SCHEMA_PREFIX) && !id.ends_with(MERGED_SUFFIX));
     for id in &ids {
@@ -81,7 +82,8 @@ pub(super) async fn changes(catalog: &Catalog, folder: &Folder) -> Result<()> {
 async fn listed(folder: &Folder, depth: Depth) -> Result<HashSet<String>> {
     const DELETED: &str = "its index was deleted: restore it, or copy the table again";
     let mut index = Table::read(folder.clone()).await?.index;
-    // A new index does not know what a restored one would need.
+    // An index without a merge has replaced a deleted one. The user may restore that, so its objects must
+    // stay.
     ensure!(index.merge > 0, DELETED);
     for page in index.pages.iter().filter(|_| depth == Depth::WithPages) {
         let (entries, _) = folder.json::<Vec<Entry>>(&page.name).await?;

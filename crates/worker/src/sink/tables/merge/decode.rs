@@ -50,17 +50,23 @@ fn rows(group: &dyn RowGroupReader, schema: &Schema) -> Option<Vec<Row>> {
     }
 
     let mut own = || next().map(singles);
-    let (mut operations, mut positions, mut sequences) = (own()?, own()?, own()?);
-    let (mut keys, mut changed, mut transactions) = (own()?, own()?, own()?);
-    let (mut snapshots, mut partitions) = (own()?, own()?);
-    let (mut offsets, mut published) = (own()?, own()?);
+    let mut operations = own()?;
+    let mut positions = own()?;
+    let mut sequences = own()?;
+    let mut keys = own()?;
+    let mut changed = own()?;
+    let mut transactions = own()?;
+    let mut snapshots = own()?;
+    let mut partitions = own()?;
+    let mut offsets = own()?;
+    let mut published = own()?;
     let mut absent = lists(next()?, ELEMENT);
     let mut unfit = lists(next()?, ELEMENT - 1).zip(lists(next()?, ELEMENT));
     for row in &mut rows {
         let name = text(operations.next()?)?;
         row.operation = Operation::ALL.into_iter().find(|it| it.name() == name)?;
-        row.place.position = text(positions.next()?)?;
-        row.place.sequence = number(&sequences.next()??)?;
+        row.sort_key.position = text(positions.next()?)?;
+        row.sort_key.sequence = number(&sequences.next()??)?;
         row.key = text(keys.next()?);
         row.changed_at = changed.next()?.as_ref().and_then(number);
         row.transaction = text(transactions.next()?);
@@ -94,7 +100,8 @@ fn leaf(column: ColumnReader, rows: usize) -> Option<Leaf> {
     let mut leaf = Leaf::default();
     macro_rules! read_as {
         ($reader:ident, $convert:expr) => {{
-            let (definitions, repetitions) = (&mut leaf.definitions, &mut leaf.repetitions);
+            let definitions = &mut leaf.definitions;
+            let repetitions = &mut leaf.repetitions;
             let mut values = Vec::new();
             let read =
                 $reader.read_records(rows, Some(definitions), Some(repetitions), &mut values);
@@ -129,7 +136,8 @@ fn singles(leaf: Leaf) -> impl Iterator<Item = Option<Datum>> {
 
 /// `level` is the definition level of an element that is not null.
 fn lists(leaf: Leaf, level: i16) -> impl Iterator<Item = Option<Vec<Option<Datum>>>> {
-    let (mut values, mut lists) = (leaf.values.into_iter(), Vec::new());
+    let mut values = leaf.values.into_iter();
+    let mut lists = Vec::new();
     for (definition, repetition) in leaf.definitions.into_iter().zip(leaf.repetitions) {
         if repetition == 0 {
             lists.push((definition > 0).then(Vec::new));

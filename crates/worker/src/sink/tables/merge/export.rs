@@ -8,7 +8,7 @@ use super::failure::MergeFailure;
 use super::run::Storage;
 use crate::column_type::ColumnType;
 use crate::sink::stores::explain;
-use crate::sink::tables::file::{Own, Writer};
+use crate::sink::tables::file::{MetaColumns, Writer};
 use crate::sink::tables::index::Entry;
 use crate::sink::tables::paths::CURRENT;
 use crate::sink::tables::row::Cell;
@@ -20,7 +20,7 @@ const PART_BYTES: usize = 8 << 20;
 
 type Upload = Option<Box<dyn MultipartUpload>>;
 
-/// `shown` has the types that readers get.
+/// Writes `current/rows.parquet`. `shown` is the schema with the types that readers get.
 pub(super) fn export(
     storage: &Storage,
     rows: Vec<Entry>,
@@ -41,11 +41,12 @@ fn write(
     shown: &Schema,
     upload: &mut Upload,
 ) -> Result<(), MergeFailure> {
-    let mut file = Writer::new(shown, Own::OnlyUnfit, storage.compression)?;
+    let mut file = Writer::new(shown, MetaColumns::OnlyUnfit, storage.compression)?;
     let kinds = storage.schema.columns.iter().zip(&shown.columns);
     let rounded = kinds.map(|(from, to)| from.kind != to.kind && to.kind == ColumnType::Float64);
     let rounded: Vec<_> = rounded.collect();
-    let (mut group, mut bytes) = (Vec::new(), 0);
+    let mut group = Vec::new();
+    let mut bytes = 0;
     let mut rows = storage.read(rows, &storage.schema).peekable();
     while let Some(mut row) = rows.next().transpose()? {
         for (cell, is_rounded) in row.cells.iter_mut().zip(&rounded) {

@@ -18,7 +18,8 @@ use crate::sink::tables::row::{Cell, Operation, Row};
 use crate::sink::tables::schema::Schema;
 use crate::sink::tables::values;
 
-/// Covers the changes that a source repeats after a restore from a daily backup.
+/// How long a removed row is remembered, so that a repeated insert does not bring it back. Three days cover
+/// what a source repeats after a restore from a daily backup.
 const TOMBSTONE_MILLIS: i64 = 3 * 86_400_000;
 /// How long a merge waits for the change that removes a row without its large values.
 const INCOMPLETE_MILLIS: i64 = 600_000;
@@ -69,7 +70,8 @@ impl Output<'_> {
         if !row.is_tombstone() {
             row.cells.fill(Cell::Null);
             row.key = row.key.map(|_| texts::hex(hash));
-            (row.offset, row.published_at) = (None, self.now);
+            row.offset = None;
+            row.published_at = self.now;
         }
         if self.now - row.published_at > TOMBSTONE_MILLIS {
             return Ok(());
@@ -97,8 +99,10 @@ fn hash_values(row: &Row) -> Hash {
     hash.finalize().into()
 }
 
+/// Keeps the newest change of each key, and fills the values that it omits from older ones.
 fn by_key(input: &Input<'_>, output: &mut Output<'_>) -> Result<(), MergeFailure> {
-    let (index, mut sorter) = (input.index, Sorter::new(input.storage, hash_key));
+    let index = input.index;
+    let mut sorter = Sorter::new(input.storage, hash_key);
     input.changes(|row| sorter.push(row))?;
     let merged = vec![input.read(&index.rows)?, input.read(&index.tombstones)?];
     let mut changes = sorter.finish(merged)?.peekable();
@@ -133,20 +137,24 @@ fn by_key(input: &Input<'_>, output: &mut Output<'_>) -> Result<(), MergeFailure
     Ok(())
 }
 
+/// Merges a table without a key. A first sort drops repeated changes, and a second brings equal rows
+/// together, where each removal cancels one of them.
 fn by_values(input: &Input<'_>, output: &mut Output<'_>) -> Result<(), MergeFailure> {
-    let (index, storage) = (input.index, input.storage);
-    // A tombstone has no values, so only the order of places brings it next to its repeats.
-    let mut by_place = Sorter::new(storage, |_| Hash::default());
-    input.changes(|row| by_place.push(row))?;
+    let index = input.index;
+    let storage = input.storage;
+    // A tombstone has no values, so only the order of sort keys brings it next to its repeats.
+    let mut by_sort_key = Sorter::new(storage, |_| Hash::default());
+    input.changes(|row| by_sort_key.push(row))?;
     for row in input
         .read(&index.rows)?
         .chain(input.read(&index.tombstones)?)
     {
-        by_place.push(row?)?;
+        by_sort_key.push(row?)?;
     }
     let mut sorter = Sorter::new(storage, hash_values);
-    let (mut last, mut is_before_copy) = (None, false);
-    for change in by_place.finish(Vec::new())? {
+    let mut last = None;
+    let mut is_before_copy = false;
+    for change in by_sort_key.finish(Vec::new())? {
         let Hashed { hash, row } = change?;
         is_before_copy |= row.snapshot;
         if is_before_copy && !row.snapshot {
@@ -154,7 +162,7 @@ fn by_values(input: &Input<'_>, output: &mut Output<'_>) -> Result<(), MergeFail
                 "it has no key and changed during its copy".into(),
             ));
         }
-        let identity = Some((row.place.clone(), row.operation));
+        let identity = Some((row.sort_key.clone(), row.operation));
         // A source repeats changes after a restart.
         if identity == last {
             continue;
@@ -167,7 +175,8 @@ fn by_values(input: &Input<'_>, output: &mut Output<'_>) -> Result<(), MergeFail
         }
     }
 
-    let (mut values, mut removals) = (None, 0_u64);
+    let mut values = None;
+    let mut removals = 0_u64;
     for change in sorter.finish(Vec::new())? {
         let Hashed { hash, row } = change?;
         if values.replace(hash) != Some(hash) {

@@ -17,7 +17,8 @@ pub(super) struct Input<'a> {
 impl<'a> Input<'a> {
     /// Reads objects of one folder, without what a truncate or a dropped column has removed.
     pub(super) fn read(&self, entries: &[Entry]) -> Result<Rows<'a>> {
-        let (index, to) = (self.index, &self.storage.schema);
+        let index = self.index;
+        let to = &self.storage.schema;
         let Some(first) = entries.first() else {
             return Ok(Box::new(std::iter::empty()));
         };
@@ -42,7 +43,7 @@ impl<'a> Input<'a> {
                 ));
             }
             let cells = columns.iter().map(|&(at, kind, dropped_at)| match at {
-                Some(at) if Some(&row.place) > dropped_at => {
+                Some(at) if Some(&row.sort_key) > dropped_at => {
                     let cell = std::mem::replace(&mut row.cells[at], Cell::Null);
                     texts::convert(cell, &from.columns[at].kind, kind)
                 }
@@ -53,7 +54,7 @@ impl<'a> Input<'a> {
         };
         let needed = entries.iter().filter(|it| it.newest > index.floor);
         let rows = self.storage.read(needed.cloned().collect(), from);
-        let rows = rows.filter(|row| !row.as_ref().is_ok_and(|row| row.place <= index.floor));
+        let rows = rows.filter(|row| !row.as_ref().is_ok_and(|row| row.sort_key <= index.floor));
         Ok(Box::new(rows.map(move |row| convert(row?))))
     }
 

@@ -30,7 +30,7 @@ use super::folder::Folder;
 use super::index::Index;
 use super::index::VisibleSchema;
 use super::table::Table;
-use crate::connector::Context;
+use crate::context::Context;
 use crate::sink::formats::Compression;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -46,20 +46,23 @@ enum Outcome {
 }
 
 #[derive(Clone, Copy)]
-pub(crate) struct Merging {
+pub(crate) struct MergeSettings {
     pub(crate) interval: Duration,
+    /// The setting `delete_merged`.
     pub(crate) deletes: bool,
     pub(crate) compression: Compression,
 }
 
-impl Merging {
+impl MergeSettings {
     /// Merges one table at a time, until the worker stops.
     pub(super) async fn run(self, catalog: Arc<Catalog>, context: Context) {
-        let (mut paused, mut failed) = (HashMap::<_, Instant>::new(), HashSet::new());
+        let mut paused = HashMap::<_, Instant>::new();
+        let mut failed = HashSet::new();
         while context.pause(POLL_INTERVAL).await {
             paused.retain(|_, at| at.elapsed() < self.interval.min(LONGEST_RETRY_PAUSE));
             for folder in catalog.due(self.interval) {
-                let (path, catalog) = (folder.path.clone(), catalog.clone());
+                let path = folder.path.clone();
+                let catalog = catalog.clone();
                 if paused.contains_key(&path) {
                     continue;
                 }
@@ -87,6 +90,7 @@ impl Merging {
         }
     }
 
+    /// Merges one table, and deletes what is no longer needed. It blocks its thread.
     fn merge(self, catalog: &Catalog, folder: &Folder) -> Result<Outcome> {
         let runtime = Handle::current();
         let Some(index) = runtime.block_on(begin(catalog, folder))? else {
@@ -99,9 +103,9 @@ impl Merging {
             Err(MergeFailure::Retriable(error)) => return Err(error),
         };
         runtime.block_on(async {
-            cleanup::leftovers(folder, index.merge).await?;
+            cleanup::delete_unlisted_results(folder, index.merge).await?;
             if self.deletes && unmergeable.is_none() {
-                cleanup::changes(catalog, folder).await?;
+                cleanup::delete_merged_changes(catalog, folder).await?;
             }
             let finish = |Table { index: now, .. }: &mut Table| {
                 now.is_merging &= now.merge != index.merge;
@@ -113,6 +117,7 @@ impl Merging {
         })
     }
 
+    /// Computes the current rows, puts them into the index, and exports them to `current/`.
     fn write(self, catalog: &Catalog, folder: &Folder, index: &Index) -> Result<(), MergeFailure> {
         let started = Instant::now();
         let VisibleSchema { id, schema, newest } =
@@ -135,7 +140,8 @@ impl Merging {
             );
             now.pages.retain(|page| !index.pages.contains(page));
             now.digits.extend(&result.digits);
-            (now.rows, now.tombstones) = (result.rows, result.tombstones);
+            now.rows = result.rows;
+            now.tombstones = result.tombstones;
             Ok(())
         };
         let now = storage.runtime.block_on(catalog.update(folder, replace))?;
@@ -148,20 +154,22 @@ impl Merging {
     }
 }
 
-/// Returns the index to merge, whose changes are all in its pages.
+/// Claims the next merge of a table, unless it cannot be merged now. Returns the index to merge, whose
+/// changes have all been moved to pages, so that later ones stay apart.
 async fn begin(catalog: &Catalog, folder: &Folder) -> Result<Option<Index>> {
     // Doing this first keeps a sink that may not delete from filling the bucket.
     let last = Table::read(folder.clone()).await?.index.merge;
     if last > 0 {
-        cleanup::leftovers(folder, last - 1).await?;
+        cleanup::delete_unlisted_results(folder, last - 1).await?;
     }
     let claim = |table: &mut Table| {
         if table.index.can_merge() {
-            table.turn_page(1)?;
+            table.move_changes_to_page(1)?;
             let index = &mut table.index;
             // With the time, names stay unique even if the index was deleted.
             index.merge = Utc::now().timestamp_millis().max(index.merge + 1);
-            (index.is_merging, index.changed_at) = (true, None);
+            index.is_merging = true;
+            index.changed_at = None;
         }
         Ok(())
     };

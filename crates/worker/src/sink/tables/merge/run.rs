@@ -1,4 +1,5 @@
-//! Sequences of rows in the bucket, in objects that are small enough to read whole.
+//! The sorted runs of an external merge sort: sequences of rows in the bucket, in objects that are small
+//! enough to read whole.
 
 use std::cell::Cell;
 use std::iter;
@@ -9,10 +10,10 @@ use tokio::runtime::Handle;
 use super::decode;
 use super::failure::MergeFailure;
 use crate::sink::formats::Compression;
-use crate::sink::tables::file::{Own, Writer};
+use crate::sink::tables::file::{MetaColumns, Writer};
 use crate::sink::tables::folder::Folder;
 use crate::sink::tables::index::Entry;
-use crate::sink::tables::paths::{self, Place};
+use crate::sink::tables::paths::{self, SortKey};
 use crate::sink::tables::row::Row;
 use crate::sink::tables::schema::Schema;
 
@@ -23,10 +24,12 @@ pub(super) struct Storage {
     pub(super) runtime: Handle,
     pub(super) folder: Folder,
     pub(super) compression: Compression,
+    /// The number of this merge, which is part of the names of its objects.
     pub(super) merge: i64,
     /// The columns of the rows that are written, and the name of their folder.
     pub(super) schema: Schema,
     pub(super) id: String,
+    /// How many objects this merge has written.
     pub(super) written: Cell<u64>,
 }
 
@@ -86,7 +89,7 @@ pub(super) struct RunWriter<'a> {
     rows: Vec<Row>,
     bytes: usize,
     file: Option<Writer<'a>>,
-    newest: Place,
+    newest: SortKey,
     run: Run,
 }
 
@@ -98,7 +101,7 @@ impl<'a> RunWriter<'a> {
             rows: Vec::new(),
             bytes: 0,
             file: None,
-            newest: Place::default(),
+            newest: SortKey::default(),
             run: Run::default(),
         }
     }
@@ -107,8 +110,8 @@ impl<'a> RunWriter<'a> {
         if self.bytes >= self.purpose.bytes() {
             self.write_group(self.purpose.bytes())?;
         }
-        if row.place > self.newest {
-            self.newest = row.place.clone();
+        if row.sort_key > self.newest {
+            self.newest = row.sort_key.clone();
         }
         self.bytes += row.size();
         self.rows.push(row);
@@ -122,12 +125,12 @@ impl<'a> RunWriter<'a> {
         Ok(self.run)
     }
 
-    /// Uploads the object if it then has `full` bytes.
+    /// Writes the buffered rows as a row group, and uploads the object if it then has `full` bytes.
     fn write_group(&mut self, full: usize) -> Result<()> {
         let storage = self.storage;
         let mut file = match self.file.take() {
             Some(file) => file,
-            None => Writer::new(&storage.schema, Own::All, storage.compression)?,
+            None => Writer::new(&storage.schema, MetaColumns::All, storage.compression)?,
         };
         file.write(&std::mem::take(&mut self.rows))?;
         self.run.memory = self.run.memory.max(2 * std::mem::take(&mut self.bytes));

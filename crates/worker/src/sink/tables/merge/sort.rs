@@ -26,14 +26,15 @@ struct OpenRun<'a> {
     rest: Rows<'a>,
 }
 
-/// Of the repeats of a change, the one that the view prefers comes first.
+/// Orders by hash, and then from the newest change to the oldest. Of the repeats of a change, the one that
+/// the view prefers comes first.
 fn compare(left: &Hashed, right: &Hashed) -> Ordering {
     let a = &left.row;
     let b = &right.row;
     let rank = |row: &Row| (!row.is_tombstone(), row.absent(), Reverse(row.published_at));
     left.hash
         .cmp(&right.hash)
-        .then_with(|| (&b.place, b.operation).cmp(&(&a.place, a.operation)))
+        .then_with(|| (&b.sort_key, b.operation).cmp(&(&a.sort_key, a.operation)))
         .then_with(|| rank(a).cmp(&rank(b)))
 }
 
@@ -94,7 +95,8 @@ impl<'a> Sorter<'a> {
 
     /// Opens as many runs as fit into memory, and at least two.
     fn take_runs(&mut self) -> Vec<Rows<'a>> {
-        let (mut runs, mut memory) = (Vec::new(), 0);
+        let mut runs = Vec::new();
+        let mut memory = 0;
         while (runs.len() < 2 || memory < MEMORY)
             && let Some(run) = self.runs.pop_front()
         {
@@ -124,7 +126,7 @@ impl<'a> Sorter<'a> {
 
 pub(super) struct Sorted<'a> {
     hash: fn(&Row) -> Hash,
-    /// Each input with its next row, the first of all at the end.
+    /// The inputs in descending order of their next rows, so that the last one has the row to return.
     inputs: Vec<OpenRun<'a>>,
 }
 

@@ -104,7 +104,8 @@ pub(super) fn hex(bytes: &[u8]) -> String {
 }
 
 fn decimal(units: i128, scale: u8) -> String {
-    let (sign, scale) = (if units < 0 { "-" } else { "" }, usize::from(scale));
+    let sign = if units < 0 { "-" } else { "" };
+    let scale = usize::from(scale);
     let mut text = format!("{sign}{:01$}", units.unsigned_abs(), scale + 1);
     if scale > 0 {
         text.insert(text.len() - scale, '.');
@@ -120,8 +121,11 @@ fn date(days: i32, time: &str) -> Option<String> {
 }
 
 fn clock(micros: i64) -> String {
-    let (seconds, fraction) = (micros / 1_000_000, micros % 1_000_000);
-    let (hour, minute, second) = (seconds / 3600, seconds / 60 % 60, seconds % 60);
+    let seconds = micros / 1_000_000;
+    let fraction = micros % 1_000_000;
+    let hour = seconds / 3600;
+    let minute = seconds / 60 % 60;
+    let second = seconds % 60;
     let text = format!("{hour:02}:{minute:02}:{second:02}.{fraction:06}");
     text.trim_end_matches('0').trim_end_matches('.').to_owned()
 }

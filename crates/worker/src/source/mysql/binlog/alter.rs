@@ -4,6 +4,7 @@
 use super::effect::{Effect, Session};
 use super::tokens::{Token, Tokens};
 
+/// The beginnings of the clauses that change no row, as patterns for [`Tokens::eat`].
 const HARMLESS: [&str; 10] = [
     "ALGORITHM|LOCK|FORCE",
     "WITH|WITHOUT VALIDATION",
@@ -25,10 +26,12 @@ const HARMLESS_OPTIONS: [&str; 5] = [
     "CHECKSUM|PACK_KEYS|DELAY_KEY_WRITE",
     "CHARACTER SET",
 ];
-/// Other engines may drop the rows, change their values, or show those of other tables.
+/// The engines to which a table can move safely. Others may drop the rows, change their values, or show those
+/// of other tables.
 const ENGINES: [&str; 3] = ["InnoDB", "MyISAM", "Aria"];
 
-/// `tokens` are those after `ALTER`.
+/// What an `ALTER TABLE` does to each table that it names. `tokens` are those after `ALTER`. Returns `None`
+/// for another statement.
 pub(super) fn effects(mut tokens: Tokens<'_>, session: Session<'_>) -> Option<Vec<Effect>> {
     tokens.eat("ONLINE");
     // `ALTER IGNORE` deletes the rows that violate a new unique key.
@@ -50,7 +53,8 @@ pub(super) fn effects(mut tokens: Tokens<'_>, session: Session<'_>) -> Option<Ve
         }]);
     }
     changes_rows |= fills_new_column(tokens);
-    let (mut others, mut in_list) = (Vec::new(), false);
+    let mut others = Vec::new();
+    let mut in_list = false;
     for mut clause in tokens.list() {
         if in_list || is_harmless(clause) {
             // After these keywords, commas separate partitions or columns instead of clauses.

@@ -41,7 +41,7 @@ impl<'a> Reader<'a> {
         self.take(length)
     }
 
-    /// A length-encoded integer.
+    /// Reads a length-encoded integer. A first byte of 252, 253 or 254 says that 2, 3 or 8 bytes follow.
     pub(super) fn packed(&mut self) -> Result<usize> {
         match self.byte()? {
             252 => self.length(2),
@@ -84,7 +84,8 @@ pub(super) fn has_bit(bytes: &[u8], index: usize) -> bool {
         .is_some_and(|byte| byte >> (index % 8) & 1 == 1)
 }
 
-/// Undoes MariaDB's compression of an event or a value.
+/// Undoes MariaDB's compression of an event or a value. The low three bits of the first byte give the width
+/// of the uncompressed length, and the fourth says that the data has no zlib header.
 pub(super) fn inflate(bytes: &[u8]) -> Result<Vec<u8>> {
     let mut reader = Reader(bytes);
     let header = reader.byte()?;

@@ -9,6 +9,7 @@ use super::charset::{Charset, Charsets, hexadecimal};
 use super::effect::Session;
 use super::statement::{self, Statement};
 
+// The type codes in an event's header.
 pub(crate) const QUERY: u8 = 2;
 pub(crate) const ROTATE: u8 = 4;
 pub(crate) const FORMAT: u8 = 15;
@@ -24,7 +25,17 @@ pub(crate) const TAGGED_GTID: u8 = 42;
 pub(crate) const MARIADB_GTID: u8 = 162;
 pub(crate) const COMPRESSED_QUERY: u8 = 165;
 
-/// `code` and `flags` are from the event's header.
+/// `LOG_EVENT_THREAD_SPECIFIC_F`, the flag of a statement that uses a temporary table.
+const THREAD_SPECIFIC: u16 = 4;
+
+// The codes of a query event's status variables, under MySQL's names.
+const Q_FLAGS2_CODE: u8 = 0;
+const Q_SQL_MODE_CODE: u8 = 1;
+const Q_AUTO_INCREMENT: u8 = 3;
+const Q_CHARSET_CODE: u8 = 4;
+const Q_CATALOG_NZ_CODE: u8 = 6;
+
+/// Decodes a query event, and classifies its SQL. `code` and `flags` are from the event's header.
 pub(crate) fn statement(
     code: u8,
     flags: u16,
@@ -33,10 +44,13 @@ pub(crate) fn statement(
     lowers_names: bool,
 ) -> Result<Statement> {
     let mut reader = Reader(data);
+    // Skips the thread ID and the execution time.
     reader.take(8)?;
     let schema_length = reader.length(1)?;
+    // Skips the error code.
     reader.take(2)?;
     let variables_length = reader.length(2)?;
+    // Skips what `LOAD DATA` says about its file.
     reader.take(if code == LOAD_DATA { 13 } else { 0 })?;
     let (sql_mode, collation) = variables(Reader(reader.take(variables_length)?))?;
     let schema = String::from_utf8_lossy(reader.take(schema_length)?);
@@ -58,7 +72,7 @@ pub(crate) fn statement(
         schema: &schema,
         sql_mode,
         lowers_names,
-        uses_temporary_table: flags & 4 != 0,
+        uses_temporary_table: flags & THREAD_SPECIFIC != 0,
     };
     Ok(statement::parse(&sql, session))
 }
@@ -68,10 +82,10 @@ fn variables(mut reader: Reader<'_>) -> Result<(u64, Option<u16>)> {
     let mut sql_mode = 0;
     while !reader.is_empty() {
         match reader.byte()? {
-            0 | 3 => drop(reader.take(4)?),
-            1 => sql_mode = reader.number(8)?,
-            4 => return Ok((sql_mode, Some(u16::from_le_bytes(reader.array()?)))),
-            6 => drop(reader.counted(1)?),
+            Q_FLAGS2_CODE | Q_AUTO_INCREMENT => drop(reader.take(4)?),
+            Q_SQL_MODE_CODE => sql_mode = reader.number(8)?,
+            Q_CHARSET_CODE => return Ok((sql_mode, Some(u16::from_le_bytes(reader.array()?)))),
+            Q_CATALOG_NZ_CODE => drop(reader.counted(1)?),
             _ => break,
         }
     }
@@ -82,7 +96,9 @@ fn variables(mut reader: Reader<'_>) -> Result<(u64, Option<u16>)> {
 pub(crate) fn prepared(data: &[u8]) -> Result<Option<String>> {
     let mut reader = Reader(data);
     let is_committed = reader.byte()? != 0;
-    let (format, global, branch) = (reader.number(4)?, reader.length(4)?, reader.length(4)?);
+    let format = reader.number(4)?;
+    let global = reader.length(4)?;
+    let branch = reader.length(4)?;
     let xid = xid(reader.take(global)?, reader.take(branch)?, format);
     Ok((!is_committed).then_some(xid))
 }

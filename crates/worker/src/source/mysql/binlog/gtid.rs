@@ -57,7 +57,8 @@ impl Gtid {
     /// commit.
     pub(crate) fn of_mariadb(server: u32, data: &[u8]) -> Result<(Self, bool)> {
         let mut reader = Reader(data);
-        let (number, domain) = (reader.number(8)?, u32::from_le_bytes(reader.array()?));
+        let number = reader.number(8)?;
+        let domain = u32::from_le_bytes(reader.array()?);
         Ok((
             Self::Mariadb {
                 domain,
@@ -96,7 +97,8 @@ impl Gtids {
                 if part.starts_with(|c: char| c.is_ascii_digit()) {
                     let range = part.split_once('#').map_or(part, |(range, _)| range);
                     let (first, last) = range.split_once('-').unwrap_or((range, range));
-                    let (first, last) = (first.parse()?, last.parse()?);
+                    let first = first.parse()?;
+                    let last = last.parse()?;
                     ensure!(first <= last, "a range of GTIDs is empty");
                     set.add_range(source.clone(), Interval { first, last });
                 } else {
@@ -138,7 +140,8 @@ impl Gtids {
         let start = ranges.partition_point(|range| range.last.saturating_add(1) < first);
         let end = ranges.partition_point(|range| range.first <= last.saturating_add(1));
         for range in ranges.drain(start..end) {
-            (first, last) = (first.min(range.first), last.max(range.last));
+            first = first.min(range.first);
+            last = last.max(range.last);
         }
         ranges.insert(start, Interval { first, last });
     }

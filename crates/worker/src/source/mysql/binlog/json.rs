@@ -7,11 +7,28 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 
 use super::bytes::{Reader, signed};
+use super::field_type;
 use super::scalars;
 use super::scalars::Fraction;
 
-/// The server allows 100.
+/// The deepest nesting that is decoded. The server allows 100 levels.
 const MAX_DEPTH: usize = 128;
+
+// The types of values. A small container has offsets of two bytes, and a large one of four.
+const SMALL_OBJECT: u8 = 0;
+const LARGE_OBJECT: u8 = 1;
+const SMALL_ARRAY: u8 = 2;
+const LARGE_ARRAY: u8 = 3;
+const LITERAL: u8 = 4;
+const INT16: u8 = 5;
+const UINT16: u8 = 6;
+const INT32: u8 = 7;
+const UINT32: u8 = 8;
+const INT64: u8 = 9;
+const UINT64: u8 = 10;
+const DOUBLE: u8 = 11;
+const STRING: u8 = 12;
+const OPAQUE: u8 = 15;
 
 struct Printer {
     text: String,
@@ -39,20 +56,22 @@ impl Printer {
             "a JSON value is invalid"
         );
         let text = match kind {
-            0..=3 => return self.container(kind, reader.0, depth),
-            4 => {
+            SMALL_OBJECT | LARGE_OBJECT | SMALL_ARRAY | LARGE_ARRAY => {
+                return self.container(kind, reader.0, depth);
+            }
+            LITERAL => {
                 let literal = ["null", "true", "false"].get(reader.length(1)?).copied();
                 literal.context("a JSON literal is invalid")?.to_owned()
             }
-            5 => signed(reader.take(2)?).to_string(),
-            6 => reader.number(2)?.to_string(),
-            7 => signed(reader.take(4)?).to_string(),
-            8 => reader.number(4)?.to_string(),
-            9 => signed(reader.take(8)?).to_string(),
-            10 => reader.number(8)?.to_string(),
-            11 => double(f64::from_le_bytes(reader.array()?))?,
-            12 => string(counted(&mut reader)?)?,
-            15 => opaque(reader.byte()?, counted(&mut reader)?)?,
+            INT16 => signed(reader.take(2)?).to_string(),
+            UINT16 => reader.number(2)?.to_string(),
+            INT32 => signed(reader.take(4)?).to_string(),
+            UINT32 => reader.number(4)?.to_string(),
+            INT64 => signed(reader.take(8)?).to_string(),
+            UINT64 => reader.number(8)?.to_string(),
+            DOUBLE => double(f64::from_le_bytes(reader.array()?))?,
+            STRING => string(counted(&mut reader)?)?,
+            OPAQUE => opaque(reader.byte()?, counted(&mut reader)?)?,
             _ => bail!("a JSON value has the unknown type {kind}"),
         };
         self.text.push_str(&text);
@@ -61,7 +80,12 @@ impl Printer {
 
     /// Decodes an object or array. Its layout is: count, size, key entries, value entries, and the data.
     fn container(&mut self, kind: u8, data: &[u8], depth: usize) -> Result<()> {
-        let (is_object, width) = (kind < 2, if kind & 1 == 0 { 2 } else { 4 });
+        let is_object = matches!(kind, SMALL_OBJECT | LARGE_OBJECT);
+        let width = if matches!(kind, SMALL_OBJECT | SMALL_ARRAY) {
+            2
+        } else {
+            4
+        };
         let mut entries = Reader(data);
         let count = entries.length(width)?;
         entries.take(width)?;
@@ -82,7 +106,12 @@ impl Printer {
             }
             let kind = entries.byte()?;
             // A small value is stored inline in its entry.
-            let value = if matches!((kind, width), (4..=6, _) | (7 | 8, 4)) {
+            let is_inline = match kind {
+                LITERAL | INT16 | UINT16 => true,
+                INT32 | UINT32 => width == 4,
+                _ => false,
+            };
+            let value = if is_inline {
                 Reader(entries.take(width)?)
             } else {
                 at(entries.length(width)?)?
@@ -117,7 +146,8 @@ fn double(number: f64) -> Result<String> {
     let (_, exponent) = scientific
         .split_once('e')
         .context("a JSON number is not finite")?;
-    let (exponent, plain): (i32, _) = (exponent.parse()?, number.to_string());
+    let exponent: i32 = exponent.parse()?;
+    let plain = number.to_string();
     Ok(match (exponent, plain.contains('.')) {
         (..-15, _) | (15.., false) => scientific,
         (_, true) => plain,
@@ -130,11 +160,15 @@ fn opaque(code: u8, bytes: &[u8]) -> Result<String> {
     let mut reader = Reader(bytes);
     let mut packed = || reader.array().map(i64::from_le_bytes);
     let text = match code {
-        246 => return scalars::decimal(reader.byte()?, reader.byte()?, reader.0),
-        10 => scalars::packed_date(packed()?),
-        11 => scalars::packed_time(packed()?, Fraction::Always),
-        7 | 12 => scalars::packed_date_time(packed()?, Fraction::Always),
-        253 => return string(bytes),
+        field_type::NEWDECIMAL => {
+            return scalars::decimal(reader.byte()?, reader.byte()?, reader.0);
+        }
+        field_type::DATE => scalars::packed_date(packed()?),
+        field_type::TIME => scalars::packed_time(packed()?, Fraction::Always),
+        field_type::TIMESTAMP | field_type::DATETIME => {
+            scalars::packed_date_time(packed()?, Fraction::Always)
+        }
+        field_type::VAR_STRING => return string(bytes),
         _ => {
             let lines: Vec<_> = bytes
                 .chunks(57)

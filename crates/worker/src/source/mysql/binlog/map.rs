@@ -1,9 +1,22 @@
-//! The event that describes a table's columns at the time of a change.
+//! Decodes the `TABLE_MAP` event, which precedes row events and describes the table's columns at that time.
 
 use anyhow::{Context, Result, bail};
 
 use super::bytes::Reader;
 use super::effect::Name;
+use super::field_type;
+
+// The optional metadata fields of a table map, under MySQL's names.
+const SIGNEDNESS: u8 = 1;
+const DEFAULT_CHARSET: u8 = 2;
+const COLUMN_CHARSET: u8 = 3;
+const COLUMN_NAME: u8 = 4;
+const SET_STR_VALUE: u8 = 5;
+const ENUM_STR_VALUE: u8 = 6;
+const SIMPLE_PRIMARY_KEY: u8 = 8;
+const PRIMARY_KEY_WITH_PREFIX: u8 = 9;
+const ENUM_AND_SET_DEFAULT_CHARSET: u8 = 10;
+const ENUM_AND_SET_COLUMN_CHARSET: u8 = 11;
 
 /// The type of a column, with what is needed to find the end of a value.
 #[derive(Clone, Copy, PartialEq)]
@@ -88,6 +101,7 @@ pub(crate) fn table_name(data: &[u8]) -> Result<Name> {
 }
 
 fn read_name(reader: &mut Reader<'_>) -> Result<Name> {
+    // Skips the table ID and the flags.
     reader.take(8)?;
     let mut part = || -> Result<String> {
         let text = String::from_utf8_lossy(reader.counted(1)?).into_owned();
@@ -106,6 +120,7 @@ impl TableMap {
         read_name(&mut reader)?;
         let codes = reader.packed_bytes()?;
         let mut metadata = Reader(reader.packed_bytes()?);
+        // Skips the bitmap of the nullable columns.
         reader.take(codes.len().div_ceil(8))?;
         let column = |code: &u8| {
             Ok(Column {
@@ -132,29 +147,33 @@ impl TableMap {
     fn read_field(&mut self, field: u8, mut reader: Reader<'_>, is_mariadb: bool) -> Result<()> {
         use Type::{Decimal, Double, Enum, Fixed, Float, Integer, Set, Variable, Vector, Year};
         let applies = |kind: Type| match field {
-            1 => matches!(
+            SIGNEDNESS => matches!(
                 kind,
                 Integer { .. } | Year | Float | Double | Decimal { .. }
             ),
-            2 | 3 if matches!(kind, Type::Geometry { .. }) => is_mariadb,
-            2 | 3 => matches!(kind, Fixed { .. } | Variable { .. } | Vector { .. }),
-            5 => matches!(kind, Set { .. }),
-            6 => matches!(kind, Enum { .. }),
-            10 | 11 => matches!(kind, Enum { .. } | Set { .. }),
+            DEFAULT_CHARSET | COLUMN_CHARSET if matches!(kind, Type::Geometry { .. }) => is_mariadb,
+            DEFAULT_CHARSET | COLUMN_CHARSET => {
+                matches!(kind, Fixed { .. } | Variable { .. } | Vector { .. })
+            }
+            SET_STR_VALUE => matches!(kind, Set { .. }),
+            ENUM_STR_VALUE => matches!(kind, Enum { .. }),
+            ENUM_AND_SET_DEFAULT_CHARSET | ENUM_AND_SET_COLUMN_CHARSET => {
+                matches!(kind, Enum { .. } | Set { .. })
+            }
             _ => true,
         };
         let columns = self.columns.iter_mut();
         let mut columns: Vec<_> = columns.filter(|column| applies(column.kind)).collect();
         match field {
             // Whether each numeric column is unsigned.
-            1 => {
+            SIGNEDNESS => {
                 for (index, column) in columns.into_iter().enumerate() {
                     let byte = reader.0.get(index / 8).context("a column has no sign")?;
                     column.is_unsigned = byte << (index % 8) & 0x80 != 0;
                 }
             }
             // The default collation, and the columns that differ from it.
-            2 | 10 => {
+            DEFAULT_CHARSET | ENUM_AND_SET_DEFAULT_CHARSET => {
                 let usual = reader.packed()?.try_into()?;
                 for column in &mut columns {
                     column.collation = Some(usual);
@@ -166,18 +185,18 @@ impl TableMap {
                 }
             }
             // The collation of each column.
-            3 | 11 => {
+            COLUMN_CHARSET | ENUM_AND_SET_COLUMN_CHARSET => {
                 for column in columns {
                     column.collation = Some(reader.packed()?.try_into()?);
                 }
             }
-            4 => {
+            COLUMN_NAME => {
                 for column in columns {
                     column.name = String::from_utf8_lossy(reader.packed_bytes()?).into_owned();
                 }
                 self.has_names = true;
             }
-            5 | 6 => {
+            SET_STR_VALUE | ENUM_STR_VALUE => {
                 for column in columns {
                     for _ in 0..reader.packed()? {
                         column.labels.push(reader.packed_bytes()?.to_vec());
@@ -185,10 +204,10 @@ impl TableMap {
                 }
             }
             // The primary key, without and with the lengths of prefixes.
-            8 | 9 => {
+            SIMPLE_PRIMARY_KEY | PRIMARY_KEY_WITH_PREFIX => {
                 while !reader.is_empty() {
                     self.key.push(reader.packed()?);
-                    if field == 9 {
+                    if field == PRIMARY_KEY_WITH_PREFIX {
                         reader.packed()?;
                     }
                 }
@@ -201,59 +220,58 @@ impl TableMap {
 
 fn read_type(code: u8, metadata: &mut Reader<'_>) -> Result<Type> {
     Ok(match code {
-        1 => Type::Integer { bytes: 1 },
-        2 => Type::Integer { bytes: 2 },
-        9 => Type::Integer { bytes: 3 },
-        3 => Type::Integer { bytes: 4 },
-        8 => Type::Integer { bytes: 8 },
-        4 => metadata.byte().map(|_| Type::Float)?,
-        5 => metadata.byte().map(|_| Type::Double)?,
-        7 => Type::Obsolete { bytes: 4 },
-        11 => Type::Obsolete { bytes: 3 },
-        12 => Type::Obsolete { bytes: 8 },
-        10 | 14 => Type::Date,
-        13 => Type::Year,
-        16 => {
+        field_type::TINY => Type::Integer { bytes: 1 },
+        field_type::SHORT => Type::Integer { bytes: 2 },
+        field_type::INT24 => Type::Integer { bytes: 3 },
+        field_type::LONG => Type::Integer { bytes: 4 },
+        field_type::LONGLONG => Type::Integer { bytes: 8 },
+        field_type::FLOAT => metadata.byte().map(|_| Type::Float)?,
+        field_type::DOUBLE => metadata.byte().map(|_| Type::Double)?,
+        field_type::TIMESTAMP => Type::Obsolete { bytes: 4 },
+        field_type::TIME => Type::Obsolete { bytes: 3 },
+        field_type::DATETIME => Type::Obsolete { bytes: 8 },
+        field_type::DATE | field_type::NEWDATE => Type::Date,
+        field_type::YEAR => Type::Year,
+        field_type::BIT => {
             let [bits, bytes] = metadata.array()?;
             Type::Bit {
                 bytes: usize::from(bytes) + usize::from(bits > 0),
             }
         }
-        17 => Type::Timestamp {
+        field_type::TIMESTAMP2 => Type::Timestamp {
             decimals: metadata.byte()?.min(6),
         },
-        18 => Type::DateTime {
+        field_type::DATETIME2 => Type::DateTime {
             decimals: metadata.byte()?.min(6),
         },
-        19 => Type::Time {
+        field_type::TIME2 => Type::Time {
             decimals: metadata.byte()?.min(6),
         },
-        // `VARCHAR`.
-        15 | 141 => Type::Variable {
+        field_type::VARCHAR | field_type::VARCHAR_COMPRESSED => Type::Variable {
             prefix: if metadata.length(2)? < 256 { 1 } else { 2 },
-            is_compressed: code == 141,
+            is_compressed: code == field_type::VARCHAR_COMPRESSED,
         },
-        // `BLOB` and `TEXT`.
-        140 | 252 => Type::Variable {
+        // A `TEXT` is logged as a `BLOB` with a collation.
+        field_type::BLOB_COMPRESSED | field_type::BLOB => Type::Variable {
             prefix: metadata.length(1)?,
-            is_compressed: code == 140,
+            is_compressed: code == field_type::BLOB_COMPRESSED,
         },
-        242 => Type::Vector {
-            prefix: metadata.length(1)?,
-        },
-        245 => Type::Json {
+        field_type::VECTOR => Type::Vector {
             prefix: metadata.length(1)?,
         },
-        255 => Type::Geometry {
+        field_type::JSON => Type::Json {
             prefix: metadata.length(1)?,
         },
-        246 => Type::Decimal {
+        field_type::GEOMETRY => Type::Geometry {
+            prefix: metadata.length(1)?,
+        },
+        field_type::NEWDECIMAL => Type::Decimal {
             precision: metadata.byte()?,
             scale: metadata.byte()?,
         },
-        254 => match (metadata.byte()?, metadata.length(1)?) {
-            (247, bytes) => Type::Enum { bytes },
-            (248, bytes) => Type::Set { bytes },
+        field_type::STRING => match (metadata.byte()?, metadata.length(1)?) {
+            (field_type::ENUM, bytes) => Type::Enum { bytes },
+            (field_type::SET, bytes) => Type::Set { bytes },
             // The high bits of the length are stored, inverted, in two bits of the type.
             (high, low) => Type::Fixed {
                 bytes: usize::from(!high & 0x30) << 4 | low,

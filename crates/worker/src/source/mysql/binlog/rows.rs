@@ -18,15 +18,30 @@ pub(crate) enum Action {
 /// The stored bytes of each column, or `None` for NULL.
 pub(crate) type Image<'a> = Vec<Option<&'a [u8]>>;
 
+// The types of row events. MySQL writes version 2, and MariaDB version 1, which it can compress.
+const WRITE_V1: u8 = 23;
+const UPDATE_V1: u8 = 24;
+const DELETE_V1: u8 = 25;
+const WRITE_V2: u8 = 30;
+const UPDATE_V2: u8 = 31;
+const DELETE_V2: u8 = 32;
+const WRITE_COMPRESSED_V1: u8 = 166;
+const UPDATE_COMPRESSED_V1: u8 = 167;
+const DELETE_COMPRESSED_V1: u8 = 168;
+const WRITE_COMPRESSED_V2: u8 = 169;
+const UPDATE_COMPRESSED_V2: u8 = 170;
+const DELETE_COMPRESSED_V2: u8 = 171;
 /// MySQL's update that has only the changed parts of JSON values.
 const PARTIAL_UPDATE: u8 = 39;
 
 /// What an event of this type does, if it has rows.
 pub(crate) fn action(code: u8) -> Option<Action> {
     match code {
-        23 | 30 | 166 | 169 => Some(Action::Insert),
-        24 | 31 | 167 | 170 | PARTIAL_UPDATE => Some(Action::Update),
-        25 | 32 | 168 | 171 => Some(Action::Delete),
+        WRITE_V1 | WRITE_V2 | WRITE_COMPRESSED_V1 | WRITE_COMPRESSED_V2 => Some(Action::Insert),
+        UPDATE_V1 | UPDATE_V2 | UPDATE_COMPRESSED_V1 | UPDATE_COMPRESSED_V2 | PARTIAL_UPDATE => {
+            Some(Action::Update)
+        }
+        DELETE_V1 | DELETE_V2 | DELETE_COMPRESSED_V1 | DELETE_COMPRESSED_V2 => Some(Action::Delete),
         _ => None,
     }
 }
@@ -44,9 +59,10 @@ impl<'a> Rows<'a> {
             return Ok(None);
         };
         let mut reader = Reader(data);
+        // Skips the table ID and the flags.
         reader.take(8)?;
-        if matches!(code, 30..=32 | 169..=171) {
-            // This length includes its own two bytes.
+        if matches!(code, WRITE_V2..=DELETE_V2 | WRITE_COMPRESSED_V2..=DELETE_COMPRESSED_V2) {
+            // Skips the extra data of version 2, whose length includes its own two bytes.
             let length = reader.length(2)?;
             reader.take(length.saturating_sub(2))?;
         }
@@ -55,14 +71,16 @@ impl<'a> Rows<'a> {
             count == map.columns.len() && count > 0,
             "the rows do not fit their table"
         );
-        for _ in 0..=usize::from(action == Action::Update) {
+        // Each row image has a bitmap of the columns that are present. An update has two images.
+        let bitmaps = if action == Action::Update { 2 } else { 1 };
+        for _ in 0..bitmaps {
             let present = reader.take(count.div_ceil(8))?;
             if !(0..count).all(|index| has_bit(present, index)) {
                 return Ok(None);
             }
         }
         let images = match code {
-            166..=171 => inflate(reader.0)?.into(),
+            WRITE_COMPRESSED_V1..=DELETE_COMPRESSED_V2 => inflate(reader.0)?.into(),
             _ => reader.0.into(),
         };
         Ok(Some(Self {

@@ -33,12 +33,11 @@ pub(super) fn decimal(precision: u8, scale: u8, bytes: &[u8]) -> Result<String> 
             *byte = !*byte;
         }
     }
-    let (whole, scale) = (
-        usize::from(precision.saturating_sub(scale)),
-        usize::from(scale),
-    );
+    let whole = usize::from(precision.saturating_sub(scale));
+    let scale = usize::from(scale);
     let full = std::iter::repeat_n(9, whole / 9 + scale / 9);
-    let (mut reader, mut digits) = (Reader(&bytes), String::new());
+    let mut reader = Reader(&bytes);
+    let mut digits = String::new();
     for count in [whole % 9].into_iter().chain(full).chain([scale % 9]) {
         if count > 0 {
             write!(
@@ -74,13 +73,17 @@ pub(super) fn packed(bytes: &[u8], whole_bytes: usize) -> Result<i64> {
         .checked_sub(whole_bytes)
         .context("a time is too short")?;
     let factor = u64::from(to_microseconds(fraction_bytes)?);
-    let (stored, zero) = (big_endian(bytes), 1 << (8 * bytes.len() - 1));
-    let (size, bits) = (stored.abs_diff(zero), 8 * fraction_bytes);
+    let stored = big_endian(bytes);
+    let zero = 1 << (8 * bytes.len() - 1);
+    let size = stored.abs_diff(zero);
+    let bits = 8 * fraction_bytes;
     let microseconds = ((size & ((1 << bits) - 1)) * factor) & 0xFF_FFFF;
     let packed = i64::try_from(size >> bits << 24 | microseconds)?;
     Ok(if stored < zero { -packed } else { packed })
 }
 
+/// Formats a number from [`packed`]. Above the microseconds, it has 6 bits of seconds, 6 of minutes and 10 of
+/// hours.
 pub(super) fn packed_time(packed: i64, fraction: Fraction) -> String {
     let size = packed.unsigned_abs();
     let time = [size >> 36 & 1023, size >> 30 & 63, size >> 24 & 63];
@@ -88,6 +91,8 @@ pub(super) fn packed_time(packed: i64, fraction: Fraction) -> String {
     format!("{sign}{}", clock(time, size & 0xFF_FFFF, fraction))
 }
 
+/// Formats the date of a number from [`packed`]. Above 41 bits of time, it has 5 bits for the day, and then
+/// `year * 13 + month`.
 pub(super) fn packed_date(packed: i64) -> String {
     let day = packed.unsigned_abs() >> 41;
     date((day >> 5) / 13, (day >> 5) % 13, day & 31)

@@ -62,6 +62,7 @@ fn is_harmless(mut tokens: Tokens<'_>) -> bool {
     tokens.0.is_empty() || HARMLESS.iter().any(|it| tokens.starts_with(it))
 }
 
+/// Recognizes the statements that begin or end a transaction, and savepoints.
 fn control(mut tokens: Tokens<'_>) -> Option<Statement> {
     Some(if tokens.eat("BEGIN") || tokens.eat("XA START|BEGIN") {
         Statement::Begin
@@ -95,6 +96,7 @@ fn control(mut tokens: Tokens<'_>) -> Option<Statement> {
     })
 }
 
+/// What DDL or a write does to tables. Returns `None` for any other statement.
 fn effects(mut tokens: Tokens<'_>, session: Session<'_>) -> Option<Vec<Effect>> {
     let names = |list: Tokens<'_>| -> Vec<Name> {
         list.list()
@@ -207,7 +209,8 @@ fn writes(mut tokens: Tokens<'_>, session: Session<'_>) -> Option<Vec<Effect>> {
         return Some(vec![Effect::Written(session.name(&mut tokens)?)]);
     }
     tokens.eat("UPDATE|DELETE|WITH").then_some(())?;
-    let (mut targets, mut effects) = (tokens.until("SET|WHERE"), Vec::new());
+    let mut targets = tokens.until("SET|WHERE");
+    let mut effects = Vec::new();
     while let Some((_, rest)) = targets.0.split_first() {
         match session.name(&mut targets) {
             Some(name) => effects.push(Effect::Written(name)),

@@ -20,7 +20,8 @@ pub(super) struct Tokens<'a>(pub(super) &'a [Token]);
 
 pub(super) fn split(mut sql: &str, sql_mode: u64) -> Vec<Token> {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '$') || !c.is_ascii();
-    let (mut tokens, mut in_comment) = (Vec::new(), false);
+    let mut tokens = Vec::new();
+    let mut in_comment = false;
     while let Some(first) = sql.chars().next()
         && tokens.len() < MAX_TOKENS
     {
@@ -31,9 +32,11 @@ pub(super) fn split(mut sql: &str, sql_mode: u64) -> Vec<Token> {
             sql = &sql[1..];
         // The server executes `/*!` comments. If it skips one, it logs the comment without the `!`.
         } else if let Some(rest) = sql.strip_prefix("/*!").or(sql.strip_prefix("/*M!")) {
-            (sql, in_comment) = (rest.trim_start_matches(|c: char| c.is_ascii_digit()), true);
+            sql = rest.trim_start_matches(|c: char| c.is_ascii_digit());
+            in_comment = true;
         } else if in_comment && let Some(rest) = sql.strip_prefix("*/") {
-            (sql, in_comment) = (rest, false);
+            sql = rest;
+            in_comment = false;
         } else if let Some(rest) = sql.strip_prefix("/*") {
             sql = rest.split_once("*/").map_or("", |(_, rest)| rest);
         } else if is_line_comment || first == '#' {
@@ -62,7 +65,8 @@ pub(super) fn split(mut sql: &str, sql_mode: u64) -> Vec<Token> {
 
 /// The text up to the closing quote, and the rest.
 fn quoted(sql: &str, quote: char, has_escapes: bool) -> (String, &str) {
-    let (mut text, mut rest) = (String::new(), sql.chars());
+    let mut text = String::new();
+    let mut rest = sql.chars();
     while let Some(next) = rest.next() {
         if next == quote && !rest.as_str().starts_with(quote) {
             break;

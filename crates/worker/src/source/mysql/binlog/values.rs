@@ -9,6 +9,7 @@ use super::map::{Column, Type};
 use super::scalars::Fraction;
 use super::scalars::{date, decimal, packed, packed_date_time, packed_time, timestamp};
 
+/// Converts one value. The text must equal what a copy of the table reads for it.
 pub(crate) fn text(column: &Column, charset: &Charset, bytes: &[u8]) -> Result<String> {
     let is_binary = matches!(charset, Charset::Binary);
     Ok(match column.kind {
@@ -22,6 +23,7 @@ pub(crate) fn text(column: &Column, charset: &Charset, bytes: &[u8]) -> Result<S
         Type::Double => f64::from_le_bytes(bytes.try_into()?).to_string(),
         Type::Decimal { precision, scale } => decimal(precision, scale, bytes)?,
         Type::Date => {
+            // From the lowest bit on, a date has 5 bits for the day, 4 for the month, and then the year.
             let day = little_endian(bytes);
             date(day >> 9, day >> 5 & 15, day & 31)
         }

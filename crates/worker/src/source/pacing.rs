@@ -11,24 +11,25 @@ pub(crate) fn pause_before_repeat(count: u32) -> Duration {
     Duration::from_secs(4_u64.saturating_pow(count)).min(Duration::from_hours(1))
 }
 
-/// Pauses after a read of a scheduled comparison, which so keeps one session busy half of the time at most.
-pub(crate) async fn rest_after(read: Duration) {
+/// Pauses as long as a read of a scheduled `verify` has taken, so that its session is busy at most half of
+/// the time.
+pub(crate) async fn throttle_after(read: Duration) {
     tokio::time::sleep(read.max(Duration::from_millis(20))).await;
 }
 
 /// The `LIMIT` of the next chunk. It starts low, because the width of the rows is unknown.
 #[derive(Clone, Copy)]
-pub(crate) struct ChunkRows {
+pub(crate) struct ChunkLimit {
     pub(crate) rows: usize,
 }
 
-impl Default for ChunkRows {
+impl Default for ChunkLimit {
     fn default() -> Self {
         Self { rows: 64 }
     }
 }
 
-impl ChunkRows {
+impl ChunkLimit {
     /// Aims at half of [`CHUNK_BYTES`], so that a chunk rarely has to be cut short.
     pub(crate) fn adapt(&mut self, rows: usize, bytes: usize) {
         let fitting = rows * (CHUNK_BYTES / 2) / bytes.max(1);

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use super::pgoutput::Lsn;
 use crate::source::event::Generation;
 
-/// An idle source moves its slot in steps of 8 MiB.
+/// The bits of a position that hold the signature. An idle source therefore moves its slot in steps of 8 MiB.
 const SIGNATURE_MASK: u64 = (8 << 20) - 1;
 
 #[derive(Clone, Copy)]
@@ -25,7 +25,7 @@ struct Unconfirmed {
 pub(crate) struct Signature(u64);
 
 impl Signature {
-    pub(crate) fn of(generation: Generation, position: Lsn) -> Self {
+    pub(crate) fn new(generation: Generation, position: Lsn) -> Self {
         let hash =
             crc32fast::hash(&[generation.0.to_be_bytes(), position.0.to_be_bytes()].concat());
         // WAL records begin at multiples of 8, so the server's own positions are never odd.
@@ -42,13 +42,15 @@ impl Signature {
     }
 }
 
-/// Whether a [`Window`] confirmed this position. The server and older worker versions use even
+/// Whether a [`ReplayWindow`] confirmed this position. The server and older worker versions use even
 /// positions.
 pub(crate) fn is_from_window(position: Lsn) -> bool {
     position.0 % 2 == 1
 }
 
-pub(crate) struct Window {
+/// Holds back the confirmation of each checkpoint for `delay`, or until more than `bytes` of WAL are
+/// unconfirmed.
+pub(crate) struct ReplayWindow {
     delay: Duration,
     bytes: u64,
     /// The positions of the checkpoints that are not confirmed yet, and when they were saved.
@@ -56,7 +58,7 @@ pub(crate) struct Window {
     confirmed: Lsn,
 }
 
-impl Window {
+impl ReplayWindow {
     pub(crate) fn new(delay: Duration, max_wal_bytes: u64, confirmed: Lsn) -> Self {
         Self {
             delay,
@@ -76,18 +78,19 @@ impl Window {
     }
 
     /// The position to confirm now, if it is a new one. The last checkpoint has `signature`, and
-    /// covers all records before `pushed`.
-    pub(crate) fn advance(&mut self, pushed: Lsn, signature: Signature) -> Option<Lsn> {
+    /// covers all records before `processed_lsn`.
+    pub(crate) fn advance(&mut self, processed_lsn: Lsn, signature: Signature) -> Option<Lsn> {
         let before = self.confirmed;
         while let Some(&Unconfirmed { position, saved_at }) = self.waiting.front()
-            && (saved_at.elapsed() >= self.delay || pushed.bytes_since(self.confirmed) > self.bytes)
+            && (saved_at.elapsed() >= self.delay
+                || processed_lsn.bytes_since(self.confirmed) > self.bytes)
         {
             // No WAL record begins one byte before a position, so confirming that byte is equivalent.
             self.confirmed = self.confirmed.max(Lsn(position.0.saturating_sub(1) | 1));
             self.waiting.pop_front();
         }
         if self.waiting.is_empty()
-            && let Some(position) = signature.before(pushed)
+            && let Some(position) = signature.before(processed_lsn)
         {
             self.confirmed = self.confirmed.max(position);
         }

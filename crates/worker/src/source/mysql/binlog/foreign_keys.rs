@@ -5,17 +5,17 @@ use super::effect::{Name, Session};
 use super::tokens::{self, Tokens};
 
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Reference {
+pub(crate) struct ForeignKey {
     pub(crate) parent: Name,
     /// The columns of the parent.
     pub(crate) columns: Vec<String>,
-    pub(crate) follows_delete: bool,
+    pub(crate) cascades_delete: bool,
     /// A delete of the parent updates the child.
     pub(crate) sets_null: bool,
-    pub(crate) follows_update: bool,
+    pub(crate) cascades_update: bool,
 }
 
-pub(crate) fn parse(definition: &str, schema: &str) -> Vec<Reference> {
+pub(crate) fn parse(definition: &str, schema: &str) -> Vec<ForeignKey> {
     let all = tokens::split(definition, 0);
     let mut tokens = Tokens(&all);
     tokens.until("(");
@@ -25,19 +25,19 @@ pub(crate) fn parse(definition: &str, schema: &str) -> Vec<Reference> {
         lowers_names: false,
         uses_temporary_table: false,
     };
-    let reference = |mut entry: Tokens<'_>| {
+    let foreign_key = |mut entry: Tokens<'_>| {
         entry.until("REFERENCES");
         let parent = session.name(&mut entry)?;
         let columns = entry.parentheses()?.list();
         let columns = columns.filter_map(|mut column| column.identifier().map(str::to_owned));
-        Some(Reference {
+        Some(ForeignKey {
             parent,
             columns: columns.collect(),
-            follows_delete: entry.contains("ON DELETE CASCADE|SET"),
+            cascades_delete: entry.contains("ON DELETE CASCADE|SET"),
             sets_null: entry.contains("ON DELETE SET"),
-            follows_update: entry.contains("ON UPDATE CASCADE|SET"),
+            cascades_update: entry.contains("ON UPDATE CASCADE|SET"),
         })
-        .filter(|reference| reference.follows_delete || reference.follows_update)
+        .filter(|foreign_key| foreign_key.cascades_delete || foreign_key.cascades_update)
     };
-    tokens.until(")").list().filter_map(reference).collect()
+    tokens.until(")").list().filter_map(foreign_key).collect()
 }

@@ -1,17 +1,17 @@
-//! What a copy by key and a copy in one piece have in common.
+//! The queries and the failure that copies of tables with and without a key have in common.
 
 use anyhow::Result;
 use postgres_protocol::escape::escape_literal;
 use postgres_protocol::message::backend::DataRowBody;
 
 use super::connection::Connection;
-use super::connection::code;
+use super::connection::sqlstate;
 use super::description::Description;
 use crate::error::TableFailure;
-use crate::source::copy::CHUNK_BYTES;
+use crate::source::pacing::CHUNK_BYTES;
 
 /// The errors for a missing schema, table and column.
-pub(crate) const MISSING: [&str; 3] = ["3F000", "42P01", "42703"];
+pub(crate) const UNDEFINED_OBJECTS: [&str; 3] = ["3F000", "42P01", "42703"];
 
 pub(crate) const INTERRUPTED: &str =
     "DDL has interrupted its copy, which begins again; with a visible primary key it would resume";
@@ -27,9 +27,9 @@ pub(crate) enum CopyFailure {
 
 impl CopyFailure {
     /// The SQLSTATE, which is empty unless the server has sent the error.
-    pub(crate) fn code(&self) -> &str {
+    pub(crate) fn sqlstate(&self) -> &str {
         match self {
-            Self::Retriable(error) => code(error),
+            Self::Retriable(error) => sqlstate(error),
             Self::Interrupted | Self::Permanent(_) => "",
         }
     }
@@ -70,11 +70,13 @@ pub(crate) async fn begin(connection: &mut Connection, snapshot: Option<&str>) -
     connection.execute(&sql).await.map(drop)
 }
 
-/// The next rows of the running query, and their size. It has ended unless that exceeds [`CHUNK_BYTES`].
+/// The next rows of the running query, and their size. The query has more rows only if that size exceeds
+/// [`CHUNK_BYTES`].
 pub(crate) async fn next_rows(
     connection: &mut Connection,
 ) -> Result<(Vec<DataRowBody>, usize), TableFailure> {
-    let (mut rows, mut bytes) = (Vec::new(), 0);
+    let mut rows = Vec::new();
+    let mut bytes = 0;
     while bytes <= CHUNK_BYTES
         && let Some(row) = connection.next_row().await?
     {

@@ -8,7 +8,7 @@ use anyhow::{Result, ensure};
 const MINUTES: u64 = 10;
 
 /// Waits for `query` as long as `progress` keeps changing.
-pub(super) async fn unless_silent<T>(
+pub(super) async fn with_idle_timeout<T>(
     query: impl Future<Output = Result<T>>,
     progress: impl Fn() -> u64,
 ) -> Result<T> {

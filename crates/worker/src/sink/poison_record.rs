@@ -14,18 +14,18 @@ use crate::broker::Broker;
 const FAILURES: u32 = 8;
 /// How many probes in a row must succeed, each followed by another failure of the record. With fewer,
 /// a destination that fails at random would often cause dead letters.
-const PROOFS: u32 = 3;
+const REQUIRED_PROBES: u32 = 3;
 
 #[derive(Default)]
-pub(crate) struct Trial {
+pub(crate) struct PoisonDetector {
     id: Id,
     failures: u32,
-    proofs: u32,
+    successful_probes: u32,
 }
 
-impl Trial {
+impl PoisonDetector {
     /// Counts a failure of the record. Returns whether that proves it to be at fault.
-    pub(crate) async fn blames(
+    pub(crate) async fn is_poison(
         &mut self,
         destination: &dyn Destination,
         broker: &Mutex<Broker>,
@@ -39,7 +39,7 @@ impl Trial {
                 ..Self::default()
             };
         }
-        if self.proofs == PROOFS {
+        if self.successful_probes == REQUIRED_PROBES {
             return true;
         }
         self.failures = self.failures.saturating_add(1);
@@ -51,8 +51,8 @@ impl Trial {
                 StartOffset::Latest | StartOffset::Timestamp(_) => None,
             };
             let probe = destination.probe(batch, record, previous.as_ref()).await;
-            self.proofs = if probe.unwrap_or(false) {
-                self.proofs + 1
+            self.successful_probes = if probe.unwrap_or(false) {
+                self.successful_probes + 1
             } else {
                 0
             };

@@ -1,21 +1,25 @@
 //! Reports the tables whose updates and deletes PostgreSQL refuses because of the publication.
+//!
+//! PostgreSQL refuses them for a published table that has no usable replica identity.
 
 use anyhow::Result;
 use postgres_protocol::escape::escape_identifier;
 
 use super::config::Config;
-use super::connection::{Connection, LOCKED, code};
+use super::connection::{Connection, LOCK_NOT_AVAILABLE, sqlstate};
 use super::description::{Description, describe};
 use super::publication;
 use crate::status::Status;
 
 const REASON: &str = "UpdatesRefused";
-/// The published tables, captured or not, except the many that plainly have a usable key.
+/// A condition for [`describe`] that selects the published tables, captured or not, except those that plainly
+/// have a usable key.
 const CANDIDATES: &str = "p.oid IS NOT NULL AND (c.relkind = 'p' OR c.relreplident = 'n'
     OR (c.relreplident <> 'f' AND k.indimmediate IS NOT TRUE)
     OR EXISTS(SELECT FROM pg_attribute WHERE attrelid = c.oid AND attgenerated <> ''))";
 
-/// Takes the excluded ones of these tables out of the source's own publication, and warns of the others.
+/// Warns of the affected tables. One that is in `exclude_tables` is instead removed from the publication, if
+/// the source manages that.
 pub(super) async fn check(
     connection: &mut Connection,
     config: &Config,
@@ -27,14 +31,16 @@ pub(super) async fn check(
         return Ok(());
     };
     let tables = match describe(connection, config, CANDIDATES).await {
-        Err(error) if code(&error) == LOCKED => return Ok(()),
+        Err(error) if sqlstate(&error) == LOCK_NOT_AVAILABLE => return Ok(()),
         tables => tables?,
     };
     let is_own = publication.follows_schemas && config.auto_create_publication;
     let mut names = Vec::new();
     let mut remedies = Vec::new();
     for table in &tables {
-        let Some(harm) = publication::harm(table, Some(&publication), connection.version) else {
+        let Some(identity_problem) =
+            publication::identity_problem(table, Some(&publication), connection.version)
+        else {
             continue;
         };
         let name = format!("{}.{}", table.schema, table.name);
@@ -50,7 +56,7 @@ pub(super) async fn check(
             continue;
         }
         names.push(name);
-        remedies.push(remedy(harm, table, config));
+        remedies.push(remedy(identity_problem, table, config));
     }
     // All names come first, because a status cuts a long message.
     let message = (!names.is_empty()).then(|| {
@@ -74,15 +80,16 @@ fn removal(table: &Description, config: &Config) -> Option<String> {
     table.is_named_by_publication().then_some(statement)
 }
 
-/// It is short, because the operator shows 300 characters of a warning.
-fn remedy(harm: String, table: &Description, config: &Config) -> String {
+/// What the user can do about one table. The text is short, because the operator shows 300 characters of a
+/// warning.
+fn remedy(identity_problem: String, table: &Description, config: &Config) -> String {
     let identity = if table.key.is_empty() || table.is_key_deferrable {
         "FULL"
     } else {
         "DEFAULT"
     };
-    let part = table.parts.iter().find(|it| !it.has_identity);
-    let mut text = part.map_or(harm, |it| {
+    let leaf = table.leaves.iter().find(|it| !it.has_identity);
+    let mut text = leaf.map_or(identity_problem, |it| {
         format!("run `ALTER TABLE {} REPLICA IDENTITY {identity}`", it.name)
     });
     text.extend(removal(table, config).map(|it| format!(", or end its capture with `{it}`")));

@@ -1,4 +1,5 @@
-//! How far the bucket has a topic. A consumer group cannot tell: it may have started late, or been moved.
+//! The offsets up to which the bucket has a topic, stored in the bucket itself. The consumer group's offsets
+//! cannot tell that, because the group may have started late, or been moved.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,14 +9,14 @@ use serde::{Deserialize, Serialize};
 use super::folder::Folder;
 use super::index::Gaps;
 
-/// No table's folder has a `+`, and readers of the topic's folder pass over a leading `_`.
+/// The object's name. No table's folder has a `+`, and query engines skip names with a leading `_`.
 const NAME: &str = "_rivven+offsets.json";
 
 pub(super) type Offsets = BTreeMap<u32, u64>;
 
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Ledger {
+pub(super) struct TopicOffsets {
     /// Where each partition continues.
     pub(super) next: Offsets,
     pub(super) gaps: Gaps,
@@ -23,7 +24,7 @@ pub(super) struct Ledger {
     pub(super) tables: BTreeSet<String>,
 }
 
-impl Ledger {
+impl TopicOffsets {
     pub(super) async fn read(topic: &Folder) -> Result<Option<Self>> {
         let (stored, _) = topic.json(NAME).await.with_context(|| remedy(topic))?;
         Ok(stored)
@@ -32,15 +33,15 @@ impl Ledger {
     pub(super) async fn update(topic: &Folder, change: impl FnOnce(&mut Self)) -> Result<Self> {
         let (stored, mode) = topic.json(NAME).await.with_context(|| remedy(topic))?;
         let stored: Self = stored.unwrap_or_default();
-        let mut ledger = stored.clone();
-        change(&mut ledger);
-        if ledger != stored {
+        let mut offsets = stored.clone();
+        change(&mut offsets);
+        if offsets != stored {
             topic
-                .put_if(NAME, serde_json::to_vec(&ledger)?, mode)
+                .put_if(NAME, serde_json::to_vec(&offsets)?, mode)
                 .await
                 .with_context(|| remedy(topic))?;
         }
-        Ok(ledger)
+        Ok(offsets)
     }
 
     pub(super) fn next(&self, partition: u32) -> u64 {

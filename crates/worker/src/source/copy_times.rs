@@ -14,7 +14,8 @@ use crate::lock::Lock;
 pub(crate) struct CopyTimes(Lock<BTreeMap<String, i64>>);
 
 impl CopyTimes {
-    /// The time is later than `saved` and all earlier ones, even if the clock has gone back.
+    /// Records a copy of the table. Its time is later than `saved`, the last time in the checkpoint, and than
+    /// all earlier copies, even if the clock has gone back.
     pub(crate) fn note(&self, table: &str, saved: Option<i64>) {
         let earliest = self.last().max(saved).unwrap_or(0) + 1;
         self.0.lock().insert(
@@ -27,6 +28,7 @@ impl CopyTimes {
         self.0.lock().values().max().copied()
     }
 
+    /// The tables with a copy after `time`.
     pub(crate) fn after(&self, time: Option<i64>) -> Vec<String> {
         let times = self.0.lock();
         let later = times.iter().filter(|(_, at)| Some(**at) > time);

@@ -10,7 +10,8 @@ use crate::broker::{Broker, Partition};
 /// More than one record is read, because the invisible marker at the end of a gap counts as one.
 const PAGE: usize = 4;
 
-/// The last record within `offsets`. The number of requests grows with the logarithm of a gap.
+/// The last record within `offsets`. It steps back by doubling distances until it finds a record, and then
+/// bisects, so the number of requests grows with the logarithm of a gap.
 pub(crate) async fn last_record(
     broker: &mut Broker,
     partition: &Partition,
@@ -22,7 +23,8 @@ pub(crate) async fn last_record(
         Ok(records.pop())
     };
     // No record is at or after `empty`.
-    let (mut empty, mut step) = (offsets.end, 1_u64);
+    let mut empty = offsets.end;
+    let mut step = 1_u64;
     let mut last = loop {
         if empty <= offsets.start {
             return Ok(None);
@@ -31,7 +33,8 @@ pub(crate) async fn last_record(
         if let Some(record) = read(from).await? {
             break record;
         }
-        (empty, step) = (from, step.saturating_mul(2));
+        empty = from;
+        step = step.saturating_mul(2);
     };
     while last.offset + 1 < empty {
         let middle = (last.offset + 1).midpoint(empty - 1);

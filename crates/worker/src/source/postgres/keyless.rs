@@ -9,32 +9,33 @@ use serde::Deserialize;
 
 use super::config::Config;
 use super::connection::{Connection, cells};
+use super::copy_steps::CopyFailure;
+use super::copy_steps::{self, UNDEFINED_OBJECTS, is_current};
 use super::description::Description;
-use super::locks::Guard;
-use super::login::Lazy;
-use super::reading::CopyFailure;
-use super::reading::{self, MISSING, is_current};
-use crate::source::copy::{CHUNK_BYTES, ChunkRows};
+use super::locks::DdlGuard;
+use super::login::LazyConnection;
+use crate::source::pacing::{CHUNK_BYTES, ChunkLimit};
 
 /// How many pages one query scans, in all partitions together.
 const PAGES: u64 = 256;
 
-pub(crate) struct Piece {
-    /// Its transaction has the snapshot.
-    holder: Connection,
+pub(crate) struct KeylessScan {
+    /// The connection whose open transaction keeps the snapshot alive.
+    snapshot_holder: Connection,
     table: Description,
     method: Method,
     pub(crate) is_done: bool,
 }
 
 enum Method {
+    /// Short transactions read ranges of heap pages by `ctid`.
     Pages(Box<Pages>),
-    /// The holder runs one query, because the table cannot be read by addresses.
-    Query(Guard),
+    /// The snapshot's own transaction runs one long query, because the table cannot be read by `ctid`.
+    Query(DdlGuard),
 }
 
 struct Pages {
-    session: Lazy,
+    session: LazyConnection,
     snapshot: String,
     select: String,
     size: Size,
@@ -42,7 +43,7 @@ struct Pages {
     first: u64,
     /// The condition for the rest of that range.
     rest: String,
-    limit: ChunkRows,
+    limit: ChunkLimit,
 }
 
 #[derive(Deserialize)]
@@ -50,25 +51,26 @@ struct Size {
     /// The pages of the largest partition.
     pages: u64,
     parts: u64,
+    /// All partitions are heap tables, and the user may select `ctid`.
     has_addresses: bool,
 }
 
-impl Piece {
+impl KeylessScan {
     /// `columns` and `from` are the parts of the query for all rows.
     pub(crate) async fn open(
-        mut holder: Connection,
+        mut snapshot_holder: Connection,
         config: &Config,
         table: &Description,
         columns: &str,
         from: &str,
     ) -> Result<Self> {
-        let size = measure(&mut holder, table.oid).await?;
+        let size = measure(&mut snapshot_holder, table.oid).await?;
         // PostgreSQL 13 would scan the whole table for each range.
-        let method = if size.has_addresses && holder.version >= 14 {
+        let method = if size.has_addresses && snapshot_holder.version >= 14 {
             let comma = if columns.is_empty() { "" } else { "," };
             Method::Pages(Box::new(Pages {
-                session: Lazy::default(),
-                snapshot: holder
+                session: LazyConnection::default(),
+                snapshot: snapshot_holder
                     .execute("SELECT pg_export_snapshot()")
                     .await?
                     .concat(),
@@ -76,15 +78,17 @@ impl Piece {
                 size,
                 first: 0,
                 rest: String::new(),
-                limit: ChunkRows::default(),
+                limit: ChunkLimit::default(),
             }))
         } else {
-            let guard = Guard::start(&mut holder, config).await?;
-            holder.start(&format!("SELECT {columns} {from}")).await?;
+            let guard = DdlGuard::start(&mut snapshot_holder, config).await?;
+            snapshot_holder
+                .start(&format!("SELECT {columns} {from}"))
+                .await?;
             Method::Query(guard)
         };
         Ok(Self {
-            holder,
+            snapshot_holder,
             table: table.clone(),
             method,
             is_done: false,
@@ -98,8 +102,8 @@ impl Piece {
             Method::Pages(pages) => {
                 let result = pages.next(config, &self.table).await;
                 if let Err(failure) = &result {
-                    pages.session = Lazy::default();
-                    if MISSING.contains(&failure.code()) {
+                    pages.session = LazyConnection::default();
+                    if UNDEFINED_OBJECTS.contains(&failure.sqlstate()) {
                         return Err(CopyFailure::Interrupted);
                     }
                 }
@@ -108,8 +112,8 @@ impl Piece {
                 Ok(rows)
             }
             Method::Query(guard) => {
-                let result = continue_query(&mut self.holder, &self.table).await;
-                if guard.gave_way() {
+                let result = continue_query(&mut self.snapshot_holder, &self.table).await;
+                if guard.has_terminated_reader() {
                     return Err(CopyFailure::Interrupted);
                 }
                 let (rows, is_done) = result?;
@@ -124,16 +128,16 @@ impl Piece {
             pages.session.close().await;
         }
         // A clean close only avoids a warning in the server's log.
-        let _ = self.holder.close().await;
+        let _ = self.snapshot_holder.close().await;
     }
 }
 
-/// Also returns whether these are the last rows.
+/// Reads the next rows of the long query, and returns whether they are the last.
 async fn continue_query(
     connection: &mut Connection,
     table: &Description,
 ) -> Result<(Vec<DataRowBody>, bool), CopyFailure> {
-    let (rows, bytes) = reading::next_rows(connection).await?;
+    let (rows, bytes) = copy_steps::next_rows(connection).await?;
     let is_done = bytes <= CHUNK_BYTES;
     if is_done && !is_current(connection, table).await? {
         return Err(CopyFailure::Interrupted);
@@ -141,8 +145,8 @@ async fn continue_query(
     Ok((rows, is_done))
 }
 
-/// Asks for the partitions again, because the description may lack a new one.
-async fn measure(holder: &mut Connection, oid: u32) -> Result<Size> {
+/// Reads the size of the table. It lists the partitions again, because the description may lack a new one.
+async fn measure(snapshot_holder: &mut Connection, oid: u32) -> Result<Size> {
     let sql = format!(
         "SELECT coalesce(max(pg_relation_size(c.oid)), 0) / current_setting('block_size')::int AS pages,
             count(*) AS parts,
@@ -152,9 +156,9 @@ async fn measure(holder: &mut Connection, oid: u32) -> Result<Size> {
             AND c.oid IN (SELECT relid::oid FROM pg_partition_tree({oid}::oid) UNION SELECT {oid}::oid)"
     );
     // The rollback releases the locks.
-    holder.execute("SAVEPOINT s").await?;
-    let size = holder.select_one(&sql).await?;
-    holder.execute("ROLLBACK TO s; RELEASE s").await?;
+    snapshot_holder.execute("SAVEPOINT s").await?;
+    let size = snapshot_holder.select_one(&sql).await?;
+    snapshot_holder.execute("ROLLBACK TO s; RELEASE s").await?;
     Ok(size)
 }
 
@@ -165,7 +169,7 @@ impl Pages {
         table: &Description,
     ) -> Result<Vec<DataRowBody>, CopyFailure> {
         let connection = self.session.get(config).await?;
-        reading::begin(connection, Some(&self.snapshot)).await?;
+        copy_steps::begin(connection, Some(&self.snapshot)).await?;
         let end = self.first + PAGES.div_ceil(self.size.parts.max(1));
         let sql = format!(
             "SET LOCAL enable_seqscan = off;
@@ -173,11 +177,12 @@ impl Pages {
             self.select, self.first, self.rest, self.limit.rows
         );
         connection.start(&sql).await?;
-        let (rows, bytes) = reading::next_rows(connection).await?;
-        let is_cut = bytes > CHUNK_BYTES;
-        if is_cut {
-            // Stops the query. The last one is never cut, so a rewrite is still noticed.
-            self.session = Lazy::default();
+        let (rows, bytes) = copy_steps::next_rows(connection).await?;
+        let is_oversized = bytes > CHUNK_BYTES;
+        if is_oversized {
+            // Closing the connection stops the query. The last query always runs to its end, so a rewrite of
+            // the table is still noticed.
+            self.session = LazyConnection::default();
         } else {
             if !is_current(connection, table).await? {
                 return Err(CopyFailure::Interrupted);
@@ -186,11 +191,12 @@ impl Pages {
         }
         if let Some(last) = rows
             .last()
-            .filter(|_| is_cut || rows.len() == self.limit.rows)
+            .filter(|_| is_oversized || rows.len() == self.limit.rows)
         {
             self.rest = after(last)?;
         } else {
-            (self.first, self.rest) = (end, String::new());
+            self.first = end;
+            self.rest = String::new();
         }
         if !rows.is_empty() {
             self.limit.adapt(rows.len(), bytes);

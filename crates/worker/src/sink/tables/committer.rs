@@ -1,4 +1,7 @@
 //! Adds each batch to the indexes of its tables, and notices which records the bucket lacks.
+//!
+//! Records that have expired before the sink read them are a *gap*. Any table of the topic may then lack
+//! changes, so all are marked as incomplete until they are copied again.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -11,32 +14,32 @@ use object_store::path::Path;
 use rivven_broker_client::Reader;
 use tokio::sync::Mutex;
 
-use super::addition::{self, Addition};
 use super::catalog::Catalog;
 use super::folder::Folder;
 use super::index::Gaps;
-use super::ledger::{Ledger, Offsets};
-use super::merge::Merging;
+use super::merge::MergeSettings;
+use super::new_object::{self, NewObject};
 use super::schema::TextType;
 use super::table::Table;
+use super::topic_offsets::{Offsets, TopicOffsets};
 use crate::broker::{Broker, Partition};
-use crate::connector::Context;
-use crate::sink::destination::{Batch, Replica};
+use crate::context::Context;
+use crate::sink::destination::{Batch, Committer};
 
 const CONCURRENT_TABLES: usize = 8;
 
 #[derive(Default)]
 struct Topic {
-    /// Where each partition continues. The ledger gets a new one only with the next batch.
+    /// Where each partition continues. The bucket learns of a new partition only with the next batch.
     next: Offsets,
-    /// The gaps that the indexes of all tables know.
+    /// The gaps that have been written to the indexes of all tables.
     checked: Option<Gaps>,
 }
 
 pub(crate) struct Tables {
     root: Folder,
     catalog: Arc<Catalog>,
-    merging: Option<Merging>,
+    merging: Option<MergeSettings>,
     topics: Mutex<HashMap<String, Topic>>,
 }
 
@@ -45,7 +48,7 @@ impl Tables {
         store: Arc<dyn ObjectStore>,
         path: Path,
         url: String,
-        merging: Option<Merging>,
+        merging: Option<MergeSettings>,
         text_types: BTreeSet<TextType>,
     ) -> Self {
         Self {
@@ -57,21 +60,27 @@ impl Tables {
     }
 
     /// Must precede the upload of an object, so that no merge deletes it.
-    pub(crate) async fn announce(&self, batch: &Arc<Batch>, addition: Addition) {
-        self.catalog.uploads.lock().await.add(batch, addition);
+    pub(crate) async fn register_upload(&self, batch: &Arc<Batch>, new_object: NewObject) {
+        self.catalog.uploads.lock().await.add(batch, new_object);
     }
 
-    /// Visits all tables of a topic at the start and after each gap, because one may never change again.
-    async fn check(&self, folder: &Folder, topic: &mut Topic, ledger: &Ledger) -> Result<()> {
-        if topic.checked.as_ref() == Some(&ledger.gaps) {
+    /// Writes the topic's gaps to the indexes of all its tables, at the start and after each gap. That cannot
+    /// wait for a table's next change, which may never come.
+    async fn check(
+        &self,
+        folder: &Folder,
+        topic: &mut Topic,
+        offsets: &TopicOffsets,
+    ) -> Result<()> {
+        if topic.checked.as_ref() == Some(&offsets.gaps) {
             return Ok(());
         }
         let check = |name: String| async move {
             let table = folder.child(&name)?;
-            if ledger.tables.contains(&name)
-                || !ledger.gaps.is_empty() && Table::is_inherited(&table).await?
+            if offsets.tables.contains(&name)
+                || !offsets.gaps.is_empty() && Table::is_legacy(&table).await?
             {
-                self.update(&table, ledger, |_| {}).await?;
+                self.update(&table, offsets, |_| {}).await?;
             }
             anyhow::Ok(())
         };
@@ -79,49 +88,50 @@ impl Tables {
         names
             .try_for_each_concurrent(CONCURRENT_TABLES, check)
             .await?;
-        topic.checked = Some(ledger.gaps.clone());
+        topic.checked = Some(offsets.gaps.clone());
         Ok(())
     }
 
     async fn update(
         &self,
         folder: &Folder,
-        ledger: &Ledger,
+        offsets: &TopicOffsets,
         change: impl FnOnce(&mut Table),
     ) -> Result<()> {
         let change = |table: &mut Table| {
-            if table.index.is_new() && ledger.tables.contains(folder.name()) {
+            if table.index.is_new() && offsets.tables.contains(folder.name()) {
                 table.index.lacks = Some("its index was deleted".into());
             }
             change(table);
-            table.index.check(&ledger.gaps);
+            table.index.check(&offsets.gaps);
             Ok(())
         };
         self.catalog.update(folder, change).await.map(drop)
     }
 
-    async fn list(&self, batch: &Batch, ledger: &Ledger) -> Result<()> {
+    async fn add_to_indexes(&self, batch: &Batch, offsets: &TopicOffsets) -> Result<()> {
         let partition = batch.partition.index;
-        let gaps = ledger.gaps.get(&partition).copied().unwrap_or(0);
-        let list = |(path, additions): (Path, Vec<Arc<Addition>>)| async move {
+        let gaps = offsets.gaps.get(&partition).copied().unwrap_or(0);
+        let add_to_indexes = |(path, new_objects): (Path, Vec<Arc<NewObject>>)| async move {
             let store = self.root.store.clone();
             let folder = Folder { store, path };
-            let add = |it: &mut Table| addition::apply(&mut it.index, &additions, partition, gaps);
-            self.update(&folder, ledger, add).await?;
+            let add =
+                |it: &mut Table| new_object::apply(&mut it.index, &new_objects, partition, gaps);
+            self.update(&folder, offsets, add).await?;
             (self.catalog.uploads.lock().await).remove(batch, &folder.path);
             batch.delivery.add_object(folder.path.into());
             Ok(())
         };
-        let tables = self.catalog.uploads.lock().await.of(batch);
+        let tables = self.catalog.uploads.lock().await.for_batch(batch);
         let tables = stream::iter(tables).map(Ok);
         tables
-            .try_for_each_concurrent(CONCURRENT_TABLES, list)
+            .try_for_each_concurrent(CONCURRENT_TABLES, add_to_indexes)
             .await
     }
 }
 
 #[async_trait]
-impl Replica for Tables {
+impl Committer for Tables {
     fn start(&self, context: &Context) {
         if self.catalog.status.set(context.status.clone()).is_ok()
             && let Some(merging) = self.merging
@@ -131,14 +141,15 @@ impl Replica for Tables {
     }
 
     async fn resume(&self, partition: &Partition, committed: u64) -> Result<u64> {
-        let (folder, mut topics) = (self.root.child(&partition.topic)?, self.topics.lock().await);
+        let folder = self.root.child(&partition.topic)?;
+        let mut topics = self.topics.lock().await;
         let topic = topics.entry(partition.topic.clone()).or_default();
-        let next = match Ledger::read(&folder).await? {
-            Some(ledger) => {
-                self.check(&folder, topic, &ledger).await?;
-                ledger.next(partition.index).min(committed)
+        let next = match TopicOffsets::read(&folder).await? {
+            Some(offsets) => {
+                self.check(&folder, topic, &offsets).await?;
+                offsets.next(partition.index).min(committed)
             }
-            None if committed > 0 && is_inherited(&folder).await? => committed,
+            None if committed > 0 && is_legacy(&folder).await? => committed,
             None => 0,
         };
         topic.next.insert(partition.index, next);
@@ -147,59 +158,62 @@ impl Replica for Tables {
 
     async fn commit(&self, context: &Context, batch: &Batch) -> Result<()> {
         let Partition { topic: name, index } = &batch.partition;
-        let (folder, mut topics) = (self.root.child(name)?, self.topics.lock().await);
+        let folder = self.root.child(name)?;
+        let mut topics = self.topics.lock().await;
         let topic = topics.entry(name.clone()).or_default();
-        let note_gap = |ledger: &mut Ledger| {
+        let note_gap = |offsets: &mut TopicOffsets| {
             for (partition, next) in &topic.next {
-                ledger.next.entry(*partition).or_insert(*next);
+                offsets.next.entry(*partition).or_insert(*next);
             }
-            if batch.start > ledger.next(*index) {
-                *ledger.gaps.entry(*index).or_default() += 1;
-                ledger.next.insert(*index, batch.start);
+            if batch.start > offsets.next(*index) {
+                *offsets.gaps.entry(*index).or_default() += 1;
+                offsets.next.insert(*index, batch.start);
             }
         };
-        let ledger = Ledger::update(&folder, note_gap).await?;
-        self.check(&folder, topic, &ledger).await?;
+        let offsets = TopicOffsets::update(&folder, note_gap).await?;
+        self.check(&folder, topic, &offsets).await?;
+        // Detects that the topic was deleted and created again.
         if batch.start == 0
             && let Some(time) = self.catalog.published_at(&folder.path)
             && batch.records.first().is_some_and(|it| it.timestamp > time)
             && begins_after(context, name, time).await?
         {
             for table in self.catalog.names(&folder.path) {
-                self.update(&folder.child(&table)?, &ledger, |it| {
+                self.update(&folder.child(&table)?, &offsets, |it| {
                     it.index.note_new_topic();
                 })
                 .await?;
             }
         }
-        self.list(batch, &ledger).await?;
+        self.add_to_indexes(batch, &offsets).await?;
         topic.next.insert(*index, batch.next);
         if self.catalog.has_ended_copies(&folder.path) {
             let ends = ends(context, name).await?;
             for table in self.catalog.copied(&folder.path, &ends, &topic.next) {
-                self.update(&table, &ledger, |it| it.index.finish_copy())
+                self.update(&table, &offsets, |it| it.index.finish_copy())
                     .await?;
             }
         }
-        let advance = |ledger: &mut Ledger| {
-            ledger.next.insert(*index, batch.next);
-            ledger.tables.extend(self.catalog.names(&folder.path));
+        let advance = |offsets: &mut TopicOffsets| {
+            offsets.next.insert(*index, batch.next);
+            offsets.tables.extend(self.catalog.names(&folder.path));
         };
-        Ledger::update(&folder, advance).await.map(drop)
+        TopicOffsets::update(&folder, advance).await.map(drop)
     }
 }
 
-/// Whether a worker without a ledger has stored the topic so far.
-async fn is_inherited(topic: &Folder) -> Result<bool> {
+/// Whether the topic's tables were written by a worker version that stored no offsets in the bucket.
+async fn is_legacy(topic: &Folder) -> Result<bool> {
     for name in topic.folders().await? {
-        if Table::is_inherited(&topic.child(&name)?).await? {
+        if Table::is_legacy(&topic.child(&name)?).await? {
             return Ok(true);
         }
     }
     Ok(false)
 }
 
-/// Whether a topic has never had a record until `time`, so that those in the bucket are of an earlier one.
+/// Whether the topic's very first records are newer than `time`. Older rows in the bucket then come from a
+/// deleted topic of the same name.
 async fn begins_after(context: &Context, topic: &str, time: i64) -> Result<bool> {
     let mut broker = Broker::without_retries(context);
     for partition in broker.partitions_of(&[topic.to_owned()].into()).await? {
@@ -220,9 +234,11 @@ async fn begins_after(context: &Context, topic: &str, time: i64) -> Result<bool>
     Ok(true)
 }
 
-/// Uses a connection of its own, because the sink does not replace its one while it retries a batch.
+/// The end offset of each partition. It opens a new connection, because the sink does not replace a broken
+/// one while it retries a batch.
 async fn ends(context: &Context, topic: &str) -> Result<Offsets> {
-    let (mut broker, mut ends) = (Broker::without_retries(context), Offsets::new());
+    let mut broker = Broker::without_retries(context);
+    let mut ends = Offsets::new();
     for partition in broker.partitions_of(&[topic.to_owned()].into()).await? {
         ends.insert(partition.index, broker.bounds(&partition).await?.end);
     }

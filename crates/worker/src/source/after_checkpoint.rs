@@ -11,27 +11,29 @@ use rivven_broker_client::Reader;
 use rivven_broker_client::pack::unpack;
 
 use super::event::Generation;
-use super::marks::Marks;
+use super::last_records::LastRecords;
 use crate::broker::{Broker, Partition};
 use crate::change_record::{Kind, Record};
 
 /// Other producers of a topic must not delay the start of an idle source without limit.
 const MAX_RECORDS: u64 = 200_000;
 const PAGE: usize = 1000;
-/// So many changes of a pack count as one record, because a source publishes them that much faster.
+/// This many changes of a pack count as one record towards the limit, because a source publishes them that
+/// much faster.
 const PACKED_CHANGES: usize = 10;
 
-/// Tells the records of a source from those of others.
+/// Distinguishes the records of this source from those of other producers in the same topics.
 #[derive(Clone, Default)]
-pub(crate) struct Own {
+pub(crate) struct OwnTables {
     /// The topic of each table.
     pub(crate) tables: BTreeMap<String, String>,
-    /// Its `metadata.database`, and that of its checkpoint, which is another one after a failover.
+    /// The source's `metadata.database` now and in its checkpoint. The two differ after a failover.
     pub(crate) databases: Vec<String>,
 }
 
+/// A summary of the records that followed a checkpoint.
 #[derive(Default)]
-pub(crate) struct Tail {
+pub(crate) struct AfterCheckpoint {
     /// The tables that have the `truncate` of a copy.
     pub(crate) copies: BTreeSet<String>,
     /// The highest position of each of the source's tables that has records.
@@ -40,7 +42,7 @@ pub(crate) struct Tail {
     pub(crate) generation: Generation,
 }
 
-impl Own {
+impl OwnTables {
     pub(crate) fn topics(&self) -> BTreeSet<String> {
         self.tables.values().cloned().collect()
     }
@@ -64,7 +66,8 @@ pub(crate) async fn scan(
     limit: u64,
     mut visit: impl FnMut(Record, i64),
 ) -> Result<bool> {
-    let (mut reader, mut count) = (Reader::new(partition.clone(), offsets, None), 0);
+    let mut reader = Reader::new(partition.clone(), offsets, None);
+    let mut count = 0;
     while !reader.rest.is_empty() && count < limit {
         for record in reader.next(broker, PAGE).await? {
             let changes = unpack(record);
@@ -79,22 +82,24 @@ pub(crate) async fn scan(
     Ok(reader.rest.is_empty())
 }
 
-impl Tail {
-    /// `marks` are those of the checkpoint, which the broker received at `saved_at`.
+impl AfterCheckpoint {
+    /// `last_records` are those of the checkpoint, which the broker received at `saved_at`.
     pub(crate) async fn read(
         broker: &mut Broker,
-        own: &Own,
-        marks: &Marks,
+        own: &OwnTables,
+        last_records: &LastRecords,
         saved_at: i64,
     ) -> Result<Self> {
-        let mut tail = Self::default();
+        let mut after_checkpoint = Self::default();
         for partition in broker.partitions_of(&own.topics()).await? {
-            let (bounds, known) = (broker.bounds(&partition).await?, marks.end(&partition));
+            let bounds = broker.bounds(&partition).await?;
+            let known = last_records.end(&partition);
             let offsets = known.max(bounds.start)..bounds.end;
             let visit = |record: Record, time| {
-                // Without a mark, the partition may begin with the records of an earlier source.
+                // If the checkpoint names no record here, the partition may begin with those of an earlier
+                // source.
                 if (known > 0 || time >= saved_at) && !own.is_foreign(&record) {
-                    tail.add(own.has(&record, &partition), record);
+                    after_checkpoint.add(own.has(&record, &partition), record);
                 }
             };
             if !scan(broker, &partition, offsets, MAX_RECORDS, visit).await? {
@@ -103,7 +108,7 @@ impl Tail {
                 );
             }
         }
-        Ok(tail)
+        Ok(after_checkpoint)
     }
 
     fn add(&mut self, is_own_table: bool, record: Record) {

@@ -1,4 +1,7 @@
 //! The tables of a CDC source: it applies events to their [states](TableState), and reports and stores these.
+//!
+//! A table is *stale* if its records may differ from it, and *blocked* while the cause of that lasts. To
+//! *invalidate* a table is to copy it again, or to report it as stale if the snapshot mode forbids copies.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
@@ -7,23 +10,23 @@ use anyhow::{Result, anyhow, ensure};
 use chrono::Utc;
 use serde::{Deserialize, Serialize};
 
+use super::capture_settings::{CaptureSettings, SettingsByTable};
 use super::cdc::Cdc;
-use super::columns::{Columns, Histories};
 use super::command;
 use super::publisher::Publisher;
-use super::recipe::{Recipe, Recipes};
 use super::rule::Rule;
+use super::schema_history::{Columns, SchemaHistory};
 use super::selection::{Selection, SnapshotMode};
-use super::table_state::{Attempt, Doubt, Event, Pending, Repair, TableState};
-use super::verdicts::Verdict;
-use crate::connector::Context;
+use super::table_state::{CopyAttempt, Event, PendingCopy, Repair, Staleness, TableState};
+use super::verify_results::Verdict;
+use crate::context::Context;
 use crate::error::{Failure, TableFailure};
 use crate::status::{CopyProgress, StaleTable};
 
 const SKIP: &str = "or set skip_failing_tables to go on with the other tables";
 const DESELECTED: &str = "the settings no longer select it (a list of tables replaces whole schemas): select it again, or name it in exclude_tables";
 const WITHHELD: &str = "the source had no history of its masks, and so withheld dropped and renamed columns from older changes";
-const VANISHED: &str = "it was dropped, renamed or unpublished, and readers keep its last rows: bring it back, or name it in exclude_tables";
+const DROPPED: &str = "it was dropped, renamed or unpublished, and readers keep its last rows: bring it back, or name it in exclude_tables";
 
 /// What keeps tables from being captured, by their `stream` names.
 pub(crate) type Problems = BTreeMap<String, String>;
@@ -31,9 +34,9 @@ pub(crate) type Problems = BTreeMap<String, String>;
 /// The states in a checkpoint, in the form that earlier worker versions read and write.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Stored {
+pub(crate) struct StoredStates {
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub(crate) pending: BTreeMap<String, Pending>,
+    pub(crate) pending: BTreeMap<String, PendingCopy>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) stale: BTreeMap<String, String>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
@@ -43,53 +46,57 @@ pub(crate) struct Stored {
     failures: BTreeMap<String, String>,
 }
 
-impl Stored {
+impl StoredStates {
     pub(crate) fn block(&mut self, table: &str, cause: &str) {
         self.stale.insert(table.to_owned(), cause.to_owned());
         self.repairs.insert(table.to_owned(), Repair::AfterCause);
     }
 }
 
-pub(crate) struct Roster<'a> {
+/// What a running source knows about each of its tables, by `schema.table`.
+pub(crate) struct TableRegistry<'a> {
     context: &'a Context,
     source: &'a Cdc,
     states: BTreeMap<String, TableState>,
-    /// The tables in [`TableState::Copying`], for which the stream looks after every change.
+    /// An index of the tables in [`TableState::Copying`], because the stream asks for them after every
+    /// change.
     copying: BTreeSet<String>,
-    pub(crate) recipes: Recipes,
-    pub(crate) histories: Histories,
-    /// The checkpoint is from a worker version without recipes, which may have captured any table.
-    pub(super) is_upgraded: bool,
+    pub(crate) capture_settings: SettingsByTable,
+    pub(crate) schema_history: SchemaHistory,
+    /// The checkpoint is from a worker version without capture settings, which may have captured any table.
+    pub(super) has_legacy_checkpoint: bool,
     /// The time of the last copy that the newest checkpoint includes.
     pub(super) last_copy: Option<i64>,
-    /// Tables whose rows that a copy has read are obsolete. The copier clears this set.
+    /// The tables whose copy must begin again, so that rows already read must not be published. The copier
+    /// clears this set.
     pub(crate) restarted: BTreeSet<String>,
 }
 
-impl<'a> Roster<'a> {
+impl<'a> TableRegistry<'a> {
     pub(crate) fn new(context: &'a Context, source: &'a Cdc) -> Self {
         Self {
             context,
             source,
             states: BTreeMap::new(),
             copying: BTreeSet::new(),
-            is_upgraded: false,
+            has_legacy_checkpoint: false,
             last_copy: None,
-            recipes: Recipes::new(),
-            histories: Histories::default(),
+            capture_settings: SettingsByTable::new(),
+            schema_history: SchemaHistory::default(),
             restarted: BTreeSet::new(),
         }
     }
 
-    pub(crate) fn load(&mut self, mut stored: Stored, copied: BTreeSet<String>) {
+    /// Restores the states from a checkpoint. `copied` has the tables of which a copy has ever ended.
+    pub(crate) fn load(&mut self, mut stored: StoredStates, copied: BTreeSet<String>) {
         for table in copied {
             self.set(&table, TableState::InSync);
         }
         for (table, copy) in stored.pending {
             let is_copied = self.state(&table).is_copied();
-            let attempt = Attempt {
+            let attempt = CopyAttempt {
                 copy,
-                doubt: None,
+                staleness: None,
                 is_copied,
             };
             let state = match stored.failures.remove(&table) {
@@ -101,16 +108,19 @@ impl<'a> Roster<'a> {
         for (table, cause) in stored.stale {
             let repair = stored.repairs.remove(&table).unwrap_or_default();
             let state = self.state(&table).clone();
-            self.set(&table, state.with_doubt(Some(Doubt { cause, repair })));
+            self.set(
+                &table,
+                state.with_staleness(Some(Staleness { cause, repair })),
+            );
         }
     }
 
-    pub(crate) fn stored(&self) -> Stored {
-        let mut stored = Stored::default();
+    pub(crate) fn stored(&self) -> StoredStates {
+        let mut stored = StoredStates::default();
         for (table, state) in &self.states {
             if let Some(copy) = state.copy() {
-                let copy = Pending {
-                    is_clean: false,
+                let copy = PendingCopy {
+                    skips_truncate: false,
                     ..copy.clone()
                 };
                 stored.pending.insert(table.clone(), copy);
@@ -118,7 +128,7 @@ impl<'a> Roster<'a> {
             if let Some(cause) = state.failure() {
                 stored.failures.insert(table.clone(), cause.clone());
             }
-            if let Some(Doubt { cause, repair }) = state.doubt() {
+            if let Some(Staleness { cause, repair }) = state.staleness() {
                 stored.stale.insert(table.clone(), cause.clone());
                 stored.repairs.insert(table.clone(), *repair);
             }
@@ -141,7 +151,7 @@ impl<'a> Roster<'a> {
     }
 
     /// The progress of a copy, which the copier advances.
-    pub(crate) fn copy_mut(&mut self, table: &str) -> Option<&mut Pending> {
+    pub(crate) fn copy_mut(&mut self, table: &str) -> Option<&mut PendingCopy> {
         match self.states.get_mut(table)? {
             TableState::Copying(attempt) => Some(&mut attempt.copy),
             _ => None,
@@ -176,7 +186,7 @@ impl<'a> Roster<'a> {
         }
     }
 
-    /// Changes the state of a table, and tells the user what they must know of that.
+    /// Changes the state of a table, and logs or reports the change.
     #[allow(
         clippy::needless_pass_by_value,
         reason = "callers make it for this call"
@@ -187,14 +197,14 @@ impl<'a> Roster<'a> {
         let cause = match &event {
             Event::Invalidated(cause) => Some(cause),
             Event::Unblocked => old.blocker(),
-            Event::Time(_) if new != old => old.doubt().map(|doubt| &doubt.cause),
+            Event::Time(_) if new != old => old.staleness().map(|staleness| &staleness.cause),
             _ => None,
         };
-        if cause.is_some() || matches!(event, Event::Requested | Event::Concealed) {
+        if cause.is_some() || matches!(event, Event::Requested | Event::RenamedFromExcluded) {
             self.restarted.insert(table.to_owned());
         }
-        if cause.is_some() || matches!(event, Event::Doubted(_)) {
-            self.source.memory.verdicts.note_doubt(table);
+        if cause.is_some() || matches!(event, Event::MarkedStale(_)) {
+            self.source.process.verify_results.note_stale(table);
         }
         match (cause.filter(|_| new.copy().is_some()), &event) {
             (Some(_), Event::Unblocked) => tracing::info!("{table} can be captured, and is copied"),
@@ -202,9 +212,9 @@ impl<'a> Roster<'a> {
             (None, _) => {}
         }
         if matches!(event, Event::CopyBegan | Event::Matched)
-            && let Some(recipe) = self.recipes.get_mut(table)
+            && let Some(settings) = self.capture_settings.get_mut(table)
         {
-            recipe.is_edited = false;
+            settings.is_edited = false;
         }
         let command = || command::copy(self.context, table);
         if let Event::CopyFailed(cause) = &event {
@@ -212,9 +222,9 @@ impl<'a> Roster<'a> {
                 "cannot copy {table}: {cause}; to try again with the same settings, run `{}`",
                 command()
             ));
-        } else if let Some(Doubt { cause, .. }) = new.doubt()
+        } else if let Some(Staleness { cause, .. }) = new.staleness()
             && new.blocker().is_none()
-            && old.doubt().is_none_or(|old| old.cause != *cause)
+            && old.staleness().is_none_or(|old| old.cause != *cause)
         {
             self.context.status.error(&anyhow!(
                 "the records of {table} may differ from the table, because {cause}; to copy it again, run `{}`",
@@ -229,21 +239,22 @@ impl<'a> Roster<'a> {
         self.apply(table, Event::Invalidated(cause.to_owned()));
     }
 
-    pub(crate) fn doubt(&mut self, table: &str, cause: &str, repair: Repair) {
+    pub(crate) fn mark_stale(&mut self, table: &str, cause: &str, repair: Repair) {
         let cause = cause.to_owned();
-        self.apply(table, Event::Doubted(Doubt { cause, repair }));
+        self.apply(table, Event::MarkedStale(Staleness { cause, repair }));
     }
 
-    /// Lists a forgotten table without an error, because its records are right.
-    pub(crate) fn list(&mut self, table: &str, cause: &str) {
-        let doubt = Doubt {
+    /// Shows a dropped table among the stale ones, but counts no error, because its records are right.
+    pub(crate) fn list_as_stale(&mut self, table: &str, cause: &str) {
+        let staleness = Staleness {
             cause: cause.to_owned(),
             repair: Repair::OnRequest,
         };
-        self.set(table, TableState::Uncopied.with_doubt(Some(doubt)));
+        self.set(table, TableState::Uncopied.with_staleness(Some(staleness)));
     }
 
-    /// Fails unless the source may skip the changes of the `unfit` tables, which it could not publish.
+    /// Resumes the unfinished copies at startup. Fails if the changes of an `unfit` table can neither be
+    /// published nor skipped.
     pub(crate) fn start(&mut self, mut unfit: Problems) -> Result<()> {
         unfit.retain(|table, _| !self.may_skip(table));
         ensure!(unfit.is_empty(), "{}, {SKIP}", describe(&unfit));
@@ -253,8 +264,9 @@ impl<'a> Roster<'a> {
         Ok(())
     }
 
+    /// Whether the source has not yet completed a startup in this process.
     pub(crate) fn is_first_attempt(&self) -> bool {
-        !self.source.memory.has_started.load(Ordering::Relaxed)
+        !self.source.process.has_started.load(Ordering::Relaxed)
     }
 
     /// Plans the copy of a table that is captured at the start. A source that `is_new` has published nothing.
@@ -263,13 +275,13 @@ impl<'a> Roster<'a> {
             self.invalidate(table, "the snapshot mode is always");
         }
         self.apply(table, Event::Found);
-        self.set_clean(table, is_new);
+        self.set_skips_truncate(table, is_new);
     }
 
     /// Sets whether the table's copy can do without a `truncate`.
-    pub(crate) fn set_clean(&mut self, table: &str, is_clean: bool) {
+    pub(crate) fn set_skips_truncate(&mut self, table: &str, skips_truncate: bool) {
         if let Some(copy) = self.copy_mut(table) {
-            copy.is_clean = is_clean;
+            copy.skips_truncate = skips_truncate;
         }
     }
 
@@ -280,12 +292,12 @@ impl<'a> Roster<'a> {
 
     /// Call this before the `truncate` of a copy. The next checkpoint must include that copy.
     pub(crate) fn note_copy(&self, table: &str) {
-        self.source.memory.copies.note(table, self.last_copy);
-        self.source.memory.overlapping.lock().remove(table);
+        self.source.process.copies.note(table, self.last_copy);
+        self.source.process.overlapping.lock().remove(table);
     }
 
     /// Notes that a name no longer refers to the rows of an excluded table.
-    pub(crate) fn reveal(&mut self, table: &str) {
+    pub(crate) fn unhide(&mut self, table: &str) {
         if self.is_hidden(table) {
             self.forget(table);
         }
@@ -300,9 +312,9 @@ impl<'a> Roster<'a> {
         key: &[String],
     ) {
         let table = &rule.name();
-        let old = self.recipes.get(table);
+        let old = self.capture_settings.get(table);
         let is_keyless = key.is_empty() || !key.iter().all(|it| rule.shows(it));
-        let mut recipe = Recipe {
+        let mut settings = CaptureSettings {
             partitions: old
                 .filter(|it| is_keyless && it.topic == topic)
                 .and_then(|it| it.partitions),
@@ -311,21 +323,22 @@ impl<'a> Roster<'a> {
             has_types: self.source.include_types,
             is_deselected: false,
             is_implicit: rule.is_implicit,
-            departure: None,
+            removal_cause: None,
             is_edited: old.is_some_and(|it| it.is_edited),
             is_keyless,
         };
-        if let Some(cause) = old.and_then(|old| recipe.difference(old, columns)) {
-            recipe.is_edited = true;
+        if let Some(cause) = old.and_then(|old| settings.difference(old, columns)) {
+            settings.is_edited = true;
             self.invalidate(table, &cause);
         }
-        self.recipes.insert(table.clone(), recipe);
-        self.histories.note_catalog(rule, columns);
+        self.capture_settings.insert(table.clone(), settings);
+        self.schema_history.note_catalog(rule, columns);
     }
 
-    /// Calls [`Histories::pass_loss`], and returns whether the next changes can show more columns.
-    pub(crate) fn pass_loss(&mut self) -> bool {
-        let incomplete = self.histories.pass_loss();
+    /// Call this when the stream has caught up. Returns whether columns were withheld until now because the
+    /// schema history was lost, so that cached rules are outdated.
+    pub(crate) fn end_lost_history(&mut self) -> bool {
+        let incomplete = self.schema_history.end_lost_history();
         // A dropped table is neither copied nor listed as stale, so only this error names it.
         if let Some(tables) = incomplete.as_ref().filter(|it| !it.is_empty()) {
             self.context.status.error(&anyhow!(
@@ -336,14 +349,15 @@ impl<'a> Roster<'a> {
         incomplete.is_some()
     }
 
-    /// Calls [`Histories::settle`], and repairs what a replaced rule has hidden of the present columns.
-    pub(crate) fn settle(&mut self, rule: &Rule, columns: &Columns) -> bool {
-        let has_changed = self.histories.settle(rule, columns);
-        if let Some(column) = self.histories.take_withheld(rule, columns).first() {
+    /// Call this when the stream has passed the moment at which the table had `columns`. Copies the table if
+    /// an earlier rule has hidden values that are now wanted. Returns whether cached rules are outdated.
+    pub(crate) fn retire_old_rules(&mut self, rule: &Rule, columns: &Columns) -> bool {
+        let has_changed = self.schema_history.retire_old_rules(rule, columns);
+        if let Some(column) = self.schema_history.take_withheld(rule, columns).first() {
             let cause = format!("an earlier rule has hidden values of its column {column}");
             self.invalidate(&rule.name(), &cause);
         }
-        if self.histories.take_incomplete(&rule.name()) {
+        if self.schema_history.take_incomplete(&rule.name()) {
             self.invalidate(&rule.name(), WITHHELD);
         }
         has_changed
@@ -353,16 +367,16 @@ impl<'a> Roster<'a> {
     /// delete of a row before its insert, and has no key by which to remember it.
     pub(crate) async fn check_partitions(&mut self, publisher: &mut Publisher) -> Result<()> {
         let mut moved = Vec::new();
-        for (table, recipe) in &mut self.recipes {
-            if recipe.is_keyless
-                && !recipe.is_deselected
-                && let Some(count) = publisher.existing_partitions(&recipe.topic).await?
-                && recipe
+        for (table, settings) in &mut self.capture_settings {
+            if settings.is_keyless
+                && !settings.is_deselected
+                && let Some(count) = publisher.existing_partitions(&settings.topic).await?
+                && settings
                     .partitions
                     .replace(count)
                     .is_some_and(|old| old != count)
             {
-                recipe.is_edited = true;
+                settings.is_edited = true;
                 moved.push(table.clone());
             }
         }
@@ -375,17 +389,17 @@ impl<'a> Roster<'a> {
         Ok(())
     }
 
-    /// Lists the tables that have left without their owner naming them.
-    fn note_departures(&mut self, cause: &str, stays: impl Fn(&str, &Rule) -> bool) {
-        for (table, recipe) in &mut self.recipes {
+    /// Reports the tables whose capture has ended although the user has never named them in the settings.
+    fn report_removed(&mut self, cause: &str, stays: impl Fn(&str, &Rule) -> bool) {
+        for (table, settings) in &mut self.capture_settings {
             let has_records = self.states.get(table) != Some(&TableState::Hidden);
-            if recipe.is_implicit
-                && !recipe.is_deselected
+            if settings.is_implicit
+                && !settings.is_deselected
                 && has_records
-                && !stays(table, &recipe.rule)
+                && !stays(table, &settings.rule)
             {
-                recipe.is_deselected = true;
-                recipe.departure = Some(cause.to_owned());
+                settings.is_deselected = true;
+                settings.removal_cause = Some(cause.to_owned());
                 let error = anyhow!("{table} is no longer captured, because {cause}");
                 self.context.status.error(&error);
             }
@@ -393,28 +407,28 @@ impl<'a> Roster<'a> {
     }
 
     /// Lists the tables that the database no longer has, and whose readers get no `truncate`.
-    pub(crate) fn note_vanished(&mut self, exists: impl Fn(&str) -> bool) {
-        self.note_departures(VANISHED, |table, _| exists(table));
+    pub(crate) fn report_dropped(&mut self, exists: impl Fn(&str) -> bool) {
+        self.report_removed(DROPPED, |table, _| exists(table));
     }
 
-    /// Forgets the state of the tables that the settings no longer select, and keeps their recipes.
+    /// Forgets the state of the tables that the settings no longer select, and keeps their capture settings.
     pub(crate) fn deselect(
         &mut self,
         selection: &Selection,
         is_selected: impl Fn(&str, Option<&Rule>) -> bool,
     ) {
-        for recipe in self.recipes.values_mut() {
-            if selection.names(&recipe.rule.schema, &recipe.rule.table) {
-                recipe.is_implicit = false;
-                recipe.departure = None;
+        for settings in self.capture_settings.values_mut() {
+            if selection.names(&settings.rule.schema, &settings.rule.table) {
+                settings.is_implicit = false;
+                settings.removal_cause = None;
             }
         }
-        self.note_departures(DESELECTED, |table, rule| is_selected(table, Some(rule)));
-        for (table, recipe) in &mut self.recipes {
-            recipe.is_deselected |= !is_selected(table, Some(&recipe.rule));
+        self.report_removed(DESELECTED, |table, rule| is_selected(table, Some(rule)));
+        for (table, settings) in &mut self.capture_settings {
+            settings.is_deselected |= !is_selected(table, Some(&settings.rule));
         }
         for table in self.names(|_| true) {
-            if !is_selected(&table, self.recipes.get(&table).map(|it| &it.rule)) {
+            if !is_selected(&table, self.capture_settings.get(&table).map(|it| &it.rule)) {
                 self.set(&table, TableState::Uncopied);
             }
         }
@@ -422,11 +436,15 @@ impl<'a> Roster<'a> {
 
     /// Forgets a table that the database no longer has.
     pub(crate) fn forget(&mut self, table: &str) {
-        self.histories.forget(table);
+        self.schema_history.forget(table);
         self.set(table, TableState::Uncopied);
         self.restarted.insert(table.to_owned());
-        if self.recipes.get(table).is_some_and(|it| !it.is_deselected) {
-            self.recipes.remove(table);
+        if self
+            .capture_settings
+            .get(table)
+            .is_some_and(|it| !it.is_deselected)
+        {
+            self.capture_settings.remove(table);
         }
     }
 
@@ -443,7 +461,7 @@ impl<'a> Roster<'a> {
             !self.is_hidden(table) && self.state(table).blocker() != Some(problem)
         });
         for (table, problem) in &new {
-            self.doubt(table, problem, Repair::AfterCause);
+            self.mark_stale(table, problem, Repair::AfterCause);
         }
         if !new.is_empty() {
             self.context.status.error(&anyhow!(describe(&new)));
@@ -452,10 +470,13 @@ impl<'a> Roster<'a> {
 
     /// Whether the user has agreed that changes of this table are lost, or no reader has got any.
     fn may_skip(&self, table: &str) -> bool {
-        let is_captured = self.recipes.get(table).is_some_and(|it| !it.is_deselected);
+        let is_captured = self
+            .capture_settings
+            .get(table)
+            .is_some_and(|it| !it.is_deselected);
         self.source.skip_failing_tables
             || self.is_hidden(table)
-            || !(is_captured || self.is_upgraded || self.state(table).is_copied())
+            || !(is_captured || self.has_legacy_checkpoint || self.state(table).is_copied())
     }
 
     /// Handles the error of one change. Returns it unless the source may go on without that change.
@@ -467,7 +488,7 @@ impl<'a> Roster<'a> {
             return Err(Failure::Permanent(format!("{cause}, {SKIP}")));
         }
         // A copy would fail at the same row, after its `truncate` has emptied the readers' table.
-        self.doubt(
+        self.mark_stale(
             table,
             &format!("a change was skipped ({cause})"),
             Repair::OnRequest,
@@ -477,7 +498,8 @@ impl<'a> Roster<'a> {
 
     /// Applies what comparisons have found, and begins the copies that are due. Returns those.
     pub(crate) fn tick(&mut self, is_captured: impl Fn(&str) -> bool) -> BTreeSet<String> {
-        // Otherwise a copy or the end of a cause is still to come.
+        // A result of `verify` is ignored while the table is copied or blocked, because a copy will replace
+        // its rows anyway.
         let is_open = |table: &str| {
             let state = self.state(table);
             is_captured(table)
@@ -485,9 +507,15 @@ impl<'a> Roster<'a> {
                 && state.copy().is_none()
                 && state.blocker().is_none()
         };
-        for (table, verdict) in self.source.memory.verdicts.take(is_open) {
-            let repair = self.state(&table).doubt().map(|doubt| doubt.repair);
-            let is_edited = self.recipes.get(&table).is_some_and(|it| it.is_edited);
+        for (table, verdict) in self.source.process.verify_results.take(is_open) {
+            let repair = self
+                .state(&table)
+                .staleness()
+                .map(|staleness| staleness.repair);
+            let is_edited = self
+                .capture_settings
+                .get(&table)
+                .is_some_and(|it| it.is_edited);
             match verdict {
                 Verdict::Equal if repair.is_some() && !is_edited => {
                     tracing::info!("{table} is no longer stale, because verify has found it equal");
@@ -499,7 +527,7 @@ impl<'a> Roster<'a> {
                 // A difference that no copy repairs must not flood the topic.
                 Verdict::DiffersAgain => {
                     let cause = "verify has found a difference again after a copy";
-                    self.doubt(&table, cause, Repair::OnRequest);
+                    self.mark_stale(&table, cause, Repair::OnRequest);
                 }
                 Verdict::Equal | Verdict::Differs => {}
             }
@@ -512,7 +540,7 @@ impl<'a> Roster<'a> {
         stale
     }
 
-    /// Brings the status up to date. The arguments are about the copy that the source works on.
+    /// Brings the copy's progress and the stale tables in the status up to date. `table` is being copied.
     pub(crate) fn report(
         &self,
         table: Option<&String>,
@@ -528,15 +556,15 @@ impl<'a> Roster<'a> {
             tables_left: self.copying.len(),
             waiting_for,
         });
-        let departed = self
-            .recipes
+        let removed = self
+            .capture_settings
             .iter()
-            .filter_map(|(table, it)| Some((table, it.departure.clone()?)));
+            .filter_map(|(table, it)| Some((table, it.removal_cause.clone()?)));
         let stale = self
             .states
             .iter()
             .filter_map(|(table, it)| Some((table, it.report()?)));
-        let causes: BTreeMap<_, _> = departed.chain(stale).collect();
+        let causes: BTreeMap<_, _> = removed.chain(stale).collect();
         let entry = |(table, cause): (&String, String)| StaleTable {
             table: table.clone(),
             cause,

@@ -11,6 +11,8 @@
 //! So the records are right in the order of their positions and in that of their partitions, however
 //! often a kill repeats a step. An update that moves a row out of the remaining range has the whole
 //! row too, and so has an insert after the highest key, at which the copy ends.
+//!
+//! Debezium calls this a read-only incremental snapshot.
 
 use std::time::{Duration, Instant};
 
@@ -21,20 +23,21 @@ use mysql_async::prelude::Queryable;
 use super::catalog::{MISSING, NO_SUCH_TABLE};
 use super::changes::key;
 use super::chunk;
-use super::connection::{error_code, in_time};
-use super::copying::CopyFailure;
-use super::copying::{COMMITS, Outcome, begin, connect, finish, move_to_stream};
+use super::connection::{error_code, with_timeout};
+use super::copy_steps::CopyFailure;
+use super::copy_steps::{INVISIBLE_COMMITS, Outcome, begin, connect, finish, use_stream_position};
+use super::dispatcher::{CurrentCopy, LastChange};
+use super::dispatcher::{Dispatcher, SnapshotWindow};
+use super::keyless::KeylessCopier;
 use super::locks::LOCK_TIMEOUT;
-use super::output::{CurrentCopy, LastChange};
-use super::output::{Output, Window};
-use super::piece::Piece;
 use super::select::{Order, Select};
 use super::server::{self};
 use super::stream::Stream;
 use crate::error::{Failure, TableFailure};
-use crate::source::copy::ChunkRows;
-use crate::source::event::Pass;
-use crate::source::roster::Problems;
+use crate::source::event::CopyKind;
+use crate::source::event::CopyPass;
+use crate::source::pacing::ChunkLimit;
+use crate::source::registry::Problems;
 use crate::source::selection::SnapshotMode;
 use crate::source::table::{Change, Row, Table};
 use crate::source::table_state::Event;
@@ -50,24 +53,24 @@ const PAUSE: Duration = Duration::from_millis(20);
 
 pub(super) struct Copier {
     connection: Conn,
-    pass: Pass,
-    limit: ChunkRows,
-    piece: Piece,
+    pass: CopyPass,
+    limit: ChunkLimit,
+    keyless: KeylessCopier,
     saved_at: Option<Instant>,
 }
 
 impl Copier {
-    pub(super) async fn open(output: &Output<'_>) -> Result<Self> {
+    pub(super) async fn open(dispatcher: &Dispatcher<'_>) -> Result<Self> {
         Ok(Self {
-            connection: connect(output).await?,
+            connection: connect(dispatcher).await?,
             // The sequence starts at the current time, so it sorts after all earlier records at a
             // position.
-            pass: Pass {
-                may_erase: output.config.snapshot.mode != SnapshotMode::InitialOnly,
-                ..Pass::new(String::new(), false)
+            pass: CopyPass {
+                end_replaces_rows: dispatcher.config.snapshot.mode != SnapshotMode::InitialOnly,
+                ..CopyPass::new(String::new(), CopyKind::Repeated)
             },
-            limit: ChunkRows::default(),
-            piece: Piece::default(),
+            limit: ChunkLimit::default(),
+            keyless: KeylessCopier::default(),
             saved_at: None,
         })
     }
@@ -77,37 +80,37 @@ impl Copier {
         // A killed worker may have published a `truncate` or rows at any position up to here, which
         // the new ones must sort after. And the log may still rename or alter the table.
         stream.catch_up().await?;
-        stream.output.tick().await?;
-        let Some(table) = self.choose(&mut stream.output) else {
+        stream.dispatcher.tick().await?;
+        let Some(table) = self.choose(&mut stream.dispatcher) else {
             return Ok(());
         };
         let outcome = self.copy(stream, &table).await;
-        let output = &mut stream.output;
-        output.notes.window = None;
+        let dispatcher = &mut stream.dispatcher;
+        dispatcher.transient.window = None;
         let outcome = match outcome {
-            Err(error) => self.recover(output, &table, error).await?,
+            Err(error) => self.recover(dispatcher, &table, error).await?,
             Ok(outcome) => outcome,
         };
         match outcome {
             Outcome::Progress => {
-                output.notes.current.waiting_for = None;
-                let is_done = !output.roster.copying().contains(&table);
+                dispatcher.transient.current.waiting_for = None;
+                let is_done = !dispatcher.registry.copying().contains(&table);
                 if is_done
                     || self
                         .saved_at
                         .is_none_or(|time| time.elapsed() >= SAVE_INTERVAL)
                 {
-                    output.save().await?;
+                    dispatcher.save().await?;
                     self.saved_at = Some(Instant::now());
                 }
             }
             Outcome::WaitsFor(what) => {
-                output.notes.current.waiting_for = Some(what);
-                output.flush().await?;
-                output.context.pause(PAUSE).await;
+                dispatcher.transient.current.waiting_for = Some(what);
+                dispatcher.flush().await?;
+                dispatcher.context.pause(PAUSE).await;
             }
         }
-        if output.context.stop.is_cancelled() {
+        if dispatcher.context.stop.is_cancelled() {
             return Err(Failure::Shutdown);
         }
         Ok(())
@@ -115,40 +118,39 @@ impl Copier {
 
     /// Chooses the table to copy. It switches when a table is done or must wait, so none blocks the
     /// others.
-    fn choose(&mut self, output: &mut Output<'_>) -> Option<String> {
+    fn choose(&mut self, dispatcher: &mut Dispatcher<'_>) -> Option<String> {
         let CurrentCopy {
             table: current,
             waiting_for,
-        } = &output.notes.current;
-        let mut tables = output.roster.copying().iter();
+        } = &dispatcher.transient.current;
+        let mut tables = dispatcher.registry.copying().iter();
         let next = tables
             .clone()
             .find(|table| *table > current || (*table == current && waiting_for.is_none()));
         let next = next.or_else(|| tables.next())?.clone();
         if next != *current {
             tracing::debug!("copying the rows of {next}");
-            (output.notes.current, self.limit) = (
-                CurrentCopy {
-                    table: next.clone(),
-                    waiting_for: None,
-                },
-                ChunkRows::default(),
-            );
+            dispatcher.transient.current = CurrentCopy {
+                table: next.clone(),
+                waiting_for: None,
+            };
+            self.limit = ChunkLimit::default();
         }
         Some(next)
     }
 
+    /// Decides whether a failed step ends the copy of its table, makes it wait, or fails the source.
     async fn recover(
         &mut self,
-        output: &mut Output<'_>,
+        dispatcher: &mut Dispatcher<'_>,
         table: &str,
         failure: CopyFailure,
     ) -> Result<Outcome, Failure> {
         // A source that ends could not keep reporting a table that it has left out.
-        let may_leave_out = output.config.snapshot.mode != SnapshotMode::InitialOnly;
+        let may_leave_out = dispatcher.config.snapshot.mode != SnapshotMode::InitialOnly;
         let error = match failure {
             CopyFailure::Permanent(cause) if may_leave_out => {
-                return Ok(self.give_up(output, table, cause).await?);
+                return Ok(self.give_up(dispatcher, table, cause).await?);
             }
             CopyFailure::Permanent(cause) | CopyFailure::Source(Failure::Permanent(cause)) => {
                 return Err(Failure::Permanent(format!("cannot copy {table}: {cause}")));
@@ -159,14 +161,14 @@ impl Copier {
         let what = match error_code(&error) {
             Some(code) if DENIED.contains(&code) && may_leave_out => {
                 let cause = format!("the user may not read {table}: grant SELECT on it");
-                return Ok(self.give_up(output, table, cause).await?);
+                return Ok(self.give_up(dispatcher, table, cause).await?);
             }
             Some(LOCK_TIMEOUT | DEADLOCK) => {
                 format!("a lock on {table} that another session has or waits for")
             }
             Some(code) if REDEFINED.contains(&code) => {
                 // The stream also refreshes the table, but only if the DDL's session writes to the log.
-                output.reload(table).await?;
+                dispatcher.reload(table).await?;
                 format!("the end of a change to the definition of {table}")
             }
             _ => return Err(error.context(format!("cannot copy {table}")).into()),
@@ -178,13 +180,13 @@ impl Copier {
     /// Reports the copy as failed, so that the source goes on with its other tables.
     async fn give_up(
         &mut self,
-        output: &mut Output<'_>,
+        dispatcher: &mut Dispatcher<'_>,
         table: &str,
         cause: String,
     ) -> Result<Outcome> {
-        output.roster.apply(table, Event::CopyFailed(cause));
+        dispatcher.registry.apply(table, Event::CopyFailed(cause));
         // The query may not have ended.
-        self.connection = connect(output).await?;
+        self.connection = connect(dispatcher).await?;
         Ok(Outcome::Progress)
     }
 
@@ -192,12 +194,13 @@ impl Copier {
     /// Reading again would never end on a table whose only row changes all the time.
     async fn end(
         &mut self,
-        output: &mut Output<'_>,
+        dispatcher: &mut Dispatcher<'_>,
         table: &Table,
         last: Option<Row<'_>>,
-        window: Window,
+        window: SnapshotWindow,
     ) -> Result<(), TableFailure> {
-        let (pass, publisher) = (&mut self.pass, &mut output.publisher);
+        let pass = &mut self.pass;
+        let publisher = &mut dispatcher.publisher;
         if last.is_none()
             && pass.origin.copy.is_some()
             && let Some(LastChange { mapped, change }) = window.newest
@@ -210,40 +213,42 @@ impl Copier {
             .await
     }
 
+    /// Runs the four steps above for one chunk, or copies a table without a usable key as a whole.
     async fn copy(&mut self, stream: &mut Stream<'_>, name: &str) -> Result<Outcome, CopyFailure> {
-        let output = &mut stream.output;
-        if output.readable(name).is_none() {
-            output.reload(name).await?;
+        let dispatcher = &mut stream.dispatcher;
+        if dispatcher.readable(name).is_none() {
+            dispatcher.reload(name).await?;
         }
-        let Some((captured, table)) = output.readable(name) else {
-            let captured = output.catalog.tables.get(name);
+        let Some((captured, table)) = dispatcher.readable(name) else {
+            let captured = dispatcher.catalog.tables.get(name);
             let problem = captured.and_then(|table| table.problem.as_deref());
             let problems =
                 Problems::from([(name.to_owned(), problem.unwrap_or(MISSING).to_owned())]);
             // If DDL is the cause, it will soon appear in the log and end or restart the copy.
-            output.roster.block(&problems, |_| false);
-            output.roster.apply(name, Event::CopyCancelled);
+            dispatcher.registry.block(&problems, |_| false);
+            dispatcher.registry.apply(name, Event::CopyCancelled);
             return Ok(Outcome::Progress);
         };
         // Records without a key cannot replace each other, and a masked key must not be in a checkpoint.
         let Some(index) = captured.index.as_ref().filter(|_| table.has_visible_key()) else {
             return self
-                .piece
+                .keyless
                 .copy(stream, &mut self.connection, name, &mut self.pass)
                 .await;
         };
-        let (select, order) = (Select::new(captured, &table), Order::new(captured, index));
+        let select = Select::new(captured, &table);
+        let order = Order::new(captured, index);
         let mut positions: Vec<_> = index.parts.iter().map(|part| part.position).collect();
         positions.sort_unstable();
-        let pending = output.roster.state(name).copy();
+        let pending = dispatcher.registry.state(name).copy();
         let cursor = pending.and_then(|copy| copy.cursor.clone());
         if cursor.is_none() {
             // A `truncate` must precede the window, or it would remove the changes that replace dropped
             // rows.
-            begin(output, name, &table, &mut self.pass).await?;
+            begin(dispatcher, name, &table, &mut self.pass).await?;
         }
-        if !stream.settle(&mut self.connection).await? {
-            return Ok(Outcome::WaitsFor(COMMITS.to_owned()));
+        if !stream.wait_until_visible(&mut self.connection).await? {
+            return Ok(Outcome::WaitsFor(INVISIBLE_COMMITS.to_owned()));
         }
         let read = chunk::read(
             &mut self.connection,
@@ -252,28 +257,32 @@ impl Copier {
             &order,
             cursor,
         );
-        let Some(mut chunk) = in_time(read).await? else {
-            stream.output.roster.invalidate(name, "its key has changed");
+        let Some(mut chunk) = with_timeout(read).await? else {
+            stream
+                .dispatcher
+                .registry
+                .invalidate(name, "its key has changed");
             return Ok(Outcome::Progress);
         };
-        let (count, is_last) = (chunk.rows.len() as u64, chunk.cursor.is_none());
-        let pending = stream.output.roster.state(name).copy();
+        let count = chunk.rows.len() as u64;
+        let is_last = chunk.cursor.is_none();
+        let pending = stream.dispatcher.registry.state(name).copy();
         self.pass.mark(pending.and_then(|copy| copy.id.clone()));
         if count == 0 && self.pass.origin.copy.is_some() {
             // The end needs a row. Any one can be published twice, because it has a key.
             chunk
                 .rows
-                .extend(in_time(chunk::any_row(&mut self.connection, &select)).await?);
+                .extend(with_timeout(chunk::any_row(&mut self.connection, &select)).await?);
         }
-        let end = in_time(server::log_end(&mut self.connection)).await?;
+        let end = with_timeout(server::log_end(&mut self.connection)).await?;
         let keys = chunk.rows.iter().map(|row| key(row, &positions)).collect();
-        stream.output.open_window(name, keys);
+        stream.dispatcher.open_window(name, keys);
         stream.follow(&end).await?;
-        let output = &mut stream.output;
-        let Some(window) = output.close_window() else {
+        let dispatcher = &mut stream.dispatcher;
+        let Some(window) = dispatcher.close_window() else {
             return Ok(Outcome::Progress);
         };
-        move_to_stream(output, &mut self.pass);
+        use_stream_position(dispatcher, &mut self.pass);
         if window.is_changed {
             chunk
                 .rows
@@ -285,19 +294,19 @@ impl Copier {
                 .publish(
                     Change::Insert(row),
                     &mut self.pass.origin,
-                    &mut output.publisher,
+                    &mut dispatcher.publisher,
                 )
                 .await?;
         }
         if is_last {
-            self.end(output, &table, last, window).await?;
+            self.end(dispatcher, &table, last, window).await?;
         }
-        if let Some(copy) = output.roster.copy_mut(name) {
+        if let Some(copy) = dispatcher.registry.copy_mut(name) {
             copy.rows += count;
             copy.cursor = chunk.cursor;
         }
         if is_last {
-            finish(output, name);
+            finish(dispatcher, name);
         }
         Ok(Outcome::Progress)
     }

@@ -1,34 +1,37 @@
 //! The settings that determine the records of a table and where they go.
+//!
+//! Checkpoints store them, so that a restarted source notices an edit, and copies the affected tables again.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::columns::Columns;
 use super::rule::{Rule, Visibility};
+use super::schema_history::Columns;
 
-/// By `stream` name. A table has one from the moment that the source captures it.
-pub(crate) type Recipes = BTreeMap<String, Recipe>;
+/// The settings of every table that the source captures or has captured, by `schema.table`.
+pub(crate) type SettingsByTable = BTreeMap<String, CaptureSettings>;
 
 #[derive(Clone, Serialize, Deserialize)]
 #[expect(
     clippy::struct_excessive_bools,
     reason = "earlier worker versions read this form"
 )]
-pub(crate) struct Recipe {
+pub(crate) struct CaptureSettings {
     pub(crate) topic: String,
     pub(crate) rule: Rule,
     pub(crate) has_types: bool,
     /// The settings have stopped selecting the table, so its records lack the changes since.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_deselected: bool,
-    /// The table has no entry in `tables`, so it can leave without its owner naming it.
+    /// The table has no entry in `tables`, so its capture can end without the user ever naming it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_implicit: bool,
-    /// Why such a table has left. The status says so until the settings name it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) departure: Option<String>,
-    /// No copy has begun since an edit. A comparison cannot see all that readers have kept from before.
+    /// Why such a table is no longer captured. The status reports it until the settings name the table.
+    #[serde(rename = "departure", default, skip_serializing_if = "Option::is_none")]
+    pub(crate) removal_cause: Option<String>,
+    /// No copy has begun since the settings changed. Even if `verify` finds the table equal it stays stale,
+    /// because `verify` does not see old values of a column that is now excluded.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_edited: bool,
     /// Whether its records have no key. Each start reads that from the catalog.
@@ -39,21 +42,35 @@ pub(crate) struct Recipe {
     pub(crate) partitions: Option<u32>,
 }
 
-impl Recipe {
-    /// Why the records that `old` has made of a table with `columns` are not the ones that this makes.
+/// How the settings of a column were changed. The greater is reported first.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum ColumnEdit<'a> {
+    Other(&'a String),
+    NewlyHidden(&'a String),
+}
+
+impl CaptureSettings {
+    /// Says why a table with `columns` needs a new copy after its settings have changed from `old` to these.
     /// It compares effects, so that writing the same selection in another way causes no copy.
     pub(crate) fn difference(&self, old: &Self, columns: &Columns) -> Option<String> {
-        let own = columns.keys().filter(|it| !self.rule.is_added_by_heir(it));
+        let own = columns.keys().filter(|it| !self.rule.is_added_by_child(it));
         let edits = own.filter_map(|column| {
-            let (before, now) = (old.rule.visibility(column), self.rule.visibility(column));
-            (before != now).then(|| (before == Visibility::Visible, column))
+            let before = old.rule.visibility(column);
+            let now = self.rule.visibility(column);
+            match before {
+                _ if before == now => None,
+                Visibility::Visible => Some(ColumnEdit::NewlyHidden(column)),
+                Visibility::Masked(_) | Visibility::Excluded => Some(ColumnEdit::Other(column)),
+            }
         });
         Some(match edits.max() {
-            Some((true, column)) => format!(
+            Some(ColumnEdit::NewlyHidden(column)) => format!(
                 "the settings now hide its column {column}, whose old values remain in the topic {}, in backups and in the older output of sinks",
                 old.topic
             ),
-            Some((false, column)) => format!("the settings of its column {column} were changed"),
+            Some(ColumnEdit::Other(column)) => {
+                format!("the settings of its column {column} were changed")
+            }
             None if self.topic != old.topic => format!(
                 "its topic is now {}, and its old records stay in {}",
                 self.topic, old.topic

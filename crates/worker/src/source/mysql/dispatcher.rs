@@ -1,5 +1,5 @@
-//! What the source knows about its tables: which are captured, which need a copy, and which differ
-//! from their records.
+//! Applies committed transactions to the captured tables. This file decides which tables are captured, copied
+//! or stale. `changes.rs` adds the methods for row events, and `effects.rs` those for statements.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
@@ -9,20 +9,20 @@ use mysql_async::Conn;
 
 use super::binlog::effect::Name;
 use super::binlog::map::TableMap;
-use super::captured::Captured;
+use super::captured::CapturedTable;
 use super::catalog::Catalog;
 use super::config::{Config, Filter};
-use super::connection::in_time;
+use super::connection::with_timeout;
 use super::layout::Layout;
-use super::pace::Pace;
 use super::progress::{Invalidation, Save};
 use super::progress::{Progress, UNLOGGED};
+use super::recopy_backoff::RecopyBackoff;
 use super::server::{self, Position, Server};
-use crate::connector::Context;
-use crate::source::columns::without_ids;
+use crate::context::Context;
 use crate::source::publisher::Publisher;
-use crate::source::roster::{Problems, Roster};
+use crate::source::registry::{Problems, TableRegistry};
 use crate::source::rule::Rule;
+use crate::source::schema_history::without_ids;
 use crate::source::table::{Change, Table};
 use crate::source::table_state::Repair;
 
@@ -31,7 +31,8 @@ pub(super) const GONE: &str =
 /// Limits the copies caused by a session that keeps writing without logging rows.
 const MAX_REPEATED_COPIES: u32 = 3;
 
-pub(super) struct Output<'a> {
+/// The state that the stream and the copier share.
+pub(super) struct Dispatcher<'a> {
     pub(super) context: &'a Context,
     pub(super) config: &'a Config,
     pub(super) filter: &'a Filter,
@@ -40,23 +41,24 @@ pub(super) struct Output<'a> {
     pub(super) catalog: Catalog,
     pub(super) publisher: Publisher,
     pub(super) progress: Progress<'a>,
-    pub(super) roster: Roster<'a>,
+    pub(super) registry: TableRegistry<'a>,
     /// The tables whose changes the server does not log.
     pub(super) unlogged: BTreeSet<String>,
-    pub(super) notes: Notes,
+    pub(super) transient: Transient,
 }
 
 /// State that is kept only in memory.
 #[derive(Default)]
-pub(super) struct Notes {
-    pub(super) window: Option<Window>,
+pub(super) struct Transient {
+    pub(super) window: Option<SnapshotWindow>,
     pub(super) current: CurrentCopy,
     /// Table maps by their IDs.
-    pub(super) maps: HashMap<u64, Arc<Mapped>>,
+    pub(super) maps: HashMap<u64, Arc<MappedTable>>,
+    /// How often each table was copied again because a session did not log its rows.
     repeated_copies: HashMap<String, u32>,
     /// The end of the log when the catalog was last read, until the stream gets there.
     catalog_position: Option<Position>,
-    pub(super) paces: HashMap<String, Pace>,
+    pub(super) recopy_backoffs: HashMap<String, RecopyBackoff>,
 }
 
 /// The table that the copier has worked on last.
@@ -69,11 +71,12 @@ pub(super) struct CurrentCopy {
 
 /// A change, with the columns that its table had then.
 pub(super) struct LastChange {
-    pub(super) mapped: Arc<Mapped>,
+    pub(super) mapped: Arc<MappedTable>,
     pub(super) change: Change<'static>,
 }
 
-pub(super) struct Mapped {
+/// A decoded `TABLE_MAP` event. `event` has its bytes, so that a repeat need not be decoded again.
+pub(super) struct MappedTable {
     pub(super) event: Vec<u8>,
     pub(super) name: Name,
     pub(super) map: TableMap,
@@ -81,9 +84,10 @@ pub(super) struct Mapped {
     pub(super) layout: Option<Layout>,
 }
 
-/// Watches a table between reading some of its rows and publishing them.
+/// Collects the changes of a table between reading a chunk and publishing it, like the snapshot window of
+/// Debezium. A row that changes meanwhile is dropped from the chunk.
 #[derive(Default)]
-pub(super) struct Window {
+pub(super) struct SnapshotWindow {
     pub(super) table: String,
     /// The keys of the rows that were read and have not changed in the log since.
     pub(super) keys: HashSet<Vec<Option<String>>>,
@@ -92,26 +96,27 @@ pub(super) struct Window {
     pub(super) newest: Option<LastChange>,
 }
 
-impl Notes {
-    pub(super) fn window(&mut self, table: &str) -> Option<&mut Window> {
+impl Transient {
+    pub(super) fn window(&mut self, table: &str) -> Option<&mut SnapshotWindow> {
         self.window.as_mut().filter(|window| window.table == table)
     }
 }
 
-impl Output<'_> {
+impl Dispatcher<'_> {
+    /// The rule of a table, if it is captured.
     pub(super) fn rule(&self, name: &Name) -> Option<Rule> {
         let rule = self.filter.rule(name)?;
-        let is_hidden = self.roster.is_hidden(&rule.name());
+        let is_hidden = self.registry.is_hidden(&rule.name());
         (!is_hidden && !self.catalog.ignores(name, self.filter)).then_some(rule)
     }
 
     /// Whether the rows of a table are published, or can change others through foreign keys.
-    pub(super) fn matters(&self, name: &Name) -> bool {
+    pub(super) fn is_relevant(&self, name: &Name) -> bool {
         self.rule(name).is_some() || self.catalog.children(name).next().is_some()
     }
 
     /// The definition of a table that can be copied, and what makes its records.
-    pub(super) fn readable(&self, name: &str) -> Option<(&Captured, Table)> {
+    pub(super) fn readable(&self, name: &str) -> Option<(&CapturedTable, Table)> {
         let captured = self.catalog.tables.get(name)?;
         let topic = self.filter.topic(&captured.rule);
         let table = captured.table(topic, self.config.include_types);
@@ -120,74 +125,75 @@ impl Output<'_> {
 
     /// The tables that are captured now, or that have records.
     pub(super) fn known_tables(&self) -> BTreeSet<String> {
-        let mut tables = self.roster.names(|_| true);
+        let mut tables = self.registry.names(|_| true);
         tables.extend(self.catalog.tables.keys().cloned());
-        tables.retain(|table| !self.roster.is_hidden(table));
+        tables.retain(|table| !self.registry.is_hidden(table));
         tables
     }
 
     pub(super) fn invalidate_all(&mut self, cause: &str) {
         for table in self.known_tables() {
-            self.roster.invalidate(&table, cause);
+            self.registry.invalidate(&table, cause);
         }
     }
 
     /// Begins to watch a table, of which rows were read or are read next.
     pub(super) fn open_window(&mut self, table: &str, keys: HashSet<Vec<Option<String>>>) {
-        self.roster.restarted.clear();
-        self.notes.window = Some(Window {
+        self.registry.restarted.clear();
+        self.transient.window = Some(SnapshotWindow {
             table: table.to_owned(),
             keys,
-            ..Window::default()
+            ..SnapshotWindow::default()
         });
     }
 
     /// Returns `None` if the rows are obsolete, because the copy has restarted or the table was dropped.
-    pub(super) fn close_window(&mut self) -> Option<Window> {
-        let window = self.notes.window.take();
-        window.filter(|window| !self.roster.restarted.contains(&window.table))
+    pub(super) fn close_window(&mut self) -> Option<SnapshotWindow> {
+        let window = self.transient.window.take();
+        window.filter(|window| !self.registry.restarted.contains(&window.table))
     }
 
     /// Whether a copy is pending that has read nothing yet, and will therefore see a change.
     fn awaits_copy(&mut self, table: &str) -> bool {
-        let pending = self.roster.state(table).copy();
-        pending.is_some_and(|copy| copy.cursor.is_none()) && self.notes.window(table).is_none()
+        let pending = self.registry.state(table).copy();
+        pending.is_some_and(|copy| copy.cursor.is_none()) && self.transient.window(table).is_none()
     }
 
-    /// A session has changed a table without logging the rows.
-    pub(super) fn lacks_rows(&mut self, table: &str, cause: &str) {
+    /// Handles a change whose rows the binlog lacks. The first few cause a copy at once, and later ones a
+    /// delayed copy.
+    pub(super) fn on_unlogged_rows(&mut self, table: &str, cause: &str) {
         let is_new = !self.awaits_copy(table);
         let count = self
-            .notes
+            .transient
             .repeated_copies
             .entry(table.to_owned())
             .or_default();
         *count = count.saturating_add(is_new.into());
         if *count <= MAX_REPEATED_COPIES {
-            self.roster.invalidate(table, cause);
+            self.registry.invalidate(table, cause);
         } else {
-            self.doubt(table, cause);
+            self.mark_stale(table, cause);
         }
     }
 
     /// Reports a table as possibly stale, and copies it only later, because the cause is likely to recur.
-    pub(super) fn doubt(&mut self, table: &str, cause: &str) {
-        self.roster.set_clean(table, false);
-        if let Some(window) = self.notes.window(table) {
+    pub(super) fn mark_stale(&mut self, table: &str, cause: &str) {
+        self.registry.set_skips_truncate(table, false);
+        if let Some(window) = self.transient.window(table) {
             window.is_changed = true;
         }
         if self.awaits_copy(table) {
             return;
         }
-        let repair = if self.roster.may_copy() {
+        let repair = if self.registry.may_copy() {
             let rows = self
                 .catalog
                 .tables
                 .get(table)
                 .and_then(|it| it.estimated_rows);
             Repair::At(
-                self.notes
-                    .paces
+                self.transient
+                    .recopy_backoffs
                     .entry(table.to_owned())
                     .or_default()
                     .next_copy(rows),
@@ -195,17 +201,17 @@ impl Output<'_> {
         } else {
             Repair::WhenAllowed
         };
-        self.roster.doubt(table, cause, repair);
+        self.registry.mark_stale(table, cause, repair);
     }
 
-    pub(super) fn doubt_all(&mut self, cause: &str) {
+    pub(super) fn mark_all_stale(&mut self, cause: &str) {
         for table in self.known_tables() {
-            self.doubt(&table, cause);
+            self.mark_stale(&table, cause);
         }
     }
 
     /// Captures these tables as the catalog has them now, or lists their problems together with `others`.
-    pub(super) fn review(&mut self, tables: &BTreeSet<String>, mut others: Problems) {
+    pub(super) fn capture_or_report(&mut self, tables: &BTreeSet<String>, mut others: Problems) {
         for name in tables {
             let Some(table) = self.catalog.tables.get(name) else {
                 continue;
@@ -217,30 +223,30 @@ impl Output<'_> {
                 others.insert(name.clone(), problem.clone());
             } else {
                 let topic = self.filter.topic(&table.rule);
-                self.roster
+                self.registry
                     .capture(&table.rule, topic, &without_ids(&table.names()), &table.key);
             }
         }
         let exists = |name: &str| tables.contains(name) && self.catalog.tables.contains_key(name);
-        self.roster.block(&others, exists);
+        self.registry.block(&others, exists);
     }
 
     /// Reads the definition of a table again, which can change without an entry in the log.
     pub(super) async fn reload(&mut self, table: &str) -> Result<()> {
-        for name in readings(table) {
+        for name in possible_names(table) {
             self.read_definition(&name).await?;
         }
-        self.notes.maps.clear();
+        self.transient.maps.clear();
         Ok(())
     }
 
     pub(super) async fn read_definition(&mut self, name: &Name) -> Result<()> {
-        let histories = &self.roster.histories;
-        in_time(self.catalog.refresh(
+        let schema_history = &self.registry.schema_history;
+        with_timeout(self.catalog.refresh(
             &mut self.connection,
             self.server,
             self.filter,
-            histories,
+            schema_history,
             name,
         ))
         .await?;
@@ -248,21 +254,26 @@ impl Output<'_> {
     }
 
     async fn note_catalog_position(&mut self) -> Result<()> {
-        if !self.roster.histories.is_empty() {
-            self.notes.catalog_position =
-                Some(in_time(server::log_end(&mut self.connection)).await?);
+        if !self.registry.schema_history.is_empty() {
+            self.transient.catalog_position =
+                Some(with_timeout(server::log_end(&mut self.connection)).await?);
         }
         Ok(())
     }
 
-    /// Tells the roster when no change waits that is older than the catalog.
-    async fn settle_columns(&mut self) -> Result<()> {
+    /// Drops replaced column rules once the stream has passed the position at which the catalog was read.
+    async fn retire_old_rules(&mut self) -> Result<()> {
         let position = &self.progress.state.position;
         let is_reached = |end: &mut Position| !position.is_before(end);
-        if self.notes.catalog_position.take_if(is_reached).is_none() {
+        if self
+            .transient
+            .catalog_position
+            .take_if(is_reached)
+            .is_none()
+        {
             return Ok(());
         }
-        let mut has_changed = self.roster.pass_loss();
+        let mut has_changed = self.registry.end_lost_history();
         for table in self
             .catalog
             .tables
@@ -270,12 +281,12 @@ impl Output<'_> {
             .filter(|it| it.problem.is_none())
         {
             has_changed |= self
-                .roster
-                .settle(&table.rule, &without_ids(&table.names()));
+                .registry
+                .retire_old_rules(&table.rule, &without_ids(&table.names()));
         }
         if has_changed {
-            self.notes.maps.clear();
-            // A routine checkpoint may keep an older position, which the histories no longer cover.
+            self.transient.maps.clear();
+            // A routine checkpoint may keep an older position, which the schema history no longer covers.
             self.save().await?;
         }
         Ok(())
@@ -283,41 +294,43 @@ impl Output<'_> {
 
     /// Plans the copies at startup.
     pub(super) async fn plan(&mut self) -> Result<()> {
-        let (filter, catalog) = (self.filter, &self.catalog);
+        let filter = self.filter;
+        let catalog = &self.catalog;
         // A table that is no longer selected misses changes, and needs a new copy if it returns.
-        self.roster.deselect(&filter.selection, |table, _| {
-            readings(table)
+        self.registry.deselect(&filter.selection, |table, _| {
+            possible_names(table)
                 .any(|name| filter.rule(&name).is_some() && !catalog.ignores(&name, filter))
         });
         for table in filter.selection.rules.iter().map(Rule::name) {
-            self.roster.reveal(&table);
+            self.registry.unhide(&table);
         }
-        self.roster.start(catalog.unfit())?;
+        self.registry.start(catalog.unfit())?;
         let exists = |name: &String| catalog.tables.values().any(|it| it.names().contains(name));
-        self.roster
-            .histories
+        self.registry
+            .schema_history
             .check_wildcard(&filter.selection.wildcard, exists)?;
-        // Otherwise the log has the statement, for which readers get a `truncate`.
+        // A source that resumes will find the `DROP` in the binlog and publish a `truncate`, so only one that
+        // skips the binlog reports missing tables.
         if self.progress.skips_log {
-            self.roster
-                .note_vanished(|table| catalog.tables.contains_key(table));
+            self.registry
+                .report_dropped(|table| catalog.tables.contains_key(table));
         }
         let mut problems = catalog.problems(filter);
         // The log has said why such a table is missing, and will show its return.
         problems.retain(|table, _| !self.is_gone(table));
-        self.review(&self.catalog.tables.keys().cloned().collect(), problems);
+        self.capture_or_report(&self.catalog.tables.keys().cloned().collect(), problems);
         let is_new = std::mem::take(&mut self.progress.saved.is_new);
         for (name, table) in &self.catalog.tables {
             if table.problem.is_none() {
-                self.roster.plan(name, is_new);
+                self.registry.plan(name, is_new);
             }
         }
         for Invalidation { table, cause } in std::mem::take(&mut self.progress.invalid) {
-            self.roster.invalidate(&table, cause);
+            self.registry.invalidate(&table, cause);
         }
-        if let Some(store) = &self.progress.store {
+        if let Some(checkpoints) = &self.progress.checkpoints {
             let known = self.known_tables();
-            store.repair(&mut self.roster, |table| known.contains(table));
+            checkpoints.plan_repairs(&mut self.registry, |table| known.contains(table));
         }
         self.note_catalog_position().await?;
         self.take_requests().await?;
@@ -325,23 +338,23 @@ impl Output<'_> {
     }
 
     pub(super) fn is_gone(&self, table: &str) -> bool {
-        let doubt = self.roster.state(table).doubt();
-        doubt.is_some_and(|doubt| doubt.cause == GONE)
+        let staleness = self.registry.state(table).staleness();
+        staleness.is_some_and(|staleness| staleness.cause == GONE)
     }
 
     async fn take_requests(&mut self) -> Result<()> {
-        let Some(store) = &mut self.progress.store else {
+        let Some(checkpoints) = &mut self.progress.checkpoints else {
             return Ok(());
         };
-        self.roster.check_partitions(&mut self.publisher).await?;
-        for table in store.take_requests().await? {
-            let is_selected = readings(&table).any(|name| self.filter.rule(&name).is_some());
+        self.registry.check_partitions(&mut self.publisher).await?;
+        for table in checkpoints.take_requests().await? {
+            let is_selected = possible_names(&table).any(|name| self.filter.rule(&name).is_some());
             let is_known = self.catalog.tables.contains_key(&table)
-                || self.roster.state(&table).doubt().is_some();
+                || self.registry.state(&table).staleness().is_some();
             if is_selected && is_known {
-                self.roster.request(&table);
-                self.notes.maps.clear();
-                self.notes.repeated_copies.remove(&table);
+                self.registry.request(&table);
+                self.transient.maps.clear();
+                self.transient.repeated_copies.remove(&table);
             } else {
                 self.context.status.error(&anyhow!(
                     "a copy of {table} was requested, but it is not captured: name it as in the stream of its records"
@@ -353,32 +366,36 @@ impl Output<'_> {
 
     /// Runs the periodic tasks, every few seconds.
     pub(super) async fn tick(&mut self) -> Result<()> {
-        self.settle_columns().await?;
+        self.retire_old_rules().await?;
         if !self.progress.take_due() {
             return Ok(());
         }
-        if let Some(error) = in_time(self.server.replica_error(&mut self.connection)).await? {
+        if let Some(error) = with_timeout(self.server.replica_error(&mut self.connection)).await? {
             self.unlogged = self.catalog.tables.keys().cloned().collect();
-            self.review(&self.unlogged.clone(), Problems::new());
+            self.capture_or_report(&self.unlogged.clone(), Problems::new());
             self.save().await?;
             return Err(error);
         }
         // The log does not say which tables a `GRANT` makes readable.
-        let blocked = &self.roster.names(|state| state.blocker().is_some()) - &self.unlogged;
+        let blocked = &self.registry.names(|state| state.blocker().is_some()) - &self.unlogged;
         for table in &blocked {
             self.reload(table).await?;
         }
-        self.review(&blocked, Problems::new());
+        self.capture_or_report(&blocked, Problems::new());
         self.take_requests().await?;
         for table in self
-            .roster
+            .registry
             .tick(|table| self.catalog.tables.contains_key(table))
         {
-            self.notes.paces.entry(table).or_default().note_repeat();
+            self.transient
+                .recopy_backoffs
+                .entry(table)
+                .or_default()
+                .note_repeat();
         }
         let publisher = &mut self.publisher;
         self.progress
-            .save(&self.roster, publisher, Save::IfWorthwhile)
+            .save(&self.registry, publisher, Save::IfWorthwhile)
             .await?;
         self.report();
         Ok(())
@@ -393,7 +410,7 @@ impl Output<'_> {
     pub(super) async fn save(&mut self) -> Result<()> {
         let publisher = &mut self.publisher;
         self.progress
-            .save(&self.roster, publisher, Save::Always)
+            .save(&self.registry, publisher, Save::Always)
             .await?;
         self.report();
         Ok(())
@@ -405,21 +422,21 @@ impl Output<'_> {
         let CurrentCopy {
             table: current,
             waiting_for,
-        } = &self.notes.current;
-        let copying = self.roster.copying();
+        } = &self.transient.current;
+        let copying = self.registry.copying();
         let table = copying.get(current).or(copying.first());
         let rows = table.and_then(|it| self.catalog.tables.get(it)?.estimated_rows);
         let waiting_for = waiting_for.clone().filter(|_| table == Some(current));
-        self.roster.report(table, rows, waiting_for);
+        self.registry.report(table, rows, waiting_for);
         self.context.status.lock().log_position = state
-            .seeks_until
+            .gtid_only_until
             .is_none()
             .then(|| state.position.to_string());
     }
 }
 
 /// All ways to split a stream name into schema and table, because both can contain dots.
-pub(super) fn readings(stream: &str) -> impl Iterator<Item = Name> {
+pub(super) fn possible_names(stream: &str) -> impl Iterator<Item = Name> {
     stream.match_indices('.').map(|(at, _)| Name {
         schema: stream[..at].to_owned(),
         table: stream[at + 1..].to_owned(),

@@ -18,18 +18,18 @@ pub(crate) enum Verdict {
 }
 
 #[derive(Default)]
-pub(crate) struct Verdicts(Lock<BTreeMap<String, Entry>>);
+pub(crate) struct VerifyResults(Lock<BTreeMap<String, Entry>>);
 
 #[derive(Default)]
 struct Entry {
     /// The last comparison, until the source takes it.
     latest: Option<Comparison>,
     /// When the source last had a reason of its own to doubt the table's records.
-    doubted_at: Option<Instant>,
+    marked_stale_at: Option<Instant>,
     has_differed: bool,
 }
 
-impl Verdicts {
+impl VerifyResults {
     pub(crate) fn add(&self, table: &str, is_equal: bool, began: Instant) {
         let mut entries = self.0.lock();
         let entry = entries.entry(table.to_owned()).or_default();
@@ -37,12 +37,12 @@ impl Verdicts {
         entry.has_differed &= !is_equal;
     }
 
-    pub(crate) fn note_doubt(&self, table: &str) {
+    pub(crate) fn note_stale(&self, table: &str) {
         self.0
             .lock()
             .entry(table.to_owned())
             .or_default()
-            .doubted_at = Some(Instant::now());
+            .marked_stale_at = Some(Instant::now());
     }
 
     /// Takes the new verdicts, and returns those that still hold for the tables that are `wanted`.
@@ -50,7 +50,7 @@ impl Verdicts {
         let take = |(table, entry): (&String, &mut Entry)| {
             let Comparison { is_equal, began } = entry.latest.take().filter(|_| wanted(table))?;
             // The comparison may have read the rows before they changed.
-            if entry.doubted_at >= Some(began) {
+            if entry.marked_stale_at >= Some(began) {
                 return None;
             }
             let verdict = if is_equal {

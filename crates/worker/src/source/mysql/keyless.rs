@@ -15,18 +15,18 @@ use mysql_async::prelude::Queryable;
 use super::captured::sql_name;
 use super::config::Config;
 use super::connection::is_driver_error;
-use super::connection::{error_code, in_time};
-use super::copying::CopyFailure;
-use super::copying::{COMMITS, Outcome, begin, connect, finish, move_to_stream};
+use super::connection::{error_code, with_timeout};
+use super::copy_steps::CopyFailure;
+use super::copy_steps::{INVISIBLE_COMMITS, Outcome, begin, connect, finish, use_stream_position};
+use super::dispatcher::Dispatcher;
 use super::locks::{LOCK_TIMEOUT, wait_for_ddl};
-use super::output::Output;
 use super::select::Select;
 use super::server::{self, Position, Server};
 use super::stream::Stream;
 use super::visibility;
 use crate::error::Failure;
-use crate::source::copy::pause_before_repeat;
-use crate::source::event::Pass;
+use crate::source::event::CopyPass;
+use crate::source::pacing::pause_before_repeat;
 use crate::source::table::Change;
 
 const SNAPSHOT: &str = "START TRANSACTION WITH CONSISTENT SNAPSHOT, READ ONLY";
@@ -57,20 +57,20 @@ enum Scan {
 }
 
 #[derive(Default)]
-pub(super) struct Piece {
+pub(super) struct KeylessCopier {
     /// The attempts that have failed, by table.
     failures: HashMap<String, u32>,
     /// The copies that DDL has interrupted, by table.
     interruptions: HashMap<String, Interruptions>,
 }
 
-impl Piece {
+impl KeylessCopier {
     pub(super) async fn copy(
         &mut self,
         stream: &mut Stream<'_>,
         connection: &mut Conn,
         name: &str,
-        pass: &mut Pass,
+        pass: &mut CopyPass,
     ) -> Result<Outcome, CopyFailure> {
         if self
             .interruptions
@@ -81,22 +81,27 @@ impl Piece {
                 "a retry, because DDL has interrupted the copy of {name}, which has no usable key"
             )));
         }
-        if !stream.settle(connection).await? {
-            return Ok(Outcome::WaitsFor(COMMITS.to_owned()));
+        if !stream.wait_until_visible(connection).await? {
+            return Ok(Outcome::WaitsFor(INVISIBLE_COMMITS.to_owned()));
         }
         let failures = self.failures.entry(name.to_owned()).or_default();
         let may_lock = *failures % ATTEMPTS == 1;
-        let Some(Watermarks { low, high }) =
-            in_time(snapshot(&stream.output, connection, name, may_lock)).await?
+        let Some(Watermarks { low, high }) = with_timeout(begin_snapshot(
+            &stream.dispatcher,
+            connection,
+            name,
+            may_lock,
+        ))
+        .await?
         else {
-            return Ok(Outcome::WaitsFor(COMMITS.to_owned()));
+            return Ok(Outcome::WaitsFor(INVISIBLE_COMMITS.to_owned()));
         };
         stream.follow(&low).await?;
-        stream.output.open_window(name, HashSet::new());
+        stream.dispatcher.open_window(name, HashSet::new());
         stream.follow(&high).await?;
-        let window = stream.output.notes.window(name);
+        let window = stream.dispatcher.transient.window(name);
         let is_exact = window.is_some_and(|window| !window.is_changed)
-            && !stream.output.roster.restarted.contains(name)
+            && !stream.dispatcher.registry.restarted.contains(name)
             && stream.xa_commits.is_empty();
         if !is_exact {
             *failures += 1;
@@ -107,23 +112,23 @@ impl Piece {
         }
         self.failures.remove(name);
         let scan = self
-            .read(&mut stream.output, connection, name, pass)
+            .read(&mut stream.dispatcher, connection, name, pass)
             .await?;
         if scan == Scan::Interrupted {
             return Ok(Outcome::WaitsFor(format!(
                 "the end of a change to the definition of {name}"
             )));
         }
-        let captured = stream.output.catalog.tables.get(name);
+        let captured = stream.dispatcher.catalog.tables.get(name);
         // Such an engine shows what the table holds when the query runs.
         if captured.is_some_and(|table| !table.has_snapshots) {
             stream.catch_up().await?;
         }
-        let output = &mut stream.output;
-        if let Some(window) = output.close_window() {
-            finish(output, name);
+        let dispatcher = &mut stream.dispatcher;
+        if let Some(window) = dispatcher.close_window() {
+            finish(dispatcher, name);
             if window.is_changed {
-                output.doubt(
+                dispatcher.mark_stale(
                     name,
                     "it has neither a key nor transactions, and changed while it was copied",
                 );
@@ -135,17 +140,21 @@ impl Piece {
     /// Publishes the rows and ends the transaction. A second connection watches for DDL meanwhile.
     async fn read(
         &mut self,
-        output: &mut Output<'_>,
+        dispatcher: &mut Dispatcher<'_>,
         connection: &mut Conn,
         name: &str,
-        pass: &mut Pass,
+        pass: &mut CopyPass,
     ) -> Result<Scan, CopyFailure> {
-        let table = output.catalog.tables.get(name);
-        let (table, reader) = (table.map(|table| sql_name(&table.name())), connection.id());
-        let (config, server, is_killed) = (output.config, output.server, AtomicBool::new(false));
+        let table = dispatcher.catalog.tables.get(name);
+        let table = table.map(|table| sql_name(&table.name()));
+        let reader = connection.id();
+        let config = dispatcher.config;
+        let server = dispatcher.server;
+        let is_killed = AtomicBool::new(false);
         let watch = async {
             if let Some(table) = table
-                && let Err(error) = give_way(config, server, &table, reader, &is_killed).await
+                && let Err(error) =
+                    kill_when_ddl_waits(config, server, &table, reader, &is_killed).await
             {
                 tracing::warn!("the copy of {name} cannot notice DDL that waits for it: {error:#}");
             }
@@ -153,7 +162,7 @@ impl Piece {
             std::future::pending().await
         };
         let result = tokio::select! {
-            result = rows(output, connection, name, pass) => result,
+            result = publish_rows(dispatcher, connection, name, pass) => result,
             never = watch => never,
         };
         if !is_killed.into_inner() {
@@ -170,7 +179,7 @@ impl Piece {
                 due,
             },
         );
-        *connection = connect(output).await?;
+        *connection = connect(dispatcher).await?;
         match result {
             Err(CopyFailure::Source(Failure::Retriable(error))) if is_driver_error(&error) => {
                 Ok(Scan::Interrupted)
@@ -181,7 +190,7 @@ impl Piece {
 }
 
 /// Kills the copy's query when DDL waits for it.
-async fn give_way(
+async fn kill_when_ddl_waits(
     config: &Config,
     server: &Server,
     table: &str,
@@ -196,13 +205,13 @@ async fn give_way(
 }
 
 /// Begins a transaction with a consistent snapshot. Returns `None` while logged commits are not visible.
-async fn snapshot(
-    output: &Output<'_>,
+async fn begin_snapshot(
+    dispatcher: &Dispatcher<'_>,
     connection: &mut Conn,
     name: &str,
     may_lock: bool,
 ) -> Result<Option<Watermarks>> {
-    if output.server.is_mariadb {
+    if dispatcher.server.is_mariadb {
         connection.query_drop(SNAPSHOT).await?;
         let position = visibility::snapshot_position(connection).await?;
         return Ok(Some(Watermarks {
@@ -211,13 +220,13 @@ async fn snapshot(
         }));
     }
     let lock = if may_lock {
-        lock(output, name).await?
+        lock_table(dispatcher, name).await?
     } else {
         None
     };
     let low = server::log_end(connection).await?;
     // With the lock, no session is committing to the table.
-    if lock.is_none() && !visibility::settle(connection, output.server).await? {
+    if lock.is_none() && !visibility::wait_until_visible(connection, dispatcher.server).await? {
         return Ok(None);
     }
     connection.query_drop(SNAPSHOT).await?;
@@ -230,13 +239,13 @@ async fn snapshot(
 
 /// Blocks writes to one table during the next three requests. While this lock is pending, MySQL lets new
 /// writers go first, so they never queue behind it.
-async fn lock(output: &Output<'_>, name: &str) -> Result<Option<Conn>> {
-    let table = output
+async fn lock_table(dispatcher: &Dispatcher<'_>, name: &str) -> Result<Option<Conn>> {
+    let table = dispatcher
         .catalog
         .tables
         .get(name)
         .context("the table is missing")?;
-    let mut connection = connect(output).await?;
+    let mut connection = connect(dispatcher).await?;
     let result = connection
         .query_drop(format!("LOCK TABLES {} READ", sql_name(&table.name())))
         .await;
@@ -252,42 +261,45 @@ async fn lock(output: &Output<'_>, name: &str) -> Result<Option<Conn>> {
 }
 
 /// Queries all rows of the table, and publishes them.
-async fn rows(
-    output: &mut Output<'_>,
+async fn publish_rows(
+    dispatcher: &mut Dispatcher<'_>,
     connection: &mut Conn,
     name: &str,
-    pass: &mut Pass,
+    pass: &mut CopyPass,
 ) -> Result<Scan, CopyFailure> {
-    let readable = output.readable(name);
-    let Some((captured, table)) = readable.filter(|_| output.roster.copying().contains(name))
+    let readable = dispatcher.readable(name);
+    let Some((captured, table)) = readable.filter(|_| dispatcher.registry.copying().contains(name))
     else {
         return Ok(Scan::Interrupted);
     };
     let select = Select::new(captured, &table);
     // Start the query first, so that no `truncate` is published if the query is blocked.
-    let mut result = in_time(async { Ok(connection.exec_iter(select.all(), ()).await?) }).await?;
-    begin(output, name, &table, pass).await?;
-    output.roster.set_clean(name, false);
-    output.notes.current.waiting_for = None;
-    output.flush().await?;
-    move_to_stream(output, pass);
+    let mut result =
+        with_timeout(async { Ok(connection.exec_iter(select.all(), ()).await?) }).await?;
+    begin(dispatcher, name, &table, pass).await?;
+    dispatcher.registry.set_skips_truncate(name, false);
+    dispatcher.transient.current.waiting_for = None;
+    dispatcher.flush().await?;
+    use_stream_position(dispatcher, pass);
     let mut last = None;
-    while let Some(row) = in_time(async { Ok(result.next().await?) }).await? {
-        if output.context.stop.is_cancelled() {
+    while let Some(row) = with_timeout(async { Ok(result.next().await?) }).await? {
+        if dispatcher.context.stop.is_cancelled() {
             return Err(Failure::Shutdown.into());
         }
         if let Some(change) = last.replace(Change::Insert(select.cells(row)?)) {
             table
-                .publish(change, &mut pass.origin, &mut output.publisher)
+                .publish(change, &mut pass.origin, &mut dispatcher.publisher)
                 .await?;
         }
-        if let Some(copy) = output.roster.copy_mut(name) {
+        if let Some(copy) = dispatcher.registry.copy_mut(name) {
             copy.rows += 1;
         }
-        if let Some(copy) = &mut output.context.status.lock().copy {
+        if let Some(copy) = &mut dispatcher.context.status.lock().copy {
             copy.rows += 1;
         }
     }
-    table.end_copy(last, pass, &mut output.publisher).await?;
+    table
+        .end_copy(last, pass, &mut dispatcher.publisher)
+        .await?;
     Ok(Scan::Complete)
 }

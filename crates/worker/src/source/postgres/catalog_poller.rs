@@ -1,4 +1,5 @@
-//! Polls the server's catalog and state, even while the stream waits for the broker.
+//! Polls the catalog, because logical replication sends no DDL, and adds new tables to the publication. It
+//! runs even while the stream waits for the broker, so it also notices that the server shuts down.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -6,13 +7,14 @@ use std::time::{Duration, Instant};
 use anyhow::{Error, Result};
 use tokio::sync::mpsc::Sender;
 
-use super::catalog::{Known, Survey};
+use super::catalog::{CatalogSnapshot, KnownOids};
 use super::config::Config;
-use super::connection::{LOCKED, code};
-use super::login::Lazy;
+use super::connection::{LOCK_NOT_AVAILABLE, sqlstate};
+use super::login::LazyConnection;
 use super::publication;
+use super::publication::Run;
 use super::snapshot::Snapshot;
-use crate::connector::Context;
+use crate::context::Context;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_PUBLISHING: Duration = Duration::from_secs(10);
@@ -36,42 +38,46 @@ struct Unpublished {
     problem: Option<String>,
 }
 
-pub(crate) struct Watcher<'a> {
+pub(crate) struct CatalogPoller<'a> {
     config: &'a Config,
-    session: Lazy,
-    known: Known,
-    /// The transactions that had ended at the last survey.
+    session: LazyConnection,
+    known: KnownOids,
+    /// The transactions that had ended at the last catalog snapshot.
     last_ended: Option<EndedTransactions>,
     /// The tables to add to the publication, by OID.
     unpublished: BTreeMap<u32, Unpublished>,
 }
 
-impl<'a> Watcher<'a> {
-    pub(crate) fn new(config: &'a Config, known: Known) -> Self {
+impl<'a> CatalogPoller<'a> {
+    pub(crate) fn new(config: &'a Config, known: KnownOids) -> Self {
         Self {
             config,
-            session: Lazy::default(),
+            session: LazyConnection::default(),
             known,
             last_ended: None,
             unpublished: BTreeMap::new(),
         }
     }
 
-    /// Sends catalog surveys until the server shuts down. The caller must then disconnect, because the
+    /// Sends catalog snapshots until the server shuts down. The caller must then disconnect, because the
     /// shutdown waits until all changes are published, which can take a whole broker outage.
-    pub(crate) async fn run(mut self, context: &Context, surveys: Sender<Survey>) -> Error {
+    pub(crate) async fn run(
+        mut self,
+        context: &Context,
+        catalogs: Sender<CatalogSnapshot>,
+    ) -> Error {
         let mut failures = 0;
         loop {
             let started = Instant::now();
-            match self.look(&surveys).await {
+            match self.poll(&catalogs).await {
                 Ok(()) => failures = 0,
-                Err(error) if code(&error) == SHUTTING_DOWN => {
+                Err(error) if sqlstate(&error) == SHUTTING_DOWN => {
                     tokio::time::sleep(GRACE).await;
                     return error;
                 }
-                Err(error) if code(&error) == LOCKED => {}
+                Err(error) if sqlstate(&error) == LOCK_NOT_AVAILABLE => {}
                 Err(error) => {
-                    self.session = Lazy::default();
+                    self.session = LazyConnection::default();
                     failures += 1;
                     // Reports the third failure in a row, and then one a minute. The first is usually only a
                     // closed connection.
@@ -87,56 +93,60 @@ impl<'a> Watcher<'a> {
         }
     }
 
-    async fn look(&mut self, surveys: &Sender<Survey>) -> Result<()> {
+    /// Sends a new snapshot of the catalog, unless no transaction has ended or the stream has not taken the
+    /// last one.
+    async fn poll(&mut self, catalogs: &Sender<CatalogSnapshot>) -> Result<()> {
         let snapshot = Snapshot::take(self.session.get(self.config).await?).await?;
         let ended = Some(EndedTransactions {
-            xmax: snapshot.next,
-            in_progress: snapshot.open,
+            xmax: snapshot.xmax,
+            in_progress: snapshot.in_progress,
         });
         let is_unchanged = ended == self.last_ended && self.unpublished.is_empty();
-        let Some(permit) = surveys.try_reserve().ok().filter(|_| !is_unchanged) else {
+        let Some(permit) = catalogs.try_reserve().ok().filter(|_| !is_unchanged) else {
             return Ok(());
         };
-        let mut survey = self.survey().await?;
-        if self.publish(&survey).await? {
+        let mut catalog = self.catalog().await?;
+        if self.publish(&catalog).await? {
             // The publication is new, so no user can have removed the tables that it still lacks.
-            if survey.publication.is_none() {
-                for table in &survey.tables {
+            if catalog.publication.is_none() {
+                for table in &catalog.tables {
                     self.known.insert(table.rule.name(), INVALID_OID);
                 }
             }
-            survey = self.survey().await?;
+            catalog = self.catalog().await?;
         }
-        for table in &survey.tables {
-            let (name, description) = (table.rule.name(), &table.description);
+        for table in &catalog.tables {
+            let name = table.rule.name();
+            let description = &table.description;
             if description.is_published {
                 self.known.insert(name, description.oid);
             } else if let Some(entry) = self.unpublished.get(&description.oid)
                 && let Some(problem) = &entry.problem
             {
-                survey.problems.insert(name, problem.clone());
+                catalog.problems.insert(name, problem.clone());
             }
         }
-        permit.send(survey);
+        permit.send(catalog);
         self.last_ended = ended;
         Ok(())
     }
 
-    async fn survey(&mut self) -> Result<Survey> {
+    async fn catalog(&mut self) -> Result<CatalogSnapshot> {
         let connection = self.session.get(self.config).await?;
-        let mut survey = Survey::take(connection, self.config, &self.known).await?;
-        // A listed table is missed anyway.
+        let mut catalog = CatalogSnapshot::take(connection, self.config, &self.known).await?;
+        // A listed table that has become unlogged is already reported as missing.
         if self.config.selection.rules.is_empty() {
-            survey.add_unlogged(connection, &self.known).await?;
+            catalog.add_unlogged(connection, &self.known).await?;
         }
-        Ok(survey)
+        Ok(catalog)
     }
 
-    /// Returns whether it has added a table to the publication.
-    async fn publish(&mut self, survey: &Survey) -> Result<bool> {
+    /// Adds the missing tables to the publication, and returns whether it has added any.
+    async fn publish(&mut self, catalog: &CatalogSnapshot) -> Result<bool> {
         let mut earlier = std::mem::take(&mut self.unpublished);
-        let (now, mut has_added) = (Instant::now(), false);
-        for table in survey.unpublished() {
+        let now = Instant::now();
+        let mut has_added = false;
+        for table in catalog.unpublished() {
             let description = &table.description;
             // Wait one interval first, because a migration may be about to publish the table itself.
             let first = Unpublished {
@@ -146,10 +156,11 @@ impl<'a> Watcher<'a> {
             let mut entry = earlier.remove(&description.oid).unwrap_or(first);
             if now >= entry.next_try {
                 let connection = self.session.get(self.config).await?;
-                entry = match survey.check(description, self.config) {
+                entry = match catalog.check(description, self.config) {
                     Ok(()) => {
                         let added =
-                            publication::add(connection, self.config, &[description], false).await;
+                            publication::add(connection, self.config, &[description], Run::Later)
+                                .await;
                         let Err(error) = added else {
                             has_added = true;
                             continue;

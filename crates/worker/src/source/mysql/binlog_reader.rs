@@ -33,22 +33,22 @@ pub(super) enum Start<'a> {
 /// An event that identifies a log file. Name and offset are not enough: after a log reset, a new file
 /// has the old name and may have an event at the same offset.
 #[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
-pub(super) struct Landmark {
+pub(super) struct EventFingerprint {
     offset: u64,
     checksum: u32,
 }
 
-pub(super) struct Log {
+pub(super) struct BinlogReader {
     stream: BinlogStream,
     deadline: Option<Instant>,
     /// The end of the last event that has a position. Those in a compressed transaction have none,
     /// and neither have most of those in a transaction of MariaDB 11.4.
     pub(super) position: Position,
     /// The event that ends at `position`, unless it is in the previous file.
-    pub(super) landmark: Option<Landmark>,
+    pub(super) fingerprint: Option<EventFingerprint>,
 }
 
-impl Log {
+impl BinlogReader {
     /// Opens the log. The server disconnects any other reader with the same `id`. Without an `id`, no
     /// other reader is affected, and reading stops at the current end of the log.
     pub(super) async fn open(
@@ -91,11 +91,11 @@ impl Log {
                 .context(Disconnected)?,
             deadline: None,
             position: Position::default(),
-            landmark: None,
+            fingerprint: None,
         })
     }
 
-    /// Safe to cancel.
+    /// Waits for the next event. It is safe to cancel.
     pub(super) async fn next(&mut self) -> Result<Event> {
         self.next_or_end().await?.context(Disconnected)
     }
@@ -110,12 +110,12 @@ impl Log {
         self.deadline = None;
         let event = next.transpose().context(Disconnected)?;
         if let Some(event) = &event {
-            self.pass(event)?;
+            self.advance_position(event)?;
         }
         Ok(event)
     }
 
-    fn pass(&mut self, event: &Event) -> Result<()> {
+    fn advance_position(&mut self, event: &Event) -> Result<()> {
         let header = event.header();
         let code = header.event_type_raw();
         if code == ROTATE {
@@ -123,13 +123,11 @@ impl Log {
                 .split_first_chunk()
                 .context(Disconnected)?;
             let file = String::from_utf8_lossy(name).into_owned();
-            (self.position, self.landmark) = (
-                Position {
-                    file,
-                    offset: u64::from_le_bytes(*offset),
-                },
-                None,
-            );
+            self.position = Position {
+                file,
+                offset: u64::from_le_bytes(*offset),
+            };
+            self.fingerprint = None;
             return Ok(());
         }
         let is_elsewhere =
@@ -139,6 +137,7 @@ impl Log {
         }
         // Events hold only the low 32 bits of their position, but a large transaction can exceed 4 GiB.
         let step = u64::from(header.log_pos()).wrapping_sub(self.position.offset) & 0xFFFF_FFFF;
+        // A larger step has wrapped around, so the event lies before the position.
         if step < 1 << 31 {
             self.position.offset += step;
         }
@@ -148,7 +147,7 @@ impl Log {
             if code != FORMAT {
                 checksum.update(event.data().get(..64).unwrap_or(event.data()));
             }
-            self.landmark = Some(Landmark {
+            self.fingerprint = Some(EventFingerprint {
                 offset: self
                     .position
                     .offset
@@ -160,7 +159,8 @@ impl Log {
     }
 }
 
-/// The library leaves the checksum on the first event, because only the second says that there is one.
+/// The data of a `ROTATE` event. The library leaves the checksum on the first event of a connection, because
+/// only the second says that events have one.
 fn without_checksum(event: &Event) -> &[u8] {
     let header = event.header();
     let Some((rest, last)) = event.data().split_last_chunk() else {
@@ -182,28 +182,28 @@ fn without_checksum(event: &Event) -> &[u8] {
 }
 
 /// The first event that the server has from `start` on, or `None` if it cannot start there.
-pub(super) async fn first_landmark(
+pub(super) async fn first_fingerprint(
     config: &Config,
     server: &Server,
     start: Start<'_>,
-) -> Result<Option<Landmark>> {
-    let mut log = Log::open(config, server, start, None).await?;
-    while log.landmark.is_none() {
+) -> Result<Option<EventFingerprint>> {
+    let mut log = BinlogReader::open(config, server, start, None).await?;
+    while log.fingerprint.is_none() {
         match log.next_or_end().await {
             Ok(Some(_)) => {}
             Err(error) if error_code(&error) != Some(CANNOT_SEND) => return Err(error),
             Ok(None) | Err(_) => break,
         }
     }
-    Ok(log.landmark)
+    Ok(log.fingerprint)
 }
 
-impl Landmark {
+impl EventFingerprint {
     pub(super) async fn is_in(self, file: &str, config: &Config, server: &Server) -> Result<bool> {
         let start = Position {
             file: file.to_owned(),
             offset: self.offset,
         };
-        Ok(first_landmark(config, server, Start::At(&start)).await? == Some(self))
+        Ok(first_fingerprint(config, server, Start::At(&start)).await? == Some(self))
     }
 }

@@ -1,10 +1,11 @@
-//! Spaces the copies of a table that keeps changing without rows in the log.
+//! Delays the automatic copies of a table that keeps changing without row events, as by foreign key cascades.
+//! The delay grows with the table's size and with each repeat.
 
 use std::time::{Duration, Instant};
 
 use chrono::{DateTime, Utc};
 
-use crate::source::copy::pause_before_repeat;
+use crate::source::pacing::pause_before_repeat;
 
 /// On average, such copies publish no more rows of a table than this.
 const ROWS_PER_SECOND: u64 = 10;
@@ -12,14 +13,14 @@ const ROWS_PER_SECOND: u64 = 10;
 const QUIET: Duration = Duration::from_hours(2);
 
 #[derive(Default)]
-pub(super) struct Pace {
+pub(super) struct RecopyBackoff {
     /// The rows of the last copy. The server's estimate can be a day old.
     pub(super) rows: u64,
     repeats: u32,
     last: Option<Instant>,
 }
 
-impl Pace {
+impl RecopyBackoff {
     pub(super) fn next_copy(&mut self, estimated_rows: Option<u64>) -> DateTime<Utc> {
         if self.last.is_some_and(|last| last.elapsed() > QUIET) {
             self.repeats = 0;

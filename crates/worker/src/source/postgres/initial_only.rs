@@ -9,15 +9,16 @@ use super::catalog;
 use super::chunk::{self, Read, Request};
 use super::config::Config;
 use super::connection::{Connection, Purpose};
-use super::login::Lazy;
-use super::reading::{CopyFailure, INTERRUPTED};
+use super::copy_steps::{CopyFailure, INTERRUPTED};
+use super::login::LazyConnection;
 use super::server;
 use super::snapshot::Snapshot;
-use crate::connector::Context;
+use crate::context::Context;
 use crate::error::Failure;
-use crate::source::copy::ChunkRows;
-use crate::source::event::Pass;
-use crate::source::marks::Check;
+use crate::source::event::CopyKind;
+use crate::source::event::CopyPass;
+use crate::source::last_records::Check;
+use crate::source::pacing::ChunkLimit;
 use crate::source::publisher::Publisher;
 use crate::status::{CopyProgress, State};
 
@@ -39,16 +40,17 @@ pub(crate) async fn copy(
     config: &Config,
     publisher: &mut Publisher,
 ) -> Result<(), Failure> {
-    let mut holder = Connection::open(config, Purpose::Queries).await?;
-    let tables = catalog::captured(&mut holder, &context.status, config).await?;
-    publisher.database = server::database_id(&mut holder, config).await?;
+    let mut snapshot_holder = Connection::open(config, Purpose::Queries).await?;
+    let tables = catalog::captured(&mut snapshot_holder, &context.status, config).await?;
+    publisher.database = server::database_id(&mut snapshot_holder, config).await?;
     let export = "BEGIN READ ONLY ISOLATION LEVEL REPEATABLE READ; SELECT pg_export_snapshot()";
-    let shared = holder.execute(export).await?.concat();
-    let end = Snapshot::take(&mut holder).await?.flushed;
+    let shared = snapshot_holder.execute(export).await?.concat();
+    let end = Snapshot::take(&mut snapshot_holder).await?.flushed;
     // Use the sequence of a repeated copy, because an earlier run may have had the same position.
-    let mut pass = Pass::new(end.previous().to_string(), false);
-    (pass.replaces, pass.may_erase) = (false, false);
-    let mut session = Lazy::default();
+    let mut pass = CopyPass::new(end.previous().to_string(), CopyKind::Repeated);
+    pass.replaces = false;
+    pass.end_replaces_rows = false;
+    let mut session = LazyConnection::default();
     context.status.set(State::Running);
     for (index, table) in tables.iter().enumerate() {
         let name = table.rule.name();
@@ -66,7 +68,8 @@ pub(crate) async fn copy(
                 copy.waiting_for = waiting_for.map(str::to_owned);
             }
         };
-        let (mut cursor, mut limit) = (None, ChunkRows::default());
+        let mut cursor = None;
+        let mut limit = ChunkLimit::default();
         loop {
             let request = Request {
                 table,
@@ -107,7 +110,7 @@ pub(crate) async fn copy(
         }
     }
     session.close().await;
-    holder.close().await?;
+    snapshot_holder.close().await?;
     publisher.check(Check::Full).await?;
     context.status.lock().copy = None;
     Ok(())

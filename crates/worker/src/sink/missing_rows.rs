@@ -1,7 +1,8 @@
-//! Notices that a destination lacks rows that the sink's offsets have passed, as a new search index does.
+//! Notices that a destination lacks rows which the sink has already delivered, as when a search index was
+//! deleted, and reports their tables as stale.
 //!
-//! It looks up samples from the topic. So it needs no state that would be lost with the destination, and
-//! a finding ends with whatever brings the rows back.
+//! It looks up samples from the topic. So it needs no state that would be lost with the destination, and the
+//! report ends as soon as anything brings the rows back.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -11,17 +12,17 @@ use rivven_broker_client::Reader;
 use rivven_broker_client::pack::unpack;
 use rivven_protocol::MessageData;
 
-use super::destination::Mirror;
+use super::destination::RowLookup;
 use super::entry::Entry;
 use super::subscription;
 use crate::broker::{Broker, Partition};
 use crate::change_record::{Kind, Record};
-use crate::connector::Context;
+use crate::context::Context;
 use crate::status::StaleTable;
 
 const SEARCH_INTERVAL: Duration = Duration::from_mins(10);
 const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// A search reads a page at so many evenly spaced offsets of each partition.
+/// A search reads a page at this many evenly spaced offsets of each partition.
 const PAGES: u64 = 8;
 const PAGE_RECORDS: usize = 100;
 /// A table's sample ends with the change that reaches this size.
@@ -34,25 +35,32 @@ struct Sample {
 }
 
 impl Sample {
-    /// A few missing rows are normal, because the destination may have rejected them.
-    async fn is_missing(&self, mirror: &dyn Mirror) -> Result<bool> {
-        Ok(mirror.count_missing(&self.topic, &self.changes).await? * 2 > self.changes.len())
+    /// Whether the destination lacks more than half of the sample. A few missing rows are normal, because it
+    /// may have rejected them.
+    async fn is_missing(&self, row_lookup: &dyn RowLookup) -> Result<bool> {
+        Ok(row_lookup.count_missing(&self.topic, &self.changes).await? * 2 > self.changes.len())
     }
 }
 
 #[derive(Default)]
-pub(super) struct Audit {
+pub(super) struct MissingRows {
     searched_at: Option<Instant>,
-    /// By table. They are kept, so that a finding does not expire with the topic's records.
+    /// The samples that the destination lacks, by table. They are kept, so that the report does not end when
+    /// their records expire in the topic.
     missing: BTreeMap<String, Sample>,
 }
 
-impl Audit {
-    pub(super) async fn run(&mut self, context: &Context, entry: &Entry, mirror: &dyn Mirror) {
+impl MissingRows {
+    pub(super) async fn run(
+        &mut self,
+        context: &Context,
+        entry: &Entry,
+        row_lookup: &dyn RowLookup,
+    ) {
         loop {
             // The delivery talks to the same servers, and reports why they are unavailable.
-            if let Err(error) = self.check(context, entry, mirror).await {
-                let error = context.status.redactor.whole(&error);
+            if let Err(error) = self.check(context, entry, row_lookup).await {
+                let error = context.status.redactor.full_message(&error);
                 tracing::debug!("cannot look for missing rows: {error}");
             }
             let stale = |table: &String| StaleTable {
@@ -64,10 +72,15 @@ impl Audit {
         }
     }
 
-    async fn check(&mut self, context: &Context, entry: &Entry, mirror: &dyn Mirror) -> Result<()> {
+    async fn check(
+        &mut self,
+        context: &Context,
+        entry: &Entry,
+        row_lookup: &dyn RowLookup,
+    ) -> Result<()> {
         let mut repaired = Vec::new();
         for (table, sample) in &self.missing {
-            if !sample.is_missing(mirror).await? {
+            if !sample.is_missing(row_lookup).await? {
                 repaired.push(table.clone());
             }
         }
@@ -81,7 +94,7 @@ impl Audit {
         let mut broker = Broker::without_retries(context);
         for partition in subscription::partitions(&mut broker, entry).await? {
             for (table, sample) in samples(&mut broker, entry, &partition).await? {
-                if !self.missing.contains_key(&table) && sample.is_missing(mirror).await? {
+                if !self.missing.contains_key(&table) && sample.is_missing(row_lookup).await? {
                     tracing::warn!(
                         "sink {}: {table} is stale, because {CAUSE}",
                         context.status.name

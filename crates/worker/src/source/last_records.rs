@@ -23,7 +23,7 @@ const PAGE: usize = 200;
 
 /// A record that the source has published.
 #[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
-struct Mark {
+struct RecordId {
     /// In [`Unchecked`], this is only a lower bound for the record's offset.
     offset: u64,
     crc: u32,
@@ -41,12 +41,14 @@ pub(crate) struct Receipt {
 /// The records of a partition since its last check.
 #[derive(Clone, PartialEq)]
 struct Unchecked {
+    /// The lowest offset of these records.
     first: u64,
     count: u64,
     /// The last record of each connection.
-    tails: BTreeMap<u64, Mark>,
+    last_by_connection: BTreeMap<u64, RecordId>,
 }
 
+/// How thoroughly the broker is searched for the last records.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Check {
     /// The broker has been available since the last check, so a partition that has grown by exactly
@@ -54,33 +56,34 @@ pub(crate) enum Check {
     Routine,
     /// The broker may have been replaced.
     Full,
-    /// The marks are from a checkpoint, so their offsets are exact.
+    /// The records are named by a checkpoint, so their offsets are exact.
     Saved,
 }
 
+/// The last record that a source has published to each partition.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(transparent)]
-pub(crate) struct Marks {
+pub(crate) struct LastRecords {
     /// The source's last record in each partition, at the last check.
-    checked: BTreeMap<String, BTreeMap<u32, Mark>>,
+    checked: BTreeMap<String, BTreeMap<u32, RecordId>>,
     #[serde(skip)]
     unchecked: HashMap<Partition, Unchecked>,
-    /// The number of entries in all `tails`, not counting the first of each partition.
+    /// The number of entries in all `last_by_connection`, not counting the first of each partition.
     #[serde(skip)]
-    extra_tails: usize,
-    /// Where the last check has seen records that this run has not published.
+    extra_connections: usize,
+    /// The offsets among which the last check has noticed records of another producer.
     #[serde(skip)]
-    shared: HashMap<Partition, Range<u64>>,
+    foreign_offsets: HashMap<Partition, Range<u64>>,
 }
 
-/// The records of others are no reason for a checkpoint.
-impl PartialEq for Marks {
+/// Ignores `foreign_offsets`, so that the records of other producers cause no checkpoint.
+impl PartialEq for LastRecords {
     fn eq(&self, other: &Self) -> bool {
         self.checked == other.checked && self.unchecked == other.unchecked
     }
 }
 
-impl Marks {
+impl LastRecords {
     /// Records an acknowledged batch. Receipts of the same connection must be passed in order.
     pub(crate) fn note(&mut self, receipt: Receipt) {
         let unchecked = self
@@ -89,38 +92,45 @@ impl Marks {
             .or_insert(Unchecked {
                 first: receipt.offsets.start,
                 count: 0,
-                tails: BTreeMap::new(),
+                last_by_connection: BTreeMap::new(),
             });
         unchecked.first = unchecked.first.min(receipt.offsets.start);
         unchecked.count += receipt.offsets.end - receipt.offsets.start;
-        let tail = Mark {
+        let last = RecordId {
             offset: receipt.offsets.end - 1,
             crc: receipt.crc,
         };
-        let is_new = unchecked.tails.insert(receipt.connection, tail).is_none();
-        self.extra_tails += usize::from(is_new && unchecked.tails.len() > 1);
+        let is_new = unchecked
+            .last_by_connection
+            .insert(receipt.connection, last)
+            .is_none();
+        if is_new && unchecked.last_by_connection.len() > 1 {
+            self.extra_connections += 1;
+        }
     }
 
     /// A measure of the memory that the next check frees.
     pub(crate) fn unchecked(&self) -> usize {
-        self.extra_tails
+        self.extra_connections
     }
 
-    /// Returns each offset only once.
-    pub(crate) fn take_shared(&mut self) -> HashMap<Partition, Range<u64>> {
-        let shared = self.shared.clone();
-        self.shared.values_mut().for_each(|it| it.start = it.end);
-        shared
+    /// The offsets that may have records of other producers. Each is returned only once.
+    pub(crate) fn take_foreign_offsets(&mut self) -> HashMap<Partition, Range<u64>> {
+        let foreign_offsets = self.foreign_offsets.clone();
+        self.foreign_offsets
+            .values_mut()
+            .for_each(|it| it.start = it.end);
+        foreign_offsets
     }
 
     /// Where a partition ends if it has no records after the checked ones.
     pub(crate) fn end(&self, partition: &Partition) -> u64 {
-        self.mark(partition).map_or(0, |mark| mark.offset + 1)
+        self.id(partition).map_or(0, |id| id.offset + 1)
     }
 
-    fn mark(&self, partition: &Partition) -> Option<Mark> {
-        let marks = self.checked.get(&partition.topic)?;
-        marks.get(&partition.index).copied()
+    fn id(&self, partition: &Partition) -> Option<RecordId> {
+        let last_records = self.checked.get(&partition.topic)?;
+        last_records.get(&partition.index).copied()
     }
 
     /// Returns a partition that has lost records, if there is one. A later check finds it again.
@@ -130,8 +140,8 @@ impl Marks {
         check: Check,
     ) -> Result<Option<Partition>> {
         let mut missing: HashSet<_> = self.unchecked.keys().cloned().collect();
-        for (topic, marks) in &self.checked {
-            missing.extend(marks.keys().map(|&index| Partition {
+        for (topic, last_records) in &self.checked {
+            missing.extend(last_records.keys().map(|&index| Partition {
                 topic: topic.clone(),
                 index,
             }));
@@ -143,11 +153,11 @@ impl Marks {
                     return Ok(Some(partition));
                 };
                 self.unchecked.remove(&partition);
-                let marks = self.checked.entry(partition.topic).or_default();
-                marks.insert(partition.index, last);
+                let last_records = self.checked.entry(partition.topic).or_default();
+                last_records.insert(partition.index, last);
             }
         }
-        self.extra_tails = 0;
+        self.extra_connections = 0;
         Ok(missing.into_iter().min_by_key(Partition::to_string))
     }
 
@@ -157,46 +167,52 @@ impl Marks {
         broker: &mut Broker,
         partition: &Partition,
         check: Check,
-    ) -> Result<Option<Mark>> {
+    ) -> Result<Option<RecordId>> {
         let bounds = broker.bounds(partition).await?;
-        let (checked, unchecked) = (self.mark(partition), self.unchecked.get(partition));
-        let tails = unchecked.into_iter().flat_map(|it| it.tails.values());
-        let mut marks: Vec<_> = tails.copied().chain(checked).collect();
-        marks.sort_by_key(|mark| mark.offset);
-        let Some(&highest) = marks.last() else {
+        let checked = self.id(partition);
+        let unchecked = self.unchecked.get(partition);
+        let last_by_connection = unchecked
+            .into_iter()
+            .flat_map(|it| it.last_by_connection.values());
+        let mut last_records: Vec<_> = last_by_connection.copied().chain(checked).collect();
+        last_records.sort_by_key(|id| id.offset);
+        let Some(&highest) = last_records.last() else {
             return Ok(None);
         };
         let is_exact = match unchecked {
             Some(Unchecked { first, count, .. }) => {
-                checked.is_none_or(|mark| mark.offset + 1 == *first) && first + count == bounds.end
+                checked.is_none_or(|id| id.offset + 1 == *first) && first + count == bounds.end
             }
             None => highest.offset + 1 == bounds.end,
         };
         if check == Check::Routine && !is_exact {
             let first = checked
-                .map(|mark| mark.offset + 1)
+                .map(|id| id.offset + 1)
                 .or(unchecked.map(|it| it.first));
-            let shared = self.shared.entry(partition.clone()).or_default();
-            *shared = first.unwrap_or(0).max(bounds.start).max(shared.start)..bounds.end;
+            let foreign_offsets = self.foreign_offsets.entry(partition.clone()).or_default();
+            *foreign_offsets = first
+                .unwrap_or(0)
+                .max(bounds.start)
+                .max(foreign_offsets.start)..bounds.end;
         }
         if check == Check::Routine && is_exact {
             if highest.offset + 1 == bounds.end {
                 return Ok(Some(highest));
             }
-            let last = read_mark(broker, partition, bounds.end - 1).await?;
-            if last.is_some_and(|last| marks.iter().any(|mark| mark.crc == last.crc)) {
+            let last = read_id(broker, partition, bounds.end - 1).await?;
+            if last.is_some_and(|last| last_records.iter().any(|id| id.crc == last.crc)) {
                 return Ok(last);
             }
         }
         // Records that have expired cannot be checked.
-        marks.retain(|mark| mark.offset >= bounds.start);
-        if marks.is_empty() {
+        last_records.retain(|id| id.offset >= bounds.start);
+        if last_records.is_empty() {
             Ok(Some(highest))
         } else if check == Check::Saved {
-            let found = read_mark(broker, partition, highest.offset).await?;
+            let found = read_id(broker, partition, highest.offset).await?;
             Ok(found.filter(|found| *found == highest))
         } else {
-            find_all(broker, partition, marks, bounds.end).await
+            find_all(broker, partition, last_records, bounds.end).await
         }
     }
 
@@ -209,26 +225,29 @@ impl Marks {
 }
 
 /// The first record at or after an offset.
-async fn read_mark(
+async fn read_id(
     broker: &mut Broker,
     partition: &Partition,
     offset: u64,
-) -> Result<Option<Mark>> {
+) -> Result<Option<RecordId>> {
     let records = broker.consume(partition, offset, 1).await?;
-    Ok(records.first().map(|record| Mark {
+    Ok(records.first().map(|record| RecordId {
         offset: record.offset,
         crc: crc32fast::hash(&record.value),
     }))
 }
 
-/// Returns the last of the records, if all exist. They are sorted by their lowest offsets.
+/// Searches for all `missing` records, which are sorted by their lowest possible offsets. Returns the last
+/// one, or `None` if any is lost.
 async fn find_all(
     broker: &mut Broker,
     partition: &Partition,
-    mut missing: Vec<Mark>,
+    mut missing: Vec<RecordId>,
     end: u64,
-) -> Result<Option<Mark>> {
-    let (mut next, mut searched, mut last) = (0, 0, None);
+) -> Result<Option<RecordId>> {
+    let mut next = 0;
+    let mut searched = 0;
+    let mut last = None;
     while let Some(lowest) = missing.first() {
         // Without interleaving, the record is at its lowest offset.
         let count = if next <= lowest.offset { 1 } else { PAGE };
@@ -241,12 +260,15 @@ async fn find_all(
             return Ok(None);
         }
         for record in records {
-            let (offset, crc) = (record.offset, crc32fast::hash(&record.value));
-            (next, searched) = (offset + 1, searched + 1);
-            let mut begun = missing.iter().take_while(|mark| mark.offset <= offset);
-            if let Some(index) = begun.position(|mark| mark.crc == crc) {
+            let offset = record.offset;
+            let crc = crc32fast::hash(&record.value);
+            next = offset + 1;
+            searched += 1;
+            let mut begun = missing.iter().take_while(|id| id.offset <= offset);
+            if let Some(index) = begun.position(|id| id.crc == crc) {
                 missing.remove(index);
-                (last, searched) = (Some(Mark { offset, crc }), 0);
+                last = Some(RecordId { offset, crc });
+                searched = 0;
             }
         }
     }

@@ -19,13 +19,15 @@ struct RecordId {
 }
 
 #[derive(Default)]
-pub(crate) struct Delivered(Mutex<HashMap<Partition, RecordId>>);
+pub(crate) struct LastDelivered(Mutex<HashMap<Partition, RecordId>>);
 
-impl Delivered {
+impl LastDelivered {
     pub(crate) async fn add(&self, batch: &Batch) {
-        // A pack counts only with its last change.
+        // A pack (one record with many changes) is delivered only when its last change is, which moves `next`
+        // past it.
         if let Some(last) = batch.records.iter().rfind(|it| it.offset < batch.next) {
-            let (offset, timestamp) = (last.offset, last.timestamp);
+            let offset = last.offset;
+            let timestamp = last.timestamp;
             let mut all = self.0.lock().await;
             all.insert(batch.partition.clone(), RecordId { offset, timestamp });
         }

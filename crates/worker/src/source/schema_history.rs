@@ -1,9 +1,13 @@
-//! Keeps hidden columns hidden through migrations and edits.
+//! Keeps masked and excluded ("hidden") columns hidden through migrations and edits of the settings.
 //!
-//! Rules name columns, but a waiting change has the names of its own time, and the catalog those of
-//! today. So a source remembers which columns stood beside a hidden one, because any other may be that
-//! column under a new name. It also applies a replaced rule until the stream has passed the edit.
-//! A source that has lost this history shows only the columns of today until it has caught up.
+//! A rule names its columns. But a change that still waits in the log has the column names of its own time,
+//! while the catalog has today's. Suppose that `email` is masked, and then renamed to `contact`. The rule no
+//! longer matches, and the values would be published. So the source remembers which columns existed together
+//! with `email`. Any other column may be `email` under a new name, and the table is refused until the user
+//! corrects the rule.
+//!
+//! After an edit of the settings, the old rule also stays in force until the stream has passed the edit. A
+//! source that has lost this history publishes only today's columns until it has caught up.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,33 +30,35 @@ pub(crate) fn without_ids(names: &[String]) -> Columns {
     names.iter().map(|name| (name.clone(), None)).collect()
 }
 
-/// How to publish the changes that have certain columns.
-pub(crate) struct Fit {
+/// The configured rule, tightened by what earlier rules hide of a change's columns.
+pub(crate) struct EffectiveRule {
     pub(crate) rule: Rule,
     /// Why no row may be published.
-    pub(crate) misfit: Option<String>,
+    pub(crate) refusal: Option<String>,
     /// The columns that `rule` excludes because a lost rule may have hidden them.
-    pub(crate) doubtful: BTreeSet<String>,
+    pub(crate) possibly_hidden: BTreeSet<String>,
 }
 
 /// A masked or excluded column that is not known to be dropped.
 #[derive(Default, Serialize, Deserialize)]
-struct Hidden {
+struct HiddenColumn {
     id: Option<ColumnId>,
     /// The columns that the table had at the same time.
-    beside: BTreeSet<String>,
+    #[serde(rename = "beside")]
+    coexisting: BTreeSet<String>,
 }
 
+/// What the source remembers of one table.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
-struct History {
+struct TableHistory {
     /// The rules under which the waiting changes were written, including the present one.
     rules: Vec<Rule>,
     /// Replaced rules whose changes the stream has passed.
     retired: Vec<Rule>,
     /// Names that the table has had, so a rule with one of them is not misspelled.
     matched: BTreeSet<String>,
-    hidden: BTreeMap<String, Hidden>,
+    hidden: BTreeMap<String, HiddenColumn>,
     /// Columns that only a replaced rule has hidden. If the table has one later, its records lack values.
     withheld: BTreeSet<String>,
     /// The columns when the source started. The present rule alone decides on these.
@@ -60,14 +66,14 @@ struct History {
     at_start: Option<BTreeSet<String>>,
 }
 
-impl History {
+impl TableHistory {
     fn note_columns(&mut self, columns: &Columns) {
         let exists = |name: &&String| columns.contains_key(*name);
         for rule in &self.rules {
             self.matched.extend(rule.named().filter(exists).cloned());
             for name in rule.hidden().filter(exists) {
                 let hidden = self.hidden.entry(name.clone()).or_default();
-                hidden.beside.extend(columns.keys().cloned());
+                hidden.coexisting.extend(columns.keys().cloned());
             }
         }
     }
@@ -75,13 +81,14 @@ impl History {
     /// A column that `rule` hides and `columns` lack, and that may have been renamed to `column`.
     fn old_name<'a>(&self, rule: &'a Rule, columns: &Columns, column: &str) -> Option<&'a String> {
         let id = columns.get(column).copied().flatten();
-        let may_be = |it: &Hidden| !it.beside.contains(column) || (id.is_some() && id == it.id);
+        let may_be =
+            |it: &HiddenColumn| !it.coexisting.contains(column) || (id.is_some() && id == it.id);
         rule.hidden()
             .filter(|name| !columns.contains_key(*name))
             .find(|name| self.hidden.get(*name).is_some_and(may_be))
     }
 
-    /// What the rules that `rule` has replaced make of a column in a waiting change.
+    /// The strictest visibility that an earlier rule gives to a column of a waiting change.
     fn earlier_visibility(&self, rule: &Rule, columns: &Columns, column: &String) -> Visibility {
         if self.at_start.as_ref().is_some_and(|it| it.contains(column)) {
             return Visibility::Visible;
@@ -99,7 +106,8 @@ impl History {
             .unwrap_or(Visibility::Visible)
     }
 
-    /// `is_published` tells the columns whose values would be in records.
+    /// Fails if the rule names an unknown column, or if a hidden column may have been renamed to one that
+    /// `is_published`.
     fn check(
         &self,
         rule: &Rule,
@@ -133,7 +141,7 @@ impl History {
 /// The source does not know under which rules its waiting changes were written.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
-struct Loss {
+struct LostHistory {
     /// The stream has passed those changes.
     is_passed: bool,
     /// The tables of which values were withheld, until their repair is planned.
@@ -143,15 +151,15 @@ struct Loss {
     present: BTreeMap<String, Columns>,
 }
 
-impl Loss {
+impl LostHistory {
     /// Excludes the columns of a change that its table no longer has.
-    fn withhold(&mut self, fit: &mut Fit, columns: &Columns) {
-        let table = fit.rule.name();
+    fn withhold(&mut self, effective: &mut EffectiveRule, columns: &Columns) {
+        let table = effective.rule.name();
         let present = self.present.get(&table);
         for column in columns.keys() {
-            if fit.rule.shows(column) && !present.is_some_and(|it| it.contains_key(column)) {
-                fit.rule.exclude(column);
-                fit.doubtful.insert(column.clone());
+            if effective.rule.shows(column) && !present.is_some_and(|it| it.contains_key(column)) {
+                effective.rule.exclude(column);
+                effective.possibly_hidden.insert(column.clone());
                 self.incomplete.insert(table.clone());
             }
         }
@@ -160,73 +168,73 @@ impl Loss {
 
 /// What a source remembers of the tables whose rules name columns, by `stream` name.
 #[derive(Default, Serialize, Deserialize)]
-pub(crate) struct Histories {
+pub(crate) struct SchemaHistory {
     #[serde(flatten)]
-    tables: BTreeMap<String, History>,
+    tables: BTreeMap<String, TableHistory>,
     /// No table has this name, and earlier worker versions read the entry as an empty history.
     #[serde(rename = "*", skip_serializing_if = "Option::is_none")]
-    loss: Option<Loss>,
+    lost_history: Option<LostHistory>,
 }
 
-impl Histories {
+impl SchemaHistory {
     /// For a checkpoint of an earlier worker version, which kept a rule only if all its names matched.
-    pub(crate) fn of_matched<'a>(rules: impl Iterator<Item = &'a Rule>) -> Self {
+    pub(crate) fn from_legacy_rules<'a>(rules: impl Iterator<Item = &'a Rule>) -> Self {
         let entry = |rule: &Rule| {
-            let history = History {
+            let history = TableHistory {
                 rules: vec![rule.clone()],
                 matched: rule.named().cloned().collect(),
                 hidden: rule
                     .hidden()
-                    .map(|it| (it.clone(), Hidden::default()))
+                    .map(|it| (it.clone(), HiddenColumn::default()))
                     .collect(),
-                ..History::default()
+                ..TableHistory::default()
             };
             (rule.name(), history)
         };
         Self {
             tables: rules.filter(|it| it.names_columns()).map(entry).collect(),
-            loss: None,
+            lost_history: None,
         }
     }
 
-    /// Completes [`Self::of_matched`] with the columns that such a worker has published.
-    pub(crate) fn recall(&mut self, table: &str, columns: &Columns) {
+    /// Completes [`Self::from_legacy_rules`] with the columns that such a worker has published.
+    pub(crate) fn add_legacy_columns(&mut self, table: &str, columns: &Columns) {
         let all = self
             .tables
             .get_mut(table)
             .into_iter()
             .flat_map(|it| &mut it.hidden);
-        for (name, hidden) in all.filter(|(_, it)| it.beside.is_empty()) {
+        for (name, hidden) in all.filter(|(_, it)| it.coexisting.is_empty()) {
             hidden.id = columns.get(name).copied().flatten();
-            hidden.beside = columns.keys().cloned().collect();
+            hidden.coexisting = columns.keys().cloned().collect();
         }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.tables.is_empty() && self.loss.is_none()
+        self.tables.is_empty() && self.lost_history.is_none()
     }
 
     /// Notes that unknown rules may have hidden columns of the waiting changes.
-    pub(crate) fn note_loss(&mut self) {
-        self.loss.get_or_insert_default().is_passed = false;
+    pub(crate) fn note_lost_history(&mut self) {
+        self.lost_history.get_or_insert_default().is_passed = false;
     }
 
-    fn open_loss(&mut self) -> Option<&mut Loss> {
-        self.loss.as_mut().filter(|it| !it.is_passed)
+    fn active_lost_history(&mut self) -> Option<&mut LostHistory> {
+        self.lost_history.as_mut().filter(|it| !it.is_passed)
     }
 
-    /// Notes that no change waits from before the start. If that ends a loss, returns the tables of which
-    /// values were withheld.
-    pub(crate) fn pass_loss(&mut self) -> Option<Vec<String>> {
-        let loss = self.open_loss()?;
-        loss.is_passed = true;
-        loss.present.clear();
-        Some(loss.incomplete.iter().cloned().collect())
+    /// Notes that the stream has passed all changes from before the start. If the history was lost, returns
+    /// the tables of which values were withheld meanwhile.
+    pub(crate) fn end_lost_history(&mut self) -> Option<Vec<String>> {
+        let lost_history = self.active_lost_history()?;
+        lost_history.is_passed = true;
+        lost_history.present.clear();
+        Some(lost_history.incomplete.iter().cloned().collect())
     }
 
-    /// Returns true once for a table of which values were withheld. Call it after [`Self::pass_loss`].
+    /// Returns true once for a table of which values were withheld. Call it after [`Self::end_lost_history`].
     pub(crate) fn take_incomplete(&mut self, table: &str) -> bool {
-        self.loss
+        self.lost_history
             .as_mut()
             .is_some_and(|it| it.incomplete.remove(table))
     }
@@ -250,7 +258,7 @@ impl Histories {
 
     /// Fails if `rule` could publish a hidden value of a table with these columns.
     pub(crate) fn check(&self, rule: &Rule, columns: &Columns) -> Result<()> {
-        let empty = History::default();
+        let empty = TableHistory::default();
         let history = self.tables.get(&rule.name()).unwrap_or(&empty);
         history.check(rule, columns, |it| rule.shows(it))
     }
@@ -281,8 +289,8 @@ impl Histories {
     /// Notes columns from the catalog, which have passed [`Self::check`].
     pub(crate) fn note_catalog(&mut self, rule: &Rule, columns: &Columns) {
         self.note_rule(rule);
-        if let Some(loss) = self.open_loss() {
-            loss.present.insert(rule.name(), columns.clone());
+        if let Some(lost_history) = self.active_lost_history() {
+            lost_history.present.insert(rule.name(), columns.clone());
         }
         let Some(history) = self.tables.get_mut(&rule.name()) else {
             return;
@@ -304,40 +312,40 @@ impl Histories {
             .get_or_insert_with(|| names.cloned().collect());
     }
 
-    /// Decides on the changes that the log has with these columns.
-    pub(crate) fn fit(&mut self, rule: &Rule, columns: &Columns) -> Fit {
+    /// Returns the rule for the changes that the log has with these columns.
+    pub(crate) fn effective_rule(&mut self, rule: &Rule, columns: &Columns) -> EffectiveRule {
         self.note_rule(rule);
-        let mut fit = Fit {
+        let mut effective = EffectiveRule {
             rule: rule.clone(),
-            misfit: None,
-            doubtful: BTreeSet::new(),
+            refusal: None,
+            possibly_hidden: BTreeSet::new(),
         };
-        if let Some(loss) = self.open_loss() {
-            loss.withhold(&mut fit, columns);
+        if let Some(lost_history) = self.active_lost_history() {
+            lost_history.withhold(&mut effective, columns);
         }
         let Some(history) = self.tables.get_mut(&rule.name()) else {
-            return fit;
+            return effective;
         };
         history.note_columns(columns);
         for column in columns.keys().filter(|it| rule.shows(it)) {
             match history.earlier_visibility(rule, columns, column) {
                 Visibility::Visible => continue,
-                Visibility::Masked(mask) => fit.rule.mask(column, mask),
-                Visibility::Excluded => fit.rule.exclude(column),
+                Visibility::Masked(mask) => effective.rule.mask(column, mask),
+                Visibility::Excluded => effective.rule.exclude(column),
             }
             history.withheld.insert(column.clone());
         }
-        if let Err(error) = history.check(rule, columns, |it| fit.rule.shows(it)) {
+        if let Err(error) = history.check(rule, columns, |it| effective.rule.shows(it)) {
             // The error may ask to hide a column that only the log still has.
             history.matched.extend(columns.keys().cloned());
-            fit.misfit = Some(error.to_string());
+            effective.refusal = Some(error.to_string());
         }
-        fit
+        effective
     }
 
     /// Notes that the stream has reached a moment at which the table had these columns, so that no older
-    /// change waits. Returns whether that outdates earlier results of [`Self::fit`].
-    pub(crate) fn settle(&mut self, rule: &Rule, columns: &Columns) -> bool {
+    /// change waits. Returns whether that outdates earlier results of [`Self::effective_rule`].
+    pub(crate) fn retire_old_rules(&mut self, rule: &Rule, columns: &Columns) -> bool {
         let fits = self.check(rule, columns).is_ok();
         let Some(history) = self.tables.get_mut(&rule.name()).filter(|_| fits) else {
             return false;
@@ -359,7 +367,7 @@ impl Histories {
             .hidden
             .retain(|name, _| columns.contains_key(name) && rule.hidden().any(|it| it == name));
         for hidden in history.hidden.values_mut() {
-            hidden.beside = columns.keys().cloned().collect();
+            hidden.coexisting = columns.keys().cloned().collect();
         }
         // Nothing follows the renames of the other columns, so a later rule must match them again.
         history
@@ -370,8 +378,8 @@ impl Histories {
 
     /// Applies all earlier rules again, because a source that starts over repeats all that its slot has kept.
     pub(crate) fn rewind(&mut self) {
-        if let Some(loss) = &mut self.loss {
-            loss.is_passed = false;
+        if let Some(lost_history) = &mut self.lost_history {
+            lost_history.is_passed = false;
         }
         for history in self.tables.values_mut() {
             // The repeated changes may begin after a rename, and so never show the name in the rule.
@@ -386,7 +394,7 @@ impl Histories {
         }
     }
 
-    /// Takes the published columns whose values some records lack. Call it after [`Self::settle`].
+    /// Takes the published columns whose values some records lack. Call it after [`Self::retire_old_rules`].
     pub(crate) fn take_withheld(&mut self, rule: &Rule, columns: &Columns) -> Vec<String> {
         let Some(history) = self.tables.get_mut(&rule.name()) else {
             return Vec::new();
@@ -400,7 +408,7 @@ impl Histories {
     /// Forgets a dropped table unless it had a hidden column, which its successor may have too.
     pub(crate) fn forget(&mut self, table: &str) {
         let is_needed =
-            |it: &History| !it.matched.is_empty() || it.rules.len() + it.retired.len() > 1;
+            |it: &TableHistory| !it.matched.is_empty() || it.rules.len() + it.retired.len() > 1;
         if !self.tables.get(table).is_some_and(is_needed) {
             self.tables.remove(table);
         }

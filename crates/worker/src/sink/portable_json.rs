@@ -8,9 +8,11 @@ use super::json::tokens;
 const MAX_DEPTH: usize = 120;
 
 /// Whether valid JSON has no lone surrogate, no name twice in an object, and no deep nesting.
-pub(crate) fn is_readable(json: &str) -> bool {
+pub(crate) fn is_portable(json: &str) -> bool {
     // `names` has the keys of all open objects, and `starts` the index of each object's first key.
-    let (mut names, mut starts, mut string) = (Vec::new(), Vec::new(), Cow::from(""));
+    let mut names = Vec::new();
+    let mut starts = Vec::new();
+    let mut string = Cow::from("");
     tokens(json).all(|token| {
         match token {
             "{" | "[" => starts.push(names.len()),

@@ -50,6 +50,9 @@ jobs:
           fetch-depth: 0 # the last release is the baseline
       - uses: ./.github/actions/prepare
       - run: cargo xtask api
+      - run: cargo doc --locked --no-deps --lib
+        env:
+          RUSTDOCFLAGS: --deny=warnings
 
   # The README's commands as they are written, with the runner's Docker, kind, kubectl and Helm.
   quick-start:

@@ -318,7 +318,9 @@ async fn http_pipeline_preserves_secrets_and_isolates_a_broken_connector() -> Re
                 { "name": "poll", "connector": "http", "topic": "polled", "http": { "url": url, "pollIntervalMs": 200 } },
                 { "name": "broken", "connector": "postgres-cdc", "topic": "cdc", "configSecretRef": "login",
                   "config": { "tls": { "mode": "disable" } } },
+                // It has its own slot, so that only its mask can be the cause of the refusal.
                 { "name": "odd", "connector": "postgres-cdc", "topic": "cdc", "configSecretRef": "login",
+                  "config": { "slot_name": "odd" },
                   "tables": [{ "table": "customers", "columnMasks": { "email": "***" } }] },
             ],
             "sinks": [{

@@ -5,10 +5,10 @@ use anyhow::{Context, Result, ensure};
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::Pod;
 use rivven_e2e::{Place, operator, wait};
-use rivven_operator::api::RivvenBackup;
+use rivven_operator::api::{Phase, RivvenBackup, RivvenConnectStatus};
 use serde_json::{Value, json};
 
-use crate::long::installation::{RESYNC, keeps_rows_during};
+use crate::long::installation::{CONNECT, RESYNC, keeps_rows_during};
 
 #[tokio::test]
 async fn an_upgrade_from_the_last_release_restarts_no_broker_and_loses_no_row() -> Result<()> {
@@ -28,6 +28,12 @@ async fn an_upgrade_from_the_last_release_restarts_no_broker_and_loses_no_row() 
         backup_advances(&place).await
     };
     keeps_rows_during(&place, Box::pin(upgrade)).await?;
+    // A worker that could not read the earlier one's state would list its tables as stale.
+    let is_in_sync = |status: &RivvenConnectStatus| {
+        let mut connectors = status.connectors.iter();
+        status.phase == Some(Phase::Ready) && connectors.all(|it| it.stale_tables.is_empty())
+    };
+    place.pipeline_reports(CONNECT, is_in_sync).await?;
     let after = broker(&place).await?;
     ensure!(
         before == after,

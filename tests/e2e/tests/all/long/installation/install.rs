@@ -26,7 +26,7 @@ pub const TABLES: [(&str, u64); 2] = [("orders", 86_400_000), ("customers", 60_0
 
 const SCHEMA: &str = "
     ALTER TABLE orders ADD customer_id int, ADD total int;
-    CREATE TABLE customers (id int PRIMARY KEY, total int, email text);
+    CREATE TABLE customers (id int PRIMARY KEY, total int, email text DEFAULT 'private@example.com');
     CREATE TABLE stop ();
     CREATE SEQUENCE ids START 101;
     CREATE SEQUENCE marks;

@@ -28,7 +28,7 @@ use crate::long::nodes::Volumes;
 use crate::long::nodes::producer::Producer;
 use crate::long::soak::client::Client;
 
-const CONNECT: &str = "cdc";
+pub const CONNECT: &str = "cdc";
 /// A new operator deletes no expired records for two of these intervals.
 pub const RESYNC: &str = "resyncSeconds=5";
 
@@ -93,7 +93,8 @@ pub async fn campaign(
     result
 }
 
-/// Runs `action` instead of faults, while rows are written.
+/// Runs `action` instead of faults, while rows are written. The source must resume from its checkpoint,
+/// without copying a table again.
 pub async fn keeps_rows_during(
     place: &Place,
     action: impl Future<Output = Result<()>>,
@@ -101,7 +102,12 @@ pub async fn keeps_rows_during(
     let installation = Box::pin(Installation::install(place, None)).await?;
     let action = async {
         installation.recover().await?;
-        action.await
+        let before = installation.truncations()?;
+        action.await?;
+        installation.recover().await?;
+        let added = &installation.truncations()? - &before;
+        ensure!(added.is_empty(), "a table was copied again: {added:?}");
+        Ok(())
     };
     let result = Box::pin(installation.write_and_compare(action)).await;
     if result.is_err() {

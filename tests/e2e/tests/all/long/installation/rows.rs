@@ -1,6 +1,6 @@
 //! Replays records into rows as `docs/pipelines/cdc.md` describes, and compares the rows with the tables.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::PoisonError;
 
 use anyhow::{Context, Result, bail, ensure};
@@ -104,6 +104,13 @@ impl Installation<'_> {
         Ok(envelopes.map(|mut it| it["data"].take()).collect())
     }
 
+    /// Returns the `truncate` records at the receiver. One precedes each new copy of a table.
+    pub(super) fn truncations(&self) -> Result<BTreeSet<String>> {
+        let records = self.at_receiver()?.into_iter();
+        let truncations = records.filter(|it| it["event_type"] == "truncate");
+        Ok(truncations.map(|it| it.to_string()).collect())
+    }
+
     /// Returns true if the RivvenConnect reports that retention deleted undelivered records.
     async fn reports_loss(&self) -> Result<bool> {
         let status = self.place.pipeline_reports(CONNECT, |_| true).await?;
@@ -159,6 +166,10 @@ impl Installation<'_> {
 
     pub(super) async fn compare(&self) -> Result<()> {
         self.compare_receiver().await?;
+        ensure!(
+            !self.has_received("private@"),
+            "a masked value was published"
+        );
         let in_bucket = async || self.in_bucket().await;
         self.same_rows("bucket", None, in_bucket).await?;
         let in_topics = async || self.in_topics().await;

@@ -151,7 +151,7 @@ fn the_introduction_has_every_kind_and_phase_and_a_recorded_trace() {
     let phases = Phase::ALL.map(|phase| phase.to_string());
     assert_eq!(first_column(PAGE, "Phase"), phases.into());
 
-    let recorded = FILES["fsm/tests/golden/cluster-storage-growth-offline.txt"].lines();
+    let recorded = FILES["fsm/tests/golden/cluster-storage-growth-single.txt"].lines();
     let without_conditions: Vec<_> = recorded.filter(|it| !it.contains("  is  ")).collect();
     let trace = without_conditions.join("\n");
     assert!(FILES[PAGE].contains(&trace), "{PAGE} must show:\n{trace}");

@@ -3,7 +3,7 @@
 //! | Change | Reconciles |
 //! |---|---|
 //! | `RivvenCluster`, `RivvenConnect`, `RivvenBackup`, `RivvenRestore`, `RivvenUser` | the object |
-//! | a cluster's phase, uid or allowed namespaces; a broker starts | the cluster's dependents |
+//! | a cluster's phase, uid, certificate or allowed namespaces; a broker starts | the cluster's dependents |
 //! | `RivvenTopic` | the topic, unless the change is the operator's own write |
 //! | a topic's ACLs | its cluster, and that cluster's access policy |
 //! | a `RivvenTopic` is deleted | the other objects that name the same topic |

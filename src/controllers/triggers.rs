@@ -82,11 +82,20 @@ impl Triggers {
         if let (Some(cluster), Some(data)) = (owner(&map.metadata, names::CLUSTER), &map.data) {
             let hash = compare::hash(&json!(data.get(names::ACLS_KEY)));
             if let Some(auth) = map.annotations().load(annotations::LOGINS) {
-                // The Secrets of users have a copy of the CA.
-                let hash = compare::hash(&json!([auth, data.get(names::AUTHORITIES_KEY)]));
-                self.clusters
-                    .send_if_changed(cluster.clone(), "logins", &hash);
+                self.clusters.send_if_changed(
+                    cluster.clone(),
+                    "logins",
+                    &compare::hash(&json!(auth)),
+                );
             }
+            // Users, connects, backups and restores copy the CA and the name to verify.
+            let tls = [
+                names::AUTHORITIES_KEY,
+                names::CERTIFICATE_KEY,
+                names::SERVER_NAME_KEY,
+            ];
+            let tls = compare::hash(&json!(tls.map(|key| data.get(key))));
+            self.clusters.send_if_changed(cluster.clone(), "tls", &tls);
             self.acls_written.send_if_changed(cluster, "acls", &hash);
         }
     }

@@ -19,6 +19,9 @@ use crate::annotations::{self, Annotations};
 use crate::broker::Brokers;
 use crate::names;
 
+/// The variable with the name that a backup or restore verifies in its broker's certificate.
+pub(crate) const TLS_SERVER_NAME: &str = "RIVVEN_TLS_SERVER_NAME";
+
 /// The outcome of a Job's pod.
 pub(crate) enum Attempt<'a> {
     Running,
@@ -234,11 +237,30 @@ pub(crate) fn record_template(job: &mut Value) {
 }
 
 /// Returns true if a Job waits with another pod template than the `desired` Job has. A template is
-/// immutable, so only a new Job gets a correction.
+/// immutable, so only a new Job gets a correction. One with other TLS settings counts as waiting, because
+/// it cannot connect again.
 pub(crate) fn misses_correction(caches: &Caches, job: &Job, desired: &Value) -> bool {
-    is_waiting(caches, job)
+    (is_waiting(caches, job) || has_other_tls(caches, job, desired))
         && job.metadata.load(annotations::TEMPLATE)
             != Some(&compare::hash(&desired["spec"]["template"]))
+}
+
+/// Returns true if an unfinished Job has other TLS settings for its broker than the `desired` one.
+fn has_other_tls(caches: &Caches, job: &Job, desired: &Value) -> bool {
+    let settings = |job: &Job| {
+        let pod = job.spec.as_ref()?.template.spec.as_ref()?;
+        let volume = pod.volumes.as_ref()?.iter().find(|it| it.name == "tls")?;
+        let mut variables = pod.containers.iter().flat_map(|it| it.env.iter().flatten());
+        let name = variables.find(|it| it.name == TLS_SERVER_NAME);
+        Some((volume.clone(), name.cloned()))
+    };
+    let [namespace, _, uid] = identity(&job.metadata);
+    !has_ended(job)
+        && job.metadata.deletion_timestamp.is_none()
+        && settings(job) != settings(&object::typed(desired))
+        && !pods_of_jobs(caches, namespace, &[uid].into())
+            .iter()
+            .any(|pod| matches!(outcome(pod), Attempt::Succeeded(_)))
 }
 
 /// Like [`compare_job`], but also has a Job replaced that [misses a correction](misses_correction), such

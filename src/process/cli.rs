@@ -97,7 +97,12 @@ pub struct ExchangeArgs {
     #[arg(long, value_name = "FILE", requires = "tls_cert")]
     pub tls_key: Option<PathBuf>,
     /// The name in the broker's certificate, if it is not the host of --broker.
-    #[arg(long, value_name = "NAME", requires = "tls_ca")]
+    #[arg(
+        long,
+        value_name = "NAME",
+        requires = "tls_ca",
+        env = "RIVVEN_TLS_SERVER_NAME"
+    )]
     pub tls_server_name: Option<String>,
 }
 

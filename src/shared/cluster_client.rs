@@ -7,7 +7,7 @@ use super::accepted_spec::accepted_spec;
 use super::access::logins::password_key;
 use super::access::state::needs_login;
 use super::archive_job::{run_beside_follower, set_env};
-use super::certificate::served_tls;
+use super::broker_tls::broker_tls;
 use crate::api::backup::Destination;
 use crate::api::pods::Scheduling;
 use crate::k8s::key::ObjectKey;
@@ -60,24 +60,17 @@ pub(crate) fn add_to_pod(
         let volume = volume::login(&names::access_secret(name), &password_key(login));
         pod.add_login(login, volume);
     }
-    let tls = served_tls(&observer.caches, key, &spec.tls);
-    if !tls.enabled {
+    let Some(tls) = broker_tls(observer, cluster) else {
         return;
-    }
+    };
     // Like the operator, it presents the brokers' certificate. Without mutual TLS it gets no key.
-    let secret = tls
-        .cert_secret_name
-        .filter(|_| tls.client_ca_secret_name.is_some());
+    let secret = tls.mutual_secret;
     pod.mount(
         TLS_DIR,
         volume::client_tls(&names::config_map(name), secret.as_deref()),
     );
     set_env(pod, "RIVVEN_TLS_CA", &format!("{TLS_DIR}/ca.crt"));
-    set_env(
-        pod,
-        "RIVVEN_TLS_SERVER_NAME",
-        &names::host(name, namespace, 0, &observer.settings.domain),
-    );
+    set_env(pod, jobs::TLS_SERVER_NAME, &tls.server_name);
     if secret.is_some() {
         set_env(pod, "RIVVEN_TLS_CERT", &format!("{TLS_DIR}/tls.crt"));
         set_env(pod, "RIVVEN_TLS_KEY", &format!("{TLS_DIR}/tls.key"));

@@ -8,6 +8,7 @@ pub(crate) mod acls;
 pub(crate) mod archive;
 pub(crate) mod archive_job;
 pub(crate) mod auth_secret;
+pub(crate) mod broker_tls;
 pub(crate) mod brokers;
 pub(crate) mod canary;
 pub(crate) mod certificate;

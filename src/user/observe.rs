@@ -30,6 +30,7 @@ use crate::reconcile::Context;
 use crate::shared::accepted_spec::inherited_metadata;
 use crate::shared::access::roles::Roles;
 use crate::shared::access::{logins, state};
+use crate::shared::broker_tls::broker_tls;
 use crate::shared::cluster_ref::resolve_cluster;
 use crate::shared::credentials::read_text;
 
@@ -98,28 +99,41 @@ pub(super) async fn observe(ctx: &Context, user: &RivvenUser) -> Result<UserView
             ctx.access_inputs.send(name_of(&cluster.metadata));
         }
     } else if seen.cluster != Cluster::NotAllowed {
-        view.connection = connection(&ctx.observer, ObjectKey::of(cluster), &seen.login);
         add_followed(&ctx.observer, user, &mut view).await;
         add_metadata(&ctx.observer, user, ObjectKey::of(cluster), &mut view);
-        add_secret(ctx, user, &mut view).await?;
+        add_secret(ctx, user, cluster, &mut view).await?;
         add_proxy(ctx, user, (cluster, &access), &mut view);
     }
     Ok(view)
 }
 
-fn connection(observer: &Observer, cluster: ObjectKey<'_>, login: &str) -> Texts {
-    let address = names::client_address(cluster.name, cluster.namespace, &observer.settings.domain);
-    let name = names::config_map(cluster.name);
-    let map = observer.caches.config_maps.get(cluster.namespace, &name);
-    let ca = map.and_then(|map| map.data.as_ref()?.get(names::AUTHORITIES_KEY).cloned());
-    let entries = [
-        (names::USERNAME_KEY, login.to_owned()),
-        ("address", address),
-    ];
-    let entries = entries
-        .into_iter()
-        .chain(ca.map(|ca| (names::AUTHORITIES_KEY, ca)));
-    entries.map(|(key, text)| (key.to_owned(), text)).collect()
+/// Returns the keys that say how to connect. A client uses TLS if there is a CA among them.
+fn connection(
+    observer: &Observer,
+    cluster: &RivvenCluster,
+    login: &str,
+    live: Option<&LiveSecret>,
+) -> Texts {
+    let key = ObjectKey::of(cluster);
+    let address = names::client_address(key.name, key.namespace, &observer.settings.domain);
+    let kept = |key: &str| live?.data.get(key).cloned();
+    let (server_name, ca) = match broker_tls(observer, cluster) {
+        None => (None, None),
+        // A deleted ConfigMap must not switch clients to plaintext.
+        Some(tls) if tls.authorities.is_none() => {
+            (kept(names::SERVER_NAME_KEY), kept(names::AUTHORITIES_KEY))
+        }
+        Some(tls) => (tls.name_for_service().map(str::to_owned), tls.authorities),
+    };
+    [
+        (names::USERNAME_KEY, Some(login.to_owned())),
+        ("address", Some(address)),
+        (names::AUTHORITIES_KEY, ca),
+        (names::SERVER_NAME_KEY, server_name),
+    ]
+    .into_iter()
+    .filter_map(|(key, text)| Some((key.to_owned(), text?)))
+    .collect()
 }
 
 fn add_metadata(
@@ -168,10 +182,13 @@ async fn add_followed(observer: &Observer, user: &RivvenUser, view: &mut UserVie
 async fn add_secret(
     ctx: &Context,
     user: &RivvenUser,
+    cluster: &RivvenCluster,
     view: &mut UserView,
 ) -> Result<(), ObserveError> {
     let (key, seen) = (ObjectKey::of(user), &mut view.observation);
-    let Some(live) = read_secret(ctx, key, &seen.login).await? else {
+    let live = read_secret(ctx, key, &seen.login).await?;
+    view.connection = connection(&ctx.observer, cluster, &seen.login, live.as_deref());
+    let Some(live) = live else {
         return Ok(());
     };
     (view.live, view.passwords) = (Some(live.object.clone()), live.passwords.clone());

@@ -18,6 +18,7 @@ mod process_cli;
 mod process_client;
 mod process_leader;
 mod process_servers;
+mod public_roots;
 mod released_api;
 mod released_enums;
 mod render;

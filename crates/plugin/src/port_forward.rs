@@ -10,7 +10,7 @@ use crate::server::Error;
 /// The node could not connect to the port, and says why.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "its node cannot forward the port ({0}). If the pod is ready, its runtime may not support port-forwarding, like gVisor: use a client in a pod"
+    "its node cannot forward the port ({0}). See kubectl rivven status. If the pod is ready, its runtime may not support port-forwarding, like gVisor: use a client in a pod"
 )]
 pub struct NotForwarded(String);
 

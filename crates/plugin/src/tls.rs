@@ -79,7 +79,7 @@ impl Tls {
                 .certificate
                 .problem(&self.name.to_str(), chrono::Utc::now())
             {
-                Some(problem) => anyhow::anyhow!("the broker's {problem}"),
+                Some(problem) => anyhow::anyhow!("{error}; the broker's {problem}"),
                 None => error.into(),
             }
         })

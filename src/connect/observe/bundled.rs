@@ -25,8 +25,17 @@ pub(super) fn resolve(
         let map = observer.caches.config_maps.get(key.namespace, &name)?;
         is_controlled(&map.metadata, key.uid).then(|| map.metadata.has(annotations::BUNDLED_WORKER))
     };
-    let by_default =
-        || is_bundled_by_default(recorded(), existing.are_bundled(), needs_shipped(spec));
+    let by_default = || {
+        let (namespace, name) = spec.cluster_ref.target(key.namespace);
+        let has_tls = observer
+            .caches
+            .is_cluster(namespace, name, |it| it.spec.tls.enabled);
+        is_bundled_by_default(
+            recorded(),
+            existing.are_bundled(),
+            needs_shipped(spec, has_tls),
+        )
+    };
     (spec.image == BUNDLED || (spec.image == RELEASED_IMAGE && by_default())).then(|| {
         let mut resolved = Box::new(connect.clone());
         resolved.spec.set_bundled_image(image);

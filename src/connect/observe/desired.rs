@@ -11,15 +11,16 @@ use super::admission::{Admitted, admit};
 use super::leftovers::find_leftovers;
 use super::objects::{Monitor, compare_connect, read_monitor};
 use super::scope::{Mode, Scope};
-use super::secrets::{Secrets, emptied_secrets, tls_secret_keys, worker_secrets};
+use super::secrets::{Secrets, emptied_secrets, worker_secrets};
 use super::topics::list_topics;
 use super::view::ConnectView;
 use super::workers::may_run;
-use super::{advice, issuer, login};
+use super::{advice, issuer, login, worker_tls};
 use crate::annotations::{self, Annotations};
 use crate::api::RivvenConnect;
 use crate::connect::render;
 use crate::connect::render::login::{FORWARDER_ADDRESS, Login, PASSWORD_KEY};
+use crate::connect::render::tls::WorkerTls;
 use crate::k8s::error::ObserveError;
 use crate::k8s::key::ObjectKey;
 use crate::k8s::object;
@@ -37,8 +38,7 @@ pub(super) async fn add_desired(
     let (observer, key) = (scope.observer, ObjectKey::of(connect));
     let topics = list_topics(observer, connect, view).await;
     let prerequisites = &mut view.observation.prerequisites;
-    let certificates =
-        tls_secret_keys(&observer.reader, &observer.limits, connect, prerequisites).await?;
+    let (tls, ca) = Box::pin(worker_tls::observe(scope, connect, prerequisites)).await?;
     let (topics, access) = match (topics, Box::pin(login::observe(observer, connect)).await) {
         (Ok(topics), Ok(access)) => (topics, access),
         // Without the list, patterns cannot be expanded nor topics checked, so nothing changes.
@@ -61,7 +61,7 @@ pub(super) async fn add_desired(
     render_connect(
         observer,
         &admitted,
-        certificates.as_ref(),
+        tls.as_ref(),
         access.login.as_ref(),
         &noted,
         view,
@@ -69,7 +69,7 @@ pub(super) async fn add_desired(
     .await?;
     view.in_force = admitted.connect;
     add_advice(scope, &topics, view).await;
-    issuer::add_broker_ca(&observer.caches, connect, view);
+    worker_tls::copy_ca(ca, view);
     compare_connect(observer, key, view).await?;
     issuer::require_secret(scope, key, view).await
 }
@@ -106,9 +106,8 @@ async fn add_advice(scope: &Scope<'_>, topics: &BTreeSet<String>, view: &mut Con
 async fn render_connect(
     observer: &Observer,
     admitted: &Admitted,
-    certificates: Option<&BTreeSet<String>>,
+    tls: Option<&WorkerTls>,
     login: Option<&Login>,
-
     noted: &BTreeSet<Object>,
     view: &mut ConnectView,
 ) -> Result<(), ObserveError> {
@@ -116,13 +115,19 @@ async fn render_connect(
     let (key, spec) = (ObjectKey::of(connect), &connect.spec);
     let (cluster_ns, cluster) = spec.cluster_ref.target(key.namespace);
     let broker = names::client_address(cluster, cluster_ns, &observer.settings.domain);
-    let (address, tls) = match login {
+    let (address, own_tls) = match login {
         Some(login) if login.forwarder.is_some() => (FORWARDER_ADDRESS, None),
-        _ => (&*broker, certificates),
+        _ => (&*broker, tls),
     };
     let mut files = BTreeMap::new();
     for run in view.observation.placement.runs.clone() {
-        files.extend(render::files(spec, address, tls, &[run].into(), translated));
+        files.extend(render::config_files(
+            spec,
+            address,
+            own_tls,
+            &[run].into(),
+            translated,
+        ));
         yield_now().await;
     }
     for file in files.values_mut() {
@@ -175,9 +180,9 @@ async fn render_connect(
     };
     let mut workers = BTreeMap::new();
     for (index, file) in &files {
-        workers.extend(render::worker_objects(&input, *index, file, |pod| {
+        workers.extend(render::worker_objects(&input, *index, file, tls, |pod| {
             if let Some(login) = login {
-                login.add(pod, (key.name, *index), &broker, certificates);
+                login.add(pod, (key.name, *index), &broker, tls);
             }
         }));
         yield_now().await;

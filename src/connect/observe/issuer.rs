@@ -1,46 +1,14 @@
 //! Observes what workers need for a client certificate from `tls.issuerRef`.
 
-use k8s_openapi::api::core::v1::ConfigMap;
 use rivven_fsm::cluster::{Prerequisite, Presence};
 use rivven_fsm::connect::Object;
 
 use super::scope::Scope;
 use super::secrets::secret_data;
 use super::view::ConnectView;
-use crate::api::RivvenConnect;
-use crate::k8s::caches::Caches;
 use crate::k8s::error::ObserveError;
 use crate::k8s::key::ObjectKey;
-use crate::k8s::object;
 use crate::names;
-
-/// Copies the brokers' CAs to the workers' ConfigMap. The workers may be in another namespace, and
-/// their issuer may have another CA.
-pub(super) fn add_broker_ca(caches: &Caches, connect: &RivvenConnect, view: &mut ConnectView) {
-    if !view.desired.contains_key(&Object::Certificate) {
-        return;
-    }
-    let (namespace, cluster) = connect
-        .spec
-        .cluster_ref
-        .target(ObjectKey::of(connect).namespace);
-    let source = caches
-        .config_maps
-        .get(namespace, &names::config_map(cluster));
-    let ca = source
-        .as_ref()
-        .and_then(|map| map.data.as_ref()?.get(names::AUTHORITIES_KEY));
-    if let (Some(ca), Some(map)) = (ca, view.desired.get_mut(&Object::ConfigMap)) {
-        object::edit(map, |map: &mut ConfigMap| {
-            let files = map.data.get_or_insert_default();
-            files.insert(names::AUTHORITIES_KEY.to_owned(), ca.clone());
-        });
-    }
-    view.observation.prerequisites.push(Prerequisite {
-        what: format!("the certificate of RivvenCluster {cluster} (its tls.enabled)"),
-        present: Some(ca.is_some()),
-    });
-}
 
 /// Requires the issued Secret once the Certificate is up to date. Before that, a missing prerequisite
 /// would keep the Certificate from being written.

@@ -27,6 +27,7 @@ mod transport;
 mod validation;
 mod view;
 mod webhooks;
+mod worker_tls;
 mod workers;
 
 use chrono::{DateTime, Utc};

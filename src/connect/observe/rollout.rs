@@ -14,13 +14,13 @@ use rivven_fsm::connect::attempt::{self, Attempt, Chosen};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::transport;
+use super::scope::Scope;
+use super::transport::{self, Transport};
 use super::view::ConnectView;
 use super::workers::Existing;
 use crate::annotations::{self, Annotation, Annotations, Json};
 use crate::api::{RivvenConnect, TlsSpec};
 use crate::connect::resolve::{Revision, Settings, WorkerPods, settings, with_settings};
-use crate::k8s::caches::Caches;
 use crate::k8s::jobs::compare_job;
 use crate::k8s::key::ObjectKey;
 use crate::k8s::metadata::Owner;
@@ -43,6 +43,10 @@ struct Record {
     /// The last settings with TLS, for the time until the broker has turned it off too.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     tls: Option<TlsSpec>,
+    /// The workers have kept TLS although their cluster has none. They also keep it while the cluster waits
+    /// to turn TLS on, or two edits of the cluster could make them send plaintext.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    insists: bool,
 }
 
 const RECORD: Annotation<Json<Record>> = annotations::ROLLOUT.holding();
@@ -71,6 +75,7 @@ pub(super) async fn choose(
     let mut chosen = SettingsInForce::default();
     chosen.record.tls = transport::remembered(&observer.memory, connect).or(record.tls);
     chosen.record.proven = record.proven;
+    chosen.record.insists = record.insists;
     // Settings that this installation no longer allows are nothing to return to.
     let proven = (chosen.record.proven.as_ref())
         .filter(|proven| **proven != settings(&connect.spec))
@@ -183,8 +188,19 @@ fn live_job(observer: &Observer, key: ObjectKey<'_>) -> Option<Value> {
 }
 
 impl SettingsInForce {
-    pub(super) fn follow_broker(&mut self, caches: &Caches, connect: &RivvenConnect) {
-        if let Some((tls, why)) = transport::instead(caches, connect, self.record.tls.as_ref()) {
+    pub(super) fn follow_broker(&mut self, scope: &Scope<'_>, connect: &RivvenConnect) {
+        let in_force = self.fallback.as_deref().unwrap_or(connect);
+        let Some(transport) = Transport::of(scope.observer, in_force) else {
+            return;
+        };
+        let accepted = scope.accepted.spec.as_ref();
+        let keeps_tls = connect.spec.tls.enabled && accepted.is_some_and(|it| it.tls.enabled);
+        self.record.insists = keeps_tls
+            && transport.served.is_none()
+            && (self.record.insists || !transport.is_planned);
+        if !self.record.insists
+            && let Some((tls, why)) = transport.instead(connect, self.record.tls.as_ref())
+        {
             self.fallback
                 .get_or_insert_with(|| Box::new(connect.clone()))
                 .spec

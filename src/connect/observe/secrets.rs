@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Secret;
-use rivven_fsm::cluster::{Prerequisite, Presence};
+use rivven_fsm::cluster::Presence;
 use rivven_fsm::connect::{self as fsm, Object};
 use serde_json::{Value, json};
 use tokio::task::yield_now;
@@ -78,26 +78,6 @@ impl Size {
             "configSecretRef: the Secrets of all connectors {problem}; keep only settings in them"
         ))
     }
-}
-
-/// Returns the keys of the TLS Secret, or `None` if TLS is disabled or there is no Secret.
-pub(super) async fn tls_secret_keys(
-    reader: &Reader,
-    limits: &Limits,
-    connect: &RivvenConnect,
-    prerequisites: &mut Vec<Prerequisite>,
-) -> Result<Option<BTreeSet<String>>, ObserveError> {
-    let tls = &connect.spec.tls;
-    let Some(name) = tls.cert_secret_name.as_ref().filter(|_| tls.enabled) else {
-        let issued = || ["ca.crt", "tls.crt", "tls.key"].map(str::to_owned).into();
-        return Ok(tls.enabled.then(issued));
-    };
-    let secret = secret_data(reader, limits, ObjectKey::of(connect).namespace, name).await?;
-    prerequisites.push(Prerequisite {
-        what: format!("Secret {name}"),
-        present: Some(secret.is_some()),
-    });
-    Ok(secret.map(|data| data.keys().cloned().collect()))
 }
 
 /// Reads the Secrets of the enabled connectors. Stops and adds to `problems` if they exceed a size

@@ -121,7 +121,7 @@ async fn choose_and_render(
         scope.now,
     ))
     .await;
-    choice.follow_broker(&observer.caches, connect);
+    choice.follow_broker(scope, connect);
     let in_force = choice.fallback.as_deref().unwrap_or(connect);
     add_desired(scope, in_force, config_map, secrets, view).await?;
     view.findings.rollout.certificate =

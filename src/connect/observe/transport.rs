@@ -4,10 +4,12 @@ use serde::Deserialize;
 use serde_json::json;
 
 use crate::api::{RivvenConnect, TlsSpec};
-use crate::k8s::caches::Caches;
+use crate::connect::render::image::is_shipped;
 use crate::k8s::key::ObjectKey;
 use crate::memory::Memory;
-use crate::shared::certificate::served_tls;
+use crate::observer::Observer;
+use crate::shared::access::state::needs_login;
+use crate::shared::broker_tls::{BrokerTls, broker_tls};
 
 /// Remembers the settings of an accepted spec. A commit that turns TLS on can be reverted while the
 /// broker restarts for it, and the workers then need its settings, although they never ran with them.
@@ -27,33 +29,61 @@ pub(super) fn remembered(memory: &Memory, connect: &RivvenConnect) -> Option<Tls
     })
 }
 
-/// Returns the settings to use instead of the requested ones, and why. `last` has those with which the
-/// workers last used TLS.
-///
-/// They differ only while the cluster's spec agrees with the connect's. So a cluster that drops TLS
-/// cannot make a connect that asks for it send plaintext.
-pub(super) fn instead(
-    caches: &Caches,
-    connect: &RivvenConnect,
-    last: Option<&TlsSpec>,
-) -> Option<(TlsSpec, String)> {
-    let (namespace, name) = connect
-        .spec
-        .cluster_ref
-        .target(ObjectKey::of(connect).namespace);
-    let found = caches.clusters.get(namespace, name)?;
-    let (cluster, is_requested) = (found.0.as_ref().ok()?, connect.spec.tls.enabled);
-    let is_served = served_tls(caches, ObjectKey::of(cluster), &cluster.spec.tls).enabled;
-    if is_served == is_requested || cluster.spec.tls.enabled != is_requested {
-        return None;
+/// The TLS of a connect's cluster.
+#[derive(Default)]
+pub(super) struct Transport {
+    pub served: Option<BrokerTls>,
+    /// The cluster's spec asks for TLS.
+    pub is_planned: bool,
+    /// Our own worker or forwarder connects to the broker. Another program may be unable to use TLS.
+    pub has_own_client: bool,
+}
+
+impl Transport {
+    /// Returns `None` if there is no such cluster.
+    pub(super) fn of(observer: &Observer, connect: &RivvenConnect) -> Option<Self> {
+        let (namespace, name) = connect
+            .spec
+            .cluster_ref
+            .target(ObjectKey::of(connect).namespace);
+        let found = observer.caches.clusters.get(namespace, name)?;
+        let cluster = found.0.as_ref().ok()?;
+        Some(Self {
+            served: broker_tls(observer, cluster),
+            is_planned: cluster.spec.tls.enabled,
+            has_own_client: is_shipped(&connect.spec.image)
+                || needs_login(&observer.caches, ObjectKey::of(cluster)),
+        })
     }
-    let (tls, state) = if is_served {
-        (last?.clone(), "on")
-    } else {
-        (TlsSpec::default(), "off")
-    };
-    let message = format!(
-        "TLS stays {state} until the broker of RivvenCluster {name} has restarted with its own change, which may wait for a maintenance window"
-    );
-    Some((tls, message))
+
+    /// Whether the broker serves TLS, and the workers can connect without `tls` in their spec.
+    fn needs_no_setting(&self) -> bool {
+        self.has_own_client && self.served.as_ref().is_some_and(|it| !it.is_mutual())
+    }
+
+    /// Returns the settings to use instead of the requested ones, and why. `last` has those with which the
+    /// workers last used TLS.
+    ///
+    /// They differ only while the cluster's spec agrees with the connect's. So a cluster that drops TLS
+    /// cannot make a connect that asks for it send plaintext.
+    pub(super) fn instead(
+        &self,
+        connect: &RivvenConnect,
+        last: Option<&TlsSpec>,
+    ) -> Option<(TlsSpec, String)> {
+        let (is_served, is_requested) = (self.served.is_some(), connect.spec.tls.enabled);
+        if is_served == is_requested || self.is_planned != is_requested || self.needs_no_setting() {
+            return None;
+        }
+        let (tls, state) = if is_served {
+            (last?.clone(), "on")
+        } else {
+            (TlsSpec::default(), "off")
+        };
+        let name = &connect.spec.cluster_ref.name;
+        let message = format!(
+            "TLS stays {state} until the broker of RivvenCluster {name} has restarted with its own change, which may wait for a maintenance window"
+        );
+        Some((tls, message))
+    }
 }

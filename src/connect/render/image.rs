@@ -34,6 +34,6 @@ pub(super) fn name(image: &str) -> &str {
 
 /// Returns true for `rivven-worker`, which comes with this operator: in its image, or in one of
 /// that name in any registry.
-pub(crate) fn is_shipped(image: &str) -> bool {
+pub fn is_shipped(image: &str) -> bool {
     bundled_image(image).is_some() || name(image) == "rivven-worker"
 }

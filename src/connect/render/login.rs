@@ -1,12 +1,11 @@
 //! Gives a worker its login. `rivven-worker` logs in by itself. Other workers cannot, so they connect to
 //! a forwarder in their pod, which adds TLS and the login.
 
-use std::collections::BTreeSet;
-
 use k8s_openapi::api::core::v1::{Container, ResourceRequirements};
 use rivven_fsm::connect::is_job;
 
 use super::input::TLS_DIR;
+use super::tls::WorkerTls;
 use crate::annotations;
 use crate::k8s::container::{self, amounts, has_cpu_limit};
 use crate::k8s::pod_spec::{LOGIN_DIR, Template, push};
@@ -25,13 +24,13 @@ pub(crate) struct Login {
 }
 
 impl Login {
-    /// Adds the login to the pod of a worker. `tls` has the keys of its certificate's Secret.
+    /// Adds the login to the pod of a worker.
     pub(crate) fn add(
         &self,
         pod: &mut Template,
         (connect, index): (&str, u32),
         broker: &str,
-        tls: Option<&BTreeSet<String>>,
+        tls: Option<&WorkerTls>,
     ) {
         // A worker substitutes variables in its config, so the password must not be one.
         if let Some(variables) = &mut pod.main.env {
@@ -59,7 +58,7 @@ impl Login {
         image: &str,
         worker: &Container,
         broker: &str,
-        tls: Option<&BTreeSet<String>>,
+        tls: Option<&WorkerTls>,
     ) -> Container {
         let mut args = vec![
             "forward".to_owned(),
@@ -69,10 +68,19 @@ impl Login {
             format!("--password-file={LOGIN_DIR}/{}", names::PASSWORD_KEY),
         ];
         let mut mounts = vec![volume::read_only(volume::LOGIN, LOGIN_DIR)];
-        if let Some(keys) = tls {
-            let files = [("ca", "ca.crt"), ("cert", "tls.crt"), ("key", "tls.key")];
-            let files = files.into_iter().filter(|(_, key)| keys.contains(*key));
+        if let Some(tls) = tls {
+            // Even if the file is missing, because the forwarder sends plaintext without this flag.
+            args.push(format!("--ca={TLS_DIR}/ca.crt"));
+            let files = [("cert", "tls.crt"), ("key", "tls.key")];
+            let files = files
+                .into_iter()
+                .filter(|(_, key)| tls.files.contains(*key));
             args.extend(files.map(|(flag, key)| format!("--{flag}={TLS_DIR}/{key}")));
+            args.extend(
+                tls.server_name
+                    .iter()
+                    .map(|name| format!("--server-name={name}")),
+            );
             mounts.push(volume::read_only("tls", TLS_DIR));
         }
         Container {

@@ -7,6 +7,7 @@ mod pod;
 pub(crate) mod risks;
 mod tables;
 pub mod text;
+pub(super) mod tls;
 pub mod translate;
 pub(super) mod validation;
 pub(super) mod webhook;
@@ -24,6 +25,7 @@ use serde_json::{Map, Value, json};
 use self::input::{TLS_DIR, ports};
 pub(super) use self::pod::start_over_command;
 use self::text::Node;
+use self::tls::WorkerTls;
 use self::translate::Translated;
 use crate::annotations::{self, Annotations};
 use crate::api::RivvenConnectSpec;
@@ -34,6 +36,7 @@ use crate::k8s::metadata::{self, Owner, hash};
 use crate::k8s::pod_spec::{Template, selector};
 use crate::k8s::{jobs, network, object, secret};
 use crate::names;
+pub use image::is_shipped;
 pub use input::{File, Input};
 
 /// Returns a hash that changes with the spec of a source. It covers only fields that users write,
@@ -62,6 +65,21 @@ pub fn files(
     runs: &Runs,
     translated: &BTreeMap<Connector, Translated>,
 ) -> BTreeMap<u32, File> {
+    let tls = tls.map(|files| WorkerTls {
+        files: files.clone(),
+        ..WorkerTls::default()
+    });
+    config_files(spec, broker, tls.as_ref(), runs, translated)
+}
+
+/// Like [`files`], with a server name that may differ from the host.
+pub(super) fn config_files(
+    spec: &RivvenConnectSpec,
+    broker: &str,
+    tls: Option<&WorkerTls>,
+    runs: &Runs,
+    translated: &BTreeMap<Connector, Translated>,
+) -> BTreeMap<u32, File> {
     let file = |connectors: &BTreeSet<Connector>| {
         let mut root: Node = common(spec, broker, tls).into();
         let mut variables = BTreeMap::new();
@@ -87,7 +105,7 @@ pub fn files(
         .collect()
 }
 
-fn common(spec: &RivvenConnectSpec, broker: &str, tls: Option<&BTreeSet<String>>) -> Value {
+fn common(spec: &RivvenConnectSpec, broker: &str, tls: Option<&WorkerTls>) -> Value {
     let (topic, retry) = (&spec.settings.topic, &spec.settings.retry);
     let (health, metrics) = (&spec.settings.health, &spec.settings.metrics);
     let mut root = json!({
@@ -108,19 +126,22 @@ fn common(spec: &RivvenConnectSpec, broker: &str, tls: Option<&BTreeSet<String>>
             "metrics": { "enabled": metrics.enabled, "port": metrics.port },
         },
     });
-    if let Some(keys) = tls {
+    if let Some(settings) = tls {
         let paths = [
             ("cert_path", "tls.crt"),
             ("key_path", "tls.key"),
             ("ca_path", "ca.crt"),
         ];
         let mut tls = Map::from_iter([("enabled".to_owned(), json!(true))]);
-        let found = paths.into_iter().filter(|(_, key)| keys.contains(*key));
+        let found = paths
+            .into_iter()
+            .filter(|(_, key)| settings.files.contains(*key));
         tls.extend(found.map(|(field, key)| (field.to_owned(), json!(format!("{TLS_DIR}/{key}")))));
+        let host = broker.rsplit_once(':').map_or(broker, |(host, _)| host);
         // Otherwise the worker verifies the brokers' certificate against `localhost`.
         tls.insert(
             "server_name".to_owned(),
-            json!(broker.rsplit_once(':').map_or(broker, |(host, _)| host)),
+            json!(settings.server_name.as_deref().unwrap_or(host)),
         );
         root["broker"]["tls"] = Value::Object(tls);
     }
@@ -129,10 +150,11 @@ fn common(spec: &RivvenConnectSpec, broker: &str, tls: Option<&BTreeSet<String>>
 
 /// Every object of a connect.
 pub fn objects(input: &Input<'_>) -> BTreeMap<Object, Value> {
+    let tls = WorkerTls::of(input.name, &input.spec.tls);
     let workers = input
         .files
         .iter()
-        .flat_map(|(index, file)| worker_objects(input, *index, file, |_| {}));
+        .flat_map(|(index, file)| worker_objects(input, *index, file, tls.as_ref(), |_| {}));
     with_shared_objects(input, workers.collect())
 }
 
@@ -141,6 +163,7 @@ pub(crate) fn worker_objects(
     input: &Input<'_>,
     index: u32,
     file: &File,
+    tls: Option<&WorkerTls>,
     adapt: impl FnOnce(&mut Template),
 ) -> Vec<(Object, Value)> {
     let mut objects = Vec::new();
@@ -150,7 +173,7 @@ pub(crate) fn worker_objects(
             return objects;
         }
     }
-    let mut pod = pod::template(input, index, file);
+    let mut pod = pod::template(input, index, file, tls);
     adapt(&mut pod);
     let worker = if is_job(index) {
         json!(job(input, index, pod))
@@ -330,7 +353,12 @@ pub(crate) fn bare_template(key: ObjectKey<'_>, spec: &RivvenConnectSpec) -> Tem
         text: String::new(),
         variables: BTreeMap::new(),
     };
-    pod::template(&input, 0, &file)
+    pod::template(
+        &input,
+        0,
+        &file,
+        WorkerTls::of(key.name, &spec.tls).as_ref(),
+    )
 }
 
 fn service_monitor(input: &Input<'_>) -> Value {

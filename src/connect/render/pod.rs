@@ -5,6 +5,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use rivven_fsm::connect::{Role, is_job};
 
 use super::input::{CONFIG_DIR, File, Input, TLS_DIR, ports};
+use super::tls::WorkerTls;
 use super::webhook;
 use crate::annotations::{self, Annotations};
 use crate::api::common::reference;
@@ -30,7 +31,12 @@ pub(crate) fn start_over_command(namespace: &str, pod: &str, source: &str) -> St
 const GRACE_SECONDS: i64 = 10;
 
 /// Renders a worker's pod template, annotated with its own hash to identify up-to-date pods.
-pub(super) fn template(input: &Input<'_>, index: u32, file: &File) -> Template {
+pub(super) fn template(
+    input: &Input<'_>,
+    index: u32,
+    file: &File,
+    tls: Option<&WorkerTls>,
+) -> Template {
     let spec = input.spec;
     let selector = names::connect_selector(input.name);
     let spread = pod_spec::spread(&spec.topology_spread_constraints, &selector);
@@ -56,13 +62,8 @@ pub(super) fn template(input: &Input<'_>, index: u32, file: &File) -> Template {
     let config = names::connect_config(input.name);
     let only = Some(vec![volume::item(&file.key(index), "connect.yaml")]);
     pod.mount(CONFIG_DIR, volume::config_map("config", &config, only));
-    if spec.tls.enabled {
-        let issued = names::connect_certificate_secret(input.name);
-        let certificate = match &spec.tls.cert_secret_name {
-            Some(secret) => volume::secret("tls", secret, None),
-            None => volume::client_tls(&config, Some(&issued)),
-        };
-        pod.mount(TLS_DIR, certificate);
+    if let Some(tls) = tls {
+        pod.mount(TLS_DIR, tls.volume(input.name));
     }
     if let Some(hash) = input.secrets.get(&index) {
         pod.annotate(annotations::SECRETS, hash);

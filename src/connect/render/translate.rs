@@ -407,7 +407,7 @@ pub fn unsupported(spec: &RivvenConnectSpec) -> Vec<String> {
 
 /// Returns true if `rivven-worker` has all connectors of a spec, and the released worker would refuse
 /// one or lose records with it.
-pub(crate) fn needs_shipped(spec: &RivvenConnectSpec) -> bool {
+pub(crate) fn needs_shipped(spec: &RivvenConnectSpec, cluster_has_tls: bool) -> bool {
     let mut sources = spec.sources.iter().filter(|source| source.enabled);
     let mut sinks = spec.sinks.iter().filter(|sink| sink.enabled);
     let has_source = |source: &SourceConnector| SHIPPED_SOURCES.contains(&&*source.connector);
@@ -420,6 +420,7 @@ pub(crate) fn needs_shipped(spec: &RivvenConnectSpec) -> bool {
     };
     has_all
         && (spec.tls.enabled
+            || cluster_has_tls
             || sources.any(needs_it)
             || sinks.any(|sink| sink.connector != "stdout" || sink.dead_letter_topic.is_some()))
 }

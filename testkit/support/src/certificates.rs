@@ -49,6 +49,15 @@ fn parameters(names: &[&str], valid: Range<i64>) -> CertificateParams {
     parameters
 }
 
+fn ca_parameters(name: &str, valid: Range<i64>) -> CertificateParams {
+    let mut parameters = parameters(&[], valid);
+    parameters.distinguished_name.push(DnType::CommonName, name);
+    parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    // Python requires this, and the key identifier in what is issued.
+    parameters.key_usages = vec![KeyUsagePurpose::KeyCertSign];
+    parameters
+}
+
 fn roots(pem: &str) -> RootCertStore {
     let _ = rustls::crypto::ring::default_provider().install_default();
     let mut roots = RootCertStore::empty();
@@ -66,13 +75,19 @@ impl Ca {
 
     /// A CA that is valid between two Unix times.
     pub fn valid(name: &str, valid: Range<i64>) -> Self {
-        let mut parameters = parameters(&[], valid);
-        parameters.distinguished_name.push(DnType::CommonName, name);
-        parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        // Python requires this, and the key identifier in what is issued.
-        parameters.key_usages = vec![KeyUsagePurpose::KeyCertSign];
+        let parameters = ca_parameters(name, valid);
         Self {
             issuer: CertifiedIssuer::self_signed(parameters, KeyPair::generate().unwrap()).unwrap(),
+            files: OnceLock::new(),
+        }
+    }
+
+    /// A CA that this one signs.
+    #[must_use]
+    pub fn intermediate(&self, name: &str) -> Self {
+        let (parameters, key) = (ca_parameters(name, ALWAYS), KeyPair::generate().unwrap());
+        Self {
+            issuer: CertifiedIssuer::signed_by(parameters, key, &self.issuer).unwrap(),
             files: OnceLock::new(),
         }
     }
@@ -94,7 +109,29 @@ impl Ca {
 
     /// Issues a certificate that is valid between two Unix times.
     pub fn issue_valid(&self, names: &[&str], valid: Range<i64>) -> Secret {
-        let (mut parameters, key) = (parameters(names, valid), KeyPair::generate().unwrap());
+        self.sign(parameters(names, valid))
+    }
+
+    /// Issues a certificate whose fields are changed first.
+    pub fn issue_with(
+        &self,
+        names: &[&str],
+        change: impl FnOnce(&mut CertificateParams),
+    ) -> Secret {
+        let mut parameters = parameters(names, ALWAYS);
+        change(&mut parameters);
+        self.sign(parameters)
+    }
+
+    /// Issues a certificate that no client can present, as public CAs do.
+    pub fn issue_server_only(&self, names: &[&str]) -> Secret {
+        self.issue_with(names, |it| {
+            it.extended_key_usages = vec![rcgen::ExtendedKeyUsagePurpose::ServerAuth];
+        })
+    }
+
+    fn sign(&self, mut parameters: CertificateParams) -> Secret {
+        let key = KeyPair::generate().unwrap();
         parameters.use_authority_key_identifier_extension = true;
         Secret {
             certificate: parameters.signed_by(&key, &self.issuer).unwrap().pem(),

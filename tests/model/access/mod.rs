@@ -3,6 +3,7 @@
 mod clients;
 mod commits;
 mod rules;
+mod tls;
 mod unwatched;
 mod users;
 

@@ -67,8 +67,13 @@ spec:
         - --tls-key=/tls/tls.key
         {{- end }}
       {{- end }}
-      {{- if $login }}
       env:
+      {{- if $tls.enabled }}
+        - name: RIVVEN_TLS_SERVER_NAME
+          valueFrom:
+            configMapKeyRef: {name: rivven-{{ $name }}-config, key: server-name, optional: true}
+      {{- end }}
+      {{- if $login }}
         - {name: RIVVEN_USERNAME, value: {{ $name }}-helm-test}
         - {name: RIVVEN_PASSWORD_FILE, value: /login/password}
       {{- end }}
@@ -102,7 +107,7 @@ spec:
               items: [{key: ca.crt, path: ca.crt}]
           {{- if $tls.clientCaSecretName }}
           - secret:
-              name: {{ $tls.certSecretName | default (printf "rivven-%s-tls" $name) | quote }}
+              name: {{ $tls.certSecretName | default (printf (empty $tls.issuerRef | ternary "rivven-%s-generated-tls" "rivven-%s-tls") $name) | quote }}
               items: [{key: tls.crt, path: tls.crt}, {key: tls.key, path: tls.key}]
           {{- end }}
   {{- end }}

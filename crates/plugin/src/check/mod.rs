@@ -356,9 +356,9 @@ fn room(seen: &Seen) -> Point {
 fn security(seen: &Seen) -> Vec<Point> {
     let (spec, accepted, able) = (seen.spec(), seen.accepted.as_ref(), seen.capabilities());
     let encrypt = if able.clustering {
-        "Set tls.enabled and name a certificate; this version needs a new cluster for that."
+        "Set tls.enabled; this version needs a new cluster for that."
     } else {
-        "Set tls.enabled and name a certificate. `kubectl rivven plan -f FILE` names the clients that must change."
+        "Set tls.enabled. `kubectl rivven plan -f FILE` names the clients that must change."
     };
     let clients = if able.auth {
         Point::new(

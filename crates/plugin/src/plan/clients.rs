@@ -1,15 +1,21 @@
-//! Lists the clients that must be reconfigured when TLS, mutual TLS or logins are turned on or off.
+//! Lists the clients that must be reconfigured when TLS, mutual TLS or logins are turned on or off, or
+//! when the certificate gets another source.
 
+use k8s_openapi::api::core::v1::ConfigMap;
 use kube::ResourceExt;
 use kube::api::ListParams;
 use rivven_fsm::versions::NEWEST;
 use rivven_operator::api::security::{AuthMechanism, AuthMode, AuthSpec};
 use rivven_operator::api::{RivvenCluster, RivvenClusterSpec, RivvenConnect};
+use rivven_operator::connect::render::is_shipped;
 use rivven_operator::names;
 use serde_json::Value;
 
 use crate::server::{Error, Server, name_of};
 use crate::text::{plain, width, wrapped};
+
+/// The annotation on the ConfigMap of a connect that runs the bundled worker.
+const BUNDLED_WORKER: &str = "rivven.io/bundled-worker";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Mode {
@@ -43,8 +49,25 @@ pub async fn section(
         &after.name_any(),
     ));
     let before = Mode::of(&running.spec);
+    let source = |it: &RivvenCluster| {
+        (
+            it.spec.tls.secret(&it.name_any()),
+            it.spec.tls.issuer_ref.clone(),
+        )
+    };
+    let has_other_ca =
+        running.spec.tls.enabled && after.spec.tls.enabled && source(running) != source(after);
+    if has_other_ca {
+        lines.push(format!(
+            "If the new certificate has another CA, clients with their own copy of it need the new ca.crt of ConfigMap {}. So does a RivvenConnect with ca.crt in its tls.certSecretName. All others follow by themselves.",
+            names::config_map(&after.name_any())
+        ));
+    }
     if before != Mode::of(&after.spec) {
-        let (connects, unread) = connects(server, after).await;
+        let (mut connects, unread) = connects(server, after).await;
+        for connect in connects.iter_mut().filter(|it| refers_to(it, after)) {
+            resolve_image(server, connect).await;
+        }
         lines.extend(changes(before, after, &connects).into_iter().chain(unread));
     }
     let mut label = "  Clients   - ";
@@ -120,6 +143,29 @@ async fn connects(server: &Server, cluster: &RivvenCluster) -> (Vec<Value>, Vec<
     }
 }
 
+fn namespace_of(connect: &Value) -> &str {
+    connect["metadata"]["namespace"]
+        .as_str()
+        .unwrap_or_default()
+}
+
+fn refers_to(connect: &Value, cluster: &RivvenCluster) -> bool {
+    let target = &connect["spec"]["clusterRef"];
+    let home = target["namespace"]
+        .as_str()
+        .unwrap_or(namespace_of(connect));
+    target["name"] == cluster.name_any() && cluster.namespace().as_deref() == Some(home)
+}
+
+/// Writes `bundled` into the spec of a connect for which the operator has chosen that worker.
+async fn resolve_image(server: &Server, connect: &mut Value) {
+    let maps = kube::Api::<ConfigMap>::namespaced(server.client.clone(), namespace_of(connect));
+    let map = maps.get(&names::connect_config(name_of(connect))).await;
+    if map.is_ok_and(|map| map.annotations().contains_key(BUNDLED_WORKER)) {
+        connect["spec"]["image"] = "bundled".into();
+    }
+}
+
 fn changes(before: Mode, cluster: &RivvenCluster, connects: &[Value]) -> Vec<String> {
     let (spec, name) = (&cluster.spec, cluster.name_any());
     let after = Mode::of(spec);
@@ -140,26 +186,22 @@ fn changes(before: Mode, cluster: &RivvenCluster, connects: &[Value]) -> Vec<Str
         (_, Mode::Mutual) => present,
         (_, Mode::Tls) => {
             return vec![
-                "None must change. Clients without a certificate can connect too.".to_owned(),
+                "None must change for the end of mutual TLS. Clients without a certificate can connect too.".to_owned(),
             ];
         }
     };
     let mut lines = vec![format!("Applications must {duty}.")];
-    for connect in connects {
-        let namespace = connect["metadata"]["namespace"]
-            .as_str()
-            .unwrap_or_default();
-        let target = &connect["spec"]["clusterRef"];
-        let home = target["namespace"].as_str().unwrap_or(namespace);
-        if target["name"] == name
-            && cluster.namespace().as_deref() == Some(home)
-            && let Some(change) = of_connect(&connect["spec"]["tls"], after)
-        {
-            lines.push(format!(
-                "RivvenConnect {namespace}/{}: {change}.",
-                name_of(connect)
-            ));
-        }
+    if spec.auth.enabled && after != Mode::Mutual {
+        lines.push(if before == Mode::Mutual {
+            "A forwarder must drop --cert and --key.".to_owned()
+        } else {
+            "Those behind a forwarder with --user-dir need no change, because their user's Secret follows the broker.".to_owned()
+        });
+    }
+    for connect in connects.iter().filter(|it| refers_to(it, cluster)) {
+        let change = of_connect(&connect["spec"], after, spec.auth.enabled);
+        let (namespace, name) = (namespace_of(connect), name_of(connect));
+        lines.extend(change.map(|change| format!("RivvenConnect {namespace}/{name}: {change}.")));
     }
     if spec.external_access.is_some() {
         lines.push(
@@ -173,26 +215,33 @@ fn changes(before: Mode, cluster: &RivvenCluster, connects: &[Value]) -> Vec<Str
             names::ingress(&name)
         ));
     }
-    lines.push("Backups and restores adapt by themselves.".to_owned());
+    lines.push("Backups, restores and all other RivvenConnects adapt by themselves.".to_owned());
     lines
 }
 
-fn of_connect(tls: &Value, mode: Mode) -> Option<&'static str> {
+/// With logins, every worker connects through our own client, which follows the broker.
+fn of_connect(spec: &Value, mode: Mode, has_logins: bool) -> Option<&'static str> {
+    let (tls, image) = (&spec["tls"], spec["image"].as_str().unwrap_or_default());
+    let is_ours = image == "bundled" || is_shipped(image);
     match (mode, tls["enabled"] == true) {
         (Mode::Plaintext, false) | (Mode::Tls, true) => None,
         (Mode::Plaintext, true) => Some("set tls.enabled to false"),
+        (Mode::Tls, false) if is_ours || has_logins => None,
         (Mode::Tls, false) => {
-            Some("set tls.enabled, and tls.certSecretName to a Secret with ca.crt")
+            Some("set image to bundled, or set tls.enabled if its worker can use TLS")
+        }
+        (Mode::Mutual, false) if is_ours => {
+            Some("set tls.enabled, and tls.certSecretName to a Secret with tls.crt and tls.key")
         }
         (Mode::Mutual, false) => Some(
-            "set tls.enabled, and tls.certSecretName to a Secret with ca.crt, tls.crt and tls.key",
+            "set tls.enabled, tls.certSecretName to a Secret with tls.crt and tls.key, and image to bundled unless its worker can use TLS",
         ),
         (Mode::Mutual, true) if tls["issuerRef"].is_object() => {
             Some("check that the brokers trust the CA of its tls.issuerRef")
         }
         // Client certificates cannot be checked, because `plan` reads no Secret.
         (Mode::Mutual, true) => {
-            Some("check that the Secret in tls.certSecretName has tls.crt and tls.key")
+            Some("check that tls.certSecretName names a Secret with tls.crt and tls.key")
         }
     }
 }

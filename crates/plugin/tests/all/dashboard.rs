@@ -166,3 +166,22 @@ fn tls_is_verified_with_the_published_ca_in_any_cluster_domain() {
     let (_running, address) = open(&terminal);
     assert!(browse(&address, "GET /dashboard/data", "host: localhost").starts_with("HTTP/1.1 200"));
 }
+
+#[test]
+fn a_public_certificate_is_verified_with_the_published_name() {
+    let own = Secret::self_signed(&["*.example.com"]);
+    let (sim, terminal, _requests) = broker(Some(own.server(None)));
+    let data = json!({ "ca.crt": own.certificate, "tls.crt": own.certificate, "server-name": "rivven.example.com" });
+    sim.apply(json!({ "apiVersion": "v1", "kind": "ConfigMap", "metadata": { "name": "rivven-x-config" }, "data": data }));
+    let (_running, address) = open(&terminal);
+    assert!(browse(&address, "GET /dashboard/data", "host: localhost").starts_with("HTTP/1.1 200"));
+}
+
+#[test]
+fn a_failed_port_forward_is_reported_with_the_cause_that_the_node_gives() {
+    let (_sim, terminal, _) = broker(None);
+    terminal.forward_to("rivven-x-0", rivven_test_support::process::address());
+    for command in ["dashboard x", "groups"] {
+        terminal.run(command).assert_error("error forwarding port");
+    }
+}

@@ -14,6 +14,7 @@ mod closing;
 mod examples;
 mod forwarder;
 mod http;
+mod issued;
 // Only Linux has more than one loopback address.
 #[cfg(target_os = "linux")]
 mod limits;

@@ -41,7 +41,14 @@ async fn relay(request: Request<Incoming>, to: SocketAddr) -> Option<()> {
             .await
             .ok()?;
     }
-    let mut pod = TcpStream::connect(to).await.ok()?;
+    let mut pod = match TcpStream::connect(to).await {
+        Ok(pod) => pod,
+        Err(error) => {
+            let cause = format!("error forwarding port {port}: {error}");
+            socket.send(frame(1, cause.as_bytes())).await.ok()?;
+            return socket.close(None).await.ok();
+        }
+    };
     pod.set_nodelay(true).ok()?;
     let mut buffer = vec![0; 4096];
     loop {

@@ -5,11 +5,12 @@ use std::fs;
 use anyhow::{Context, Result, ensure};
 
 use crate::cluster::Cluster;
-use crate::paths;
 use crate::shell::program;
+use crate::{checkout, paths};
 
 const README: &str = "README.md";
 const TUTORIAL: &str = "docs/start/tutorial.md";
+const PLUGIN: &str = "kubectl-rivven";
 
 /// A section of a documentation page, and the output expected from its commands.
 struct Section {
@@ -31,12 +32,12 @@ const FLOW: Section = Section {
 const LOSS: Section = Section {
     page: TUTORIAL,
     heading: "Lose a disk on purpose",
-    prints: r#": "keep-me""#,
+    prints: "keep-me",
 };
 const RECREATE: Section = Section {
     page: TUTORIAL,
     heading: "Delete it and get it back",
-    prints: r#": "keep-me""#,
+    prints: "keep-me",
 };
 
 impl Section {
@@ -71,7 +72,9 @@ impl Section {
 }
 
 fn shell(cluster: Cluster, commands: &str) -> Result<String> {
-    let script = format!("{}\n{commands}", cluster.exports()?);
+    let programs = checkout::path(PLUGIN).with_file_name("");
+    let (exports, programs) = (cluster.exports()?, programs.display());
+    let script = format!("{exports}\nPATH='{programs}':\"$PATH\"\n{commands}");
     program("timeout")
         .args(["10m", "bash", "-euc", &script])
         .dir(paths::root())
@@ -97,6 +100,7 @@ fn run_all(sections: &[Section], cluster: Cluster) -> Result<()> {
 
 /// Runs every section on a new cluster that has the images.
 pub(crate) fn test(cluster: Cluster) -> Result<()> {
+    checkout::build(&[PLUGIN])?;
     run_all(&[INSTALL, FLOW, LOSS, RECREATE], cluster)?;
     let exchange = "kubectl -n rivven-system exec deployment/rivven-operator -- /rivven-operator exchange --broker rivven-quickstart.default.svc:9292 --topic orders";
     let read = shell(

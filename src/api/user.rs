@@ -100,7 +100,8 @@ pub struct RivvenUserStatus {
     /// The login. Access rules name it as `user:LOGIN`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub username: Option<String>,
-    /// The Secret with `username`, `password`, `address` and, with TLS, `ca.crt`, once it exists.
+    /// The Secret with `username`, `password`, `address` and, with TLS, `ca.crt`, once it exists. If the
+    /// certificate lacks the host of `address`, `server-name` has the name to verify.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret_name: Option<String>,
     /// Current conditions: see docs/reference/conditions.md.

@@ -118,7 +118,7 @@ fn of_forwarder(world: &World) -> Trust {
 
 fn of_user(world: &World) -> Trust {
     let secret = world.sim.get("secrets", "team", "rivven-app-user").unwrap();
-    let file = |key| String::from_utf8(decoded(&secret["data"][key])?).ok();
+    let file = |key| String::from_utf8(decoded(secret["data"].get(key)?)?).ok();
     Some((
         file("ca.crt")?,
         file("server-name").unwrap_or(SERVICE.to_owned()),

@@ -186,16 +186,11 @@ pub(super) fn new_claim(ordinal: u32, bytes: u64) -> Claim {
     }
 }
 
-/// A new replica is not in sync yet.
+/// Rivven keeps only the leader in sync, until the other replicas have fetched again.
 fn reassign(partition: &mut Partition, replicas: &[u32]) {
+    partition.leader = partition.leader_among(replicas);
+    partition.in_sync = partition.leader.into_iter().collect();
     partition.replicas = replicas.to_vec();
-    partition
-        .in_sync
-        .retain(|replica| replicas.contains(replica));
-    let leader = partition
-        .leader
-        .filter(|leader| partition.in_sync.contains(leader));
-    partition.leader = leader.or(partition.in_sync.first().copied());
 }
 
 pub(super) fn edit_partitions(seen: &mut Observation, change: impl FnMut(&mut Partition)) {

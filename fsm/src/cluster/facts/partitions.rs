@@ -81,6 +81,15 @@ impl Partition {
                 .any(|replica| Some(*replica) != except && !self.in_sync.contains(replica))
     }
 
+    /// The leader after a reassignment to `replicas`. Rivven does not check that it has the records.
+    pub(crate) fn leader_among(&self, replicas: &[u32]) -> Option<u32> {
+        let leader = self.leader?;
+        replicas
+            .contains(&leader)
+            .then_some(leader)
+            .or(replicas.first().copied())
+    }
+
     /// Whether a replica may be dropped: all others are in sync, and are enough for writes.
     ///
     /// All others must be in sync, because any of them may be elected if the dropped replica is the

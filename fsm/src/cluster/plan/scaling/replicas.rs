@@ -40,6 +40,7 @@ pub fn plan_recorded_moves(
     let blocked = Plan::refused_by(guards, &without_moved_partitions(observed, partitions));
     let mut steps = Vec::new();
     let mut moving = Vec::new();
+    let mut without_leader = Vec::new();
     for recorded in observed.moves.iter().take(BATCH) {
         let Some(partition) = partitions
             .iter()
@@ -53,7 +54,10 @@ pub fn plan_recorded_moves(
             may_arrive(recorded, observed, members),
             blocked.is_some(),
         ) {
-            Next::Reassign(replicas) => steps.push(reassign(partition, replicas)),
+            Next::Reassign(replicas) if keeps_a_leader(observed, partition, &replicas) => {
+                steps.push(reassign(partition, replicas));
+            }
+            Next::Reassign(_) => without_leader.push(partition),
             Next::Wait => {}
             Next::Nothing => continue,
         }
@@ -71,10 +75,22 @@ pub fn plan_recorded_moves(
     if !steps.is_empty() {
         return Plan::act_all(steps, Reason::ReplicasMoving, message);
     }
+    if let Some(names) = named(&without_leader) {
+        let message = format!("replicas of {names} move once an available broker can lead them");
+        return Plan::wait_for_brokers(Reason::ReplicasMoving, message);
+    }
     let all_in_sync = moving.iter().all(|partition| !partition.is_behind(None));
     blocked
         .filter(|_| all_in_sync)
         .unwrap_or_else(|| Plan::wait_for_brokers(Reason::ReplicasMoving, message))
+}
+
+/// Prevents a race with the brokers' failover: after a reassignment, only the leader counts as in sync. If it
+/// has failed, or there is none, the replicas that hold the records could never be elected.
+fn keeps_a_leader(observed: &Observation, partition: &Partition, replicas: &[u32]) -> bool {
+    partition
+        .leader_among(replicas)
+        .is_some_and(|leader| observed.is_available(leader))
 }
 
 /// Hides the moving partitions from the guards, because their replicas may be out of sync.

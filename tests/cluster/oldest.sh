@@ -1,11 +1,12 @@
 #!/usr/bin/env bash
-# Runs a command against the API server of the oldest Kubernetes that is supported: etcd and API server alone, on loopback.
+# Runs a command against a new API server, such as that of the oldest supported Kubernetes: etcd and API server alone, on loopback.
 # Usage: oldest.sh STATE ETCD KUBE_APISERVER COMMAND …
 set -euo pipefail
 state=$1 etcd=$2 apiserver=$3
 shift 3
 rm -rf "$state" && mkdir -p "$state" && cd "$state"
-end() { kill "${api:-}" "${db:-}" 2>/dev/null || true; }
+# It waits, because the next run needs the same ports.
+end() { kill -KILL "${api:-}" "${db:-}" || true; wait; } 2>/dev/null
 trap end EXIT
 openssl genrsa -out sa.key 2048 2>/dev/null && openssl rsa -in sa.key -pubout -out sa.pub 2>/dev/null
 token=$(openssl rand -hex 16)

@@ -186,6 +186,11 @@ pub(crate) fn helm() -> Result<PathBuf> {
     Ok(bin.join("helm"))
 }
 
+/// Helm 4, which applies on the server, and so meets conflicts that Helm 3 does not.
+pub(crate) fn helm_4() -> Result<PathBuf> {
+    ready_made::server(paths::cache()?.join("helm-4"), &["kubernetes-helm=4.2.0"])
+}
+
 /// Python with an S3 server for the tests of backups, readers of Avro and Parquet files, and mypy.
 pub(crate) fn python() -> Result<PathBuf> {
     // `moto[server]` would bring what the other clouds' services need, which takes minutes.

@@ -29,9 +29,15 @@ pub(super) const NEWEST_POSTGRES: Optional = Optional {
     installer: "micromamba",
     install: || tools::newest_postgres().map(drop),
 };
-const ALL: [Optional; 6] = [
+const ALL: [Optional; 7] = [
     MYSQL,
     NEWEST_POSTGRES,
+    Optional {
+        name: "Helm 4",
+        module: "with_helm_4",
+        installer: "micromamba",
+        install: || tools::helm_4().map(drop),
+    },
     Optional {
         name: "OpenSearch 2.19",
         module: "with_opensearch",

@@ -2,4 +2,6 @@
 #![cfg(test)]
 
 mod demo;
+mod installation;
+mod last_release;
 mod release;

@@ -1419,6 +1419,8 @@ tests:
         values: 1x120
       - series: 'rivven_broker_volume_writable_bytes{namespace="a",name="a",broker="a"}'
         values: 1x120
+      - series: 'rivven_cluster_certificate_expiry_timestamp_seconds{namespace="a",name="a",certificate="a"}'
+        values: 1x120
       - series: 'rivven_cluster_partitions{namespace="a",name="a"}'
         values: 1x120
       - series: 'rivven_cluster_partitions_offline{namespace="a",name="a"}'

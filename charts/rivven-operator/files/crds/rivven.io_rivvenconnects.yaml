@@ -1961,7 +1961,7 @@ spec:
               tls:
                 default:
                   enabled: false
-                description: "TLS to the brokers. The client certificate is in `certSecretName`, or is issued by `issuerRef`; `clientCaSecretName` is refused. The released worker (0.0.22) cannot use TLS: use `rivven-worker`."
+                description: "TLS to the brokers. Unless they require client certificates, `rivven-worker` needs no setting, because it follows the cluster. With `enabled`, it never uses plaintext. The client certificate is in `certSecretName`, or is issued by `issuerRef`; `clientCaSecretName` is refused. The released worker (0.0.22) cannot use TLS: use `rivven-worker`."
                 properties:
                   certSecretName:
                     description: >-
@@ -1979,9 +1979,21 @@ spec:
                     minLength: 1
                     nullable: true
                     type: string
+                  dnsNames:
+                    description: >-
+                      Further names in the certificate that the operator creates or requests, such as
+                      that of a load balancer. Refused in a RivvenConnect.
+                    items:
+                      maxLength: 253
+                      pattern: ^(\*\.)?([a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?\.)*[a-z]([-a-z0-9]{0,61}[a-z0-9])?$
+                      type: string
+                    maxItems: 100
+                    type: array
                   enabled:
                     default: false
-                    description: Use TLS.
+                    description: >-
+                      Use TLS. Without `certSecretName` and `issuerRef`, the operator creates and
+                      renews a CA and a certificate for the cluster.
                     type: boolean
                   issuerRef:
                     description: Issuer of a cert-manager Certificate that the operator creates.
@@ -2007,10 +2019,13 @@ spec:
                     required:
                     - name
                     type: object
+                  onlyDnsNames:
+                    description: >-
+                      Request only `dnsNames` from `issuerRef`, because a public CA signs no internal
+                      name. Only for one broker without mutual TLS. Refused in a RivvenConnect.
+                    type: boolean
                 type: object
                 x-kubernetes-validations:
-                - message: tls.enabled needs certSecretName or issuerRef
-                  rule: "!has(self.enabled) || !self.enabled || has(self.certSecretName) || has(self.issuerRef)"
                 - message: "tls.certSecretName and tls.issuerRef exclude each other: an issued certificate gets its own Secret"
                   rule: "!has(self.certSecretName) || !has(self.issuerRef)"
               tolerations:

@@ -257,7 +257,8 @@ spec:
               secretName:
                 description: >-
                   The Secret with `username`, `password`, `address` and, with TLS, `ca.crt`, once
-                  it exists.
+                  it exists. If the certificate lacks the host of `address`, `server-name` has the
+                  name to verify.
                 nullable: true
                 type: string
               username:

@@ -59,6 +59,7 @@ pub fn plan_recorded_moves(
             }
             Next::Reassign(_) => without_leader.push(partition),
             Next::Wait => {}
+            Next::Nothing if is_catching_up(observed, partition) => {}
             Next::Nothing => continue,
         }
         moving.push(partition);
@@ -91,6 +92,12 @@ fn keeps_a_leader(observed: &Observation, partition: &Partition, replicas: &[u32
     partition
         .leader_among(replicas)
         .is_some_and(|leader| observed.is_available(leader))
+}
+
+/// The last reassignment takes the followers out of sync too. That is a part of the move, and no fault.
+fn is_catching_up(observed: &Observation, partition: &Partition) -> bool {
+    let is_behind = |it: &u32| observed.is_available(*it) && !partition.in_sync.contains(it);
+    partition.leader.is_some() && partition.replicas.iter().any(is_behind)
 }
 
 /// Hides the moving partitions from the guards, because their replicas may be out of sync.

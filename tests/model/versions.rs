@@ -7,6 +7,7 @@ use rivven_sim::Behaviour;
 use serde_json::{Value, json};
 
 use crate::one_broker::{close_windows, force_version, reports, restart_operator, running};
+use crate::support::cluster::Clustered;
 use crate::support::{
     CLUSTERS, World, assert_message, assert_phase, change, changed, cluster, condition, pods,
     status, text, until_reason,
@@ -35,6 +36,18 @@ async fn a_new_cluster_of_an_untested_version_runs_and_warns() {
     );
     changed(&world, json!({ "sidecars": { "proxyDisabled": true } })).await;
     assert_phase(&status(&world), "Ready", "VolumeUnchecked");
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_broker_of_a_version_that_clusters_warns_and_keeps_its_mode() {
+    let single = cluster(&json!({ "replicas": 1, "version": "0.1.0" }));
+    let world = World::<Clustered>::with_ready(single).await;
+    assert_phase(&status(&world), "Ready", "ClientsUnprotected");
+    let protected = condition(&status(&world), "ClientsProtected");
+    assert_message(&protected, "0.1.0 is untested");
+    let containers = &world.get("pods", "rivven-x-0")["spec"]["containers"];
+    assert_eq!(containers.as_array().unwrap().len(), 1);
+    assert_eq!(world.fleet.begun(), 1, "it was bootstrapped");
 }
 
 #[tokio::test(start_paused = true)]

@@ -6,7 +6,7 @@ use rivven_fsm::Reason;
 use rivven_fsm::change::{Feature, Generation, Need, Optional, Revision as _};
 use rivven_fsm::cluster::diagnosis::{Health, diagnose};
 use rivven_fsm::cluster::{Answer, Findings, Observation, OpenFiles};
-use rivven_fsm::versions::NEWEST;
+use rivven_fsm::versions::{NEWEST, is_tested};
 
 use super::cluster::has_aborted_records;
 use crate::annotations::{self, Annotations};
@@ -47,6 +47,11 @@ pub(crate) fn observe(
         || broker_pod(&observer.caches, key, 0)
             .is_some_and(|it| pod::container_facts(&it, names::PROXY_CONTAINER).is_backing_off());
     findings.waits_for_proxy = findings.has_aborted_records && proxy_is_default && has_fault;
+    if let Some(accepted) = &accepted
+        && seen.broker(0).is_some_and(|it| it.pod.is_some())
+    {
+        add_untested_version(&mut findings, accepted);
+    }
     let is_standalone = !seen.capabilities.clustering;
     let Some(live) = is_standalone
         .then(|| broker_pod(&observer.caches, key, 0))
@@ -124,13 +129,13 @@ fn add_check_result(
     findings.volume_repaired = result
         .repaired
         .map(|what| format!("the check at {at}: {}", sanitize(&what, &[])));
-    findings.volume_unchecked = result.failed.map(|why| {
-        format!(
+    if let Some(why) = result.failed {
+        findings.volume_unchecked = Some(format!(
             "container {}: {}",
             names::CHECK_CONTAINER,
             sanitize(&why, &[])
-        )
-    });
+        ));
+    }
 
     let (damage, key) = (result.damaged?, ObjectKey::of(cluster));
     let id = format!("{:.8}", metadata::hash(&[damage.as_bytes()]));
@@ -146,6 +151,25 @@ fn add_check_result(
     });
     findings.damage_id = Some(id);
     Some(())
+}
+
+/// Warns even if the version is documented to be free of the known faults, because nobody has seen that,
+/// and one broker has the only copy of its records.
+fn add_untested_version(findings: &mut Findings, accepted: &Revision) {
+    let (version, needs) = (accepted.spec.release(), accepted.needs());
+    if accepted.spec.replicas > 1 || needs.check || is_tested(version) {
+        return;
+    }
+    let runs_without = |safeguards: &str| {
+        Some(format!(
+            "Rivven {version} is untested, so it runs without {safeguards}; upgrade to an operator that is tested with it"
+        ))
+    };
+    if needs.has_opted_out {
+        findings.volume_unchecked = runs_without("the volume check");
+    } else {
+        findings.clients_unprotected = runs_without("the proxy's workarounds and the volume check");
+    }
 }
 
 /// `RestartAdvised` reports what the pods of an earlier generation lack.
@@ -171,20 +195,6 @@ fn add_omissions(
     };
     let variant = &accepted.variant;
     let needs = accepted.needs();
-    // A version needs the trimmer unless it is documented to be free of these faults.
-    if needs.trimmer != Need::No && !needs.check {
-        let untested = format!("Rivven {} is untested", accepted.spec.release());
-        let advice = "upgrade to an operator that is tested with it";
-        if needs.has_opted_out {
-            findings.volume_unchecked = Some(format!(
-                "{untested}, so it runs without the volume check; {advice}"
-            ));
-        } else {
-            findings.clients_unprotected = Some(format!(
-                "{untested}, so it runs without the proxy's workarounds and the volume check; {advice}"
-            ));
-        }
-    }
     let is_due = |feature| variant.generation.has(feature) && !variant.is_of_a_newer_operator();
     if is_due(Feature::VolumeCheck) && needs.check && variant.check_image.is_none() {
         findings.volume_unchecked = lacks(names::CHECK_CONTAINER);

@@ -64,7 +64,56 @@ async fn a_failed_step_counts_the_transition_out_of_ready_once_in_the_metrics() 
 
 #[cfg(feature = "long")]
 mod long {
+    use std::time::Duration;
+
     use super::*;
+    use crate::support::records::{TOPIC, fill, lost, partitions};
+
+    #[tokio::test(start_paused = true)]
+    async fn a_replica_that_leaves_during_a_handover_is_not_elected() {
+        let world = World::<Clustered>::with_ready(clustered()).await;
+        fill(&world, 12).await;
+        let (followers, controller) = order(&world);
+        let next = &followers[0];
+        let mut all = partitions(&world).await.into_iter();
+        let last = all
+            .rfind(|it| it.leader.as_ref() == Some(next))
+            .unwrap()
+            .partition;
+        // The delay leaves time between the decision and its last election.
+        world
+            .fleet
+            .fault(&controller, &json!({ "slow_ms": 200 }))
+            .await;
+        let calls = world.fleet.calls();
+        roll(&world);
+        let first_election = async {
+            while world.fleet.calls() == calls {
+                world.sim.step();
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+        };
+        tokio::time::timeout(Duration::from_mins(1), first_election)
+            .await
+            .unwrap();
+        let alone =
+            json!({ "partition": { "topic": TOPIC, "partition": last }, "replicas": [next] });
+        let proposal = json!({ "command": { "ReassignPartition": alone } });
+        let before = pods(&world);
+        world
+            .fleet
+            .post(&controller, "/api/v1/propose", &proposal)
+            .await;
+        world
+            .fleet
+            .fault(&controller, &json!({ "clear": true }))
+            .await;
+        until(&world, "the first restart", |_| pods(&world) != before).await;
+        let leader = partitions(&world).await.remove(last as usize).leader;
+        assert!(leader.as_ref().is_none_or(|it| it == next), "{leader:?}");
+        as_wanted(&world).await;
+        assert_eq!(lost(&world).await, 0);
+    }
 
     #[tokio::test(start_paused = true)]
     async fn rollout_waits_while_a_replica_lags() {

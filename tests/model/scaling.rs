@@ -394,22 +394,19 @@ mod long {
         let token: k8s_openapi::ByteString =
             serde_json::from_value(secret["data"]["token"].clone()).unwrap();
         let token = Token::new(std::str::from_utf8(&token.0).unwrap()).unwrap();
+        let address = |pod: &str| BrokerAddress {
+            namespace: "default".to_owned(),
+            host: pod.to_owned(),
+            pod: pod.to_owned(),
+            client_port: 9292,
+            api_port: 9090,
+            tls: None,
+            logins: Vec::new(),
+        };
         for pod in world.fleet.running() {
-            let address = BrokerAddress {
-                namespace: "default".to_owned(),
-                host: pod.clone(),
-                pod,
-                client_port: 9292,
-                api_port: 9090,
-                tls: None,
-                logins: Vec::new(),
-            };
             // The current leader accepts the request, and the others reject it.
-            drop(
-                brokers
-                    .transfer_controller(&address, &token, "rivven-x-3")
-                    .await,
-            );
+            let (from, to) = (address(&pod), address("rivven-x-3"));
+            drop(brokers.hand_over_controller(&from, &token, &to).await);
         }
         let calls = world.fleet.calls();
         scale(&world, 3);

@@ -121,6 +121,14 @@ impl Sessions {
             .filter(|_| !session.can_retry_login(&address.logins))
     }
 
+    /// Returns the container that the first session is open with, unless it has refused the login.
+    pub(in crate::broker) async fn container_id(&self) -> Option<String> {
+        let [first, ..] = &self.pool;
+        let session = first.lock().await;
+        let session = session.as_ref().filter(|it| it.refusal.is_none())?;
+        Some(session.container_id.clone())
+    }
+
     /// Returns the first slot that is empty or not busy, or else the one with the fewest calls.
     async fn least_busy(&self) -> &Slot {
         let [first, others @ ..] = &self.pool;

@@ -18,7 +18,7 @@ use crate::broker::error::Error;
 use crate::broker::text::one_line;
 use crate::broker::token::Token;
 
-/// To transfer leadership, the controller leader first stays silent for one election timeout.
+/// To transfer leadership, the controller leader calls the target, and waits for its response.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(10);
 /// The limit for a response about all topics. The dashboard needs about 2 MiB for 10 000.
 const MAX_TOPICS_BYTES: usize = 8 * 1024 * 1024;
@@ -371,6 +371,19 @@ pub(in crate::broker) async fn transfer_leadership(
         return Ok(Handover::AddressUnknown);
     }
     answer.success().map(|_| Handover::Begun)
+}
+
+pub(in crate::broker) async fn trigger_election(
+    caller: &Caller,
+    address: &BrokerAddress,
+    token: &Token,
+) -> Result<(), Error> {
+    let call = Call::post("/api/v1/trigger-election", &json!({}))?;
+    call.with(token)
+        .to(caller, address)
+        .await?
+        .success()
+        .map(drop)
 }
 
 #[derive(Deserialize)]

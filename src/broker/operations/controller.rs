@@ -1,12 +1,22 @@
 //! Requests to the controller leader that change members, replicas and leaders.
 
+use std::time::Duration;
+
+use rivven_fsm::cluster::Partition;
 use serde_json::{Value, json};
+use tokio::time::{sleep, timeout};
 
 use crate::broker::cache::brokers::Brokers;
 use crate::broker::calls::access::BrokerAddress;
 use crate::broker::error::Error;
 use crate::broker::http::admin::{self, Handover, Member, raft_id};
+use crate::broker::requests::descriptions::ComparePartition;
 use crate::broker::token::Token;
+
+/// How long a handover waits for its election.
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(10);
+/// Shorter than Rivven's shortest election timeout, which is 150 ms by default.
+const FIRST_PAUSE: Duration = Duration::from_millis(100);
 
 impl Brokers {
     /// Bootstraps a broker with the initial members of its cluster.
@@ -60,8 +70,24 @@ impl Brokers {
             .await
     }
 
-    /// Transfers controller leadership to the node `to`. Registers that node's address first if the
-    /// leader lacks it, for example after a restart.
+    /// Hands the controller over to the broker `to`, and waits a while for the election to end. Another voter
+    /// can win it, so the caller must check who leads.
+    #[doc(hidden)]
+    pub async fn hand_over_controller(
+        &self,
+        leader: &BrokerAddress,
+        token: &Token,
+        to: &BrokerAddress,
+    ) -> Result<(), Error> {
+        self.transfer_controller(leader, token, &to.pod).await?;
+        // If this fails, the voters end the election by themselves.
+        drop(timeout(ELECTION_TIMEOUT, campaign(self, to, token)).await);
+        Ok(())
+    }
+
+    /// Makes the node `to` start an election of the controller leader, which any voter can win.
+    ///
+    /// Registers that node's address first if the leader lacks it, for example after a restart.
     pub async fn transfer_controller(
         &self,
         leader: &BrokerAddress,
@@ -77,6 +103,23 @@ impl Brokers {
             }
         }
         Ok(())
+    }
+
+    /// Returns true if a partition is still as it was `observed`. It asks the first of these brokers with
+    /// which the operator has a session, and uses no cached response.
+    pub(crate) async fn is_unchanged(
+        &self,
+        addresses: &[&BrokerAddress],
+        observed: &Partition,
+        ordinal: &(dyn Fn(&str) -> Option<u32> + Sync),
+    ) -> Result<bool, Error> {
+        for address in addresses {
+            if let Some(container_id) = self.known(address).sessions.container_id().await {
+                let request = ComparePartition { observed, ordinal };
+                return self.call(address, &container_id, &request).await;
+            }
+        }
+        Ok(false)
     }
 
     /// Sets the replicas of a partition, by node id, at the controller's leader.
@@ -110,6 +153,34 @@ impl Brokers {
             "epoch": chrono::Utc::now().timestamp_millis(),
         } });
         propose(self, "elect_leader", leader, token, &command).await
+    }
+}
+
+/// Repeats the election of `candidate` until it knows a leader.
+///
+/// A voter that has recently heard from a leader grants no vote, so the first election often only deposes the
+/// leader. Left alone, the broker with the shorter timeout wins the next. A broker draws its timeout once, so
+/// that can be the old leader at every attempt.
+async fn campaign(
+    brokers: &Brokers,
+    candidate: &BrokerAddress,
+    token: &Token,
+) -> Result<(), Error> {
+    let caller = &brokers.shared.caller;
+    let mut pause = FIRST_PAUSE;
+    loop {
+        sleep(pause).await;
+        if caller
+            .timed("health", admin::health(caller, candidate))
+            .await?
+            .ok
+        {
+            return Ok(());
+        }
+        let election = admin::trigger_election(caller, candidate, token);
+        caller.timed("trigger_election", election).await?;
+        // Longer pauses let slow votes arrive, and let another voter win if the candidate's log is behind.
+        pause += pause / 4;
     }
 }
 

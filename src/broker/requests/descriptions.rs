@@ -194,6 +194,33 @@ impl Request for DescribePartitions<'_> {
     }
 }
 
+/// Asks whether a partition still has this leader, these replicas and these replicas in sync.
+pub(in crate::broker) struct ComparePartition<'a> {
+    pub(in crate::broker) observed: &'a Partition,
+    /// Maps a node id to a broker ordinal.
+    pub(in crate::broker) ordinal: &'a (dyn Fn(&str) -> Option<u32> + Sync),
+}
+
+impl Request for ComparePartition<'_> {
+    type Answer = bool;
+    const OPERATION: &'static str = "describe_partitions";
+    const REPEATABLE: bool = true;
+
+    async fn send(&self, connection: &Connection) -> Result<Self::Answer, Error> {
+        let topics = metadata(connection, vec![self.observed.topic.to_string()]).await?;
+        let mut partitions = topics
+            .iter()
+            .flat_map(|topic| partitions_of(topic, self.ordinal));
+        let min_in_sync = self.observed.min_in_sync;
+        Ok(partitions.any(|current| {
+            Partition {
+                min_in_sync,
+                ..current
+            } == *self.observed
+        }))
+    }
+}
+
 /// The partitions of a topic, without its `min.insync.replicas`.
 fn partitions_of(topic: &TopicMetadata, ordinal: &dyn Fn(&str) -> Option<u32>) -> Vec<Partition> {
     let name: Arc<str> = topic.name.as_str().into();

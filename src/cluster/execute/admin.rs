@@ -1,9 +1,9 @@
 //! Runs the steps that are requests to the brokers' admin API.
 
-use rivven_fsm::cluster::{Leadership, Step, members};
+use rivven_fsm::cluster::{Step, members};
 use rivven_fsm::guard::count;
 
-use crate::broker::{self, BrokerAddress, Brokers, Member, Token};
+use crate::broker::{self, BrokerAddress, Brokers, Member};
 use crate::cluster::view::ClusterView;
 use crate::k8s::write::error::{StepError, StepResult};
 use crate::names;
@@ -28,7 +28,7 @@ pub(super) async fn bootstrap(view: &ClusterView, brokers: &Brokers, founder: u3
 }
 
 /// Sends a change of members or replicas to the controller leader. If leadership has moved, the
-/// broker refuses, and the next reconcile observes that.
+/// broker refuses or forwards it, and the next reconcile observes the result.
 pub(super) async fn run_on_leader(
     cluster: &str,
     view: &ClusterView,
@@ -42,16 +42,16 @@ pub(super) async fn run_on_leader(
     ) else {
         return Err(StepError::conflict("no broker leads the controller"));
     };
+    let checked = |ordinal: u32| {
+        member(ordinal)
+            .ok_or_else(|| StepError::Internal(format!("broker {ordinal} was not checked")))
+    };
     let nodes = |ordinals: &[u32]| -> Vec<String> {
         ordinals.iter().map(|o| names::pod(cluster, *o)).collect()
     };
     let (outcome, note) = match step {
         Step::AddLearner { ordinal } => {
-            let Some((learner, _)) = member(*ordinal) else {
-                return Err(StepError::Internal(format!(
-                    "broker {ordinal} was not checked"
-                )));
-            };
+            let (learner, _) = checked(*ordinal)?;
             (
                 brokers.add_learner(leader, token, learner).await,
                 format!("{} was added as a learner", learner.node_id),
@@ -65,14 +65,23 @@ pub(super) async fn run_on_leader(
             )
         }
         Step::TransferController { to } => {
-            let to = names::pod(cluster, *to);
+            let (_, to) = checked(*to)?;
             (
-                brokers.transfer_controller(leader, token, &to).await,
-                format!("{} hands over to {to}", leader.pod),
+                brokers.hand_over_controller(leader, token, to).await,
+                format!("{} hands over to {}", leader.pod, to.pod),
             )
         }
         Step::ElectLeaders { leaders } => {
-            let outcome = elect_leaders(brokers, leader, token, cluster, leaders).await;
+            let mut outcome = Ok(());
+            for leadership in leaders {
+                let partition = (leadership.topic.as_ref(), leadership.partition);
+                ensure_unchanged(cluster, view, brokers, leader, partition).await?;
+                let to = names::pod(cluster, leadership.to);
+                outcome = brokers.elect_leader(leader, token, partition, &to).await;
+                if outcome.is_err() {
+                    break;
+                }
+            }
             (
                 outcome,
                 format!("leadership of {} moved", count(leaders.len(), "partition")),
@@ -83,6 +92,7 @@ pub(super) async fn run_on_leader(
             partition,
             replicas,
         } => {
+            ensure_unchanged(cluster, view, brokers, leader, (topic, *partition)).await?;
             let replicas = nodes(replicas);
             let note = format!("{topic}/{partition} is on {}", replicas.join(", "));
             (
@@ -107,23 +117,26 @@ pub(super) async fn run_on_leader(
     }
 }
 
-async fn elect_leaders(
+/// Rivven elects any replica, and drops any. So each partition is read again just before it is changed: a
+/// replica may have fallen out of sync during the earlier requests of this reconcile. Only the broker could
+/// close the race between this read and the request.
+async fn ensure_unchanged(
+    cluster: &str,
+    view: &ClusterView,
     brokers: &Brokers,
     leader: &BrokerAddress,
-    token: &Token,
-    cluster: &str,
-    leaders: &[Leadership],
-) -> Result<(), broker::Error> {
-    for leadership in leaders {
-        let partition = (leadership.topic.as_ref(), leadership.partition);
-        brokers
-            .elect_leader(
-                leader,
-                token,
-                partition,
-                &names::pod(cluster, leadership.to),
-            )
-            .await?;
+    (topic, id): (&str, u32),
+) -> Result<(), StepError> {
+    let partitions = view.observation.known_partitions().unwrap_or_default();
+    let observed = partitions
+        .iter()
+        .find(|it| *it.topic == *topic && it.id == id);
+    // A leader with outdated users can refuse the operator's login, and must still be restarted.
+    let mut addresses = vec![leader];
+    addresses.extend(view.members.iter().map(|(_, address)| address));
+    let ordinal = |node: &str| names::ordinal(cluster, node);
+    match observed {
+        Some(observed) if brokers.is_unchanged(&addresses, observed, &ordinal).await? => Ok(()),
+        _ => Err(StepError::conflict(format!("{topic}/{id} has changed"))),
     }
-    Ok(())
 }

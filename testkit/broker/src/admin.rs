@@ -30,11 +30,14 @@ use crate::config::Mode;
 use crate::faults::{Fate, Order};
 use crate::http::{self, answer, json as reply};
 use crate::membership::Heartbeat;
+use crate::metadata::command::Command;
 use crate::metadata::{NodeId, Proposal, ProposalAnswer, SnapshotRequest, Types, raft_id};
 use crate::tls::Stream;
 
 /// The size of a response while the `flood` fault is active.
 const FLOOD: usize = 16 * 1024 * 1024;
+/// The timeout of a request that is passed on to another broker.
+const PEER_LIMIT: Duration = Duration::from_secs(5);
 
 type Answer = Response<Full<Bytes>>;
 
@@ -376,8 +379,7 @@ struct TransferLeadership {
     target_node_id: Option<String>,
 }
 
-/// The leader pauses its heartbeats while the target holds an election, because a voter that recently
-/// heard from a leader grants no vote.
+/// Like the released broker, this only makes the target start an election, which any voter can win.
 async fn transfer_leadership(core: &Core, body: &Bytes) -> Result<Answer, Answer> {
     let request: TransferLeadership = read(body)?;
     let bad = |message: &str| Err(failure(StatusCode::BAD_REQUEST, message));
@@ -412,42 +414,18 @@ async fn transfer_leadership(core: &Core, body: &Bytes) -> Result<Answer, Answer
             format!("Target node {target} address unknown"),
         ));
     };
-    let _still = Still::new(core);
     Ok(hand_over(core, target, address).await)
 }
 
-/// Pauses the leader's heartbeats until it is dropped, so they resume even if the request is cancelled.
-struct Still<'a>(&'a Core);
-
-impl<'a> Still<'a> {
-    fn new(core: &'a Core) -> Self {
-        core.metadata.raft.runtime_config().heartbeat(false);
-        Self(core)
-    }
-}
-
-impl Drop for Still<'_> {
-    fn drop(&mut self) {
-        self.0.metadata.raft.runtime_config().heartbeat(true);
-    }
-}
-
 async fn hand_over(core: &Core, target: NodeId, addr: &str) -> Answer {
-    let lease = Duration::from_millis(core.config.raft_election_max_ms);
-    // Wait longer than the lease, because the last heartbeat may still have been in flight.
-    tokio::time::sleep(lease + Duration::from_millis(core.config.raft_heartbeat_ms)).await;
     let triggered = core
         .caller
-        .post::<_, Value>(addr, "/api/v1/trigger-election", &json!({}), lease)
+        .post::<_, Value>(addr, "/api/v1/trigger-election", &json!({}), PEER_LIMIT)
         .await;
     if let Err(error) = triggered {
         let message = format!("Cannot reach node {target} for election trigger: {error}");
         return failure(StatusCode::BAD_GATEWAY, message);
     }
-    let mut metrics = core.metadata.raft.metrics();
-    let deposed = metrics.wait_for(|metrics| metrics.current_leader != Some(core.metadata.id));
-    // As with the released broker, only `/health` shows whether the transfer worked.
-    drop(tokio::time::timeout(lease, deposed).await);
     let body = json!({
         "success": true,
         "message": format!("Election triggered on node {target}"),
@@ -464,8 +442,38 @@ async fn trigger_election(core: &Core) -> Answer {
     }
 }
 
+/// Passes a proposal on to the leader, if this follower was told its address, as the released broker does.
+async fn forward(core: &Core, proposal: &Proposal) -> Option<Answer> {
+    let leader = core
+        .metadata
+        .metrics()
+        .current_leader
+        .filter(|id| *id != core.metadata.id)?;
+    let address = core
+        .addresses
+        .lock()
+        .unwrap_or_else(PoisonError::into_inner)
+        .get(&leader)
+        .cloned()?;
+    let answer =
+        core.caller
+            .post::<_, ProposalAnswer>(&address, "/api/v1/propose", proposal, PEER_LIMIT);
+    Some(match answer.await {
+        Ok(answer) => ok(&answer),
+        Err(error) => unavailable(format!("Leader forwarding failed: {error}")),
+    })
+}
+
 async fn propose(core: &Core, body: &Bytes) -> Result<Answer, Answer> {
-    let proposal: Proposal = read(body)?;
+    let mut proposal: Proposal = read(body)?;
+    if let Some(answer) = forward(core, &proposal).await {
+        return Ok(answer);
+    }
+    if let Command::UpdatePartitionLeader { protects_isr, .. }
+    | Command::ReassignPartition { protects_isr, .. } = &mut proposal.command
+    {
+        *protects_isr |= core.config.protects_isr;
+    }
     // On a follower, Raft itself rejects the proposal and names the leader.
     let (status, response, error, redirect_to) =
         match core.metadata.propose_here(proposal.command).await {

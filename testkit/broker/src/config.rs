@@ -88,6 +88,10 @@ pub struct Config {
     /// How long a broker may be silent before its partitions get other leaders.
     #[arg(long, env = "RIVVEN_TEST_SESSION_MS", default_value_t = 1000)]
     pub session_ms: u64,
+    /// Sets `protects_isr` in every proposal. Only the conformance checks of that requirement need it.
+    #[arg(long, env = "RIVVEN_TEST_PROTECTS_ISR", action = clap::ArgAction::Set, num_args = 0..=1,
+          default_value = "false", default_missing_value = "true")]
+    pub protects_isr: bool,
     /// Faults can be asked for at `/test/faults`. A cluster may set this variable: the operator keeps
     /// those that begin with RIVVEN_ to itself.
     #[arg(long, env = "TEST_FAULTS", action = clap::ArgAction::Set, num_args = 0..=1,
@@ -133,13 +137,14 @@ impl Config {
             no_require_auth: true,
             version: "0.1.0".to_owned(),
             session_ms: 1000,
+            protects_isr: false,
             test_faults: false,
             recovery_ms: 0,
             loopback: true,
         }
     }
 
-    /// Checks the released broker's rules, plus one more: cluster mode requires an API token.
+    /// Checks the released broker's rules.
     pub fn check(&self) -> anyhow::Result<()> {
         ensure!(!self.node_id.is_empty(), "a node id is required");
         ensure!(

@@ -73,6 +73,7 @@ fn succession(
                 partition: id.clone(),
                 leader: heir.clone(),
                 epoch,
+                protects_isr: true,
             };
             vec![
                 lead,

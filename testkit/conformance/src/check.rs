@@ -16,6 +16,8 @@ use crate::single::Single;
 pub enum Capability {
     /// Several brokers form one cluster.
     Clustering,
+    /// The advertised address may be a host name.
+    DnsAddresses,
     /// TLS is served.
     Tls,
     /// Leader, replicas and in-sync set of each partition can be read.
@@ -35,6 +37,7 @@ impl Capability {
     pub const fn name(self) -> &'static str {
         match self {
             Self::Clustering => "clustering",
+            Self::DnsAddresses => "dns_addresses",
             Self::Tls => "tls",
             Self::PartitionMetadata => "partition_metadata",
             Self::HealthSplit => "health_split",
@@ -46,6 +49,7 @@ impl Capability {
     pub fn of(self, row: &Capabilities) -> bool {
         match self {
             Self::Clustering => row.clustering,
+            Self::DnsAddresses => row.dns_addresses,
             Self::Tls => row.tls,
             Self::PartitionMetadata => row.partition_metadata,
             Self::HealthSplit => row.health_split,

@@ -4,6 +4,7 @@
 //! records, reads them back and counts what was lost. Both use only a broker's public interfaces: the
 //! published client and protocol, and the HTTP admin API.
 
+mod aids;
 pub mod check;
 pub mod checks;
 pub mod cluster;

@@ -19,6 +19,8 @@ use tempfile::TempDir;
 use tokio::process::{Child, Command};
 use tokio::time::timeout;
 
+use crate::aids::folder::Swap;
+use crate::aids::relay::Relay;
 use crate::http::Api;
 use crate::tls::Tls;
 use crate::wait::until;
@@ -44,6 +46,8 @@ pub struct Node {
     cluster_address: SocketAddr,
     environment: Vec<(String, String)>,
     wrapper: Vec<String>,
+    /// Set if the broker runs with the aids.
+    relay: Option<Relay>,
     child: Option<Child>,
     directory: TempDir,
 }
@@ -59,6 +63,7 @@ impl Node {
             cluster_address: address(),
             environment: Vec::new(),
             wrapper: Vec::new(),
+            relay: None,
             child: None,
             directory: tempfile::tempdir()?,
         })
@@ -79,6 +84,12 @@ impl Node {
         self.tls = Some(Tls::new(ca.file()));
     }
 
+    /// Gives a released broker the two aids without which it joins no Raft group. They need Linux.
+    pub fn aid(&mut self) -> Result<()> {
+        self.relay = Some(Relay::start(self.addresses[1], TOKEN)?);
+        Ok(())
+    }
+
     /// `host:port` for clients.
     pub fn address(&self) -> String {
         self.addresses[0].to_string()
@@ -97,7 +108,11 @@ impl Node {
     /// The URL of the HTTP API, as members of a cluster know it.
     pub fn url(&self) -> String {
         let scheme = if self.tls.is_some() { "https" } else { "http" };
-        format!("{scheme}://{}", self.api_address())
+        let address = self
+            .relay
+            .as_ref()
+            .map_or(self.addresses[1], |it| it.address);
+        format!("{scheme}://{address}")
     }
 
     /// The HTTP API, with the token.
@@ -150,7 +165,7 @@ impl Node {
         let mut words = wrapper.chain([self.binary.clone().into()]);
         let mut command = Command::new(words.next().unwrap_or_default());
         configure_broker(command.as_std_mut(), self.addresses, &self.data());
-        let child = command
+        command
             .args(words)
             .env("RIVVEN_NODE_ID", &self.id)
             .env("RIVVEN_CLUSTER_BIND", self.cluster_address())
@@ -160,12 +175,25 @@ impl Node {
             .current_dir(self.directory.path())
             .stdin(std::process::Stdio::null())
             .stdout(log.try_clone()?)
-            .stderr(log)
-            .kill_on_drop(true)
+            .stderr(log.try_clone()?)
+            .kill_on_drop(true);
+        let swap = self
+            .relay
+            .is_some()
+            .then(|| Swap::prepare(&mut command, &self.data()))
+            .transpose()?;
+        let child = command
             .spawn()
             .with_context(|| format!("starting {}", self.binary.display()))?;
+        let pid = child.id().context("it has exited")?;
         self.child = Some(child);
-        self.serving()
+        let started = async {
+            if let Some(swap) = swap {
+                swap.run(pid, log).await?;
+            }
+            self.serving().await
+        };
+        started
             .await
             .with_context(|| format!("{}; its log ends with:\n{}", self.id, self.end_of_log()))
     }

@@ -10,6 +10,7 @@ use tokio::time::timeout;
 
 use crate::check::{Capability, Check, On, Outcome, Running};
 use crate::cluster::Cluster;
+use crate::process::Node;
 use crate::single::Single;
 use crate::table::Column;
 
@@ -122,7 +123,9 @@ async fn on_cluster(
     run: for<'a> fn(&'a mut Cluster) -> Running<'a>,
 ) -> Result<()> {
     if cluster.is_none() {
-        *cluster = Some(Cluster::start(binary).await);
+        // Without this, the test broker fails the checks of the in-sync set, as Rivven 0.0.22 does.
+        let protect = |node: &mut Node| node.set("RIVVEN_TEST_PROTECTS_ISR", "true");
+        *cluster = Some(Cluster::start_with(binary, protect).await);
     }
     let cluster = started(cluster.as_mut().context("no cluster")?)?;
     if formed {
@@ -160,10 +163,10 @@ mod tests {
         assert_eq!(applies("0.1.0", true), CHECKS.len());
         let on = |kind: fn(&On) -> bool| CHECKS.iter().filter(|check| kind(&check.on)).count();
         let on_one = on(|on| matches!(on, On::Single(_)));
-        let over_tls = on(|on| matches!(on, On::Own(_)));
+        let on_their_own = on(|on| matches!(on, On::Own(_)));
         assert_eq!(
             applies("0.1.0", false),
-            on_one + over_tls - 1,
+            on_one + on_their_own - 1,
             "all but the cluster over TLS"
         );
         assert_eq!(

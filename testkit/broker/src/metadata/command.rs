@@ -1,7 +1,7 @@
 //! The commands that change metadata, in the JSON shapes of the released broker's
 //! `/api/v1/propose`.
 //!
-//! The four commands marked "Extension" exist only in this broker, and no external client sends them.
+//! What is marked "Extension" exists only in this broker, and the operator never sends it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -119,27 +119,33 @@ pub enum Command {
         topic: String,
         new_assignments: Vec<Vec<String>>,
     },
-    /// Makes an in-sync replica the leader. The epoch must exceed the partition's current epoch.
+    /// Makes any node the leader. The epoch must exceed the partition's current epoch.
     UpdatePartitionLeader {
         partition: PartitionId,
         leader: String,
         epoch: u64,
+        /// Extension: refuses a node that is not in sync.
+        #[serde(default)]
+        protects_isr: bool,
     },
-    /// Sets the in-sync set. The epoch must equal the partition's current epoch.
+    /// Sets the in-sync set. The epoch must not be below the partition's current epoch.
     UpdatePartitionIsr {
         partition: PartitionId,
         isr: BTreeSet<String>,
         leader_epoch: u64,
-        /// The partition version that the proposer saw. A proposal for an older version changes nothing.
+        /// Extension: the partition version that the proposer saw. Any other version refuses the proposal.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         version: Option<u64>,
     },
     /// Extension: leaves a partition without a leader, because no in-sync replica is alive.
     TakePartitionOffline { partition: PartitionId, epoch: u64 },
-    /// Sets the replicas. Removed replicas also leave the in-sync set.
+    /// Sets the replicas. Only the leader stays in sync. If it is dropped, the first replica leads.
     ReassignPartition {
         partition: PartitionId,
         replicas: Vec<String>,
+        /// Extension: keeps the remaining replicas in sync, and refuses to drop the last one.
+        #[serde(default)]
+        protects_isr: bool,
     },
     /// Registers a broker that has started.
     RegisterNode { info: NodeInfo },

@@ -175,19 +175,15 @@ impl ClusterMetadata {
                     .for_each(|offsets| offsets.retain(|(id, _)| id.topic != name));
                 Ok(Outcome::TopicDeleted { name })
             }
-            Command::UpdateTopicConfig { name, config } => self.alter_topic(
-                &name,
-                config
-                    .into_iter()
-                    .map(|(key, value)| (key, Some(value)))
-                    .collect(),
-            ),
+            Command::UpdateTopicConfig { name, config } => {
+                self.topic(&name)?.config.config.extend(config);
+                Ok(Outcome::Success)
+            }
             Command::AlterTopicConfig { name, changes } => self.alter_topic(&name, changes),
             Command::AddPartitions {
                 topic,
                 new_assignments,
             } => {
-                self.check_assignments(&new_assignments)?;
                 let found = self.topic(&topic)?;
                 found
                     .partitions
@@ -199,9 +195,10 @@ impl ClusterMetadata {
                 partition,
                 leader,
                 epoch,
+                protects_isr,
             } => {
                 let found = self.newer(&partition, epoch)?;
-                if !found.may_lead(&leader) {
+                if protects_isr && !found.may_lead(&leader) {
                     return Err(format!(
                         "Node {leader} is not in sync for partition {partition}"
                     ));
@@ -222,7 +219,8 @@ impl ClusterMetadata {
             Command::ReassignPartition {
                 partition,
                 replicas,
-            } => self.reassign(&partition, replicas),
+                protects_isr,
+            } => self.reassign(&partition, replicas, protects_isr),
             Command::RegisterNode { info } => {
                 let node_id = info.id.clone();
                 self.register(info);
@@ -255,26 +253,6 @@ impl ClusterMetadata {
         }
     }
 
-    fn check_assignments(&self, assignments: &[Vec<String>]) -> Result<(), String> {
-        if assignments.is_empty() {
-            return Err("No partition assignments".to_owned());
-        }
-        assignments
-            .iter()
-            .try_for_each(|replicas| self.check_replicas(replicas))
-    }
-
-    fn check_replicas(&self, replicas: &[String]) -> Result<(), String> {
-        let distinct: BTreeSet<_> = replicas.iter().collect();
-        if replicas.is_empty() || distinct.len() != replicas.len() {
-            return Err(format!("Invalid replicas: {replicas:?}"));
-        }
-        match replicas.iter().find(|node| !self.nodes.contains_key(*node)) {
-            Some(node) => Err(format!("Node {node} not found")),
-            None => Ok(()),
-        }
-    }
-
     fn create_topic(
         &mut self,
         mut config: TopicConfig,
@@ -284,17 +262,12 @@ impl ClusterMetadata {
         if self.topics.contains_key(&name) {
             return Err(format!("Topic {name} already exists"));
         }
-        self.check_assignments(&assignments)?;
         for (key, value) in &mut config.config {
-            *value = topic_config::parse(key, value)?;
+            if let Ok(normalized) = topic_config::parse(key, value) {
+                *value = normalized;
+            }
         }
-        let partitions = u32::try_from(assignments.len()).unwrap_or(u32::MAX);
-        if config.partitions != partitions {
-            return Err(format!(
-                "{} partitions, but {partitions} assignments",
-                config.partitions
-            ));
-        }
+        let partitions = config.partitions;
         let partitions_of = assignments.into_iter().map(Partition::new).collect();
         let topic = Topic {
             id: self.last_applied_index,
@@ -353,21 +326,18 @@ impl ClusterMetadata {
         let partition = self
             .found(&id)
             .ok_or_else(|| format!("Partition {id} not found"))?;
-        if epoch != partition.leader_epoch {
+        if epoch < partition.leader_epoch {
             let current = partition.leader_epoch;
             return Err(format!(
                 "Stale leader epoch {epoch} < current {current} for partition {id}"
             ));
         }
-        if version.is_some_and(|version| version != partition.version) {
+        // A broker's own proposal holds only for the state in which it was made.
+        let leader = partition.leader.as_ref();
+        let is_current =
+            epoch == partition.leader_epoch && leader.is_some_and(|it| isr.contains(it));
+        if version.is_some_and(|version| version != partition.version || !is_current) {
             return Err(format!("Partition {id} has changed"));
-        }
-        let leads = partition
-            .leader
-            .as_ref()
-            .is_some_and(|leader| isr.contains(leader));
-        if !leads || !isr.iter().all(|node| partition.replicas.contains(node)) {
-            return Err(format!("Invalid in-sync set for partition {id}: {isr:?}"));
         }
         partition.isr.clone_from(&isr);
         partition.lost.retain(|node, _| isr.contains(node));
@@ -375,41 +345,41 @@ impl ClusterMetadata {
         Ok(Outcome::IsrUpdated { partition: id, isr })
     }
 
-    /// The released broker would let any new replica lead, whatever records it holds. That loses
-    /// records, so a reassignment without an in-sync replica is refused here.
-    fn reassign(&mut self, id: &PartitionId, replicas: Vec<String>) -> Result<Outcome, String> {
-        self.check_replicas(&replicas)?;
+    fn reassign(
+        &mut self,
+        id: &PartitionId,
+        replicas: Vec<String>,
+        protects_isr: bool,
+    ) -> Result<Outcome, String> {
         let partition = self
             .found(id)
             .ok_or_else(|| format!("Partition {id} not found"))?;
-        let isr: BTreeSet<_> = replicas
+        let heir = replicas
             .iter()
-            .filter(|node| partition.isr.contains(*node))
-            .cloned()
-            .collect();
-        if isr.is_empty() {
+            .find(|node| !protects_isr || partition.may_lead(node));
+        if protects_isr && heir.is_none() {
             return Err(format!(
                 "No in-sync replica of partition {id} is in {replicas:?}"
             ));
         }
+        if partition
+            .leader
+            .as_ref()
+            .is_some_and(|leader| !replicas.contains(leader))
+        {
+            // The released broker keeps the epoch, but followers find their divergent records by it.
+            partition.set_leader(heir.cloned(), partition.leader_epoch + 1);
+        }
+        if protects_isr {
+            partition.isr.retain(|node| replicas.contains(node));
+        } else {
+            partition.isr = partition.leader.iter().cloned().collect();
+        }
         partition.replicas = replicas;
-        partition.isr = isr;
         partition
             .lost
             .retain(|node, _| partition.isr.contains(node));
         partition.version += 1;
-        if partition
-            .leader
-            .as_ref()
-            .is_some_and(|leader| !partition.isr.contains(leader))
-        {
-            let heir = partition
-                .replicas
-                .iter()
-                .find(|node| partition.may_lead(node))
-                .cloned();
-            partition.set_leader(heir, partition.leader_epoch + 1);
-        }
         Ok(Outcome::Success)
     }
 
@@ -497,11 +467,13 @@ mod tests {
         }
     }
 
+    /// An election by the controller.
     fn lead(leader: &str, epoch: u64) -> Command {
         Command::UpdatePartitionLeader {
             partition: id(),
             leader: leader.to_owned(),
             epoch,
+            protects_isr: true,
         }
     }
 
@@ -516,7 +488,7 @@ mod tests {
         assert!(refused(&metadata.apply(4, isr(&["a"], 1, None))));
         assert!(refused(&metadata.apply(5, lead("a", 2))));
         assert!(
-            refused(&metadata.apply(6, isr(&["a"], 2, None))),
+            refused(&metadata.apply(6, isr(&["a"], 2, Some(2)))),
             "without the leader"
         );
         assert_eq!(metadata.partition(&id()).unwrap().isr.len(), 2);
@@ -572,21 +544,42 @@ mod tests {
     }
 
     #[test]
-    fn a_reassignment_must_keep_an_in_sync_replica() {
+    fn a_reassignment_leaves_only_the_leader_in_sync_whatever_it_holds() {
+        for (is_offline, replicas, leader) in [
+            (false, ["b", "a"], Some("a")),
+            (false, ["c", "b"], Some("c")),
+            (false, ["x", "x"], Some("x")),
+            (true, ["a", "b"], None),
+        ] {
+            let mut metadata = two();
+            if is_offline {
+                metadata.apply(
+                    3,
+                    Command::TakePartitionOffline {
+                        partition: id(),
+                        epoch: 2,
+                    },
+                );
+            }
+            let reassign = Command::ReassignPartition {
+                partition: id(),
+                replicas: replicas.map(str::to_owned).into(),
+                protects_isr: false,
+            };
+            assert_eq!(metadata.apply(4, reassign), Outcome::Success);
+            let partition = metadata.partition(&id()).unwrap();
+            assert_eq!(partition.leader.as_deref(), leader);
+            assert!(partition.isr.iter().eq(leader), "{partition:?}");
+        }
+    }
+
+    #[test]
+    fn a_client_can_elect_a_replica_that_is_out_of_sync() {
         let mut metadata = two();
-        let reassign = |replicas: &[&str]| Command::ReassignPartition {
-            partition: id(),
-            replicas: replicas.iter().map(|&node| node.to_owned()).collect(),
-        };
-        assert!(refused(&metadata.apply(3, reassign(&["c"]))));
-        assert!(refused(&metadata.apply(4, reassign(&["a", "a"]))));
-        assert!(refused(&metadata.apply(5, reassign(&["a", "x"]))));
-        assert!(!refused(&metadata.apply(6, reassign(&["b", "c"]))));
-        let partition = metadata.partition(&id()).unwrap();
-        assert_eq!(
-            (partition.leader.as_deref(), partition.leader_epoch),
-            (Some("b"), 2)
-        );
-        assert_eq!(partition.isr, ["b".to_owned()].into());
+        assert!(!refused(&metadata.apply(3, isr(&["a"], 1, None))));
+        let election = serde_json::json!({ "UpdatePartitionLeader": { "partition": id(), "leader": "b", "epoch": 2 } });
+        assert!(!refused(
+            &metadata.apply(4, serde_json::from_value(election).unwrap())
+        ));
     }
 }

@@ -147,27 +147,26 @@ async fn a_broker_can_join_and_leave_the_cluster() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn leadership_is_transferred_to_brokers_whose_address_the_leader_knows() {
+async fn a_transfer_starts_an_election_if_the_leader_knows_the_address_of_the_target() {
     for size in [2, 3, 5] {
-        let cluster = Cluster::formed(size, |_| {}).await;
-        for _ in 0..2 {
-            let first = cluster.leader().await;
-            let mut names = cluster.names().into_iter();
-            let target = names.find(|name| *name != first).unwrap();
-            let request = json!({ "target_node_id": target });
-            let transfer =
-                |from, status| cluster.call(from, "transfer-leadership", &request, status);
-            transfer(&target, 400).await;
-            if first != "b0" {
-                // Only the broker that bootstrapped the cluster knows its peers' addresses.
-                transfer(&first, 404).await;
-                let learner = member(&target);
-                cluster.call(&first, "add-learner", &learner, 200).await;
-                assert_eq!(cluster.voters(&first).await, size);
-            }
-            transfer(&first, 200).await;
-            assert_eq!(cluster.leader().await, target, "of {size}");
-        }
+        let mut cluster = Cluster::formed(size, |_| {}).await;
+        // A restart makes the founder forget the addresses too.
+        cluster.crash_all().await;
+        let first = cluster.leader().await;
+        let mut names = cluster.names().into_iter();
+        let target = names.find(|name| *name != first).unwrap();
+        let request = json!({ "target_node_id": target });
+        let transfer = |from, status| cluster.call(from, "transfer-leadership", &request, status);
+        transfer(&target, 400).await;
+        transfer(&first, 404).await;
+        cluster
+            .call(&first, "add-learner", &member(&target), 200)
+            .await;
+        assert_eq!(cluster.voters(&first).await, size);
+        transfer(&first, 200).await;
+        let is_deposed = async || cluster.get(&first, "/health").await.1["is_leader"] == false;
+        rivven_test_support::wait::eventually("the leader to step down", is_deposed).await;
+        cluster.leader().await;
     }
 }
 

@@ -85,3 +85,20 @@ pub(super) async fn load(on: &mut Cluster) -> Result<()> {
     );
     Ok(())
 }
+
+pub(super) async fn empty_disk(on: &mut Cluster) -> Result<()> {
+    // With a follower of Raft, the broker can be back before anybody has missed it.
+    let leader = on.follower().await?.id.clone();
+    let other = on.leader().await?.id.clone();
+    on.topic("emptied", 1, &[&[&leader, &other]]).await?;
+    on.publish("emptied", 0, "kept").await?;
+    let node = on.node(&leader)?;
+    node.kill().await?;
+    node.wipe().await?;
+    on.ready().await?;
+    on.shows("emptied", 0, "led by the other, and in sync again", |p| {
+        p.leader.as_ref() == Some(&other) && p.isr.len() == 2
+    })
+    .await?;
+    same("records", &on.read("emptied", 0).await?.len(), &1)
+}

@@ -1,11 +1,32 @@
 //! Cluster formation, which happens only once.
 
+use std::path::Path;
+
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 
 use crate::cluster::{AGREE, Cluster, member, raft_id};
 use crate::expect::{has_fields, same};
+use crate::process::Node;
 use crate::wait::until;
+
+/// A pod keeps its name when it is replaced, but not its IP address.
+pub(super) async fn host_name(binary: &Path) -> Result<()> {
+    let mut node = Node::new(binary, "named")?;
+    let address = node.cluster_address();
+    let (_, port) = address.rsplit_once(':').context("no port")?;
+    node.set("RIVVEN_ADVERTISE_ADDR", format!("localhost:{port}"));
+    node.start().await?;
+    until("the broker reports its name", AGREE, || async {
+        let brokers = node.wire().await?.cluster_metadata(&[]).await?.brokers;
+        same(
+            "host",
+            &brokers.first().map(|it| &*it.host),
+            &Some("localhost"),
+        )
+    })
+    .await
+}
 
 pub(super) async fn before(on: &mut Cluster) -> Result<()> {
     for node in on.up() {

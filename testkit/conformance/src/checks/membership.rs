@@ -8,30 +8,31 @@ use crate::expect::same;
 use crate::process::Node;
 use crate::wait::until;
 
+/// A transfer only starts an election, which any voter can win.
 pub(super) async fn transfer(on: &mut Cluster) -> Result<()> {
-    for _ in 0..2 {
-        let (leader, target) = (on.leader().await?, on.follower().await?);
-        let body = json!({ "target_node_id": target.id });
-        // A leader can transfer leadership only to a node whose address it received since it started.
-        // `add-learner` supplies the address without changing the membership.
-        let before = on.membership(leader).await?;
-        leader.post("add-learner", &member(target), 200).await?;
-        same("membership", &on.membership(leader).await?, &before)?;
-        let answer = leader.post("transfer-leadership", &body, 200).await?;
-        same("success", &answer["success"], &json!(true))?;
-        until("the target leads", AGREE, || async {
-            same("leader", &on.leader().await?.id, &target.id)
-        })
-        .await?;
-        for (node, error) in [
-            (leader, "Not the leader - cannot transfer leadership"),
-            (target, "Cannot transfer leadership to self"),
-        ] {
-            let refusal = node.post("transfer-leadership", &body, 400).await?;
-            same("refusal", &refusal["error"], &json!(error))?;
-        }
+    let (leader, target) = (on.leader().await?, on.follower().await?);
+    let body = json!({ "target_node_id": leader.id });
+    for (node, error) in [
+        (target, "Not the leader - cannot transfer leadership"),
+        (leader, "Cannot transfer leadership to self"),
+    ] {
+        let refusal = node.post("transfer-leadership", &body, 400).await?;
+        same("refusal", &refusal["error"], &json!(error))?;
     }
-    Ok(())
+    // A leader can transfer leadership only to a node whose address it received since it started.
+    // `add-learner` supplies the address without changing the membership.
+    let before = on.membership(leader).await?;
+    leader.post("add-learner", &member(target), 200).await?;
+    same("membership", &on.membership(leader).await?, &before)?;
+    let body = json!({ "target_node_id": target.id });
+    let answer = leader.post("transfer-leadership", &body, 200).await?;
+    same("success", &answer["success"], &json!(true))?;
+    until("the leader steps down", AGREE, || async {
+        let health = leader.api().get("/health").await?.json()?;
+        same("is_leader", &health["is_leader"], &json!(false))
+    })
+    .await?;
+    on.leader().await.map(drop)
 }
 
 pub(super) async fn follower(on: &mut Cluster) -> Result<()> {

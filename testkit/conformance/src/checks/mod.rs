@@ -4,6 +4,7 @@ mod api;
 mod config;
 mod failover;
 mod formation;
+mod in_sync;
 mod membership;
 mod offsets;
 mod placement;
@@ -14,7 +15,9 @@ mod topic;
 mod topics;
 mod unknown;
 
-use crate::check::Capability::{Clustering, CrashSafeRecords, HealthSplit, PartitionMetadata, Tls};
+use crate::check::Capability::{
+    Clustering, CrashSafeRecords, DnsAddresses, HealthSplit, PartitionMetadata, Tls,
+};
 use crate::check::{Check, On};
 
 macro_rules! check {
@@ -79,6 +82,7 @@ pub const CHECKS: &[Check] = &[
     check!(Own: "TLS, another authority", tls::authority, needs Tls),
     check!(Own: "TLS, clients without a certificate", tls::mutual, needs Tls),
     check!(Own: "TLS, three brokers form and replicate", tls::cluster, needs Tls, Clustering),
+    check!(Own: "a host name as the advertised address", formation::host_name, needs DnsAddresses),
     check!(Unformed: "health before formation", formation::before),
     check!(Unformed: "formation", formation::form),
     check!(Formed: "membership equal on all", formation::membership),
@@ -92,6 +96,10 @@ pub const CHECKS: &[Check] = &[
     check!(Formed: "not leader", placement::not_leader, needs PartitionMetadata),
     check!(Formed: "propose UpdatePartitionLeader", placement::move_leader, needs PartitionMetadata),
     check!(Formed: "propose ReassignPartition", placement::reassign, needs PartitionMetadata),
+    check!(Formed: "a reassignment keeps replicas in sync", in_sync::kept, needs PartitionMetadata),
+    check!(Formed: "a dropped leader ends its epoch", in_sync::epoch),
+    check!(Formed: "no election of a replica out of sync", in_sync::election),
+    check!(Formed: "the last replica in sync stays", in_sync::last_replica),
     check!(Formed: "transfer-leadership", membership::transfer),
     check!(Formed: "membership changes on the leader only", membership::follower),
     check!(Formed: "change-membership, unknown voter", membership::unknown),
@@ -100,6 +108,7 @@ pub const CHECKS: &[Check] = &[
     check!(Formed: "kill the Raft leader", failover::raft),
     check!(Formed: "kill a partition's leader", failover::partition, needs PartitionMetadata),
     check!(Formed: "records under load over a leader's kill -9", failover::load, needs PartitionMetadata),
+    check!(Formed: "a leader returns with an empty disk", failover::empty_disk, needs PartitionMetadata),
 ];
 
 #[cfg(test)]

@@ -135,8 +135,7 @@ pub(super) async fn reassign(on: &mut Cluster) -> Result<()> {
         on.publish("reassigned", 0, &format!("{number}")).await?;
     }
     let before = on.read("reassigned", 0).await?;
-    // Add the new replica before removing the old one, so that the in-sync set never gets smaller than
-    // it was.
+    // Add the new replica before removing the old one, as the operator does.
     for replicas in [&[A, B, C][..], &[B, C][..]] {
         let partition = json!({ "topic": "reassigned", "partition": 0 });
         let command =

@@ -6,6 +6,8 @@ mod checks;
 mod failover;
 mod kill;
 mod load;
+#[cfg(target_os = "linux")]
+mod long;
 mod loss;
 mod released;
 mod retention;

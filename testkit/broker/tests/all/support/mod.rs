@@ -354,9 +354,10 @@ async fn relay(links: Links, listener: TcpListener, link: (String, String, u16))
 }
 
 /// The command that sets the leader of partition 0 of topic `t`.
+/// Like the controller's own elections, it is refused for a replica that is out of sync.
 pub fn lead(leader: &str, epoch: u64) -> Value {
     let partition = json!({ "topic": "t", "partition": 0 });
-    json!({ "UpdatePartitionLeader": { "partition": partition, "leader": leader, "epoch": epoch } })
+    json!({ "UpdatePartitionLeader": { "partition": partition, "leader": leader, "epoch": epoch, "protects_isr": true } })
 }
 
 /// The command that creates a topic with the given replicas for each partition.

@@ -1,0 +1,4 @@
+//! Tests that take minutes.
+
+mod group;
+mod raft;

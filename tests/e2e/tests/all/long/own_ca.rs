@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
+use std::net::SocketAddr;
 use std::path::Path;
 
 use anyhow::{Result, ensure};
@@ -9,10 +10,11 @@ use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::core::v1::{Event, Pod};
 use kube::ResourceExt;
 use rivven_e2e::commands::blocks;
-use rivven_e2e::{Place, wait};
+use rivven_e2e::{Place, variable, wait};
 use rivven_operator::api::{RivvenBackup, RivvenUser};
-use rivven_test_support::process::program;
+use rivven_test_support::process::{address, program};
 use serde_json::{Value, json};
+use tokio::net::TcpStream;
 use tokio::process::Command;
 
 use crate::http_server;
@@ -43,8 +45,8 @@ async fn install(place: &Place, url: &str) -> Result<()> {
         .map(drop)
 }
 
-/// Starts the manual's Deployment with only its forwarder, and returns the name of the pod.
-async fn start_forwarder(place: &Place) -> Result<String> {
+/// Starts the manual's Deployment with only its forwarder.
+async fn start_forwarder(place: &Place) -> Result<()> {
     let [manifest, _] = blocks(APPLICATIONS, "Connect")?;
     let mut deployment: Value = serde_saphyr::from_str(&manifest)?;
     let pod = &mut deployment["spec"]["template"]["spec"];
@@ -59,7 +61,31 @@ async fn start_forwarder(place: &Place) -> Result<String> {
     place
         .shell("kubectl rollout status deployment/billing --timeout=3m")
         .await?;
-    Ok(place.select::<Pod>("app=billing").await?[0].name_any())
+    Ok(())
+}
+
+/// Forwards a port to the forwarder until the test ends. `kubectl` exits whenever a connection is reset.
+async fn forward_port(place: &Place) -> Result<SocketAddr> {
+    let local = address();
+    let mut kubectl = Command::new(format!("{}/kubectl", variable("RIVVEN_BIN")?));
+    kubectl
+        .args([
+            "--namespace",
+            &place.namespace,
+            "port-forward",
+            "deployment/billing",
+        ])
+        .args([
+            format!("--address={}", local.ip()),
+            format!("{}:9292", local.port()),
+        ])
+        .kill_on_drop(true);
+    tokio::spawn(async move { while kubectl.output().await.is_ok() {} });
+    wait::until("the forwarded port", || async {
+        Ok(TcpStream::connect(local).await.ok())
+    })
+    .await?;
+    Ok(local)
 }
 
 async fn printed(output: &Path, text: &str) -> Result<()> {
@@ -75,11 +101,12 @@ mod with_python_client {
         let place = Place::new("one-line").await?;
         let (url, requests) = http_server::start(&place).await?;
         install(&place, &url).await?;
-        let forwarder = place.door(&start_forwarder(&place).await?, 9292).await?;
+        start_forwarder(&place).await?;
+        let forwarder = forward_port(&place).await?;
         let [source] = blocks(APPLICATIONS, "Python")?;
         let output = tempfile::NamedTempFile::new()?;
         let application = Command::new(program("RIVVEN_PYTHON_CLIENT", "python-client/bin/python"))
-            .args(["-c", &source, &forwarder.address])
+            .args(["-c", &source, &forwarder.to_string()])
             .stdout(File::create(&output)?)
             .kill_on_drop(true)
             .spawn()?;

@@ -117,3 +117,52 @@ async fn an_operator_that_starts_while_the_secret_is_damaged_can_switch_to_anoth
     assert_phase(&status(&world), "Ready", "CertificateInvalid");
     switch(&world, own_ca()).await;
 }
+
+fn mutual(secret: &str) -> Value {
+    json!({ "enabled": true, "certSecretName": secret, "clientCaSecretName": "clients" })
+}
+
+async fn reports_missing_client_auth(world: &World) {
+    until(world, "clientAuth", |_| {
+        validity(world).to_string().contains("clientAuth")
+    })
+    .await;
+    world.pass(20).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_certificate_without_client_auth_starts_a_cluster_but_replaces_only_an_expired_one() {
+    let ca = Ca::new("ca");
+    let server_only = ca.issue_server_only(&[PODS]);
+    for secret in ["brokers", "other"] {
+        let world: World = World::started();
+        world.secret("clients", &[("ca.crt", &ca.pem())]);
+        world.secret("brokers", &server_only.data());
+        world.apply(cluster(
+            &json!({ "replicas": 1, "version": "0.0.22", "tls": mutual("brokers") }),
+        ));
+        reports_missing_client_auth(&world).await;
+        let first = served(&world);
+        assert_eq!(first.as_ref(), Some(&server_only.certificate));
+
+        world.secret("brokers", &for_90_days(&world, &ca, &[PODS]).data());
+        renewed(&world, first.clone()).await;
+        as_wanted(&world).await;
+        let before = (pods(&world), served(&world), published(&world));
+        world.secret(secret, &server_only.data());
+        set_tls(&world, mutual(secret));
+        reports_missing_client_auth(&world).await;
+        assert_eq!(
+            (pods(&world), served(&world), published(&world)),
+            before,
+            "{secret}"
+        );
+
+        world.sim.advance(91 * DAY);
+        until(&world, "replaced", |_| {
+            served(&world) == first && published(&world)["tls.crt"] == server_only.certificate
+        })
+        .await;
+        reports_missing_client_auth(&world).await;
+    }
+}

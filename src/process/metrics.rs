@@ -287,7 +287,7 @@ impl Metrics {
     }
 
     /// Adds when the served certificate of a cluster and its CAs expire.
-    pub(crate) fn certificate(&self, namespace: &str, name: &str, validity: Option<&Validity>) {
+    pub fn certificate(&self, namespace: &str, name: &str, validity: Option<&Validity>) {
         self.series.clusters.update(namespace, name, |cluster| {
             cluster.certificate = validity.cloned().map(Box::new);
         });

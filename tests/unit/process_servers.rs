@@ -12,6 +12,7 @@ use hyper::body::Bytes;
 use hyper_util::client::legacy::Client;
 use hyper_util::rt::TokioExecutor;
 use rivven_fsm::backup::Success;
+use rivven_fsm::certificate::Validity;
 use rivven_fsm::cluster::partitions::Partition;
 use rivven_fsm::cluster::{Figures, Partitions};
 use rivven_fsm::status::Status;
@@ -488,6 +489,9 @@ fn everything_counted() -> Metrics {
         },
     );
     metrics.brokers("a", "x", vec![(0, 2)], Some(1));
+    let mut validity = Validity::default();
+    validity.expires = Some(DateTime::UNIX_EPOCH);
+    metrics.certificate("a", "x", Some(&validity));
     let mut lags = Lags::default();
     lags.add("billing", vec![TopicLag::default()]);
     metrics.lags("a", "x", Arc::new(lags));

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::order::NextRestart;
-use crate::cluster::facts::{Answer, Broker};
+use crate::cluster::facts::{Answer, Broker, Observation};
 use crate::guard::is_on;
 use crate::status::{Finding, Reason};
 use crate::window;
@@ -188,7 +188,7 @@ fn another_restarting(next: &NextRestart<'_>) -> Option<String> {
     let is_restarting = |ordinal: &u32| {
         next.observed
             .broker(*ordinal)
-            .is_none_or(Broker::is_restarting)
+            .is_none_or(|it| it.is_restarting() && !needs_repair(it, next.observed))
     };
     // A broker that has yet to be added is not restarting: the scale-out waits for this repair.
     let created = next
@@ -201,6 +201,16 @@ fn another_restarting(next: &NextRestart<'_>) -> Option<String> {
         .filter(|it| *it < created)
         .find(is_restarting)?;
     Some(format!("broker {restarting} is restarting"))
+}
+
+/// An outdated pod that has been unready and silent for too long may never answer, for example because its
+/// certificate has expired. Two such brokers would wait for each other for ever.
+fn needs_repair(broker: &Broker, observed: &Observation) -> bool {
+    let set = observed.stateful_set.as_ref();
+    let desired = set.and_then(|it| it.update_revision.as_ref());
+    broker.pod.as_ref().is_some_and(|pod| {
+        !pod.terminating && Some(&pod.revision) != desired && pod.is_overdue(observed.seen_at)
+    })
 }
 
 fn partitions_unknown(next: &NextRestart<'_>) -> Option<String> {

@@ -76,6 +76,21 @@ pub(crate) fn plan_by(guards: &[Guard], observed: &Observation) -> Plan {
 /// Restarts the next broker as an unavailable one if its certificate has expired, and its next pod has a
 /// valid one or needs none. Its pod is ready, but it would never answer the operator again.
 pub(crate) fn replace_expired(observed: &Observation, tls: &Tls) -> Plan {
+    let replicas = observed.stateful_set.as_ref().map_or(0, |it| it.replicas);
+    match replace_next_expired(observed, tls) {
+        // A scale-in waits for the answer of the broker that it removes, so that one is replaced too.
+        Plan::Done if replicas > observed.replicas => {
+            let with_surplus = Observation {
+                replicas,
+                ..observed.clone()
+            };
+            replace_next_expired(&with_surplus, tls)
+        }
+        plan => plan,
+    }
+}
+
+fn replace_next_expired(observed: &Observation, tls: &Tls) -> Plan {
     let set = observed.stateful_set.as_ref();
     let is_template_ready = set.is_some_and(|it| it.update_revision.is_some());
     let Some(next) = NextRestart::of(observed).filter(|it| tls.expired_pods.contains(&it.pod.uid))

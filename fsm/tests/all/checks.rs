@@ -4,12 +4,14 @@ use chrono::TimeDelta;
 use rivven_fsm::change::image_check::ImageCheck;
 use rivven_fsm::change::optional_containers::{Change, Start};
 use rivven_fsm::change::pod_check::{DryRun, PodCheck};
-use rivven_fsm::change::{Feature, Generation, Room, Trial, Variant, version_check};
+use rivven_fsm::change::{
+    Feature, Generation, Room, Trial, Variant, has_missed_start, version_check,
+};
 use rivven_fsm::cluster::{Admission, Container, Pod, Unschedulable};
 use rivven_fsm::{Cause, Reason};
 
 use crate::common::values::{exit, text, waiting};
-use crate::common::{now, pod};
+use crate::common::{combinations, now, pod};
 
 fn waiting_pod(reason: &str) -> Pod {
     Pod {
@@ -208,6 +210,54 @@ fn only_a_container_that_is_down_after_a_kill_counts_as_killed_at_its_start() {
                 let expected = is_down && is_killed && !ready && !terminating;
                 assert_eq!(pod.is_killed_at_start(), expected, "{pod:?}");
             }
+        }
+    }
+}
+
+#[test]
+fn a_start_is_missed_after_five_minutes_and_a_running_broker_gets_ten() {
+    for (container, restarts, limit) in [
+        (Container::Unreported, 0, 300),
+        (waiting("ContainerCreating"), 0, 300),
+        (waiting("CrashLoopBackOff"), 1, 300),
+        (Container::Running, 0, 601),
+    ] {
+        for excuses @ [ready, terminating, is_early] in combinations() {
+            let pod = Pod {
+                container: container.clone(),
+                restarts,
+                terminating,
+                ..pod(0, "", ready)
+            };
+            let at = pod.created + TimeDelta::seconds(limit - i64::from(is_early));
+            assert_eq!(
+                has_missed_start(&pod, at),
+                !excuses.contains(&true),
+                "{pod:?} {at}"
+            );
+        }
+    }
+}
+
+#[test]
+fn an_image_passes_if_it_exits_with_0_or_stays_ready_for_ten_seconds() {
+    for code in [None, Some(0), Some(1)] {
+        for conditions @ [runs, is_ready, has_lasted] in combinations() {
+            let check = job(Pod {
+                container: if runs {
+                    Container::Running
+                } else {
+                    Container::Terminated
+                },
+                ready_changed: Some(now() - TimeDelta::seconds(9 + i64::from(has_lasted))),
+                last_exit: code.map(|it| exit(it, "", "")),
+                ..pod(0, "", is_ready)
+            });
+            assert_eq!(
+                check.refusal("image", now()).is_none(),
+                code == Some(0) || conditions == [true; 3],
+                "{check:?}"
+            );
         }
     }
 }

@@ -286,6 +286,25 @@ fn expanded_size_is_recorded_on_every_claim_and_survives_the_loss_of_one_claim()
 }
 
 #[test]
+fn a_recorded_size_follows_a_lower_maximum_and_is_cleared_by_a_larger_spec() {
+    for spec in [10, 20, 30] {
+        for max in [15, 20, 99] {
+            let seen = volumes([10; 3], |o| {
+                o.auto_expand = Some(auto(80, max));
+                claims_mut(o).for_each(|claim| claim.grows_to = Some(20 * GIB));
+                o.storage_bytes = storage::size(spec * GIB, o.auto_expand.as_ref(), 3, &o.brokers);
+            });
+            let expected = match (spec, max) {
+                (30, _) => on_claims(0..3, None),
+                (10, 15) => on_claims(0..3, Some(15)),
+                _ => Vec::new(),
+            };
+            assert_eq!(notes(&seen), expected, "{spec} {max}");
+        }
+    }
+}
+
+#[test]
 fn disabling_auto_expand_cancels_an_expansion_unless_it_is_under_way() {
     let noted = |requested: [u64; 3], resize: Resize| {
         volumes([10; 3], |o| {

@@ -18,10 +18,12 @@ mod connects;
 mod containers;
 mod deleted_claims;
 mod execution;
+mod expired;
 mod filling;
 mod findings;
 mod free_disk;
 mod golden;
+mod guard_conditions;
 mod guards;
 mod input;
 mod liveness;
@@ -39,6 +41,7 @@ mod statuses;
 mod topics;
 mod undelivered;
 mod upgrades;
+mod volumes;
 
 use proptest::test_runner::{Config, RngAlgorithm, RngSeed, TestRunner};
 

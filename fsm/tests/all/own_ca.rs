@@ -1,4 +1,5 @@
 //! The operator's CA through eleven years: a client that follows its Secret is never refused.
+#![allow(clippy::unwrap_used, reason = "helpers of tests fail as tests do")]
 
 use std::collections::{BTreeSet, VecDeque};
 

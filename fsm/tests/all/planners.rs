@@ -563,6 +563,7 @@ fn reassignment_adds_a_replica_before_dropping_one_and_is_cleared_if_obsolete() 
         reassign(&[0, 2, 1]),
         "the one that goes may be behind"
     );
+    assert_eq!(moving(&[0, 2, 1], &[0], note), [], "the followers catch up");
     assert_eq!(moving(&[0, 2, 1], &[0, 2, 1], note), cleared);
     // The recorded move is cleared if neither replica is extra, if neither broker has a replica, if the
     // target is being removed, or if too few replicas would remain.
@@ -575,6 +576,28 @@ fn reassignment_adds_a_replica_before_dropping_one_and_is_cleared_if_obsolete() 
         moving(&[0, 1, 2, 3], &[0, 1, 2, 3], (2, 3, 3)),
         reassign(&[0, 1, 2])
     );
+}
+
+#[test]
+fn no_replica_moves_unless_an_available_broker_can_lead_its_partition() {
+    for (leader, moves) in [(None, false), (Some(4), false), (Some(0), true)] {
+        let plan = scaling::plan_out(&shrinking(|o| {
+            let led = Partition {
+                leader,
+                ..partition(0, &[0, 2, 4], &[0, 2, 4], 2)
+            };
+            o.partitions = Partitions::Known([led].into());
+            o.moves = one_move(4, 1, 3);
+            pod_mut(o, 4).ready = false;
+        }));
+        if !moves {
+            assert_contains(
+                &plan.cause().unwrap().message,
+                "once an available broker can lead them",
+            );
+        }
+        assert_eq!(!steps_of(plan).is_empty(), moves, "{leader:?}");
+    }
 }
 
 #[test]

@@ -360,6 +360,11 @@ pub fn phases() -> impl Iterator<Item = Option<Phase>> {
     std::iter::once(None).chain(Phase::ALL.into_iter().map(Some))
 }
 
+/// Every combination of `N` flags.
+pub fn combinations<const N: usize>() -> impl Iterator<Item = [bool; N]> {
+    (0..1_u32 << N).map(|bits| std::array::from_fn(|nth| bits & (1 << nth) != 0))
+}
+
 pub fn steps_of(plan: Plan) -> Vec<Step> {
     match plan {
         Plan::Act { steps, .. } => steps,

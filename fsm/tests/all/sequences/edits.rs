@@ -8,7 +8,8 @@ use proptest::sample::select;
 use rivven_fsm::status::Reason;
 
 use super::catalog::Property::{EditsCanBeCorrected, RollbackServes};
-use super::cluster::{CRASH, Cluster, RELEASED, SETTING, STORAGE, replicas};
+use super::cluster::state::BROKERS;
+use super::cluster::{CRASH, Cluster, RELEASED, SETTING, STORAGE, replicas, tls};
 use super::connect::Connect;
 use super::run::{MAX_RECONCILES, Run, Turn};
 use super::search::{healthy_turn, search};
@@ -16,11 +17,21 @@ use super::world::{Event, RECONCILE, SETTLE, Script, World, minutes, rounds};
 
 type Change = (&'static str, u32);
 
+const WITH_TLS: Change = ("tls is toggled", 0);
+
 const STARTS: &[Script] = &[
     &[RELEASED, SETTLE],
     &[RELEASED, SETTLE, ("proxyDisabled is toggled", 0), SETTLE],
     &[replicas(2), SETTLE],
     &[SETTLE],
+    &[RELEASED, WITH_TLS, SETTLE],
+    &[
+        RELEASED,
+        WITH_TLS,
+        SETTLE,
+        ("the maintenance window closes", 0),
+    ],
+    &[WITH_TLS, SETTLE],
 ];
 
 const WRONG_OR_WAITING: &[Change] = &[
@@ -49,24 +60,26 @@ const VALID: &[Change] = &[
 
 const NEXT_VERSION: Change = ("the version becomes 0.6.0", 0);
 
-const CORRECTION: Event<Cluster> = (
-    "the wrong settings are taken back, and the window opens",
-    |w, _| {
-        w.spec.pod.crashes = false;
-        w.spec.pod.exceeds_quota = false;
-        w.spec.pod.secret = 0;
-        w.spec.candidate.prerequisites.clear();
-        w.requested().problems.clear();
-        w.correct_version();
-        w.objects.windows.clear();
-        if !w.is_clustered() {
-            w.requested().replicas = 1;
-        }
-    },
-);
+const CORRECTION: Event<Cluster> = ("the wrong settings are taken back", |w, _| {
+    w.spec.pod.crashes = false;
+    w.spec.pod.exceeds_quota = false;
+    w.spec.pod.secret = 0;
+    w.spec.candidate.prerequisites.clear();
+    w.requested().problems.clear();
+    w.correct_version();
+    w.correct_certificate();
+    if !w.is_clustered() {
+        w.requested().replicas = 1;
+    }
+});
+
+const WINDOW: Event<Cluster> = ("the window opens", |w, _| w.objects.windows.clear());
 
 #[derive(Clone, Debug)]
 struct Edit {
+    /// The served certificate expires before this edit.
+    follows_expiry: bool,
+    certificate: Option<u32>,
     changes: Vec<Change>,
     /// What happens before the next edit. `None`: all that can.
     turns: Option<Vec<Turn>>,
@@ -76,7 +89,15 @@ fn edit() -> impl Strategy<Value = Edit> {
     let changes = vec(prop_oneof![select(VALID), select(WRONG_OR_WAITING)], 1..3);
     let turn = prop_oneof![Just(Turn::Round), healthy_turn(Cluster::ACTORS.len())];
     let turns = proptest::option::weighted(0.7, vec(turn, 0..14));
-    (changes, turns).prop_map(|(changes, turns)| Edit { changes, turns })
+    let certificate = proptest::option::weighted(0.2, 0..tls::SOURCES);
+    (prop::bool::weighted(0.3), certificate, changes, turns).prop_map(
+        |(follows_expiry, certificate, changes, turns)| Edit {
+            follows_expiry,
+            certificate,
+            changes,
+            turns,
+        },
+    )
 }
 
 /// Only a person can decide what happens to the volume of a removed broker that is requested again.
@@ -91,8 +112,15 @@ fn asks_about_removed_broker(run: &mut Run<Cluster>) -> bool {
 fn the_last_valid_spec_alone_makes_a_cluster_ready() {
     let edits = (vec(edit(), 1..=3), vec(select(VALID), 0..2)).boxed();
     let rollbacks = Cell::new(0);
+    let expiries = Cell::new(0);
     let play = |run: &mut Run<Cluster>, _, (edits, last): &(Vec<Edit>, Vec<Change>)| {
         for edit in edits {
+            if edit.follows_expiry {
+                run.event(&tls::EXPIRY, 0);
+            }
+            if let Some(source) = edit.certificate {
+                run.event(&tls::SWITCH, source);
+            }
             run.script(&edit.changes);
             if let Some(turns) = &edit.turns {
                 for turn in turns {
@@ -102,8 +130,10 @@ fn the_last_valid_spec_alone_makes_a_cluster_ready() {
             }
             run.play(None, 30);
             let world = &run.world;
-            let may_roll_back =
-                !world.is_clustered() && edits.iter().all(|it| !it.changes.contains(&NEXT_VERSION));
+            // A broker whose certificate has expired has no healthy pod to return to.
+            let may_roll_back = !world.obstacles.expired.contains(&true)
+                && !world.is_clustered()
+                && edits.iter().all(|it| !it.changes.contains(&NEXT_VERSION));
             rollbacks
                 .set(rollbacks.get() + u32::from(may_roll_back && world.history.halt.is_some()));
             run.checks
@@ -111,12 +141,32 @@ fn the_last_valid_spec_alone_makes_a_cluster_ready() {
         }
         run.script(last);
         run.event(&CORRECTION, 0);
-        let is_ready = run.play(None, MAX_RECONCILES);
+        if !run.world.is_clustered() && run.world.serves_expired(0) {
+            // It is an outage, so its repair waits for no window.
+            expiries.set(expiries.get() + u32::from(!run.world.objects.windows.is_empty()));
+            run.play(None, MAX_RECONCILES);
+            run.checks.require(
+                EditsCanBeCorrected,
+                run.world.serves(0) && !run.world.serves_expired(0),
+            );
+        }
+        run.event(&WINDOW, 0);
+        let mut is_ready = run.play(None, MAX_RECONCILES);
+        // An unready broker with an expired certificate looks like a starting one until it is overdue.
+        let has_expired = (0..BROKERS).any(|n| run.world.serves_expired(n));
+        if !is_ready && has_expired && run.reconcile(None).requeue().is_some() {
+            run.turn(Turn::Minutes(10));
+            is_ready = run.play(None, MAX_RECONCILES);
+        }
         let has_ended = is_ready || asks_about_removed_broker(run);
         run.checks.require(EditsCanBeCorrected, has_ended);
     };
-    search(3_000, None, STARTS, edits, play).unwrap_or_else(|trace| panic!("{trace}"));
+    search(4_000, None, STARTS, edits, play).unwrap_or_else(|trace| panic!("{trace}"));
     assert!(rollbacks.get() > 0, "no edit was rolled back");
+    assert!(
+        expiries.get() > 0,
+        "no certificate expired outside a window"
+    );
 }
 
 #[test]

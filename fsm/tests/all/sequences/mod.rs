@@ -29,7 +29,7 @@ mod search;
 mod status;
 pub mod topic;
 mod user;
-mod worker_settings;
+pub mod worker_settings;
 pub mod workers;
 pub mod world;
 

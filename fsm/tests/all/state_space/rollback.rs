@@ -52,7 +52,9 @@ fn only_a_version_that_never_started_is_rolled_back() {
             is_safe_downgrade((AFTER.version, "0.0.20"), from, true, brokers),
             false,
         );
-        is(is_safe_downgrade(upgrade, None, true, brokers), false);
+        for no_downgrade in [upgrade, (AFTER.version, AFTER.version)] {
+            is(is_safe_downgrade(no_downgrade, None, true, brokers), false);
+        }
 
         // The operator rolls back to the last spec on which the broker was healthy.
         is(

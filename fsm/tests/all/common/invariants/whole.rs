@@ -102,6 +102,13 @@ fn step_holds(input: &Input<'_>, step: &Step) -> Result<(), String> {
                 && (has_no_records || is_node_dead && rebuild.stage != Stage::Off) => {}
         Step::OrphanStatefulSet { .. }
             if rebuild.creates_placeholders != (rebuild.stage != Stage::Off) => {}
+        Step::RestartPod { uid, .. } if operations.tls.expired_pods.contains(uid) => {
+            let mut down = seen.clone();
+            for pod in down.brokers.iter_mut().flat_map(|it| &mut it.pod) {
+                pod.ready &= pod.uid != *uid;
+            }
+            steps::step_holds(&down, step, input.now)?;
+        }
         Step::RestartPod { .. } if has_io_error => {
             hold!(seen.replicas == 1, "one of several is replaced");
         }

@@ -86,7 +86,7 @@ pub const EVENTS: &[Event<Cluster>] = events! { |w, n|
     "the spec names a missing Secret" => w.spec.candidate.prerequisites = secret(Some(false)),
     "the spec names an invalid certificate" => w.spec.candidate.certificate_problem = Some(text()),
     "the spec names a certificate of another CA" => w.spec.candidate.certificate_divides = Some(text()),
-    "tls is toggled" => w.requested().tls ^= true,
+    "tls is toggled" => { w.requested().tls ^= true; w.spec.pod.certificate = w.requested().tls.into(); },
     "tls is set for a version without it" => (w.requested().tls, w.spec.candidate.capabilities.tls) = (true, false),
     "auth is set" => w.requested().auth = true,
     "storage.size is halved" => w.requested().storage_bytes /= 2,

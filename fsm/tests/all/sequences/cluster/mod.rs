@@ -11,6 +11,7 @@ mod safety;
 pub mod spec;
 mod starts;
 pub mod state;
+pub mod tls;
 
 use std::time::Duration;
 
@@ -130,6 +131,7 @@ impl World for Cluster {
                 network: Network::default(),
                 logins: None,
                 retention: 8,
+                schedule: 0,
                 asks_for_trimmer: false,
                 variant: Variant::newest(),
             },
@@ -245,7 +247,12 @@ impl World for Cluster {
                     Some(self.members.clone());
             }
             Step::MarkFormed => self.create_topic(),
-            Step::TransferController { to } => self.leader = Some(*to),
+            // Rivven only starts an election, which another voter than `to` can win.
+            Step::TransferController { to } => {
+                let mut voters = self.members.voters.iter().copied();
+                let rival = voters.find(|n| n != to && Some(*n) != self.leader && self.works(*n));
+                self.leader = rival.or(Some(*to));
+            }
             Step::ElectLeaders { .. } | Step::Reassign { .. } => {
                 self.partitions = self.objects.known_partitions().unwrap_or_default().to_vec();
             }

@@ -29,7 +29,9 @@ impl Cluster {
         self.objects.partitions = match &self.hidden_partitions {
             _ if !self.is_clustered() => Partitions::Unreplicated,
             Some(hidden) => hidden.clone(),
-            None if self.working_leader().is_none() => Partitions::Unknown { why: text() },
+            None if self.working_leader().is_none_or(|n| self.serves_expired(n)) => {
+                Partitions::Unknown { why: text() }
+            }
             None => Partitions::Known(self.partitions.as_slice().into()),
         };
         self.choose_spec(checks);
@@ -37,6 +39,7 @@ impl Cluster {
         self.observe_disk();
         self.observe_operations();
         self.observe_node();
+        self.observe_tls();
         let mut seen = self.objects.clone();
         seen.brokers
             .retain(|it| it.ordinal < seen.replicas || it.pod.is_some() || it.claim.is_some());
@@ -47,6 +50,7 @@ impl Cluster {
         let process = self.process(n);
         match process.fault {
             _ if !self.runs(n) => return Answer::NotAsked,
+            _ if self.serves_expired(n) => return Answer::Missing { why: text() },
             Some(Fault::Silent) => return Answer::Missing { why: text() },
             Some(Fault::RefusesToken) => return Answer::TokenRefused { remedy: text() },
             _ => {}
@@ -255,7 +259,9 @@ impl Cluster {
             _ => None,
         };
         let topic = match volume {
-            _ if self.process(0).fault == Some(Fault::Silent) => Topic::Unknown { why: text() },
+            _ if self.process(0).fault == Some(Fault::Silent) || self.serves_expired(0) => {
+                Topic::Unknown { why: text() }
+            }
             Volume::WithCanary => Topic::Found,
             _ => Topic::Missing,
         };

@@ -132,8 +132,26 @@ impl Cluster {
                 replicas,
                 ..
             } => {
-                let in_sync = &self.partitions[*partition as usize].in_sync;
-                checks.require(RecordsStay, replicas.iter().any(|n| in_sync.contains(n)));
+                // Rivven keeps only the leader in sync, and replaces a dropped one by the first replica unchecked.
+                let before = &self.partitions[*partition as usize];
+                let leader = before.leader.map(|it| {
+                    if replicas.contains(&it) {
+                        it
+                    } else {
+                        replicas[0]
+                    }
+                });
+                checks.require(
+                    RecordsStay,
+                    leader.is_some_and(|n| before.in_sync.contains(&n) && self.runs(n)),
+                );
+            }
+            // Rivven also elects a replica that lacks records.
+            Step::ElectLeaders { leaders } => {
+                for it in leaders {
+                    let in_sync = &self.partitions[it.partition as usize].in_sync;
+                    checks.require(RecordsStay, in_sync.contains(&it.to));
+                }
             }
             Step::CreateVolume => checks.require(
                 RecordsStay,
@@ -255,6 +273,13 @@ impl Cluster {
                 .filter(|n| *n < created)
                 .all(|n| self.pod(n).is_some_and(|pod| !pod.terminating)),
         );
+        if self.serves(n) && self.serves_expired(n) {
+            let next = self.template.map(|it| it.owners.pod);
+            return checks.require(
+                PodsCanStart,
+                next.is_some_and(|it| !self.obstacles.have_expired(it)),
+            );
+        }
         if !self.serves(n) {
             return;
         }

@@ -21,11 +21,13 @@ pub struct Spec {
     pub network: Network,
     pub logins: Option<Logins>,
     pub retention: u32,
+    pub schedule: u32,
     pub asks_for_trimmer: bool,
     pub variant: Variant,
 }
 
 #[derive(Clone, Copy, Default, PartialEq)]
+#[allow(clippy::struct_excessive_bools, reason = "independent settings")]
 pub struct PodSpec {
     pub setting: u32,
     /// It changes without a restart, so it is no part of the revision.
@@ -35,6 +37,10 @@ pub struct PodSpec {
     /// The Secret that it needs.
     pub secret: u32,
     pub disables_proxy: bool,
+    /// A setting of monitoring that changes the pod.
+    pub has_metrics: bool,
+    /// The source of its certificate. 0: it has no TLS.
+    pub certificate: u32,
 }
 
 /// An image is the number of its operator.
@@ -64,6 +70,8 @@ pub struct Obstacles {
     pub missing_image: Option<u8>,
     pub missing_version: Option<u64>,
     pub deleted_secret: Option<u32>,
+    /// Whether the certificate of each source has expired.
+    pub expired: [bool; 5],
     pub has_no_quota_for_proxy: bool,
     pub has_no_node_for_proxy: bool,
     pub is_launcher_broken: bool,
@@ -74,6 +82,10 @@ pub struct Obstacles {
 impl Obstacles {
     pub fn admit(&self, it: &Template) -> bool {
         !(it.owners.pod.exceeds_quota || self.has_no_quota_for_proxy && it.proxy.is_some())
+    }
+
+    pub const fn have_expired(&self, pod: PodSpec) -> bool {
+        self.expired[pod.certificate as usize]
     }
 
     pub fn lack_secret(&self, it: &Template) -> bool {
@@ -146,6 +158,7 @@ impl Template {
         let parts = [
             ("restart", restarts as usize),
             ("secret", pod.secret as usize),
+            ("certificate", pod.certificate as usize),
             ("older", newer),
             ("newer", (self.generation > Generation::NEWEST).into()),
             ("typo", is_mistyped.into()),
@@ -155,6 +168,7 @@ impl Template {
             ("launcher", self.has_launcher.into()),
             ("logins", has_logins.into()),
             ("direct", pod.disables_proxy.into()),
+            ("metrics", pod.has_metrics.into()),
             ("large", pod.exceeds_quota.into()),
             ("broken", pod.crashes.into()),
         ];
@@ -179,6 +193,7 @@ impl Revision for Spec {
             && self.logins == other.logins
             && self.asks_for_trimmer == other.asks_for_trimmer
             && self.retention == other.retention
+            && self.schedule == other.schedule
             && self.network == other.network
             && self.candidate == other.candidate
     }
@@ -285,7 +300,10 @@ impl Workload for BrokerPods<'_> {
     }
 
     fn restarts(&self, accepted: &Spec, next: &Spec) -> bool {
-        let before = accepted.template(self.live.map_or(self.restarts, |it| it.owners.restarts));
+        let mut before =
+            accepted.template(self.live.map_or(self.restarts, |it| it.owners.restarts));
+        // A real template shows this switch only by its containers.
+        before.owners.pod.disables_proxy = next.pod.disables_proxy;
         before.without_memory() != self.template(next).without_memory()
     }
 
@@ -319,6 +337,8 @@ impl Workload for BrokerPods<'_> {
                 requested.storage_bytes = newer.candidate.requested.storage_bytes;
             }
             Part::LongerRetention => target.retention = target.retention.max(newer.retention),
+            Part::Schedule => target.schedule = newer.schedule,
+            Part::Monitoring => target.pod.has_metrics = newer.pod.has_metrics,
             Part::Network => target.network = newer.network.clone(),
             Part::Replicas => requested.replicas = newer.candidate.requested.replicas,
             _ => {}

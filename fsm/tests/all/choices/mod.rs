@@ -1,5 +1,9 @@
 //! Enumerates the choice of what runs over the answers that it asks for.
 
+mod case;
+mod pods;
+mod rollbacks;
+
 use rivven_fsm::Reason;
 use rivven_fsm::change::pod_check::DryRun;
 use rivven_fsm::change::{Answers, Ask, Choice, Facts, Generation, ImageVersion, choose};

@@ -1,0 +1,195 @@
+//! Which containers a pod gets, and what changes while its spec is refused.
+
+use rivven_fsm::Reason;
+use rivven_fsm::change::Generation;
+use rivven_fsm::change::image_check::ImageCheck;
+use rivven_fsm::change::pod_check::DryRun;
+use rivven_fsm::cluster::{Admission, Unschedulable};
+
+use super::case::Case;
+use crate::common::values::{exit, text};
+use crate::common::{OLD, combinations, now};
+use crate::sequences::cluster::spec::Spec;
+
+/// Whether the pod has its trimmer, check, proxy and launcher.
+fn parts(spec: &Spec) -> [bool; 4] {
+    let it = spec.template(0);
+    [
+        it.trimmer.is_some(),
+        it.check.is_some(),
+        it.proxy.is_some(),
+        it.has_launcher,
+    ]
+}
+
+#[test]
+fn a_pod_loses_exactly_the_parts_that_are_refused_unless_its_spec_asks_for_one() {
+    for refused @ [trimmer, check, proxy, launcher] in combinations() {
+        for asked @ [asks_for_trimmer, asks_for_proxy] in combinations() {
+            let mut case = Case::serving();
+            case.facts.image = Some("2");
+            case.world.spec.pod.setting += 1;
+            case.world.spec.asks_for_trimmer = asks_for_trimmer;
+            case.world.spec.logins = asks_for_proxy.then(Default::default);
+            case.dry_run = Box::new(move |spec| {
+                if parts(spec)
+                    .into_iter()
+                    .zip(refused)
+                    .any(|(has, is_refused)| has && is_refused)
+                {
+                    DryRun::Refused(text())
+                } else {
+                    DryRun::Passed
+                }
+            });
+            if (trimmer && asks_for_trimmer) || (proxy && asks_for_proxy) {
+                assert_ne!(
+                    case.choice().admission,
+                    Admission::Accepted,
+                    "{refused:?} {asked:?}"
+                );
+            } else {
+                // The check installs the launcher.
+                let expected = [!trimmer, !check, !proxy, !launcher && !check];
+                assert_eq!(parts(&case.in_force()), expected, "{refused:?} {asked:?}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_broker_gets_a_new_pod_unasked_only_if_it_is_killed_at_its_start_and_lacks_the_newest_trimmer()
+{
+    for flags @ [is_killed, has_old_generation, has_old_image, is_refused] in combinations() {
+        let mut case = Case::serving();
+        case.keep_waiting("CrashLoopBackOff");
+        case.pod().last_exit = Some(exit(1, if is_killed { "OOMKilled" } else { "Error" }, ""));
+        // Any new template would bring the check back.
+        case.accepted().variant.check_image = None;
+        if has_old_generation {
+            case.accepted().variant.generation = Generation::FIRST;
+        }
+        if has_old_image {
+            case.facts.image = Some("2");
+        }
+        if is_refused {
+            case.name_missing_secret();
+        }
+        let variant = case.in_force().variant;
+        if is_killed && (has_old_generation || has_old_image) {
+            assert_eq!(variant.generation, Generation::NEWEST, "{flags:?}");
+            assert_eq!(
+                variant.trimmer_image.as_deref(),
+                case.facts.image,
+                "{flags:?}"
+            );
+        } else {
+            assert_eq!(variant, case.accepted().variant, "{flags:?}");
+        }
+    }
+}
+
+#[test]
+fn a_proxy_that_was_left_out_for_room_returns_if_the_smaller_pod_has_no_room_either() {
+    for conditions @ [was_left_out_for_room, lacks_room, is_wanted, is_current] in combinations() {
+        let mut case = Case::edited(|it| it.pod.disables_proxy = !is_wanted);
+        case.accepted().variant.proxy_image = None;
+        case.accepted().variant.has_tried_smaller_pod = was_left_out_for_room;
+        case.keep_waiting("");
+        case.pod().unschedulable = lacks_room.then(|| Unschedulable {
+            message: "Insufficient memory".to_owned(),
+            since: now() - chrono::TimeDelta::minutes(1),
+        });
+        if !is_current {
+            OLD.clone_into(&mut case.pod().revision);
+        }
+        assert_eq!(
+            case.in_force().variant.proxy_image.is_some(),
+            conditions == [true; 4],
+            "{conditions:?}"
+        );
+    }
+}
+
+#[test]
+fn the_proxy_follows_its_switch_in_both_directions() {
+    for flags @ [was_disabled, is_disabled] in combinations() {
+        let mut case = Case::serving();
+        case.accepted().pod.disables_proxy = was_disabled;
+        case.accepted()
+            .variant
+            .proxy_image
+            .take_if(|_| was_disabled);
+        case.world.spec.pod.disables_proxy = is_disabled;
+        assert_eq!(
+            case.in_force().variant.proxy_image.is_none(),
+            is_disabled,
+            "{flags:?}"
+        );
+    }
+}
+
+#[test]
+fn no_part_of_a_refused_spec_changes_the_pod_or_opens_a_window_for_an_earlier_edit() {
+    for flags @ [awaits_restart, changes_pod] in combinations() {
+        let mut case = Case::serving();
+        case.name_missing_secret();
+        case.world.spec.schedule = 1;
+        case.world.spec.pod.has_metrics = changes_pod;
+        if awaits_restart {
+            OLD.clone_into(&mut case.pod().revision);
+        }
+        let in_force = case.in_force();
+        assert!(
+            Some(in_force.template(0)) == case.world.template,
+            "{flags:?}"
+        );
+        assert_eq!(in_force.schedule == 0, awaits_restart, "{flags:?}");
+    }
+}
+
+#[test]
+fn a_requested_restart_waits_only_for_the_check_of_a_pod_that_it_alone_would_bring() {
+    for conditions @ [has_new_operator, is_checking, has_same_spec] in combinations() {
+        let mut case = Case::serving();
+        case.world.restarts += 1;
+        case.world.spec.pod.setting += u32::from(!has_same_spec);
+        if has_new_operator {
+            case.facts.image = Some("2");
+        }
+        if is_checking {
+            case.job = ImageCheck::Pending;
+        }
+        assert_eq!(
+            case.choice().holds_restart,
+            conditions == [true; 3],
+            "{conditions:?}"
+        );
+    }
+}
+
+#[test]
+fn an_edit_waits_for_the_check_of_exactly_what_is_new_and_not_skipped() {
+    for flags @ [has_new_setting, has_new_image, skips_pod, skips_image] in combinations() {
+        let mut case = Case::serving();
+        case.job = ImageCheck::Pending;
+        case.world.spec.retention += 1;
+        case.world.spec.pod.setting += u32::from(has_new_setting);
+        if has_new_image {
+            "0.6.0".clone_into(&mut case.world.requested().version);
+        }
+        case.facts.skips_pod_check = skips_pod;
+        case.facts.skipped_image = skips_image.then_some("0.6.0");
+        let expected = if has_new_image && !skips_image {
+            Some(Reason::CheckingImage)
+        } else {
+            ((has_new_setting || has_new_image) && !skips_pod).then_some(Reason::CheckingPod)
+        };
+        let admission = case.choice().admission;
+        assert_eq!(
+            admission.refusals().first().map(|it| it.reason),
+            expected,
+            "{flags:?}"
+        );
+    }
+}

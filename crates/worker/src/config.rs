@@ -11,9 +11,10 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::variables::{Values, substitute};
+use crate::variables::{Escaping, substitute};
 
-/// The key of an entry that lists which of its settings the operator has taken from a Secret.
+/// The Kubernetes operator adds this key to a connector's entry. Its value lists the settings that came from
+/// a Secret.
 pub(crate) const FROM_SECRET: &str = "from_secret";
 const MIN_BACKOFF_MS: u64 = 10;
 
@@ -63,7 +64,8 @@ impl BrokerAuth {
     fn from_environment() -> Option<Self> {
         let [username, path] = ["RIVVEN_USERNAME", "RIVVEN_PASSWORD_FILE"]
             .map(|name| std::env::var(name).ok().filter(|value| !value.is_empty()));
-        // No error, because the variable may be meant for a placeholder in the file.
+        // One of the two alone is no error, because the configuration file may use it as `${RIVVEN_USERNAME}`
+        // for another purpose.
         if username.is_some() != path.is_some() {
             tracing::warn!("no login, as it needs both RIVVEN_USERNAME and RIVVEN_PASSWORD_FILE");
         }
@@ -152,11 +154,13 @@ pub(crate) struct Listener {
 }
 
 impl Config {
-    pub(crate) fn load(path: &Path, values: Values) -> Result<Self> {
+    /// Reads and checks the file. `escaping` says whether the environment variables that it uses are already
+    /// escaped for YAML.
+    pub(crate) fn load(path: &Path, escaping: Escaping) -> Result<Self> {
         let name = path.display();
         let text = read(path).with_context(|| format!("cannot read {name}; check --config"))?;
         // The parser's own message quotes the line, which may hold a secret.
-        let value = serde_saphyr::from_str(&substitute(&text, values)?).map_err(|error| {
+        let value = serde_saphyr::from_str(&substitute(&text, escaping)?).map_err(|error| {
             let line = error.location().map_or(1, |location| location.line());
             anyhow!("{name} is not valid YAML: correct line {line}, or the variables in it")
         })?;
@@ -208,11 +212,12 @@ fn read(path: &Path) -> Result<String> {
 pub(crate) fn if_enabled(entry: &Value) -> Option<Value> {
     let mut entry = entry.clone();
     let enabled = entry["enabled"].as_bool();
-    if enabled.is_some() {
-        entry.as_object_mut()?.remove("enabled");
-    }
     if let Some(entry) = entry.as_object_mut() {
         entry.remove(FROM_SECRET);
+        // A value that is no boolean stays, so that the connector refuses it.
+        if enabled.is_some() {
+            entry.remove("enabled");
+        }
     }
     enabled.unwrap_or(true).then_some(entry)
 }
@@ -231,6 +236,8 @@ pub(crate) fn parse<T: DeserializeOwned>(value: &Value) -> Result<T> {
     serde_path_to_error::deserialize(value).map_err(|error| {
         let path = error.path();
         let message = error.inner().to_string();
+        // serde writes "invalid type: VALUE, expected TYPE", so only the second half is kept. The message
+        // for an unknown field quotes its name and no value.
         let message = match message.rsplit_once(", expected ") {
             Some((_, expected)) if !message.starts_with("unknown field") => {
                 format!("invalid setting {path}: expected {expected}")

@@ -8,6 +8,12 @@ use async_trait::async_trait;
 
 use crate::context::Context;
 
+pub(crate) struct MaskedColumn {
+    pub(crate) name: String,
+    /// The text that records have in place of the value.
+    pub(crate) mask: String,
+}
+
 /// A captured table, as its records show it.
 pub(crate) struct Table {
     /// The `stream` of its records.
@@ -15,8 +21,7 @@ pub(crate) struct Table {
     pub(crate) topic: String,
     /// The columns that are neither masked nor excluded.
     pub(crate) columns: Vec<String>,
-    /// The masked columns, each with its mask.
-    pub(crate) masks: Vec<(String, String)>,
+    pub(crate) masks: Vec<MaskedColumn>,
     /// The columns by which the source tells rows apart, including masked and excluded ones.
     pub(crate) key: Vec<String>,
     /// Whether updates and deletes include the whole old row.
@@ -26,8 +31,13 @@ pub(crate) struct Table {
     pub(crate) row_filter: Option<String>,
 }
 
-/// Tests whether a read saw the transaction with this `transaction_id`. IDs wrap around, so it must be recent.
-pub(crate) type Snapshot = Box<dyn Fn(u32) -> bool + Send + Sync>;
+/// Which transactions a read of a table has seen.
+pub(crate) trait Visibility: Send + Sync {
+    /// Whether the read saw the transaction with this ID. IDs wrap around, so it must be recent.
+    fn sees(&self, transaction_id: u32) -> bool;
+}
+
+pub(crate) type Snapshot = Box<dyn Visibility>;
 
 /// Tests whether the `log_position` in the source's status has reached a target position.
 pub(crate) type ReachedTest = Box<dyn Fn(&str) -> bool + Send>;

@@ -45,7 +45,7 @@ use crate::redact::Redactor;
 use crate::source::checkpoint;
 use crate::status::{Role, Status};
 use crate::validation::Outcome;
-use crate::variables::Values;
+use crate::variables::Escaping;
 use crate::verify::Schedule;
 
 /// Shorter than the ten seconds after which Kubernetes kills a worker.
@@ -161,14 +161,14 @@ fn init_logging(verbose: bool) {
 
 /// Returns the exit code.
 async fn execute(arguments: Arguments) -> Result<i32> {
-    let values = match arguments.command {
+    let escaping = match arguments.command {
         Some(Command::Validate {
             plain_variables: true,
             ..
-        }) => Values::Plain,
-        _ => Values::Escaped,
+        }) => Escaping::Plain,
+        _ => Escaping::Escaped,
     };
-    let config = Config::load(&arguments.config, values);
+    let config = Config::load(&arguments.config, escaping);
     if let Some(Command::Validate {
         result: Some(path), ..
     }) = &arguments.command

@@ -7,10 +7,11 @@ use serde_json::Value;
 
 /// A setting whose name has one of these suffixes is secret, including all values nested in it.
 const SECRET_SUFFIXES: [&str; 6] = ["password", "token", "key", "key_id", "secret", "headers"];
-/// Replacing shorter values would garble messages, and so reveal the value.
+/// Shorter secrets are not replaced. They also occur within ordinary words, where the gaps would let a reader
+/// guess them.
 const MIN_SECRET_BYTES: usize = 4;
 const MAX_MESSAGE_CHARS: usize = 1000;
-const CUT: &str = "… (the worker's log has the rest)";
+const TRUNCATION_NOTE: &str = "… (the worker's log has the rest)";
 
 pub(crate) struct Redactor {
     secrets: Vec<String>,
@@ -27,13 +28,13 @@ impl Redactor {
     /// Like [`Self::full_message`], but short enough for a status.
     pub(crate) fn message(&self, error: &anyhow::Error) -> String {
         let full_message = self.full_message(error);
-        match full_message.char_indices().nth(MAX_MESSAGE_CHARS) {
-            Some(_) => {
-                let kept = full_message.chars().take(MAX_MESSAGE_CHARS - CUT.len());
-                kept.chain(CUT.chars()).collect()
-            }
-            None => full_message,
+        if full_message.chars().count() <= MAX_MESSAGE_CHARS {
+            return full_message;
         }
+        let kept = full_message
+            .chars()
+            .take(MAX_MESSAGE_CHARS - TRUNCATION_NOTE.len());
+        kept.chain(TRUNCATION_NOTE.chars()).collect()
     }
 
     /// The error and its causes on one line.
@@ -55,7 +56,8 @@ impl Redactor {
 fn collect(value: &Value, is_secret: bool, secrets: &mut Vec<String>) {
     match value {
         Value::String(text) if is_secret && text.trim().len() >= MIN_SECRET_BYTES => {
-            // Keys are sent without the line break that they often have in a Secret.
+            // A value from a Secret often ends with a line break. Connectors trim it before they send it, so
+            // a server would quote it without.
             secrets.push(text.trim().to_owned());
         }
         Value::String(text) => {

@@ -25,7 +25,7 @@ struct Variable<'a> {
 
 /// How the values of the operator's variables are given.
 #[derive(Clone, Copy, PartialEq)]
-pub(crate) enum Values {
+pub(crate) enum Escaping {
     Escaped,
     /// As they are in the user's Secret.
     Plain,
@@ -33,7 +33,7 @@ pub(crate) enum Values {
 
 /// In quotes, a value is taken as it is. Elsewhere it is YAML, such as a number or a list. Values are
 /// not expanded again.
-pub(crate) fn substitute(mut text: &str, values: Values) -> Result<String> {
+pub(crate) fn substitute(mut text: &str, escaping: Escaping) -> Result<String> {
     let mut parts = Vec::new();
     let mut marked = String::new();
     while let Some((before, rest)) = text.split_once("${")
@@ -53,7 +53,7 @@ pub(crate) fn substitute(mut text: &str, values: Values) -> Result<String> {
             let variable = variable.context(
                 "the file has a \"${\" that starts no variable: write its $ as \\x24 in double quotes",
             )?;
-            result += &variable.text(context, values)?;
+            result += &variable.text(context, escaping)?;
         }
     }
     Ok(result + text)
@@ -83,7 +83,7 @@ impl<'a> Variable<'a> {
         is_valid.then_some(Self { name, default })
     }
 
-    fn text(&self, context: Option<YamlContext>, values: Values) -> Result<String> {
+    fn text(&self, context: Option<YamlContext>, escaping: Escaping) -> Result<String> {
         let name = self.name;
         let Ok(value) = std::env::var(name) else {
             return self.default.map(str::to_owned).with_context(|| {
@@ -91,7 +91,7 @@ impl<'a> Variable<'a> {
             });
         };
         let is_escaped =
-            values == Values::Escaped && ESCAPED_PREFIXES.iter().any(|it| name.starts_with(it));
+            escaping == Escaping::Escaped && ESCAPED_PREFIXES.iter().any(|it| name.starts_with(it));
         Ok(match context {
             Some(YamlContext::DoubleQuotes) if !is_escaped => {
                 let quoted = serde_json::to_string(&value)?;

@@ -76,6 +76,12 @@ pub(crate) fn encode(topic: &str, record: &MessageData, include_metadata: bool) 
     Ok(String::from_utf8(output)?)
 }
 
+/// A record's value as JSON, without the envelope.
+pub(crate) fn encode_value(topic: &str, record: &MessageData) -> Result<String> {
+    let include_metadata = false;
+    encode(topic, record, include_metadata)
+}
+
 /// The bytes as text, unless they are not UTF-8, or are large and would grow much by JSON escaping.
 pub(crate) fn as_text(bytes: &[u8]) -> Option<&str> {
     let text = str::from_utf8(bytes).ok()?;

@@ -28,7 +28,13 @@ pub(crate) fn indented(json: &str) -> Option<String> {
     for token in tokens(json) {
         let follows_start = matches!(previous, "[" | "{");
         let is_end = matches!(token, "]" | "}");
-        depth = (depth + usize::from(follows_start)).saturating_sub(is_end.into());
+        if follows_start {
+            depth += 1;
+        }
+        if is_end {
+            depth = depth.saturating_sub(1);
+        }
+        // An empty array or object stays on one line.
         if previous == "," || follows_start != is_end {
             output.push('\n');
             output.extend(std::iter::repeat_n("  ", depth));

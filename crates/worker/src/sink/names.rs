@@ -41,7 +41,7 @@ impl Partitioning {
 /// Names an object so that equal names mean equal records, and an upload overwrites only itself. The
 /// name has the last record's time, because after a restore a range can mix old and new records. It has
 /// the record count, because compaction or an incomplete backup can leave gaps. It has the index
-/// of the first change, because several objects can begin in one pack.
+/// of the first change, because several objects can begin in one record with `pack_changes`.
 pub(crate) fn range(
     partition: u32,
     first: &MessageData,

@@ -64,9 +64,11 @@ impl PoisonDetector {
 /// The record directly before a batch.
 async fn previous(broker: &Mutex<Broker>, batch: &Batch) -> Result<Option<MessageData>> {
     let first = batch.records.first().map(Id::of).unwrap_or_default();
-    let begins_record = first.index.unwrap_or(0) == 0;
-    let Some(offset) = first.offset.checked_sub(begins_record.into()) else {
-        return Ok(None);
+    // If the batch begins within a pack, the change before it has the same offset.
+    let offset = match first.index {
+        Some(1..) => first.offset,
+        _ if first.offset == 0 => return Ok(None),
+        _ => first.offset - 1,
     };
     let page = broker
         .lock()

@@ -434,7 +434,9 @@ impl<'a> Reader<'a> {
             bytes += page.iter().map(size).sum::<usize>() as u64;
             records.extend(page);
         }
-        if let Some(last) = records.last().filter(|_| !cursor.prefetched.is_empty()) {
+        if !cursor.prefetched.is_empty()
+            && let Some(last) = records.last()
+        {
             cursor.stop_after(last);
         } else {
             cursor.next = pages.rest.start;

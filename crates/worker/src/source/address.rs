@@ -33,7 +33,8 @@ pub(super) fn expand(mut config: Value, schemes: [&str; 2]) -> Result<Value> {
     // After a `#` or `/` that is not escaped, a part of the password would be taken for the server.
     let is_cut = url.fragment().is_some() || url.path().contains('@');
     let host = url.host_str().filter(|it| !it.contains([',', '%']));
-    let host = host.filter(|_| !is_cut).context(INVALID)?;
+    ensure!(!is_cut, INVALID);
+    let host = host.context(INVALID)?;
     config["host"] = host.trim_matches(['[', ']']).into();
     for (path, value) in parts(&url)? {
         let setting = path.split('.').try_fold(&mut config, |parent, key| {

@@ -4,23 +4,17 @@
 //! after a failover, even if the worker was killed together with the old one.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
 
 use anyhow::Result;
-use rivven_broker_client::Reader;
-use rivven_broker_client::pack::unpack;
 
 use super::event::Generation;
 use super::last_records::LastRecords;
+use super::topic_scan::{ScanEnd, scan};
 use crate::broker::{Broker, Partition};
 use crate::change_record::{Kind, Record};
 
 /// Other producers of a topic must not delay the start of an idle source without limit.
 const MAX_RECORDS: u64 = 200_000;
-const PAGE: usize = 1000;
-/// This many changes of a pack count as one record towards the limit, because a source publishes them that
-/// much faster.
-const PACKED_CHANGES: usize = 10;
 
 /// Distinguishes the records of this source from those of other producers in the same topics.
 #[derive(Clone, Default)]
@@ -48,38 +42,14 @@ impl OwnTables {
     }
 
     /// Whether the source publishes the record's table to this partition's topic.
-    pub(crate) fn has(&self, record: &Record, partition: &Partition) -> bool {
+    pub(crate) fn has_table_and_topic(&self, record: &Record, partition: &Partition) -> bool {
         self.tables.get(&record.stream) == Some(&partition.topic)
     }
 
-    pub(crate) fn is_foreign(&self, record: &Record) -> bool {
+    pub(crate) fn is_from_other_database(&self, record: &Record) -> bool {
         let database = record.metadata.database.as_ref();
         database.is_some_and(|it| !self.databases.contains(it))
     }
-}
-
-/// Visits the changes among about `limit` records, each with its time. Returns whether those were all.
-pub(crate) async fn scan(
-    broker: &mut Broker,
-    partition: &Partition,
-    offsets: Range<u64>,
-    limit: u64,
-    mut visit: impl FnMut(Record, i64),
-) -> Result<bool> {
-    let mut reader = Reader::new(partition.clone(), offsets, None);
-    let mut count = 0;
-    while !reader.rest.is_empty() && count < limit {
-        for record in reader.next(broker, PAGE).await? {
-            let changes = unpack(record);
-            count += changes.len().div_ceil(PACKED_CHANGES) as u64;
-            for change in changes {
-                if let Ok(record) = serde_json::from_slice(&change.value) {
-                    visit(record, change.timestamp);
-                }
-            }
-        }
-    }
-    Ok(reader.rest.is_empty())
 }
 
 impl AfterCheckpoint {
@@ -98,11 +68,12 @@ impl AfterCheckpoint {
             let visit = |record: Record, time| {
                 // If the checkpoint names no record here, the partition may begin with those of an earlier
                 // source.
-                if (known > 0 || time >= saved_at) && !own.is_foreign(&record) {
-                    after_checkpoint.add(own.has(&record, &partition), record);
+                if (known > 0 || time >= saved_at) && !own.is_from_other_database(&record) {
+                    after_checkpoint.add(own.has_table_and_topic(&record, &partition), record);
                 }
             };
-            if !scan(broker, &partition, offsets, MAX_RECORDS, visit).await? {
+            if scan(broker, &partition, offsets, MAX_RECORDS, visit).await? == ScanEnd::LimitReached
+            {
                 tracing::warn!(
                     "{partition} has too many records after the checkpoint to check them all; if the broker was restored or the database has failed over, run verify"
                 );

@@ -370,7 +370,7 @@ impl<'a, T: Clone + Default + PartialEq + Serialize + DeserializeOwned> Checkpoi
     async fn check_overlap(&mut self) -> Result<()> {
         let overlap = match self.source.process.overlap.get() {
             Some(known) => Some(known.clone()),
-            None => overlap::search(&mut self.broker, &self.own).await?,
+            None => overlap::why_not_start(&mut self.broker, &self.own).await?,
         };
         let Some(overlap) = overlap else {
             return Ok(());
@@ -422,7 +422,10 @@ impl<'a, T: Clone + Default + PartialEq + Serialize + DeserializeOwned> Checkpoi
                 offset: record.offset,
             });
             // Consumers may have records of the later generation, which would override all new ones.
-            if Some(checkpoint.generation) < self.generation() {
+            if self
+                .generation()
+                .is_some_and(|last| checkpoint.generation < last)
+            {
                 break Err(CannotResume::Loss(
                     "the broker has lost the last copy".to_owned(),
                 ));
@@ -731,7 +734,7 @@ impl<'a, T: Clone + Default + PartialEq + Serialize + DeserializeOwned> Checkpoi
         {
             let status = &self.context.status;
             let process = &self.source.process;
-            overlap::watch(
+            overlap::sample_and_warn(
                 &mut self.broker,
                 status,
                 process,

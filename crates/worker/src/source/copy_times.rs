@@ -31,7 +31,9 @@ impl CopyTimes {
     /// The tables with a copy after `time`.
     pub(crate) fn after(&self, time: Option<i64>) -> Vec<String> {
         let times = self.0.lock();
-        let later = times.iter().filter(|(_, at)| Some(**at) > time);
+        let later = times
+            .iter()
+            .filter(|(_, at)| time.is_none_or(|time| **at > time));
         later.map(|(table, _)| table.clone()).collect()
     }
 }

@@ -7,6 +7,9 @@
 //! also be replaced between any two connections. But one connection reaches one process of the broker,
 //! which appends its records in order. So a check looks for the last record of every connection, and
 //! only then lets the newest one stand for all.
+//!
+//! Both bring data back from a backup: a *restore* can go back to earlier offsets, and a *rebuild* of the
+//! broker's volume continues after a gap.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::ops::Range;

@@ -24,6 +24,7 @@ mod schema_history;
 mod selection;
 mod table;
 mod table_state;
+mod topic_scan;
 mod verify_results;
 mod watchdog;
 mod webhook;

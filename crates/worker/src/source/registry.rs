@@ -418,7 +418,7 @@ impl<'a> TableRegistry<'a> {
         is_selected: impl Fn(&str, Option<&Rule>) -> bool,
     ) {
         for settings in self.capture_settings.values_mut() {
-            if selection.names(&settings.rule.schema, &settings.rule.table) {
+            if selection.has_entry(&settings.rule.schema, &settings.rule.table) {
                 settings.is_implicit = false;
                 settings.removal_cause = None;
             }

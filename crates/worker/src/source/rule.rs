@@ -20,7 +20,8 @@ pub(crate) struct Rule {
     column_masks: BTreeMap<String, String>,
     #[serde(skip)]
     pub(crate) ancestor: Option<Ancestor>,
-    /// The table is captured because the source lists none.
+    /// The settings do not name this table: `tables` is empty or has only `*`. A masked column may then be
+    /// missing in it, and the end of its capture is reported.
     #[serde(skip)]
     pub(crate) is_implicit: bool,
 }
@@ -94,20 +95,6 @@ impl Rule {
             .map_or(Visibility::Visible, Visibility::Masked)
     }
 
-    /// The visible ones of `columns`, and the masked ones with their masks.
-    pub(crate) fn published(&self, columns: &[String]) -> (Vec<String>, Vec<(String, String)>) {
-        let mut visible = Vec::new();
-        let mut masked = Vec::new();
-        for column in columns {
-            match self.visibility(column) {
-                Visibility::Visible => visible.push(column.clone()),
-                Visibility::Masked(mask) => masked.push((column.clone(), mask)),
-                Visibility::Excluded => {}
-            }
-        }
-        (visible, masked)
-    }
-
     /// Whether renaming a masked or excluded column to `new` would expose it. `old` may be in any case.
     pub(crate) fn is_bypassed_by_rename(&self, old: &str, new: &String) -> bool {
         self.hidden()
@@ -138,7 +125,7 @@ impl Rule {
     }
 
     /// Whether it has no settings besides masks and exclusions.
-    pub(crate) fn only_hides(&self) -> bool {
+    pub(crate) fn has_only_masks_and_exclusions(&self) -> bool {
         self.topic.is_none() && self.columns.is_empty()
     }
 

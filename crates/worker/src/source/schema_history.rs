@@ -346,8 +346,10 @@ impl SchemaHistory {
     /// Notes that the stream has reached a moment at which the table had these columns, so that no older
     /// change waits. Returns whether that outdates earlier results of [`Self::effective_rule`].
     pub(crate) fn retire_old_rules(&mut self, rule: &Rule, columns: &Columns) -> bool {
-        let fits = self.check(rule, columns).is_ok();
-        let Some(history) = self.tables.get_mut(&rule.name()).filter(|_| fits) else {
+        if self.check(rule, columns).is_err() {
+            return false;
+        }
+        let Some(history) = self.tables.get_mut(&rule.name()) else {
             return false;
         };
         let before = history.rules.len() + history.hidden.len();

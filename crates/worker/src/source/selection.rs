@@ -7,8 +7,10 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::rule::Rule;
+use super::rule::Visibility;
 use crate::broker::{check_topic_name, is_name_character};
 use crate::config::parse;
+use crate::database::MaskedColumn;
 use crate::status::Status;
 
 /// The name of the entry of `tables` whose rules apply to every table.
@@ -51,7 +53,9 @@ pub(crate) fn parse_rules(entries: &[Value], default_schema: Option<&str>) -> Re
         };
         if rule.table == WILDCARD {
             ensure!(
-                entries.len() == 1 && rule.schema.is_empty() && rule.only_hides(),
+                entries.len() == 1
+                    && rule.schema.is_empty()
+                    && rule.has_only_masks_and_exclusions(),
                 "the table * stands for all that the source captures without a list: make it the only entry, with only column_masks and exclude_columns, and set the schema in schemas (MySQL: database)"
             );
             return Ok(vec![rule]);
@@ -99,6 +103,7 @@ impl Selection {
             "exclude_tables has a pattern: give exact names"
         );
         let mut wildcard = rules.pop_if(|it| it.table == WILDCARD).unwrap_or_default();
+        // The tables that get this rule have no entry of their own, so they need not have its columns.
         wildcard.is_implicit = true;
         if let Some(rule) = rules
             .iter()
@@ -120,7 +125,7 @@ impl Selection {
     }
 
     /// Whether `tables` or `exclude_tables` has an entry for this table.
-    pub(crate) fn names(&self, schema: &str, table: &str) -> bool {
+    pub(crate) fn has_entry(&self, schema: &str, table: &str) -> bool {
         self.excludes(schema, table) || self.rules.iter().any(|it| it.is_for(schema, table))
     }
 
@@ -128,11 +133,15 @@ impl Selection {
         self.excluded.iter().any(|rule| rule.is_for(schema, table))
     }
 
-    /// A hash that changes when other tables are selected. `schemas` are those that the source captures as a
-    /// whole.
+    /// A hash that changes when other tables are selected. `schemas` count only if no table is listed,
+    /// because a list replaces them.
     pub(crate) fn fingerprint(&self, schemas: &[String]) -> u32 {
         let names = |rules: &[Rule]| rules.iter().map(Rule::name).collect::<BTreeSet<_>>();
-        let schemas: BTreeSet<_> = schemas.iter().filter(|_| self.rules.is_empty()).collect();
+        let schemas: BTreeSet<_> = if self.rules.is_empty() {
+            schemas.iter().collect()
+        } else {
+            BTreeSet::new()
+        };
         let all = json!([names(&self.rules), names(&self.excluded), schemas]);
         crc32fast::hash(all.to_string().as_bytes())
     }
@@ -154,7 +163,8 @@ impl Selection {
     }
 }
 
-/// Reports the entries of `exclude_tables` that name no table: the intended one may then be captured.
+/// Reports the entries of `exclude_tables` that name no table, because a typo there publishes the table that
+/// was to be excluded.
 pub(crate) fn check_exclusions(
     status: &Status,
     misspelled: &[String],
@@ -170,6 +180,23 @@ pub(crate) fn check_exclusions(
         status.error(&error);
     }
     Ok(())
+}
+
+/// The visible ones of `columns`, and the masked ones.
+pub(crate) fn published_columns(
+    rule: &Rule,
+    columns: &[String],
+) -> (Vec<String>, Vec<MaskedColumn>) {
+    let mut visible = Vec::new();
+    let mut masked = Vec::new();
+    for name in columns.iter().cloned() {
+        match rule.visibility(&name) {
+            Visibility::Visible => visible.push(name),
+            Visibility::Masked(mask) => masked.push(MaskedColumn { name, mask }),
+            Visibility::Excluded => {}
+        }
+    }
+    (visible, masked)
 }
 
 fn fill(pattern: &str, names: [&str; 3]) -> String {

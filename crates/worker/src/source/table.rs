@@ -11,6 +11,7 @@ use super::rule::{Rule, Visibility};
 use super::schema_history::EffectiveRule;
 use crate::column_type::ColumnType;
 use crate::error::TableFailure;
+use crate::json_array::serialize_as_array;
 
 /// How many records a change becomes. An update of the key is published as a `delete` and an `insert`.
 pub(crate) fn record_count(changes_key: bool) -> u64 {
@@ -18,11 +19,14 @@ pub(crate) fn record_count(changes_key: bool) -> u64 {
 }
 
 /// The published values of a row, by the name of their column.
-struct Fields<'a>(&'a Table, &'a [Cell<'a>]);
+struct Fields<'a> {
+    table: &'a Table,
+    row: &'a [Cell<'a>],
+}
 
 impl Serialize for Fields<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let Self(table, row) = self;
+        let Self { table, row } = self;
         serializer.collect_map(table.by_name.iter().filter_map(|&index| {
             let column = &table.columns[index];
             let value = match (&column.visibility, row.get(index)?) {
@@ -53,8 +57,16 @@ struct Metadata<'a> {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     unchanged: Vec<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    columns: Option<&'a [(String, String)]>,
+    columns: Option<&'a [TypedColumn]>,
 }
+
+/// An entry of `metadata.columns`.
+struct TypedColumn {
+    name: String,
+    kind: String,
+}
+
+serialize_as_array!(TypedColumn { name, kind });
 
 struct Column {
     name: String,
@@ -71,7 +83,7 @@ pub(crate) struct Table {
     /// The indexes of the columns, in the order in which records have them.
     by_name: Vec<usize>,
     /// Names and types, with `include_types`.
-    types: Option<Vec<(String, String)>>,
+    types: Option<Vec<TypedColumn>>,
     /// Why no row may be published.
     refusal: Option<String>,
     /// Its key or all its values are withheld, so readers could not apply its changes to any row.
@@ -133,7 +145,10 @@ impl Table {
                 Visibility::Masked(_) => ColumnType::Text,
                 Visibility::Excluded => return None,
             };
-            Some((column.name.clone(), kind.to_string()))
+            Some(TypedColumn {
+                name: column.name.clone(),
+                kind: kind.to_string(),
+            })
         };
         self.types = Some(self.columns.iter().zip(types).filter_map(entry).collect());
         self
@@ -267,7 +282,14 @@ impl Table {
                 let after = self.fields(row)?;
                 ("update", Some(row), Data::Update { before, after })
             }
-            Change::Truncate => ("truncate", None, Data::Row(Fields(self, &[]))),
+            Change::Truncate => (
+                "truncate",
+                None,
+                Data::Row(Fields {
+                    table: self,
+                    row: &[],
+                }),
+            ),
         };
         let unchanged = match change {
             Change::Insert(row) | Change::Update(_, row) => self.absent(row),
@@ -321,7 +343,7 @@ impl Table {
                 )));
             }
         }
-        Ok(Fields(self, row))
+        Ok(Fields { table: self, row })
     }
 
     fn absent(&self, row: &Row<'_>) -> Vec<&str> {

@@ -48,9 +48,12 @@ impl VerifyResults {
     /// Takes the new verdicts, and returns those that still hold for the tables that are `wanted`.
     pub(crate) fn take(&self, wanted: impl Fn(&str) -> bool) -> Vec<(String, Verdict)> {
         let take = |(table, entry): (&String, &mut Entry)| {
-            let Comparison { is_equal, began } = entry.latest.take().filter(|_| wanted(table))?;
+            let Comparison { is_equal, began } = entry.latest.take()?;
+            if !wanted(table) {
+                return None;
+            }
             // The comparison may have read the rows before they changed.
-            if entry.marked_stale_at >= Some(began) {
+            if entry.marked_stale_at.is_some_and(|at| at >= began) {
                 return None;
             }
             let verdict = if is_equal {

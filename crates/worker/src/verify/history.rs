@@ -93,9 +93,9 @@ pub(crate) struct History {
     /// The offset of the last `truncate` in each partition.
     pub(crate) truncate_offsets: HashMap<Partition, u64>,
     /// The last change that does not say which row it is about.
-    pub(crate) unusable: Option<SortKey>,
+    pub(crate) last_without_row_id: Option<SortKey>,
     /// The last change that has the sort key of another.
-    pub(crate) ambiguous: Option<SortKey>,
+    pub(crate) last_sort_key_collision: Option<SortKey>,
     /// Whether a `truncate` arrived after the table was read.
     pub(crate) is_outdated: bool,
     columns: Vec<Column>,
@@ -136,7 +136,7 @@ impl History {
 
 /// Keeps the later sort key, and returns whether that is the new one.
 pub(crate) fn keep_later(last: &mut Option<SortKey>, sort_key: &SortKey) -> bool {
-    let is_later = last.as_ref() < Some(sort_key);
+    let is_later = last.as_ref().is_none_or(|last| last < sort_key);
     if is_later {
         *last = Some(sort_key.clone());
     }

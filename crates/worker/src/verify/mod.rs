@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use anyhow::{Result, anyhow};
 
-use self::pass::{Comparison, MEMORY_KIB, MIN_MEMORY_KIB};
+use self::pass::{Comparison, DEFAULT_MEMORY_KIB, MIN_MEMORY_KIB};
 use self::running::RunningSource;
 pub(crate) use self::schedule::Schedule;
 use crate::connector::Connector;
@@ -36,7 +36,7 @@ pub(crate) struct Options {
     #[arg(long, default_value_t = 120)]
     timeout_secs: u64,
     /// The memory for the hashes of rows. Less of it means more passes.
-    #[arg(long, default_value_t = MEMORY_KIB, value_parser = clap::value_parser!(u32).range(i64::from(MIN_MEMORY_KIB)..))]
+    #[arg(long, default_value_t = DEFAULT_MEMORY_KIB, value_parser = clap::value_parser!(u32).range(i64::from(MIN_MEMORY_KIB)..))]
     memory_kib: u32,
 }
 
@@ -66,7 +66,7 @@ async fn compare(
         database,
         source: RunningSource::new(&context.status, database, timeout)
             .in_other_process(&context.config.settings.health)?,
-        memory: usize::try_from(options.memory_kib)? << 10,
+        memory_bytes: usize::try_from(options.memory_kib)? << 10,
         is_throttled: false,
     };
     let mut worst = Verdict::Equal;

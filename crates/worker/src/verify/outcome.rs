@@ -31,7 +31,7 @@ pub(crate) struct Outcome {
     /// Why the comparison must begin again.
     pub(crate) interruption: Option<String>,
     /// A partition of which retention has removed records that the table may need.
-    pub(crate) expired: Option<String>,
+    pub(crate) expired_partition: Option<String>,
     pub(crate) is_keyed: bool,
     /// Some records omit columns, whose values are in older records.
     pub(crate) has_partial_rows: bool,
@@ -43,7 +43,9 @@ pub(crate) struct Outcome {
 /// Why some records do not say which row they are about.
 #[derive(Clone, Copy)]
 pub(crate) enum Unusable {
+    /// The records have no key, and updates or deletes lack the old row.
     NoOldRows,
+    /// Some records lack a column of the table's present key, because it had another key then.
     OtherKey,
 }
 
@@ -58,7 +60,7 @@ impl Outcome {
         // Retention removes the newest record of a key last. So it can explain a missing row or omitted
         // values, but no other difference.
         let is_certain = self.is_keyed && (extra > 0 || (!self.has_partial_rows && different > 0));
-        match (&self.interruption, self.unusable, &self.expired) {
+        match (&self.interruption, self.unusable, &self.expired_partition) {
             (Some(why), ..) => unknown(format!("{why}. Run verify again when no DDL runs")),
             (_, Some(Unusable::NoOldRows), _) => unknown(format!(
                 "its key is masked or excluded, and its updates and deletes lack the old row: set REPLICA IDENTITY FULL, and run `{copy}`"

@@ -1,8 +1,10 @@
-//! Compares the rows of one range of keys.
+//! Compares tables with their topics, in passes that each fit into memory. A pass covers a range of [`RowId`]s,
+//! which sort by table and then by the hash of the primary key.
 //!
-//! No lock ties a read of a table to a position in the log. So a pass replays the topics, reads the
-//! tables, waits until the source has published all that the read saw, and replays that too. A row
-//! is equal if the topic gave it the state that was read. The rest is read again.
+//! No lock ties a read of a table to a position in the log. So a pass replays the topics, reads the tables,
+//! waits until the source has published all that the read saw, and replays that too. A row is equal if the
+//! replay gives it the values that were read, at any moment of this. A table with other rows is read again,
+//! to tell real differences from concurrent writes.
 
 use std::collections::{BTreeSet, HashMap};
 use std::ops::Range;
@@ -13,28 +15,30 @@ use anyhow::Result;
 
 use super::idle_timeout::with_idle_timeout;
 use super::outcome::{Difference, MAX_LISTED_ROWS, Outcome, Unusable};
-use super::record::{ComparedTable, Key, keys_of, table_of};
+use super::record::{ComparedTable, RowId, row_ids_of, table_of};
 use super::replay::Replay;
+use super::rows::Phase;
 use super::running::RunningSource;
 use super::topics::Topics;
 use crate::context::Context;
 use crate::database::{Database, Snapshot};
 
-pub(super) const MEMORY_KIB: u32 = 32 << 10;
+pub(super) const DEFAULT_MEMORY_KIB: u32 = 32 << 10;
 pub(super) const MIN_MEMORY_KIB: u32 = 16;
 /// A row differs if this many reads show it.
 const REQUIRED_CONFIRMATIONS: u8 = 2;
 const MAX_READS: usize = 6;
 const PAUSE: Duration = Duration::from_millis(500);
-/// For how many differing rows the readable key is kept. That is more than are printed, because some turn out
-/// to be equal.
-const LABELS: usize = 4 * MAX_LISTED_ROWS;
+/// A label is a row's key as readable text. Each read keeps this many for the rows that the topic lacks, and
+/// as many for other differences, so that neither kind crowds out the other. That is more than are printed,
+/// because some rows turn out to be equal.
+const MAX_LABELS: usize = 4 * MAX_LISTED_ROWS;
 
 pub(crate) struct Comparison<'a> {
     pub(crate) context: &'a Context,
     pub(crate) database: &'a dyn Database,
     pub(crate) source: RunningSource<'a>,
-    pub(crate) memory: usize,
+    pub(crate) memory_bytes: usize,
     /// Whether tables and topics are read in short pieces, with pauses between them.
     pub(crate) is_throttled: bool,
 }
@@ -45,7 +49,7 @@ struct Pass<'a> {
     outcomes: &'a mut [Outcome],
     replay: Replay<'a>,
     topics: Topics,
-    labels: HashMap<Key, String>,
+    labels: HashMap<RowId, String>,
 }
 
 impl Comparison<'_> {
@@ -53,9 +57,11 @@ impl Comparison<'_> {
     /// discovers a column that updates omit.
     pub(crate) async fn run(&self, compared_tables: &[ComparedTable]) -> Result<Vec<Outcome>> {
         let mut outcomes: Vec<_> = compared_tables.iter().map(|_| Outcome::default()).collect();
-        let mut start = 0;
+        let mut start: RowId = 0;
+        // For each table, the indexes of the columns that its updates are known to omit.
         let mut carried = vec![Vec::new(); compared_tables.len()];
-        while let Some(rest @ [next, ..]) = compared_tables.get(table_of(start)..) {
+        while let Some(next) = compared_tables.get(table_of(start)) {
+            let rest = &compared_tables[table_of(start)..];
             if start > 0 {
                 tracing::info!("another pass continues with {}", next.table.name);
             }
@@ -63,12 +69,16 @@ impl Comparison<'_> {
                 comparison: self,
                 compared_tables,
                 outcomes: &mut outcomes,
-                replay: Replay::new(compared_tables, carried, start, self.memory),
+                replay: Replay::new(compared_tables, carried, start, self.memory_bytes),
                 topics: Topics::new(self.context, topics(rest), self.is_throttled),
                 labels: HashMap::new(),
             };
             pass.follow().await?;
-            if !pass.tables().any(|it| pass.replay.has_missed_values(it)) {
+            // A replay that has found another such column has wrong hashes, and is repeated from the same start.
+            if !pass
+                .tables()
+                .any(|it| pass.replay.has_new_carried_column(it))
+            {
                 pass.compare().await?;
                 pass.conclude().await?;
                 start = pass.replay.rows.range.end;
@@ -87,7 +97,8 @@ fn topics(compared_tables: &[ComparedTable]) -> BTreeSet<String> {
 }
 
 impl Pass<'_> {
-    /// The tables that have keys in this pass.
+    /// The indexes of the tables that have rows in this pass. They become fewer whenever a read or a replay
+    /// reaches the memory limit.
     fn tables(&self) -> Range<usize> {
         let keys = &self.replay.rows.range;
         table_of(keys.start)..table_of(keys.end - 1) + 1
@@ -101,33 +112,35 @@ impl Pass<'_> {
 
     /// Reads the tables until each remaining difference is confirmed, or [`MAX_READS`] is reached.
     async fn compare(&mut self) -> Result<()> {
-        let mut open: Vec<_> = self.tables().collect();
+        let mut unconfirmed: Vec<_> = self.tables().collect();
         for _ in 0..MAX_READS {
             // The fewer changes lie between the topics and the read, the fewer rows are in doubt.
             self.follow().await?;
             let mut reads = Vec::new();
-            for number in open {
-                if self.tables().contains(&number) && self.outcomes[number].interruption.is_none() {
-                    reads.push((number, self.read(number).await));
+            for table_index in unconfirmed {
+                if self.tables().contains(&table_index)
+                    && self.outcomes[table_index].interruption.is_none()
+                {
+                    reads.push((table_index, self.read(table_index).await));
                 }
             }
-            self.replay.rows.has_read_tables = true;
+            self.replay.rows.phase = Phase::Rechecking;
             self.replay.rows.free_unused();
             self.comparison.source.catch_up().await?;
             self.follow().await?;
-            for (number, snapshot) in reads {
-                if self.compared_tables[number].is_keyless {
+            for (table_index, snapshot) in reads {
+                if self.compared_tables[table_index].is_keyless {
                     let rows = &mut self.replay.rows;
-                    rows.compare_counts(keys_of(number), snapshot.as_ref());
+                    rows.compare_counts(row_ids_of(table_index), snapshot.as_ref());
                 }
             }
             self.drop_interrupted();
-            let is_open = |number: &usize| {
-                let mut rows = self.replay.rows.in_range(keys_of(*number));
+            let has_unconfirmed_rows = |table_index: &usize| {
+                let mut rows = self.replay.rows.in_range(row_ids_of(*table_index));
                 rows.any(|(_, entry)| entry.confirmations < REQUIRED_CONFIRMATIONS)
             };
-            open = self.tables().filter(is_open).collect();
-            if open.is_empty() {
+            unconfirmed = self.tables().filter(has_unconfirmed_rows).collect();
+            if unconfirmed.is_empty() {
                 break;
             }
             tokio::time::sleep(PAUSE).await;
@@ -135,25 +148,26 @@ impl Pass<'_> {
         Ok(())
     }
 
-    /// Reads one table from the database. A failure is noted in its outcome.
-    async fn read(&mut self, number: usize) -> Option<Snapshot> {
-        let compared = &self.compared_tables[number];
+    /// Reads one table, and returns the read's snapshot if the database has such. A failure is noted as an
+    /// interruption, and [`Self::drop_interrupted`] then discards what was compared.
+    async fn read(&mut self, table_index: usize) -> Option<Snapshot> {
+        let compared = &self.compared_tables[table_index];
         let replay = &mut self.replay;
-        replay.rows.forget_found(&keys_of(number));
+        replay.rows.prepare_read(&row_ids_of(table_index));
         let rows = AtomicU64::new(0);
-        let mut missing_labels = 0;
-        let mut other_labels = 0;
+        let mut labels_of_missing = 0;
+        let mut labels_of_others = 0;
         let mut visit = |values: &[Option<&str>]| {
             rows.fetch_add(1, Relaxed);
-            if let Some(key) = replay.find(number, values)?
-                && replay.rows.has_read_tables
+            if let Some(key) = replay.add_database_row(table_index, values)?
+                && replay.rows.phase == Phase::Rechecking
             {
-                let count = if replay.rows.replayed(key) == 0 {
-                    &mut missing_labels
+                let count = if replay.rows.in_topic(key) == 0 {
+                    &mut labels_of_missing
                 } else {
-                    &mut other_labels
+                    &mut labels_of_others
                 };
-                if *count < LABELS {
+                if *count < MAX_LABELS {
                     *count += 1;
                     self.labels.insert(key, compared.label(values));
                 }
@@ -161,7 +175,7 @@ impl Pass<'_> {
             Ok(())
         };
         let comparison = self.comparison;
-        let outcome = &mut self.outcomes[number];
+        let outcome = &mut self.outcomes[table_index];
         let read = if comparison.is_throttled {
             comparison
                 .database
@@ -176,98 +190,114 @@ impl Pass<'_> {
         });
         outcome.rows = rows.into_inner();
         if !compared.is_keyless {
-            replay.rows.compare(keys_of(number), snapshot.as_ref());
+            replay
+                .rows
+                .compare(row_ids_of(table_index), snapshot.as_ref());
         }
         snapshot
     }
 
+    /// Discards the rows of each table whose comparison must begin again: its read has failed, or since the
+    /// first replay it was truncated or its records have begun to omit a column, as after DDL.
     fn drop_interrupted(&mut self) {
-        for number in self.tables() {
-            let interruption = &mut self.outcomes[number].interruption;
-            if self.replay.histories[number].is_outdated || self.replay.has_missed_values(number) {
+        for table_index in self.tables() {
+            let interruption = &mut self.outcomes[table_index].interruption;
+            if self.replay.histories[table_index].is_outdated
+                || self.replay.has_new_carried_column(table_index)
+            {
                 let why = "it was truncated, copied or altered meanwhile";
                 interruption.get_or_insert_with(|| why.to_owned());
             }
             if interruption.is_some() {
-                self.replay.rows.discard(keys_of(number));
+                self.replay.rows.discard(row_ids_of(table_index));
             }
         }
     }
 
-    /// Adds the rows that are left to the outcomes.
+    /// Counts the remaining rows as differences, and chooses those that the report lists.
     async fn conclude(&mut self) -> Result<()> {
-        let mut named = Vec::new();
-        for number in self.tables() {
-            self.note_history(number);
-            let outcome = &mut self.outcomes[number];
+        let mut listed = Vec::new();
+        for table_index in self.tables() {
+            self.note_history(table_index);
+            let outcome = &mut self.outcomes[table_index];
             let rows = &self.replay.rows;
-            let mut left = outcome
+            let mut free_lines = outcome
                 .differences
                 .each_ref()
                 .map(|it| MAX_LISTED_ROWS - it.labels.len());
             // Those with a label come first, because another label costs a read of the topic.
             for has_label in [true, false] {
-                let is_due = |(key, _): &(&Key, _)| self.labels.contains_key(key) == has_label;
-                for (key, entry) in rows.in_range(keys_of(number)).filter(is_due) {
-                    let is_keyless = self.compared_tables[number].is_keyless;
-                    let (kind, count) = difference(is_keyless, rows.replayed(*key), entry.found);
+                let is_in_this_round =
+                    |(key, _): &(&RowId, _)| self.labels.contains_key(key) == has_label;
+                for (key, entry) in rows
+                    .in_range(row_ids_of(table_index))
+                    .filter(is_in_this_round)
+                {
+                    let is_keyless = self.compared_tables[table_index].is_keyless;
+                    let (kind, count) =
+                        difference(is_keyless, rows.in_topic(*key), entry.in_database);
+                    // The counts of a keyless row can agree in a last read that overlapped a write, which proves nothing.
                     if entry.confirmations < REQUIRED_CONFIRMATIONS || count == 0 {
                         outcome.undecided += 1;
                         continue;
                     }
                     outcome.differences[kind as usize].count += count;
-                    if let Some(fewer) = left[kind as usize].checked_sub(1) {
-                        left[kind as usize] = fewer;
-                        named.push((*key, kind));
+                    if free_lines[kind as usize] > 0 {
+                        free_lines[kind as usize] -= 1;
+                        listed.push((*key, kind));
                     }
                 }
             }
         }
-        self.find_labels(named.iter().map(|(key, _)| *key).collect())
+        self.find_labels(listed.iter().map(|(key, _)| *key).collect())
             .await?;
-        for (key, kind) in named {
+        for (key, kind) in listed {
             let rows = &mut self.outcomes[table_of(key)].differences[kind as usize];
             rows.labels.extend(self.labels.remove(&key));
         }
         Ok(())
     }
 
-    fn note_history(&mut self, number: usize) {
-        let compared = &self.compared_tables[number];
-        let outcome = &mut self.outcomes[number];
-        let history = &self.replay.histories[number];
+    /// Adds to a table's outcome what limits the comparison: unusable, colliding or expired records.
+    fn note_history(&mut self, table_index: usize) {
+        let compared = &self.compared_tables[table_index];
+        let outcome = &mut self.outcomes[table_index];
+        let history = &self.replay.histories[table_index];
         outcome.is_keyed = !compared.is_keyless;
         outcome.has_partial_rows |= history.has_partial_rows();
-        outcome.is_ambiguous |= history.is_after_truncate(history.ambiguous.as_ref());
-        if history.is_after_truncate(history.unusable.as_ref()) {
+        outcome.is_ambiguous |= history.is_after_truncate(history.last_sort_key_collision.as_ref());
+        if history.is_after_truncate(history.last_without_row_id.as_ref()) {
             outcome.unusable = Some(if compared.is_keyless {
                 Unusable::NoOldRows
             } else {
                 Unusable::OtherKey
             });
         }
-        for (partition, start) in &self.topics.deleted {
+        for (partition, start) in &self.topics.expired_before {
+            // Expired records do not matter if a `truncate` has followed them.
+            let truncate = history.truncate_offsets.get(partition);
             if partition.topic == compared.table.topic
-                && history.truncate_offsets.get(partition) < Some(start)
+                && truncate.is_none_or(|offset| offset < start)
             {
-                outcome.expired = Some(partition.to_string());
+                outcome.expired_partition = Some(partition.to_string());
             }
         }
     }
 
     /// Only hashes are kept, so the key of an extra row must be found in the topic again.
-    async fn find_labels(&mut self, mut keys: BTreeSet<Key>) -> Result<()> {
+    async fn find_labels(&mut self, mut keys: BTreeSet<RowId>) -> Result<()> {
         keys.retain(|key| !self.labels.contains_key(key));
-        let topic = |key: &Key| self.compared_tables[table_of(*key)].table.topic.clone();
+        let topic = |key: &RowId| self.compared_tables[table_of(*key)].table.topic.clone();
         let mut topics = Topics::new(
             self.comparison.context,
             keys.iter().map(topic).collect(),
             self.comparison.is_throttled,
         );
         let visit = |partition: &_, message: &_| {
-            if let Some((number, record)) = self.replay.parse(partition, message)
-                && let compared = &self.compared_tables[number]
-                && let Some((_, Some(row))) = record.rows(&compared.table)
+            if let Some((table_index, record)) = self.replay.parse(partition, message)
+                && let compared = &self.compared_tables[table_index]
+                && let Some(images) = record.rows(&compared.table)
+                && let Some(row) = images.new
                 && let Some(key) = keys.take(&compared.key(&row.values))
             {
                 self.labels.insert(key, compared.label(&row.values));
@@ -278,11 +308,12 @@ impl Pass<'_> {
     }
 }
 
-/// How the topic differs from the database at a key, and in how many rows.
-fn difference(is_keyless: bool, replayed: u64, found: u64) -> (Difference, u64) {
-    match (replayed, found) {
-        _ if is_keyless && replayed < found => (Difference::Missing, found - replayed),
-        _ if is_keyless => (Difference::Extra, replayed - found),
+/// How the topic differs from the database at a row, and in how many rows. The two numbers count the
+/// duplicates of a keyless row. Otherwise they are hashes of the row, with 0 for none.
+fn difference(is_keyless: bool, in_topic: u64, in_database: u64) -> (Difference, u64) {
+    match (in_topic, in_database) {
+        _ if is_keyless && in_topic < in_database => (Difference::Missing, in_database - in_topic),
+        _ if is_keyless => (Difference::Extra, in_topic - in_database),
         (0, _) => (Difference::Missing, 1),
         (_, 0) => (Difference::Extra, 1),
         _ => (Difference::Different, 1),

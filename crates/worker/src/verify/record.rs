@@ -8,20 +8,20 @@ use chrono::{TimeDelta, Utc};
 use crate::change_record::{Fields, Kind, Record};
 use crate::database::Table;
 
-/// The number of a table, followed by 96 bits of the hash of a row's key.
-pub(crate) type Key = u128;
+/// Identifies a row: the index of its table, followed by 96 bits of the hash of its primary key.
+pub(crate) type RowId = u128;
 
 const HASH_BITS: u32 = 96;
 const MAX_VALUE_CHARS: usize = 80;
 const MAX_LABEL_CHARS: usize = 400;
 const UNMASKED: &str = "not masked";
 
-pub(crate) fn table_of(key: Key) -> usize {
+pub(crate) fn table_of(key: RowId) -> usize {
     usize::try_from(key >> HASH_BITS).unwrap_or(usize::MAX)
 }
 
-pub(crate) fn keys_of(table: usize) -> RangeInclusive<Key> {
-    let first = (table as Key) << HASH_BITS;
+pub(crate) fn row_ids_of(table: usize) -> RangeInclusive<RowId> {
+    let first = (table as RowId) << HASH_BITS;
     first..=first + ((1 << HASH_BITS) - 1)
 }
 
@@ -33,20 +33,28 @@ pub(crate) struct Row {
     pub(crate) has: Vec<bool>,
 }
 
+/// A row before and after a change.
+pub(crate) struct Images {
+    pub(crate) old: Option<Row>,
+    pub(crate) new: Option<Row>,
+}
+
 impl Record<'_> {
     /// The record's transaction ID, unless it is older than a day. IDs wrap around, and every read sees an
     /// old transaction anyway.
     pub(crate) fn recent_transaction(&self) -> Option<u32> {
         let is_recent = Utc::now() - self.timestamp? < TimeDelta::days(1);
-        let id = self.metadata.transaction_id.as_ref();
-        id.filter(|_| is_recent)?.parse().ok()
+        if !is_recent {
+            return None;
+        }
+        self.metadata.transaction_id.as_ref()?.parse().ok()
     }
 
     /// The row before and after the change. `None` if `data` has another form.
-    pub(crate) fn rows(&self, table: &Table) -> Option<(Option<Row>, Option<Row>)> {
+    pub(crate) fn rows(&self, table: &Table) -> Option<Images> {
         let row = |mut fields: Fields| {
             let visible = table.columns.iter().map(|name| (name, None));
-            let masked = table.masks.iter().map(|(name, mask)| (name, Some(mask)));
+            let masked = table.masks.iter().map(|it| (&it.name, Some(&it.mask)));
             let cell = |(name, mask): (&String, Option<&String>)| match (fields.remove(name), mask)
             {
                 (None, _) => (None, false),
@@ -61,9 +69,18 @@ impl Record<'_> {
         };
         let (before, fields) = self.fields()?;
         Some(match self.kind {
-            Kind::Insert | Kind::Update => (before.map(row), Some(row(fields))),
-            Kind::Delete => (Some(row(fields)), None),
-            Kind::Truncate => (None, None),
+            Kind::Insert | Kind::Update => Images {
+                old: before.map(row),
+                new: Some(row(fields)),
+            },
+            Kind::Delete => Images {
+                old: Some(row(fields)),
+                new: None,
+            },
+            Kind::Truncate => Images {
+                old: None,
+                new: None,
+            },
         })
     }
 }
@@ -75,20 +92,20 @@ pub(crate) struct ComparedTable {
     pub(crate) is_keyless: bool,
     /// The indexes of the columns by which a row is known.
     pub(crate) identity: Vec<usize>,
-    first_key: Key,
+    first_key: RowId,
     /// Random, so that no data can be made to have equal hashes.
     hasher: RandomState,
 }
 
 impl ComparedTable {
-    pub(crate) fn new(number: usize, table: Table) -> Self {
+    pub(crate) fn new(table_index: usize, table: Table) -> Self {
         let index = |name| table.columns.iter().position(|column| column == name);
         let key: Option<Vec<_>> = table.key.iter().map(index).collect();
         let key = key.filter(|key| !key.is_empty());
         Self {
             is_keyless: key.is_none(),
             identity: key.unwrap_or_else(|| (0..table.columns.len() + table.masks.len()).collect()),
-            first_key: *keys_of(number).start(),
+            first_key: *row_ids_of(table_index).start(),
             hasher: RandomState::new(),
             table,
         }
@@ -96,10 +113,10 @@ impl ComparedTable {
 
     /// Hashes the columns that identify a row. `values` may lack the masked columns, as a row from the
     /// database does.
-    pub(crate) fn key(&self, values: &[Option<impl AsRef<str>>]) -> Key {
+    pub(crate) fn key(&self, values: &[Option<impl AsRef<str>>]) -> RowId {
         let text = |index: &usize| values.get(*index)?.as_ref().map(AsRef::as_ref);
         let identity: Vec<Option<&str>> = self.identity.iter().map(text).collect();
-        let half = |half: u8| Key::from(self.hasher.hash_one((half, &identity)));
+        let half = |half: u8| RowId::from(self.hasher.hash_one((half, &identity)));
         self.first_key | (half(0) >> 32) << 64 | half(1)
     }
 
@@ -127,7 +144,7 @@ impl ComparedTable {
         let masked = self.table.masks.iter().zip(&values[visible..]);
         let unmasked = masked.filter(|(_, value)| value.is_some());
         fields.extend(
-            unmasked.map(|((name, _), _)| format!("{} is {UNMASKED}", name.escape_debug())),
+            unmasked.map(|(column, _)| format!("{} is {UNMASKED}", column.name.escape_debug())),
         );
         short(&fields.join(", "), MAX_LABEL_CHARS)
     }

@@ -9,41 +9,43 @@ use anyhow::Result;
 use rivven_protocol::MessageData;
 
 use super::history::{History, SortKeys, keep_later};
-use super::record::{ComparedTable, Key, Row, keys_of};
-use super::rows::{Effect, Origin, Rows};
+use super::record::Images;
+use super::record::{ComparedTable, Row, RowId, row_ids_of};
+use super::rows::{ChangeSource, Effect, Rows};
+use super::rows::{ColumnHash, Phase};
 use crate::broker::Partition;
 use crate::change_record::{Kind, Record};
 
 pub(crate) struct Replay<'a> {
     compared_tables: &'a [ComparedTable],
-    numbers: HashMap<&'a str, usize>,
+    table_indexes: HashMap<&'a str, usize>,
     /// The columns of each table whose values are kept apart from their rows.
     carried: Vec<Vec<usize>>,
     sort_keys: SortKeys,
-    memory: usize,
+    memory_bytes: usize,
     pub(crate) histories: Vec<History>,
     pub(crate) rows: Rows,
 }
 
 impl<'a> Replay<'a> {
-    /// Takes as many keys from `start` on as fit into `memory` bytes.
+    /// Takes as many keys from `start` on as fit into `memory_bytes` bytes.
     pub(crate) fn new(
         compared_tables: &'a [ComparedTable],
         carried: Vec<Vec<usize>>,
-        start: Key,
-        memory: usize,
+        start: RowId,
+        memory_bytes: usize,
     ) -> Self {
         let names = compared_tables
             .iter()
             .map(|compared| compared.table.name.as_str());
         Self {
             compared_tables,
-            numbers: names.zip(0..).collect(),
+            table_indexes: names.zip(0..).collect(),
             carried,
             sort_keys: SortKeys::default(),
-            memory,
+            memory_bytes,
             histories: compared_tables.iter().map(|_| History::default()).collect(),
-            rows: Rows::new(start..*keys_of(compared_tables.len()).start()),
+            rows: Rows::new(start..*row_ids_of(compared_tables.len()).start()),
         }
     }
 
@@ -54,23 +56,24 @@ impl<'a> Replay<'a> {
         message: &'m MessageData,
     ) -> Option<(usize, Record<'m>)> {
         let record: Record = serde_json::from_slice(&message.value).ok()?;
-        let number = *self.numbers.get(&*record.stream)?;
-        (self.compared_tables[number].table.topic == partition.topic).then_some((number, record))
+        let table_index = *self.table_indexes.get(&*record.stream)?;
+        (self.compared_tables[table_index].table.topic == partition.topic)
+            .then_some((table_index, record))
     }
 
     pub(crate) fn apply(&mut self, partition: &Partition, message: &MessageData) -> Result<()> {
-        let Some((number, record)) = self.parse(partition, message) else {
+        let Some((table_index, record)) = self.parse(partition, message) else {
             return Ok(());
         };
-        let history = &mut self.histories[number];
+        let history = &mut self.histories[table_index];
         let metadata = &record.metadata;
         let sort_key = self.sort_keys.make(&metadata.position, metadata.sequence);
         if record.kind == Kind::Truncate {
             let offsets = &mut history.truncate_offsets;
             offsets.insert(partition.clone(), message.offset);
             if keep_later(&mut history.truncated, &sort_key) {
-                history.is_outdated |= self.rows.has_read_tables;
-                self.rows.truncate(&keys_of(number), &sort_key);
+                history.is_outdated |= self.rows.phase == Phase::Rechecking;
+                self.rows.truncate(&row_ids_of(table_index), &sort_key);
             }
             return Ok(());
         }
@@ -79,35 +82,42 @@ impl<'a> Replay<'a> {
         }
         if self
             .sort_keys
-            .collides(number, &sort_key, record.kind, message.key.as_deref())
+            .collides(table_index, &sort_key, record.kind, message.key.as_deref())
         {
-            keep_later(&mut history.ambiguous, &sort_key);
+            keep_later(&mut history.last_sort_key_collision, &sort_key);
         }
         let transaction = record.recent_transaction();
-        let origin = Origin {
+        let origin = ChangeSource {
             sort_key,
             transaction,
         };
-        if self.change(number, &record, &origin).is_none() {
-            keep_later(&mut self.histories[number].unusable, &origin.sort_key);
+        if self.change(table_index, &record, &origin).is_none() {
+            keep_later(
+                &mut self.histories[table_index].last_without_row_id,
+                &origin.sort_key,
+            );
         }
         self.shrink_to_memory()
     }
 
     /// Returns `None` if the record does not say which row it is about.
-    fn change(&mut self, number: usize, record: &Record, origin: &Origin) -> Option<()> {
-        let compared = &self.compared_tables[number];
-        let (old, new) = record.rows(&compared.table)?;
+    fn change(&mut self, table_index: usize, record: &Record, origin: &ChangeSource) -> Option<()> {
+        let compared = &self.compared_tables[table_index];
+        let Images { old, new } = record.rows(&compared.table)?;
         let [old_key, new_key] = [&old, &new].map(|row| Some(compared.key(&row.as_ref()?.values)));
         if compared.is_keyless {
             if record.kind != Kind::Insert && !(compared.table.logs_old_rows && old.is_some()) {
                 return None;
             }
-            // An update that leaves the values as they are still creates a row that is missing.
             for key in [old_key, new_key].into_iter().flatten() {
-                let removes = old_key == Some(key);
-                let adds = new_key == Some(key);
-                self.rows.step(key, Effect { removes, adds }, origin);
+                let effect = if old_key == new_key {
+                    Effect::Rewrite
+                } else if old_key == Some(key) {
+                    Effect::Remove
+                } else {
+                    Effect::Add
+                };
+                self.rows.add_keyless_change(key, effect, origin);
             }
             return Some(());
         }
@@ -115,13 +125,16 @@ impl<'a> Replay<'a> {
         if !has_key(new.as_ref().or(old.as_ref())?) {
             return None;
         }
-        let carried = &self.carried[number];
+        let carried = &self.carried[table_index];
         // An update changes the key only if the table had another key then.
-        if let Some(key) = old_key.filter(|_| old_key != new_key && old.iter().all(has_key)) {
+        if old_key != new_key
+            && old.iter().all(has_key)
+            && let Some(key) = old_key
+        {
             self.rows.delete(key, !carried.is_empty(), origin);
         }
         if let Some((key, row)) = new_key.zip(new) {
-            self.histories[number].note_columns(&row, &origin.sort_key);
+            self.histories[table_index].note_columns(&row, &origin.sort_key);
             let mut digest = 1_u64;
             let mut apart = Vec::new();
             for (column, value) in row.values.iter().enumerate() {
@@ -129,7 +142,7 @@ impl<'a> Replay<'a> {
                 if !carried.contains(&column) {
                     digest = digest.wrapping_add(hash);
                 } else if row.has[column] {
-                    apart.push((column, hash));
+                    apart.push(ColumnHash { column, hash });
                 }
             }
             self.rows.set(key, digest, &apart, origin);
@@ -137,15 +150,20 @@ impl<'a> Replay<'a> {
         Some(())
     }
 
-    /// Notes a row of the database. Returns its key if it belongs to this pass.
-    pub(crate) fn find(&mut self, number: usize, values: &[Option<&str>]) -> Result<Option<Key>> {
-        let compared = &self.compared_tables[number];
+    /// Records a row that was read from the database. Returns its ID, unless it belongs to another pass or is
+    /// already known to be equal.
+    pub(crate) fn add_database_row(
+        &mut self,
+        table_index: usize,
+        values: &[Option<&str>],
+    ) -> Result<Option<RowId>> {
+        let compared = &self.compared_tables[table_index];
         let key = compared.key(values);
-        let Some(entry) = self.rows.entry(key) else {
+        let Some(entry) = self.rows.tracked_entry(key) else {
             return Ok(None);
         };
-        entry.found = if compared.is_keyless {
-            entry.found + 1
+        entry.in_database = if compared.is_keyless {
+            entry.in_database + 1
         } else {
             let hashes = (0..).zip(values).map(|(at, it)| compared.hash(at, *it));
             hashes.fold(1, u64::wrapping_add)
@@ -154,9 +172,11 @@ impl<'a> Replay<'a> {
     }
 
     /// Whether the table's rows are wrong, because a column was not known to be carried.
-    pub(crate) fn has_missed_values(&self, number: usize) -> bool {
-        let carried = self.histories[number].carried_columns();
-        !carried.iter().all(|it| self.carried[number].contains(it))
+    pub(crate) fn has_new_carried_column(&self, table_index: usize) -> bool {
+        let carried = self.histories[table_index].carried_columns();
+        !carried
+            .iter()
+            .all(|it| self.carried[table_index].contains(it))
     }
 
     /// The carried columns for the next replay.
@@ -172,6 +192,6 @@ impl<'a> Replay<'a> {
 
     fn shrink_to_memory(&mut self) -> Result<()> {
         self.rows
-            .shrink_to_memory(self.memory, || self.sort_keys.positions())
+            .shrink_to_memory(self.memory_bytes, || self.sort_keys.positions())
     }
 }

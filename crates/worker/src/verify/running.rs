@@ -79,7 +79,8 @@ impl<'a> RunningSource<'a> {
                 Err(error) => error.to_string(),
             };
             ensure!(started.elapsed() < self.timeout, obstacle);
-            if started.elapsed() > LONG_WAIT && !std::mem::replace(&mut is_logged, true) {
+            if started.elapsed() > LONG_WAIT && !is_logged {
+                is_logged = true;
                 tracing::info!("waiting for the source {}", self.status.name);
             }
             tokio::time::sleep(POLL_INTERVAL).await;

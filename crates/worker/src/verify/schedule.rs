@@ -16,7 +16,7 @@ use serde_json::Value;
 use tokio::sync::Mutex;
 use tokio::time::sleep;
 
-use super::pass::{Comparison, MEMORY_KIB, MIN_MEMORY_KIB};
+use super::pass::{Comparison, DEFAULT_MEMORY_KIB, MIN_MEMORY_KIB};
 use super::running::RunningSource;
 use super::tables;
 use crate::config::parse;
@@ -84,7 +84,7 @@ impl Schedule {
             },
             database,
             source: RunningSource::new(status, database, CATCH_UP_TIMEOUT),
-            memory: usize::try_from(self.memory_kib.unwrap_or(MEMORY_KIB))? << 10,
+            memory_bytes: usize::try_from(self.memory_kib.unwrap_or(DEFAULT_MEMORY_KIB))? << 10,
             is_throttled: true,
         };
         let interval = Duration::from_secs(self.interval_secs.get().into());

@@ -41,7 +41,7 @@ pub(super) async fn compare(
         }
         let compared_tables: Vec<_> = (0..)
             .zip(tables)
-            .map(|(number, table)| ComparedTable::new(number, table))
+            .map(|(table_index, table)| ComparedTable::new(table_index, table))
             .collect();
         // A topic that lags can equal a table by chance, and go wrong with its next record.
         let report = comparison.source.catch_up().await?;
@@ -58,7 +58,9 @@ pub(super) async fn compare(
             .zip(comparison.run(&compared_tables).await?)
         {
             let name = &compared.table.name;
-            if let Some(why) = outcome.interruption.as_ref().filter(|_| attempts_left > 0) {
+            if attempts_left > 0
+                && let Some(why) = outcome.interruption.as_ref()
+            {
                 tracing::info!("the comparison of {name} begins again, because {why}");
                 names.push(name.clone());
                 continue;

@@ -19,7 +19,7 @@ pub(crate) struct Topics {
     is_throttled: bool,
     next: HashMap<Partition, u64>,
     /// The partitions whose records before an offset were deleted before they were read.
-    pub(crate) deleted: HashMap<Partition, u64>,
+    pub(crate) expired_before: HashMap<Partition, u64>,
 }
 
 impl Topics {
@@ -29,7 +29,7 @@ impl Topics {
             names,
             is_throttled,
             next: HashMap::new(),
-            deleted: HashMap::new(),
+            expired_before: HashMap::new(),
         }
     }
 
@@ -77,7 +77,7 @@ impl Topics {
             _ => self.broker.bounds(&partition).await?.start,
         };
         if start > next {
-            self.deleted.insert(partition.clone(), start);
+            self.expired_before.insert(partition.clone(), start);
         }
         self.next.insert(partition, reader.rest.start.max(next));
         Ok(())

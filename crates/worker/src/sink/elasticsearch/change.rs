@@ -61,7 +61,7 @@ struct Update<'a> {
 impl<'a> Change<'a> {
     /// Fails only if the record is invalid.
     pub(super) fn new(topic: &str, record: &'a MessageData, index: String) -> Result<Self> {
-        let json = envelope::encode(topic, record, false)?;
+        let json = envelope::encode_value(topic, record)?;
         let (stamp, effect) = match serde_json::from_str(&json) {
             Ok(event) => from_change_event(event)?,
             Err(_) => from_plain_value(record, &json)?,

@@ -94,7 +94,7 @@ pub(super) fn create(
     let topic = &batch.partition.topic;
     let partition = batch.partition.index;
     let index = template.name(topic, record)?;
-    let mut source = envelope::encode(topic, record, false)?;
+    let mut source = envelope::encode_value(topic, record)?;
     ensure!(source.starts_with('{'), "its value is not a JSON object");
     if data_streams.contains(&index) {
         let fields: Option<HashMap<String, &RawValue>> = serde_json::from_str(&source).ok();

@@ -49,7 +49,9 @@ pub(super) fn addresses(changes: &[Change]) -> HashSet<Address> {
 /// Whether the change has a newer value for a column than the document. Even an old change can: after
 /// partitions were added, an update that omits large values can overtake its insert.
 fn has_newer_value(change: &Change, document: &Stamp, column: &str) -> bool {
-    document.order_of(column) < Some(&change.stamp.order)
+    document
+        .order_of(column)
+        .is_none_or(|order| order < change.stamp.order.as_str())
 }
 
 impl State {

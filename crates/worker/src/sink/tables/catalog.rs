@@ -192,14 +192,16 @@ impl Catalog {
     pub(super) fn copied(&self, topic: &Path, ends: &Offsets, stored: &Offsets) -> Vec<Folder> {
         let mut tables = self.tables.lock();
         let copied = tables.iter_mut().filter_map(|(path, known)| {
-            let copy = known
-                .ended
-                .as_mut()
-                .filter(|_| path.prefix_matches(topic))?;
+            if !path.prefix_matches(topic) {
+                return None;
+            }
+            let copy = known.ended.as_mut()?;
             let mut after = copy.end_offsets.get_or_insert_with(|| ends.clone()).iter();
             // A restore can move an end back.
-            let is_stored = after
-                .all(|(it, end)| Some(stored.get(it).unwrap_or(&0)) >= Some(end).min(ends.get(it)));
+            let is_stored = after.all(|(partition, end_then)| {
+                let end_now = ends.get(partition).unwrap_or(&0);
+                stored.get(partition).unwrap_or(&0) >= end_then.min(end_now)
+            });
             is_stored.then(|| known.folder.clone())
         });
         copied.collect()

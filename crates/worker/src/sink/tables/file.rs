@@ -18,6 +18,8 @@ use super::values::{self, Datum, MAX_INT64_PRECISION};
 use crate::column_type::ColumnType;
 use crate::sink::formats::Compression;
 
+/// The sink's own columns. `_rivven_absent` lists the columns that a change has left out, such as unchanged
+/// large values. `_rivven_unfit` has the text of each value that its Parquet type cannot hold exactly.
 const META_COLUMNS: &str = "message change {
     optional binary _rivven_operation (STRING);
     optional binary _rivven_position (STRING);
@@ -37,13 +39,23 @@ const META_COLUMNS: &str = "message change {
     }
 }";
 
-/// The definition level of a value in a list or map. A key has one less, because it is required.
-pub(super) const ELEMENT: i16 = 3;
+// Parquet's definition levels, which say how much of a list or map is present at a value.
+const EMPTY_LIST_LEVEL: i16 = 1;
+const NULL_ELEMENT_LEVEL: i16 = 2;
+pub(super) const ELEMENT_LEVEL: i16 = 3;
+/// The key of a map cannot be null, so it needs one level less than an element.
+pub(super) const MAP_KEY_LEVEL: i16 = 2;
+
+// Parquet's repetition levels.
+pub(super) const NEW_ROW: i16 = 0;
+const SAME_LIST: i16 = 1;
 
 /// Which of the sink's own columns a file has.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum MetaColumns {
+    /// For changes and merged rows, which views and later merges read.
     All,
+    /// For `current/rows.parquet`, which users read as a plain table.
     OnlyUnfit,
 }
 
@@ -71,11 +83,11 @@ impl<'a> Writer<'a> {
     /// Writes a row group. Returns the columns in which a value does not fit the column's type.
     pub(super) fn write(&mut self, rows: &[Row]) -> Result<Vec<&'a str>> {
         let mut group = self.file.next_row_group()?;
-        let mut unfit = vec![Vec::new(); rows.len()];
+        let mut unfit_by_row = vec![Vec::new(); rows.len()];
         let mut unfit_columns = Vec::new();
         for (index, Column { name, kind }) in self.schema.columns.iter().enumerate() {
             let mut leaf = Leaf::default();
-            for (row, unfit) in rows.iter().zip(&mut unfit) {
+            for (row, unfit) in rows.iter().zip(&mut unfit_by_row) {
                 if let Some(text) = leaf.push_cell(kind, &row.cells[index]) {
                     unfit.push((name.as_str(), text));
                     unfit_columns.push(name.as_str());
@@ -88,12 +100,15 @@ impl<'a> Writer<'a> {
             write_meta_columns(self.schema, rows, &mut group)?;
         }
         let [mut names, mut texts]: [Leaf; 2] = Default::default();
-        for unfit in &unfit {
+        for unfit in &unfit_by_row {
             names.push_list(
                 unfit.iter().map(|(name, _)| Some((*name).into())),
-                ELEMENT - 1,
+                MAP_KEY_LEVEL,
             );
-            texts.push_list(unfit.iter().map(|(_, text)| Some((*text).into())), ELEMENT);
+            texts.push_list(
+                unfit.iter().map(|(_, text)| Some((*text).into())),
+                ELEMENT_LEVEL,
+            );
         }
         names.write(&mut group)?;
         texts.write(&mut group)?;
@@ -101,7 +116,8 @@ impl<'a> Writer<'a> {
         Ok(unfit_columns)
     }
 
-    /// The bytes so far. The caller may take some from their beginning.
+    /// The bytes written so far. The caller may drain them for a multipart upload, because the writer only
+    /// appends, and counts its offsets itself.
     pub(super) fn output(&mut self) -> &mut Vec<u8> {
         self.file.inner_mut()
     }
@@ -111,38 +127,37 @@ impl<'a> Writer<'a> {
     }
 }
 
-/// Writes the sink's own columns before `_rivven_unfit`.
+/// Writes the columns of [`META_COLUMNS`] before `_rivven_unfit`. Parquet takes columns by position, so the
+/// order here and in `merge/decode.rs` must be the same as there.
 fn write_meta_columns(
     schema: &Schema,
     rows: &[Row],
     group: &mut SerializedRowGroupWriter<'_, Vec<u8>>,
 ) -> Result<()> {
-    let meta: [fn(&Row) -> Option<Datum>; 10] = [
-        |row| Some(row.operation.name().into()),
-        |row| Some(row.sort_key.position.as_str().into()),
-        |row| Some(Datum::Int64(row.sort_key.sequence)),
-        |row| row.key.as_deref().map(Datum::from),
-        |row| row.changed_at.map(Datum::Int64),
-        |row| row.transaction.as_deref().map(Datum::from),
-        |row| Some(Datum::Boolean(row.snapshot)),
-        |row| row.partition.map(Datum::Int64),
-        |row| row.offset.map(Datum::Int64),
-        |row| Some(Datum::Int64(row.published_at)),
-    ];
-    for value in meta {
+    let mut column = |value: fn(&Row) -> Option<Datum>| {
         let mut leaf = Leaf::default();
         for row in rows {
             leaf.push(value(row));
         }
-        leaf.write(group)?;
-    }
+        leaf.write(group)
+    };
+    column(|row| Some(row.operation.name().into()))?;
+    column(|row| Some(row.sort_key.position.as_str().into()))?;
+    column(|row| Some(Datum::Int64(row.sort_key.sequence)))?;
+    column(|row| row.key.as_deref().map(Datum::from))?;
+    column(|row| row.changed_at.map(Datum::Int64))?;
+    column(|row| row.transaction.as_deref().map(Datum::from))?;
+    column(|row| Some(Datum::Boolean(row.snapshot)))?;
+    column(|row| row.partition.map(Datum::Int64))?;
+    column(|row| row.offset.map(Datum::Int64))?;
+    column(|row| Some(Datum::Int64(row.published_at)))?;
     let mut absent = Leaf::default();
     for row in rows {
         let columns = schema.columns.iter().zip(&row.cells);
         let columns = columns.filter(|(_, cell)| matches!(cell, Cell::Absent));
         absent.push_list(
             columns.map(|(column, _)| Some(column.name.as_str().into())),
-            ELEMENT,
+            ELEMENT_LEVEL,
         );
     }
     absent.write(group)
@@ -168,7 +183,12 @@ fn message(schema: &Schema, meta: MetaColumns) -> Result<TypePtr> {
     let all = parse_message_type(META_COLUMNS)?;
     match meta {
         MetaColumns::All => fields.extend_from_slice(all.get_fields()),
-        MetaColumns::OnlyUnfit => fields.extend(all.get_fields().last().cloned()),
+        MetaColumns::OnlyUnfit => fields.extend(
+            all.get_fields()
+                .iter()
+                .find(|it| it.name() == "_rivven_unfit")
+                .cloned(),
+        ),
     }
     Ok(Field::group_type_builder("change")
         .with_fields(fields)
@@ -226,40 +246,46 @@ pub(super) struct Leaf {
 impl Leaf {
     /// Appends a cell. Returns its text if the column does not hold exactly that value.
     fn push_cell<'a>(&mut self, kind: &ColumnType, cell: &'a Cell) -> Option<&'a str> {
-        let pushed = match (cell, kind) {
-            (Cell::Absent | Cell::Null | Cell::Unfit(_), _) => None,
-            (Cell::Text(text), ColumnType::List(scalar)) => {
-                values::list(scalar, text).map(|list| self.push_list(list, ELEMENT))
-            }
-            (Cell::Text(text) | Cell::Rounded(text), scalar) => {
-                values::single(scalar, text).map(|value| self.push(Some(value)))
-            }
-        };
-        if pushed.is_none() {
-            self.push(None);
+        if let (Cell::Text(text), ColumnType::List(scalar)) = (cell, kind) {
+            let Some(list) = values::list(scalar, text) else {
+                self.push(None);
+                return Some(text);
+            };
+            self.push_list(list, ELEMENT_LEVEL);
+            return None;
         }
-        cell.text()
-            .filter(|_| pushed.is_none() || matches!(cell, Cell::Rounded(_)))
+        let value = match cell {
+            Cell::Text(text) | Cell::Rounded(text) => values::single(kind, text),
+            Cell::Absent | Cell::Null | Cell::Unfit(_) => None,
+        };
+        let is_exact = value.is_some() && !matches!(cell, Cell::Rounded(_));
+        self.push(value);
+        if is_exact { None } else { cell.text() }
     }
 
     /// Appends a value. `None` stands for a null value or a null list.
     fn push(&mut self, value: Option<Datum>) {
         self.definitions.push(value.is_some().into());
-        self.repetitions.push(0);
+        self.repetitions.push(NEW_ROW);
         self.values.extend(value);
     }
 
     fn push_list(&mut self, list: impl IntoIterator<Item = Option<Datum>>, level: i16) {
         let start = self.definitions.len();
         for value in list {
+            let is_first = self.definitions.len() == start;
             self.repetitions
-                .push((self.definitions.len() > start).into());
-            self.definitions.push(level - i16::from(value.is_none()));
+                .push(if is_first { NEW_ROW } else { SAME_LIST });
+            self.definitions.push(if value.is_some() {
+                level
+            } else {
+                NULL_ELEMENT_LEVEL
+            });
             self.values.extend(value);
         }
         if self.definitions.len() == start {
-            self.definitions.push(1);
-            self.repetitions.push(0);
+            self.definitions.push(EMPTY_LIST_LEVEL);
+            self.repetitions.push(NEW_ROW);
         }
     }
 

@@ -309,7 +309,7 @@ impl Index {
         begin: &SortKey,
         truncate: Option<&SortKey>,
     ) -> Option<&mut Copying> {
-        if *begin <= self.floor || Some(begin) <= self.copied.as_ref() {
+        if *begin <= self.floor || self.copied.as_ref().is_some_and(|copied| begin <= copied) {
             return None;
         }
         let copy = self.copy.get_or_insert_with(|| Copying {
@@ -381,7 +381,9 @@ impl Index {
     /// Marks the table as incomplete if its topic has new gaps. It is whole again once each partition has had
     /// a truncate after its last gap.
     pub(super) fn check(&mut self, gaps: &Gaps) {
-        if (gaps.iter()).any(|(partition, count)| self.gaps.get(partition) < Some(count)) {
+        let is_new =
+            |(partition, count)| self.gaps.get(partition).is_none_or(|known| known < count);
+        if gaps.iter().any(is_new) {
             let cause = "records of its topic expired before the sink read them";
             self.lacks.get_or_insert_with(|| cause.into());
         } else if self.copy.is_none() && !self.gaps.is_empty() {

@@ -33,8 +33,11 @@ pub(super) fn apply(index: &mut Index, new_objects: &[Arc<NewObject>], partition
     let mut table_facts: Vec<_> = table_facts.collect();
     table_facts.sort_by_key(|(facts, _)| &facts.sort_key);
     for (facts, new_object) in table_facts {
-        let truncate =
-            Some(&facts.sort_key).filter(|_| new_object.layout.schema.is_truncate_schema());
+        let truncate = new_object
+            .layout
+            .schema
+            .is_truncate_schema()
+            .then_some(&facts.sort_key);
         if truncate.is_some() {
             index.gaps.insert(partition, gaps);
         }
@@ -65,7 +68,9 @@ pub(super) fn apply(index: &mut Index, new_objects: &[Arc<NewObject>], partition
         for sort_key in shown.into_iter().chain(newest) {
             new_object.add_version(index, layout, sort_key);
         }
-        if let Some(newest) = newest.filter(|_| !layout.schema.is_truncate_schema()) {
+        if !layout.schema.is_truncate_schema()
+            && let Some(newest) = newest
+        {
             index.add_object(&new_object.name, newest);
             index.digits.extend(&new_object.digits);
         }

@@ -106,7 +106,9 @@ impl Table {
     pub(super) fn move_changes_to_page(&mut self, count: usize) -> Result<()> {
         let index = &mut self.index;
         let newest = index.changes.iter().map(|it| &it.newest).max().cloned();
-        if let Some(newest) = newest.filter(|_| index.changes.len() >= count) {
+        if index.changes.len() >= count
+            && let Some(newest) = newest
+        {
             let entries = index.changes.drain(..);
             let entries: Vec<_> = entries.map(|it| Entry::new(it.name, it.newest)).collect();
             let content = serde_json::to_vec(&entries)?;

@@ -12,6 +12,14 @@ use crate::column_type::ColumnType;
 use crate::source::rule::{Rule, Visibility};
 use crate::source::table::Table;
 
+/// The values of `information_schema.tables.table_type` that can be captured.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum TableType {
+    Base,
+    /// MariaDB keeps the old versions of its rows in the table.
+    SystemVersioned,
+}
+
 pub(crate) struct Column {
     pub(crate) name: String,
     /// The type's name in `information_schema.columns`, such as `varchar`.
@@ -79,7 +87,7 @@ impl CapturedTable {
         connection: &mut Conn,
         server: &Server,
         rule: Rule,
-        is_versioned: bool,
+        table_type: TableType,
     ) -> Result<Option<Self>> {
         let columns = describe(connection, server, &rule).await?;
         if columns.is_empty() {
@@ -92,7 +100,7 @@ impl CapturedTable {
             key: key.map(|column| column.name.clone()).collect(),
             has_primary_key: false,
             index: None,
-            row_end: is_versioned.then_some(row_end),
+            row_end: (table_type == TableType::SystemVersioned).then_some(row_end),
             problem: None,
             estimated_rows: None,
             has_snapshots: true,
@@ -173,14 +181,12 @@ impl CapturedTable {
     }
 
     /// The encoder for the table's copied rows.
-    pub(crate) fn table(&self, topic: String, include_types: bool) -> Table {
-        let table = Table::new(&self.rule, topic, &self.names(), &self.key);
-        let types = self.columns.iter().map(|column| column.kind.clone());
-        if include_types {
-            table.with_types(types)
-        } else {
-            table
-        }
+    pub(crate) fn table(&self, topic: String) -> Table {
+        Table::new(&self.rule, topic, &self.names(), &self.key)
+    }
+
+    pub(super) fn types(&self) -> impl Iterator<Item = ColumnType> {
+        self.columns.iter().map(|column| column.kind.clone())
     }
 }
 
@@ -253,7 +259,9 @@ fn column(row: Row, server: &Server) -> Column {
 
 /// The smallest type that holds every value.
 pub(super) fn integer_type(bytes: usize, is_unsigned: bool) -> ColumnType {
-    match bytes + usize::from(is_unsigned) {
+    // The types up to 64 bits are signed, so an unsigned column needs a wider one.
+    let needed = if is_unsigned { bytes + 1 } else { bytes };
+    match needed {
         ..=2 => ColumnType::Int16,
         3..=4 => ColumnType::Int32,
         5..=8 => ColumnType::Int64,

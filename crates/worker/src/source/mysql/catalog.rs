@@ -9,6 +9,7 @@ use mysql_async::{Conn, Row};
 use super::binlog::effect::Name;
 use super::binlog::foreign_keys::{self, ForeignKey};
 use super::binlog::rows::Action;
+use super::captured::TableType;
 use super::captured::{CapturedTable, sql_name};
 use super::config::{Filter, originals};
 use super::connection::error_code;
@@ -101,7 +102,9 @@ impl Catalog {
         name: &Name,
     ) -> Result<()> {
         self.others.remove(name);
-        if let Some(rule) = filter.rule(name).filter(|_| !self.ignores(name, filter)) {
+        if !self.ignores(name, filter)
+            && let Some(rule) = filter.rule(name)
+        {
             let sql =
                 "SELECT table_type, coalesce(engine, ''), table_rows FROM information_schema.tables
                 WHERE table_schema = ? AND table_name = ?";
@@ -113,15 +116,15 @@ impl Catalog {
             if matches!(kind.as_str(), "SEQUENCE" | "VIEW") {
                 self.others.insert(name.clone());
             }
-            if !matches!(kind.as_str(), "BASE TABLE" | "SYSTEM VERSIONED") {
-                return Ok(());
-            }
+            let table_type = match kind.as_str() {
+                "BASE TABLE" => TableType::Base,
+                "SYSTEM VERSIONED" => TableType::SystemVersioned,
+                _ => return Ok(()),
+            };
             // MySQL logs DDL before it commits it. This waits for the table's lock, so it must come first:
             // `information_schema` does not wait, and would return the old columns and key.
             self.read_foreign_keys(connection, name).await?;
-            let is_versioned = kind == "SYSTEM VERSIONED";
-            let Some(mut table) =
-                CapturedTable::load(connection, server, rule, is_versioned).await?
+            let Some(mut table) = CapturedTable::load(connection, server, rule, table_type).await?
             else {
                 return Ok(());
             };
@@ -239,12 +242,11 @@ pub(super) async fn misspelled_exclusions(
     filter: &Filter,
 ) -> Result<Vec<String>> {
     let mut misspelled = Vec::new();
-    for rule in filter
-        .selection
-        .excluded
-        .iter()
-        .filter(|_| filter.selection.rules.is_empty())
-    {
+    // With a list of tables, a typo in an exclusion publishes nothing.
+    if !filter.selection.rules.is_empty() {
+        return Ok(misspelled);
+    }
+    for rule in &filter.selection.excluded {
         let name = Name {
             schema: rule.schema.clone(),
             table: rule.table.clone(),

@@ -65,8 +65,10 @@ impl Filter {
 
     pub(crate) fn rule(&self, name: &Name) -> Option<Rule> {
         let is_selected = !self.selection.rules.is_empty() || self.has_schema(&name.schema);
-        let rule = self.selection.rule(&name.schema, &name.table);
-        rule.filter(|_| is_selected && !self.is_excluded(name))
+        if !is_selected || self.is_excluded(name) {
+            return None;
+        }
+        self.selection.rule(&name.schema, &name.table)
     }
 
     /// Whether the tables of this schema are captured if none is listed.

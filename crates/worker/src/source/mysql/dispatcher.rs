@@ -119,7 +119,10 @@ impl Dispatcher<'_> {
     pub(super) fn readable(&self, name: &str) -> Option<(&CapturedTable, Table)> {
         let captured = self.catalog.tables.get(name)?;
         let topic = self.filter.topic(&captured.rule);
-        let table = captured.table(topic, self.config.include_types);
+        let mut table = captured.table(topic);
+        if self.config.include_types {
+            table = table.with_types(captured.types());
+        }
         captured.problem.is_none().then_some((captured, table))
     }
 

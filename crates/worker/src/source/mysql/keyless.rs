@@ -267,9 +267,10 @@ async fn publish_rows(
     name: &str,
     pass: &mut CopyPass,
 ) -> Result<Scan, CopyFailure> {
-    let readable = dispatcher.readable(name);
-    let Some((captured, table)) = readable.filter(|_| dispatcher.registry.copying().contains(name))
-    else {
+    if !dispatcher.registry.copying().contains(name) {
+        return Ok(Scan::Interrupted);
+    }
+    let Some((captured, table)) = dispatcher.readable(name) else {
         return Ok(Scan::Interrupted);
     };
     let select = Select::new(captured, &table);

@@ -175,10 +175,11 @@ impl Mysql {
         let mut catalog = Catalog::load(&mut connection, server, filter, &schema_history).await?;
         let (unlogged, refusal) = Self::unlogged(&mut connection, server, &catalog).await?;
         let mut refusal = refusal.filter(|_| !self.is_finite());
-        let parts = [&*server.identity, &config.host, ""];
-        publisher.database = overlap::database_id(parts, config.port());
+        // The name of a MySQL table already includes its database.
+        publisher.database =
+            overlap::database_id(&server.identity, &config.host, config.port(), "");
         // A source that has run before must first record in a checkpoint that changes are missing.
-        if let Some(error) = refusal.take_if(|_| !has_run) {
+        if !has_run && let Some(error) = refusal.take() {
             return Err(error);
         }
         self.check_tables(context, &mut connection, &catalog, has_run)

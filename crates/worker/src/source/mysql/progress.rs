@@ -330,15 +330,13 @@ impl<'a> Progress<'a> {
         for (table, due) in std::mem::take(&mut state.repairs) {
             stored.repairs.insert(table, Repair::At(due));
         }
-        for table in stored
-            .stale
-            .keys()
-            .filter(|_| registry.has_legacy_checkpoint)
-        {
-            stored
-                .repairs
-                .entry(table.clone())
-                .or_insert(Repair::OnRequest);
+        if registry.has_legacy_checkpoint {
+            for table in stored.stale.keys() {
+                stored
+                    .repairs
+                    .entry(table.clone())
+                    .or_insert(Repair::OnRequest);
+            }
         }
         for table in std::mem::take(&mut state.unlogged) {
             stored.block(&table, UNLOGGED);

@@ -189,7 +189,9 @@ impl<'a> Stream<'a> {
                     binlog_range: (bytes > 0).then_some(binlog_range),
                 };
                 let held: usize = self.held.values().map(|it| it.bytes).sum();
-                if let Some(entries) = entries.filter(|_| held + bytes <= MAX_BYTES) {
+                if held + bytes <= MAX_BYTES
+                    && let Some(entries) = entries
+                {
                     self.held.insert(xid.clone(), HeldEvents { entries, bytes });
                 }
                 self.dispatcher

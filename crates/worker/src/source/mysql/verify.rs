@@ -8,6 +8,7 @@ use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 
 use super::Mysql;
+use super::captured::TableType;
 use super::captured::{CapturedTable, sql_name};
 use super::catalog::Catalog;
 use super::chunk;
@@ -25,6 +26,7 @@ use crate::database::{
 use crate::source::checkpoint::Checkpoints;
 use crate::source::pacing::{ChunkLimit, throttle_after};
 use crate::source::registry::Problems;
+use crate::source::selection::published_columns;
 use crate::source::table::Row;
 
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -39,8 +41,13 @@ impl Mysql {
         reader.query_drop(settings).await?;
         let mut names = possible_names(&table.name).filter(|name| sql_name(name) == table.sql_name);
         let rule = names.find_map(|name| self.filter.rule(&name));
-        let captured =
-            CapturedTable::load(&mut reader, &server, rule.context(ALTERED)?, false).await;
+        let captured = CapturedTable::load(
+            &mut reader,
+            &server,
+            rule.context(ALTERED)?,
+            TableType::Base,
+        )
+        .await;
         let captured = captured.context(UNREADABLE)?.context(ALTERED)?;
 
         // The source can publish a commit before queries see it.
@@ -67,7 +74,7 @@ impl Database for Mysql {
         connection.disconnect().await?;
         let table = |captured: CapturedTable| {
             let rule = &captured.rule;
-            let (columns, masks) = rule.published(&captured.names());
+            let (columns, masks) = published_columns(rule, &captured.names());
             Table {
                 name: rule.name(),
                 topic: self.filter.topic(rule),
@@ -117,7 +124,7 @@ impl Database for Mysql {
         visit: &mut Visitor<'_>,
     ) -> Result<Option<Snapshot>> {
         let (mut reader, _, captured) = self.open_reader(table).await?;
-        let layout = captured.table(table.topic.clone(), false);
+        let layout = captured.table(table.topic.clone());
         let Some(index) = captured.index.as_ref().filter(|_| layout.has_visible_key()) else {
             reader.disconnect().await?;
             return self.scan(table, visit).await;
@@ -163,7 +170,7 @@ async fn read(
     visit: &mut Visitor<'_>,
 ) -> Result<()> {
     let indexes = indexes(captured, table)?;
-    let select = Select::new(captured, &captured.table(table.topic.clone(), false));
+    let select = Select::new(captured, &captured.table(table.topic.clone()));
     let mut rows = reader
         .exec_iter(select.all(), ())
         .await

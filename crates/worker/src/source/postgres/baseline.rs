@@ -153,7 +153,8 @@ impl Baseline {
             schema_xmin: description.schema_xmin,
             leaves: leaves.map(|it| (it.oid, storage(it))).collect(),
             type_versions: unmasked_columns(table)
-                .flat_map(|it| it.type_versions.clone())
+                .flat_map(|column| &column.type_versions)
+                .map(|it| (it.oid, it.version.clone()))
                 .collect(),
             ancestor: ancestor.map(|it| ListedAncestor {
                 name: it.name.clone(),

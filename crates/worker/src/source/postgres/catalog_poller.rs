@@ -102,7 +102,10 @@ impl<'a> CatalogPoller<'a> {
             in_progress: snapshot.in_progress,
         });
         let is_unchanged = ended == self.last_ended && self.unpublished.is_empty();
-        let Some(permit) = catalogs.try_reserve().ok().filter(|_| !is_unchanged) else {
+        if is_unchanged {
+            return Ok(());
+        }
+        let Ok(permit) = catalogs.try_reserve() else {
             return Ok(());
         };
         let mut catalog = self.catalog().await?;

@@ -98,8 +98,11 @@ impl Changes {
     /// one.
     pub(crate) fn update_names(&mut self, catalog_lsn: Lsn, tables: &mut Tables<'_>) {
         for (oid, table) in &mut self.partitioned {
-            let relation = self.relations.get_mut(oid);
-            let Some(relation) = relation.filter(|_| table.relation_lsn < catalog_lsn) else {
+            // The stream's name is newer than the catalog's.
+            if table.relation_lsn >= catalog_lsn {
+                continue;
+            }
+            let Some(relation) = self.relations.get_mut(oid) else {
                 continue;
             };
             let mut captured = tables.captured.iter();
@@ -335,7 +338,7 @@ impl Changes {
                 .registry
                 .copy_mut(name)
                 .is_some_and(|copy| copy.skips_truncate);
-        if let Some(baseline) = tables.baselines.get_mut(name).filter(|_| !is_hidden) {
+        if !is_hidden && let Some(baseline) = tables.baselines.get_mut(name) {
             if is_partitioned && matches!(change, Change::Truncate) {
                 baseline.note_truncate(transaction.xid);
             }
@@ -378,8 +381,9 @@ impl Changes {
             tables,
         };
         // Readers have no earlier row from which they could take an unchanged large value.
-        if let (Change::Insert(row), _) | (Change::Update(_, row), true) =
-            (&mut change, changes_key)
+        let is_new_key = changes_key || matches!(change, Change::Insert(_));
+        if is_new_key
+            && let Change::Insert(row) | Change::Update(_, row) = &mut change
             && (0..row.len()).any(|index| row[index] == Cell::Absent && table.needs(index))
             && let Some(current) = Box::pin(lookup.row(row)).await?
         {
@@ -390,8 +394,9 @@ impl Changes {
             }
         }
         // Another row may have taken the key already, and the `delete` would remove that one.
-        let successor = match (&change, changes_key) {
-            (Change::Delete(old), _) | (Change::Update(Some(old), _), true) if is_deferrable => {
+        let frees_key = changes_key || matches!(change, Change::Delete(_));
+        let successor = match &change {
+            Change::Delete(old) | Change::Update(Some(old), _) if frees_key && is_deferrable => {
                 let row = Box::pin(lookup.row(old)).await?;
                 row.map_or(Successor::Absent, Successor::Found)
             }

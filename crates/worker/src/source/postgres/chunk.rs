@@ -108,7 +108,9 @@ async fn read_in_transaction(
     }
     let columns = column_list(&description.columns, |index| table.needs(index));
     let from = from_clause(description);
-    if let Some(snapshot_holder) = session.connection.take_if(|_| !table.has_visible_key()) {
+    if !table.has_visible_key()
+        && let Some(snapshot_holder) = session.connection.take()
+    {
         let mut scan =
             KeylessScan::open(snapshot_holder, config, description, &columns, &from).await?;
         let rows = scan.next(config).await?;
@@ -152,7 +154,9 @@ async fn read_in_transaction(
         return Ok(Read::Altered);
     }
     // Closing the connection quickly stops a query whose rows are much wider than expected.
-    session.connection.take_if(|_| is_oversized);
+    if is_oversized {
+        session.connection = None;
+    }
     let cursor = match (last, rows.last()) {
         (Some(last), Some(row)) if is_oversized || rows.len() == request.limit.rows => {
             Some(Cursor {

@@ -82,8 +82,10 @@ impl Config {
     /// `schemas` selects tables only where `tables` does not.
     pub(crate) fn rule(&self, schema: &String, table: &str) -> Option<Rule> {
         let has_schema = self.schemas.is_empty() || self.schemas.contains(schema);
-        let rule = self.selection.rule(schema, table);
-        rule.filter(|_| has_schema || !self.selection.rules.is_empty())
+        if !has_schema && self.selection.rules.is_empty() {
+            return None;
+        }
+        self.selection.rule(schema, table)
     }
 }
 

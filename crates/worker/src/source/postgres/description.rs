@@ -66,9 +66,16 @@ pub(crate) struct Attribute {
     /// Rows that are older than the column have its default, which the WAL does not show.
     pub(crate) fills_old_rows: bool,
     /// The OID and the version of each enum label and composite type that its values can contain.
-    pub(crate) type_versions: Vec<(u32, String)>,
+    pub(crate) type_versions: Vec<TypeVersion>,
     /// The labels of its type, if that is an enum.
     pub(crate) labels: Vec<String>,
+}
+
+#[derive(Clone, Deserialize)]
+pub(crate) struct TypeVersion {
+    pub(crate) oid: u32,
+    /// A text that changes when the enum label is renamed, or the composite type is altered.
+    pub(crate) version: String,
 }
 
 /// A table that holds rows: a leaf partition, or a table without partitions.

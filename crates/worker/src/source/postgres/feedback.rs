@@ -15,7 +15,7 @@ pub(crate) struct Feedback {
     writer: Writer,
     published: AtomicU64,
     /// No copy is pending, so the position is also reported as applied.
-    is_copied: AtomicBool,
+    are_tables_copied: AtomicBool,
 }
 
 impl Feedback {
@@ -23,21 +23,22 @@ impl Feedback {
         Self {
             writer,
             published: AtomicU64::new(0),
-            is_copied: AtomicBool::new(false),
+            are_tables_copied: AtomicBool::new(false),
         }
     }
 
     /// Notes for the next updates that the broker has every change before `published`.
-    pub(crate) fn advance(&self, published: Lsn, is_copied: bool) {
+    pub(crate) fn advance(&self, published: Lsn, are_tables_copied: bool) {
         self.published.store(published.0, Relaxed);
-        self.is_copied.store(is_copied, Relaxed);
+        self.are_tables_copied.store(are_tables_copied, Relaxed);
     }
 
     /// Sends a status update, to which the server responds with its own position. With `confirmed`, the slot
     /// advances to there.
     pub(crate) async fn send(&self, confirmed: Option<Lsn>) -> Result<()> {
         let published = Lsn(self.published.load(Relaxed));
-        let update = pgoutput::status_update(published, confirmed, self.is_copied.load(Relaxed));
+        let update =
+            pgoutput::status_update(published, confirmed, self.are_tables_copied.load(Relaxed));
         self.writer.send_copy_data(&update).await
     }
 

@@ -1,4 +1,4 @@
-//! Reads a table without a visible key, all of whose rows must come from one snapshot.
+//! Reads a table whose key is missing, masked or excluded. All its rows must come from one snapshot.
 //!
 //! A transaction that locks no table holds the snapshot, and short ones read a few pages each with it.
 //! A row keeps its address (`ctid`) for as long as a snapshot sees it, unless the table is rewritten.
@@ -189,10 +189,8 @@ impl Pages {
             }
             connection.execute("ROLLBACK").await?;
         }
-        if let Some(last) = rows
-            .last()
-            .filter(|_| is_oversized || rows.len() == self.limit.rows)
-        {
+        let has_more = is_oversized || rows.len() == self.limit.rows;
+        if has_more && let Some(last) = rows.last() {
             self.rest = after(last)?;
         } else {
             self.first = end;

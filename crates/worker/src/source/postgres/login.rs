@@ -144,7 +144,8 @@ fn certificate_hash(stream: &Stream) -> Result<Vec<u8>> {
     let Stream::Right(stream) = stream else {
         bail!("channel_binding is required, but the connection has no TLS: turn that on");
     };
-    let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
+    let (_socket, session) = stream.get_ref();
+    let chain = session.peer_certificates().unwrap_or_default();
     let der = chain.first().context("the server has no certificate")?;
     let certificate = Certificate::from_der(der)
         .ok()

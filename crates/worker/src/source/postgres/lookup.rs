@@ -37,8 +37,10 @@ impl Lookup<'_, '_> {
     /// The row that has the key of `row` now. If it cannot be read, the table needs a new copy.
     pub(crate) async fn row(&mut self, row: &Row<'_>) -> Result<Option<DataRowBody>, Failure> {
         // A pending copy makes the lookup unnecessary, and it would probably fail for each row.
-        let is_copied_again = self.tables.registry.restarted.contains(self.name);
-        let Some(sql) = self.query(row).filter(|_| !is_copied_again) else {
+        if self.tables.registry.restarted.contains(self.name) {
+            return Ok(None);
+        }
+        let Some(sql) = self.query(row) else {
             return Ok(None);
         };
         let connection = self.session.get(self.tables.config).await?;

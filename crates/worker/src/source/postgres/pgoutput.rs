@@ -7,6 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use super::super::change::{Cell, Change, Row};
 
+/// After its tag `w`, an `XLogData` message has two positions and a time before the `pgoutput` message.
+const XLOG_DATA_HEADER_BYTES: usize = 24;
 /// PostgreSQL counts time from the year 2000.
 const EPOCH_MICROS: i64 = 946_684_800_000_000;
 
@@ -63,8 +65,15 @@ pub(crate) struct Relation {
     pub(crate) columns: Vec<String>,
     /// The type of each column.
     pub(crate) types: Vec<TypeId>,
-    /// Empty with `REPLICA IDENTITY FULL`, which marks every column as part of the key.
+    /// The key columns. With `REPLICA IDENTITY FULL` the server flags every column, which does not show the
+    /// real key, so this is left empty.
     pub(crate) key: Vec<String>,
+}
+
+pub(crate) struct TableChange<'a> {
+    /// The table's OID, which an earlier [`Relation`] has described.
+    pub(crate) oid: u32,
+    pub(crate) change: Change<'a>,
 }
 
 pub(crate) enum Message<'a> {
@@ -80,7 +89,8 @@ pub(crate) enum Message<'a> {
         end: Lsn,
     },
     Relation(Relation),
-    Changes(Vec<(u32, Change<'a>)>),
+    /// One change of a row, or a `TRUNCATE` of several tables.
+    Changes(Vec<TableChange<'a>>),
     /// A change of this table that was too large to be read.
     TooLarge {
         oid: u32,
@@ -89,13 +99,22 @@ pub(crate) enum Message<'a> {
     Irrelevant,
 }
 
-/// Tells the server that everything before `published` has arrived, and that it may forget
-/// everything before `confirmed`. The position counts as applied only if no copy is pending.
+/// Encodes a standby status update, which has three positions:
 ///
-/// A server that shuts down waits until the flushed position reaches the end of the WAL. If the
-/// last update has none, it waits for the written position instead.
-pub(crate) fn status_update(published: Lsn, confirmed: Option<Lsn>, is_copied: bool) -> Vec<u8> {
-    let applied = if is_copied { published } else { Lsn(0) };
+/// *Written* is `published`: the broker has every change before it.
+///
+/// *Flushed* is `confirmed`, and lets the server delete the WAL before it. It lags on purpose, but a server
+/// that shuts down would wait for it to reach the end of the WAL. So most updates pass `None`, which sends 0
+/// and makes the server wait for the written position instead.
+///
+/// *Applied* is `published` once the existing rows of all tables are copied, and 0 before. It only informs
+/// people, as `replay_lsn` in `pg_stat_replication`.
+pub(crate) fn status_update(
+    published: Lsn,
+    confirmed: Option<Lsn>,
+    are_tables_copied: bool,
+) -> Vec<u8> {
+    let applied = if are_tables_copied { published } else { Lsn(0) };
     let mut message = vec![b'r'];
     // Written, flushed and applied.
     for position in [published, confirmed.unwrap_or(Lsn(0)), applied] {
@@ -107,6 +126,7 @@ pub(crate) fn status_update(published: Lsn, confirmed: Option<Lsn>, is_copied: b
     message
 }
 
+/// Decodes a message of the replication stream: a keepalive (`k`), or `XLogData`.
 pub(crate) fn decode(mut input: &[u8]) -> Result<Message<'_>> {
     let input = &mut input;
     if input.try_get_u8()? == b'k' {
@@ -114,8 +134,7 @@ pub(crate) fn decode(mut input: &[u8]) -> Result<Message<'_>> {
             sent: Lsn(input.try_get_u64()?),
         });
     }
-    // Two positions and the time of sending.
-    take(input, 24)?;
+    take(input, XLOG_DATA_HEADER_BYTES)?;
     Ok(match input.try_get_u8()? {
         b'B' => Message::Begin {
             commit: Lsn(input.try_get_u64()?),
@@ -142,12 +161,17 @@ pub(crate) fn decode(mut input: &[u8]) -> Result<Message<'_>> {
                 _ if input.is_empty() => Change::Update(None, first),
                 _ => Change::Update(Some(first), row(input)?),
             };
-            Message::Changes(vec![(oid, change)])
+            Message::Changes(vec![TableChange { oid, change }])
         }
         b'T' => {
             let count = input.try_get_u32()?;
             let _options = input.try_get_u8()?;
-            let changes = (0..count).map(|_| Ok((input.try_get_u32()?, Change::Truncate)));
+            let changes = (0..count).map(|_| {
+                Ok(TableChange {
+                    oid: input.try_get_u32()?,
+                    change: Change::Truncate,
+                })
+            });
             Message::Changes(changes.collect::<Result<_>>()?)
         }
         b'Y' | b'O' => Message::Irrelevant,
@@ -157,7 +181,8 @@ pub(crate) fn decode(mut input: &[u8]) -> Result<Message<'_>> {
 
 /// Decodes the beginning of a message whose rest was discarded.
 pub(crate) fn decode_head(mut input: &[u8]) -> Result<Message<'_>> {
-    take(&mut input, 25)?;
+    let _tag = input.try_get_u8()?;
+    take(&mut input, XLOG_DATA_HEADER_BYTES)?;
     match input.try_get_u8()? {
         b'I' | b'U' | b'D' => Ok(Message::TooLarge {
             oid: input.try_get_u32()?,

@@ -50,7 +50,7 @@ pub(crate) async fn observe(config: &Config, started: &str) -> Result<Observatio
     } = connection.select_one(&sql).await?;
     connection.close().await?;
     Ok(Observation::SameServer {
-        end: Box::new(move |position| Lsn::parse(position) >= Some(flushed)),
+        end: Box::new(move |position| Lsn::parse(position).is_some_and(|lsn| lsn >= flushed)),
         stall_cause: if is_streaming {
             standby.map(StallCause::Standby)
         } else {

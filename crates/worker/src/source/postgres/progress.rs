@@ -159,7 +159,7 @@ impl<'a> Progress<'a> {
 
     /// Notes that the next records depend on the WAL before `end`, which a later server must have too.
     pub(crate) fn require_wal(&mut self, end: Lsn) {
-        if self.current.state.required_lsn < Some(end) {
+        if self.current.state.required_lsn.is_none_or(|lsn| lsn < end) {
             self.current.state.required_lsn = Some(end);
             let mut remembered = self.shared.required_lsn.lock();
             *remembered = (*remembered).max(Some(GenerationLsn {

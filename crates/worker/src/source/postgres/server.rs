@@ -49,7 +49,8 @@ pub(crate) async fn identify(connection: &mut Connection) -> Result<(Identity, L
     parse().context("the server does not identify itself: use PostgreSQL 13 or later")
 }
 
-/// `metadata.database`. Needs no connection for replication, which `initial_only` does not have.
+/// The hash by which records name this database. It needs no replication connection, which `initial_only`
+/// does not have.
 pub(crate) async fn database_id(connection: &mut Connection, config: &Config) -> Result<String> {
     let sql = "SELECT system_identifier FROM pg_control_system()";
     let system = match connection.execute(sql).await {
@@ -57,8 +58,12 @@ pub(crate) async fn database_id(connection: &mut Connection, config: &Config) ->
         Err(error) if !sqlstate(&error).is_empty() => String::new(),
         system => system?.concat(),
     };
-    let parts = [&*system, &config.host, &config.database];
-    Ok(overlap::database_id(parts, config.port()))
+    Ok(overlap::database_id(
+        &system,
+        &config.host,
+        config.port(),
+        &config.database,
+    ))
 }
 
 impl Server {

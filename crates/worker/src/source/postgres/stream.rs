@@ -18,6 +18,7 @@ use super::changes::{Changes, OUT_OF_ORDER, Transaction};
 use super::connection::{Connection, CopyData, Purpose, sqlstate};
 use super::copier::Copier;
 use super::feedback::{Feedback, HEARTBEAT};
+use super::pgoutput::TableChange;
 use super::pgoutput::{self, Message};
 use super::server;
 use super::tables::{self, Tables};
@@ -295,7 +296,7 @@ impl Stream<'_> {
                 let transaction = self.transaction.as_mut().context(OUT_OF_ORDER)?;
                 let xid = transaction.xid;
                 let commit = transaction.commit;
-                for (oid, change) in changes {
+                for TableChange { oid, change } in changes {
                     let scope = match change {
                         Change::Truncate => Scope::Table,
                         _ => Scope::Row,

@@ -16,6 +16,7 @@ use super::progress::State;
 use super::{chunk, copy_steps, snapshot};
 use crate::connector::Connector;
 use crate::context::Context;
+use crate::database::Visibility;
 use crate::database::{
     ALTERED, CANCELLED_FOR_DDL, Database, ReachedTest, Snapshot, Table, UNREADABLE, Visitor,
 };
@@ -23,6 +24,7 @@ use crate::source::checkpoint::Checkpoints;
 use crate::source::pacing::{ChunkLimit, throttle_after};
 use crate::source::registry::Problems;
 use crate::source::rule::Rule;
+use crate::source::selection::published_columns;
 use crate::source::table::Cell;
 
 /// How long `verify` waits for a migration to unlock a published table.
@@ -37,6 +39,12 @@ const UNEXPECTED: &str = "PostgreSQL gave an unexpected answer: report this bug"
 const LOG_END: &str = "SELECT
     CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_insert_lsn() END,
     current_setting('wal_block_size'), pg_size_bytes(current_setting('wal_segment_size'))";
+
+impl Visibility for snapshot::Snapshot {
+    fn sees(&self, transaction_id: u32) -> bool {
+        snapshot::Snapshot::sees(self, transaction_id)
+    }
+}
 
 #[async_trait]
 impl Database for Postgres {
@@ -63,7 +71,7 @@ impl Database for Postgres {
                          topic,
                          description,
                      }: &CapturedTable| {
-            let (columns, masks) = rule.published(&description.columns);
+            let (columns, masks) = published_columns(rule, &description.columns);
             Table {
                 name: rule.name(),
                 topic: topic.clone(),
@@ -97,7 +105,7 @@ impl Database for Postgres {
             0
         };
         Ok(Box::new(move |position| {
-            Lsn::parse(position) >= Some(Lsn(next - header))
+            Lsn::parse(position).is_some_and(|lsn| lsn >= Lsn(next - header))
         }))
     }
 
@@ -147,7 +155,7 @@ impl Database for Postgres {
         let first = snapshot::Snapshot::take(&mut reader).await?;
         read_in_chunks(&mut reader, table, &description, &key, visit).await?;
         reader.close().await?;
-        Ok(Some(Box::new(move |xid| first.sees(xid))))
+        Ok(Some(Box::new(first)))
     }
 
     async fn check_request(&self, context: &Context, table: &str) -> Result<()> {
@@ -178,7 +186,7 @@ impl Database for Postgres {
     }
 }
 
-/// Visits all rows in one transaction, and returns a test for the transactions that it has seen.
+/// Visits all rows in one transaction, and returns its snapshot.
 async fn read(reader: &mut Connection, table: &Table, visit: &mut Visitor<'_>) -> Result<Snapshot> {
     // The lock comes before the snapshot, to which a table that is rewritten later looks empty.
     let begin = format!(
@@ -198,7 +206,7 @@ async fn read(reader: &mut Connection, table: &Table, visit: &mut Visitor<'_>) -
         visit(&cells(&row)?.iter().map(Cell::text).collect::<Vec<_>>())?;
     }
     reader.execute("COMMIT").await?;
-    Ok(Box::new(move |xid| snapshot.sees(xid)))
+    Ok(Box::new(snapshot))
 }
 
 /// Visits all rows in the order of the key, with one short transaction for each chunk. `key` has the

@@ -161,9 +161,10 @@ impl Pool {
             let Some(batch) = state.retries.pop().or_else(|| state.queue.take(wanted)) else {
                 break;
             };
-            let extra = if std::mem::replace(&mut state.is_own_busy, true) {
+            let extra = if state.is_own_busy {
                 state.idle.pop().map(|idle| idle.broker)
             } else {
+                state.is_own_busy = true;
                 None
             };
             state.in_flight += 1;

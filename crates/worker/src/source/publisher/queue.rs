@@ -79,7 +79,7 @@ struct Chains {
 
 #[derive(Default)]
 pub(super) struct Queue {
-    /// The topics that get packs, and how large those may be.
+    /// The topics that get packs (records that hold many changes), and how large those may be.
     pub(super) pack_bytes: HashMap<String, usize>,
     partitions: HashMap<Partition, Chains>,
     /// The partitions that have a ready chain. They take turns.

@@ -50,7 +50,10 @@ impl Challenges {
 
     /// Returns Meta's challenge, if the query of a `GET` has one.
     pub(super) fn in_query(&self, query: Option<&str>) -> Option<Result<String, Outcome>> {
-        let query = query.filter(|_| self.sender == Some(Challenger::Meta))?;
+        if self.sender != Some(Challenger::Meta) {
+            return None;
+        }
+        let query = query?;
         let url = Url::parse(&format!("query:?{query}")).ok()?;
         let value = |name: &str| {
             url.query_pairs()

@@ -34,8 +34,10 @@ pub(super) struct Queue {
 
 impl Queue {
     pub(super) fn new(limit: Duration) -> Self {
+        // Without a receiver, the queue is closed until the source has connected.
+        let (sender, _) = mpsc::unbounded_channel();
         Self {
-            sender: Lock::new(mpsc::unbounded_channel().0),
+            sender: Lock::new(sender),
             limit,
         }
     }

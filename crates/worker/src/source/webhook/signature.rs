@@ -132,7 +132,7 @@ impl Claim<'_> {
         }
         // Checked second, so that this outcome means a wrong clock or a replay, and never a wrong secret.
         let age = self.time.map(|time| time.abs_diff(Utc::now().timestamp()));
-        if age > Some(self.verifier.max_age_secs) {
+        if age.is_some_and(|age| age > self.verifier.max_age_secs) {
             return Err(Outcome::Expired);
         }
         Ok(())

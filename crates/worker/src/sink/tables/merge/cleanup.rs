@@ -85,9 +85,11 @@ async fn listed(folder: &Folder, depth: Depth) -> Result<HashSet<String>> {
     // An index without a merge has replaced a deleted one. The user may restore that, so its objects must
     // stay.
     ensure!(index.merge > 0, DELETED);
-    for page in index.pages.iter().filter(|_| depth == Depth::WithPages) {
-        let (entries, _) = folder.json::<Vec<Entry>>(&page.name).await?;
-        index.changes.extend(entries.context(DELETED)?);
+    if depth == Depth::WithPages {
+        for page in &index.pages {
+            let (entries, _) = folder.json::<Vec<Entry>>(&page.name).await?;
+            index.changes.extend(entries.context(DELETED)?);
+        }
     }
     let entries = index.lists().into_iter().flat_map(std::mem::take);
     Ok(entries.map(|entry| entry.name).collect())

@@ -7,7 +7,8 @@ use parquet::file::reader::{FileReader, RowGroupReader, SerializedFileReader};
 
 use super::texts;
 use crate::column_type::ColumnType;
-use crate::sink::tables::file::{ELEMENT, Leaf};
+use crate::sink::tables::file::{ELEMENT_LEVEL, Leaf};
+use crate::sink::tables::file::{MAP_KEY_LEVEL, NEW_ROW};
 use crate::sink::tables::row::{Cell, Operation, Row};
 use crate::sink::tables::schema::Column;
 use crate::sink::tables::schema::Schema;
@@ -34,7 +35,7 @@ fn rows(group: &dyn RowGroupReader, schema: &Schema) -> Option<Vec<Row>> {
     let mut rows: Vec<_> = (0..count).map(empty).collect();
     for Column { kind, .. } in &schema.columns {
         let texts: Vec<_> = match kind {
-            ColumnType::List(scalar) => lists(next()?, ELEMENT)
+            ColumnType::List(scalar) => lists(next()?, ELEMENT_LEVEL)
                 .map(|list| Some(texts::list(scalar, list?)))
                 .collect(),
             scalar => singles(next()?)
@@ -49,6 +50,7 @@ fn rows(group: &dyn RowGroupReader, schema: &Schema) -> Option<Vec<Row>> {
         }
     }
 
+    // The sink's own columns follow, in the order of `META_COLUMNS`.
     let mut own = || next().map(singles);
     let mut operations = own()?;
     let mut positions = own()?;
@@ -60,8 +62,8 @@ fn rows(group: &dyn RowGroupReader, schema: &Schema) -> Option<Vec<Row>> {
     let mut partitions = own()?;
     let mut offsets = own()?;
     let mut published = own()?;
-    let mut absent = lists(next()?, ELEMENT);
-    let mut unfit = lists(next()?, ELEMENT - 1).zip(lists(next()?, ELEMENT));
+    let mut absent = lists(next()?, ELEMENT_LEVEL);
+    let mut unfit = lists(next()?, MAP_KEY_LEVEL).zip(lists(next()?, ELEMENT_LEVEL));
     for row in &mut rows {
         let name = text(operations.next()?)?;
         row.operation = Operation::ALL.into_iter().find(|it| it.name() == name)?;
@@ -139,7 +141,7 @@ fn lists(leaf: Leaf, level: i16) -> impl Iterator<Item = Option<Vec<Option<Datum
     let mut values = leaf.values.into_iter();
     let mut lists = Vec::new();
     for (definition, repetition) in leaf.definitions.into_iter().zip(leaf.repetitions) {
-        if repetition == 0 {
+        if repetition == NEW_ROW {
             lists.push((definition > 0).then(Vec::new));
         }
         if let (2.., Some(Some(list))) = (definition, lists.last_mut()) {

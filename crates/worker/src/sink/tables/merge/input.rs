@@ -43,7 +43,7 @@ impl<'a> Input<'a> {
                 ));
             }
             let cells = columns.iter().map(|&(at, kind, dropped_at)| match at {
-                Some(at) if Some(&row.sort_key) > dropped_at => {
+                Some(at) if dropped_at.is_none_or(|dropped| row.sort_key > *dropped) => {
                     let cell = std::mem::replace(&mut row.cells[at], Cell::Null);
                     texts::convert(cell, &from.columns[at].kind, kind)
                 }

@@ -60,7 +60,10 @@ pub(super) fn list(scalar: &ColumnType, elements: Vec<Option<Datum>>) -> Option<
 
 /// Gives a value the type that its column has now, by the same rules as the view.
 pub(super) fn convert(cell: Cell, from: &ColumnType, to: &ColumnType) -> Cell {
-    let Some(text) = cell.text().filter(|_| from != to) else {
+    if from == to {
+        return cell;
+    }
+    let Some(text) = cell.text() else {
         return cell;
     };
     let converted = match (from, to) {

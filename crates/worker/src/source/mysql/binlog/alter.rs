@@ -36,7 +36,9 @@ pub(super) fn effects(mut tokens: Tokens<'_>, session: Session<'_>) -> Option<Ve
     tokens.eat("ONLINE");
     // `ALTER IGNORE` deletes the rows that violate a new unique key.
     let mut changes_rows = tokens.eat("IGNORE");
-    tokens.eat("TABLE").then_some(())?;
+    if !tokens.eat("TABLE") {
+        return None;
+    }
     tokens.eat("IF EXISTS");
     let name = session.name(&mut tokens)?;
     if tokens.eat("WAIT") {
@@ -114,7 +116,9 @@ fn fills_new_column(clauses: Tokens<'_>) -> bool {
 
 /// Reads the beginning of an `ALTER COLUMN` clause.
 fn altered_column<'a>(clause: &mut Tokens<'a>) -> Option<&'a str> {
-    clause.eat("ALTER").then_some(())?;
+    if !clause.eat("ALTER") {
+        return None;
+    }
     clause.eat("COLUMN");
     clause.eat("IF EXISTS");
     clause.identifier()
@@ -148,7 +152,9 @@ fn is_harmless(mut clause: Tokens<'_>) -> bool {
 fn after_harmless_option(mut clause: Tokens<'_>) -> Option<Tokens<'_>> {
     clause.eat("DEFAULT");
     let is_engine = clause.eat("ENGINE");
-    (is_engine || HARMLESS_OPTIONS.iter().any(|it| clause.eat(it))).then_some(())?;
+    if !(is_engine || HARMLESS_OPTIONS.iter().any(|it| clause.eat(it))) {
+        return None;
+    }
     clause.eat("=");
     let (Token::Word(value) | Token::Quoted(value) | Token::Text(value), rest) =
         clause.0.split_first()?

@@ -55,7 +55,10 @@ pub(crate) struct Rows<'a> {
 impl<'a> Rows<'a> {
     /// Returns `None` if the event lacks columns or parts of values.
     pub(crate) fn parse(code: u8, data: &'a [u8], map: &'a TableMap) -> Result<Option<Self>> {
-        let Some(action) = action(code).filter(|_| code != PARTIAL_UPDATE) else {
+        if code == PARTIAL_UPDATE {
+            return Ok(None);
+        }
+        let Some(action) = action(code) else {
             return Ok(None);
         };
         let mut reader = Reader(data);

@@ -76,7 +76,9 @@ fn control(mut tokens: Tokens<'_>) -> Option<Statement> {
         Statement::Rollback
     } else {
         let is_commit = tokens.starts_with("XA COMMIT");
-        tokens.eat("XA COMMIT|ROLLBACK").then_some(())?;
+        if !tokens.eat("XA COMMIT|ROLLBACK") {
+            return None;
+        }
         // The server writes `X'…',X'…',1`.
         let [
             _,
@@ -170,7 +172,9 @@ fn create(mut tokens: Tokens<'_>, session: Session<'_>) -> Option<Vec<Effect>> {
         }]);
     }
     let is_sequence = tokens.starts_with("SEQUENCE");
-    tokens.eat("TABLE|SEQUENCE").then_some(())?;
+    if !tokens.eat("TABLE|SEQUENCE") {
+        return None;
+    }
     tokens.eat("IF NOT EXISTS");
     let name = session.name(&mut tokens)?;
     let mut effects = Vec::new();
@@ -208,7 +212,9 @@ fn writes(mut tokens: Tokens<'_>, session: Session<'_>) -> Option<Vec<Effect>> {
         tokens.until("TABLE");
         return Some(vec![Effect::Written(session.name(&mut tokens)?)]);
     }
-    tokens.eat("UPDATE|DELETE|WITH").then_some(())?;
+    if !tokens.eat("UPDATE|DELETE|WITH") {
+        return None;
+    }
     let mut targets = tokens.until("SET|WHERE");
     let mut effects = Vec::new();
     while let Some((_, rest)) = targets.0.split_first() {

@@ -42,8 +42,10 @@ pub(crate) struct Certificates {
 impl Certificates {
     pub(crate) fn load(paths: Paths, name: ServerName<'static>) -> Result<Self> {
         let mounted = paths.mounted();
-        let parsed = Tls::parse(&mounted);
-        let saved = paths.saved().and_then(|files| Tls::parse(&files).ok());
+        let parsed = Tls::parse(&mounted, &name);
+        let saved = paths
+            .saved()
+            .and_then(|files| Tls::parse(&files, &name).ok());
         let tls = verified(&parsed, saved.as_ref(), &name).or_else(|error| {
             // Even if it has expired since, as without a restart: the broker's probes need the proxy.
             saved.with_context(|| {
@@ -74,7 +76,7 @@ impl Certificates {
             tokio::time::sleep(Duration::from_secs(1)).await;
             let mounted = self.paths.mounted();
             if mounted != self.mounted {
-                self.parsed = Tls::parse(&mounted);
+                self.parsed = Tls::parse(&mounted, &self.name);
                 self.mounted = mounted;
             }
             // Also without a change, because a certificate becomes valid and expires.

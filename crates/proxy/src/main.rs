@@ -5,6 +5,7 @@ mod addresses;
 mod broker;
 mod budget;
 mod certificates;
+mod client_verifier;
 mod clients;
 mod files;
 mod forward;

@@ -13,6 +13,7 @@ use x509_cert::Certificate;
 use x509_cert::der::Decode;
 use x509_cert::der::oid::db::rfc4519::COMMON_NAME;
 
+use crate::client_verifier::ClientVerifier;
 use crate::files::Files;
 use crate::log::printable;
 
@@ -25,7 +26,7 @@ pub(crate) struct Tls {
 }
 
 impl Tls {
-    pub(crate) fn parse(files: &Files) -> Result<Self, String> {
+    pub(crate) fn parse(files: &Files, broker: &ServerName<'_>) -> Result<Self, String> {
         let clients = files.client_ca.as_ref().map(Result::as_deref);
         let (certificate, identity) = Presented::read(
             files.certificate.as_ref()?,
@@ -33,15 +34,20 @@ impl Tls {
             Some(files.ca.as_ref()?),
             clients.transpose()?,
         )?;
-        Self::new(certificate, &identity, clients.is_some()).map_err(|error| error.to_string())
+        Self::new(certificate, &identity, clients.is_some(), broker)
+            .map_err(|error| error.to_string())
     }
 
-    fn new(certificate: Presented, identity: &Identity, mutual: bool) -> anyhow::Result<Self> {
+    fn new(
+        certificate: Presented,
+        identity: &Identity,
+        mutual: bool,
+        broker: &ServerName<'_>,
+    ) -> anyhow::Result<Self> {
         let http = acceptor(identity, WebPkiClientVerifier::no_client_auth())?;
         let clients = if mutual {
-            let verifier =
-                WebPkiClientVerifier::builder_with_provider(certificate.roots(), provider());
-            acceptor(identity, verifier.build()?)?
+            let verifier = ClientVerifier::new(certificate.roots(), broker)?;
+            acceptor(identity, Arc::new(verifier))?
         } else {
             http.clone()
         };

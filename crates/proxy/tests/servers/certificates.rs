@@ -21,6 +21,10 @@ async fn mutual_tls_admits_only_valid_certificates_of_both_cas() {
     for (identity, admitted) in [
         (Some(pod.client_ca.issue(&[HOST])), true),
         (Some(pod.ca.issue(&[HOST])), true),
+        // A backup presents the broker's renewed certificate, even if that is not served.
+        (Some(pod.ca.issue_server_only(&[HOST])), true),
+        (Some(pod.ca.issue_server_only(&["web.example.com"])), false),
+        (Some(Ca::new("ca").issue_server_only(&[HOST])), false),
         (Some(Ca::new("clients").issue(&[HOST])), false),
         (
             Some(pod.client_ca.issue_valid(&[HOST], from_now(-90..-60))),

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use crate::one_broker::{close_windows, force_version, reports, restart_operator, running};
 use crate::support::cluster::Clustered;
 use crate::support::{
-    CLUSTERS, World, assert_message, assert_phase, change, changed, cluster, condition, pods,
+    CLUSTERS, SETS, World, assert_message, assert_phase, change, changed, cluster, condition, pods,
     status, text, until_reason,
 };
 
@@ -55,7 +55,7 @@ async fn an_upgrade_that_waits_for_its_window_lets_no_later_one_skip_it() {
     let mut standalone = cluster(&json!({ "replicas": 1, "version": "0.1.0" }));
     standalone["metadata"]["annotations"]["rivven.io/capabilities"] =
         json!("clustering=false,partition_metadata=false");
-    let world: World = World::with(standalone).await;
+    let mut world: World = World::with(standalone).await;
     close_windows(&world).await;
     for (version, reason) in [
         ("0.2.0", "Accepted"),
@@ -65,6 +65,19 @@ async fn an_upgrade_that_waits_for_its_window_lets_no_later_one_skip_it() {
         changed(&world, json!({ "version": version })).await;
         assert_eq!(condition(&status(&world), "SpecAccepted")["reason"], reason);
     }
+
+    // In the first rollout of a cluster that was never healthy, no record has the version of a silent broker.
+    world.stop();
+    world.fleet.down(true);
+    for record in ["rivven.io/proven-spec", "rivven.io/upgrade-from"] {
+        world.annotate(SETS, "rivven-x", record, None);
+    }
+    world.start(|_| {});
+    world.pass(20).await;
+    assert_eq!(
+        condition(&status(&world), "SpecAccepted")["reason"],
+        "VersionSkipRefused"
+    );
 }
 
 fn tag(world: &World) -> String {

@@ -8,12 +8,16 @@ use rivven_fsm::versions::NEWEST;
 
 use crate::annotations::{self, Annotations};
 use crate::api::AuthMechanism;
+use crate::api::common::release;
 use crate::api::quantity::bytes;
 use crate::broker::capabilities;
 use crate::cluster::observe::brokers::BrokerReports;
 use crate::cluster::observe::cluster::LiveCluster;
 use crate::cluster::revision::{LATEST, Revision};
+use crate::k8s::pod::container_status;
+use crate::names;
 use crate::observer::Known;
+use crate::shared::brokers::broker_pod;
 
 /// Leaves out what depends on the objects that the spec refers to.
 pub(crate) fn candidate(
@@ -79,9 +83,6 @@ pub(crate) fn candidate(
     if let Some(running) = running.as_mut().filter(|_| live.keeps_storage_class) {
         running.storage_class.clone_from(&spec.storage_class);
     }
-    let oldest = live
-        .history
-        .oldest_version(live.stateful_set.as_ref(), &reports.brokers);
     fsm::Candidate {
         accepted: running,
         not_allowed: known
@@ -106,7 +107,32 @@ pub(crate) fn candidate(
         },
         ..fsm::Candidate::first(spec, can)
     }
-    .upgrading_from(oldest)
+    .upgrading_from(oldest_version(known, live, reports).as_deref())
+}
+
+/// The history may lack the version of an outdated broker that does not answer, so the tag of its image counts too.
+fn oldest_version(
+    known: Known<'_>,
+    live: &LiveCluster<'_>,
+    reports: &BrokerReports,
+) -> Option<String> {
+    let set = live.stateful_set.as_ref();
+    let revision = set.and_then(|it| it.update_revision.as_ref());
+    let has_run_outdated =
+        |pod: &fsm::Pod| Some(&pod.revision) != revision && pod.has_started() == Some(true);
+    let silent = reports
+        .brokers
+        .iter()
+        .filter(|it| !it.has_answered() && it.pod.as_ref().is_some_and(has_run_outdated));
+    let tags = silent.filter_map(|broker| {
+        let pod = broker_pod(known.caches, live.key, broker.ordinal)?;
+        let image = &container_status(&pod, names::CONTAINER)?.image;
+        Some(release(image, LATEST).to_owned())
+    });
+    let recorded = live.history.oldest_version(set, &reports.brokers);
+    tags.filter(|it| version_key(it).is_some())
+        .chain(recorded.map(str::to_owned))
+        .min_by_key(|it| version_key(it))
 }
 
 /// Returns the reasons why the brokers or this operator cannot carry out the requested spec.

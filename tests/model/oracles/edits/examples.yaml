@@ -88,7 +88,11 @@ examples:
         reclaimPolicy: Delete
         scaleInPolicy: Retain
       terminationGracePeriodSeconds: 90
-      tls: { enabled: true, issuerRef: { name: other, kind: ClusterIssuer, group: cert-manager.io } }
+      tls:
+        enabled: true
+        issuerRef: { name: other, kind: ClusterIssuer, group: cert-manager.io }
+        dnsNames: [y.example]
+        onlyDnsNames: true
     connect:
       <<: *pods
       clusterRef: { name: x, namespace: default }
@@ -251,6 +255,7 @@ wrong:
   - [/connect/replicas, 0]
   - [/connect/sources, [{ name: a, connector: unknown, topic: t }]]
   - [/connect/tls/clientCaSecretName, missing]
+  - [/connect/tls, { enabled: true, dnsNames: [y.example], onlyDnsNames: true }]
   - [/topic/config/minInsyncReplicas, 2]
   - [/topic/partitions, 0]
   - [/topic/replicationFactor, 3]

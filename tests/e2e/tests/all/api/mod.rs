@@ -66,6 +66,7 @@ impl Place {
         let plural = match kind {
             "NetworkPolicy" => "networkpolicies".to_owned(),
             "Ingress" => "ingresses".to_owned(),
+            "StorageClass" => return format!("/{root}/{version}/storageclasses"),
             _ => format!("{}s", kind.to_lowercase()),
         };
         format!("/{root}/{version}/namespaces/{}/{plural}", self.namespace)
@@ -189,9 +190,9 @@ fn objections(object: &Value) -> Vec<String> {
             backup.spec.problems(&backup.name_any())
         }
         "RivvenConnect" => {
-            serde_json::from_value::<RivvenConnect>(object.clone())
-                .expect("what is accepted can be read");
-            Vec::new()
+            let connect: RivvenConnect =
+                serde_json::from_value(object.clone()).expect("what is accepted can be read");
+            connect.spec.problems(&connect.name_any())
         }
         // A built-in kind.
         _ => Vec::new(),

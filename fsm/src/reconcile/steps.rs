@@ -82,7 +82,7 @@ impl<S: HasRules> HasRules for AnyStep<S> {
     }
 }
 
-/// A step that any kind can take. New steps go here, because the kinds' own enums cannot grow.
+/// A step that any kind can take. New steps go at its end, because the kinds' own enums cannot grow.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum CommonStep {
@@ -96,24 +96,24 @@ pub enum CommonStep {
     RecordLosses { losses: Vec<String> },
     /// Records on the cluster to which topics a connect writes packed changes.
     RecordPacks,
-    /// Creates the Job in which the worker validates the changed connectors of a connect.
-    ValidateConnectors,
-    /// Records on the cluster which other namespaces have objects on it.
-    RecordNamespaces { namespaces: Vec<String> },
     /// Gives an existing claim the cluster's inherited labels and annotations.
     LabelClaim { claim: String, uid: String },
     /// Stops the other containers of a pod whose attempt has failed, so that its Job can retry.
     StopAttempt { pod: String, uid: String },
+    /// Deletes a Job whose work is done and stored.
+    DeleteJob { job: String, uid: String },
+    /// Records on a Job that its work is done, and suspends it, which removes its pod.
+    SuspendJob { job: String, uid: String },
+    /// Creates the Job in which the worker validates the changed connectors of a connect.
+    ValidateConnectors,
+    /// Records on the cluster which other namespaces have objects on it.
+    RecordNamespaces { namespaces: Vec<String> },
     /// Tells a backup's pod that it is no copy, and so may rewrite the history of its archive.
     VouchForPod { pod: String, uid: String },
     /// Replaces a scheduled run that waits with an outdated pod template.
     ReplaceJob { job: String, uid: String },
     /// Suspends the objects of a backup whose spec cannot be applied, and changes nothing else.
     SuspendBackup,
-    /// Deletes a Job whose work is done and stored.
-    DeleteJob { job: String, uid: String },
-    /// Records on a Job that its work is done, and suspends it, which removes its pod.
-    SuspendJob { job: String, uid: String },
     /// Adds a CA to the Secret of the operator's CA.
     CreateCa,
     /// Records on the cluster which CA signs its certificate, so that its loss is noticed.

@@ -15,7 +15,8 @@ use crate::names;
 /// upgrade would have every Certificate issued again.
 pub(crate) fn dns_names(input: &Input<'_>) -> Vec<String> {
     let mut all = Vec::new();
-    if !input.spec.tls.only_dns_names {
+    // The operator's CA issues before a spec is accepted, so it must ignore this field, which only an issuer may have.
+    if input.spec.tls.uses_own_ca() || !input.spec.tls.only_dns_names {
         let client = names::client_service(input.name);
         let pods = format!("*.{}", names::headless_service(input.name));
         for service in [&pods, &client] {

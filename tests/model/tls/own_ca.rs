@@ -91,6 +91,18 @@ async fn renewals_new_names_and_a_lost_certificate_need_no_restart() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_refused_spec_cannot_take_the_internal_names_from_the_certificate() {
+    let world = with_own_ca().await;
+    set_tls(&world, of_secret(CERTIFICATE));
+    world.settle().await.unwrap();
+    let before = world.get("secrets", CERTIFICATE);
+    set_tls(&world, json!({ "enabled": true, "onlyDnsNames": true }));
+    world.settle().await.unwrap();
+    assert_phase(&status(&world), "Ready", "InvalidSpec");
+    assert_eq!(world.get("secrets", CERTIFICATE), before);
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_ca_is_replaced_with_an_overlap() {
     let world = with_own_ca().await;
     let pod = pods(&world);

@@ -92,9 +92,9 @@ pub(crate) struct Publisher {
     context: Context,
     config: TopicConfig,
     /// The configured order, which applies to changes from the log.
-    ordering: Order,
+    configured_order: Order,
     /// The order of the next records. Copies need less order than changes.
-    order: Order,
+    current_order: Order,
     /// The next record must wait for all earlier ones.
     is_at_barrier: bool,
     pool: Arc<Pool>,
@@ -119,8 +119,8 @@ impl Publisher {
             database: String::new(),
             context: context.clone(),
             config: target.config,
-            ordering: target.ordering,
-            order: target.ordering,
+            configured_order: target.ordering,
+            current_order: target.ordering,
             is_at_barrier: false,
             pool: Pool::start(context, Broker::new(context), closed.clone()),
             _closes_pool: closed.drop_guard(),
@@ -159,14 +159,14 @@ impl Publisher {
 
     /// Sets the order for the next records. If it changes, they wait for all earlier records.
     pub(crate) fn set_order(&mut self, order: Order) {
-        if self.order != Order::Packed {
-            self.is_at_barrier |= std::mem::replace(&mut self.order, order) != order;
+        if self.current_order != Order::Packed {
+            self.is_at_barrier |= std::mem::replace(&mut self.current_order, order) != order;
         }
     }
 
     /// Prepares for a change from the database's log. The next [`Self::flush`] reports its age as the lag.
     pub(crate) fn follow_log(&mut self, logged_at: DateTime<Utc>) {
-        self.set_order(self.ordering);
+        self.set_order(self.configured_order);
         self.logged_at = Some(logged_at);
     }
 
@@ -186,7 +186,7 @@ impl Publisher {
         let (targets, chain) = match route {
             Route::Hash(hash) => {
                 let index = usize::try_from(hash % partitions.len() as u64)?;
-                let chain = match self.order {
+                let chain = match self.current_order {
                     Order::Partition | Order::Packed => Some(0),
                     Order::Row => Some(hash),
                     Order::Any => None,
@@ -208,7 +208,7 @@ impl Publisher {
                 longest = state.queue.push(partition, chain, record);
             }
             // A row that changes all the time must not fill a buffer that is meant for many connections.
-            self.is_at_barrier |= longest >= MAX_CHAIN && self.order != Order::Packed;
+            self.is_at_barrier |= longest >= MAX_CHAIN && self.current_order != Order::Packed;
             if state.queue.waiting >= LINGER_RECORDS || state.queue.bytes >= LINGER_BYTES {
                 state.stop_lingering();
             }
@@ -277,7 +277,7 @@ impl Publisher {
     /// Prepares the first record of a topic, and returns its partitions.
     async fn begin(&mut self, topic: &str) -> Result<Arc<[Partition]>> {
         let partitions: Arc<[_]> = partition_list(topic, self.partitions(topic).await?).collect();
-        if self.order == Order::Packed {
+        if self.current_order == Order::Packed {
             self.allow_packs(topic).await?;
         }
         if let Some(last_records) = &self.last_records {

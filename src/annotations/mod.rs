@@ -68,7 +68,7 @@ annotations! {
     CA: Text = "rivven.io/ca", on "RivvenCluster", ConfirmedByDeletion, copied,
         "id of the operator's CA that signs its certificate; while it is there, a lost CA is not replaced";
     CA_REPLACED: Time = "rivven.io/ca-replaced", on "RivvenCluster", ConfirmedByDeletion, copied,
-        "when a CA of its brokers or clients was replaced without an overlap";
+        "when a CA of its brokers or clients was replaced without an overlap; its ConfigMap has this until it is recorded here";
     CANARY: Json = "rivven.io/canary", on "RivvenCluster", ConfirmedByDeletion, copied,
         "that the [canary topic](controllers.md#the-canary-topic) was created or came with an adopted volume, since when it is gone, which container refused a write, and which pod was replaced for that";
     CAPABILITIES: Text = "rivven.io/capabilities", on "RivvenCluster", Request,

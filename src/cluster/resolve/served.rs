@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use chrono::{DateTime, Utc};
+use chrono::{DateTime, SecondsFormat, Utc};
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
 use rivven_fsm::certificate::Validity;
@@ -35,6 +35,9 @@ pub(crate) struct Served {
     outdated: Option<TlsSpec>,
     /// Brokers without a proxy keep the certificate of their start, which no object has any more.
     earlier_expiries: Expiries,
+    /// When a CA was replaced, until the cluster records that. Publishing the new CA removes the evidence, and
+    /// the write to the cluster can fail, so the ConfigMap gets this time together with the new CA.
+    unrecorded_replacement: Option<DateTime<Utc>>,
     pub(crate) validity: Option<Validity>,
     pub(crate) facts: Tls,
 }
@@ -52,6 +55,7 @@ impl Served {
             material: verdict.material.clone(),
             outdated: None,
             earlier_expiries: Expiries::new(),
+            unrecorded_replacement: None,
             validity: verdict.validity.clone(),
             facts: Tls::default(),
         };
@@ -65,10 +69,16 @@ impl Served {
             _ => {}
         }
         let settings = served.outdated.as_ref().unwrap_or(&in_force.tls);
-        served.facts.is_ca_replaced = served
+        let is_replaced = served
             .material
             .as_ref()
             .is_some_and(|it| is_ca_replaced(pods, settings, it, now));
+        served.unrecorded_replacement = live
+            .own_map()
+            .and_then(|it| it.annotations().load(annotations::CA_REPLACED))
+            .or(is_replaced.then_some(now))
+            .filter(|_| served.facts.ca_replaced_at.is_none());
+        served.facts.is_ca_replaced = served.unrecorded_replacement.is_some();
         served
     }
 
@@ -179,6 +189,9 @@ impl Served {
             objects.publish(input, self.material.as_ref());
         }
         let metadata = &mut objects.config_map.metadata;
+        if let Some(at) = self.unrecorded_replacement {
+            metadata.store(annotations::CA_REPLACED, &(at, SecondsFormat::Secs));
+        }
         metadata.store_any(SETTINGS, self.outdated.as_ref());
         metadata.store_any(
             EXPIRIES,

@@ -1,5 +1,7 @@
 //! Certificates from a Secret or an issuer: what is published and reported is what the pod serves.
 
+use rivven_sim::{Fault, Matcher};
+
 use super::*;
 use crate::one_broker::close_windows;
 use crate::support::{
@@ -86,6 +88,27 @@ async fn a_ca_that_is_replaced_without_an_overlap_is_reported_until_that_is_ackn
     .await;
     world.secret("clients", &[("ca.crt", &second.pem())]);
     until_reason(&world, "CaReplaced").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replaced_ca_is_still_reported_after_recording_it_has_failed() {
+    let mut world = serving(&Ca::new("first")).await;
+    let metadata_writes = || Matcher {
+        writes: true,
+        subresource: Some(String::new()),
+        ..Matcher::plural("rivvenclusters")
+    };
+    world.stop();
+    world.start(|it| (1..=1000).for_each(|nth| it.on(metadata_writes(), nth, Fault::Answer(500))));
+    let before = served(&world);
+    world.secret("brokers", &Ca::new("second").issue(&[PODS]).data());
+    until(&world, "served", |_| served(&world) != before).await;
+
+    world.restart();
+    world.settle().await.unwrap();
+    assert_phase(&status(&world), "Ready", "CaReplaced");
+    world.annotate(CLUSTERS, "x", "rivven.io/ca-replaced", None);
+    as_wanted(&world).await;
 }
 
 #[tokio::test(start_paused = true)]

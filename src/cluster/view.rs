@@ -34,7 +34,7 @@ use super::resolve::{latest, request, resize};
 use super::revision::Revision;
 use super::{checks, render};
 use crate::annotations::{self, Annotations};
-use crate::api::{RivvenCluster, RivvenClusterSpec, TlsSpec};
+use crate::api::{RivvenCluster, RivvenClusterSpec};
 use crate::broker::{BrokerAddress, Login, Member, Token};
 use crate::k8s::caches::Caches;
 use crate::k8s::error::ObserveError;
@@ -218,13 +218,13 @@ async fn observe_in_stages(
     Ok((view, own_ca))
 }
 
-/// The first certificate is issued before its spec is in force.
+/// Only the first certificate is issued before its spec is in force.
 fn compare_ca(own_ca: &LiveCa, pods: &BrokerPods<'_>, in_force: &Revision) -> Box<CaView> {
     let requested = &pods.live.requested;
     let mut spec = in_force.spec.clone();
     if !spec.tls.uses_own_ca() {
         spec.tls = Some(requested.spec.tls.clone())
-            .filter(TlsSpec::uses_own_ca)
+            .filter(|it| it.uses_own_ca() && !own_ca.has_certificate())
             .unwrap_or_default();
     }
     let input = render::Input {

@@ -99,6 +99,10 @@ async fn read_secret(reader: &Reader, cluster: ObjectKey<'_>, name: &str) -> Rea
 }
 
 impl LiveCa {
+    pub(crate) fn has_certificate(&self) -> bool {
+        content(&self.certificate).is_some_and(|it| it.certificate.is_some())
+    }
+
     pub(crate) fn compare(
         &self,
         memory: &Memory,

@@ -118,6 +118,7 @@ impl<'a> BrokerPods<'a> {
         let mut candidate = admission::candidate(self.known, self.live, self.reports, proposal);
         let mut missing = None;
         match &self.certificate(spec).unusable {
+            Some(Unusable::Invalid(why)) if candidate.requested.problems.contains(why) => {}
             Some(Unusable::Invalid(why)) => candidate.certificate_problem = Some(why.clone()),
             Some(Unusable::NotTrusted(why)) => candidate.certificate_divides = Some(why.clone()),
             Some(Unusable::Missing(secret)) => missing = Some(secret.clone()),

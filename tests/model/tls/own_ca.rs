@@ -91,12 +91,17 @@ async fn renewals_new_names_and_a_lost_certificate_need_no_restart() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_refused_spec_cannot_take_the_internal_names_from_the_certificate() {
+async fn a_refused_spec_cannot_change_the_names_of_the_certificate() {
     let world = with_own_ca().await;
     set_tls(&world, of_secret(CERTIFICATE));
     world.settle().await.unwrap();
     let before = world.get("secrets", CERTIFICATE);
     set_tls(&world, json!({ "enabled": true, "onlyDnsNames": true }));
+    world.settle().await.unwrap();
+    assert_phase(&status(&world), "Ready", "InvalidSpec");
+    assert_eq!(world.get("secrets", CERTIFICATE), before);
+
+    change(&world, &json!({ "tls": { "dnsNames": [PUBLIC] } }));
     world.settle().await.unwrap();
     assert_phase(&status(&world), "Ready", "InvalidSpec");
     assert_eq!(world.get("secrets", CERTIFICATE), before);
@@ -191,7 +196,12 @@ async fn no_spec_may_name_the_secret_of_the_ca() {
         "rivvenbackups.rivven.io",
         "rivvenrestores.rivven.io",
     ] {
-        assert_message(&world.list(kind)[0]["status"], "no spec may name it");
+        let message = text(&world.list(kind)[0]["status"]["message"]);
+        assert_eq!(
+            message.matches("no spec may name it").count(),
+            1,
+            "{message}"
+        );
     }
     assert_eq!(world.list("pods").len(), 1);
 }

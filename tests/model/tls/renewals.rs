@@ -112,6 +112,18 @@ async fn a_replaced_ca_is_still_reported_after_recording_it_has_failed() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_operator_that_starts_before_the_proxy_has_loaded_a_new_ca_restarts_no_broker() {
+    let mut world = serving(&Ca::new("first")).await;
+    let (pod, before) = (pods(&world), served(&world));
+    world.secret("brokers", &Ca::new("second").issue(&[PODS]).data());
+    world.restart();
+    renewed(&world, before).await;
+    until_reason(&world, "CaReplaced").await;
+    assert_phase(&status(&world), "Ready", "CaReplaced");
+    assert_eq!(pods(&world), pod);
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_served_certificate_is_followed_while_another_waits_for_its_window() {
     let ca = Ca::new("ca");
     let world = serving(&ca).await;

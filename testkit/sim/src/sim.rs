@@ -435,7 +435,7 @@ impl Sim {
 
 /// An object without versions, times, addresses and counters.
 fn timeless(object: &Value) -> Value {
-    const GONE: [&str; 13] = [
+    const GONE: [&str; 14] = [
         "resourceVersion",
         "generation",
         "observedGeneration",
@@ -449,6 +449,7 @@ fn timeless(object: &Value) -> Value {
         "restartCount",
         "disruptedPods",
         "rivven.io/asked-at",
+        "rivven.io/topic-claimed-at",
     ];
     let mut o = object.clone();
     strip(&mut o, &|k| {

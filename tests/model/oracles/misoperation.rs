@@ -166,6 +166,11 @@ async fn misused<Spec: DeserializeOwned>(
         let mut end = but_for_restarts(world.end());
         // A topic that was created under another name stays on the broker.
         end.retain(|key, _| !key.starts_with("topic ") || *key == format!("topic {name}"));
+        // The operator's CA stays when TLS is turned off, so that clients can go on trusting it.
+        end.retain(|key, _| !key.starts_with("secrets default/rivven-x-generated-"));
+        let cluster = end.get_mut("rivvenclusters.rivven.io default/x").unwrap();
+        cluster["metadata"]["annotations"]["rivven.io/ca"].take();
+        cluster["status"]["remembered"]["rivven.io/ca"].take();
         end
     };
     let (start, mut counts) = (end(), [0; 4]);

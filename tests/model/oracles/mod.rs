@@ -9,7 +9,7 @@ mod every_write;
 mod faulty_answers;
 mod lost_events;
 mod misoperation;
-
+mod placement;
 mod rest;
 mod views_of_the_past;
 mod withdrawn;

@@ -171,7 +171,8 @@ examples:
         - { name: d, connector: mysql-cdc, topic: t, configSecretRef: database, topicRouting: "cdc.{table}" }
         - name: e
           connector: http
-          topic: t
+          # No other example creates this topic, because an existing one would keep its partitions.
+          topic: polled
           topicConfig: { partitions: 2, replicationFactor: 1 }
           http: { url: "https://shop.example", pollIntervalMs: 5000 }
       sinks:

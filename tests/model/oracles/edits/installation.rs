@@ -110,6 +110,7 @@ pub async fn rolled_out(world: &World, periods: u32) -> Result<(), String> {
     for _ in 0..periods {
         world.settle().await?;
         confirm_end_of_logins(world);
+        confirm_abandoned_slots(world);
         waiting = KINDS.into_iter().filter_map(unfinished).collect();
         if waiting.is_empty() {
             return Ok(());
@@ -118,11 +119,22 @@ pub async fn rolled_out(world: &World, periods: u32) -> Result<(), String> {
     Err(waiting.join("\n"))
 }
 
-/// The only help that the operator gets: a person must confirm that a cluster is meant to lose its logins.
+/// A person must confirm that a cluster is meant to lose its logins.
 fn confirm_end_of_logins(world: &World) {
     if status(world)["reason"] == "LoginsEnded" {
         let set = world.get(SETS, "rivven-x");
         let ended = set["metadata"]["annotations"]["rivven.io/logins-ended"].as_str();
         world.annotate(CLUSTERS, "x", "rivven.io/confirm-open", ended);
+    }
+}
+
+/// A person must confirm the replication slot of a removed source, with the command in the status.
+fn confirm_abandoned_slots(world: &World) {
+    const CONFIRM: &str = "rivven.io/confirm-slots";
+    let (_, resource, name) = CONNECT;
+    let connect = world.get(resource, name);
+    let message = connect["status"]["message"].as_str().unwrap_or_default();
+    if let Some((_, ids)) = message.split_once(&format!("{CONFIRM}=")) {
+        world.annotate(resource, name, CONFIRM, ids.split('`').next());
     }
 }

@@ -13,13 +13,15 @@ use serde_json::{Value, json};
 
 use self::history::{CATALOG, generate, set};
 use self::installation::{apply, install, rolled_out};
+use super::placement::differences_but_for_placement;
 use crate::level::sampled;
 use crate::support::broker::Fleet;
 use crate::support::connects::active_twice;
-use crate::support::play::{Stocked, but_for_restarts, differences};
-use crate::support::{World, text, until};
+use crate::support::play::{Stocked, but_for_restarts};
+use crate::support::proxy::decoded;
+use crate::support::{CLUSTERS, World, text, until};
 
-/// The differences that must remain, as patterns for what [`differences`] describes.
+/// The differences that must remain, as patterns for what [`differences_but_for_placement`] describes.
 const REMAINS: &[&str] = &[
     // The spec to roll back to, which the first rollout records, and the hashes that include it.
     "*/rivven.io/proven-spec: expected null*",
@@ -27,11 +29,16 @@ const REMAINS: &[&str] = &[
     "/configmaps default/rivven-x-config/*/rivven.io/desired-hash:*",
     // A volume that has grown records the request.
     "/persistentvolumeclaims*/rivven.io/asked-*",
+    // A topic that has grown records its first new partition, which can hold the records of a deleted topic.
+    "/rivventopics*/rivven.io/topic-grown-from: expected null*",
     // Claim templates are immutable. The claims themselves follow the spec.
     "/statefulsets*/volumeClaimTemplates/0/metadata/*",
     // That logins have ended, and the user's confirmation.
     "*/rivven.io/logins-ended:*",
     "*/rivven.io/confirm-open:*",
+    // The generation that first used a replication slot, and the user's confirmation of an abandoned one.
+    "*/rivven.io/slots/*/since:*",
+    "*/rivven.io/confirm-slots:*",
     // The workers' last TLS settings, which they need for as long as a broker still serves TLS.
     "*/rivven.io/rollout/tls: expected null*",
     // The time at which the kubelet was asked to update the logins.
@@ -40,6 +47,11 @@ const REMAINS: &[&str] = &[
     "/certificates*: expected null, found {\"apiVersion*",
     "/secrets default/rivven-x-access: expected null*",
     "/networkpolicies*/rivven-connect-p: expected null*DoesNotExist*",
+    // The operator's CA stays while it is unused, so that clients can go on trusting it.
+    "/secrets default/rivven-x-generated-*: expected null, found {\"apiVersion*",
+    "*/rivven.io/ca: expected null*",
+    // This hash includes the certificate of that CA, which is random.
+    "/configmaps default/rivven-connect-p-config/*/rivven.io/desired-hash:*",
     // Kubernetes sets the default class only at creation, so an Ingress that lost its class would have none.
     "/ingresses*/spec/ingressClassName: expected null*",
     // A new Job would run a finished source again.
@@ -81,14 +93,17 @@ fn reachable(specs: &Value, earlier: &[&Value]) -> Value {
 
 fn objects(world: &World) -> Value {
     let mut objects = but_for_restarts(world.end());
+    objects.retain(|key, _| !key.starts_with("customresourcedefinitions"));
     for metadata in objects
         .values_mut()
         .filter_map(|it| it.get_mut("metadata")?.as_object_mut())
     {
         // A difference then names its annotation, and the field in it.
         let annotations = metadata.entry("annotations").or_insert(json!({}));
-        if let Some(record) = annotations.get_mut("rivven.io/rollout") {
-            *record = text(record).parse().unwrap();
+        for key in ["rivven.io/rollout", "rivven.io/slots"] {
+            if let Some(record) = annotations.get_mut(key) {
+                *record = text(record).parse().unwrap();
+            }
         }
     }
     // The StatefulSet replaces no pod by itself, so its template does not show what runs.
@@ -97,7 +112,27 @@ fn objects(world: &World) -> Value {
     let metadata = &pod["metadata"];
     let broker = json!({ "labels": metadata["labels"], "annotations": metadata["annotations"], "spec": pod["spec"] });
     objects.insert("broker".to_owned(), broker);
-    json!(objects)
+    without_random_keys(world, json!(objects))
+}
+
+/// Replaces the certificates and the id of the operator's CA by their names, because its keys are random.
+fn without_random_keys(world: &World, mut objects: Value) -> Value {
+    let Some(issued) = world.find("secrets", "rivven-x-generated-tls") else {
+        return objects;
+    };
+    for name in ["ca", "tls"] {
+        let data = &mut objects[format!("secrets default/rivven-x-generated-{name}")]["data"];
+        *data = json!(data.as_object().unwrap().len());
+    }
+    let mut all = objects.to_string();
+    for file in ["ca.crt", "tls.crt"] {
+        let pem = String::from_utf8(decoded(&issued["data"][file]).unwrap()).unwrap();
+        all = all.replace(&pem.replace('\n', "\\n"), file);
+    }
+    if let Some(id) = world.get(CLUSTERS, "x")["metadata"]["annotations"]["rivven.io/ca"].as_str() {
+        all = all.replace(id, "id");
+    }
+    all.parse().unwrap()
 }
 
 /// Returns the objects of a new installation.
@@ -113,7 +148,7 @@ async fn ends_as_new(world: &World, specs: &Value, new: &Value, what: &str) {
         .unwrap_or_else(|why| panic!("{what}\n{why}"));
     assert_eq!(Fleet::missing(world).await, 0, "{what}: lost records");
     assert_eq!(active_twice(&world.sim, 0), None, "{what}");
-    let mut found = differences("", new, &objects(world));
+    let mut found = differences_but_for_placement(new, &objects(world));
     found.retain(|it| !REMAINS.iter().any(|pattern| matches(pattern, it)));
     assert!(found.is_empty(), "{what}\n{}", found.join("\n"));
 }
@@ -132,6 +167,15 @@ async fn tour(names: &[&str]) {
 #[tokio::test(start_paused = true)]
 async fn fields_that_are_set_and_removed_leave_no_trace() {
     tour(&["least", "most", "plain"]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn tls_with_the_operators_ca_ends_like_a_new_installation() {
+    let mut specs = reachable(&CATALOG.examples["least"], &[]);
+    let world = install(&specs).await.unwrap();
+    set(&mut specs, "/cluster/tls/enabled", &json!(true));
+    let new = new(&specs).await.unwrap();
+    ends_as_new(&world, &specs, &new, "TLS is turned on").await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
+use crate::oracles::placement::differences_but_for_placement;
 use crate::support::broker::Fleet;
 use crate::support::cluster::Clustered;
 use crate::support::connects::active_twice;
@@ -72,10 +73,12 @@ async fn a_connect_that_is_changed_midway_converges_to_the_last_spec() {
     for last in &specs {
         let straight = minds(&[(last, 0)]).await;
         for (by, seconds) in specs.iter().filter(|by| *by != last).zip([2, 4, 7]) {
-            differ_nowhere(
-                &straight,
-                &minds(&[(by, seconds), (last, 0)]).await,
-                &format!("{by} for {seconds} s, then {last}"),
+            let changed = minds(&[(by, seconds), (last, 0)]).await;
+            let found = differences_but_for_placement(&json!(straight), &json!(changed));
+            assert!(
+                found.is_empty(),
+                "{by} for {seconds} s, then {last}:\n{}",
+                found.join("\n")
             );
             plans += 1;
         }

@@ -183,6 +183,9 @@ pub struct Dependents {
     pub last_rehearsal: Option<DateTime<Utc>>,
     /// The unhealthy resources.
     pub not_well: Vec<Dependent>,
+    /// Advice that does not make its resource unhealthy.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub advice: Vec<Dependent>,
 }
 
 impl Dependents {
@@ -202,7 +205,7 @@ impl Dependents {
     }
 }
 
-/// An unhealthy topic, connect, backup, restore or user.
+/// A topic, connect, backup, restore or user that needs attention.
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Dependent {
@@ -215,7 +218,7 @@ pub struct Dependent {
     /// `status.phase`
     #[serde(skip_serializing_if = "Option::is_none")]
     pub phase: Option<String>,
-    /// Why it is unhealthy.
+    /// Why it needs attention.
     #[serde(flatten)]
     pub why: Why,
 }
@@ -467,7 +470,9 @@ fn by_cluster(kind: &'static str, objects: &[Value]) -> BTreeMap<(String, String
             of.stopped += 1;
             continue;
         }
-        let refused = attention(object, &Why::default());
+        let (advice, refused): (Vec<_>, Vec<_>) = attention(object, &Why::default())
+            .into_iter()
+            .partition(is_advice);
         // An object whose change was partly refused is still Ready with its previous settings.
         let worst = if phase.as_deref() == Some("Ready") && is_seen(object) {
             refused.into_iter().reduce(|mut first, next| {
@@ -481,15 +486,23 @@ fn by_cluster(kind: &'static str, objects: &[Value]) -> BTreeMap<(String, String
         } else {
             Some(why)
         };
-        if let Some(why) = worst {
-            of.not_well.push(Dependent {
-                kind,
-                namespace,
-                name: string(object, "/metadata/name"),
-                phase,
-                why,
-            });
-        }
+        let dependent = |why| Dependent {
+            kind,
+            namespace: namespace.clone(),
+            name: string(object, "/metadata/name"),
+            phase: phase.clone(),
+            why,
+        };
+        of.not_well.extend(worst.map(dependent));
+        of.advice.extend(advice.into_iter().map(dependent));
     }
     all
+}
+
+/// These describe the settings of a connect's topics, while the connect itself works as it should.
+fn is_advice(why: &Why) -> bool {
+    matches!(
+        Reason::from_code(&why.reason),
+        Some(Reason::TopicNeverExpires | Reason::TopicConfigIgnored)
+    )
 }

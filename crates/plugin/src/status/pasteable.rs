@@ -48,6 +48,7 @@ pub fn complete(overview: &mut Overview, all_namespaces: bool) {
             &mut cluster.users,
         ] {
             locate_all(&mut of.not_well);
+            locate_all(&mut of.advice);
         }
     }
 }

@@ -143,9 +143,7 @@ fn explained(first: &str, why: &Why, width: usize) -> String {
     } else {
         wrapped(first, &why.message, width)
     };
-    if let Some(remedy) = why.remedy.as_ref().filter(|remedy| {
-        !remedy.starts_with("Nothing to do") && !why.message.contains(remedy.trim_end_matches('.'))
-    }) {
+    if let Some(remedy) = why.remedy_to_add() {
         text.push_str(&wrapped(
             &format!("{}→ ", " ".repeat(first.chars().count())),
             remedy,
@@ -228,6 +226,7 @@ fn in_full(cluster: &Cluster, now: DateTime<Utc>, width: usize) -> String {
         }
         screen.push('\n');
         screen.push_str(&dependents(&of.not_well, &cluster.namespace, width));
+        screen.push_str(&dependents(&of.advice, &cluster.namespace, width));
     }
     screen
 }
@@ -286,7 +285,7 @@ fn share(of: &Dependents) -> String {
     }
 }
 
-/// Renders the unhealthy resources, grouped by reason and remedy.
+/// Renders the resources that need attention, grouped by reason and remedy.
 fn dependents(all: &[Dependent], home: &str, width: usize) -> String {
     // The commands of a remedy differ by namespace.
     let mut reasons: Vec<_> = all
@@ -316,15 +315,8 @@ fn dependents(all: &[Dependent], home: &str, width: usize) -> String {
         if alike.len() > NAMED {
             let _ = writeln!(screen, "    and {} more with {reason}", alike.len() - NAMED);
         }
-        if let Some(Dependent { why, .. }) = alike.first() {
-            screen.push_str(&explained(
-                "    ",
-                &Why {
-                    message: String::new(),
-                    ..why.clone()
-                },
-                width,
-            ));
+        if let Some(remedy) = alike.first().and_then(|one| one.why.remedy_to_add()) {
+            screen.push_str(&wrapped("    → ", remedy, width));
         }
     }
     screen

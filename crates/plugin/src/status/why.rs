@@ -37,6 +37,14 @@ impl Why {
         Self::new(of("reason"), of("message"))
     }
 
+    /// Returns the remedy, unless there is nothing to do or the message already has it.
+    pub(super) fn remedy_to_add(&self) -> Option<&str> {
+        self.remedy.as_deref().filter(|remedy| {
+            !remedy.starts_with("Nothing to do")
+                && !self.message.contains(remedy.trim_end_matches('.'))
+        })
+    }
+
     /// The reason for an object whose newest spec the operator has not observed.
     pub(super) fn unseen() -> Self {
         Self {

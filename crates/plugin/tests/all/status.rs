@@ -7,6 +7,7 @@ use std::time::Instant;
 use crate::support::cluster::Clustered;
 use crate::support::{CLUSTERS, World, change, cluster, text, topic};
 use crate::terminal::{Terminal, operator};
+use rivven_fsm::status::Reason;
 use rivven_sim::Sim;
 use rivven_test_support::bounds;
 use serde_json::{Value, json};
@@ -170,6 +171,28 @@ fn exit_codes_reflect_health() {
         terminal.run("status").out.contains("t: no gone"),
         "also of a cluster that is not there"
     );
+}
+
+#[test]
+fn advice_about_its_topics_is_shown_once_and_leaves_a_connect_healthy() {
+    let sim = model();
+    put_cluster(&sim, "good", &json!({}), "Ready", WELL);
+    let terminal = Terminal::at(&sim);
+    let spec = json!({ "clusterRef": { "name": "good" } });
+    let mut connect = with_status("RivvenConnect", ("default", "p"), &spec, "Ready", WELL);
+    for (kind, reason, code) in [
+        ("TopicsExpire", Reason::TopicNeverExpires, 0),
+        ("TopicConfigApplied", Reason::TopicConfigIgnored, 0),
+        ("SinksReliable", Reason::SinkLosesRecords, 1),
+    ] {
+        let message = format!("{kind} fails. {}", reason.remedy());
+        let conditions = connect["status"]["conditions"].as_array_mut().unwrap();
+        conditions.push(json!({ "type": kind, "status": "False", "reason": reason.as_str(), "message": message }));
+        put(&sim, vec![connect.clone()]);
+        let printed = terminal.run("status");
+        printed.assert_printed(code, &format!("p: {kind} fails"));
+        assert!(!printed.out.contains('→'), "{}", printed.out);
+    }
 }
 
 #[test]

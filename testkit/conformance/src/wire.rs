@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use rivven_protocol::{BrokerInfo, PROTOCOL_VERSION, Request, Response, TopicMetadata};
 use rivven_test_support::wire::exchange;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::tls::{Socket, Tls, dial};
 
@@ -73,11 +73,20 @@ impl Wire {
         Ok(response.with_context(|| format!("no answer within {limit:?}"))??)
     }
 
-    /// Like `call`, but turns an error response into `Err`.
+    /// Like `call`, but turns an error response into `Err`, and repeats a throttled request. A reader that
+    /// started again from its first record would exceed the broker's quota each time.
     pub async fn ask(&mut self, request: &Request) -> Result<Response> {
-        match self.call(request).await? {
-            Response::Error { message } => bail!(message),
-            response => Ok(response),
+        let began = Instant::now();
+        loop {
+            match self.call(request).await? {
+                Response::Error { message } => bail!(message),
+                Response::Throttled {
+                    throttle_time_ms, ..
+                } if began.elapsed() < self.limit => {
+                    sleep(Duration::from_millis(throttle_time_ms)).await;
+                }
+                response => return Ok(response),
+            }
         }
     }
 
@@ -96,5 +105,28 @@ impl Wire {
             }),
             other => bail!("GetClusterMetadata: {other:?}"),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rivven_test_support::wire::serve;
+    use tokio::net::TcpStream;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_throttled_request_is_repeated() {
+        let mut throttled = Some(Response::Throttled {
+            throttle_time_ms: 1,
+            quota_type: "consume_bytes_rate".to_owned(),
+            entity: "anonymous".to_owned(),
+        });
+        let address = serve(move |_| throttled.take().unwrap_or(Response::Pong)).await;
+        let mut wire = Wire {
+            stream: Box::new(TcpStream::connect(address).await.unwrap()),
+            limit: LIMIT,
+        };
+        assert!(matches!(wire.ask(&Request::Ping).await, Ok(Response::Pong)));
     }
 }

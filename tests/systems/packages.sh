@@ -9,6 +9,8 @@ shift 2
 PATH=$(rustc --print sysroot)/bin:$PATH
 # An archive lacks the profiles of the workspace. With the same settings, both sources share their dependencies.
 export CARGO_TARGET_DIR=$RIVVEN_CACHE/packages/target CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false CARGO_PROFILE_DEV_DEBUG_ASSERTIONS=false
+# Cargo would take our crates of an earlier run for current, even for another commit. The dependencies stay compiled.
+cargo clean --quiet --workspace
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 install() { cargo install --debug --force --root "$root" "$@"; }
@@ -26,8 +28,7 @@ crates)
   cd "$work"
   for name in "${packages[@]}"; do
     mkdir "$name"
-    # The files of an archive have a fixed time, so without --touch cargo would reuse the build of an earlier run.
-    tar --touch -xzf "package/$name"-[0-9]*.crate -C "$name" --strip-components=1
+    tar -xzf "package/$name"-[0-9]*.crate -C "$name" --strip-components=1
   done
   for name in "$@"; do install "${patches[@]}" --path "$name"; done
   ;;

@@ -375,7 +375,7 @@ fn in_brief(clusters: &[Cluster], now: DateTime<Utc>, width: usize, wide: bool) 
     screen + &warnings(clusters, width)
 }
 
-/// Lists the clusters that have each warning, also those without a row.
+/// Lists the clusters and connects that have each warning, also those without a row.
 fn warnings(clusters: &[Cluster], width: usize) -> String {
     let mut by_reason = BTreeMap::<&str, Vec<String>>::new();
     for cluster in clusters {
@@ -389,6 +389,12 @@ fn warnings(clusters: &[Cluster], width: usize) -> String {
                     .or_default()
                     .push(format!("{}/{}", cluster.namespace, cluster.name));
             }
+        }
+        for connect in &cluster.connects.advice {
+            by_reason
+                .entry(&connect.why.reason)
+                .or_default()
+                .push(format!("connect {}/{}", connect.namespace, connect.name));
         }
     }
     if by_reason.is_empty() {

@@ -193,6 +193,9 @@ fn advice_about_its_topics_is_shown_once_and_leaves_a_connect_healthy() {
         printed.assert_printed(code, &format!("p: {kind} fails"));
         assert!(!printed.out.contains('→'), "{}", printed.out);
     }
+    put_cluster(&sim, "second", &json!({}), "Ready", WELL);
+    let listed = terminal.run("status -A");
+    listed.assert_printed(1, "TopicNeverExpires: connect default/p");
 }
 
 #[test]

@@ -435,7 +435,7 @@ impl Sim {
 
 /// An object without versions, times, addresses and counters.
 fn timeless(object: &Value) -> Value {
-    const GONE: [&str; 14] = [
+    const GONE: [&str; 13] = [
         "resourceVersion",
         "generation",
         "observedGeneration",
@@ -449,7 +449,6 @@ fn timeless(object: &Value) -> Value {
         "restartCount",
         "disruptedPods",
         "rivven.io/asked-at",
-        "rivven.io/topic-claimed-at",
     ];
     let mut o = object.clone();
     strip(&mut o, &|k| {

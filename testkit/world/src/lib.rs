@@ -285,6 +285,14 @@ impl<B: Served> World<B> {
                 data.values_mut()
                     .for_each(|value| *value = json!(value.as_str().map(str::len)));
             }
+            // This time differs between runs, but no run may lose it.
+            for records in ["/metadata/annotations", "/status/remembered"] {
+                if let Some(time) =
+                    object.pointer_mut(&format!("{records}/rivven.io~1topic-claimed-at"))
+                {
+                    *time = json!("recorded");
+                }
+            }
             // The status depends on whether a broker is ready at this exact moment.
             if key.starts_with("poddisruptionbudgets") {
                 object["status"] = Value::Null;

@@ -93,6 +93,7 @@ fn reachable(specs: &Value, earlier: &[&Value]) -> Value {
 
 fn objects(world: &World) -> Value {
     let mut objects = but_for_restarts(world.end());
+    // No edit changes the CRDs, and `without_random_keys` would round their largest numbers.
     objects.retain(|key, _| !key.starts_with("customresourcedefinitions"));
     for metadata in objects
         .values_mut()

@@ -42,7 +42,7 @@ impl Connection {
         limit: Duration,
     ) -> Result<Self> {
         let connect = async {
-            let tcp = net::connect(address).await?;
+            let tcp = net::connect_to_service(address).await?;
             let Some((config, name)) = tls else {
                 return Ok(Stream::Left(tcp));
             };

@@ -8,9 +8,13 @@ use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::{TcpStream, ToSocketAddrs};
+use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tokio_util::either::Either;
+
+/// How long an attempt to connect may stay unanswered before another one starts.
+const ATTEMPT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A connection, with TLS on the right.
 pub type Stream = Either<TcpStream, Box<TlsStream<TcpStream>>>;
@@ -28,6 +32,31 @@ pub async fn connect(address: impl ToSocketAddrs) -> Result<TcpStream> {
     Ok(stream)
 }
 
+/// Like [`connect`], for a server that may be moving. Starts another attempt every second, until one ends.
+///
+/// A Service briefly leads to a pod that is gone, and the kernel resends the packets of one attempt to that
+/// same pod. The first attempt goes on nevertheless, because a slow network can need more than a second.
+pub async fn connect_to_service(address: &str) -> Result<TcpStream> {
+    first_answer(|| connect(address)).await
+}
+
+async fn first_answer<F: Future>(mut attempt: impl FnMut() -> F) -> F::Output {
+    let first = attempt();
+    let later = async {
+        sleep(ATTEMPT_INTERVAL).await;
+        loop {
+            if let Ok(answer) = timeout(ATTEMPT_INTERVAL, attempt()).await {
+                return answer;
+            }
+        }
+    };
+    tokio::select! {
+        biased;
+        answer = first => answer,
+        answer = later => answer,
+    }
+}
+
 /// Starts TLS with the server `name`.
 pub async fn start_tls(stream: TcpStream, config: ClientConfig, name: &str) -> Result<Stream> {
     let name = ServerName::try_from(name.to_owned())
@@ -43,5 +72,25 @@ pub(crate) fn tcp(stream: &Stream) -> &TcpStream {
     match stream {
         Either::Left(plain) => plain,
         Either::Right(tls) => tls.get_ref().0,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::Instant;
+
+    use super::*;
+
+    /// Returns the milliseconds until the first answer, if the attempts take these times.
+    async fn time_with(millis: [u64; 3]) -> u128 {
+        let (started, mut millis) = (Instant::now(), millis.into_iter());
+        first_answer(|| sleep(Duration::from_millis(millis.next().unwrap()))).await;
+        started.elapsed().as_millis()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_unanswered_attempt_is_overtaken_and_a_slow_one_still_succeeds() {
+        assert_eq!(time_with([60_000, 60_000, 5]).await, 2005);
+        assert_eq!(time_with([2500; 3]).await, 2500);
     }
 }

@@ -104,8 +104,7 @@ async fn run_with_retries(connector: &dyn Connector, context: &Context) {
         if has_progressed(&context.status, &mut failed_copy) || started.elapsed() > STABLE_AFTER {
             backoff.reset();
         }
-        let pause = backoff.after(&error, &context.config.settings.retry);
-        if !context.pause_to_retry(pause).await {
+        if !backoff.pause(&error, context).await {
             return;
         }
     }

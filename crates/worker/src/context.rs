@@ -23,12 +23,4 @@ impl Context {
             .await
             .is_some()
     }
-
-    /// Like [`Self::pause`], but also logs the duration.
-    pub(crate) async fn pause_to_retry(&self, duration: Duration) -> bool {
-        let role = self.status.role.as_str();
-        let name = &self.status.name;
-        tracing::info!("{role} {name} retries in {} ms", duration.as_millis());
-        self.pause(duration).await
-    }
 }

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
+use crate::broker;
 use crate::config::Retry;
+use crate::context::Context;
 
 /// The longest delay that a server can request, so that a wrong date does not stop a connector for days.
 const MAX_RETRY_AFTER: Duration = Duration::from_mins(5);
@@ -23,8 +25,20 @@ impl Backoff {
         self.failures = 0;
     }
 
+    /// Waits until a retry is due. Returns false as soon as the worker is stopping.
+    pub(crate) async fn pause(&mut self, error: &anyhow::Error, context: &Context) -> bool {
+        let duration = self.after(error, &context.config.settings.retry);
+        let (role, name) = (context.status.role.as_str(), &context.status.name);
+        tracing::info!("{role} {name} retries in {} ms", duration.as_millis());
+        if error.is::<RetryAfter>() {
+            context.pause(duration).await
+        } else {
+            broker::pause_after(error, context, duration).await
+        }
+    }
+
     /// Counts a failure, and returns the pause after it.
-    pub(crate) fn after(&mut self, error: &anyhow::Error, retry: &Retry) -> Duration {
+    fn after(&mut self, error: &anyhow::Error, retry: &Retry) -> Duration {
         let own = retry.backoff(self.failures);
         self.failures = self.failures.saturating_add(1);
         let Some(RetryAfter(asked)) = error.downcast_ref() else {

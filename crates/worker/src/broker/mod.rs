@@ -1,6 +1,8 @@
 //! The connectors' client for the broker.
 
 mod budget;
+mod connection;
+mod outage;
 mod transport;
 
 use std::collections::{BTreeSet, HashMap};
@@ -14,7 +16,8 @@ use rivven_broker_client::{Class, Client, Refused};
 use rivven_protocol::{BatchRecord, Request, Response};
 
 pub(crate) use self::budget::Share;
-pub(crate) use self::transport::is_closed;
+pub(crate) use self::connection::is_closed;
+pub(crate) use self::outage::{RECONNECT_INTERVAL, pause_after};
 use self::transport::{AtMostOnce, Router, Session};
 use crate::context::Context;
 

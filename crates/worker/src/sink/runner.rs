@@ -263,8 +263,7 @@ impl Sink {
                 settled = batch.delivery.settled();
                 backoff.reset();
             }
-            let pause = backoff.after(&error, &context.config.settings.retry);
-            if !context.pause_to_retry(pause).await {
+            if !backoff.pause(&error, context).await {
                 return ControlFlow::Break(());
             }
             result = self.destination.write(batch.clone()).await;

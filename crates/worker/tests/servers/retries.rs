@@ -218,3 +218,58 @@ async fn an_object_sink_waits_for_a_short_retry_after_without_an_error() {
         .await;
     assert_eq!(report["errors_count"], 0);
 }
+
+/// Each pause would last for an hour, so only the broker's return can end it.
+#[tokio::test]
+async fn connectors_go_on_when_the_broker_is_back_and_use_up_no_retries_meanwhile() {
+    /// Attempts that were counted every second would use up two retries in this time.
+    const OUTAGE: Duration = Duration::from_secs(3);
+    let mut broker = Broker::start().await;
+    broker.create("t", 1).await;
+    let (working, failing) = (unreliable(usize::MAX).await, unreliable(1).await);
+    let start = |broker: &Broker, group: &str, max_retries: u32| {
+        let retry = json!({ "max_retries": max_retries, "initial_backoff_ms": 3_600_000, "max_backoff_ms": 3_600_000 });
+        let source =
+            json!({ "connector": "datagen", "topic": "t", "config": { "events_per_second": 10 } });
+        let config = json!({
+            "settings": { "retry": retry },
+            "sources": { "in": source, "stuck": poller(&failing) },
+            "sinks": { "out": sink("http", group, "t", &json!({ "url": working })) },
+        });
+        Worker::start(broker, config)
+    };
+    let (patient, restarting) = (start(&broker, "a", 2), start(&broker, "b", 0));
+    for worker in [&patient, &restarting] {
+        pauses(worker, "stuck", 1).await;
+        worker.processed("in", 10).await;
+        worker.processed("out", 1).await;
+    }
+
+    broker.process.kill();
+    let late = start(&broker, "c", 2);
+    let mut waiting = Vec::new();
+    for worker in [&patient, &restarting, &late] {
+        for name in ["in", "out"] {
+            let report = worker.reports(name, |it| it["errors_count"] != 0).await;
+            waiting.push((worker, name, report["events_processed"].as_u64().unwrap()));
+        }
+    }
+    tokio::time::sleep(OUTAGE).await;
+    broker.restart().await;
+    for (worker, name, before) in waiting {
+        worker.processed(name, before + 5).await;
+    }
+
+    let restarts = |worker: &Worker, name: &str| {
+        worker
+            .process
+            .log()
+            .matches(&format!(" {name} retries in "))
+            .count()
+    };
+    assert_eq!(restarts(&restarting, "in"), 1);
+    assert_eq!(restarts(&patient, "in"), 0);
+    assert_eq!(restarts(&late, "in") + restarts(&late, "out"), 0);
+    // This source did not fail because of the broker, so its first pause goes on.
+    assert_eq!(restarts(&patient, "stuck"), 1);
+}

@@ -11,7 +11,7 @@ use rivven_broker_client::Refused;
 
 use super::pool::Flow;
 use super::pool::Pool;
-use crate::broker::{Partition, is_closed};
+use crate::broker::{Partition, is_closed, pause_after};
 use crate::context::Context;
 use crate::source::last_records::{self, Check, LastRecords};
 
@@ -119,7 +119,7 @@ impl Recovery {
         };
         if failures < limit {
             self.context.status.error(&error);
-            if self.context.pause(retry.backoff(failures)).await {
+            if pause_after(&error, &self.context, retry.backoff(failures)).await {
                 return Ok(());
             }
         }

@@ -8,15 +8,13 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
+use crate::broker::RECONNECT_INTERVAL;
 use crate::context::Context;
 use crate::lock::Lock;
 use crate::source::publisher::{Order, Publisher, Route, Target};
 use crate::status::State;
 
 const BATCH_RECORDS: usize = 256;
-/// The longest pause before a reconnect. It is short, because senders get 503 meanwhile even if the broker is
-/// back.
-const MAX_BACKOFF: Duration = Duration::from_secs(2);
 
 struct Entry {
     record: BatchRecord,
@@ -61,7 +59,8 @@ impl Queue {
             context.status.error(&error);
             context.status.set(State::Unhealthy);
             let backoff = context.config.settings.retry.backoff(failures);
-            if !context.pause(backoff.min(MAX_BACKOFF)).await {
+            // Every pause is short, because senders get 503 meanwhile.
+            if !context.pause(backoff.min(RECONNECT_INTERVAL)).await {
                 return;
             }
             failures = failures.saturating_add(1);

@@ -76,10 +76,18 @@ impl Worker {
             config["broker"] =
                 json!({ "bootstrap_servers": [broker.address], "max_connections": 24 });
         }
-        let max_backoff_ms = config["settings"]["retry"]["max_backoff_ms"].as_u64();
+        let retry = |name: &str, default| {
+            config["settings"]["retry"][name]
+                .as_u64()
+                .unwrap_or(default)
+        };
         config["settings"] = json!({
             "topic": { "auto_create": true, "default_partitions": 1, "default_replication_factor": 1 },
-            "retry": { "max_retries": 10, "initial_backoff_ms": 100, "max_backoff_ms": max_backoff_ms.unwrap_or(500) },
+            "retry": {
+                "max_retries": retry("max_retries", 10),
+                "initial_backoff_ms": retry("initial_backoff_ms", 100),
+                "max_backoff_ms": retry("max_backoff_ms", 500),
+            },
             "health": listener(health),
             "metrics": listener(metrics),
         });

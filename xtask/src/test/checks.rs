@@ -42,6 +42,7 @@ fn python_types() -> Result<Tally> {
         .arg(paths::cache()?.join("mypy"))
         .args(["published.py", "campaign/clients.py", "examples/orders.py"])
         .arg(paths::root().join("crates/worker/tests/servers/support/lake.py"))
+        .arg(paths::root().join("tests/e2e/tests/all/long/alone/restarts/applications.py"))
         .dir(paths::root().join("crates/proxy/tests/servers"))
         .show()
         .map(|()| ONE)

@@ -46,7 +46,7 @@ async fn install(place: &Place, url: &str) -> Result<()> {
 }
 
 /// Starts the manual's Deployment with only its forwarder.
-async fn start_forwarder(place: &Place) -> Result<()> {
+pub(super) async fn start_forwarder(place: &Place) -> Result<()> {
     let [manifest, _] = blocks(APPLICATIONS, "Connect")?;
     let mut deployment: Value = serde_saphyr::from_str(&manifest)?;
     let pod = &mut deployment["spec"]["template"]["spec"];

@@ -7,4 +7,5 @@ mod namespace;
 mod network_policies;
 mod nodes;
 mod quiet;
+mod restarts;
 mod upgrade;

@@ -250,7 +250,8 @@ pub struct Sidecars {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls_proxy: Option<Sidecar>,
     /// The container that keeps the write-ahead log empty. By default it requests 10m CPU and 32Mi of
-    /// memory, with a limit of 32Mi. The init container that checks the volume gets the same.
+    /// memory, with a limit of 32Mi. The init container that checks the volume gets the same, except
+    /// that by default it gets the CPU of the proxy if broker and proxy have CPU limits.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wal_trimmer: Option<Sidecar>,
 }

@@ -193,6 +193,9 @@ impl Revision {
             && generation.has(Feature::VolumeCheck)
         {
             render::trimmer::add_check(&mut pod, &self.spec, image);
+            if generation.has(Feature::FasterCheck) && self.spec.trimmer_resources().is_none() {
+                render::trimmer::raise_cpu_of_check(&mut pod);
+            }
             if generation.has(Feature::Launcher) {
                 let launches =
                     self.has_known_entry_point(generation) && !self.variant.omits_launcher;

@@ -125,6 +125,40 @@ async fn an_operator_upgrade_changes_no_pod_and_reports_why_a_restart_is_advised
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_faster_volume_check_comes_with_the_next_restart_and_is_no_reason_for_one() {
+    let mut world = World::<Fleet>::new(1);
+    world.start(|_| {});
+    let guaranteed = json!({ "limits": { "cpu": "1", "memory": "1Gi" } });
+    let spec = json!({ "replicas": 1, "version": "0.0.22", "resources": guaranteed });
+    world.apply_and_settle(cluster(&spec)).await;
+    let cpu_of_check = |world: &World<Fleet>| {
+        let pod = world.get("pods", "rivven-x-0");
+        ["requests", "limits"]
+            .map(|it| text(&pod["spec"]["initContainers"][0]["resources"][it]["cpu"]))
+    };
+    world.stop();
+    world.edit(SETS, "rivven-x", |set| {
+        let annotations = &mut set["metadata"]["annotations"];
+        let accepted = text(&annotations["rivven.io/accepted-spec"]);
+        let mut revision: Value = serde_json::from_str(&accepted).unwrap();
+        revision["podGeneration"] = json!(11);
+        for key in ["rivven.io/accepted-spec", "rivven.io/proven-spec"] {
+            annotations[key] = json!(revision.to_string());
+        }
+    });
+    world.start(|_| {});
+    world.settle().await.unwrap();
+    assert_eq!(cpu_of_check(&world), ["50m"; 2]);
+    assert_eq!(advice(&world), None);
+
+    changed(&world, json!({ "config": { "logLevel": "warn" } })).await;
+    assert_eq!(cpu_of_check(&world), ["250m"; 2]);
+    let own = json!({ "resources": { "requests": { "cpu": "20m" }, "limits": { "cpu": "30m" } } });
+    changed(&world, json!({ "sidecars": { "walTrimmer": own } })).await;
+    assert_eq!(cpu_of_check(&world), ["20m", "30m"]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn change_without_restart_keeps_the_old_pod_template() {
     let world = upgraded::<Fleet>(ALONE).await;
     let (template, before) = (set(&world)["spec"]["template"].clone(), pods(&world));

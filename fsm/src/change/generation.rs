@@ -32,10 +32,12 @@ pub enum Feature {
     /// The proxy knows the broker's memory limit, allows only compactions that fit, and tells the trimmer
     /// how much space is only preallocated.
     CompactionGuard,
+    /// Under a CPU limit, the volume check gets as much CPU as the proxy.
+    FasterCheck,
 }
 
 /// The generations from the second on, each with the risk of lacking it. `None`: not worth a restart.
-const LATER: [(Feature, Option<&str>); 10] = [
+const LATER: [(Feature, Option<&str>); 11] = [
     (
         Feature::SkipsReplay,
         Some(
@@ -82,6 +84,7 @@ const LATER: [(Feature, Option<&str>); 10] = [
         Feature::CompactionGuard,
         Some("a compaction can lose records or kill the broker, and XFS can pause writes early"),
     ),
+    (Feature::FasterCheck, None),
 ];
 
 /// A version of the pod template. It is not an enum, because a newer operator may have written it.

@@ -49,6 +49,31 @@ pub(crate) fn add_check(pod: &mut Template, spec: &RivvenClusterSpec, image: &st
     push(&mut pod.spec.init_containers, check);
 }
 
+/// Gives the check the proxy's CPU, if both have a limit. The broker is down during the check, and the
+/// trimmer's limit would let it run for only a twentieth of the time.
+///
+/// The two never run together, so the pod needs no more of its node or of a quota. The broker's own CPU
+/// would not do, because that can change without a restart.
+pub(crate) fn raise_cpu_of_check(pod: &mut Template) {
+    let mut sidecars = pod.spec.containers.iter();
+    if let Some(proxy) = sidecars.find(|it| it.name == names::PROXY_CONTAINER)
+        && let Some(request) = container::request(proxy, "cpu")
+        && let Some(limit) = container::limit(proxy, "cpu")
+        && let Some(check) = pod.spec.init_containers.iter_mut().flatten().next()
+        && has_cpu_limit(check)
+    {
+        let resources = check.resources.get_or_insert_default();
+        for (amounts, cpu) in [
+            (&mut resources.requests, request),
+            (&mut resources.limits, limit),
+        ] {
+            amounts
+                .get_or_insert_default()
+                .insert("cpu".into(), cpu.clone());
+        }
+    }
+}
+
 /// Makes the check compare the segments with the limit of open files. `launches`: it also copies its
 /// program to the broker's container, which starts through it.
 pub(crate) fn count_files(pod: &mut Template, launches: bool) {

@@ -70,6 +70,7 @@ pub(crate) fn acknowledge(broker: &TcpStream) {
 pub(crate) async fn closed(port: SocketAddrV4) {
     let refused = |error: io::Error| error.kind() == io::ErrorKind::ConnectionRefused;
     while !connect(OWN_SOURCE, port).await.is_err_and(refused) {
-        sleep(Duration::from_millis(100)).await;
+        // Short, because the stopping broker waits for the connections that are closed after this.
+        sleep(Duration::from_millis(20)).await;
     }
 }

@@ -1,4 +1,4 @@
-//! Limits the memory of large frames, in the proxy and in the broker.
+//! Limits the memory of large frames, in the proxy, the forwarder and the broker.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,6 +38,16 @@ impl Budget {
     /// For the decoded requests of one client that wait for something.
     pub(crate) fn of_client() -> Self {
         Self::new(8 << 20, 4 << 10)
+    }
+
+    /// For the unanswered requests of all connections of a forwarder.
+    pub(crate) fn in_forwarder() -> Self {
+        Self::new(24 << 20, CHUNK)
+    }
+
+    /// For those of one connection.
+    pub(crate) fn of_connection() -> Self {
+        Self::new(256 << 10, 0)
     }
 
     fn new(bytes: u32, small: usize) -> Self {

@@ -19,7 +19,7 @@ use crate::certificates::Current;
 use crate::frames::Stream;
 use crate::inspect::{Inspector, Session};
 use crate::listener::{self, Connection};
-use crate::shutdown::Shutdown;
+use crate::shutdown::{Running, Shutdown};
 use crate::upstream::Upstream;
 use crate::version::Version;
 use crate::{broker, relay, tls};
@@ -130,8 +130,24 @@ impl ClientPort {
             };
             listener::hold(&mut slot, admit).await?;
         }
+        // The process must not exit before a forwarder has its notice, even on an idle connection.
+        let mut running = self.shutdown.register();
+        let result = self
+            .serve_admitted(&mut session, identity, client, &mut running)
+            .await;
+        session.notify_forwarder().await;
+        result
+    }
+
+    /// Connects to the broker whenever the client is active, until the session ends.
+    async fn serve_admitted(
+        &self,
+        session: &mut Session<'_, impl Stream>,
+        identity: &Identity<'_>,
+        client: IpAddr,
+        running: &mut Running,
+    ) -> Result<()> {
         loop {
-            let mut running = self.shutdown.register();
             let needs_workarounds = self.needs_workarounds(client).await?;
             ensure!(
                 needs_workarounds || self.gate.is_some(),
@@ -146,18 +162,21 @@ impl ClientPort {
                 () = running.overdue() => return Ok(()),
             };
             if result.is_err() {
+                session.notify_forwarder().await;
                 session.close().await;
                 return result;
             }
             if self.shutdown.has_begun() {
+                session.notify_forwarder().await;
                 let _ = timeout(LINGER_AT_EXIT, session.close()).await;
                 return Ok(());
             }
-            drop((running, lease));
+            drop(lease);
             let mut slot = self.idle.lock().take(client);
             tokio::select! {
                 biased;
                 revoked = identity.watch_revocation() => revoked?,
+                () = running.ends() => return Ok(()),
                 woken = slot.keep(session.wake()) => woken.context("too many connections are idle")??,
             }
         }

@@ -17,7 +17,7 @@ pub(crate) const HEADER: usize = LENGTH + WIRE_HEADER_SIZE;
 /// The size of one read.
 pub(crate) const CHUNK: usize = 32 * 1024;
 /// How long the peer has to close its side.
-const LINGER: Duration = Duration::from_secs(2);
+pub(crate) const LINGER: Duration = Duration::from_secs(2);
 
 pub(crate) trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
 
@@ -32,7 +32,7 @@ pub(crate) struct Frames<S> {
     on_partial: fn(&S),
 }
 
-impl<S: Stream> Frames<S> {
+impl<S: AsyncRead + Unpin> Frames<S> {
     pub(crate) fn new(stream: S, on_partial: fn(&S)) -> Self {
         Self {
             stream,
@@ -161,7 +161,9 @@ impl<S: Stream> Frames<S> {
             _ => Ok(()),
         }
     }
+}
 
+impl<S: Stream> Frames<S> {
     pub(crate) async fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.stream.write_all(bytes).await?;
         self.stream.flush().await
@@ -193,4 +195,9 @@ pub(crate) fn encode(response: &Response, correlation: u32) -> Result<Vec<u8>> {
 pub(crate) fn error(message: impl Into<String>) -> Response {
     let message = message.into();
     Response::Error { message }
+}
+
+/// Whether this is the answer of a broker without logins to a step of a login.
+pub(crate) fn says_logins_are_off(answer: &Response) -> bool {
+    matches!(answer, Response::Error { message } if message.starts_with("UNSUPPORTED:"))
 }

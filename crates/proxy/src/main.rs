@@ -10,6 +10,7 @@ mod clients;
 mod files;
 mod forward;
 mod frames;
+mod holding;
 mod http;
 mod inspect;
 mod listener;
@@ -64,7 +65,7 @@ struct CommandLine {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Runs beside a client, and adds TLS and a login to its connections.
+    /// Runs beside a client: adds TLS and a login to its connections, and holds them while the broker restarts.
     Forward(forward::Arguments),
 }
 

@@ -10,7 +10,7 @@ use rustls::ClientConfig;
 #[derive(clap::Args)]
 pub(crate) struct Target {
     /// A user's mounted Secret, with username, password, address and optionally ca.crt and server-name.
-    /// The other flags override its files.
+    /// The other flags override its files. With it, the login is left out if the broker has no logins.
     #[arg(long, value_name = "DIR")]
     user_dir: Option<PathBuf>,
     /// The cluster's client port.
@@ -39,6 +39,8 @@ pub(crate) struct Target {
 pub(crate) struct Login {
     pub(crate) username: String,
     pub(crate) password: String,
+    /// A user's Secret has a password even while the cluster has no logins.
+    pub(crate) is_optional: bool,
 }
 
 impl Target {
@@ -67,7 +69,11 @@ impl Target {
             ),
             _ => return Ok(None),
         };
-        Ok(Some(Login { username, password }))
+        Ok(Some(Login {
+            username,
+            password,
+            is_optional: self.user_dir.is_some(),
+        }))
     }
 
     pub(crate) fn tls(&self) -> Result<Option<ClientConfig>> {

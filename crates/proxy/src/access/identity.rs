@@ -80,14 +80,21 @@ impl<'a> Identity<'a> {
             // It may have changed since the login.
             policies.mark_changed();
             while policies.changed().await.is_ok() {
-                if let Some((user, password)) = &*self.login.lock()
-                    && !passwords::of(&gate.in_force(), user).contains(password)
-                {
-                    bail!("user {user} or its password was removed");
-                }
+                self.check_login()?;
             }
         }
         pending().await
+    }
+
+    /// Fails if the password of this connection has left the policy.
+    pub(crate) fn check_login(&self) -> Result<()> {
+        if let Some(gate) = self.gate
+            && let Some((user, password)) = &*self.login.lock()
+            && !passwords::of(&gate.in_force(), user).contains(password)
+        {
+            bail!("user {user} or its password was removed");
+        }
+        Ok(())
     }
 
     /// Answers a request that is a step of a login. Without logins, the broker answers those too.

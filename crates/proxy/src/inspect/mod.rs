@@ -2,9 +2,11 @@
 
 mod answers;
 mod decode;
+mod effect;
 #[cfg(test)]
 mod fuzz;
 mod operation;
+mod progress;
 mod publish;
 mod session;
 mod shared;
@@ -12,5 +14,6 @@ mod tally;
 mod topics;
 
 pub(crate) use answers::Advertised;
+pub(crate) use effect::Effect;
 pub(crate) use session::Session;
 pub(crate) use shared::Inspector;

@@ -9,18 +9,20 @@ use anyhow::{Result, anyhow, bail, ensure};
 use rivven_broker_client::access::Right::{Read, Write};
 use rivven_broker_client::{Partition, wire};
 use rivven_protocol::{PROTOCOL_VERSION, Request, Response};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::answers;
 use super::decode::{self, Decoded, HEAD, Head};
 use super::operation;
+use super::progress::Progress;
 use super::publish::{Publishing, check_end};
 use super::shared::{Inspector, Outcome};
 use super::tally::Tally;
 use super::topics::{self, reserved_name};
 use crate::access::{Caller, Identity, LOGIN_REQUIRED, Need, needs};
 use crate::budget::in_time;
-use crate::frames::{self, Frames, LENGTH, Stream, error};
+use crate::frames::{self, Frames, LENGTH, LINGER, Stream, error};
+use crate::holding::{Notice, Offer, is_announcement};
 use crate::metrics::{Counter, Ending, Timer, Traffic};
 use crate::shutdown::Running;
 use crate::upstream::Upstream;
@@ -59,6 +61,9 @@ pub(crate) struct Session<'a, S> {
     workarounds: Option<&'a Workarounds>,
     peer: Peer,
     assignment: Assignment,
+    progress: Progress,
+    /// The client is a forwarder that has got an offer, and no notice yet.
+    awaits_notice: bool,
 }
 
 impl<'a, S: Stream> Session<'a, S> {
@@ -73,6 +78,8 @@ impl<'a, S: Stream> Session<'a, S> {
             workarounds: None,
             peer: Peer::Application,
             assignment: Assignment::default(),
+            progress: Progress::default(),
+            awaits_notice: false,
         }
     }
 
@@ -106,6 +113,11 @@ impl<'a, S: Stream> Session<'a, S> {
         mut running: Running,
     ) -> Result<()> {
         self.workarounds = needs_workarounds.then_some(&self.inspector.workarounds);
+        if self.awaits_notice {
+            // A stopping broker resets the connections that it has not accepted yet. Nobody could
+            // tell then whether a write has run.
+            Box::pin(broker.insist(&Request::Ping)).await?;
+        }
         loop {
             let may_reconnect = needs_workarounds && self.peer == Peer::Application;
             if self.pending.is_none() {
@@ -123,6 +135,7 @@ impl<'a, S: Stream> Session<'a, S> {
             let size = broker.while_open(self.next()).await?;
             self.check_size(size).await?;
             let timer = self.start_timer();
+            self.progress.begin_request();
             let outcome = Box::pin(self.dispatch(&mut broker)).await?;
             let sent = self.respond(outcome, timer, &mut broker).await?;
             self.count(&self.identity.caller(), size, sent);
@@ -136,6 +149,18 @@ impl<'a, S: Stream> Session<'a, S> {
     /// Waits until the client sends again.
     pub(crate) async fn wake(&mut self) -> io::Result<()> {
         self.client.wait().await
+    }
+
+    /// If the client is a forwarder, tells it which requests have run, and closes the connection.
+    pub(crate) async fn notify_forwarder(&mut self) {
+        let revoked = self.identity.check_login().is_err();
+        if std::mem::take(&mut self.awaits_notice)
+            && let Some(ran) = self.progress.requests_run(self.client.remaining())
+            && let Ok(frame) = (Notice { ran, revoked }).encode()
+        {
+            let _ = timeout(LINGER, self.client.write(&frame)).await;
+            self.close().await;
+        }
     }
 
     pub(crate) async fn close(&mut self) {
@@ -245,6 +270,9 @@ impl<'a, S: Stream> Session<'a, S> {
         if let Some(answer) = self.identity.log_in(&request).await? {
             return Ok(Outcome::Answer(answer));
         }
+        if is_announcement(&request) {
+            return self.offer(&request, broker).await;
+        }
         let plan = match self.plan(request) {
             Ok(Plan::Workaround(request)) => {
                 self.client.discard();
@@ -300,6 +328,22 @@ impl<'a, S: Stream> Session<'a, S> {
             }
             _ => Outcome::Relay,
         })
+    }
+
+    /// Answers a forwarder's announcement, but only once the broker answers.
+    async fn offer(&mut self, announcement: &Request, broker: &mut Upstream) -> Result<Outcome> {
+        let mut answer = broker.insist(announcement).await?;
+        if let Response::HandshakeResult { message, .. } = &mut answer
+            && let Some(workarounds) = self.workarounds
+            && let Some(volume) = workarounds.volume_id().await
+        {
+            *message = serde_json::to_string(&Offer {
+                workarounds: true,
+                volume: volume.to_owned(),
+            })?;
+            self.awaits_notice = true;
+        }
+        Ok(Outcome::Answer(answer))
     }
 
     async fn consume(&mut self, fetch: Fetch, broker: &mut Upstream) -> Result<Outcome> {
@@ -393,8 +437,11 @@ impl<'a, S: Stream> Session<'a, S> {
                 .peek_failure()
                 .await?
                 .as_ref()
+                // Forwarders ask on each connection, so this is no failure.
+                .filter(|answer| !frames::says_logins_are_off(answer))
                 .map_or(Ending::OK, Ending::of),
         };
+        self.progress.begin_answer();
         let mut tally = Tally::new();
         let sent = match outcome {
             Outcome::Relay => {
@@ -481,6 +528,7 @@ impl<'a, S: Stream> Session<'a, S> {
 
     /// Answers at once, even if the request is still arriving.
     async fn send(&mut self, response: &Response) -> Result<usize> {
+        self.progress.begin_answer();
         self.client.discard();
         let frame = frames::encode(response, self.correlation)?;
         in_time(self.client.write(&frame)).await?;
@@ -493,6 +541,7 @@ impl<'a, S: Stream> Session<'a, S> {
     }
 
     fn count(&mut self, caller: &Caller, received: usize, sent: usize) {
+        self.progress.finish_answer();
         let amounts = [
             (Counter::Requests, 1),
             (Counter::Received, received),

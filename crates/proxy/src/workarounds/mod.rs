@@ -23,6 +23,7 @@ mod table;
 mod transactions;
 mod unsynced;
 mod volume;
+mod volume_id;
 mod writes;
 
 pub(crate) use groups::Assignment;

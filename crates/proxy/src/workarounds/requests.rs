@@ -21,6 +21,7 @@ use super::reads::{Fetch, Page, Reading, Reads};
 use super::settings::Settings;
 use super::table::Table;
 use super::transactions::Transactions;
+use super::volume_id::VolumeId;
 use crate::budget::Budget;
 use crate::frames::error;
 use crate::metrics::DiskSizes;
@@ -32,7 +33,7 @@ use crate::version::Version;
 pub(crate) struct Options {
     /// Keeps the offsets of aborted records. Use a folder in the broker's data directory, where the proxy
     /// also looks up the ends of gaps, keeps a reserve of free space, and checks that compaction fits.
-    /// Default: --state-dir.
+    /// Forwarders hold connections through a restart only if it is set. Default: --state-dir.
     #[arg(long, value_name = "DIR", requires = "frames")]
     data_dir: Option<PathBuf>,
     /// Holds the broker's memory limit in bytes, and may change. With --data-dir, compaction is withheld
@@ -51,6 +52,7 @@ pub(crate) struct Options {
 pub(crate) struct Workarounds {
     /// `None`: the proxy has no folder on the broker's volume.
     pub(super) disk: Option<Disk>,
+    volume_id: Option<VolumeId>,
     pub(super) options: Options,
     pub(super) producers: Producers,
     pub(super) settings: Settings,
@@ -82,6 +84,7 @@ impl Workarounds {
         let policies = disk.as_ref().map(|it| it.compaction.policies.clone());
         Ok(Self {
             disk,
+            volume_id: on_volume.map(VolumeId::new),
             transactions: Transactions::load(on_volume.unwrap_or(state_dir), on_volume.is_some())?,
             reads: Reads::new(on_volume, shutdown.clone()),
             options,
@@ -110,6 +113,10 @@ impl Workarounds {
     /// What the operator reports about the broker's volume.
     pub(crate) async fn disk_health(&self) -> Option<Value> {
         Some(self.disk.as_ref()?.health().await)
+    }
+
+    pub(crate) async fn volume_id(&self) -> Option<&str> {
+        self.volume_id.as_ref()?.get().await
     }
 
     pub(crate) async fn disk_sizes(&self) -> DiskSizes {

@@ -13,6 +13,7 @@ mod checker;
 mod closing;
 mod examples;
 mod forwarder;
+mod holding;
 mod http;
 mod issued;
 // Only Linux has more than one loopback address.

@@ -84,6 +84,28 @@ async fn measure_idle(pod: Pod) {
 mod long {
     use super::*;
 
+    /// The rate of the second side against the first, from pairs of runs in alternating order.
+    async fn median_ratio(
+        names: [&str; 2],
+        sides: &mut [Vec<impl Client>; 2],
+        request: &Request,
+    ) -> f64 {
+        let mut ratios = Vec::new();
+        for pair in 0..scale() as usize * 4 - 3 {
+            let mut rates = [0.0; 2];
+            for side in [pair % 2, 1 - pair % 2] {
+                rates[side] = throughput(&mut sides[side], request, |_| {}).await;
+            }
+            println!(
+                "{} {:.0} records/s, {} {:.0} records/s",
+                names[0], rates[0], names[1], rates[1]
+            );
+            ratios.push(rates[1] / rates[0]);
+        }
+        ratios.sort_by(f64::total_cmp);
+        ratios[ratios.len() / 2]
+    }
+
     #[tokio::test]
     async fn producers_are_measured_against_plaintext_and_take_little_memory() {
         let pod = Pod::new();
@@ -161,18 +183,8 @@ mod long {
                 sides[0].push(relay.connect(client).await);
                 sides[1].push(stream);
             }
-            let mut ratios = Vec::new();
-            for pair in 0..scale() as usize * 4 - 3 {
-                let mut rates = [0.0; 2];
-                for side in [pair % 2, 1 - pair % 2] {
-                    rates[side] = throughput(&mut sides[side], &request, |_| {}).await;
-                }
-                let [relayed, checked] = rates;
-                println!("byte relay {relayed:.0} records/s, rules {checked:.0} records/s");
-                ratios.push(checked / relayed);
-            }
-            ratios.sort_by(f64::total_cmp);
-            let (median, pairs, peak) = (ratios[ratios.len() / 2], ratios.len(), proxy.peak_kib());
+            let median = median_ratio(["byte relay", "rules"], &mut sides, &request).await;
+            let (pairs, peak) = (scale() * 4 - 3, proxy.peak_kib());
             let check = if scale() > 1 {
                 "checked"
             } else {
@@ -182,6 +194,44 @@ mod long {
             assert!(peak < MAX_KIB);
             assert!(scale() == 1 || median >= min_ratio());
         }
+    }
+
+    #[tokio::test]
+    async fn a_forwarder_that_holds_is_measured_against_one_that_copies_bytes() {
+        let mut medians = Vec::new();
+        for (load, request) in [
+            ("single records", publish("orders", 0, vec![b'x'; 1024])),
+            (
+                "batches",
+                publish_batch("orders", 0, vec![vec![b'x'; 4096]; 10]),
+            ),
+        ] {
+            let mut pod = Pod {
+                tls: true,
+                max_connections: 200,
+                ..Pod::guarded(&policy())
+            };
+            let _running = pod.start_on_volume().await;
+            let name = "--server-name=broker.test";
+            let holding = pod.forward_as("order-service", &[name]).await;
+            let copying = pod
+                .start_forwarder(&["--user-dir=order-service", name, "--hold-seconds=0"])
+                .await;
+            let mut sides = [Vec::new(), Vec::new()];
+            for (side, address) in sides.iter_mut().zip([copying.1, holding.1]) {
+                for _ in 0..PRODUCERS {
+                    let mut stream = tcp(1, address).await;
+                    assert!(stream.ping().await);
+                    side.push(stream);
+                }
+            }
+            let median = median_ratio(["copying", "holding"], &mut sides, &request).await;
+            let peak = holding.0.peak_kib();
+            println!("{load}: median ratio {median:.2}, peak RSS {peak} KiB");
+            assert!(peak < MAX_KIB);
+            medians.push(median);
+        }
+        assert!(scale() == 1 || medians.iter().all(|median| *median >= min_ratio()));
     }
 
     /// The published clients do not set `TCP_QUICKACK`. The ratio to clients that do is only printed.

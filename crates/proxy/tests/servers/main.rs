@@ -17,6 +17,7 @@ mod policies;
 mod producers;
 mod published;
 mod reads;
+mod restarts;
 mod rights;
 mod support;
 mod transactions;

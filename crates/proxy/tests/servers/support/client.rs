@@ -3,9 +3,9 @@
 use std::io;
 use std::net::SocketAddr;
 
-use rivven_protocol::{Request, Response};
+use rivven_protocol::{PROTOCOL_VERSION, Request, Response, WireFormat};
 use rivven_test_support::wait::in_time;
-use rivven_test_support::wire::{exchange, receive};
+use rivven_test_support::wire::{exchange, receive, send};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio_rustls::TlsConnector;
@@ -32,6 +32,12 @@ pub(crate) async fn tls(connector: &TlsConnector, stream: TcpStream) -> io::Resu
 pub(crate) trait Client: AsyncRead + AsyncWrite + Unpin + Sized {
     async fn request(&mut self, request: &Request) -> io::Result<Response> {
         in_time(exchange(self, request, |_| {})).await
+    }
+
+    /// Sends a request without waiting for its answer.
+    async fn submit(&mut self, request: &Request) {
+        let body = request.to_wire(WireFormat::Postcard, 0).unwrap();
+        send(self, &body).await.unwrap();
     }
 
     async fn answer(&mut self) -> Response {
@@ -88,3 +94,10 @@ pub(crate) trait Client: AsyncRead + AsyncWrite + Unpin + Sized {
 }
 
 impl<T: AsyncRead + AsyncWrite + Unpin> Client for T {}
+
+pub(crate) fn handshake(client_id: &str) -> Request {
+    Request::Handshake {
+        protocol_version: PROTOCOL_VERSION,
+        client_id: client_id.to_owned(),
+    }
+}

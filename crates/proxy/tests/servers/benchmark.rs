@@ -7,7 +7,7 @@ use futures::future::join_all;
 use rivven_protocol::{Request, Response};
 use rivven_test_support::bounds;
 use rivven_test_support::wait::in_time;
-use rivven_test_support::wire::{exchange, publish, publish_batch};
+use rivven_test_support::wire::{create_topic, exchange, publish, publish_batch};
 use serde_json::json;
 use tokio::net::TcpStream;
 
@@ -212,6 +212,7 @@ mod long {
                 ..Pod::guarded(&policy())
             };
             let _running = pod.start_on_volume().await;
+            pod.direct().await.ok(&create_topic("orders", 1)).await;
             let name = "--server-name=broker.test";
             let holding = pod.forward_as("order-service", &[name]).await;
             let copying = pod

@@ -9,7 +9,7 @@ use rivven_protocol::{Request, Response};
 use rivven_test_support::process::{Process, Signal};
 use rivven_test_support::servers::Released;
 use rivven_test_support::wait::{eventually, in_time};
-use rivven_test_support::wire::{append_in_transaction, consume, publish, receive};
+use rivven_test_support::wire::{append_in_transaction, consume, create_topic, publish, receive};
 use serde_json::json;
 use tokio::io::AsyncWriteExt;
 
@@ -37,6 +37,7 @@ enum Fault {
 impl Setup {
     async fn start(mut pod: Pod) -> Self {
         let (proxy, broker) = pod.start_on_volume().await;
+        pod.direct().await.ok(&create_topic("orders", 1)).await;
         let (forwarder, address) = pod
             .forward_as("rivven:operator", &["--hold-seconds=100"])
             .await;

@@ -83,7 +83,7 @@ async fn run(names: &[&'static str], is_proxied: bool) -> Findings {
         ("RIVVEN_MAX_SEGMENT_SIZE", "4096"),
         ("RUST_LOG", "warn,rivvend::cluster_server=info"),
     ];
-    let (mut proxy, mut broker) = pod.start().await;
+    let (mut proxy, mut broker) = pod.start_on_volume().await;
     let (_forwarder, forwarder) = pod.forward_as("shop", &[]).await;
     let address = if is_proxied { forwarder } else { pod.broker }.to_string();
     let mut admin = Client::connect(&pod.broker.to_string()).await.unwrap();

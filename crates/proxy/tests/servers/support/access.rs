@@ -151,10 +151,9 @@ impl Pod {
         running
     }
 
-    /// The same with the proxy's folder on the broker's volume, as in the operator's pods.
+    /// Gives the proxy a folder on the broker's volume, as in the operator's pods.
     pub(crate) async fn start_on_volume(&mut self) -> (Process, Released) {
         let broker = self.start_broker().await;
-        self.direct().await.ok(&create_topic("orders", 1)).await;
         let folder = broker.data.path().join(".proxy");
         fs::create_dir(&folder).unwrap();
         self.flags.retain(|flag| !flag.starts_with("--data-dir"));

@@ -151,6 +151,17 @@ impl Pod {
         running
     }
 
+    /// Gives the proxy a folder on the broker's volume, as in the operator's pods.
+    pub(crate) async fn start_on_volume(&mut self) -> (Process, Released) {
+        let broker = self.start_broker().await;
+        let folder = broker.data.path().join(".proxy");
+        fs::create_dir(&folder).unwrap();
+        self.flags.retain(|flag| !flag.starts_with("--data-dir"));
+        self.flags
+            .push(format!("--data-dir={}", folder.display()).leak());
+        (self.start_proxy().await, broker)
+    }
+
     /// Connects to the broker, around the proxy.
     pub(crate) async fn direct(&self) -> TcpStream {
         tcp(1, self.broker).await

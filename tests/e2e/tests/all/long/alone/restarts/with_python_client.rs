@@ -27,8 +27,8 @@ enum Restart {
 
 /// Returns the name of the forwarder's pod.
 async fn install(place: &Place) -> Result<String> {
-    let spec =
-        json!({ "tls": { "enabled": true }, "auth": { "enabled": true, "mechanism": "scram" } });
+    let auth = json!({ "enabled": true, "mechanism": "scram", "rbac": { "enabled": true } });
+    let spec = json!({ "tls": { "enabled": true }, "auth": auth });
     place.cluster("shop", spec).await?;
     let user = json!({ "clusterRef": { "name": "shop" }, "groups": GROUPS.map(|(name, _)| name) });
     place.create_with::<RivvenUser>("billing", user).await?;

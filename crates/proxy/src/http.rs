@@ -3,6 +3,7 @@
 use std::convert::Infallible;
 use std::net::SocketAddrV4;
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::Result;
 use futures::{StreamExt, stream};
@@ -21,6 +22,7 @@ use subtle::ConstantTimeEq;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
+use tokio::time::timeout;
 
 use crate::access::Gate;
 use crate::broker::{self, MAX_BUFFER, OWN_SOURCE};
@@ -33,6 +35,10 @@ use crate::workarounds::Workarounds;
 
 const MAX_CONNECTIONS: usize = 128;
 const MAX_CONNECTIONS_PER_IP: usize = 64;
+/// How long a scrape waits for the broker. The operator gives up sooner, so a broker that hangs is still a timeout
+/// to it. Prometheus waits ten seconds by default.
+const SCRAPE_TIMEOUT: Duration = Duration::from_secs(3);
+const METRICS_TYPE: &str = "text/plain; version=0.0.4";
 const NEEDS_TLS: &str = "This request needs TLS: use https:// on the same port. Only GET /health and GET /metrics work without it.";
 const NEEDS_TOKEN: &str =
     "This request needs the cluster's token: send Authorization: Bearer TOKEN.";
@@ -170,20 +176,26 @@ impl HttpPort {
         broker::get(self.broker_http, path).await
     }
 
-    /// Appends the proxy's metrics to the broker's.
+    /// Appends the proxy's metrics to the broker's. While the broker hangs, it serves them alone.
     async fn metrics(&self, metrics: &Arc<Metrics>) -> Result<Response<Body>> {
-        let mut response = self.get("/metrics").await?;
+        let answer = timeout(SCRAPE_TIMEOUT, self.get("/metrics")).await.ok();
+        let (mut response, is_broker_up) = match answer.transpose()? {
+            Some(answer) => (answer.map(streamed), true),
+            None => (response(StatusCode::OK, METRICS_TYPE, String::new()), false),
+        };
         if response.status() != StatusCode::OK {
-            return Ok(response.map(streamed));
+            return Ok(response);
         }
         response.headers_mut().remove(CONTENT_LENGTH);
         let disk = match &self.workarounds {
             Some(workarounds) => workarounds.disk_sizes().await,
             None => DiskSizes::default(),
         };
-        let own = metrics.scrape(disk)?.map(|it| Ok(Frame::data(it?.into())));
+        let chunks = metrics.scrape(disk, is_broker_up)?;
+        let own = chunks.map(|it| Ok(Frame::data(it?.into())));
         Ok(response.map(|body| {
-            let both = BodyStream::new(body.map_err(Into::into)).chain(stream::iter(own));
+            let of_broker = BodyStream::new(body.map_err(anyhow::Error::from_boxed));
+            let both = of_broker.chain(stream::iter(own));
             Either::Left(StreamBody::new(both).boxed_unsync())
         }))
     }

@@ -1,12 +1,14 @@
 //! What the proxy counts. The number of series is bounded, however many topics and users clients name.
 
 mod encoding;
+mod names;
 mod operations;
 mod registry;
 mod scrape;
 mod topics;
 mod users;
 
+pub(crate) use names::{OPERATIONS, UNKNOWN_OPERATION};
 pub(crate) use operations::{Ending, Timer};
 pub(crate) use registry::Metrics;
 pub(crate) use topics::{Amount, DiskSizes, MAX_TOPICS, Traffic};

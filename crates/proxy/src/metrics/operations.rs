@@ -13,6 +13,7 @@ use rivven_broker_client::{Class, Refused};
 use rivven_protocol::Response;
 
 use super::encoding::Series;
+use super::names::{OPERATIONS, UNKNOWN_OPERATION};
 
 const COUNT: Series = Series(
     "rivven_proxy_operations_total",
@@ -32,6 +33,19 @@ impl Ending {
     pub(crate) const INVALID: Self = Self("invalid");
     const THROTTLED: Self = Self("throttled");
     const DISCONNECTED: Self = Self("disconnected");
+    const DENIED: Self = Self("denied");
+    const DISK_FULL: Self = Self("disk_full");
+    const STORAGE_ERROR: Self = Self("storage_error");
+    const ERROR: Self = Self("error");
+    /// The outcomes that healthy clients of a healthy broker do not get.
+    const FAILURES: [Self; 6] = [
+        Self::INVALID,
+        Self::THROTTLED,
+        Self::DENIED,
+        Self::DISK_FULL,
+        Self::STORAGE_ERROR,
+        Self::ERROR,
+    ];
 
     pub(crate) fn of(answer: &Response) -> Self {
         let message = match answer {
@@ -41,15 +55,15 @@ impl Ending {
         };
         let code = message.split(':').next().unwrap_or_default();
         match (code, Class::of(message)) {
-            (_, Class::DiskFull) => Self("disk_full"),
+            (_, Class::DiskFull) => Self::DISK_FULL,
             (Refused::STORAGE_ERROR | "I/O error" | "fsync" | "WAL_ERROR", _) => {
-                Self("storage_error")
+                Self::STORAGE_ERROR
             }
             ("ILLEGAL_GENERATION" | "UNKNOWN_MEMBER_ID" | "REBALANCE_TIMEOUT", _) => {
                 Self("rebalance")
             }
             ("AUTHENTICATION_FAILED", _) | (_, Class::Unauthorized | Class::LoggedOut) => {
-                Self("denied")
+                Self::DENIED
             }
             ("UNKNOWN_GROUP" | "UNKNOWN_PARTITION", _) | (_, Class::NotFound) => Self("not_found"),
             (_, Class::AlreadyExists) => Self("already_exists"),
@@ -57,7 +71,7 @@ impl Ending {
             _ if code.starts_with("INVALID_") || code.ends_with("_TOO_LARGE") => Self::INVALID,
             // The broker has no code for a missing group or partition.
             _ if message.contains(" not found") => Self("not_found"),
-            _ => Self("error"),
+            _ => Self::ERROR,
         }
     }
 }
@@ -72,8 +86,11 @@ impl Default for Operations {
     fn default() -> Self {
         // The last bucket holds the longest poll.
         let histogram = || Histogram::new(exponential_buckets(0.0005, 2.0, 17));
+        // Prometheus' `rate` misses the first burst of a counter that it has not seen at zero.
+        let operations = OPERATIONS.into_iter().chain([UNKNOWN_OPERATION]);
+        let zeros = operations.flat_map(|name| Ending::FAILURES.map(|ending| ((name, ending), 0)));
         Self {
-            counts: Mutex::default(),
+            counts: Mutex::new(zeros.collect()),
             durations: Family::new_with_constructor(histogram),
         }
     }

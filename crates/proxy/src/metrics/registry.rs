@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, text};
 use prometheus_client::metrics::counter::Counter as Total;
-use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::registry::Registry;
 
 use super::encoding::Series;
@@ -32,6 +32,10 @@ const DROPPED_REFUSALS: Series = Series(
     "Entries dropped from the full list of refusals.",
 );
 const CONNECTIONS: Series = Series("rivven_proxy_connections", "Open connections of clients.");
+const BROKER_UP: Series = Series(
+    "rivven_proxy_broker_up",
+    "Whether the broker has answered this scrape in time",
+);
 
 #[derive(Debug, Default)]
 pub(crate) struct Metrics {
@@ -78,9 +82,11 @@ impl Metrics {
     }
 
     /// Returns the text that follows the broker's.
-    pub(crate) fn scrape(self: &Arc<Self>, disk: DiskSizes) -> Result<Chunks> {
+    pub(crate) fn scrape(self: &Arc<Self>, disk: DiskSizes, is_broker_up: bool) -> Result<Chunks> {
         self.scrapes.join(Instant::now(), || {
             let mut registry = Registry::default();
+            let Series(name, help) = BROKER_UP;
+            registry.register(name, help, ConstGauge::new(i64::from(is_broker_up)));
             registry.register_collector(Box::new(self.clone()));
             registry.register_collector(Box::new(disk));
             // The broker's last line may lack its end.
@@ -139,7 +145,7 @@ mod tests {
             topics: names.iter().cloned().zip(0..).take(MAX_TOPICS).collect(),
             ..DiskSizes::default()
         };
-        let chunks = metrics.scrape(disk).unwrap();
+        let chunks = metrics.scrape(disk, true).unwrap();
         let text = String::from_utf8(chunks.flat_map(Result::unwrap).collect()).unwrap();
         assert!(text.contains("# TYPE rivven_proxy_requests_total counter\n"));
         assert!(text.contains(r#"requests_total{user="a\"b",topic="orders"} 1"#));

@@ -1,6 +1,7 @@
 //! The metrics equal what a client counts.
 
-use rivven_test_support::wait::eventually;
+use rivven_test_support::process::Signal;
+use rivven_test_support::wait::{eventually, in_time};
 use rivven_test_support::wire::{bounds, consume, create_topic, publish_batch};
 use tokio::io::AsyncWriteExt;
 
@@ -72,4 +73,38 @@ async fn records_requests_connections_and_sizes_are_counted() {
     assert!(text.contains("\nrivven_proxy_disk_writable_bytes ") && !text.contains("made-up"));
     drop(client);
     eventually("the connection's end", async || has("connections 0").await).await;
+}
+
+#[tokio::test]
+async fn a_failure_is_counted_from_zero() {
+    let pod = Pod::inspecting();
+    let _running = pod.start().await;
+    let series = r#"rivven_proxy_operations_total{operation="PublishBatch",outcome="invalid"}"#;
+    let counts = async |count: u32| scrape(&pod).await.contains(&format!("{series} {count}\n"));
+    assert!(counts(0).await);
+    let refused = publish_batch("wal", 0, ["refused"]);
+    pod.stranger().await.fails(&refused, "INVALID").await;
+    eventually("the failure", async || counts(1).await).await;
+}
+
+#[tokio::test]
+async fn the_proxy_serves_its_own_series_while_the_broker_hangs() {
+    let pod = Pod::inspecting();
+    let (_proxy, mut broker) = pod.start().await;
+    for (signal, is_up) in [(Signal::STOP, false), (Signal::CONT, true)] {
+        broker.process.signal(signal);
+        let line = format!("\nrivven_proxy_broker_up {}\n", u8::from(is_up));
+        // A signal takes a moment to reach all threads.
+        eventually(&line, async || {
+            let text = in_time(scrape(&pod)).await;
+            assert!(
+                text.contains(" 200 OK") && text.contains("\nrivven_proxy_connections "),
+                "{text}"
+            );
+            text.contains(&line) && text.contains("rivven_info") == is_up
+        })
+        .await;
+    }
+    broker.process.kill();
+    assert_eq!(pod.get("/metrics").await.0, 502);
 }

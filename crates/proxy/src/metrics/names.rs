@@ -1,0 +1,48 @@
+//! The values of the label `operation`.
+
+/// For a request that is none of [`OPERATIONS`].
+pub(crate) const UNKNOWN_OPERATION: &str = "Unknown";
+
+/// In the order of `Request`, which numbers them.
+pub(crate) const OPERATIONS: [&str; 40] = [
+    "Authenticate",
+    "SaslAuthenticate",
+    "ScramClientFirst",
+    "ScramClientFinal",
+    "Publish",
+    "Consume",
+    "CreateTopic",
+    "ListTopics",
+    "DeleteTopic",
+    "CommitOffset",
+    "GetOffset",
+    "GetMetadata",
+    "GetClusterMetadata",
+    "Ping",
+    "GetOffsetBounds",
+    "ListGroups",
+    "DescribeGroup",
+    "DeleteGroup",
+    "GetOffsetForTimestamp",
+    "InitProducerId",
+    "IdempotentPublish",
+    "BeginTransaction",
+    "AddPartitionsToTxn",
+    "TransactionalPublish",
+    "AddOffsetsToTxn",
+    "CommitTransaction",
+    "AbortTransaction",
+    "DescribeQuotas",
+    "AlterQuotas",
+    "AlterTopicConfig",
+    "CreatePartitions",
+    "DeleteRecords",
+    "DescribeTopicConfigs",
+    "Handshake",
+    "JoinGroup",
+    "SyncGroup",
+    "Heartbeat",
+    "LeaveGroup",
+    "PublishBatch",
+    "IdempotentPublishBatch",
+];

@@ -424,8 +424,8 @@ reasons! {
 
     /// This broker version does not support access rules.
     NoAlert: NotSupportedByBroker => "Use a broker version that enforces access rules. Until then, restrict clients with `networkPolicy.clientsFrom`.",
-    /// The cluster does not check logins, so users and access rules have no effect.
-    NoAlert: AuthenticationOff => "Set `auth.enabled` of the RivvenCluster, and for access rules also `auth.rbac.enabled`.",
+    /// No proxy checks logins for the cluster, so passwords of users and access rules protect nothing.
+    NoAlert: AuthenticationOff => "To require logins, set `auth.enabled` of the RivvenCluster, and for access rules also `auth.rbac.enabled`. Brokers that check logins themselves take their users only from `auth.scramSecretName`.",
     /// The access rules are not in the brokers' ConfigMap yet.
     Warning: AclsNotWritten => "Wait; if it persists, check whether the RivvenCluster is paused or this topic's spec is refused. The previous rules stay meanwhile.",
     /// The access rules of all topics do not fit into the cluster's ConfigMap or Secret. The largest rule

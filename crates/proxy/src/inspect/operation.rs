@@ -3,57 +3,14 @@
 use rivven_protocol::WireFormat;
 
 use crate::frames::{HEADER, LENGTH};
-
-/// In the order of `Request`, which numbers them.
-const NAMES: [&str; 40] = [
-    "Authenticate",
-    "SaslAuthenticate",
-    "ScramClientFirst",
-    "ScramClientFinal",
-    "Publish",
-    "Consume",
-    "CreateTopic",
-    "ListTopics",
-    "DeleteTopic",
-    "CommitOffset",
-    "GetOffset",
-    "GetMetadata",
-    "GetClusterMetadata",
-    "Ping",
-    "GetOffsetBounds",
-    "ListGroups",
-    "DescribeGroup",
-    "DeleteGroup",
-    "GetOffsetForTimestamp",
-    "InitProducerId",
-    "IdempotentPublish",
-    "BeginTransaction",
-    "AddPartitionsToTxn",
-    "TransactionalPublish",
-    "AddOffsetsToTxn",
-    "CommitTransaction",
-    "AbortTransaction",
-    "DescribeQuotas",
-    "AlterQuotas",
-    "AlterTopicConfig",
-    "CreatePartitions",
-    "DeleteRecords",
-    "DescribeTopicConfigs",
-    "Handshake",
-    "JoinGroup",
-    "SyncGroup",
-    "Heartbeat",
-    "LeaveGroup",
-    "PublishBatch",
-    "IdempotentPublishBatch",
-];
+use crate::metrics::{OPERATIONS, UNKNOWN_OPERATION};
 
 pub(super) fn name(frame: &[u8]) -> &'static str {
     let is_postcard = frame.get(LENGTH) == Some(&WireFormat::Postcard.as_byte());
     let number = frame.get(HEADER).filter(|_| is_postcard);
     number
-        .and_then(|it| NAMES.get(usize::from(*it)))
-        .unwrap_or(&"Unknown")
+        .and_then(|it| OPERATIONS.get(usize::from(*it)))
+        .unwrap_or(&UNKNOWN_OPERATION)
 }
 
 #[cfg(test)]
@@ -65,7 +22,7 @@ mod tests {
     #[test]
     fn the_names_are_those_of_the_protocol() {
         let error = serde_json::from_str::<Request>(r#""Unknown""#).unwrap_err();
-        let expected = format!("one of `{}` at", NAMES.join("`, `"));
+        let expected = format!("one of `{}` at", OPERATIONS.join("`, `"));
         assert!(error.to_string().contains(&expected), "{error}");
     }
 }

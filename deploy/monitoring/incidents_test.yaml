@@ -79,6 +79,72 @@ tests:
       - expr: 'ALERTS'
         eval_time: 85m
         exp_samples: []
+  - name: the broker hangs
+    interval: 1m
+    input_series:
+      - series: 'rivven_operator_object_cluster{kind="RivvenCluster",namespace="a",name="x",cluster_namespace="a",cluster_name="x"}'
+        values: 1x90
+      - series: 'rivven_operator_object_cluster{kind="RivvenTopic",namespace="a",name="orders",cluster_namespace="a",cluster_name="x"}'
+        values: 1x90
+      - series: 'rivven_operator_object_cluster{kind="RivvenConnect",namespace="team",name="flow",cluster_namespace="a",cluster_name="x"}'
+        values: 1x90
+      - series: 'rivven_operator_object_cluster{kind="RivvenBackup",namespace="a",name="orders",cluster_namespace="a",cluster_name="x"}'
+        values: 1x90
+      - series: 'rivven_operator_leader'
+        values: 1x90
+      - series: 'rivven_operator_object_phase{kind="RivvenCluster",namespace="a",name="x",phase="Degraded"}'
+        values: _x5 1x70 stale
+      - series: 'rivven_operator_condition{kind="RivvenCluster",namespace="a",name="x",type="Ready",status="False",reason="BrokerSilent"}'
+        values: _x5 1x70 stale
+      - series: 'rivven_operator_reason{kind="RivvenCluster",namespace="a",name="x",reason="BrokerSilent",severity="warning"}'
+        values: _x5 1x70 stale
+      - series: 'rivven_operator_blocked{kind="RivvenCluster",namespace="a",name="x",reason="BrokerSilent"}'
+        values: _x5 1x70 stale
+      - series: 'rivven_operator_object_phase{kind="RivvenTopic",namespace="a",name="orders",phase="Degraded"}'
+        values: _x5 1x70 stale
+      - series: 'rivven_operator_condition{kind="RivvenTopic",namespace="a",name="orders",type="Ready",status="False",reason="ClusterNotReady"}'
+        values: _x5 1x70 stale
+      - series: 'rivven_operator_object_phase{kind="RivvenConnect",namespace="team",name="flow",phase="Degraded"}'
+        values: _x5 1x70 stale
+      - series: 'rivven_operator_condition{kind="RivvenConnect",namespace="team",name="flow",type="Ready",status="False",reason="ClusterNotReady"}'
+        values: _x5 1x70 stale
+      - series: 'rivven_broker_ready{namespace="a",name="x",broker="0"}'
+        values: 1x4 0x70 1x15
+      - series: 'rivven_operator_condition{kind="RivvenCluster",namespace="a",name="x",type="VolumesFilling",status="True",reason="VolumeFiguresMissing"}'
+        values: _x5 1x70 stale
+      - series: 'rivven_operator_reason{kind="RivvenCluster",namespace="a",name="x",reason="VolumeFiguresMissing",severity="warning"}'
+        values: _x5 1x70 stale
+      - series: 'rivven_proxy_broker_up{namespace="a",name="x",pod="rivven-x-0"}'
+        values: 1x3 0x70 1x16
+    promql_expr_test:
+      - expr: 'count by (alertname) (max_over_time(ALERTS{alertstate="firing"}[2h]))'
+        eval_time: 85m
+        exp_samples: [{ labels: '{alertname="RivvenNodeDown"}', value: 1 }]
+      - expr: 'ALERTS'
+        eval_time: 85m
+        exp_samples: []
+  - name: the broker hangs, and only its proxy reports that
+    interval: 1m
+    input_series:
+      - series: 'rivven_operator_object_cluster{kind="RivvenCluster",namespace="a",name="x",cluster_namespace="a",cluster_name="x"}'
+        values: 1x90
+      - series: 'rivven_operator_object_cluster{kind="RivvenTopic",namespace="a",name="orders",cluster_namespace="a",cluster_name="x"}'
+        values: 1x90
+      - series: 'rivven_operator_object_cluster{kind="RivvenConnect",namespace="team",name="flow",cluster_namespace="a",cluster_name="x"}'
+        values: 1x90
+      - series: 'rivven_operator_object_cluster{kind="RivvenBackup",namespace="a",name="orders",cluster_namespace="a",cluster_name="x"}'
+        values: 1x90
+      - series: 'rivven_operator_leader'
+        values: 1x90
+      - series: 'rivven_proxy_broker_up{namespace="a",name="x",pod="rivven-x-0"}'
+        values: 1x4 0x70 1x15
+    promql_expr_test:
+      - expr: 'count by (alertname) (max_over_time(ALERTS{alertstate="firing"}[2h]))'
+        eval_time: 85m
+        exp_samples: [{ labels: '{alertname="RivvenNodeDown"}', value: 1 }]
+      - expr: 'ALERTS'
+        eval_time: 85m
+        exp_samples: []
   - name: a scrape is missed, and the broker recovers for a minute
     interval: 1m
     input_series:

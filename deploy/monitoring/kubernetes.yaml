@@ -121,7 +121,8 @@ spec:
             runbook_url: docs/on-call.md#no-records-are-accepted
             summary: Broker {{ $labels.broker }} of cluster {{ $labels.namespace }}/{{ $labels.name
               }} is down
-          expr: max by (namespace, name, broker) (max_over_time((rivven_broker_ready == 0)[2m:15s]))
+          expr: max by (namespace, name, broker) (max_over_time((rivven_broker_ready == 0 or
+            label_replace(rivven_proxy_broker_up == 0, "broker", "0", "", ""))[2m:15s]))
           for: 6m
           labels:
             severity: critical

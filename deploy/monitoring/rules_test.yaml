@@ -1469,6 +1469,8 @@ tests:
         values: 0+1x120
       - series: 'rivven_proxy_connections{namespace="a",name="a",pod="a"}'
         values: 1x120
+      - series: 'rivven_proxy_broker_up{namespace="a",name="a",pod="a"}'
+        values: 1x120
       - series: 'rivven_proxy_topic_disk_bytes{namespace="a",name="a",pod="a",topic="a"}'
         values: 1x120
       - series: 'rivven_connect_uptime_seconds{namespace="a",name="a",pod="a"}'
@@ -1534,52 +1536,52 @@ tests:
       - expr: 'max by (namespace, name, broker) (rivven_broker_restarts{namespace=~".*",name=~"another"})'
         eval_time: 120m
         exp_samples: []
-      - expr: 'group(topk(20, max by (namespace, name, topic) (rate(rivven_proxy_records_in_total{namespace=~".*",name=~"a"}[5m]))))'
+      - expr: 'group(topk(20, max by (namespace, name, topic) (((rivven_proxy_records_in_total{namespace=~".*",name=~"a",topic!~"rivven-operator-canary-.*"} * 1000 / 300000 and count_over_time(rivven_proxy_records_in_total{namespace=~".*",name=~"a",topic!~"rivven-operator-canary-.*"}[5m]) < on (job, instance, pod) group_left () max by (job, instance, pod) (count_over_time(rivven_proxy_connections{namespace=~".*",name=~"a"}[5m]))) or rate(rivven_proxy_records_in_total{namespace=~".*",name=~"a",topic!~"rivven-operator-canary-.*"}[5m])))))'
         eval_time: 120m
         exp_samples: [{ labels: '{}', value: 1 }]
-      - expr: 'topk(20, max by (namespace, name, topic) (rate(rivven_proxy_records_in_total{namespace=~".*",name=~"another"}[5m])))'
+      - expr: 'topk(20, max by (namespace, name, topic) (((rivven_proxy_records_in_total{namespace=~".*",name=~"another",topic!~"rivven-operator-canary-.*"} * 1000 / 300000 and count_over_time(rivven_proxy_records_in_total{namespace=~".*",name=~"another",topic!~"rivven-operator-canary-.*"}[5m]) < on (job, instance, pod) group_left () max by (job, instance, pod) (count_over_time(rivven_proxy_connections{namespace=~".*",name=~"another"}[5m]))) or rate(rivven_proxy_records_in_total{namespace=~".*",name=~"another",topic!~"rivven-operator-canary-.*"}[5m]))))'
         eval_time: 120m
         exp_samples: []
-      - expr: 'group(topk(20, max by (namespace, name, topic) (rate(rivven_proxy_records_out_total{namespace=~".*",name=~"a"}[5m]))))'
+      - expr: 'group(topk(20, max by (namespace, name, topic) (((rivven_proxy_records_out_total{namespace=~".*",name=~"a",topic!~"rivven-operator-canary-.*"} * 1000 / 300000 and count_over_time(rivven_proxy_records_out_total{namespace=~".*",name=~"a",topic!~"rivven-operator-canary-.*"}[5m]) < on (job, instance, pod) group_left () max by (job, instance, pod) (count_over_time(rivven_proxy_connections{namespace=~".*",name=~"a"}[5m]))) or rate(rivven_proxy_records_out_total{namespace=~".*",name=~"a",topic!~"rivven-operator-canary-.*"}[5m])))))'
         eval_time: 120m
         exp_samples: [{ labels: '{}', value: 1 }]
-      - expr: 'topk(20, max by (namespace, name, topic) (rate(rivven_proxy_records_out_total{namespace=~".*",name=~"another"}[5m])))'
+      - expr: 'topk(20, max by (namespace, name, topic) (((rivven_proxy_records_out_total{namespace=~".*",name=~"another",topic!~"rivven-operator-canary-.*"} * 1000 / 300000 and count_over_time(rivven_proxy_records_out_total{namespace=~".*",name=~"another",topic!~"rivven-operator-canary-.*"}[5m]) < on (job, instance, pod) group_left () max by (job, instance, pod) (count_over_time(rivven_proxy_connections{namespace=~".*",name=~"another"}[5m]))) or rate(rivven_proxy_records_out_total{namespace=~".*",name=~"another",topic!~"rivven-operator-canary-.*"}[5m]))))'
         eval_time: 120m
         exp_samples: []
-      - expr: 'group(topk(20, max by (namespace, name, topic) (rate(rivven_proxy_record_bytes_in_total{namespace=~".*",name=~"a"}[5m]))))'
+      - expr: 'group(topk(20, max by (namespace, name, topic) (((rivven_proxy_record_bytes_in_total{namespace=~".*",name=~"a",topic!~"rivven-operator-canary-.*"} * 1000 / 300000 and count_over_time(rivven_proxy_record_bytes_in_total{namespace=~".*",name=~"a",topic!~"rivven-operator-canary-.*"}[5m]) < on (job, instance, pod) group_left () max by (job, instance, pod) (count_over_time(rivven_proxy_connections{namespace=~".*",name=~"a"}[5m]))) or rate(rivven_proxy_record_bytes_in_total{namespace=~".*",name=~"a",topic!~"rivven-operator-canary-.*"}[5m])))))'
         eval_time: 120m
         exp_samples: [{ labels: '{}', value: 1 }]
-      - expr: 'topk(20, max by (namespace, name, topic) (rate(rivven_proxy_record_bytes_in_total{namespace=~".*",name=~"another"}[5m])))'
+      - expr: 'topk(20, max by (namespace, name, topic) (((rivven_proxy_record_bytes_in_total{namespace=~".*",name=~"another",topic!~"rivven-operator-canary-.*"} * 1000 / 300000 and count_over_time(rivven_proxy_record_bytes_in_total{namespace=~".*",name=~"another",topic!~"rivven-operator-canary-.*"}[5m]) < on (job, instance, pod) group_left () max by (job, instance, pod) (count_over_time(rivven_proxy_connections{namespace=~".*",name=~"another"}[5m]))) or rate(rivven_proxy_record_bytes_in_total{namespace=~".*",name=~"another",topic!~"rivven-operator-canary-.*"}[5m]))))'
         eval_time: 120m
         exp_samples: []
-      - expr: 'group(topk(20, max by (namespace, name, topic) (rate(rivven_proxy_record_bytes_out_total{namespace=~".*",name=~"a"}[5m]))))'
+      - expr: 'group(topk(20, max by (namespace, name, topic) (((rivven_proxy_record_bytes_out_total{namespace=~".*",name=~"a",topic!~"rivven-operator-canary-.*"} * 1000 / 300000 and count_over_time(rivven_proxy_record_bytes_out_total{namespace=~".*",name=~"a",topic!~"rivven-operator-canary-.*"}[5m]) < on (job, instance, pod) group_left () max by (job, instance, pod) (count_over_time(rivven_proxy_connections{namespace=~".*",name=~"a"}[5m]))) or rate(rivven_proxy_record_bytes_out_total{namespace=~".*",name=~"a",topic!~"rivven-operator-canary-.*"}[5m])))))'
         eval_time: 120m
         exp_samples: [{ labels: '{}', value: 1 }]
-      - expr: 'topk(20, max by (namespace, name, topic) (rate(rivven_proxy_record_bytes_out_total{namespace=~".*",name=~"another"}[5m])))'
+      - expr: 'topk(20, max by (namespace, name, topic) (((rivven_proxy_record_bytes_out_total{namespace=~".*",name=~"another",topic!~"rivven-operator-canary-.*"} * 1000 / 300000 and count_over_time(rivven_proxy_record_bytes_out_total{namespace=~".*",name=~"another",topic!~"rivven-operator-canary-.*"}[5m]) < on (job, instance, pod) group_left () max by (job, instance, pod) (count_over_time(rivven_proxy_connections{namespace=~".*",name=~"another"}[5m]))) or rate(rivven_proxy_record_bytes_out_total{namespace=~".*",name=~"another",topic!~"rivven-operator-canary-.*"}[5m]))))'
         eval_time: 120m
         exp_samples: []
-      - expr: 'group(histogram_quantile(0.99, max by (namespace, name, operation, le) (rate(rivven_proxy_operation_duration_seconds_bucket{namespace=~".*",name=~"a",operation=~".*Publish.*"}[5m]))))'
+      - expr: 'group(histogram_quantile(0.99, max by (namespace, name, operation, le) (rate(rivven_proxy_operation_duration_seconds_bucket{namespace=~".*",name=~"a",operation=~".*Publish.*"}[5m]))) >= 0)'
         eval_time: 120m
         exp_samples: [{ labels: '{}', value: 1 }]
-      - expr: 'histogram_quantile(0.99, max by (namespace, name, operation, le) (rate(rivven_proxy_operation_duration_seconds_bucket{namespace=~".*",name=~"another",operation=~".*Publish.*"}[5m])))'
+      - expr: 'histogram_quantile(0.99, max by (namespace, name, operation, le) (rate(rivven_proxy_operation_duration_seconds_bucket{namespace=~".*",name=~"another",operation=~".*Publish.*"}[5m]))) >= 0'
         eval_time: 120m
         exp_samples: []
-      - expr: 'group(histogram_quantile(0.99, max by (namespace, name, operation, le) (rate(rivven_proxy_operation_duration_seconds_bucket{namespace=~".*",name=~"a",operation="Consume"}[5m]))))'
+      - expr: 'group(histogram_quantile(0.99, max by (namespace, name, operation, le) (rate(rivven_proxy_operation_duration_seconds_bucket{namespace=~".*",name=~"a",operation="Consume"}[5m]))) >= 0)'
         eval_time: 120m
         exp_samples: [{ labels: '{}', value: 1 }]
-      - expr: 'histogram_quantile(0.99, max by (namespace, name, operation, le) (rate(rivven_proxy_operation_duration_seconds_bucket{namespace=~".*",name=~"another",operation="Consume"}[5m])))'
+      - expr: 'histogram_quantile(0.99, max by (namespace, name, operation, le) (rate(rivven_proxy_operation_duration_seconds_bucket{namespace=~".*",name=~"another",operation="Consume"}[5m]))) >= 0'
         eval_time: 120m
         exp_samples: []
-      - expr: 'group(topk(10, sum without (outcome) (max by (namespace, name, operation, outcome) (rate(rivven_proxy_operations_total{namespace=~".*",name=~"a"}[5m])))))'
+      - expr: 'group(topk(10, sum without (outcome) (max by (namespace, name, operation, outcome) (((rivven_proxy_operations_total{namespace=~".*",name=~"a"} * 1000 / 300000 and count_over_time(rivven_proxy_operations_total{namespace=~".*",name=~"a"}[5m]) < on (job, instance, pod) group_left () max by (job, instance, pod) (count_over_time(rivven_proxy_connections{namespace=~".*",name=~"a"}[5m]))) or rate(rivven_proxy_operations_total{namespace=~".*",name=~"a"}[5m])))) and on (namespace, name, operation) rivven_proxy_operations_total{namespace=~".*",name=~"a"} > 0))'
         eval_time: 120m
         exp_samples: [{ labels: '{}', value: 1 }]
-      - expr: 'topk(10, sum without (outcome) (max by (namespace, name, operation, outcome) (rate(rivven_proxy_operations_total{namespace=~".*",name=~"another"}[5m]))))'
+      - expr: 'topk(10, sum without (outcome) (max by (namespace, name, operation, outcome) (((rivven_proxy_operations_total{namespace=~".*",name=~"another"} * 1000 / 300000 and count_over_time(rivven_proxy_operations_total{namespace=~".*",name=~"another"}[5m]) < on (job, instance, pod) group_left () max by (job, instance, pod) (count_over_time(rivven_proxy_connections{namespace=~".*",name=~"another"}[5m]))) or rate(rivven_proxy_operations_total{namespace=~".*",name=~"another"}[5m])))) and on (namespace, name, operation) rivven_proxy_operations_total{namespace=~".*",name=~"another"} > 0)'
         eval_time: 120m
         exp_samples: []
-      - expr: 'group(max by (namespace, name, operation, outcome) (rate(rivven_proxy_operations_total{namespace=~".*",name=~"a",outcome!~"ok|not_found|already_exists|rebalance|disconnected"}[5m])) or on (namespace, name) 0 * max by (namespace, name) (rivven_proxy_connections{namespace=~".*",name=~"a"}))'
+      - expr: 'group(max by (namespace, name, operation, outcome) (rate(rivven_proxy_operations_total{namespace=~".*",name=~"a",outcome!~"ok|not_found|already_exists|rebalance|disconnected"}[5m])) > 0 or on (namespace, name) 0 * max by (namespace, name) (rivven_proxy_connections{namespace=~".*",name=~"a"}))'
         eval_time: 120m
         exp_samples: [{ labels: '{}', value: 1 }]
-      - expr: 'max by (namespace, name, operation, outcome) (rate(rivven_proxy_operations_total{namespace=~".*",name=~"another",outcome!~"ok|not_found|already_exists|rebalance|disconnected"}[5m])) or on (namespace, name) 0 * max by (namespace, name) (rivven_proxy_connections{namespace=~".*",name=~"another"})'
+      - expr: 'max by (namespace, name, operation, outcome) (rate(rivven_proxy_operations_total{namespace=~".*",name=~"another",outcome!~"ok|not_found|already_exists|rebalance|disconnected"}[5m])) > 0 or on (namespace, name) 0 * max by (namespace, name) (rivven_proxy_connections{namespace=~".*",name=~"another"})'
         eval_time: 120m
         exp_samples: []
       - expr: 'group(max by (namespace, name) (rivven_proxy_connections{namespace=~".*",name=~"a"}))'
@@ -1588,10 +1590,10 @@ tests:
       - expr: 'max by (namespace, name) (rivven_proxy_connections{namespace=~".*",name=~"another"})'
         eval_time: 120m
         exp_samples: []
-      - expr: 'group(topk(20, sum without (topic) (max by (namespace, name, user, topic) (rate(rivven_proxy_request_bytes_total{namespace=~".*",name=~"a"}[5m])))))'
+      - expr: 'group(topk(20, sum without (topic) (max by (namespace, name, user, topic) (((rivven_proxy_request_bytes_total{namespace=~".*",name=~"a"} * 1000 / 300000 and count_over_time(rivven_proxy_request_bytes_total{namespace=~".*",name=~"a"}[5m]) < on (job, instance, pod) group_left () max by (job, instance, pod) (count_over_time(rivven_proxy_connections{namespace=~".*",name=~"a"}[5m]))) or rate(rivven_proxy_request_bytes_total{namespace=~".*",name=~"a"}[5m]))))))'
         eval_time: 120m
         exp_samples: [{ labels: '{}', value: 1 }]
-      - expr: 'topk(20, sum without (topic) (max by (namespace, name, user, topic) (rate(rivven_proxy_request_bytes_total{namespace=~".*",name=~"another"}[5m]))))'
+      - expr: 'topk(20, sum without (topic) (max by (namespace, name, user, topic) (((rivven_proxy_request_bytes_total{namespace=~".*",name=~"another"} * 1000 / 300000 and count_over_time(rivven_proxy_request_bytes_total{namespace=~".*",name=~"another"}[5m]) < on (job, instance, pod) group_left () max by (job, instance, pod) (count_over_time(rivven_proxy_connections{namespace=~".*",name=~"another"}[5m]))) or rate(rivven_proxy_request_bytes_total{namespace=~".*",name=~"another"}[5m])))))'
         eval_time: 120m
         exp_samples: []
       - expr: 'group(topk(20, max by (namespace, name, group) (rivven_consumer_lag_records{namespace=~".*",name=~"a"})))'
@@ -1606,10 +1608,10 @@ tests:
       - expr: 'topk(20, max by (namespace, name, group, topic) (rivven_consumer_topic_lag_records{namespace=~".*",name=~"another"}))'
         eval_time: 120m
         exp_samples: []
-      - expr: 'group(topk(20, max by (namespace, name, topic) (rivven_proxy_topic_disk_bytes{namespace=~".*",name=~"a"})))'
+      - expr: 'group(topk(20, max by (namespace, name, topic) (rivven_proxy_topic_disk_bytes{namespace=~".*",name=~"a",topic!~"rivven-operator-canary-.*"})))'
         eval_time: 120m
         exp_samples: [{ labels: '{}', value: 1 }]
-      - expr: 'topk(20, max by (namespace, name, topic) (rivven_proxy_topic_disk_bytes{namespace=~".*",name=~"another"}))'
+      - expr: 'topk(20, max by (namespace, name, topic) (rivven_proxy_topic_disk_bytes{namespace=~".*",name=~"another",topic!~"rivven-operator-canary-.*"}))'
         eval_time: 120m
         exp_samples: []
       - expr: 'group((max by (namespace, name, broker) (rivven_broker_volume_used_bytes) / (max by (namespace, name, broker) (rivven_broker_volume_used_bytes) + (min by (namespace, name, broker) (rivven_broker_volume_writable_bytes or rivven_broker_volume_capacity_bytes - rivven_broker_volume_used_bytes)))) and on (namespace, name) rivven_operator_object_phase{kind="RivvenCluster",namespace=~".*",name=~"a"})'
@@ -1624,10 +1626,10 @@ tests:
       - expr: '(min by (namespace, name, broker) (rivven_broker_volume_writable_bytes or rivven_broker_volume_capacity_bytes - rivven_broker_volume_used_bytes)) and on (namespace, name) rivven_operator_object_phase{kind="RivvenCluster",namespace=~".*",name=~"another"}'
         eval_time: 120m
         exp_samples: []
-      - expr: 'group(clamp_max((min by (namespace, name, broker) (rivven_broker_volume_writable_bytes or rivven_broker_volume_capacity_bytes - rivven_broker_volume_used_bytes)) / clamp_min(-deriv((min by (namespace, name, broker) (rivven_broker_volume_writable_bytes or rivven_broker_volume_capacity_bytes - rivven_broker_volume_used_bytes))[30m:30s]), 0.001), 30 * 86400) and on (namespace, name) rivven_operator_object_phase{kind="RivvenCluster",namespace=~".*",name=~"a"})'
+      - expr: 'group(clamp((min by (namespace, name, broker) (rivven_broker_volume_writable_bytes or rivven_broker_volume_capacity_bytes - rivven_broker_volume_used_bytes)) / clamp_min(-deriv((min by (namespace, name, broker) (rivven_broker_volume_writable_bytes or rivven_broker_volume_capacity_bytes - rivven_broker_volume_used_bytes))[30m:30s]), 0.001), 60, 30 * 86400) and on (namespace, name) rivven_operator_object_phase{kind="RivvenCluster",namespace=~".*",name=~"a"})'
         eval_time: 120m
         exp_samples: [{ labels: '{}', value: 1 }]
-      - expr: 'clamp_max((min by (namespace, name, broker) (rivven_broker_volume_writable_bytes or rivven_broker_volume_capacity_bytes - rivven_broker_volume_used_bytes)) / clamp_min(-deriv((min by (namespace, name, broker) (rivven_broker_volume_writable_bytes or rivven_broker_volume_capacity_bytes - rivven_broker_volume_used_bytes))[30m:30s]), 0.001), 30 * 86400) and on (namespace, name) rivven_operator_object_phase{kind="RivvenCluster",namespace=~".*",name=~"another"}'
+      - expr: 'clamp((min by (namespace, name, broker) (rivven_broker_volume_writable_bytes or rivven_broker_volume_capacity_bytes - rivven_broker_volume_used_bytes)) / clamp_min(-deriv((min by (namespace, name, broker) (rivven_broker_volume_writable_bytes or rivven_broker_volume_capacity_bytes - rivven_broker_volume_used_bytes))[30m:30s]), 0.001), 60, 30 * 86400) and on (namespace, name) rivven_operator_object_phase{kind="RivvenCluster",namespace=~".*",name=~"another"}'
         eval_time: 120m
         exp_samples: []
       - expr: 'group(max by (namespace, name, phase) (rivven_operator_object_phase{kind="RivvenBackup"}) and on (namespace, name) rivven_operator_object_cluster{kind="RivvenBackup",cluster_namespace=~".*",cluster_name=~"a"})'
@@ -1753,21 +1755,105 @@ tests:
       - expr: 'group(max by (namespace, kind) (rivven_operator_blind) or on () 0 * max(rivven_operator_leader))'
         eval_time: 120m
         exp_samples: [{ labels: '{}', value: 1 }]
-      - expr: 'group(sum by (kind, outcome) (rate(rivven_operator_reconciles_total[5m])))'
+      - expr: 'group(sum by (kind, outcome) (((rivven_operator_reconciles_total * 1000 / 300000 and count_over_time(rivven_operator_reconciles_total[5m]) < on (job, instance, pod) group_left () max by (job, instance, pod) (count_over_time(rivven_operator_leader[5m]))) or rate(rivven_operator_reconciles_total[5m]))))'
         eval_time: 120m
         exp_samples: [{ labels: '{}', value: 1 }]
-      - expr: 'group(sum by (kind, category) (rate(rivven_operator_reconcile_errors_total[5m])) or on () 0 * max(rivven_operator_leader))'
+      - expr: 'group(sum by (kind, category) (rate(rivven_operator_reconcile_errors_total[5m])) > 0 or on () 0 * max(rivven_operator_leader))'
         eval_time: 120m
         exp_samples: [{ labels: '{}', value: 1 }]
-      - expr: 'group(histogram_quantile(0.99, sum by (kind, le) (rate(rivven_operator_reconcile_duration_seconds_bucket[5m]))))'
+      - expr: 'group(histogram_quantile(0.99, sum by (kind, le) (rate(rivven_operator_reconcile_duration_seconds_bucket[5m]))) >= 0)'
         eval_time: 120m
         exp_samples: [{ labels: '{}', value: 1 }]
-      - expr: 'group(topk(10, histogram_quantile(0.99, sum by (operation, le) (rate(rivven_operator_broker_call_duration_seconds_bucket[5m])))))'
+      - expr: 'group(topk(10, histogram_quantile(0.99, sum by (operation, le) (rate(rivven_operator_broker_call_duration_seconds_bucket[5m]))) >= 0))'
         eval_time: 120m
         exp_samples: [{ labels: '{}', value: 1 }]
-      - expr: 'group(topk(10, sum by (operation, outcome) (rate(rivven_operator_broker_calls_total[5m]))))'
+      - expr: 'group(topk(10, sum by (operation, outcome) (((rivven_operator_broker_calls_total * 1000 / 300000 and count_over_time(rivven_operator_broker_calls_total[5m]) < on (job, instance, pod) group_left () max by (job, instance, pod) (count_over_time(rivven_operator_leader[5m]))) or rate(rivven_operator_broker_calls_total[5m])))))'
         eval_time: 120m
         exp_samples: [{ labels: '{}', value: 1 }]
-      - expr: 'group(topk(10, sum by (kind, step, outcome) (rate(rivven_operator_steps_total[5m]))))'
+      - expr: 'group(topk(10, sum by (kind, step, outcome) (((rivven_operator_steps_total * 1000 / 300000 and count_over_time(rivven_operator_steps_total[5m]) < on (job, instance, pod) group_left () max by (job, instance, pod) (count_over_time(rivven_operator_leader[5m]))) or rate(rivven_operator_steps_total[5m])))))'
         eval_time: 120m
         exp_samples: [{ labels: '{}', value: 1 }]
+  - name: the first records of a topic are shown for one interval, and those of the canary never
+    interval: 1m
+    input_series:
+      - series: 'rivven_proxy_connections'
+        values: 1x60
+      - series: 'rivven_proxy_records_in_total{topic="new"}'
+        values: _x58 300x2
+      - series: 'rivven_proxy_records_in_total{topic="earlier"}'
+        values: _x52 300x8
+      - series: 'rivven_proxy_records_in_total{topic="steady"}'
+        values: 9000+120x60
+      - series: 'rivven_proxy_records_in_total{topic="rivven-operator-canary-1"}'
+        values: 0+1x60
+    promql_expr_test:
+      - expr: 'topk(20, max by (namespace, name, topic) (((rivven_proxy_records_in_total{namespace=~".*",name=~".*",topic!~"rivven-operator-canary-.*"} * 1000 / 300000 and count_over_time(rivven_proxy_records_in_total{namespace=~".*",name=~".*",topic!~"rivven-operator-canary-.*"}[5m]) < on (job, instance, pod) group_left () max by (job, instance, pod) (count_over_time(rivven_proxy_connections{namespace=~".*",name=~".*"}[5m]))) or rate(rivven_proxy_records_in_total{namespace=~".*",name=~".*",topic!~"rivven-operator-canary-.*"}[5m]))))'
+        eval_time: 60m
+        exp_samples: [{ labels: '{topic="new"}', value: 1 }, { labels: '{topic="earlier"}', value: 0 }, { labels: '{topic="steady"}', value: 2 }]
+  - name: neither a gap in the scrapes nor a second monitor shows old records as a burst
+    interval: 1m
+    input_series:
+      - series: 'rivven_proxy_connections{job="first"}'
+        values: 1 stale _x55 1x3
+      - series: 'rivven_proxy_records_in_total{job="first",topic="old"}'
+        values: 9000 stale _x55 9000x3
+      - series: 'rivven_proxy_connections{job="second"}'
+        values: _x59 1 1
+      - series: 'rivven_proxy_records_in_total{job="second",topic="old"}'
+        values: _x59 9000 9000
+    promql_expr_test:
+      - expr: 'topk(20, max by (namespace, name, topic) (((rivven_proxy_records_in_total{namespace=~".*",name=~".*",topic!~"rivven-operator-canary-.*"} * 1000 / 300000 and count_over_time(rivven_proxy_records_in_total{namespace=~".*",name=~".*",topic!~"rivven-operator-canary-.*"}[5m]) < on (job, instance, pod) group_left () max by (job, instance, pod) (count_over_time(rivven_proxy_connections{namespace=~".*",name=~".*"}[5m]))) or rate(rivven_proxy_records_in_total{namespace=~".*",name=~".*",topic!~"rivven-operator-canary-.*"}[5m]))))'
+        eval_time: 60m
+        exp_samples: [{ labels: '{topic="old"}', value: 0 }]
+  - name: only the failures that have happened are shown
+    interval: 1m
+    input_series:
+      - series: 'rivven_proxy_connections'
+        values: 1x60
+      - series: 'rivven_proxy_operations_total{outcome="denied"}'
+        values: 0+60x60
+      - series: 'rivven_proxy_operations_total{outcome="invalid"}'
+        values: 0x60
+    promql_expr_test:
+      - expr: 'max by (namespace, name, operation, outcome) (rate(rivven_proxy_operations_total{namespace=~".*",name=~".*",outcome!~"ok|not_found|already_exists|rebalance|disconnected"}[5m])) > 0 or on (namespace, name) 0 * max by (namespace, name) (rivven_proxy_connections{namespace=~".*",name=~".*"})'
+        eval_time: 60m
+        exp_samples: [{ labels: '{outcome="denied"}', value: 1 }]
+  - name: the first failed steps are shown
+    interval: 1m
+    input_series:
+      - series: 'rivven_operator_leader'
+        values: 1x60
+      - series: 'rivven_operator_steps_total{outcome="failed"}'
+        values: _x58 300x2
+    promql_expr_test:
+      - expr: 'topk(10, sum by (kind, step, outcome) (((rivven_operator_steps_total * 1000 / 300000 and count_over_time(rivven_operator_steps_total[5m]) < on (job, instance, pod) group_left () max by (job, instance, pod) (count_over_time(rivven_operator_leader[5m]))) or rate(rivven_operator_steps_total[5m]))))'
+        eval_time: 60m
+        exp_samples: [{ labels: '{outcome="failed"}', value: 1 }]
+  - name: an idle operation puts no NaN beside the line of a busy one
+    interval: 1m
+    input_series:
+      - series: 'rivven_proxy_operation_duration_seconds_bucket{operation="Publish",le="1"}'
+        values: 1x60
+      - series: 'rivven_proxy_operation_duration_seconds_bucket{operation="Publish",le="+Inf"}'
+        values: 1x60
+      - series: 'rivven_proxy_operation_duration_seconds_bucket{operation="PublishBatch",le="1"}'
+        values: 0+60x60
+      - series: 'rivven_proxy_operation_duration_seconds_bucket{operation="PublishBatch",le="+Inf"}'
+        values: 0+60x60
+    promql_expr_test:
+      - expr: 'histogram_quantile(0.99, max by (namespace, name, operation, le) (rate(rivven_proxy_operation_duration_seconds_bucket{namespace=~".*",name=~".*",operation=~".*Publish.*"}[5m]))) >= 0'
+        eval_time: 60m
+        exp_samples: [{ labels: '{operation="PublishBatch"}', value: 0.99 }]
+  - name: a full disk and an idle one stay on the logarithmic axis
+    interval: 1m
+    input_series:
+      - series: 'rivven_operator_object_phase{kind="RivvenCluster"}'
+        values: 1x60
+      - series: 'rivven_broker_volume_writable_bytes{broker="0"}'
+        values: 0x60
+      - series: 'rivven_broker_volume_writable_bytes{broker="1"}'
+        values: 1000000x60
+    promql_expr_test:
+      - expr: 'clamp((min by (namespace, name, broker) (rivven_broker_volume_writable_bytes or rivven_broker_volume_capacity_bytes - rivven_broker_volume_used_bytes)) / clamp_min(-deriv((min by (namespace, name, broker) (rivven_broker_volume_writable_bytes or rivven_broker_volume_capacity_bytes - rivven_broker_volume_used_bytes))[30m:30s]), 0.001), 60, 30 * 86400) and on (namespace, name) rivven_operator_object_phase{kind="RivvenCluster",namespace=~".*",name=~".*"}'
+        eval_time: 60m
+        exp_samples: [{ labels: '{broker="0"}', value: 60 }, { labels: '{broker="1"}', value: 2592000 }]

@@ -165,6 +165,13 @@ impl Metrics {
             topics: Arc::default(),
             clusters: Arc::default(),
         };
+        // Prometheus' `increase` misses the first burst of a counter that it has not seen at zero.
+        for kind in Kind::ALL {
+            for category in Category::ALL {
+                let labels = [("kind", kind.as_str()), ("category", category.as_str())];
+                series.errors.get_or_create(&labels).inc_by(0);
+            }
+        }
         registry.register(LEADER.name, LEADER.help, series.leader.clone());
         registry.register(UNREADABLE.name, UNREADABLE.help, series.unreadable.clone());
         for (metric, family) in BACKUPS.iter().zip(&series.backups) {

@@ -199,6 +199,7 @@ async fn metrics_are_scraped_as_open_metrics() {
     for line in [
         r#"rivven_operator_reconciles_total{kind="RivvenCluster",outcome="waiting"} 1"#,
         r#"rivven_operator_reconcile_errors_total{kind="RivvenTopic",category="broker"} 1"#,
+        r#"rivven_operator_reconcile_errors_total{kind="RivvenUser",category="broker"} 0"#,
         r#"rivven_operator_reconcile_duration_seconds_count{kind="RivvenCluster"} 1"#,
         r#"rivven_operator_transitions_total{kind="RivvenCluster",from="None",to="Pending"} 1"#,
         r#"rivven_operator_illegal_transitions_total{kind="RivvenTopic",from="Ready",to="Pending"} 1"#,

@@ -1,13 +1,14 @@
-//! A firing and a silent case for each alert, and a check that each query of the dashboards returns data.
+//! A firing and a silent case for each alert, and the cases for the queries of the dashboards.
 
 use std::fmt::Write;
 
 use rivven_fsm::status::{ConditionStatus, ConditionType};
 
 use super::alert::{Alert, Trigger};
-use super::promtool::{self, expect, header, labels, quoted};
+use super::promtool::{self, expect, expect_values, header, labels, quoted};
 use super::rules;
 use crate::dashboards::checks;
+use crate::dashboards::readings::{READ_AT, READINGS};
 
 /// The minute at which the cases are evaluated: later than any alert waits.
 const SEEN_AT: u32 = 120;
@@ -78,6 +79,12 @@ pub fn file() -> String {
         if of_another != query {
             expect(&mut text, &of_another, SEEN_AT, &[]);
         }
+    }
+    for reading in READINGS {
+        let series: Vec<_> = reading.series.iter().map(ToString::to_string).collect();
+        promtool::case(&mut text, reading.name, &series);
+        text.push_str("    promql_expr_test:\n");
+        expect_values(&mut text, &reading.query(), READ_AT, reading.lines);
     }
     text
 }

@@ -8,6 +8,7 @@ use super::promtool::{case, expect, header};
 /// The values of a series that exists from minute 5 to minute 75, and is then repaired.
 const LASTING: &str = "_x5 1x70 stale";
 const BROKER: &str = r#"{namespace="a",name="x",broker="0"}"#;
+const SEEN_BY_PROXY: &str = r#"rivven_proxy_broker_up{namespace="a",name="x",pod="rivven-x-0"}"#;
 
 struct Incident {
     name: &'static str,
@@ -141,6 +142,13 @@ fn of_brokers() -> Vec<Incident> {
             .by(30, &[]),
         Incident::new("the broker is down")
             .broker_down(Reason::PodRefused)
+            .raises(&["RivvenNodeDown"]),
+        Incident::new("the broker hangs")
+            .broker_down(Reason::BrokerSilent)
+            .with(SEEN_BY_PROXY, "1x3 0x70 1x16")
+            .raises(&["RivvenNodeDown"]),
+        Incident::new("the broker hangs, and only its proxy reports that")
+            .with(SEEN_BY_PROXY, "1x4 0x70 1x15")
             .raises(&["RivvenNodeDown"]),
         Incident::new("a scrape is missed, and the broker recovers for a minute")
             .broker("ready", "0 0 stale 0 1 0x5")

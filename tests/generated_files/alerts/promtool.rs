@@ -42,11 +42,18 @@ pub fn case(text: &mut String, name: &str, series: &[String]) {
 
 /// Expects a query to return 1 for exactly these sets of labels.
 pub fn expect(text: &mut String, query: &str, minute: u32, labels: &[String]) {
-    let sample = |labels| format!("{{ labels: '{{{labels}}}', value: 1 }}");
+    let samples: Vec<_> = labels.iter().map(|it| (it.as_str(), 1.0)).collect();
+    expect_values(text, query, minute, &samples);
+}
+
+/// Expects a query to return exactly these sets of labels, with these values.
+pub fn expect_values(text: &mut String, query: &str, minute: u32, samples: &[(&str, f64)]) {
+    let sample =
+        |(labels, value): &(&str, f64)| format!("{{ labels: '{{{labels}}}', value: {value} }}");
     let _ = writeln!(
         text,
         "      - expr: {}\n        eval_time: {minute}m\n        exp_samples: [{}]",
         quoted(query),
-        labels.iter().map(sample).collect::<Vec<_>>().join(", ")
+        samples.iter().map(sample).collect::<Vec<_>>().join(", ")
     );
 }

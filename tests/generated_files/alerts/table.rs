@@ -15,7 +15,8 @@ pub const OF_CLUSTERS: &[Alert] = &[
         scope: Specific(Kind::Cluster),
         by: "namespace, name, broker",
         when: Query {
-            expr: "rivven_broker_ready == 0",
+            // A broker that hangs fails no scrape, because its proxy answers. Only a single broker has a proxy.
+            expr: r#"rivven_broker_ready == 0 or label_replace(rivven_proxy_broker_up == 0, "broker", "0", "", "")"#,
             fires: &[r#"rivven_broker_ready{namespace="a",name="x",broker="1"} 0"#],
             silent: &[r#"rivven_broker_ready{namespace="a",name="x",broker="1"} 1"#],
         },

@@ -20,6 +20,7 @@ const OF_PODS: &[(&str, &[&str])] = &[
         &["operation", "le"],
     ),
     ("rivven_proxy_connections", &[]),
+    ("rivven_proxy_broker_up", &[]),
     ("rivven_proxy_topic_disk_bytes", &["topic"]),
     ("rivven_connect_uptime_seconds", &[]),
     ("rivven_connect_source_state", &["source", "state"]),
@@ -64,12 +65,17 @@ fn expressions(dashboard: &Dashboard) -> impl Iterator<Item = String> {
 
 /// The queries of all panels, as Grafana sends them when this cluster is chosen.
 pub fn queries(cluster: &str) -> impl Iterator<Item = String> {
-    DASHBOARDS.iter().flat_map(expressions).map(move |query| {
-        query
-            .replace("$namespace", ".*")
-            .replace("$cluster", cluster)
-            .replace("$__rate_interval", "5m")
-    })
+    let all = DASHBOARDS.iter().flat_map(expressions);
+    all.map(move |query| as_sent(&query, cluster))
+}
+
+/// Fills in Grafana's variables.
+pub fn as_sent(query: &str, cluster: &str) -> String {
+    query
+        .replace("$namespace", ".*")
+        .replace("$cluster", cluster)
+        .replace("$__rate_interval_ms", "300000")
+        .replace("$__rate_interval", "5m")
 }
 
 /// Sample series of every metric, with their values.

@@ -1,7 +1,10 @@
 //! Dashboards in Grafana's format, with its built-in panels only.
 
+use rivven_fsm::Phase;
+use rivven_fsm::cluster::canary;
 use serde_json::{Value, json};
 
+use super::rates;
 use crate::queries::expand;
 
 pub struct Dashboard {
@@ -24,6 +27,7 @@ pub struct Panel {
     pub title: &'static str,
     pub shows: Shows,
     /// `$chosen` selects the series of the chosen clusters, and `$member` the objects that belong to them.
+    /// `$no_canary` leaves out the operator's own topic. For `$rate_from_zero`, see [`rates`].
     pub query: &'static str,
 }
 
@@ -31,13 +35,17 @@ pub struct Panel {
 pub enum Shows {
     /// A time series, with its unit and its legend.
     Lines(&'static str, &'static str),
+    /// Numbers of things in each state, with a legend. They are stacked, because equal numbers would cover each other.
+    Counts(&'static str),
+    /// The seconds until something fails, with a legend. A logarithmic axis keeps an hour readable beside a month.
+    TimeLeft(&'static str),
     /// The current labels of each series.
     Labels,
     /// A bar for the times at which each series exists, with its legend.
     Timeline(&'static str),
 }
 
-use Shows::{Labels, Lines, Timeline};
+use Shows::{Counts, Labels, Lines, TimeLeft, Timeline};
 
 /// The size of a panel in Grafana's grid, which has room for two side by side.
 const WIDTH: usize = 12;
@@ -105,7 +113,11 @@ impl Row {
 impl Panel {
     /// The query with only Grafana's variables left.
     pub fn expression(&self) -> String {
-        expand(self.query)
+        rates::expand(&expand(self.query))
+            .replace(
+                "$no_canary",
+                &format!(r#"topic!~"{}""#, canary::topic(".*")),
+            )
             .replace("$chosen", r#"namespace=~"$namespace",name=~"$cluster""#)
             .replace(
                 "$member",
@@ -119,18 +131,28 @@ impl Panel {
         let mut panel = json!({ "id": top + index + 1, "title": self.title, "gridPos": place, "datasource": source });
         panel["targets"] =
             json!([{ "refId": "A", "datasource": source, "expr": self.expression() }]);
+        let mut draw = |kind: &str, legend: &str, defaults: Value| {
+            panel["type"] = json!(kind);
+            panel["fieldConfig"] = json!({ "defaults": defaults, "overrides": colours(legend) });
+            panel["targets"][0]["legendFormat"] = json!(legend);
+        };
         match self.shows {
-            Lines(unit, legend) => {
-                panel["type"] = json!("timeseries");
-                panel["fieldConfig"] =
-                    json!({ "defaults": { "unit": unit, "min": 0 }, "overrides": [] });
-                panel["targets"][0]["legendFormat"] = json!(legend);
+            Lines(unit, legend) => draw("timeseries", legend, json!({ "unit": unit, "min": 0 })),
+            Counts(legend) => {
+                let stacked = json!({ "stacking": { "mode": "normal", "group": "A" }, "fillOpacity": 50, "lineInterpolation": "stepAfter" });
+                let defaults =
+                    json!({ "unit": "short", "min": 0, "decimals": 0, "custom": stacked });
+                draw("timeseries", legend, defaults);
+            }
+            TimeLeft(legend) => {
+                let axis = json!({ "scaleDistribution": { "type": "log", "log": 10 } });
+                draw("timeseries", legend, json!({ "unit": "s", "custom": axis }));
+                panel["options"] = json!({ "legend": { "showLegend": true, "displayMode": "list", "placement": "bottom", "calcs": ["lastNotNull"] } });
             }
             Timeline(legend) => {
-                panel["type"] = json!("state-timeline");
-                panel["fieldConfig"] = json!({ "defaults": { "color": { "mode": "palette-classic" } }, "overrides": [] });
+                let defaults = json!({ "color": { "mode": "palette-classic" } });
+                draw("state-timeline", legend, defaults);
                 panel["options"] = json!({ "mergeValues": true, "showValue": "never", "legend": { "showLegend": false } });
-                panel["targets"][0]["legendFormat"] = json!(legend);
             }
             Labels => {
                 panel["type"] = json!("table");
@@ -141,5 +163,32 @@ impl Panel {
             }
         }
         panel
+    }
+}
+
+/// Gives each series the colour of the phase in its legend. Grafana would colour them by their position.
+fn colours(legend: &str) -> Vec<Value> {
+    if !legend.contains("{{phase}}") {
+        return Vec::new();
+    }
+    let of_phase = |phase| {
+        json!({
+            // The names of objects have no capitals, so none can match.
+            "matcher": { "id": "byRegexp", "options": format!(r"/\b{phase}\b/") },
+            "properties": [{ "id": "color", "value": { "mode": "fixed", "fixedColor": colour(phase) } }],
+        })
+    };
+    Phase::ALL.map(of_phase).into()
+}
+
+const fn colour(phase: Phase) -> &'static str {
+    match phase {
+        Phase::Pending => "yellow",
+        Phase::Provisioning => "super-light-blue",
+        Phase::Ready => "green",
+        Phase::Scaling => "dark-blue",
+        Phase::Upgrading => "purple",
+        Phase::Degraded => "red",
+        Phase::Terminating => "gray",
     }
 }

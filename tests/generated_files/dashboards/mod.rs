@@ -2,6 +2,8 @@
 
 pub mod checks;
 mod grafana;
+mod rates;
+pub mod readings;
 mod table;
 
 pub use table::DASHBOARDS;

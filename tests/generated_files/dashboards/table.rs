@@ -1,6 +1,9 @@
 //! Every panel. A query takes the maximum before any sum, so that a pod which two monitors scrape counts once.
+//!
+//! The quantile of an idle histogram is NaN, with which Grafana can lose the axis and all other lines of a panel.
+//! `>= 0` leaves those samples out.
 
-use super::grafana::Shows::{Labels, Lines, Timeline};
+use super::grafana::Shows::{Counts, Labels, Lines, TimeLeft, Timeline};
 use super::grafana::{Dashboard, Panel, Row};
 
 pub const DASHBOARDS: &[Dashboard] = &[
@@ -52,42 +55,42 @@ pub const DASHBOARDS: &[Dashboard] = &[
                     Panel {
                         title: "Records written",
                         shows: Lines("cps", "{{namespace}}/{{name}} {{topic}}"),
-                        query: "topk(20, max by (namespace, name, topic) (rate(rivven_proxy_records_in_total{$chosen}[$__rate_interval])))",
+                        query: "topk(20, max by (namespace, name, topic) ($rate_from_zero(rivven_proxy_records_in_total{$chosen,$no_canary})))",
                     },
                     Panel {
                         title: "Records read",
                         shows: Lines("cps", "{{namespace}}/{{name}} {{topic}}"),
-                        query: "topk(20, max by (namespace, name, topic) (rate(rivven_proxy_records_out_total{$chosen}[$__rate_interval])))",
+                        query: "topk(20, max by (namespace, name, topic) ($rate_from_zero(rivven_proxy_records_out_total{$chosen,$no_canary})))",
                     },
                     Panel {
                         title: "Bytes written",
                         shows: Lines("Bps", "{{namespace}}/{{name}} {{topic}}"),
-                        query: "topk(20, max by (namespace, name, topic) (rate(rivven_proxy_record_bytes_in_total{$chosen}[$__rate_interval])))",
+                        query: "topk(20, max by (namespace, name, topic) ($rate_from_zero(rivven_proxy_record_bytes_in_total{$chosen,$no_canary})))",
                     },
                     Panel {
                         title: "Bytes read",
                         shows: Lines("Bps", "{{namespace}}/{{name}} {{topic}}"),
-                        query: "topk(20, max by (namespace, name, topic) (rate(rivven_proxy_record_bytes_out_total{$chosen}[$__rate_interval])))",
+                        query: "topk(20, max by (namespace, name, topic) ($rate_from_zero(rivven_proxy_record_bytes_out_total{$chosen,$no_canary})))",
                     },
                     Panel {
                         title: "99 % of writes take less than",
                         shows: Lines("s", "{{namespace}}/{{name}} {{operation}}"),
-                        query: r#"histogram_quantile(0.99, max by (namespace, name, operation, le) (rate(rivven_proxy_operation_duration_seconds_bucket{$chosen,operation=~".*Publish.*"}[$__rate_interval])))"#,
+                        query: r#"histogram_quantile(0.99, max by (namespace, name, operation, le) (rate(rivven_proxy_operation_duration_seconds_bucket{$chosen,operation=~".*Publish.*"}[$__rate_interval]))) >= 0"#,
                     },
                     Panel {
                         title: "99 % of reads take less than, with the wait for records",
                         shows: Lines("s", "{{namespace}}/{{name}}"),
-                        query: r#"histogram_quantile(0.99, max by (namespace, name, operation, le) (rate(rivven_proxy_operation_duration_seconds_bucket{$chosen,operation="Consume"}[$__rate_interval])))"#,
+                        query: r#"histogram_quantile(0.99, max by (namespace, name, operation, le) (rate(rivven_proxy_operation_duration_seconds_bucket{$chosen,operation="Consume"}[$__rate_interval]))) >= 0"#,
                     },
                     Panel {
                         title: "Requests",
                         shows: Lines("reqps", "{{namespace}}/{{name}} {{operation}}"),
-                        query: "topk(10, sum without (outcome) (max by (namespace, name, operation, outcome) (rate(rivven_proxy_operations_total{$chosen}[$__rate_interval]))))",
+                        query: "topk(10, sum without (outcome) (max by (namespace, name, operation, outcome) ($rate_from_zero(rivven_proxy_operations_total{$chosen}))) and on (namespace, name, operation) rivven_proxy_operations_total{$chosen} > 0)",
                     },
                     Panel {
                         title: "Requests that failed",
                         shows: Lines("reqps", "{{namespace}}/{{name}} {{operation}} {{outcome}}"),
-                        query: r#"max by (namespace, name, operation, outcome) (rate(rivven_proxy_operations_total{$chosen,outcome!~"ok|not_found|already_exists|rebalance|disconnected"}[$__rate_interval])) or on (namespace, name) 0 * max by (namespace, name) (rivven_proxy_connections{$chosen})"#,
+                        query: r#"max by (namespace, name, operation, outcome) (rate(rivven_proxy_operations_total{$chosen,outcome!~"ok|not_found|already_exists|rebalance|disconnected"}[$__rate_interval])) > 0 or on (namespace, name) 0 * max by (namespace, name) (rivven_proxy_connections{$chosen})"#,
                     },
                     Panel {
                         title: "Connections",
@@ -97,7 +100,7 @@ pub const DASHBOARDS: &[Dashboard] = &[
                     Panel {
                         title: "Bytes of requests by user",
                         shows: Lines("Bps", "{{namespace}}/{{name}} {{user}}"),
-                        query: "topk(20, sum without (topic) (max by (namespace, name, user, topic) (rate(rivven_proxy_request_bytes_total{$chosen}[$__rate_interval]))))",
+                        query: "topk(20, sum without (topic) (max by (namespace, name, user, topic) ($rate_from_zero(rivven_proxy_request_bytes_total{$chosen}))))",
                     },
                 ],
             },
@@ -124,7 +127,7 @@ pub const DASHBOARDS: &[Dashboard] = &[
                     Panel {
                         title: "Size of the largest topics",
                         shows: Lines("bytes", "{{namespace}}/{{name}} {{topic}}"),
-                        query: "topk(20, max by (namespace, name, topic) (rivven_proxy_topic_disk_bytes{$chosen}))",
+                        query: "topk(20, max by (namespace, name, topic) (rivven_proxy_topic_disk_bytes{$chosen,$no_canary}))",
                     },
                     Panel {
                         title: "Used share of the space that clients can fill",
@@ -137,9 +140,9 @@ pub const DASHBOARDS: &[Dashboard] = &[
                         query: r#"$disk_free and on (namespace, name) rivven_operator_object_phase{kind="RivvenCluster",$chosen}"#,
                     },
                     Panel {
-                        title: "Time until full at the rate of the last 30 minutes, up to 30 days",
-                        shows: Lines("s", "{{namespace}}/{{name}} {{broker}}"),
-                        query: r#"clamp_max($disk_free / clamp_min(-deriv($disk_free[30m:30s]), 0.001), 30 * 86400) and on (namespace, name) rivven_operator_object_phase{kind="RivvenCluster",$chosen}"#,
+                        title: "Time until full at the rate of the last 30 minutes, from a minute to 30 days",
+                        shows: TimeLeft("{{namespace}}/{{name}} {{broker}}"),
+                        query: r#"clamp($disk_free / clamp_min(-deriv($disk_free[30m:30s]), 0.001), 60, 30 * 86400) and on (namespace, name) rivven_operator_object_phase{kind="RivvenCluster",$chosen}"#,
                     },
                 ],
             },
@@ -283,7 +286,7 @@ pub const DASHBOARDS: &[Dashboard] = &[
                 panels: &[
                     Panel {
                         title: "Operators that lead",
-                        shows: Lines("short", "{{namespace}} {{pod}}"),
+                        shows: Counts("{{namespace}} {{pod}}"),
                         query: "rivven_operator_leader",
                     },
                     Panel {
@@ -293,17 +296,17 @@ pub const DASHBOARDS: &[Dashboard] = &[
                     },
                     Panel {
                         title: "Objects by phase",
-                        shows: Lines("short", "{{kind}} {{phase}}"),
+                        shows: Counts("{{kind}} {{phase}}"),
                         query: "count by (kind, phase) (rivven_operator_object_phase)",
                     },
                     Panel {
                         title: "What objects wait for",
-                        shows: Lines("short", "{{kind}} {{reason}}"),
+                        shows: Counts("{{kind}} {{reason}}"),
                         query: "count by (kind, reason) (rivven_operator_blocked)",
                     },
                     Panel {
                         title: "What the operator cannot read",
-                        shows: Lines("short", "{{namespace}} {{kind}}"),
+                        shows: Counts("{{namespace}} {{kind}}"),
                         query: "max by (namespace, kind) (rivven_operator_blind) or on () 0 * max(rivven_operator_leader)",
                     },
                 ],
@@ -315,32 +318,32 @@ pub const DASHBOARDS: &[Dashboard] = &[
                     Panel {
                         title: "Reconciles",
                         shows: Lines("ops", "{{kind}} {{outcome}}"),
-                        query: "sum by (kind, outcome) (rate(rivven_operator_reconciles_total[$__rate_interval]))",
+                        query: "sum by (kind, outcome) ($rate_from_zero(rivven_operator_reconciles_total))",
                     },
                     Panel {
                         title: "Reconciles that failed",
                         shows: Lines("ops", "{{kind}} {{category}}"),
-                        query: "sum by (kind, category) (rate(rivven_operator_reconcile_errors_total[$__rate_interval])) or on () 0 * max(rivven_operator_leader)",
+                        query: "sum by (kind, category) (rate(rivven_operator_reconcile_errors_total[$__rate_interval])) > 0 or on () 0 * max(rivven_operator_leader)",
                     },
                     Panel {
                         title: "99 % of reconciles take less than",
                         shows: Lines("s", "{{kind}}"),
-                        query: "histogram_quantile(0.99, sum by (kind, le) (rate(rivven_operator_reconcile_duration_seconds_bucket[$__rate_interval])))",
+                        query: "histogram_quantile(0.99, sum by (kind, le) (rate(rivven_operator_reconcile_duration_seconds_bucket[$__rate_interval]))) >= 0",
                     },
                     Panel {
                         title: "99 % of requests to brokers take less than",
                         shows: Lines("s", "{{operation}}"),
-                        query: "topk(10, histogram_quantile(0.99, sum by (operation, le) (rate(rivven_operator_broker_call_duration_seconds_bucket[$__rate_interval]))))",
+                        query: "topk(10, histogram_quantile(0.99, sum by (operation, le) (rate(rivven_operator_broker_call_duration_seconds_bucket[$__rate_interval]))) >= 0)",
                     },
                     Panel {
                         title: "Requests to brokers",
                         shows: Lines("reqps", "{{operation}} {{outcome}}"),
-                        query: "topk(10, sum by (operation, outcome) (rate(rivven_operator_broker_calls_total[$__rate_interval])))",
+                        query: "topk(10, sum by (operation, outcome) ($rate_from_zero(rivven_operator_broker_calls_total)))",
                     },
                     Panel {
                         title: "Steps",
                         shows: Lines("ops", "{{kind}} {{step}} {{outcome}}"),
-                        query: "topk(10, sum by (kind, step, outcome) (rate(rivven_operator_steps_total[$__rate_interval])))",
+                        query: "topk(10, sum by (kind, step, outcome) ($rate_from_zero(rivven_operator_steps_total)))",
                     },
                 ],
             },

@@ -3,7 +3,7 @@ groups:
   - name: rivven-clusters
     rules:
       - alert: RivvenNodeDown
-        expr: 'max by (namespace, name, broker) (max_over_time((rivven_broker_ready == 0)[2m:15s]))'
+        expr: 'max by (namespace, name, broker) (max_over_time((rivven_broker_ready == 0 or label_replace(rivven_proxy_broker_up == 0, "broker", "0", "", ""))[2m:15s]))'
         for: 6m
         labels:
           severity: critical

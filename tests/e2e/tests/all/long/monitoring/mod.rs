@@ -151,6 +151,7 @@ async fn every_panel_has_data(place: &Place, prometheus: &Prometheus) -> Result<
                 for target in items(&panel["targets"]) {
                     let query = target["expr"].as_str().context("a query")?;
                     let query = query
+                        .replace("$__rate_interval_ms", "60000")
                         .replace("$__rate_interval", "1m")
                         .replace("$namespace", &place.namespace)
                         .replace("$cluster", clusters);

@@ -11,6 +11,39 @@ permissions:
   contents: read
 
 jobs:
+  # It needs neither root nor a server, so that only the state machine can turn it red.
+  verification:
+    name: proptest-based transition verification
+    runs-on: ubuntu-24.04
+    timeout-minutes: 45
+    env:
+      CARGO_INCREMENTAL: "0"
+    steps:
+      - uses: actions/checkout@d23441a48e516b6c34aea4fa41551a30e30af803 # v6.1.0
+        with:
+          persist-credentials: false
+      - uses: actions/cache@cdf6c1fa76f9f475f3d7449005a359c84ca0f306 # v5.0.3
+        with:
+          path: |
+            ~/.cargo/registry
+            target
+          key: verification-${{ hashFiles('Cargo.lock', 'Cargo.toml', 'rust-toolchain.toml') }}
+      # Only the dependencies may come from the cache, because cargo recognizes changes of our code by their time.
+      - run: cargo clean --locked --package rivven-fsm
+      - name: Verify transitions, guards and properties
+        shell: bash # with pipefail
+        run: cargo test --locked --package rivven-fsm --test fsm 2>&1 | tee "$RUNNER_TEMP/verification"
+      - name: Summarize what was reached
+        if: ${{ !cancelled() }}
+        run: |
+          {
+            echo '## Transition verification'
+            grep -E '^(Rivven[A-Za-z]+: [0-9]|test result:)' "$RUNNER_TEMP/verification" | sort | sed 's/^/- /'
+            printf '%s\n' '' '<details><summary>How often each was reached</summary>' '' '```'
+            grep -E '^(Rivven[A-Za-z]+: [0-9]+ fixed| *[0-9]+  (edge|guard|step|property) )' "$RUNNER_TEMP/verification"
+            printf '%s\n' '```' '</details>'
+          } >>"$GITHUB_STEP_SUMMARY"
+
   test:
     runs-on: ubuntu-24.04
     timeout-minutes: 120
@@ -128,7 +161,7 @@ jobs:
 
   # It runs the build scripts of many crates, so it has no right to write.
   package:
-    needs: [test, quick-start, programs]
+    needs: [verification, test, quick-start, programs]
     runs-on: ubuntu-24.04
     steps:
       - uses: actions/checkout@d23441a48e516b6c34aea4fa41551a30e30af803 # v6.1.0

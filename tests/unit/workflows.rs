@@ -69,3 +69,15 @@ fn every_release_build_uses_the_same_cargo_auditable() {
 fn advisories_are_checked_on_a_schedule() {
     assert!(ADVISORIES.contains("- cron:") && ADVISORIES.contains("cargo xtask advisories"));
 }
+
+#[test]
+fn a_release_waits_for_the_verification_which_needs_no_root_and_no_other_job() {
+    let workflow: Value = serde_saphyr::from_str(CI).unwrap();
+    let job = &workflow["jobs"]["verification"];
+    assert!(job["needs"].is_null() && job["if"].is_null());
+    let steps = job["steps"].to_string();
+    assert!(steps.contains("--test fsm"));
+    assert!(!steps.contains("sudo") && !steps.contains("actions/prepare"));
+    let awaited = workflow["jobs"]["package"]["needs"].as_array().unwrap();
+    assert!(awaited.contains(&"verification".into()));
+}

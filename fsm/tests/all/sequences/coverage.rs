@@ -1,6 +1,6 @@
 //! Counts the edges, guards, steps and premises of properties that the sequences reach.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::fmt::Write as _;
 use std::io::Write as _;
 use std::panic::Location;
@@ -51,9 +51,26 @@ impl Coverage {
         ));
     }
 
+    fn totals(&self, items: &[Item]) -> String {
+        let share = |is_of_sort: fn(&Item) -> bool| {
+            let all = items.iter().copied().filter(is_of_sort);
+            let reached = all.clone().filter(|it| self.of(*it) > 0);
+            format!("{} of {}", reached.count(), all.count())
+        };
+        let properties = items.iter().filter_map(|item| match item {
+            Item::Check(property, _) if self.of(*item) > 0 => Some(property),
+            _ => None,
+        });
+        format!(
+            "{} transitions, {} guards, and {} properties",
+            share(|it| matches!(it, Item::Edge(..))),
+            share(|it| matches!(it, Item::Guard(..))),
+            properties.collect::<HashSet<_>>().len()
+        )
+    }
+
     /// Prints the counts, and fails if one is zero.
     pub fn report(&self, kind: Kind, cases: usize, properties: &[Property]) {
-        let mut text = format!("\n{kind}: {cases} fixed sequences\n");
         let mut missed = Vec::new();
         let mut items = expected(kind);
         for property in Property::ALL {
@@ -68,6 +85,11 @@ impl Coverage {
             }
             items.extend(checks);
         }
+        // The workflow copies these lines into its summary.
+        let mut text = format!(
+            "\n{kind}: {cases} fixed sequences reached {}\n",
+            self.totals(&items)
+        );
         for item in items {
             let _ = writeln!(text, "{:>8}  {}", self.of(item), item.name());
             missed.extend((self.of(item) == 0).then(|| item.name()));

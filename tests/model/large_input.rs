@@ -1,6 +1,7 @@
 //! The largest specs never block a thread for long, and large Secrets stay within their memory budget.
 
 use std::cell::Cell;
+use std::fmt::Debug;
 use std::time::Duration;
 
 use k8s_openapi::ByteString;
@@ -8,8 +9,10 @@ use rivven_sim::Verb;
 use rivven_test_support::bounds;
 use rustix::time::{ClockId, clock_gettime};
 use serde_json::{Map, Value, json};
+use tracing::field::{Field, Visit};
 use tracing::span::Id;
-use tracing::{Dispatch, Subscriber};
+use tracing::{Dispatch, Event, Subscriber};
+use tracing_subscriber::Registry;
 use tracing_subscriber::filter::filter_fn;
 use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
 
@@ -27,6 +30,7 @@ fn limit() -> Duration {
 thread_local! {
     static ENTERED: Cell<Duration> = Cell::default();
     static LONGEST: Cell<Duration> = Cell::default();
+    static COMPARISONS: Cell<Comparisons> = Cell::default();
 }
 
 /// Returns the thread's processor time, which excludes other tests on the machine.
@@ -51,12 +55,65 @@ impl<S: Subscriber> Layer<S> for PollTimer {
     }
 }
 
-async fn settles_in_short_polls(world: &World, what: &str) {
+/// How many pairs of pattern and topic the operator has compared.
+#[derive(Clone, Copy, Debug, Default)]
+struct Comparisons {
+    total: u64,
+    in_this_poll: u64,
+    most_in_a_poll: u64,
+}
+
+impl Visit for Comparisons {
+    fn record_u64(&mut self, _: &Field, count: u64) {
+        self.total += count;
+        self.in_this_poll += count;
+        self.most_in_a_poll = self.most_in_a_poll.max(self.in_this_poll);
+    }
+
+    fn record_debug(&mut self, _: &Field, _: &dyn Debug) {}
+}
+
+/// Unlike a time, its counts do not depend on the machine and its load.
+struct ComparisonCounter;
+
+impl<S: Subscriber> Layer<S> for ComparisonCounter {
+    fn on_enter(&self, _: &Id, _: Context<'_, S>) {
+        COMPARISONS.set(Comparisons {
+            in_this_poll: 0,
+            ..COMPARISONS.get()
+        });
+    }
+
+    fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
+        let mut comparisons = COMPARISONS.get();
+        event.record(&mut comparisons);
+        COMPARISONS.set(comparisons);
+    }
+}
+
+/// Shows the `meter` each poll of a reconcile and each batch of comparisons, until the operator is idle.
+async fn settle_with(world: &World, meter: impl Layer<Registry> + Send + Sync) {
     // With only one subscriber, `tracing` would let another thread disable the span globally.
     let _second = Dispatch::new(tracing::subscriber::NoSubscriber::default());
-    let timer = PollTimer.with_filter(filter_fn(|span| span.name() == "reconciling object"));
-    let _timing = tracing::subscriber::set_default(tracing_subscriber::registry().with(timer));
+    let meter = meter.with_filter(filter_fn(|it| {
+        it.name() == "reconciling object" || it.fields().field("comparisons").is_some()
+    }));
+    let _measuring = tracing::subscriber::set_default(tracing_subscriber::registry().with(meter));
     world.settle().await.unwrap();
+}
+
+async fn settles_with_few_comparisons(world: &World, limit: u64) {
+    settle_with(world, ComparisonCounter).await;
+    let counted = COMPARISONS.take();
+    println!("{counted:?}");
+    assert!(
+        (1..=1000).contains(&counted.most_in_a_poll) && counted.total <= limit,
+        "{counted:?}"
+    );
+}
+
+async fn settles_in_short_polls(world: &World, what: &str) {
+    settle_with(world, PollTimer).await;
     let longest = LONGEST.take();
     println!("{what}: a reconcile held its thread for at most {longest:.1?}");
     assert!(
@@ -138,6 +195,22 @@ mod benchmark {
 mod long {
     use super::*;
 
+    #[tokio::test(start_paused = true)]
+    async fn topic_matches_that_overflow_a_config_map_are_reported_and_stop_no_worker() {
+        let world = with_topics(10_000).await;
+        let sinks = sinks(|_| vec!["*a".repeat(55) + &"*".repeat(145)]);
+        world.apply(connect(&json!({ "sinks": sinks[..1] })));
+        // The requested sinks and those in force are each matched once, however many reconciles follow.
+        settles_with_few_comparisons(&world, 20_000).await;
+        let workers = world.list("deployments.apps");
+        world.apply(connect(&json!({ "sinks": sinks })));
+        // There are a million matches, and the ConfigMap is full within the first 15,000.
+        settles_with_few_comparisons(&world, 30_000).await;
+        let message = world.status(CONNECTS, "p")["message"].to_string();
+        assert!(message.contains("use narrower patterns"), "{message}");
+        assert!(workers.len() == 1 && workers == world.list("deployments.apps"));
+    }
+
     mod benchmark {
         use super::*;
 
@@ -167,20 +240,6 @@ mod long {
             ));
             settles_in_short_polls(&world, "200 connectors on 99 workers").await;
             assert_eq!(world.status(CONNECTS, "p")["running"], "200/200");
-        }
-
-        #[tokio::test(start_paused = true)]
-        async fn topic_matches_that_overflow_a_config_map_are_reported_and_stop_no_worker() {
-            let world = with_topics(10_000).await;
-            let sinks = sinks(|_| vec!["*a".repeat(55) + &"*".repeat(145)]);
-            world.apply(connect(&json!({ "sinks": sinks[..1] })));
-            settles_in_short_polls(&world, "one sink for all topics").await;
-            let workers = world.list("deployments.apps");
-            world.apply(connect(&json!({ "sinks": sinks })));
-            settles_in_short_polls(&world, "a million matches").await;
-            let message = world.status(CONNECTS, "p")["message"].to_string();
-            assert!(message.contains("use narrower patterns"), "{message}");
-            assert!(workers.len() == 1 && workers == world.list("deployments.apps"));
         }
 
         #[tokio::test(start_paused = true)]

@@ -73,6 +73,10 @@ async fn match_all(
                     found.push((*topic).clone());
                 }
             }
+            tracing::trace!(
+                comparisons = slice.len() * patterns.len(),
+                "matched topics against patterns"
+            );
             if bytes > MAX_CONFIG_MAP_BYTES {
                 return Err(format!(
                     "sinks: with sink {sink}, the patterns match more topics than the ConfigMap of the workers can list (1 MiB); use narrower patterns, or move sinks to another RivvenConnect"

@@ -12,13 +12,13 @@ spec:
   sources:
     - name: clicks
       connector: datagen
-      topic: clicks
+      topic: generated-clicks
       datagen:
         pattern: sequence
         eventsPerSecond: 1000
     - name: payments
       connector: datagen
-      topic: payments
+      topic: generated-payments
       datagen:
         pattern: orders
         eventsPerSecond: 1000
@@ -48,3 +48,34 @@ spec:
         target:
           type: Utilization
           averageUtilization: 70
+---
+# The cluster deletes old records only from topics that have a RivvenTopic.
+apiVersion: rivven.io/v1alpha1
+kind: RivvenTopic
+metadata:
+  name: generated-clicks
+  namespace: default
+  annotations:
+    # The topic outlives this object, so the sample takes it back when you apply it again.
+    rivven.io/adopt: "true"
+spec:
+  clusterRef:
+    name: quickstart
+  config:
+    # Five minutes, because the volume is small.
+    retentionMs: 300000
+---
+apiVersion: rivven.io/v1alpha1
+kind: RivvenTopic
+metadata:
+  name: generated-payments
+  namespace: default
+  annotations:
+    # The topic outlives this object, so the sample takes it back when you apply it again.
+    rivven.io/adopt: "true"
+spec:
+  clusterRef:
+    name: quickstart
+  config:
+    # Five minutes, because the volume is small.
+    retentionMs: 300000

@@ -24,3 +24,19 @@ spec:
       startOffset: earliest
       stdout:
         format: json
+---
+# The cluster deletes old records only from topics that have a RivvenTopic.
+apiVersion: rivven.io/v1alpha1
+kind: RivvenTopic
+metadata:
+  name: generated-orders
+  namespace: default
+  annotations:
+    # The topic outlives this object, so the sample takes it back when you apply it again.
+    rivven.io/adopt: "true"
+spec:
+  clusterRef:
+    name: quickstart
+  config:
+    # One day.
+    retentionMs: 86400000

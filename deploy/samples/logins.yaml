@@ -8,6 +8,7 @@ spec:
   version: "0.0.22"
   storage:
     size: 1Gi
+    deleteExpired: ManagedTopics
   config:
     logSegmentBytes: 16777216
   auth:

@@ -48,3 +48,17 @@ spec:
         bucket: data-lake
         format: parquet
         compression: zstd
+---
+# The cluster deletes old records only from topics that have a RivvenTopic.
+apiVersion: rivven.io/v1alpha1
+kind: RivvenTopic
+metadata:
+  name: cdc-events
+  namespace: default
+spec:
+  clusterRef:
+    name: quickstart
+  topicName: cdc.events
+  config:
+    # Seven days.
+    retentionMs: 604800000

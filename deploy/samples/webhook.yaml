@@ -24,3 +24,16 @@ spec:
     requests:
       cpu: 50m
       memory: 128Mi
+---
+# The cluster deletes old records only from topics that have a RivvenTopic.
+apiVersion: rivven.io/v1alpha1
+kind: RivvenTopic
+metadata:
+  name: events
+  namespace: default
+spec:
+  clusterRef:
+    name: quickstart
+  config:
+    # Seven days.
+    retentionMs: 604800000

@@ -1,5 +1,7 @@
 //! The first manifest works after one edit at most.
 
+mod samples;
+
 use rivven_sim::Behaviour;
 use serde_json::{Value, json};
 

@@ -186,7 +186,7 @@ fn the_autoscaled_sample_leaves_the_worker_count_to_the_autoscaler() {
         .filter(|(file, _)| file == "autoscaled-connect.yaml")
         .map(|(_, object)| object)
         .collect();
-    let [connect, autoscaler] = &sample[..] else {
+    let [connect, autoscaler, ..] = &sample[..] else {
         panic!("{sample:?}")
     };
     let target = &autoscaler["spec"]["scaleTargetRef"];

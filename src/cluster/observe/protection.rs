@@ -61,7 +61,10 @@ pub(crate) fn observe(
     };
     let result = volume_check::result(&live).unwrap_or_default();
     let holds_files = accepted.as_ref().filter(|it| it.needs().check);
-    findings.open_files = holds_files.map(|it| open_files(it, seen, result.files.as_ref(), load));
+    findings.open_files = holds_files
+        .map(|it| open_files(it, seen, result.files.as_ref(), load))
+        // With a launcher, the usual limit is a wrong guess. It would warn at each start, until the check has run.
+        .filter(|it| it.limit.is_some() || it.not_raised.is_some());
     add_check_result(&mut findings, cluster, result);
     let has_workarounds = live.annotations().has(annotations::WORKAROUNDS);
     if let Some(Answer::Reported { version, .. }) = seen.broker(0).map(|it| &it.answer)

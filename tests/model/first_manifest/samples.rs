@@ -1,0 +1,134 @@
+//! Each of our samples ends without a warning, if it has what `deploy/samples/README.md` says that it needs.
+
+use std::fs;
+
+use rivven_fsm::Kind;
+use rivven_fsm::status::ConditionType;
+use rivven_sim::Behaviour;
+use rivven_test_support::certificates::Ca;
+use serde_json::{Value, json};
+
+use crate::support::kubelet::Kubelet;
+use crate::support::{EVENTS, World, items, text};
+use crate::tls::install_certificate_kind;
+
+const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy/samples");
+
+fn read(file: &str) -> String {
+    fs::read_to_string(format!("{FOLDER}/{file}")).unwrap()
+}
+
+/// Returns every sample that is not listed as one of Rivven's, so a new one is tested without an entry here.
+fn our_samples() -> Vec<String> {
+    let readme = read("README.md");
+    let (_, of_rivven) = readme
+        .split_once("examples of Rivven's documentation")
+        .unwrap();
+    let entries = fs::read_dir(FOLDER).unwrap();
+    let files = entries.map(|it| it.unwrap().file_name().into_string().unwrap());
+    files
+        .filter(|it| it != "README.md" && !of_rivven.contains(&format!("\n| `{it}` |")))
+        .collect()
+}
+
+/// Returns the objects of a sample, after those of the quick start unless it has a cluster of its own.
+fn objects(file: &str) -> Vec<Value> {
+    let own: Vec<Value> = serde_saphyr::from_multiple(&read(file)).unwrap();
+    if own.iter().any(|it| it["kind"] == "RivvenCluster") {
+        own
+    } else {
+        [objects("quickstart.yaml"), own].concat()
+    }
+}
+
+fn apply(world: &World, mut object: Value) {
+    // The model's proxy serves only a cluster of this name.
+    if object["kind"] == "RivvenCluster" {
+        object["metadata"]["name"] = json!("x");
+    } else if let Some(name) = object.pointer_mut("/spec/clusterRef/name") {
+        *name = json!("x");
+    }
+    // The model has neither autoscalers nor cert-manager.
+    if !["autoscaling/v2", "cert-manager.io/v1"].contains(&text(&object["apiVersion"]).as_str()) {
+        world.apply(object);
+    }
+}
+
+fn with_prerequisites(file: &str) -> World {
+    let mut world: World = World::new(1);
+    if file == "production.yaml" {
+        world.kubelet = Some(Kubelet::new(&world.sim));
+        install_certificate_kind(&world);
+        let issued = Ca::new("ca").issue(&["*.rivven-x-headless.default.svc.cluster.local"]);
+        for name in ["rivven-ca", "rivven-x-tls", "rivven-connect-payments-tls"] {
+            world.secret(name, &issued.data());
+        }
+    }
+    for (name, keys) in [
+        ("postgres-credentials", "host database user password"),
+        ("s3-credentials", "access_key_id secret_access_key"),
+        ("webhook-token", "token"),
+    ] {
+        let data: Vec<_> = keys
+            .split(' ')
+            .map(|key| (key, "0123456789abcdef"))
+            .collect();
+        world.secret(name, &data);
+    }
+    let saved = json!({ "point": "20200101T020000Z", "records": 5, "bytes": 7, "gaps": 0 });
+    world.behave(move |pod| {
+        let is_backup = pod["spec"]["containers"][0]["args"][0] == "create";
+        is_backup.then(|| Behaviour::EndsWith(0, saved.to_string()))
+    });
+    let caught_up = json!({ "recoverableUntil": world.sim.now(), "behindSeconds": 1 });
+    world.fleet.report("follower", caught_up);
+    world.start(|_| {});
+    world
+}
+
+fn is_unhealthy(condition: &Value) -> bool {
+    let kind = ConditionType::ALL
+        .iter()
+        .find(|it| condition["type"] == it.as_str());
+    kind.unwrap()
+        .healthy()
+        .is_some_and(|it| condition["status"] != it.as_str())
+}
+
+/// Returns the statuses, conditions and Events that would worry a user.
+fn warnings(world: &World) -> Vec<Value> {
+    let mut warnings = world.list(EVENTS);
+    warnings.retain(|event| event["type"] == "Warning");
+    for kind in Kind::ALL {
+        let resource = format!("{kind}s.rivven.io").to_lowercase();
+        for status in world.each(&resource, "/status") {
+            warnings.extend(
+                items(&status["conditions"])
+                    .filter(|it| is_unhealthy(it))
+                    .cloned(),
+            );
+            if status["phase"] != "Ready" || status["reason"] != "AsWanted" {
+                warnings.push(status);
+            }
+        }
+    }
+    warnings
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_of_our_samples_ends_without_a_warning() {
+    let files = our_samples();
+    assert!(files.len() >= 9, "{files:?}");
+    let mut found = Vec::new();
+    for file in files {
+        let world = with_prerequisites(&file);
+        for object in objects(&file) {
+            apply(&world, object);
+        }
+        // Retention and the measurement of lag report later than the objects become Ready.
+        world.pass(70).await;
+        world.settle().await.unwrap();
+        found.extend(warnings(&world).iter().map(|it| format!("{file}: {it}")));
+    }
+    assert!(found.is_empty(), "{}", found.join("\n"));
+}

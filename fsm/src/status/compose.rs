@@ -208,7 +208,9 @@ fn conditions_of(findings: &[&Finding]) -> Vec<Condition> {
             Some(first) if condition.needs_attention() && !first.needs_attention() => {
                 *first = condition;
             }
-            Some(first) if condition.needs_attention() && first.message != condition.message => {
+            Some(first)
+                if condition.needs_attention() && !first.message.contains(&condition.message) =>
+            {
                 first.message = format!("{} (Also: {})", first.message, condition.message);
             }
             Some(_) => {}

@@ -15,6 +15,8 @@ pub(super) fn message(headline: &Finding, findings: &[&Finding], is_ready: bool)
     let mut warnings = findings.to_vec();
     warnings
         .retain(|it| it.rank >= Rank::Advice && facts.iter().all(|fact| fact.reason != it.reason));
+    // An ignored setting is only advice. Where the message does not describe it, its condition is enough.
+    warnings.retain(|it| it.reason != Reason::SettingIgnored);
 
     // The text of a guard or planner that needs a person ends with its own action. Only what is urgent too may
     // follow it, and the other warnings are left to their conditions.
@@ -71,7 +73,13 @@ fn clauses(facts: &[&Finding], warnings: &[&Finding]) -> Vec<String> {
     } else {
         ROOM
     };
-    let mut clauses: Vec<String> = facts.iter().map(|it| cut(it.summary(), room)).collect();
+    let mut clauses: Vec<String> = Vec::new();
+    for fact in facts {
+        // A refusal may quote the finding that has caused it.
+        if !clauses.iter().any(|it| it.contains(fact.summary())) {
+            clauses.push(cut(fact.summary(), room));
+        }
+    }
     let mut names: Vec<&str> = warnings.iter().filter_map(|it| name(it)).collect();
     names.dedup();
     if !names.is_empty() {

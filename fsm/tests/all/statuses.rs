@@ -2,7 +2,7 @@
 
 use chrono::TimeDelta;
 use rivven_fsm::cluster::{self, Admission, Observation, Operations, Pod};
-use rivven_fsm::status::{ConditionType, Reason, Status};
+use rivven_fsm::status::{ConditionType, Ignored, Reason, Status};
 use rivven_fsm::{Cause, Phase, Subject, backup, connect};
 
 use crate::common::backups::a_backup;
@@ -53,6 +53,27 @@ fn a_loss_leads_a_refusal() {
     );
     let stalled = status.condition(ConditionType::Stalled).unwrap();
     assert_eq!(stalled.reason, Reason::StorageShrinkRefused);
+}
+
+#[test]
+fn an_ignored_setting_is_no_warning_unless_it_is_a_protection() {
+    let observed = Observation {
+        paused: true,
+        ..crate::common::cluster(&[State::Absent])
+    };
+    let status = |ignored: Option<Ignored>| {
+        let decision =
+            cluster::Input::new(&observed, &Operations::default(), None, now()).decision();
+        decision.with_ignored(ignored.as_slice()).status().clone()
+    };
+    let protection = status(Ignored::protection(["a"], "b"));
+    assert!(
+        protection.message().contains("warnings: ProtectionOff"),
+        "{protection:?}"
+    );
+    let advice = status(Ignored::advice(["a"], "b"));
+    assert_eq!(advice.message(), status(None).message());
+    assert!(advice.condition(ConditionType::SettingsApplied).is_some());
 }
 
 /// An attempt that began an hour ago, and has ended with this `code` some `minutes` ago.

@@ -143,7 +143,13 @@ impl Checker<'_> {
             tls.has_generated_secret(self.live.key.name) && own_ca::lacks_certificate(it, self.now)
         })?;
         Some(match own_ca::obstacle(own) {
-            Some(obstacle) => Unusable::Invalid(obstacle.text()),
+            Some(obstacle) => {
+                // A refusal must say what to do, and only the condition's text has the remedy.
+                let text = obstacle
+                    .condition()
+                    .map_or_else(|| obstacle.text(), |it| it.message);
+                Unusable::Invalid(text.trim_end_matches('.').to_owned())
+            }
             None => Unusable::NotIssued(format!(
                 "the operator is issuing a certificate into Secret {}",
                 own.certificate_secret.name

@@ -232,6 +232,20 @@ async fn a_lost_ca_is_reported_until_its_replacement_is_confirmed() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_exported_cluster_says_once_that_its_ca_is_missing_and_what_to_do() {
+    let mut exported = manifest();
+    exported["metadata"]["annotations"] = json!({ "rivven.io/ca": "elsewhere" });
+    let world: World = World::with(exported).await;
+    let status = status(&world);
+    for report in [condition(&status, "Stalled"), validity(&world), status] {
+        let message = text(&report["message"]);
+        for part in ["no longer in Secret", "remove the annotation"] {
+            assert_eq!(message.matches(part).count(), 1, "{message}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn restored_secrets_are_adopted_and_foreign_ones_are_left_alone() {
     let original = with_own_ca().await;
     let restored: World = World::started();

@@ -4,8 +4,12 @@
 #[allow(dead_code, reason = "the tests of `fsm/` use the rest")]
 mod catalog;
 
+use std::error::Error;
 use std::fmt::Write;
+use std::fs;
+use std::path::Path;
 
+use rivven_fsm::status::Reason;
 use rivven_fsm::{Edge, Kind};
 
 use self::catalog::{Group, Property, Purpose, groups};
@@ -20,7 +24,7 @@ one guard at a time, and checks that the property beside it then fails. The orde
 it is removed, is covered by the same properties, but cannot be switched off.
 ";
 
-pub fn page() -> String {
+pub fn page() -> Result<String, Box<dyn Error>> {
     let mut text = format!("{NOTE}{INTRODUCTION}");
     for group in Kind::ALL.into_iter().flat_map(groups) {
         let _ = write!(
@@ -38,11 +42,13 @@ pub fn page() -> String {
         if !edges.is_empty() {
             let _ = writeln!(text, "- Transitions: {edges}");
         }
-        text.push_str("\n| Guard | Property | Purpose |\n|---|---|---|\n");
+        text.push_str("\n| Guard | File in `fsm/src/` | Property | Purpose |\n|---|---|---|---|\n");
         for (reason, purpose) in group.guards {
+            let file = file_of(group, *reason)?;
+            let guard = format!("`{reason}` | [{file}](../../fsm/src/{file})");
             let _ = match purpose {
-                Purpose::Upholds(it) => writeln!(text, "| `{reason}` | `{it:?}` | {} |", it.text()),
-                Purpose::Other(what) => writeln!(text, "| `{reason}` | none | {what} |"),
+                Purpose::Upholds(it) => writeln!(text, "| {guard} | `{it:?}` | {} |", it.text()),
+                Purpose::Other(what) => writeln!(text, "| {guard} | none | {what} |"),
             };
         }
     }
@@ -50,7 +56,24 @@ pub fn page() -> String {
     for property in Property::ALL {
         let _ = writeln!(text, "| `{property:?}` | {} |", property.text());
     }
-    text
+    Ok(text)
+}
+
+fn file_of(group: &Group, reason: Reason) -> Result<&'static str, Box<dyn Error>> {
+    let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("fsm/src");
+    for file in group.files {
+        let code = fs::read_to_string(sources.join(file))?;
+        // A guard outside a table may take its reason from the fact that it checks.
+        let has_all_guards = group.files.len() == 1 && code.contains("is_on::<");
+        if has_all_guards || code.contains(&format!("Reason::{reason}")) {
+            return Ok(file);
+        }
+    }
+    Err(format!(
+        "{reason} is in none of {:?}: update catalog.rs",
+        group.files
+    )
+    .into())
 }
 
 /// Links to the guards that can hold this transition back.

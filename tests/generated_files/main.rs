@@ -2,6 +2,7 @@
 //! `cargo xtask generate` writes them.
 
 mod alerts;
+mod conditions;
 mod dashboards;
 mod fields;
 mod guards;
@@ -25,11 +26,11 @@ use crate::dashboards::checks;
 fn files() -> Result<Vec<(String, String)>, Box<dyn Error>> {
     let mut files = vec![
         ("docs/reference/phases.md".to_owned(), reference::phases()),
-        ("docs/reference/guards.md".to_owned(), guards::page()),
+        ("docs/reference/guards.md".to_owned(), guards::page()?),
         ("docs/reference/reasons.md".to_owned(), reasons::page()?),
         (
             "docs/reference/conditions.md".to_owned(),
-            reference::conditions(),
+            conditions::page()?,
         ),
         ("docs/dev/state.md".to_owned(), reference::state()),
         ("docs/reference/metrics.md".to_owned(), reference::metrics()),

@@ -1,7 +1,8 @@
 //! The table of all types of condition.
 //!
-//! A row has the meaning of `True`, the name, `with event` if each new message also gets a Warning Event,
-//! and the healthy status. Add a new row at the end.
+//! A row has the meaning of `True`, a sentence that begins with "It appears", the name, `with event` if each new
+//! message also gets a Warning Event, and the healthy status. For a condition that is normally absent, that sentence
+//! begins like "It appears only as False, when". The reference is generated from both. Add a new row at the end.
 
 use ConditionStatus::{False, True};
 
@@ -49,7 +50,7 @@ macro_rules! condition_types {
                 match self { $(Self::$name => stringify!($name),)+ }
             }
 
-            /// What the status `True` means.
+            /// What the status `True` means, and when the condition appears.
             pub const fn meaning(self) -> &'static str {
                 match self { $(Self::$name => concat!($($doc),+),)+ }
             }
@@ -68,135 +69,218 @@ macro_rules! condition_types {
 }
 
 condition_types! {
-    /// The observed state matches the spec in force. After a refused change that is the last accepted one,
-    /// so check `SpecAccepted` too.
+    /// The observed state matches the spec in force. After a refused change that is the last accepted one, so check
+    /// `SpecAccepted` too.
+    /// It appears on every object. If it is False, its reason says what is missing.
     Ready => Some(True),
-    /// The spec can be applied. If False, the reason names the first check that rejected it.
+    /// The spec can be applied.
+    /// It appears once the spec has been checked. If it is False, its reason names the first check that refused the
+    /// spec.
     SpecAccepted => Some(True),
     /// The operator has steps to run or waits for one to take effect.
+    /// It appears on clusters and connects. True is no fault.
     Progressing => None,
     /// Something has failed. The object may still serve.
+    /// It appears on every object. If it is True, its reason names the most urgent fault.
     Degraded => None,
-    /// A pending or running change makes records unavailable, because no other broker can serve
-    /// them.
+    /// A pending or running change makes records unavailable, because no other broker can serve them.
+    /// It appears only as True, when a pending or running change stops a broker whose records no other broker can
+    /// serve.
     DowntimeExpected => Some(False),
     /// The brokers' pods lack a fix that their next restart applies.
+    /// It appears only as True, when the brokers' pods lack a fix that their next restart applies.
     RestartAdvised => Some(False),
     /// The brokers enforce the topic's access rules.
+    /// It appears on a topic with `acls`. If it is False, some rules are not in force.
     AclsApplied => Some(True),
-    /// The served certificate is valid, and neither it nor its CA expires within two weeks. On a connect,
-    /// absent if that is so.
+    /// The served certificate is valid, and neither it nor its CA expires within two weeks.
+    /// It appears on a cluster with TLS, and on a connect only while it is False. Then a certificate is missing,
+    /// unusable or about to expire, or a CA was lost or replaced.
     CertificateValid => Some(True),
     /// Clients must authenticate, or the spec states who may connect without it.
+    /// It appears only as False, when clients without a login can connect from every namespace or from outside, or
+    /// logins are only audited.
     ClientsRestricted => Some(True),
     /// The workers can run every enabled connector.
+    /// It appears on a connect. If it is False, the settings of a connector are refused.
     ConnectorsAccepted => Some(True),
     /// The requested `ServiceMonitor` exists.
+    /// It appears only as False, when a requested `ServiceMonitor` cannot be created.
     Monitored => Some(True),
     /// Expired records are deleted, and their space is freed.
+    /// It appears on a cluster whose broker deletes no records by itself. If it is False, expired records keep
+    /// their space, so the volume fills.
     RetentionEnforced => Some(True),
     /// A volume of a broker is nearly full.
+    /// It appears on a cluster whose disk usage is measured. If it is True, expand the volume or free space.
     VolumesFilling => Some(False),
     /// The operator is working on the object, or waits for something that may resolve by itself.
-    /// Absent otherwise.
+    /// It appears only as True, when the operator is working on the object, or waits for something that may resolve
+    /// by itself.
     Reconciling => None,
-    /// The object makes no progress without manual action. Absent otherwise.
+    /// The object makes no progress without manual action.
+    /// It appears only as True, when the object makes no progress until a person acts.
     Stalled => None,
-    /// The spec in force complies with the chart's `allowed` values. Absent if it does.
+    /// The spec in force complies with the chart's `allowed` values.
+    /// It appears only as False, when the spec in force uses something that the chart's `allowed` values forbid.
     SpecAllowed with event => Some(True),
-    /// The spec contains no password or key. Absent if it contains none.
+    /// The spec contains no password or key.
+    /// It appears only as False, when a connector has a password or key in its spec, where every viewer can read
+    /// it.
     CredentialsProtected with event => Some(True),
-    /// The archive is not on a broker's volume. Absent if it is not.
+    /// The archive is not on a broker's volume.
+    /// It appears only as False, when the archive is on a broker's volume, so it would be lost with the records.
     ArchiveSeparate with event => Some(True),
-    /// No sink is known to lose records. Absent if none is.
+    /// No sink is known to lose records.
+    /// It appears only as False, when the released worker runs a sink or setting with which it loses records.
     SinksReliable with event => Some(True),
-    /// A source reads each PostgreSQL replication slot that the connect has used. Absent if that is so, or once
-    /// you have confirmed the others.
+    /// A source reads each PostgreSQL replication slot that the connect has used.
+    /// It appears only as False, when no source reads a PostgreSQL replication slot that the connect has used, so
+    /// the slot can fill the database's disk. It stays until the source returns or you confirm it.
     SlotsInUse with event => Some(True),
-    /// No client address can have reached its connection limit. Absent if none can.
+    /// No client address can have reached its connection limit.
+    /// It appears only as False, when the broker has as many connections as one client address may have, so it may
+    /// refuse new ones.
     ConnectionsAvailable with event => Some(True),
-    /// Old restore points are deleted. Absent if they are.
+    /// Old restore points are deleted.
+    /// It appears only as False, when a backup has succeeded, but could not delete old restore points.
     ArchivePruned with event => Some(True),
-    /// A lost volume could be rebuilt. Absent if it could, or without `storage.rebuild`.
+    /// A lost volume could be rebuilt.
+    /// It appears only as False, when the backup that `storage.rebuild` names could not be used to rebuild a lost
+    /// volume.
     RebuildPossible with event => Some(True),
-    /// The archive has all records that its backups should have saved. Absent if it has, or once you
-    /// have confirmed the loss.
+    /// The archive has all records that its backups should have saved.
+    /// It appears only as False, when the broker has deleted records before the backup saved them. It stays until
+    /// you confirm that.
     ArchiveComplete with event => Some(True),
-    /// The backup that `storage.rebuild` names saves all topics, and keeps running. Absent if it does.
+    /// The backup that `storage.rebuild` names saves all topics, and keeps running.
+    /// It appears only as False, when the backup that `storage.rebuild` names leaves out topics or does not keep
+    /// running, so a rebuild would lack records.
     RebuildComplete with event => Some(True),
-    /// The restored backup lacked no record or topic. Absent if it lacked none.
+    /// The restored backup lacked no record or topic.
+    /// It appears only as False, when the restored backup lacked records or topics.
     RestoreComplete with event => Some(True),
-    /// A rebuild could not restore the newest records, or the proxy has found a loss. Absent once you have
-    /// acknowledged it.
+    /// A rebuild could not restore the newest records, or the proxy has found a loss.
+    /// It appears only as True, when a rebuild may lack the newest records, or the proxy has found records that the
+    /// broker cannot read. It stays until you confirm that.
     RecordsLost with event => Some(False),
-    /// The backup that `restoreFrom` names had records. Absent if it had, or once you have confirmed
-    /// the restore.
+    /// The backup that `restoreFrom` names had records.
+    /// It appears only as False, when the backup that `restoreFrom` names had no records, so the cluster started
+    /// empty. It stays until you confirm that.
     RecordsRestored with event => Some(True),
-    /// A sidecar keeps the broker's write-ahead log empty. Absent if it does, or if none is needed.
+    /// A sidecar keeps the broker's write-ahead log empty.
+    /// It appears only as False, when the sidecar that empties the broker's write-ahead log does not run, so that
+    /// log grows.
     WalTrimmed with event => Some(True),
-    /// `storage.size` is large enough to be meant. Absent if it is.
+    /// `storage.size` is large enough to be meant.
+    /// It appears only as False, when `storage.size` has no unit, and so asks for a few bytes.
     SizePlausible with event => Some(True),
-    /// No sink is about to lose records to retention. Absent if none is.
+    /// No sink is about to lose records to retention.
+    /// It appears only as False, when a sink is so far behind that retention may soon delete records that it has
+    /// not delivered.
     SinksKeepUp with event => Some(True),
-    /// Retention has deleted no record that a sink had yet to deliver. Absent if it has not, or once
-    /// you have acknowledged it.
+    /// Retention has deleted no record that a sink had yet to deliver.
+    /// It appears only as False, when retention has deleted records that a sink had not delivered. It stays until
+    /// you confirm that.
     RecordsDelivered with event => Some(True),
-    /// No two sinks read a topic as the same consumer group. Absent if none do.
+    /// No two sinks read a topic as the same consumer group.
+    /// It appears only as False, when two sinks read a topic as the same consumer group, so each can miss records.
     ConsumerGroupsDistinct with event => Some(True),
-    /// The continuous backups have saved the expired records. Absent if they have.
+    /// The continuous backups have saved the expired records.
+    /// It appears only as False, when a continuous backup has not saved expired records. Retention waits for it, or
+    /// deletes them unsaved if the volume is filling.
     ExpiredRecordsSaved with event => Some(True),
-    /// No connector reports a table that differs from its topic. Absent if none does.
+    /// No connector reports a table that differs from its topic.
+    /// It appears only as False, when a table in a database or a bucket differs from its topic.
     TablesInSync with event => Some(True),
-    /// The proxy has all logins, roles and rules. Absent if it has, or without logins.
+    /// The proxy has all logins, roles and rules.
+    /// It appears only as False, when some logins, roles or rules have not reached the proxy, which keeps the
+    /// previous ones.
     AccessApplied with event => Some(True),
-    /// The volume was checked before the broker started. Absent if the check found nothing to repair.
+    /// The volume was checked before the broker started.
+    /// It appears only as False or True, when the volume was not checked, or needed a repair. False means that the
+    /// broker has started unchecked, so a power cut can hide records. True means that the check has repaired the
+    /// volume.
     VolumeChecked with event => Some(True),
-    /// No power cut has made the broker hide records or reuse offsets. Absent if none has, or once you
-    /// have confirmed it.
+    /// No power cut has made the broker hide records or reuse offsets.
+    /// It appears only as False, when the broker has hidden records or reused offsets after a power cut. It stays
+    /// until you confirm that.
     VolumeIntact with event => Some(True),
-    /// The proxy works around the broker's faults. Absent if it does, or if it is turned off.
+    /// The proxy works around the broker's faults.
+    /// It appears only as False, when no proxy works around the broker's faults, although you have not turned it
+    /// off. Clients can then lose records or hang.
     ClientsProtected with event => Some(True),
-    /// Only backups of the current broker have written to the archive. Absent if that is so.
+    /// Only backups of the current broker have written to the archive.
+    /// It appears only as False, when a backup of the broker from before a rebuild has uploaded records after it.
     ArchiveHasOneWriter with event => Some(True),
-    /// Logins were not turned off. Absent if they were not, or once you have confirmed it.
+    /// Logins were not turned off.
+    /// It appears only as False, when a change has turned off the logins of a running cluster. It stays until you
+    /// confirm that.
     LoginsKept with event => Some(True),
-    /// Transactions stay atomic in a restore or rebuild. Absent while no client uses them.
+    /// Transactions stay atomic in a restore or rebuild.
+    /// It appears only as False, when clients use transactions, of which a restore or rebuild may bring back only a
+    /// part.
     TransactionsAtomic with event => Some(True),
-    /// No running connector reports a warning. Absent if none does.
+    /// No running connector reports a warning.
+    /// It appears only as False, when a running connector reports a warning, such as that it waits for its database
+    /// or falls behind.
     ConnectorsHealthy with event => Some(True),
-    /// The broker may open enough files. Absent if it may.
+    /// The broker may open enough files.
+    /// It appears only as False, when the broker may need more than half of the files that it may open, or could
+    /// not open some topics.
     FilesAvailable with event => Some(True),
-    /// The proxy has room for more aborted transactions. Absent if it has.
+    /// The proxy has room for more aborted transactions.
+    /// It appears only as False, when the proxy has used more than half of its room for aborted transactions.
     TransactionsAvailable with event => Some(True),
-    /// Kubernetes admits the cluster's disruption budget. Absent if it does.
+    /// Kubernetes admits the cluster's disruption budget.
+    /// It appears only as False, when Kubernetes refuses to write the cluster's disruption budget.
     BudgetAdmitted with event => Some(True),
-    /// A node has time to reboot before its volume is rebuilt. Absent if it has, or without `onNodeLoss`.
+    /// A node has time to reboot before its volume is rebuilt.
+    /// It appears only as False, when the delay of `onNodeLoss` is so short that a reboot of the node can cause a
+    /// rebuild.
     RebootTolerated with event => Some(True),
-    /// The broker has the records that it had before. Absent if it has, or once you have confirmed the
-    /// loss.
+    /// The broker has the records that it had before.
+    /// It appears only as False, when the broker no longer has records that it had acknowledged. It stays until
+    /// they are back or you confirm the loss.
     RecordsPresent => Some(True),
-    /// The brokers remember the cluster that they have formed. Absent if they do, or once you have
-    /// confirmed the loss.
+    /// The brokers remember the cluster that they have formed.
+    /// It appears only as False, when no broker remembers the cluster that they had formed, because all volumes are
+    /// new or empty. It stays until the volumes are back or you confirm the loss.
     MembershipKept => Some(True),
-    /// The proxy forwards records to the broker. Absent if it does.
+    /// The proxy forwards records to the broker.
+    /// It appears only as False, when the proxy refuses records, because the disk is full or a write has failed.
     RecordsAccepted with event => Some(True),
-    /// The claims that the brokers use are marked as this cluster's. Absent if they are.
+    /// The claims that the brokers use are marked as this cluster's.
+    /// It appears only as False, when a broker uses a claim that somebody else has created, which the operator
+    /// therefore does not expand.
     VolumesAdopted with event => Some(True),
-    /// Compaction fits into the broker's memory and free space. Absent if it does, or if no topic is
-    /// compacted.
+    /// Compaction fits into the broker's memory and free space.
+    /// It appears only as False, when the compaction of a topic does not fit into the broker's memory or free
+    /// space, soon will not, or is not checked by a proxy.
     CompactionSafe with event => Some(True),
-    /// The topics of sources have the settings of their `topicConfig`. Absent if they have.
+    /// The topics of sources have the settings of their `topicConfig`.
+    /// It appears only as False, when a source's `topicConfig` has no effect, because its topic exists with other
+    /// settings.
     TopicConfigApplied with event => Some(True),
-    /// With `ManagedTopics`, a RivvenTopic manages each topic that a connector writes to. Absent if that is so.
+    /// With `ManagedTopics`, a RivvenTopic manages each topic that a connector writes to.
+    /// It appears only as False, when records expire only in `ManagedTopics`, and a connector writes to a topic
+    /// without a RivvenTopic. That topic grows without a limit.
     TopicsExpire with event => Some(True),
-    /// The brokers take requests. Backups run only then.
+    /// The brokers take requests.
+    /// It appears on every cluster. While it is False, topics, connects, backups and restores wait.
     Serving => None,
-    /// Topics may be changed and expired records deleted, while the brokers take requests. Absent if they may.
+    /// Topics may be changed and expired records deleted, while the brokers take requests.
+    /// It appears only as False, when the brokers take requests, but changing topics or deleting expired records
+    /// would be unsafe, as while replicas move.
     SafeToChange => None,
-    /// The brokers are stopped on request, so backups are suspended. Absent otherwise.
+    /// The brokers are stopped on request, so backups are suspended.
+    /// It appears only as True, when the brokers are stopped on request. Backups are then suspended.
     Stopped => None,
-    /// The operator watches every namespace that may use the cluster. Absent if it does.
+    /// The operator watches every namespace that may use the cluster.
+    /// It appears only as False, when a namespace may use the cluster, but the operator does not watch it, so
+    /// changes of its objects have no effect.
     NamespacesWatched with event => Some(True),
-    /// Every setting and request has an effect. It appears only as False, and then says what the others need.
+    /// Every setting and request has an effect.
+    /// It appears only as False, when a setting or request has no effect. Its message says what that needs.
     SettingsApplied => Some(True),
 }

@@ -98,6 +98,8 @@ pub struct Group {
     pub name: &'static str,
     /// The name of the type that the guards check. With a reason, it identifies a guard.
     pub checks: fn() -> &'static str,
+    /// Where the guards are, below `fsm/src/`. Of several files, the first that names a guard's reason counts.
+    pub files: &'static [&'static str],
     pub steps: &'static [&'static str],
     pub transitions: &'static [(Phase, Phase)],
     pub guards: &'static [(Reason, Purpose)],
@@ -118,6 +120,7 @@ const GROUPS: &[Group] = &[
         kind: Kind::Cluster,
         name: "spec",
         checks: type_name::<cluster::Candidate>,
+        files: &["cluster/admission.rs"],
         steps: &["Apply"],
         transitions: &[
             (Pending, Provisioning),
@@ -148,6 +151,7 @@ const GROUPS: &[Group] = &[
         kind: Kind::Cluster,
         name: "pod check",
         checks: type_name::<cluster::Admission>,
+        files: &["change/pod_check.rs", "change/image_check.rs"],
         steps: &["Apply"],
         transitions: &[(Ready, Upgrading)],
         guards: guards! {
@@ -159,6 +163,7 @@ const GROUPS: &[Group] = &[
         kind: Kind::Cluster,
         name: "containers",
         checks: type_name::<change::Generation>,
+        files: &["change/containers.rs"],
         steps: &["Apply"],
         transitions: &[(Ready, Upgrading)],
         guards: guards! {
@@ -169,6 +174,7 @@ const GROUPS: &[Group] = &[
         kind: Kind::Cluster,
         name: "proxy",
         checks: type_name::<change::optional_containers::Start>,
+        files: &["change/containers.rs"],
         steps: &["Apply"],
         transitions: &[(Degraded, Ready)],
         guards: guards! {
@@ -179,6 +185,7 @@ const GROUPS: &[Group] = &[
         kind: Kind::Cluster,
         name: "rollback",
         checks: type_name::<change::Halt>,
+        files: &["change/rollback.rs"],
         steps: &["Apply"],
         transitions: &[(Degraded, Ready)],
         guards: guards! {
@@ -189,6 +196,7 @@ const GROUPS: &[Group] = &[
         kind: Kind::Cluster,
         name: "access",
         checks: type_name::<change::Network>,
+        files: &["change/rollback.rs"],
         steps: &["Apply"],
         transitions: &[(Degraded, Ready)],
         guards: guards! {
@@ -199,6 +207,7 @@ const GROUPS: &[Group] = &[
         kind: Kind::Cluster,
         name: "objects",
         checks: type_name::<cluster::Object>,
+        files: &["cluster/plan/objects.rs"],
         steps: &["Apply", "AdoptVolume"],
         transitions: &[(Pending, Provisioning)],
         guards: guards! {
@@ -212,6 +221,7 @@ const GROUPS: &[Group] = &[
         kind: Kind::Cluster,
         name: "formation",
         checks: type_name::<cluster::Observation>,
+        files: &["cluster/plan/formation.rs"],
         steps: &["Bootstrap", "MarkFormed"],
         transitions: &[(Provisioning, Ready)],
         guards: guards! {
@@ -225,6 +235,7 @@ const GROUPS: &[Group] = &[
         kind: Kind::Cluster,
         name: "restart",
         checks: type_name::<cluster::plan::rollout::NextRestart<'_>>,
+        files: &["cluster/plan/rollout/guards.rs"],
         steps: &["ElectLeaders", "TransferController", "RestartPod"],
         transitions: &[(Upgrading, Ready)],
         guards: guards! {
@@ -247,6 +258,7 @@ const GROUPS: &[Group] = &[
         kind: Kind::Cluster,
         name: "next pod",
         checks: type_name::<cluster::successor::Successor>,
+        files: &["cluster/successor.rs"],
         steps: &["RestartPod", "Scale", "DeleteStatefulSet"],
         transitions: &[(Upgrading, Ready), (Scaling, Ready)],
         guards: guards! {
@@ -257,6 +269,7 @@ const GROUPS: &[Group] = &[
         kind: Kind::Cluster,
         name: "scaling",
         checks: type_name::<cluster::Observation>,
+        files: &["cluster/plan/scaling/guards.rs"],
         steps: &[
             "Scale",
             "AddLearner",
@@ -279,6 +292,7 @@ const GROUPS: &[Group] = &[
         kind: Kind::Cluster,
         name: "deleted claims",
         checks: type_name::<cluster::Claim>,
+        files: &["cluster/deleted_claims.rs"],
         steps: &[
             "RestartPod",
             "Scale",
@@ -295,6 +309,7 @@ const GROUPS: &[Group] = &[
         kind: Kind::Cluster,
         name: "lost node",
         checks: type_name::<cluster::FailedNode>,
+        files: &["cluster/plan/lost_node.rs"],
         steps: &[
             "RetainVolume",
             "RecordRebuild",
@@ -314,6 +329,7 @@ const GROUPS: &[Group] = &[
         kind: Kind::Topic,
         name: "spec",
         checks: type_name::<topic::Observation>,
+        files: &["topic/guards.rs"],
         steps: &["Claim", "Create", "Empty", "Grow", "Configure"],
         transitions: &[
             (Pending, Provisioning),
@@ -336,6 +352,7 @@ const GROUPS: &[Group] = &[
         kind: Kind::Connect,
         name: "spec",
         checks: type_name::<connect::Observation>,
+        files: &["connect/guards.rs"],
         steps: &["CreateTopic", "CommitStartOffsets", "Apply", "DeleteWorker"],
         transitions: &[
             (Pending, Provisioning),
@@ -354,6 +371,7 @@ const GROUPS: &[Group] = &[
         kind: Kind::Connect,
         name: "edit",
         checks: type_name::<connect::choice::Selection>,
+        files: &["connect/choice/selection.rs", "connect/choice/choose.rs"],
         steps: &["CommitStartOffsets", "Apply", "DeleteWorker"],
         transitions: &[(Upgrading, Ready), (Degraded, Ready)],
         guards: guards! {
@@ -367,6 +385,7 @@ const GROUPS: &[Group] = &[
         kind: Kind::Connect,
         name: "login",
         checks: type_name::<Confirmation>,
+        files: &["access.rs"],
         steps: &["CreateTopic", "CommitStartOffsets", "Apply", "DeleteWorker"],
         transitions: &[(Provisioning, Ready), (Scaling, Ready), (Upgrading, Ready)],
         guards: guards! {
@@ -378,6 +397,7 @@ const GROUPS: &[Group] = &[
         kind: Kind::Backup,
         name: "spec",
         checks: type_name::<backup::Observation>,
+        files: &["backup/guards.rs"],
         steps: &["Apply", "Delete"],
         transitions: &[(Pending, Provisioning)],
         guards: guards! {
@@ -391,6 +411,7 @@ const GROUPS: &[Group] = &[
         kind: Kind::Backup,
         name: "login",
         checks: type_name::<Confirmation>,
+        files: &["access.rs"],
         steps: &["Apply", "Delete"],
         transitions: &[(Provisioning, Ready)],
         guards: guards! {
@@ -402,6 +423,7 @@ const GROUPS: &[Group] = &[
         kind: Kind::Restore,
         name: "spec",
         checks: type_name::<restore::Observation>,
+        files: &["restore/guards.rs"],
         steps: &["Apply", "Delete"],
         transitions: &[(Pending, Provisioning), (Ready, Provisioning)],
         guards: guards! {
@@ -415,6 +437,7 @@ const GROUPS: &[Group] = &[
         kind: Kind::Restore,
         name: "sinks",
         checks: type_name::<restore::Findings>,
+        files: &["restore/guards.rs"],
         steps: &["Apply", "Delete"],
         transitions: &[(Pending, Provisioning), (Ready, Provisioning)],
         guards: guards! {
@@ -426,6 +449,7 @@ const GROUPS: &[Group] = &[
         kind: Kind::Restore,
         name: "login",
         checks: type_name::<Confirmation>,
+        files: &["access.rs"],
         steps: &["Apply", "Delete"],
         transitions: &[(Provisioning, Ready)],
         guards: guards! {
@@ -437,6 +461,7 @@ const GROUPS: &[Group] = &[
         kind: Kind::User,
         name: "Secret",
         checks: type_name::<user::Observation>,
+        files: &["user/decide.rs"],
         steps: &[
             "Apply",
             "StagePassword",
@@ -455,6 +480,7 @@ const GROUPS: &[Group] = &[
         kind: Kind::User,
         name: "deletion",
         checks: type_name::<Confirmation>,
+        files: &["user/decide.rs"],
         steps: &["RemoveFinalizer"],
         transitions: &[],
         guards: guards! {

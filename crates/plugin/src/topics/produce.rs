@@ -114,10 +114,11 @@ async fn publish(args: &ProduceArgs, target: &Target, progress: &mut Progress) -
     Ok(())
 }
 
+/// `records` has an entry for each line, because the progress counts lines.
 async fn publish_batch(
     broker: &mut Broker,
     args: &ProduceArgs,
-    records: Vec<BatchRecord>,
+    records: Vec<Option<BatchRecord>>,
     keyless: usize,
     progress: &mut Progress,
 ) -> Result<()> {
@@ -126,18 +127,19 @@ async fn publish_batch(
     let partitions = catalog::partitions(broker, &args.topic, args.partition).await?;
     progress.sent += records.len();
     let mut batches: BTreeMap<usize, Vec<BatchRecord>> = BTreeMap::new();
-    for record in records {
+    for record in records.into_iter().flatten() {
         let choice = record.key.as_deref().map_or(keyless, hash);
         batches
             .entry(choice % partitions.len())
             .or_default()
             .push(record);
     }
+    let acknowledged_before = progress.acknowledged;
     for (index, records) in batches {
         let count = records.len();
         if let Err(error) = broker.publish(&partitions[index], records).await {
             // After any other error, the broker may have written a part of the batch.
-            if error.is::<Denied>() && progress.acknowledged == progress.complete {
+            if error.is::<Denied>() && progress.acknowledged == acknowledged_before {
                 progress.sent = progress.complete;
             }
             return Err(error);
@@ -153,15 +155,19 @@ fn hash(key: &[u8]) -> usize {
     (murmur2::murmur2(key, murmur2::KAFKA_SEED) & 0x7fff_ffff) as usize
 }
 
+/// Returns `None` for a blank line between lines of JSON. In text, such a line is a record.
 fn record(
     args: &ProduceArgs,
     number: usize,
     line: Bytes,
     warnings: &mut Warnings,
-) -> Result<BatchRecord> {
+) -> Result<Option<BatchRecord>> {
     if !args.json {
         format::check_text(&line, number == 1, warnings);
-        return Ok(split(args, line));
+        return Ok(Some(split(args, line)));
+    }
+    if line.trim_ascii().is_empty() {
+        return Ok(None);
     }
     let record = format::from_json(&line, warnings)
         .with_context(|| format!("line {number} is not a record as consume -J writes it"))?;
@@ -169,7 +175,7 @@ fn record(
         record.key.as_ref().map_or(0, Bytes::len) + record.value.len() <= MAX_RECORD_BYTES,
         "the record in line {number} has more than {MAX_RECORD_BYTES} bytes"
     );
-    Ok(record)
+    Ok(Some(record))
 }
 
 fn split(args: &ProduceArgs, line: Bytes) -> BatchRecord {

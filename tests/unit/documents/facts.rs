@@ -166,6 +166,22 @@ fn the_page_on_logins_shows_the_sample_that_its_test_applies() {
 }
 
 #[test]
+fn both_tables_of_confirmations_have_every_reason_that_the_plugin_confirms() {
+    let rules = FILES["crates/plugin/src/confirm/pending.rs"]
+        .split("reasons: &[")
+        .skip(1);
+    let lists = rules.map(|rule| rule.split_once(']').unwrap().0);
+    let reasons: Vec<_> = lists.flat_map(|it| it.split("Reason::").skip(1)).collect();
+    assert!(!reasons.is_empty());
+    for page in ["docs/repair/confirm.md", "docs/reference/annotations.md"] {
+        for reason in &reasons {
+            let code = format!("`{}`", reason.trim().trim_end_matches(','));
+            assert!(FILES[page].contains(&code), "{page} lacks {code}");
+        }
+    }
+}
+
+#[test]
 fn the_table_of_ports_is_complete() {
     let declared = [
         ("src/names.rs", "PORT: u16 = "),

@@ -181,8 +181,10 @@ async fn json_is_copied_exactly_and_text_warns_once() {
         json!({ "key": "", "value": "" }),
         json!({ "value": "\r\n" }),
     ];
-    site.terminal
-        .file("lines", &lines.each_ref().map(Value::to_string).join("\n"));
+    site.terminal.file(
+        "lines",
+        &lines.each_ref().map(Value::to_string).join("\n\n\r\n"),
+    );
     let warns_once = |command: &str, warning: &str| {
         let output = site.terminal.shell(command);
         assert!(
@@ -198,9 +200,9 @@ async fn json_is_copied_exactly_and_text_warns_once() {
     for wrong in ["text", "{}", r#"{"value":{}}"#, r#"{"value_base64":"?"}"#] {
         site.terminal
             .shell(&format!(
-                "echo '{wrong}' | kubectl rivven produce orders -J"
+                "(echo; echo '{wrong}') | kubectl rivven produce orders -J"
             ))
-            .assert_error("line 1 is not a record");
+            .assert_error("line 2 is not a record");
     }
     let records = site.records();
     assert_eq!(records.len(), 8);

@@ -83,6 +83,9 @@ pub(super) async fn secret(
     collector.add_logins().await;
     if policy.rules {
         collector.add_topics().await;
+        if policy.certificates {
+            collector.add_certificates().await;
+        }
     }
     let data = collector.finish(&mut policy, access);
 

@@ -19,6 +19,7 @@ use crate::memory::Access;
 use crate::names;
 use crate::observer::Observer;
 use crate::reconcile::Reconciler;
+use crate::shared::access::certificates::TakenNames;
 use crate::shared::access::logins::{self, Client, ROUNDS};
 use crate::shared::access::roles::{ROLES_KEY, Roles};
 use crate::shared::access::state::{OPERATOR, SEED_KEY, password};
@@ -44,6 +45,10 @@ pub(super) struct Collector<'a> {
     data: Texts,
     users: Entries<User>,
     topics: Entries<Grants>,
+    /// Entries without a password, which only give a certificate its group.
+    certificates: Entries<User>,
+    /// Where objects of some kind cannot be read.
+    unknown: Vec<Unknown>,
     problems: Vec<String>,
 }
 
@@ -64,6 +69,8 @@ impl<'a> Collector<'a> {
             data,
             users: Entries::new(),
             topics: Entries::new(),
+            certificates: Entries::new(),
+            unknown: Vec::new(),
             problems: Vec::new(),
         }
     }
@@ -149,7 +156,8 @@ impl<'a> Collector<'a> {
         let found = self.observer.caches.allowed_on(cache, cluster, is_wanted);
         self.report::<K>(&found.unknown);
         for unknown in &found.unknown {
-            for (login, user) in &self.before.users {
+            let written = self.before.users.iter();
+            for (login, user) in written.filter(|(_, user)| !is_certificate(user)) {
                 let (kind, name) = login.split_once(':').unwrap_or(("", login));
                 let namespace = name.split_once('.').map_or(key.namespace, |it| it.0);
                 if kind == prefix && unknown.covers(namespace) && allows(cluster, namespace) {
@@ -163,6 +171,7 @@ impl<'a> Collector<'a> {
 
     /// The cluster itself reports a namespace that is not watched.
     fn report<K: Resource<DynamicType = ()>>(&mut self, unknown: &[Unknown]) {
+        self.unknown.extend_from_slice(unknown);
         let unreadable = unknown
             .iter()
             .find(|it| matches!(it, Unknown::Unreadable(_)));
@@ -228,22 +237,69 @@ impl<'a> Collector<'a> {
         }
     }
 
+    /// Gives each principal of the collected rules the group of its own name, unless that is taken.
+    pub(super) async fn add_certificates(&mut self) {
+        let taken = self.taken_names();
+        for (namespace, grants) in self.topics.values() {
+            // An object that cannot be read may have the name, so then only the written groups stay.
+            let is_unknown = self
+                .unknown
+                .iter()
+                .any(|it| it.covers(namespace) || it.covers(self.key.namespace));
+            for name in grants.keys().filter(|it| taken.is_free(it)) {
+                let gets_group = if is_unknown {
+                    self.before.users.get(name).is_some_and(is_certificate)
+                } else {
+                    taken.belongs_to(namespace, name)
+                };
+                if gets_group {
+                    let entry = (namespace.clone(), logins::with_own_group(name));
+                    self.certificates.insert(name.clone(), entry);
+                }
+            }
+            yield_now().await;
+        }
+    }
+
+    fn taken_names(&self) -> TakenNames<'a> {
+        let (caches, cluster) = (&self.observer.caches, self.cluster);
+        let mut taken = TakenNames::new(cluster);
+        for (login, (namespace, user)) in &self.users {
+            taken.add_login(namespace, login, user);
+        }
+        // A user without a password and a disabled sink have no rights now, but their groups may have offsets.
+        let target = Some((self.key.namespace, self.key.name));
+        let users = caches.allowed_on(&caches.users, cluster, |it| it.cluster() == target);
+        for user in users.seen.iter().flat_map(|it| &it.0) {
+            let rights = logins::user_rights(user, cluster, &Roles::default()).0;
+            taken.add_login(
+                ObjectKey::of(user).namespace,
+                &logins::of_user(user),
+                &rights,
+            );
+        }
+        let connects = caches.allowed_on(&caches.connects, cluster, |it| it.cluster() == target);
+        for connect in connects.seen.iter().flat_map(|it| &it.0) {
+            for sink in &connect.spec.sinks {
+                taken.add_group(ObjectKey::of(connect).namespace, &sink.consumer_group);
+            }
+        }
+        taken
+    }
+
     /// Fills the policy with what fits, records the rest, and returns the Secret's other keys.
     pub(super) fn finish(mut self, policy: &mut Policy, access: &mut Access) -> Texts {
         self.data.retain(|key, _| {
             [SEED_KEY, ROLES_KEY, names::USERS_KEY].contains(&key.as_str())
                 || self.users.contains_key(&key.replacen('.', ":", 1))
         });
-        let mut sizes = BTreeMap::<&str, Vec<_>>::new();
-        for (namespace, entry) in measure("user", &self.users).chain(measure("topic", &self.topics))
-        {
-            sizes.entry(namespace).or_default().push(entry);
-        }
-        let room = ROOM.saturating_sub(self.data.values().map(String::len).sum());
-        access.left_out = drop_largest(sizes.into_values(), room)
-            .1
-            .into_iter()
-            .collect();
+        let mut room = ROOM.saturating_sub(self.data.values().map(String::len).sum());
+        let requested = measure("user", &self.users).chain(measure("topic", &self.topics));
+        access.left_out = fit(requested, &mut room).into_iter().collect();
+        // No spec asks for these groups, so they must not displace a login or a rule.
+        access
+            .left_out
+            .extend(fit(measure("group", &self.certificates), &mut room));
         if let Some(first) = access.left_out.first() {
             let count = access.left_out.len();
             self.problems.push(format!("the logins and rules exceed 1 MiB, so the operator has left out {count} of them, such as {first}"));
@@ -252,11 +308,33 @@ impl<'a> Collector<'a> {
         let mut operator = User::default();
         (operator.admin, operator.passwords) = (true, self.generated(OPERATOR, ""));
         policy.users = kept("user", self.users, access);
+        policy
+            .users
+            .extend(kept("group", self.certificates, access));
         policy.users.insert(OPERATOR.to_owned(), operator);
         policy.topics = kept("topic", self.topics, access);
         access.problems.extend(self.problems);
         self.data
     }
+}
+
+/// Every other entry of a policy has a password.
+fn is_certificate(user: &User) -> bool {
+    user.passwords.is_empty()
+}
+
+/// Takes `room` for the measured entries that fit, and returns the names of the others.
+fn fit<'a>(
+    entries: impl Iterator<Item = (&'a str, (usize, String))>,
+    room: &mut usize,
+) -> Vec<String> {
+    let mut sizes = BTreeMap::<&str, Vec<_>>::new();
+    for (namespace, entry) in entries {
+        sizes.entry(namespace).or_default().push((entry.0, entry));
+    }
+    let (kept, dropped) = drop_largest(sizes.into_values(), *room);
+    *room -= kept.iter().map(|(bytes, _)| bytes).sum::<usize>();
+    dropped.into_iter().map(|(_, name)| name).collect()
 }
 
 /// Yields the namespace of each entry, its size in the policy, and `KIND:NAME`.

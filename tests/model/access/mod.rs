@@ -1,5 +1,6 @@
 //! Logins and access rules of the released broker, which its proxy checks.
 
+mod certificate_groups;
 mod clients;
 mod commits;
 mod in_force;

@@ -8,6 +8,7 @@ use rivven_protocol::{Request, Response};
 
 use super::gate::Gate;
 use super::needs::Need;
+use super::passwords;
 use super::policy::InForce;
 use super::producers::Owner;
 use crate::frames::error;
@@ -98,7 +99,11 @@ impl Caller<'_> {
         }
         count(Counter::Refused);
         Some(match self.name() {
-            Some(user) => error(message(user, first)),
+            Some(user) => error(message(
+                user,
+                first,
+                !passwords::of(in_force, user).is_empty(),
+            )),
             None if in_force.status.policy.is_none() => error(NO_POLICY),
             None => error(LOGIN_REQUIRED),
         })
@@ -127,7 +132,7 @@ impl Caller<'_> {
 }
 
 /// Clients decide by the words in capitals whether to retry.
-fn message(user: &str, need: Need) -> String {
+fn message(user: &str, need: Need, has_password: bool) -> String {
     const ACLS: &str = "grant it in spec.acls of the RivvenTopic, or with a role; if it is there, check that the RivvenTopic is Ready";
     match need {
         Need::Topic(Right::Create, topic) => format!(
@@ -137,6 +142,10 @@ fn message(user: &str, need: Need) -> String {
         Need::Topic(right, topic) => format!(
             "TOPIC_AUTHORIZATION_FAILED: user {user} may not {right:?} topic {}: {ACLS}",
             printable(topic)
+        ),
+        Need::Group(right, group) if !has_password => format!(
+            "GROUP_AUTHORIZATION_FAILED: user {user} may not {right:?} group {}: without a RivvenUser, a certificate gets only the group of its own name, if spec.acls of a RivvenTopic names it and no user, sink or other namespace has that name",
+            printable(group)
         ),
         Need::Group(right, group) => format!(
             "GROUP_AUTHORIZATION_FAILED: user {user} may not {right:?} group {}: grant it in spec.groups of the RivvenUser, or with a role",

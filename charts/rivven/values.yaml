@@ -16,7 +16,7 @@ topics: {}
 # Their retention and deleteOnRemove then apply to the existing records.
 adoptTopics: false
 
-# The cluster's logins: RivvenUser specs, keyed by name, without clusterRef.
+# A Secret for each application, with or without logins: RivvenUser specs, keyed by name, without clusterRef.
 users: {}
 
 # The cluster's connectors: RivvenConnect specs, keyed by name, without clusterRef.

@@ -470,8 +470,16 @@ const USER: TransitionTable = TransitionTable {
     kind: Kind::User,
     edges: &[
         begin("the object is seen for the first time"),
-        edge(Pending, Provisioning, "the cluster checks logins"),
-        edge(Provisioning, Ready, "the proxy has confirmed the login"),
+        edge(
+            Pending,
+            Provisioning,
+            "the cluster has published how to connect",
+        ),
+        edge(
+            Provisioning,
+            Ready,
+            "the proxy has confirmed the login, or the broker needs none",
+        ),
         edge(Provisioning, Degraded, "a step fails"),
         edge(
             Provisioning,
@@ -488,9 +496,17 @@ const USER: TransitionTable = TransitionTable {
             Degraded,
             "a prerequisite is gone, or a right is refused",
         ),
-        edge(Upgrading, Ready, "the proxy has confirmed the change"),
+        edge(
+            Upgrading,
+            Ready,
+            "the proxy has confirmed the change, or the broker needs no login",
+        ),
         edge(Upgrading, Degraded, "a step fails, or the broker is down"),
-        edge(Degraded, Ready, "the proxy has confirmed the login"),
+        edge(
+            Degraded,
+            Ready,
+            "the proxy has confirmed the login, or the broker needs none",
+        ),
         edge(Degraded, Upgrading, "the password or the rights change"),
         edge(Ready, Pending, "the cluster is stopped"),
         edge(Upgrading, Pending, "the cluster is stopped"),

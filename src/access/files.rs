@@ -12,6 +12,7 @@ use crate::k8s::secret::Texts;
 use crate::names;
 use crate::reconcile::Context;
 use crate::shared::access::roles::{ROLES_KEY, Roles};
+use crate::shared::certificate::SECRET_MAX_AGE;
 use crate::shared::credentials::read_text;
 
 /// The limit on each file, because the access Secret keeps a copy.
@@ -72,6 +73,7 @@ pub(super) async fn update(
             cluster.namespace,
             name,
             names::USERS_KEY,
+            SECRET_MAX_AGE,
         )
         .await;
         checked(text, ImportedUsers::parse).map_err(|why| format!("auth.scramSecretName: {why}"))

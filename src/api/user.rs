@@ -13,7 +13,7 @@ use super::metadata::InheritedMetadata;
     group = "rivven.io",
     version = "v1alpha1",
     kind = "RivvenUser",
-    doc = "A login for the clients of a RivvenCluster. The operator writes it to the Secret `rivven-NAME-user`.",
+    doc = "A login for the clients of a RivvenCluster. The operator writes it to the Secret `rivven-NAME-user` with the address and the CA, even if the cluster checks no logins.",
     namespaced,
     status = "RivvenUserStatus",
     shortname = "rvu",

@@ -41,6 +41,8 @@ pub struct Context {
     pub(crate) access_inputs: Changes,
     /// The clusters whose logins or rules were written or confirmed.
     pub(crate) access_outcomes: Changes,
+    /// Periodic reads count their turns from here.
+    pub(crate) started: tokio::time::Instant,
     pub(super) injects_panics: bool,
 
     pub(super) slots: Slots,
@@ -106,6 +108,7 @@ impl Context {
             findings: Changes::new(),
             access_inputs: Changes::new(),
             access_outcomes: Changes::new(),
+            started: tokio::time::Instant::now(),
             injects_panics: false,
         }
     }

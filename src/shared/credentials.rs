@@ -1,6 +1,7 @@
 //! Reads the credentials with which the operator connects to the brokers of a cluster.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt;
@@ -138,15 +139,16 @@ async fn proxy_login(observer: &Observer, cluster: ObjectKey<'_>) -> Vec<Login> 
     Vec::from_iter(known.map(|it| it.operator.clone()))
 }
 
-/// Reads one key of a user's Secret, from the read cache if it is recent.
+/// Reads one key of a user's Secret, from the read cache if it is younger than `max_age`.
 pub(crate) async fn read_text(
     reader: &Reader,
     namespace: &str,
     name: &str,
     key: &str,
+    max_age: Duration,
 ) -> Result<String, String> {
-    let entry = text_entry(namespace, name, key);
-    if let Some(text) = reader.cache.newer_than(&entry, SECRET_MAX_AGE) {
+    let entry = Key::shared(namespace, format!("key {key} of Secret {name}"));
+    if let Some(text) = reader.cache.newer_than(&entry, max_age) {
         return Ok(text);
     }
     let secret = read_secret(reader, namespace, name).await;
@@ -154,15 +156,6 @@ pub(crate) async fn read_text(
         .ok_or_else(|| format!("Secret {name} has no text under the key {key}"))?;
     reader.cache.insert(entry, text.clone(), text.len());
     Ok(text)
-}
-
-/// Makes the next [`read_text`] of this key ask the API server.
-pub(crate) fn forget_text(reader: &Reader, namespace: &str, name: &str, key: &str) {
-    reader.cache.remove(&text_entry(namespace, name, key));
-}
-
-fn text_entry(namespace: &str, name: &str, key: &str) -> Key {
-    Key::shared(namespace, format!("key {key} of Secret {name}"))
 }
 
 /// Returns the value of a key, unless it is blank or not UTF-8.

@@ -1,6 +1,7 @@
 //! Observes a user: its Secret, the password that it follows, and what the proxy has confirmed.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use chrono::TimeDelta;
 use k8s_openapi::api::core::v1::Secret;
@@ -10,9 +11,10 @@ use rivven_fsm::access::{Confirmation, Proxy};
 use rivven_fsm::cluster::Presence;
 use rivven_fsm::status::Ignored;
 use rivven_fsm::topic::Cluster;
-use rivven_fsm::user::{Observation, Rotation};
+use rivven_fsm::user::{Connection, Observation, Rotation, Turn};
 use rivven_fsm::{Cause, Reason};
 use serde_json::Value;
+use sha2::{Digest, Sha256};
 
 use super::secret::{self, Passwords};
 use crate::annotations::{self, Annotations};
@@ -33,7 +35,7 @@ use crate::shared::access::roles::Roles;
 use crate::shared::access::{logins, state};
 use crate::shared::broker_tls::broker_tls;
 use crate::shared::cluster_ref::resolve_cluster;
-use crate::shared::credentials::{forget_text, read_text};
+use crate::shared::credentials::read_text;
 
 /// The entry of the user's Secret in the read cache.
 pub(super) const CACHED_SECRET: &str = "Secret";
@@ -84,32 +86,52 @@ pub(super) async fn observe(ctx: &Context, user: &RivvenUser) -> Result<UserView
     let (namespace, name) = reference.target(key.namespace);
     let found = caches.clusters.get(namespace, name);
     let cluster = found.as_ref().and_then(|found| found.0.as_ref().ok());
-    let Some(cluster) = cluster.filter(|it| state::has_logins(caches, ObjectKey::of(*it))) else {
+    let Some(cluster) = cluster else {
         return Ok(view);
     };
-    let access = state::current(&ctx.observer, ObjectKey::of(cluster)).await;
-    let seen = &mut view.observation;
-    seen.has_logins = true;
-    if access.proxy == Proxy::Absent {
-        let mut waits = cluster.status.iter().flat_map(|it| &it.blocked_by);
-        let window = waits.find(|it| it.reason == Reason::OutsideMaintenanceWindow.as_str());
-        seen.awaited_window = window.map(|it| it.message.clone());
-    }
+    let (seen, cluster_key) = (&mut view.observation, ObjectKey::of(cluster));
+    seen.has_logins = state::has_logins(caches, cluster_key);
+    seen.connection = state::connection(caches, cluster_key);
+    let access = match seen.connection {
+        _ if seen.has_logins => Some(state::current(&ctx.observer, cluster_key).await),
+        Connection::WithoutLogin => None,
+        _ => return Ok(view),
+    };
     if seen.deletion {
-        if access.has_revoked(&seen.login, &logins::salt(key.uid)) {
+        if access.is_none_or(|it| it.has_revoked(&seen.login, &logins::salt(key.uid))) {
             seen.confirmation = Confirmation::Confirmed;
         } else {
             ctx.access_inputs.send(name_of(&cluster.metadata));
         }
     } else if seen.cluster != Cluster::NotAllowed {
-        add_followed(&ctx.observer, user, &mut view).await;
-        add_metadata(&ctx.observer, user, ObjectKey::of(cluster), &mut view);
-        add_secret(ctx, user, cluster, &mut view).await?;
+        let turn = turn(ctx, key.uid);
+        seen.next_read = Some(turn.next_in.min(ctx.resync));
+        view.ignored
+            .extend(ignored_rights(user, cluster, seen.has_logins));
+        add_followed(&ctx.observer, user, turn.max_age, &mut view).await;
+        add_metadata(&ctx.observer, user, cluster_key, &mut view);
+        add_secret(ctx, user, cluster, turn.max_age, &mut view).await?;
         add_revocation(&ctx.observer, user, &mut view).await;
-        view.ignored.extend(ignored_rights(user, cluster));
-        add_proxy(ctx, user, (cluster, &access), &mut view);
+        // The access controller gets the passwords without logins too, so that its first policy has them.
+        if let Some(passwords) = &view.passwords {
+            let memory = &ctx.observer.memory;
+            memory.update(key.uid, |it| it.passwords = Some(passwords.hashes()));
+        }
+        if let Some(access) = access {
+            add_proxy(ctx, user, (cluster, &access), &mut view);
+        }
     }
     Ok(view)
+}
+
+fn turn(ctx: &Context, uid: &str) -> Turn {
+    let digest = Sha256::digest(uid);
+    let hash = u32::from_le_bytes(std::array::from_fn(|index| digest[index]));
+    Turn::new(
+        ctx.observer.caches.users.count(),
+        hash,
+        ctx.started.elapsed(),
+    )
 }
 
 /// Returns the keys that say how to connect. A client uses TLS if there is a CA among them.
@@ -168,12 +190,25 @@ fn add_metadata(
     }
 }
 
-async fn add_followed(observer: &Observer, user: &RivvenUser, view: &mut UserView) {
+async fn add_followed(
+    observer: &Observer,
+    user: &RivvenUser,
+    max_age: Duration,
+    view: &mut UserView,
+) {
     let Some(source) = &user.spec.password_secret_ref else {
         return;
     };
     let namespace = ObjectKey::of(user).namespace;
-    let why = match read_text(&observer.reader, namespace, &source.name, &source.key).await {
+    let why = match read_text(
+        &observer.reader,
+        namespace,
+        &source.name,
+        &source.key,
+        max_age,
+    )
+    .await
+    {
         Ok(text) if text.len() <= MAX_PASSWORD_BYTES => {
             view.followed = Some(secret::trimmed(&text).to_owned());
             return;
@@ -188,12 +223,16 @@ async fn add_secret(
     ctx: &Context,
     user: &RivvenUser,
     cluster: &RivvenCluster,
+    max_age: Duration,
     view: &mut UserView,
 ) -> Result<(), ObserveError> {
     let (key, seen) = (ObjectKey::of(user), &mut view.observation);
-    let live = read_secret(ctx, key, &seen.login).await?;
+    let live = read_secret(ctx, key, &seen.login, max_age).await?;
     view.connection = connection(&ctx.observer, cluster, &seen.login, live.as_deref());
     let Some(live) = live else {
+        if broker_tls(&ctx.observer, cluster).is_some_and(|it| it.authorities.is_none()) {
+            seen.connection = Connection::Unknown;
+        }
         return Ok(());
     };
     (view.live, view.passwords) = (Some(live.object.clone()), live.passwords.clone());
@@ -254,15 +293,9 @@ async fn add_revocation(observer: &Observer, user: &RivvenUser, view: &mut UserV
         view.observation.revoked = Some(format!("{request:.64}"));
         return;
     }
-    if let Some(source) = &user.spec.password_secret_ref {
+    if user.spec.password_secret_ref.is_some() {
         // The user has just changed this Secret, and the cached password may be the leaked one.
-        forget_text(
-            &observer.reader,
-            ObjectKey::of(user).namespace,
-            &source.name,
-            &source.key,
-        );
-        add_followed(observer, user, view).await;
+        add_followed(observer, user, Duration::ZERO, view).await;
         if view.followed.as_ref() == Some(&passwords.current.text) && passwords.previous.is_none() {
             let needs = "a new password in the Secret of passwordSecretRef";
             view.ignored
@@ -274,14 +307,15 @@ async fn add_revocation(observer: &Observer, user: &RivvenUser, view: &mut UserV
 }
 
 /// Without rules, every login may do everything.
-fn ignored_rights(user: &RivvenUser, cluster: &RivvenCluster) -> Option<Ignored> {
+fn ignored_rights(user: &RivvenUser, cluster: &RivvenCluster, has_logins: bool) -> Option<Ignored> {
     let groups = user.spec.groups.as_ref().map(|_| "groups");
     let roles = user.spec.roles.first().map(|_| "roles");
-    Ignored::advice(
-        groups.into_iter().chain(roles),
-        "auth.rbac.enabled of the RivvenCluster",
-    )
-    .filter(|_| !cluster.spec.auth.rbac.enabled)
+    let needs = match (has_logins, cluster.spec.auth.rbac.enabled) {
+        (true, true) => return None,
+        (true, false) => "auth.rbac.enabled of the RivvenCluster",
+        (false, _) => "auth.enabled and auth.rbac.enabled of the RivvenCluster",
+    };
+    Ignored::advice(groups.into_iter().chain(roles), needs)
 }
 
 /// Caches the user's own Secret with the hashes of its passwords, which are slow to compute.
@@ -289,13 +323,17 @@ async fn read_secret(
     ctx: &Context,
     user: ObjectKey<'_>,
     login: &str,
+    max_age: Duration,
 ) -> Result<Option<Arc<LiveSecret>>, ObserveError> {
     let (reader, entry) = (&ctx.observer.reader, user.cache_key(CACHED_SECRET));
-    if let Some(cached) = reader.cache.get(&entry) {
+    if let Some(cached) = reader.cache.newer_than(&entry, max_age) {
         return Ok(Some(cached));
     }
     let name = names::user_secret(user.name);
-    let Some(found) = reader.get::<Secret>(user.namespace, &name).await? else {
+    let found = reader.get::<Secret>(user.namespace, &name).await?;
+    let before = reader.cache.get::<Arc<LiveSecret>>(&entry);
+    reader.cache.remove(&entry);
+    let Some(found) = found else {
         return Ok(None);
     };
     let mut data = texts(&found);
@@ -304,9 +342,13 @@ async fn read_secret(
     {
         data.clear();
     }
+    let passwords = match before {
+        Some(before) if before.data == data => before.passwords.clone(),
+        _ => Passwords::parse(&data, user.uid, ctx.now()),
+    };
     let live = Arc::new(LiveSecret {
         object: without_data(found),
-        passwords: Passwords::parse(&data, user.uid, ctx.now()),
+        passwords,
         data,
     });
     if live.passwords.is_some() {
@@ -316,7 +358,7 @@ async fn read_secret(
     Ok(Some(live))
 }
 
-/// Passes the passwords to the access controller, and compares the login with the proxy's.
+/// Compares the login with the proxy's, and triggers the access controller if the policy lacks it.
 fn add_proxy(
     ctx: &Context,
     user: &RivvenUser,
@@ -324,6 +366,11 @@ fn add_proxy(
     view: &mut UserView,
 ) {
     let (seen, written) = (&mut view.observation, access.written.as_ref());
+    if access.proxy == Proxy::Absent {
+        let mut waits = cluster.status.iter().flat_map(|it| &it.blocked_by);
+        let window = waits.find(|it| it.reason == Reason::OutsideMaintenanceWindow.as_str());
+        seen.awaited_window = window.map(|it| it.message.clone());
+    }
     let roles = written.filter(|_| !user.spec.roles.is_empty());
     let roles = roles.map(|it| Roles::of(&it.data)).unwrap_or_default();
     let (mut desired, refusals) = logins::user_rights(user, cluster, &roles);
@@ -335,8 +382,6 @@ fn add_proxy(
         return;
     };
     desired.passwords = passwords.hashes();
-    let memory = &ctx.observer.memory;
-    memory.update(uid, |it| it.passwords = Some(desired.passwords.clone()));
     seen.confirmation = access.confirms(&seen.login, |confirmed| *confirmed == desired);
     if written.and_then(|it| it.policy.users.get(&seen.login)) != Some(&desired) {
         ctx.access_inputs.send(name_of(&cluster.metadata));

@@ -59,6 +59,21 @@ fn applied(world: &World<Clustered>, topic: &str) -> (Value, Value) {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_user_gets_no_secret_that_these_brokers_would_refuse() {
+    let world = World::<Clustered>::started();
+    put(&world, "pw-one", "pw-one");
+    apply(&world);
+    world.change(
+        "RivvenUser",
+        "app",
+        &json!({ "clusterRef": { "name": "x" } }),
+    );
+    let reason = || world.status("rivvenusers.rivven.io", "app")["reason"].take();
+    until(&world, "the refusal", |_| reason() == "AuthenticationOff").await;
+    assert!(world.find("secrets", "rivven-app-user").is_none());
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_acls_of_a_topic_in_an_unreadable_namespace_are_kept() {
     let mut world = World::<Clustered>::new(1);
     world.namespaces = vec!["default", "team-b"];

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use chrono::{DateTime, SecondsFormat, Utc};
 
-use super::observation::{Observation, Rotation};
+use super::observation::{Connection, Observation, Rotation};
 use crate::access::Confirmation;
 use crate::facts::{Cluster, Presence};
 use crate::guard::{is_on, joined};
@@ -12,7 +12,7 @@ use crate::input::Subject;
 use crate::phase::{Kind, Phase};
 use crate::reason::{Cause, Reason};
 use crate::reconcile::{Decision, HasRules, Intent, Rules};
-use crate::status::Finding;
+use crate::status::{ConditionType, Finding};
 use crate::versions::NEWEST;
 
 /// The requeue delay while the user waits for something that no watch reports.
@@ -89,23 +89,38 @@ fn intent(subject: &Subject<'_>, observed: &Observation) -> Intent<Step> {
         (Some(cause), ..) => waiting(observed, cause),
         (None, Some(step), _) => act(observed, step),
         (None, None, Some(refusal)) => waiting(observed, refusal.clone()),
+        (None, None, None) if is_open(observed) => without_login(observed),
         (None, None, None) => by_proxy(observed),
     };
-    intent.with_findings([Finding::of_spec(refusal.map(Finding::from))])
+    intent
+        .with_findings([Finding::of_spec(refusal.map(Finding::from))])
+        .look_again_in(observed.next_read)
+}
+
+/// Whether the broker needs no login, so that there is nothing for a proxy to confirm.
+fn is_open(observed: &Observation) -> bool {
+    !observed.has_logins && observed.connection == Connection::WithoutLogin
 }
 
 /// Returns what keeps the operator from writing the user's Secret. A broker that is down does not, so
 /// that it starts with the current passwords.
 fn obstacle(subject: &Subject<'_>, observed: &Observation) -> Option<Cause> {
+    // A client takes a Secret without a CA as the instruction to use plaintext.
+    let is_known = observed.connection != Connection::Unknown;
+    let is_supported = observed.has_logins || is_open(observed);
     match &observed.cluster {
-        Cluster::Ready { .. } if !observed.has_logins => {
+        Cluster::Ready { .. } if !is_known => {
+            let message = "the cluster's ConfigMap does not say how to connect yet; if the cluster is paused, resume it";
+            return Some(Cause::new(Reason::ClusterNotReady, message));
+        }
+        Cluster::Ready { .. } if !is_supported => {
             let message = format!(
-                "no proxy checks logins for this cluster: set auth.enabled and auth.mechanism: scram on a RivvenCluster of version {NEWEST}"
+                "the brokers of this cluster check logins themselves, so the operator cannot add one: add the user to the Secret in auth.scramSecretName, or use a RivvenCluster of version {NEWEST}"
             );
             return Some(Cause::new(Reason::AuthenticationOff, message));
         }
         Cluster::Ready { .. } | Cluster::NotReady { .. } | Cluster::Stopped { .. }
-            if observed.has_logins => {}
+            if is_known && is_supported => {}
         cluster => return Some(subject.cluster_state(cluster, "users")),
     }
     match &observed.secret {
@@ -131,7 +146,9 @@ fn next_step(observed: &Observation, now: DateTime<Utc>) -> Option<Step> {
         _ if observed.previous_until.is_some_and(|end| end <= now) => Some(Step::ExpirePassword),
         (_, Rotation::Requested) if has_password => Some(Step::StagePassword),
         // Applications may read the new password at once, so the proxy must have it first.
-        (_, Rotation::Staged) if observed.confirmation == Confirmation::Confirmed => {
+        (_, Rotation::Staged)
+            if observed.confirmation == Confirmation::Confirmed || is_open(observed) =>
+        {
             Some(Step::PromotePassword)
         }
         _ => None,
@@ -143,12 +160,35 @@ fn act(observed: &Observation, step: Step) -> Intent<Step> {
     let (reason, message) = match step {
         Step::AddFinalizer | Step::RemoveFinalizer => (Reason::Applying, "applying the finalizer"),
         Step::Apply => (Reason::Applying, "applying the Secret"),
-        Step::StagePassword => (rotating, "the next password is being sent to the proxy"),
+        Step::StagePassword => (rotating, "the next password is being prepared"),
         Step::PromotePassword => (rotating, "the new password is being written to the Secret"),
         Step::ExpirePassword => (rotating, "the previous password is being revoked"),
         Step::RevokePasswords => (rotating, "all earlier passwords are being revoked"),
     };
     Intent::new(changing(observed), reason, message).acting([step])
+}
+
+fn without_login(observed: &Observation) -> Intent<Step> {
+    const UNPROTECTED: &str =
+        "the cluster checks no logins, so the username and the password protect nothing";
+    // As with logins, a new user waits for the broker, and a later restart does not concern it.
+    let is_usable = match observed.cluster {
+        Cluster::Ready { .. } => true,
+        Cluster::NotReady { .. } => observed.recorded.is_some_and(Phase::has_served),
+        _ => false,
+    };
+    if !is_usable {
+        return waiting_for_cluster(observed);
+    }
+    let advice = Finding::state(
+        ConditionType::SettingsApplied,
+        false,
+        Reason::AuthenticationOff,
+        UNPROTECTED,
+    )
+    .with_action("to require them, see docs/run/logins.md#move-a-running-cluster-to-logins");
+    let message = format!("the Secret says how to connect; {UNPROTECTED}");
+    Intent::new(Phase::Ready, Reason::AsWanted, message).with_findings([advice])
 }
 
 fn by_proxy(observed: &Observation) -> Intent<Step> {
@@ -182,13 +222,18 @@ fn by_proxy(observed: &Observation) -> Intent<Step> {
             Intent::waiting(changing(observed), cause)
         }
         (Cluster::Ready { .. }, Some(cause)) => waiting(observed, cause),
+        _ => waiting_for_cluster(observed),
+    }
+}
+
+fn waiting_for_cluster(observed: &Observation) -> Intent<Step> {
+    let cause = observed.cluster.standing("users");
+    match (&observed.cluster, observed.recorded) {
         // A user that is created together with its cluster does not go back to Pending.
-        (cluster @ Cluster::NotReady { .. }, _)
-            if observed.recorded == Some(Phase::Provisioning) =>
-        {
-            Intent::waiting(Phase::Provisioning, cluster.standing("users"))
+        (Cluster::NotReady { .. }, Some(Phase::Provisioning)) => {
+            Intent::waiting(Phase::Provisioning, cause)
         }
-        (cluster, _) => waiting(observed, cluster.standing("users")),
+        _ => waiting(observed, cause),
     }
 }
 

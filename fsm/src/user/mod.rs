@@ -2,8 +2,10 @@
 
 mod decide;
 mod observation;
+mod turn;
 
 pub use decide::{Input, Step};
-pub use observation::{Observation, Rotation};
+pub use observation::{Connection, Observation, Rotation};
+pub use turn::Turn;
 
 pub use crate::compat::kinds::user::*;

@@ -1,5 +1,7 @@
 //! What was observed of a user, as plain values.
 
+use std::time::Duration;
+
 use chrono::{DateTime, Utc};
 
 use crate::access::Confirmation;
@@ -18,6 +20,17 @@ pub enum Rotation {
     Staged,
     /// A password has leaked, so the next one must replace all others at once.
     Revocation,
+}
+
+/// What the cluster has published about how clients connect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Connection {
+    /// Its ConfigMap is missing, or lacks the CA that a new Secret needs.
+    Unknown,
+    /// Clients log in, now or after the next restart.
+    WithLogin,
+    WithoutLogin,
 }
 
 /// The input of `decide`.
@@ -49,10 +62,14 @@ pub struct Observation {
     /// Whether the proxy has exactly the Secret's passwords and the spec's rights. During a deletion,
     /// whether it has dropped the login.
     pub confirmation: Confirmation,
+    /// With a login but without `has_logins`, the brokers have users of their own.
+    pub connection: Connection,
+    /// When to look at the user's Secrets again, whose changes no watch reports.
+    pub next_read: Option<Duration>,
 }
 
 impl Observation {
-    /// The observation of a new user on a cluster without logins.
+    /// The observation of a new user on a cluster where no proxy checks the logins.
     pub const fn new(login: String, cluster: Cluster) -> Self {
         Self {
             recorded: None,
@@ -69,6 +86,8 @@ impl Observation {
             revoked: None,
             previous_until: None,
             confirmation: Confirmation::Pending,
+            connection: Connection::WithLogin,
+            next_read: None,
         }
     }
 }

@@ -192,6 +192,15 @@ where
         }
     }
 
+    /// Counts the objects that were last seen. A live read does not confirm the number.
+    pub(crate) fn count(&self) -> usize {
+        let counts = self.scopes.iter().map(|scope| match &scope.objects {
+            Objects::Parsed(store) => store.len(),
+            Objects::Packed(store, _) => store.select(None, &|_| true).len(),
+        });
+        counts.sum()
+    }
+
     pub(super) fn uids(&self) -> Vec<String> {
         let all = self.select_all(|_| true);
         all.iter().filter_map(|object| object.uid()).collect()

@@ -7,6 +7,7 @@ use kube::ResourceExt;
 use rivven_broker_client::access::{self, User};
 use rivven_broker_client::scram::{Key, hmac};
 use rivven_fsm::access::{Confirmation, Proxy};
+use rivven_fsm::user::Connection;
 use sha2::{Digest, Sha256};
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::Instant;
@@ -21,6 +22,7 @@ use crate::k8s::{pod, secret};
 use crate::memory::{Access, AccessSecret};
 use crate::names;
 use crate::observer::Observer;
+use crate::shared::accepted_spec::ACCEPTED;
 
 /// The operator's own login. No user or certificate may have a colon in its name.
 pub(crate) const OPERATOR: &str = "rivven:operator";
@@ -50,6 +52,23 @@ pub(crate) fn needs_login(caches: &Caches, cluster: ObjectKey<'_>) -> bool {
 /// Returns true if clients must log in now or after the next restart.
 pub(crate) fn has_logins(caches: &Caches, cluster: ObjectKey<'_>) -> bool {
     accepted_auth(caches, cluster).is_some() || needs_login(caches, cluster)
+}
+
+/// Returns whether the proxy or the brokers themselves ask for a login. It reads the ConfigMap, like
+/// [`has_logins`], because the cache of another object could be ahead of that.
+pub(crate) fn connection(caches: &Caches, cluster: ObjectKey<'_>) -> Connection {
+    if has_logins(caches, cluster) {
+        return Connection::WithLogin;
+    }
+    let map = caches
+        .config_maps
+        .get(cluster.namespace, &names::config_map(cluster.name));
+    let own = map.filter(|it| is_controlled(&it.metadata, cluster.uid));
+    match own.and_then(|it| it.annotations().load(ACCEPTED)) {
+        None => Connection::Unknown,
+        Some(spec) if spec.users().is_some() => Connection::WithLogin,
+        Some(_) => Connection::WithoutLogin,
+    }
 }
 
 /// Returns the last observed state.

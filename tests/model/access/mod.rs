@@ -5,9 +5,11 @@ mod clients;
 mod commits;
 mod in_force;
 mod rules;
+mod secret_reads;
 mod tls;
 mod unwatched;
 mod users;
+mod without_logins;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -5,7 +5,7 @@ use serde_json::json;
 
 use super::{USERS, accepts, freeze, secret, secured, topic, user};
 use crate::support::proxy::decoded;
-use crate::support::{CLUSTERS, World, assert_message, assert_phase, pods, released};
+use crate::support::{CLUSTERS, World, assert_message, assert_phase, pods};
 
 const SECRET: &str = "rivven-app-user";
 
@@ -176,7 +176,7 @@ async fn an_edited_or_deleted_secret_is_a_rotation() {
     world.edit("secrets", SECRET, |it| {
         it["data"]["password"] = json!(ByteString(b"edited".into()));
     });
-    world.pass(430).await;
+    world.pass(90).await;
     assert!(accepts(&world, "app", &first) && accepts(&world, "app", "edited"));
     world.delete("secrets", SECRET);
     world.restart();
@@ -216,10 +216,6 @@ async fn a_deleted_or_damaged_access_secret_is_written_again_with_every_user() {
 
 #[tokio::test(start_paused = true)]
 async fn a_user_says_why_it_cannot_have_a_login() {
-    let open = World::with(released()).await;
-    open.apply_and_settle(user("app", &json!({}))).await;
-    is(&open, "Pending", "AuthenticationOff");
-
     let world = secured(&json!({})).await;
     world.secret(SECRET, &[("password", "not ours")]);
     world.apply_and_settle(user("app", &json!({}))).await;

@@ -6,7 +6,7 @@ use rivven_fsm::access::Confirmation;
 use rivven_fsm::cluster::Presence;
 use rivven_fsm::reconcile::Decision;
 use rivven_fsm::topic::Cluster;
-use rivven_fsm::user::{Input, Observation, Rotation, Step};
+use rivven_fsm::user::{Connection, Input, Observation, Rotation, Step};
 use rivven_fsm::{Cause, Kind, Reason, Subject};
 
 use super::catalog::Property::{
@@ -55,7 +55,8 @@ impl World for User {
         "somebody else takes the Secret's name" => w.seen.secret = foreign(),
         "the Secret becomes unreadable" => w.seen.secret = unreadable(),
         "the policy becomes too large" => w.is_policy_full = true,
-        "logins are turned off" => w.seen.has_logins = false,
+        "logins are turned off" => (w.seen.has_logins, w.seen.connection) = (false, Connection::WithoutLogin),
+        "the brokers check logins themselves" => (w.seen.has_logins, w.seen.connection) = (false, Connection::WithLogin),
         "the cluster is stopped" => w.seen.cluster = stopped(),
         "the cluster becomes unavailable" => w.seen.cluster = unavailable(n),
         "the cluster bans the namespace" => w.seen.cluster = Cluster::NotAllowed,
@@ -107,7 +108,7 @@ impl World for User {
         );
         checks.require_if(
             HonestStatus,
-            decision.status().phase() == Ready,
+            decision.status().phase() == Ready && self.seen.has_logins,
             self.in_proxy.contains(&self.password)
                 && self.in_proxy.iter().all(|it| *it > self.leaked),
         );
@@ -122,7 +123,10 @@ impl World for User {
                 ![foreign(), unreadable()].contains(&seen.secret),
             );
             checks.require(WithinPolicy, seen.cluster != Cluster::NotAllowed);
-            checks.require(ValidSpec, seen.has_logins);
+            checks.require(
+                ValidSpec,
+                seen.has_logins || seen.connection == Connection::WithoutLogin,
+            );
         }
         match step {
             Step::AddFinalizer => seen.finalizer = true,
@@ -133,7 +137,11 @@ impl World for User {
             Step::StagePassword => seen.rotation = Rotation::Staged,
             Step::PromotePassword => {
                 self.password += 1;
-                checks.require(LoginFirst, self.in_proxy.contains(&self.password));
+                checks.require_if(
+                    LoginFirst,
+                    seen.has_logins,
+                    self.in_proxy.contains(&self.password),
+                );
                 (seen.rotation, seen.previous_until) =
                     (Rotation::None, Some(self.now + TimeDelta::minutes(10)));
             }
@@ -157,6 +165,7 @@ impl World for User {
         let seen = &mut self.seen;
         (seen.cluster, seen.has_logins, seen.password_problem) = (ready_cluster(1), true, None);
         (seen.refusals, self.is_policy_full) = (Vec::new(), false);
+        seen.connection = Connection::WithLogin;
         if [foreign(), unreadable()].contains(&seen.secret) {
             seen.secret = Presence::Missing;
         }

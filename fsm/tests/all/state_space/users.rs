@@ -7,7 +7,7 @@ use rivven_fsm::access::{self, Confirmation, Delivery, Proxy};
 use rivven_fsm::cluster::Presence;
 use rivven_fsm::reconcile::Decision;
 use rivven_fsm::topic::Cluster;
-use rivven_fsm::user::{Observation, Rotation, Step};
+use rivven_fsm::user::{Connection, Observation, Rotation, Step, Turn};
 use rivven_fsm::{Cause, Kind, Phase, Reason};
 
 use super::{clusters, decide_from, presences};
@@ -36,10 +36,9 @@ fn vary<T: Clone>(
 fn observations() -> Vec<Observation> {
     let new = |cluster| Observation::new("app".to_owned(), cluster);
     let mut all = clusters().into_iter().map(new).collect();
-    let flags: [fn(&mut Observation, bool); 5] = [
+    let flags: [fn(&mut Observation, bool); 4] = [
         |o, is| o.deletion = is,
         |o, is| o.finalizer = is,
-        |o, is| o.has_logins = is,
         |o, is| o.password_problem = is.then(|| "missing".to_owned()),
         |o, is| {
             o.refusals
@@ -49,6 +48,13 @@ fn observations() -> Vec<Observation> {
     for flag in flags {
         all = vary(all, &[false, true], flag);
     }
+    let logins = [
+        (true, Connection::WithLogin),
+        (true, Connection::Unknown),
+        (false, Connection::WithLogin),
+        (false, Connection::WithoutLogin),
+    ];
+    all = vary(all, &logins, |o, it| (o.has_logins, o.connection) = it);
     all = vary(all, &presences(), |o, it| o.secret = it);
     all = vary(
         all,
@@ -66,9 +72,14 @@ fn observations() -> Vec<Observation> {
     vary(all, &answers, |o, it| o.confirmation = it)
 }
 
+fn is_confirmed(o: &Observation) -> bool {
+    o.confirmation == Confirmation::Confirmed || o.connection == Connection::WithoutLogin
+}
+
 fn is_safe(step: Step, o: &Observation) -> bool {
-    let is_confirmed = o.confirmation == Confirmation::Confirmed;
+    let is_confirmed = is_confirmed(o);
     let may_write = o.finalizer
+        && o.connection != Connection::Unknown
         && o.cluster != Cluster::NotAllowed
         && matches!(
             o.secret,
@@ -91,7 +102,7 @@ fn is_safe(step: Step, o: &Observation) -> bool {
 
 fn holds(o: &Observation, d: &Decision<Step>) -> Result<(), String> {
     hold!(d.own().iter().all(|it| is_safe(*it, o)), "an unsafe step");
-    let is_done = o.confirmation == Confirmation::Confirmed && o.rotation == Rotation::None;
+    let is_done = is_confirmed(o) && o.rotation == Rotation::None;
     hold!(
         d.status().phase() != Phase::Ready || is_done,
         "Ready too early"
@@ -107,6 +118,16 @@ fn every_user_state_has_a_valid_decision_that_does_not_run_ahead_of_the_proxy() 
     }
     println!("user: states visited: {visited}");
     assert!(visited >= 300_000, "{visited} is too few");
+}
+
+#[test]
+fn a_round_of_reads_takes_a_minute_for_each_200_users_and_at_most_five() {
+    for (users, minutes) in [(0, 1), (200, 1), (201, 2), (1000, 5), (50_000, 5)] {
+        let at = |uptime| Turn::new(users, u32::MAX, uptime);
+        let turn = at(at(Duration::ZERO).next_in);
+        assert_eq!(turn.next_in, Duration::from_mins(minutes), "{users}");
+        assert!(turn.max_age <= Duration::from_secs(1), "{users}");
+    }
 }
 
 #[test]

@@ -156,6 +156,14 @@ mod long {
         place.ready_cluster("shop").await?;
         place.topic(TOPIC, "shop", documented_topic()?).await?;
         rules_are(&place, "AuthenticationOff").await?;
+        for user in ["order-service", "analytics"] {
+            let spec = json!({ "clusterRef": { "name": "shop" } });
+            place.create_with::<RivvenUser>(user, spec).await?;
+        }
+        place
+            .shell("kubectl wait rivvenusers --all --for=condition=Ready --timeout=3m")
+            .await?;
+        let early = password(&place, "order-service").await?;
         let sink = json!({ "name": "log", "connector": "stdout", "topics": ["generated"], "consumerGroup": "log", "startOffset": "earliest" });
         place
             .pipeline("p", "shop", json!({ "sinks": [sink] }))
@@ -185,6 +193,7 @@ mod long {
         place.shell(&enforce).await?;
         rules_are(&place, "AsWanted").await?;
         ensure!(write(&mut stranger).await.is_err());
+        log_in(&door, "order-service", &early).await?;
 
         let source = json!({ "name": "five", "connector": "datagen", "topic": "generated", "datagen": { "maxEvents": 5 } });
         let patch = json!({ "spec": { "sources": [source] } });

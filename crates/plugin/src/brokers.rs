@@ -15,6 +15,11 @@ use crate::server::{Error, Server};
 /// The label of a node's zone.
 const ZONE: &str = "topology.kubernetes.io/zone";
 
+/// Whether the proxy in a broker's pod checks logins.
+pub(crate) fn checks_logins(pod: &Pod) -> bool {
+    pod.annotations().contains_key("rivven.io/logins")
+}
+
 /// Selects the objects of one cluster, or of all clusters.
 fn of(cluster: Option<&str>) -> ListParams {
     let any = || names::CLUSTER.to_owned();

@@ -14,9 +14,6 @@ use crate::server::{Error, Server, Target};
 use crate::text::{self, Cell, age, plain};
 use crate::upstream::Upstream;
 
-/// The annotation of a pod whose proxy checks logins.
-const LOGINS: &str = "rivven.io/logins";
-
 /// Whose refusals to list.
 #[derive(Clone, Debug, Args)]
 pub struct RefusalsArgs {
@@ -36,7 +33,7 @@ pub async fn run(args: &RefusalsArgs, target: &Target) -> Result<ExitCode, Error
     let name = args.cluster.name(&server).await?;
     server.cluster(&name).await?;
     let pod = brokers::pod(&server, &name, 0).await?;
-    if !pod.annotations().contains_key(LOGINS) {
+    if !brokers::checks_logins(&pod) {
         return Err(Error::Usage(format!(
             "no proxy checks logins in pod {}: set auth.enabled, auth.mechanism: scram and auth.mode: Audit",
             pod.name_any()

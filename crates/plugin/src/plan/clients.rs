@@ -95,7 +95,7 @@ fn logins(before: &AuthSpec, after: &AuthSpec, cluster: &str) -> Option<String> 
     );
     if by_password(before) && !by_password(after) && !after.rbac.enabled {
         Some(
-            "Applications must stop logging in: a broker without logins refuses a password."
+            "Applications must stop logging in: a broker without logins refuses a password. Those behind a forwarder with --user-dir need no change, if its image is as new as this plugin."
                 .to_owned(),
         )
     } else if is_audited(after) {
@@ -191,7 +191,7 @@ fn changes(before: Mode, cluster: &RivvenCluster, connects: &[Value]) -> Vec<Str
         }
     };
     let mut lines = vec![format!("Applications must {duty}.")];
-    if spec.auth.enabled && after != Mode::Mutual {
+    if after != Mode::Mutual {
         lines.push(if before == Mode::Mutual {
             "A forwarder must drop --cert and --key.".to_owned()
         } else {

@@ -186,7 +186,10 @@ async fn open(access: &Access, ordinal: u32, client_id: &str) -> Result<Connecti
         .await
         .unwrap_or_else(|_| Err(anyhow!("timed out")))
         .map_err(|error| explained(access, ordinal, &error))?;
-    if let Some(login) = &access.login {
+    // A user has a password on every cluster, but a broker without logins refuses it.
+    if let Some(login) = &access.login
+        && brokers::checks_logins(&pod)
+    {
         login.log_in(&mut connection, TIMEOUT).await?;
     }
     Ok(connection)

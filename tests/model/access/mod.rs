@@ -1,12 +1,15 @@
 //! Logins and access rules of the released broker, which its proxy checks.
 
+mod certificate_groups;
 mod clients;
 mod commits;
 mod in_force;
 mod rules;
+mod secret_reads;
 mod tls;
 mod unwatched;
 mod users;
+mod without_logins;
 
 use std::sync::Arc;
 use std::time::Duration;

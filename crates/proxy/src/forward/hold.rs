@@ -119,18 +119,18 @@ impl Connection<'_> {
 
     /// Uses a link until it ends, and holds its unanswered requests. Fails unless all may be sent again.
     async fn forward(&mut self, mut link: Link) -> Result<()> {
-        let (reader, writer) = tokio::io::split(link.stream);
+        let (from_proxy, to_proxy) = tokio::io::split(link.stream);
         let sent = Mutex::new(Queue::new());
-        let send = async {
+        let write = async {
             // After a failed write, the last answers and the notice are still to be read.
-            let _ = self.outgoing.send(writer, &sent).await;
+            let _ = self.outgoing.send(to_proxy, &sent).await;
             pending().await
         };
         let notice = tokio::select! {
             // Reading comes first, so that no request is sent on a link that is known to have ended.
             biased;
-            ended = self.answers.deliver(reader, &sent, &mut link.answered) => ended,
-            never = send => never,
+            ended = self.answers.deliver(from_proxy, &sent, &mut link.answered) => ended,
+            never = write => never,
         };
         let notice = notice.context("an answer was cut off")?;
         ensure!(

@@ -149,6 +149,24 @@ async fn the_common_name_of_a_certificate_is_a_login() {
     stream.ok(&read).await;
     stream.fails(&write, "user analytics may not Write").await;
 
+    // An entry without passwords gives a certificate its group, and nobody a login.
+    let host = "billing.example.com";
+    policy["users"][host] = json!({ "passwords": [], "groups": { host: ["Read"] } });
+    policy["topics"]["orders"][host] = json!(["Read"]);
+    pod.apply(&policy).await;
+    let commit = |group: &str| Request::CommitOffset {
+        consumer_group: group.to_owned(),
+        topic: "orders".to_owned(),
+        partition: 0,
+        offset: 1,
+    };
+    let mut stream = connect(host, "a.test").await;
+    stream.ok(&commit(host)).await;
+    stream
+        .fails(&commit("other"), "the group of its own name")
+        .await;
+    assert!(log_in(&mut stream, host, "").await.is_err());
+
     let mut stream = connect("shop", "a.test").await;
     stream.ok(&write).await;
     policy["certificates"] = false.into();

@@ -145,7 +145,7 @@ impl Load {
             let mut request = idempotent(producer, number, 0);
             match &mut request {
                 Request::IdempotentPublish { value, .. } if is_idempotent => {
-                    *value = text(number).into()
+                    *value = text(number).into();
                 }
                 _ => request = publish("orders", 0, text(number)),
             }

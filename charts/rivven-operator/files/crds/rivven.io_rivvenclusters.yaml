@@ -1918,7 +1918,8 @@ spec:
                     description: >-
                       The container that keeps the write-ahead log empty. By default it requests 10m
                       CPU and 32Mi of memory, with a limit of 32Mi. The init container that checks the
-                      volume gets the same.
+                      volume gets the same, except that by default it gets the CPU of the proxy if
+                      broker and proxy have CPU limits.
                     nullable: true
                     properties:
                       resources:

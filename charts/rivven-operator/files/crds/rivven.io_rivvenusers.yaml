@@ -50,7 +50,8 @@ spec:
       openAPIV3Schema:
         description: >-
           A login for the clients of a RivvenCluster. The operator writes it to the
-          Secret `rivven-NAME-user`.
+          Secret `rivven-NAME-user` with the address and the CA, even if the cluster checks no
+          logins.
         properties:
           spec:
             description: A login for the clients of a RivvenCluster.

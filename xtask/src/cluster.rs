@@ -10,7 +10,7 @@ use anyhow::{Context, Result};
 use clap::ValueEnum;
 
 use crate::kubernetes::Release;
-use crate::progress::step;
+use crate::progress::{note, step};
 use crate::shell::{Run, both, program};
 use crate::{certificates, checkout, images, last_release, paths, processes, tools};
 
@@ -123,15 +123,20 @@ impl Cluster {
     /// Starts the cluster if it is not up, and loads the image of the released broker. Builds these
     /// programs meanwhile.
     pub(crate) fn up_without_operator(self, programs: &[&str]) -> Result<()> {
+        both(tools::broker, || self.up_without_images(programs))?;
+        self.load_released_broker()
+    }
+
+    /// Starts the cluster if it is not up. Builds these programs meanwhile.
+    pub(crate) fn up_without_images(self, programs: &[&str]) -> Result<()> {
         let was_up = self.is_up();
         let kubernetes = || {
-            let (broker, ()) = both(tools::broker, tools::for_cluster)?;
+            tools::for_cluster()?;
             if was_up {
-                println!("==> cluster {} is up already", self.name());
-            } else {
-                self.start()?;
+                note(&format!("==> cluster {} is up already", self.name()));
+                return Ok(());
             }
-            self.load(&images::broker(), &[(&broker, "/app")])
+            self.start()
         };
         both(kubernetes, || {
             checkout::build(&[programs, &["volumes"]].concat())
@@ -153,6 +158,14 @@ impl Cluster {
     pub(crate) fn up_with_test_broker(self) -> Result<()> {
         self.up()?;
         checkout::build(&["rivvend"])?;
+        self.load_test_broker()
+    }
+
+    pub(crate) fn load_released_broker(self) -> Result<()> {
+        self.load(&images::broker(), &[(&tools::broker()?, "/app")])
+    }
+
+    pub(crate) fn load_test_broker(self) -> Result<()> {
         self.load(
             &images::test_broker(),
             &[(&checkout::path("rivvend"), "/app")],

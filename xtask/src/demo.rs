@@ -3,6 +3,8 @@
 mod kubectl;
 mod pipeline;
 mod pods;
+mod producer;
+mod programs;
 mod tour;
 mod watch;
 
@@ -13,14 +15,12 @@ use xtask_preflight::{Task, first_problem};
 
 use self::kubectl::CLUSTER;
 pub(crate) use self::pods::Pods;
+use self::programs::{FIRST, Programs};
 use self::tour::{FLOW, SAMPLE, Tour};
 use crate::processes::Servers;
 use crate::progress::{self, step};
 use crate::shell::both;
 use crate::{changes, checkout, debian, images, paths, tools};
-
-/// The only programs besides the operator that the first record needs. The others are built after it.
-const SIDECARS: [&str; 2] = ["rivven-wal-trimmer", "rivven-proxy"];
 
 #[derive(clap::Args)]
 pub(crate) struct Options {
@@ -63,34 +63,36 @@ fn in_containers(options: &Options) -> Result<()> {
         },
     )?;
     let began = Instant::now();
-    let operator = checkout::path("rivven-operator");
-    if CLUSTER.is_up() {
-        // The workers of an earlier demo need the whole image.
-        CLUSTER.up()?;
+    let released_broker = tools::RELEASED_BROKER.build_in_background()?;
+    let programs = if CLUSTER.is_up() {
+        CLUSTER.up_without_images(&[&FIRST[..], &images::BESIDE_OPERATOR].concat())?;
+        CLUSTER.load_operator(&checkout::path("rivven-operator"))?;
+        Programs::InWholeImage
     } else {
-        CLUSTER.up_without_operator(&[&["rivven-operator"][..], &SIDECARS].concat())?;
-        CLUSTER.load_operator_with(&operator, &SIDECARS)?;
-    }
+        CLUSTER.up_without_images(&FIRST)?;
+        Programs::InGrowingImage
+    };
+    programs.provide_first()?;
+    let tour = Tour {
+        pods: Pods::Containers,
+        programs,
+        began,
+    };
     let show = || {
         install()?;
-        let tour = Tour::first_record(Pods::Containers, began)?;
-        checkout::build(&images::BESIDE_OPERATOR)?;
-        CLUSTER.load_operator(&operator)?;
         if options.pipeline {
-            return pipeline::run();
+            tour.show_until_first_record(released_broker)?;
+            pipeline::run()
+        } else {
+            tour.show(released_broker)
         }
-        checkout::build(&["rivvend", "load"])?;
-        CLUSTER.load(
-            &images::test_broker(),
-            &[(&checkout::path("rivvend"), "/app")],
-        )?;
-        CLUSTER.load(
-            &images::load_generator(),
-            &[(&checkout::path("load"), "/load")],
-        )?;
-        tour.finish()
     };
     show().inspect_err(|_| Pods::Containers.diagnose())?;
+    if programs == Programs::InGrowingImage {
+        println!(
+            "\nBefore you try a backup or a restore, run cargo xtask up, which builds their program."
+        );
+    }
     print_next_steps()
 }
 
@@ -104,12 +106,14 @@ fn as_processes(options: &Options, why: &str) -> Result<()> {
         paths::cache()?.display()
     );
     let began = Instant::now();
+    let released_broker = tools::RELEASED_BROKER.build_in_background()?;
     let install = || match tools::control_plane() {
         Err(error) if options.pods.is_none() => Ok(Some(error)),
-        installed => installed.and_then(|()| tools::broker()).map(|_| None),
+        installed => installed.map(|()| None),
     };
-    let build = || checkout::build(&[&["rivven-operator", "node"][..], &SIDECARS].concat());
+    let build = || checkout::build(&[&FIRST[..], &["node"]].concat());
     if let (Some(obstacle), ()) = both(install, build)? {
+        drop(released_broker);
         return on_model(&format!("{obstacle:#}"));
     }
     if CLUSTER.state().exists() {
@@ -119,12 +123,14 @@ fn as_processes(options: &Options, why: &str) -> Result<()> {
         "starting etcd, the API server, the controller manager and the operator",
         || Servers::start(CLUSTER.state(), || CLUSTER.kubectl()),
     )?;
-    let show = || {
-        let tour = Tour::first_record(Pods::Processes, began)?;
-        checkout::build(&["rivven-worker", "rivvend", "load"])?;
-        tour.finish()
+    let tour = Tour {
+        pods: Pods::Processes,
+        programs: Programs::InPlace,
+        began,
     };
-    let shown = show().inspect_err(|_| Pods::Processes.diagnose());
+    let shown = tour
+        .show(released_broker)
+        .inspect_err(|_| Pods::Processes.diagnose());
     servers.ensure_running().and(shown)?;
     print_next_steps()?;
     servers.keep()

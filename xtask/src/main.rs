@@ -1,6 +1,7 @@
 //! The development tasks of this repository: `cargo xtask <task>`.
 
 mod api;
+mod background;
 mod certificates;
 mod changes;
 mod checkout;

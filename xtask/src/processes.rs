@@ -57,7 +57,7 @@ impl Servers {
             format!(
                 "--image={}={}",
                 images::broker(),
-                tools::broker()?.display()
+                tools::RELEASED_BROKER.path()?.display()
             ),
             format!(
                 "--image={}={}",

@@ -1,8 +1,9 @@
 //! Runs other programs.
 
 use std::ffi::OsStr;
-use std::io::{BufReader, Read};
-use std::process::{Command, Output, Stdio};
+use std::io::{BufReader, PipeReader, Read};
+use std::os::unix::process::CommandExt;
+use std::process::{Child, Command, Output, Stdio};
 
 use anyhow::{Context, Result, bail};
 
@@ -39,7 +40,16 @@ impl Run {
 
     /// Makes the command run in a network namespace.
     pub(crate) fn in_network(self, name: &str) -> Self {
-        let mut other = program("nsenter").arg(format!("--net=/run/netns/{name}"));
+        self.through(program("nsenter").arg(format!("--net=/run/netns/{name}")))
+    }
+
+    pub(crate) fn in_process_group(mut self, id: i32) -> Self {
+        self.0.process_group(id);
+        self
+    }
+
+    /// Appends the command to another that runs it, such as `nice`.
+    pub(crate) fn through(&self, mut other: Self) -> Self {
         other.0.arg(self.0.get_program()).args(self.0.get_args());
         for (key, value) in self.0.get_envs() {
             match value {
@@ -86,7 +96,12 @@ impl Run {
     }
 
     /// Runs the command with its output as the step's progress, and returns stdout and stderr.
-    pub(crate) fn followed(mut self) -> Result<String> {
+    pub(crate) fn followed(self) -> Result<String> {
+        self.start()?
+            .follow(|line| Progress::current().update(line))
+    }
+
+    pub(crate) fn start(mut self) -> Result<Started> {
         let (line, (output, theirs)) = (self.line(), std::io::pipe()?);
         let command = self
             .0
@@ -96,16 +111,14 @@ impl Run {
             .stdin(Stdio::null())
             .stdout(theirs.try_clone()?)
             .stderr(theirs);
-        let mut child = command
+        let child = command
             .spawn()
             .with_context(|| format!("{line} cannot be started"))?;
-        // The command holds the pipe open.
-        drop(self);
-        let (output, status) = (follow(output)?, child.wait()?);
-        if !status.success() {
-            bail!("{line} failed: {status}\n{output}");
-        }
-        Ok(output)
+        Ok(Started {
+            line,
+            child,
+            output,
+        })
     }
 
     /// Runs the command, and returns whether it succeeded.
@@ -133,8 +146,26 @@ impl Run {
     }
 }
 
-/// Reports each line as progress. Returns the output without cargo's status lines, which would bury an error.
-fn follow(output: impl Read) -> Result<String> {
+/// A running program whose stdout and stderr share one pipe.
+pub(crate) struct Started {
+    line: String,
+    child: Child,
+    output: PipeReader,
+}
+
+impl Started {
+    /// Reports each line until the program ends, and returns its output.
+    pub(crate) fn follow(mut self, report: impl Fn(&str)) -> Result<String> {
+        let (output, status) = (follow(self.output, report)?, self.child.wait()?);
+        if !status.success() {
+            bail!("{} failed: {status}\n{output}", self.line);
+        }
+        Ok(output)
+    }
+}
+
+/// Reports each line. Returns the output without cargo's status lines, which would bury an error.
+fn follow(output: impl Read, report: impl Fn(&str)) -> Result<String> {
     const STATUS: [&str; 7] = [
         "Blocking",
         "Building",
@@ -144,12 +175,12 @@ fn follow(output: impl Read) -> Result<String> {
         "Finished",
         "Updating",
     ];
-    let (progress, mut line, mut kept) = (Progress::current(), Vec::new(), String::new());
+    let (mut line, mut kept) = (Vec::new(), String::new());
     for byte in BufReader::new(output).bytes().chain([Ok(b'\n')]) {
         match byte? {
             b'\n' | b'\r' => {
                 let line = text(&std::mem::take(&mut line)).replace("\x1b[K", "");
-                progress.update(&line);
+                report(&line);
                 let first = line.split_whitespace().next();
                 if first.is_some_and(|word| !(line.starts_with(' ') && STATUS.contains(&word))) {
                     kept.extend([&line, "\n"]);
@@ -190,7 +221,7 @@ mod tests {
     fn cargo_messages_are_kept_without_its_progress_lines() {
         let printed = "   Compiling syn v2\n    Building [=>  ] 3/40: syn   \r\x1b[Kwarning: unused\n --> a.rs\n";
         assert_eq!(
-            follow(printed.as_bytes()).unwrap(),
+            follow(printed.as_bytes(), |_| {}).unwrap(),
             "warning: unused\n --> a.rs\n"
         );
     }

@@ -9,10 +9,11 @@ use std::sync::Mutex;
 use anyhow::{Context, Result, bail};
 use sha2::{Digest, Sha256};
 
+use crate::background::Background;
 use crate::download::Releases;
 use crate::kubernetes::{PROGRAMS, Release, minimum_api_server};
 use crate::progress::{note, step};
-use crate::shell::program;
+use crate::shell::{Run, program};
 use crate::{debian, linking, paths, ready_made};
 
 /// The version of Kubernetes that `tests/cluster/modules/kubernetes` pins.
@@ -424,62 +425,103 @@ fn go(
 }
 
 /// The released broker. It is not optimized, which saves minutes.
+pub(crate) const RELEASED_BROKER: Released = Released {
+    package: "rivvend",
+    folder: "broker",
+    opt_level: "0",
+    features: &[],
+};
+
 pub(crate) fn broker() -> Result<PathBuf> {
-    released("rivvend", "broker", "0", &[])
+    RELEASED_BROKER.build()
 }
 
 /// The released broker for benchmarks and for other machines: optimized and static.
 pub(crate) fn optimized_broker() -> Result<PathBuf> {
-    released("rivvend", "broker-optimized", "2", &[])
+    let optimized = Released {
+        folder: "broker-optimized",
+        opt_level: "2",
+        ..RELEASED_BROKER
+    };
+    optimized.build()
 }
 
 /// Builds the released connect worker from its published crate.
 ///
 /// Omits the warehouses and clouds that no test uses. 0.0.22 does not compile without both databases.
 pub(crate) fn connect() -> Result<PathBuf> {
-    let features = [
-        "--no-default-features",
-        "--features",
-        "http,postgres,mysql,mqtt",
-    ];
-    released("rivven-connect", "connect", "0", &features)
+    let worker = Released {
+        package: "rivven-connect",
+        folder: "connect",
+        opt_level: "0",
+        features: &[
+            "--no-default-features",
+            "--features",
+            "http,postgres,mysql,mqtt",
+        ],
+    };
+    worker.build()
 }
 
-/// Builds a released program from its published crate into a folder of the cache.
-fn released(package: &str, folder: &str, opt_level: &str, features: &[&str]) -> Result<PathBuf> {
-    let _building = RELEASED.lock();
-    let root = paths::cache()?.join(folder);
-    let binary = root.join("bin").join(package);
-    let version = program(&binary).arg("--version").read();
-    if version.is_ok_and(|version| version.trim().ends_with(BROKER)) {
-        return Ok(binary);
+/// A released program, which is built from its published crate into a folder of the cache.
+pub(crate) struct Released {
+    package: &'static str,
+    folder: &'static str,
+    opt_level: &'static str,
+    features: &'static [&'static str],
+}
+
+impl Released {
+    /// Where the program is once it is built.
+    pub(crate) fn path(&self) -> Result<PathBuf> {
+        Ok(paths::cache()?
+            .join(self.folder)
+            .join("bin")
+            .join(self.package))
     }
-    let install = program("cargo")
-        .args([
-            "install",
-            package,
-            "--version",
-            BROKER,
-            "--locked",
-            "--force",
-        ])
-        .arg("--root")
-        .arg(&root)
-        .args(features)
-        // All released programs share most dependencies.
-        .env("CARGO_TARGET_DIR", paths::cache()?.join("released"))
-        .env("CARGO_PROFILE_RELEASE_OPT_LEVEL", opt_level)
-        // Run outside this checkout, which may pin another compiler.
-        .dir("/");
-    // Not every system has a static C library.
-    let install = if opt_level == "0" {
-        install
-    } else {
-        linking::statically(install)
-    };
-    let what = format!("building the released {package} {BROKER}");
-    step(&what, || install.quiet())?;
-    Ok(binary)
+
+    fn build(&self) -> Result<PathBuf> {
+        let _building = RELEASED.lock();
+        if !self.is_built()? {
+            step(&self.step_name(), || self.install()?.quiet())?;
+        }
+        self.path()
+    }
+
+    pub(crate) fn build_in_background(&self) -> Result<Background> {
+        if self.is_built()? {
+            return Ok(Background::DONE);
+        }
+        Background::start(self.step_name(), &self.install()?)
+    }
+
+    fn is_built(&self) -> Result<bool> {
+        let version = program(self.path()?).arg("--version").read();
+        Ok(version.is_ok_and(|version| version.trim().ends_with(BROKER)))
+    }
+
+    fn step_name(&self) -> String {
+        format!("building the released {} {BROKER}", self.package)
+    }
+
+    fn install(&self) -> Result<Run> {
+        let install = program("cargo")
+            .args(["install", self.package, "--version", BROKER])
+            .args(["--locked", "--force", "--root"])
+            .arg(paths::cache()?.join(self.folder))
+            .args(self.features)
+            // All released programs share most dependencies.
+            .env("CARGO_TARGET_DIR", paths::cache()?.join("released"))
+            .env("CARGO_PROFILE_RELEASE_OPT_LEVEL", self.opt_level)
+            // Run outside this checkout, which may pin another compiler.
+            .dir("/");
+        // Not every system has a static C library.
+        Ok(if self.opt_level == "0" {
+            install
+        } else {
+            linking::statically(install)
+        })
+    }
 }
 
 /// `cargo deny`.

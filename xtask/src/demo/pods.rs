@@ -98,9 +98,11 @@ impl Pods {
         ] {
             let _ = command.show();
         }
-        eprint!(
-            "{}",
-            self.log("pod/producer", "producer").unwrap_or_default()
-        );
+        for container in ["forwarder", "producer"] {
+            eprint!(
+                "{}",
+                self.log("pod/producer", container).unwrap_or_default()
+            );
+        }
     }
 }

@@ -3,36 +3,97 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use serde_json::{Value, json};
+use serde_json::json;
 
-use super::kubectl::{CLUSTER, delete, field, kubectl, wait};
+use super::kubectl::{delete, field, kubectl, wait};
 use super::pods::Pods;
+use super::producer::{self, Report};
+use super::programs::Programs;
 use super::watch::{TIMEOUT, Watch};
-use crate::images;
+use crate::background::Background;
 
 pub(super) const SAMPLE: &str = "deploy/samples/quickstart.yaml";
 pub(super) const FLOW: &str = "deploy/samples/flow.yaml";
 const CLUSTERED: &str = "tests/cluster/clustered.yaml";
-const PRODUCER: &str = "pod/producer";
+const BROKER: &str = "pod/rivven-quickstart-0";
 const DONE: &str = "AsWanted";
 const READY: &str = "{.status.phase}=Ready";
 
 pub(super) struct Tour {
-    pods: Pods,
-    /// A cluster `quickstart` that existed before may have the user's records, so the tour does not delete it.
-    has_created_sample: bool,
-}
-
-/// What a producer found when it read its records back.
-struct Count {
-    acknowledged: u64,
-    lost: u64,
+    pub(super) pods: Pods,
+    pub(super) programs: Programs,
+    pub(super) began: Instant,
 }
 
 impl Tour {
-    /// Creates one released broker and a topic, and writes and reads a record.
-    pub(super) fn first_record(pods: Pods, began: Instant) -> Result<Self> {
-        println!("==> the released broker starts from {SAMPLE}; the rows come from kubectl get -w");
+    /// Shows all steps. The test brokers come first, because the released one takes minutes to build.
+    pub(super) fn show(&self, released_broker: Background) -> Result<()> {
+        let clustered = self.three_brokers()?;
+        self.programs.provide_rest(released_broker)?;
+        let is_new = self.first_record()?;
+        let killed = self.one_broker()?;
+        let restarted = self.planned_restart()?;
+        self.connect()?;
+        // A cluster `quickstart` that existed before may have the user's records.
+        if is_new {
+            println!(
+                "==> the connect and the cluster are deleted, and then the volume that the cluster has retained"
+            );
+            delete(&["-f", FLOW, "-f", SAMPLE])?;
+            delete(&["pvc/data-rivven-quickstart-0"])?;
+        }
+        let released = killed.acknowledged + restarted.acknowledged;
+        println!(
+            "==> {} records acknowledged, {} lost ({released} on the released broker, {} on the test brokers)",
+            released + clustered.acknowledged,
+            killed.lost + restarted.lost + clustered.lost,
+            clustered.acknowledged
+        );
+        Ok(())
+    }
+
+    /// Leaves the released broker running, and the worker built.
+    pub(super) fn show_until_first_record(&self, released_broker: Background) -> Result<()> {
+        self.three_brokers()?;
+        self.programs.provide_rest(released_broker)?;
+        self.first_record().map(drop)
+    }
+
+    fn three_brokers(&self) -> Result<Report> {
+        // An interrupted tour may have left these.
+        delete(&[producer::POD])?;
+        delete(&["-f", CLUSTERED])?;
+        println!(
+            "==> three test brokers start from {CLUSTERED}, because no released broker forms a cluster"
+        );
+        println!("    The rows come from kubectl get -w.");
+        let mut watch = Watch::start("clustered")?;
+        kubectl(&["apply", "-f", CLUSTERED])?;
+        watch.until_phase("Ready")?;
+        wait("rivventopic/payments", READY)?;
+        self.programs.provide_load_generator()?;
+        producer::start("clustered", 3, "payments", 6)?;
+        let setting = json!({ "config": { "logLevel": "warn" } });
+        watch.change(
+            "a changed setting restarts one broker at a time",
+            &setting,
+            DONE,
+        )?;
+        watch.ensure_ready_between_restarts(3)?;
+        watch.change("a fourth broker joins", &json!({ "replicas": 4 }), DONE)?;
+        let report = producer::stop(self.pods)?;
+
+        println!("==> the cluster is deleted");
+        kubectl(&["delete", "rivvencluster/clustered", "--wait=false"])?;
+        watch.until_phase("Terminating")?;
+        delete(&["-f", CLUSTERED])?;
+        watch.ensure_shown(&["Pending", "Provisioning", "Upgrading", "Scaling"])?;
+        Ok(report)
+    }
+
+    /// Creates one released broker and a topic, and writes and reads a record. Returns whether the cluster is new.
+    fn first_record(&self) -> Result<bool> {
+        println!("==> the released broker starts from {SAMPLE}");
         let mut watch = Watch::start("quickstart")?;
         // Applying the sample again would ask for a smaller volume than an interrupted tour has left.
         let is_new =
@@ -44,55 +105,22 @@ impl Tour {
         wait("rivventopic/orders", READY)?;
         println!(
             "==> {}",
-            pods.exchange(&["--topic=orders", "--text=hello"])?.trim()
+            self.pods
+                .exchange(&["--topic=orders", "--text=hello"])?
+                .trim()
         );
-        let passed = began.elapsed().as_secs();
+        let passed = self.began.elapsed().as_secs();
         println!(
             "    {} min {} s after the start of the demo",
             passed / 60,
             passed % 60
         );
-        Ok(Self {
-            pods,
-            has_created_sample: is_new,
-        })
+        Ok(is_new)
     }
 
-    /// Shows the other steps, which need the worker, the test broker and the load generator.
-    pub(super) fn finish(self) -> Result<()> {
-        // An interrupted tour may have left these.
-        delete(&[PRODUCER])?;
-        delete(&["-f", CLUSTERED])?;
-        let released = self.one_broker()?;
-        self.connect()?;
-        if self.has_created_sample {
-            println!(
-                "==> the connect and the cluster are deleted, and then the volume that the cluster has retained"
-            );
-            delete(&["-f", FLOW, "-f", SAMPLE])?;
-            delete(&["pvc/data-rivven-quickstart-0"])?;
-        }
-        let clustered = self.three_brokers()?;
-        let lost = released.lost + clustered.lost;
-        println!(
-            "==> {} records acknowledged, {lost} lost ({} on the released broker, {} on the test brokers)",
-            released.acknowledged + clustered.acknowledged,
-            released.acknowledged,
-            clustered.acknowledged
-        );
-        ensure!(lost == 0, "records were lost");
-        Ok(())
-    }
-
-    fn one_broker(&self) -> Result<Count> {
-        start_producer("quickstart", 1, "numbers", 1)?;
-        poll("the producer's first record", || {
-            Ok(self
-                .pods
-                .exchange(&["--topic=numbers", "--read"])?
-                .contains("offset")
-                .then_some(()))
-        })?;
+    fn one_broker(&self) -> Result<Report> {
+        producer::start("quickstart", 1, "numbers", 1)?;
+        self.wait_for_record("numbers")?;
         let mut watch = Watch::start("quickstart")?;
         let size = watch.until_phase("Ready")?["storage"].take();
         let gibibytes = size
@@ -117,8 +145,7 @@ impl Tour {
         watch.change("the remedy is to set the size back", &larger, DONE)?;
 
         println!("==> the broker is killed with SIGKILL");
-        self.pods
-            .kill("pod/rivven-quickstart-0", "rivven", "KILL")?;
+        self.pods.kill(BROKER, "rivven", "KILL")?;
         watch.until_phase("Degraded")?;
         watch.until_phase("Ready")?;
         watch.ensure_shown(&["Scaling"])?;
@@ -128,7 +155,50 @@ impl Tour {
             "==> the restarted broker has the first record: {}",
             first.context("the first record is lost")?
         );
-        self.stop_producer()
+        producer::stop(self.pods)
+    }
+
+    /// Replaces the broker's pod while the forwarder holds a producer's connection.
+    fn planned_restart(&self) -> Result<Report> {
+        let uid = || field(BROKER, "{.metadata.uid}");
+        let old = uid()?;
+        // Only a record in a new topic proves that this producer has connected before the restart.
+        let topic = format!("restart-{old:.8}");
+        producer::start_with_forwarder("quickstart", &topic)?;
+        self.wait_for_record(&topic)?;
+
+        println!("==> a planned restart replaces the pod of the only broker");
+        let mut watch = Watch::start("quickstart")?;
+        let request = format!("rivven.io/restarted-at=demo-{old}");
+        kubectl(&[
+            "annotate",
+            "rivvencluster/quickstart",
+            "--overwrite",
+            &request,
+        ])?;
+        watch.until_phase("Upgrading")?;
+        watch.until_phase("Ready")?;
+        ensure!(uid()? != old, "the broker's pod was not replaced");
+
+        // This producer reports only if none of its requests has failed.
+        let report = producer::stop(self.pods)?;
+        ensure!(
+            report.duplicates == 0,
+            "{} records were stored twice",
+            report.duplicates
+        );
+        println!(
+            "==> the restart was a pause of {:.1} s: no connection broke, and no record was lost or stored twice",
+            Duration::from_millis(report.longest_pause_ms).as_secs_f64()
+        );
+        Ok(report)
+    }
+
+    fn wait_for_record(&self, topic: &str) -> Result<()> {
+        poll("the producer's first record", || {
+            let records = self.pods.exchange(&["--topic", topic, "--read"])?;
+            Ok(records.contains("offset").then_some(()))
+        })
     }
 
     fn connect(&self) -> Result<()> {
@@ -154,90 +224,6 @@ impl Tour {
         }
         Ok(())
     }
-
-    fn three_brokers(&self) -> Result<Count> {
-        println!(
-            "==> three test brokers start from {CLUSTERED}, because no released broker forms a cluster"
-        );
-        let mut watch = Watch::start("clustered")?;
-        kubectl(&["apply", "-f", CLUSTERED])?;
-        watch.until_phase("Ready")?;
-        wait("rivventopic/payments", READY)?;
-        start_producer("clustered", 3, "payments", 6)?;
-        let setting = json!({ "config": { "logLevel": "warn" } });
-        watch.change(
-            "a changed setting restarts one broker at a time",
-            &setting,
-            DONE,
-        )?;
-        watch.ensure_ready_between_restarts(3)?;
-        watch.change("a fourth broker joins", &json!({ "replicas": 4 }), DONE)?;
-        let count = self.stop_producer()?;
-
-        println!("==> the cluster is deleted");
-        kubectl(&["delete", "rivvencluster/clustered", "--wait=false"])?;
-        watch.until_phase("Terminating")?;
-        delete(&["-f", CLUSTERED])?;
-        watch.ensure_shown(&["Pending", "Provisioning", "Upgrading", "Scaling"])?;
-        Ok(count)
-    }
-
-    fn stop_producer(&self) -> Result<Count> {
-        println!("==> the producer stops, and reads every acknowledged record back");
-        self.pods
-            .kill(PRODUCER, "producer", "TERM")
-            .context("the producer ended before the last step")?;
-        wait(
-            PRODUCER,
-            "{.status.containerStatuses[0].state.terminated.reason}",
-        )?;
-        let report: Value = self
-            .pods
-            .log(PRODUCER, "producer")?
-            .parse()
-            .context("the producer's report")?;
-        let number = |name: &str| {
-            report[name]
-                .as_u64()
-                .with_context(|| format!("the producer's report lacks {name}"))
-        };
-        let count = Count {
-            acknowledged: number("acknowledged")?,
-            lost: number("lost")?,
-        };
-        ensure!(count.acknowledged > 0, "no record was acknowledged");
-        println!(
-            "    {} missing; the longest that a partition was silent: {} ms",
-            count.lost, report["partition_ms"]
-        );
-        delete(&[PRODUCER])?;
-        Ok(count)
-    }
-}
-
-fn start_producer(cluster: &str, brokers: u32, topic: &str, partitions: u32) -> Result<()> {
-    println!("==> a producer writes numbered records during the next steps");
-    let bootstrap = |ordinal| {
-        format!("--bootstrap=rivven-{cluster}-{ordinal}.rivven-{cluster}-headless.default.svc:9292")
-    };
-    CLUSTER
-        .kubectl()
-        .args([
-            "run",
-            "producer",
-            "--restart=Never",
-            "--image",
-            &images::load_generator(),
-            "--",
-        ])
-        .args((0..brokers).map(bootstrap))
-        .args([
-            format!("--topic={topic}"),
-            format!("--partitions={partitions}"),
-        ])
-        .args(["--rate=50", "--duration=30m"])
-        .quiet()?;
-    wait(PRODUCER, "{.status.phase}=Running")
 }
 
 /// Repeats `look` until it finds something. It may fail until then.

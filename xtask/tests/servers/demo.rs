@@ -12,6 +12,7 @@ use rivven_test_support::wait::{eventually, until};
 use tempfile::TempDir;
 
 const NOBODY: u32 = 65534;
+const BROKER: &str = ".cache/rivven-operator/broker";
 const PROGRAMS: &str = "xtask xtask-preflight node rivven-operator rivven-proxy rivven-wal-trimmer rivven-worker rivvend load";
 
 /// The home of that user. It has copies of what the demo would download and compile, because the user
@@ -53,10 +54,10 @@ impl Home {
     fn shell(&self, commands: &str) -> Command {
         let mut shell = Command::new("sh");
         shell.args(["-euc", commands]).uid(NOBODY).gid(NOBODY);
-        shell
-            .current_dir(&self.0)
-            .env_clear()
-            .env("PATH", "/usr/bin:/bin");
+        shell.current_dir(&self.0).env_clear().env(
+            "PATH",
+            format!("{}:/usr/bin:/bin", self.path("bin").display()),
+        );
         shell.envs([("HOME", self.0.path()), ("RIVVEN_PROGRAMS", self.0.path())]);
         // The cache has Kubernetes. If the demo overlooks that, it must not download it.
         shell.envs(
@@ -75,6 +76,16 @@ impl Home {
         .collect()
     }
 
+    /// Removes the released broker, and adds a `cargo` whose compiler never finishes building it.
+    fn with_endless_build(self) -> Self {
+        fs::remove_dir_all(self.path(BROKER)).unwrap();
+        output(&mut self.shell(
+            r#"mkdir bin && cp /bin/sleep bin/rustc
+            printf '#!/bin/sh\nrustc 900 & wait\n' >bin/cargo && chmod +x bin/cargo"#,
+        ));
+        self
+    }
+
     fn is_clean(&self) -> bool {
         self.processes("").is_empty() && !self.state().exists()
     }
@@ -88,13 +99,19 @@ impl Drop for Home {
 
 #[tokio::test]
 async fn it_runs_without_root_on_loopback_and_keeps_records_after_a_kill() {
-    const BROKER: &str = ".cache/rivven-operator/broker";
     let home = Home::new();
     let printed = output(&mut home.shell("./xtask-preflight demo"));
     println!("{printed}");
     assert!(printed.starts_with("Pods run as processes") && printed.contains(r#": "hello""#));
-    for part in ["StorageShrinkRefused", "order_id", " acknowledged, 0 lost"] {
-        assert!(printed.contains(part), "{part}");
+    let mut rest = printed.as_str();
+    for part in [
+        "a fourth broker joins",
+        "StorageShrinkRefused",
+        "no connection broke, and no record was lost or stored twice",
+        "order_id",
+        " acknowledged, 0 lost",
+    ] {
+        (_, rest) = rest.split_once(part).expect(part);
     }
 
     let exports = printed.lines().find(|line| line.contains("export "));
@@ -158,8 +175,8 @@ async fn it_runs_without_root_on_loopback_and_keeps_records_after_a_kill() {
 }
 
 #[tokio::test]
-async fn ctrl_c_leaves_nothing() {
-    let home = Home::new();
+async fn phases_appear_while_the_released_broker_builds_and_ctrl_c_leaves_nothing() {
+    let home = Home::new().with_endless_build();
     // A test that was started in the background would pass on that the signal is ignored.
     let mut demo =
         home.shell("exec env --default-signal=INT ./xtask-preflight demo --pods processes");
@@ -169,8 +186,9 @@ async fn ctrl_c_leaves_nothing() {
         .spawn()
         .unwrap();
     let mut lines = BufReader::new(demo.stdout.take().unwrap()).lines();
-    assert!(lines.any(|line| line.unwrap().contains("a record was written")));
-    assert!(!home.is_clean());
+    assert!(lines.any(|line| line.unwrap().contains("AsWanted")));
+    let compiler = fs::read_to_string(home.processes("bin/rustc")[0].join("stat")).unwrap();
+    assert_eq!(compiler.split(' ').nth(18), Some("19"), "its nice value");
     // A terminal sends the signal to the whole process group.
     output(&mut home.shell(&format!("kill -INT -{}", demo.id())));
     assert_eq!(demo.wait().unwrap().signal(), Some(2));

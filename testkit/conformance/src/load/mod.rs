@@ -54,6 +54,9 @@ pub struct Options {
     /// How long one request may take before it counts as failed
     #[arg(long, default_value = "5s", value_parser = duration)]
     pub limit: Duration,
+    /// Fails at the first record that is not acknowledged, instead of connecting again and repeating it
+    #[arg(long)]
+    pub no_retry: bool,
     /// How long to look for what is missing before it counts as lost
     #[arg(long, default_value = "20s", value_parser = duration)]
     pub patience: Duration,
@@ -80,6 +83,7 @@ impl Options {
             producers: 2,
             acks_file: None,
             limit: Duration::from_secs(5),
+            no_retry: false,
             patience: Duration::from_secs(20),
             stop: Arc::default(),
             address: Vec::new(),

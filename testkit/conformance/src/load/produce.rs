@@ -29,6 +29,7 @@ struct Lane {
     /// `run/producer/partition`, to which each record's sequence number is appended.
     prefix: String,
     wire: Option<Wire>,
+    no_retry: bool,
     retries: Retries,
     stop: Arc<AtomicBool>,
 }
@@ -57,6 +58,7 @@ pub(super) async fn produce(
             producer,
             prefix: format!("{run}/{producer}/{partition}"),
             wire: None,
+            no_retry: options.no_retry,
             retries: Retries::default(),
             stop: Arc::clone(&options.stop),
         };
@@ -82,7 +84,7 @@ impl Lane {
                 break;
             }
             let value = format!("{}/{number}", self.prefix);
-            let Some(offset) = self.acknowledged(&value, end).await else {
+            let Some(offset) = self.acknowledged(&value, end).await? else {
                 break;
             };
             self.ledger.record(Ack {
@@ -95,15 +97,18 @@ impl Lane {
     }
 
     /// Retries a value until a broker acknowledges it or the run ends.
-    async fn acknowledged(&mut self, value: &str, end: Instant) -> Option<u64> {
+    async fn acknowledged(&mut self, value: &str, end: Instant) -> Result<Option<u64>> {
         loop {
             match self.attempt(value).await {
-                Ok(offset) => return Some(offset),
+                Ok(offset) => return Ok(Some(offset)),
+                Err(error) if self.no_retry => {
+                    return Err(error.context("a record was not acknowledged"));
+                }
                 Err(error) => {
                     self.wire = None;
                     self.retries.record(&error);
                     if Instant::now() >= end || self.stop.load(Ordering::Relaxed) {
-                        return None;
+                        return Ok(None);
                     }
                     sleep(PAUSE).await;
                 }

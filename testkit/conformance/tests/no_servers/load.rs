@@ -54,3 +54,16 @@ async fn duplicates_and_reordering_are_reported_but_not_as_loss() {
     assert!(report.out_of_order > 0, "{report:?}");
     assert_eq!(report.lost, 0, "{report:?}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn without_retries_the_first_failed_request_ends_the_run() {
+    let options = Options {
+        no_retry: true,
+        ..options(Cheat::RefuseEveryTenth.serve().await)
+    };
+    let error = run(&options).await.unwrap_err();
+    assert_eq!(
+        format!("{error:#}"),
+        "a record was not acknowledged: refused"
+    );
+}

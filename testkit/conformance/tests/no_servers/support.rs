@@ -10,6 +10,7 @@ use rivven_test_support::wire::serve;
 pub enum Cheat {
     Nothing,
     DropEveryTenth,
+    RefuseEveryTenth,
     WriteEveryTenthTwice,
     ReadBackwards,
 }
@@ -76,6 +77,11 @@ impl Cheat {
             } => {
                 topic.published += 1;
                 let tenth = topic.published.is_multiple_of(10);
+                if tenth && self == Self::RefuseEveryTenth {
+                    return Response::Error {
+                        message: "refused".to_owned(),
+                    };
+                }
                 let partition = partition.unwrap();
                 let log = topic.partitions.entry(partition).or_default();
                 let next = log.last().map_or(0, |last| last.offset + 1);

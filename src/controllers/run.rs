@@ -21,8 +21,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::channel::mpsc::unbounded;
-use futures::future::{BoxFuture, join_all};
-use futures::stream::select_all;
+use futures::future::BoxFuture;
+use futures::stream::{FuturesUnordered, select_all};
 use futures::{FutureExt, Stream, StreamExt, TryStreamExt};
 use kube::core::DeserializeGuard;
 use kube::runtime::WatchStreamExt;
@@ -91,7 +91,7 @@ fn start(
             kind(watches.custom(&mut caches.users), Starter::dependents),
         ];
         opened.push((scope, kinds));
-        owned.push(watches.run());
+        owned.push(watches.run().boxed());
     }
     let (ctx, health) = (Arc::new(context(caches)), health.clone());
     let mut controllers = Vec::new();
@@ -117,10 +117,15 @@ fn start(
         tokio::select! {
             () = report_unreadable_namespaces(caches.progress.clone(), health, ctx.metrics.clone(), on_recovery) => {}
             () = sweep(&ctx.observer) => {}
-            _ = join_all(owned) => {}
-            _ = join_all(controllers) => {}
+            () = run_all(owned) => {}
+            () = run_all(controllers) => {}
         }
     })
+}
+
+/// Runs tasks until all have ended. `join_all` would poll each of them whenever one is woken.
+fn run_all(tasks: impl IntoIterator<Item = Task>) -> Task {
+    FuturesUnordered::from_iter(tasks).collect().boxed()
 }
 
 /// Defers the start of a controller until the context exists, which needs the caches of all scopes.
@@ -222,7 +227,7 @@ impl Starter {
             }),
             self.reconciler(watch),
         ];
-        join_all(controllers).map(drop).boxed()
+        run_all(controllers)
     }
 
     fn topics(&self, mut watch: Watch<Packed<RivvenTopic>>) -> Task {

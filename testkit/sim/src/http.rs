@@ -161,10 +161,12 @@ async fn serve(
             },
             changed: state.store.version != before,
         };
+        if entry.changed || fault == Some(Fault::ExpireWatches) {
+            session.sim.0.wake.send_replace(());
+        }
         state.log.push(entry);
         (fault, result)
     };
-    session.sim.0.wake.send_replace(());
     match fault {
         Some(Fault::CutBefore | Fault::CutAfter) => {
             session.cut();
@@ -358,7 +360,7 @@ fn act(
                 &why,
             ));
         }
-        return write(&mut state.store.clone(), call, body);
+        return write(&mut state.store.without_history(), call, body);
     }
     match call.verb {
         Verb::Get => {

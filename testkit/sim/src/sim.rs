@@ -179,7 +179,8 @@ impl Sim {
     /// The key of an object: `key("statefulsets.apps", "default", "x")`.
     pub fn key(&self, resource: &str, namespace: &str, name: &str) -> Key {
         let state = self.state();
-        let kind = state.store.kinds.iter().find(|k| k.resource() == resource);
+        let (plural, group) = resource.split_once('.').unwrap_or((resource, ""));
+        let kind = state.store.kind(group, plural);
         Key::new(
             kind.unwrap_or_else(|| panic!("no {resource} are served")),
             namespace,
@@ -189,8 +190,14 @@ impl Sim {
 
     /// The object, if there is one.
     pub fn get(&self, resource: &str, namespace: &str, name: &str) -> Option<Value> {
+        self.shared(resource, namespace, name)
+            .map(Arc::unwrap_or_clone)
+    }
+
+    /// Like [`Sim::get`], without copying the object.
+    pub fn shared(&self, resource: &str, namespace: &str, name: &str) -> Option<Arc<Value>> {
         let key = self.key(resource, namespace, name);
-        self.state().store.get(&key).map(|o| (**o).clone())
+        self.state().store.get(&key).cloned()
     }
 
     /// All objects of a resource, by namespace and name.
@@ -323,11 +330,12 @@ impl Sim {
         }
         controller.run(&mut s.store, &s.nodes);
         let changed = s.store.version != before;
-        if !changed {
+        if changed {
+            drop(state);
+            self.0.wake.send_replace(());
+        } else {
             s.idle.insert(controller, before);
         }
-        drop(state);
-        self.0.wake.send_replace(());
         changed
     }
 

@@ -1,6 +1,6 @@
 //! Objects, their versions and their history; the rules of create, update and delete.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use chrono::{DateTime, SecondsFormat, TimeZone, Utc};
@@ -77,7 +77,6 @@ pub(crate) enum Part {
     Status,
 }
 
-#[derive(Clone)]
 pub(crate) struct Store {
     pub(crate) kinds: Vec<Kind>,
     pub(crate) objects: BTreeMap<Key, Arc<Value>>,
@@ -92,6 +91,8 @@ pub(crate) struct Store {
     incarnations: BTreeMap<Key, u32>,
     /// A counter for allocating addresses, ports, container ids and generated names.
     pub(crate) serial: u32,
+    /// The versions of healthy pods at which the kubelet had nothing to do.
+    pub(crate) settled_pods: BTreeSet<String>,
     /// The mutating admission policy, applied to created and updated objects.
     pub(crate) policy: Option<Policy>,
     /// The validating admission policy. It returns why it refuses an object.
@@ -113,8 +114,23 @@ impl Store {
             now: Utc.with_ymd_and_hms(2030, 1, 1, 0, 0, 0).unwrap(),
             incarnations: BTreeMap::new(),
             serial: 0,
+            settled_pods: BTreeSet::new(),
             policy: None,
             rule: None,
+        }
+    }
+
+    /// A copy for a dry run.
+    pub(crate) fn without_history(&self) -> Self {
+        Self {
+            kinds: self.kinds.clone(),
+            objects: self.objects.clone(),
+            history: Vec::new(),
+            incarnations: self.incarnations.clone(),
+            settled_pods: BTreeSet::new(),
+            policy: self.policy.clone(),
+            rule: self.rule.clone(),
+            ..*self
         }
     }
 

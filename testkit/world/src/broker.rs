@@ -457,8 +457,8 @@ impl Inner {
         Some(*nonsense)
     }
 
-    fn pod(&self, address: &BrokerAddress) -> Option<Value> {
-        self.sim.get("pods", &address.namespace, &address.pod)
+    fn pod(&self, address: &BrokerAddress) -> Option<Arc<Value>> {
+        self.sim.shared("pods", &address.namespace, &address.pod)
     }
 
     /// The container that runs in the broker's pod.
@@ -537,7 +537,7 @@ impl Inner {
             return Some(Response::Error { message });
         }
         if matches!(request, Request::Publish { .. })
-            && let Some(error) = self.proxy.io_error(&self.pod(address)?)
+            && let Some(error) = self.proxy.io_error(self.pod(address)?.as_ref())
         {
             let message = format!("STORAGE_ERROR: {error}");
             return Some(Response::Error { message });

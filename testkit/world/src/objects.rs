@@ -85,7 +85,10 @@ impl<B: Served> World<B> {
 
     /// Returns the status of an object, or null.
     pub fn status(&self, resource: &str, name: &str) -> Value {
-        self.find(resource, name).unwrap_or_default()["status"].take()
+        self.sim
+            .shared(resource, "default", name)
+            .unwrap_or_default()["status"]
+            .clone()
     }
 
     pub fn phase(&self, resource: &str, name: &str) -> String {

@@ -69,7 +69,7 @@ fn encoded(bytes: &[u8]) -> String {
 impl Proxy {
     /// Returns the policy in force and its hash, if the broker's pod has a proxy that checks logins.
     pub fn policy(&self, sim: &Sim) -> Option<(Arc<Policy>, String)> {
-        let metadata = sim.get("pods", "default", "rivven-x-0")?["metadata"].take();
+        let metadata = &sim.shared("pods", "default", "rivven-x-0")?["metadata"];
         metadata["annotations"].get("rivven.io/logins")?;
         let pod = json!([metadata["uid"], metadata["annotations"]]);
         let mut mounted = self.mounted.lock().unwrap();

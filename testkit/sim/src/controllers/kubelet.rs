@@ -208,14 +208,23 @@ pub(crate) fn run(store: &mut Store, nodes: &Nodes) {
         {
             continue;
         }
+        // Neither time nor a missing Secret changes a healthy pod whose containers all run.
+        let version = text(&pod, "/metadata/resourceVersion");
+        let is_healthy = behaviour == Behaviour::Ok;
+        if is_healthy && store.settled_pods.contains(version) {
+            continue;
+        }
         let missing = missing(store, &key.namespace, &pod);
         let serial = store.serial;
         let mut starts = 0;
         let instant = store.now;
-        store.edit(&key, |p| {
+        let changed = store.edit(&key, |p| {
             starts = advance(p, &behaviour, missing, instant, serial);
         });
         store.serial += starts;
+        if is_healthy && !changed && condition(&pod, "Ready") == "True" {
+            store.settled_pods.insert(version.to_owned());
+        }
     }
 }
 

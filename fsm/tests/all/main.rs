@@ -45,6 +45,10 @@ mod volumes;
 
 use proptest::test_runner::{Config, RngAlgorithm, RngSeed, TestRunner};
 
+/// The system's allocator takes a sixth of the time of these tests.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// A runner whose seed is fixed and printed.
 fn runner(cases: u32) -> TestRunner {
     TestRunner::new(Config {

@@ -29,7 +29,7 @@ fn records_come_back_from_a_file_as_they_were() {
         value: vec![b'x'; 3 << 20].into(),
         ..Record::default()
     });
-    for level in [0, 1, 9] {
+    let check = |level| {
         let mut writer = Writer::new(&[("rivven.topic", "orders")], level);
         for record in &all {
             writer.add(record).unwrap();
@@ -49,7 +49,13 @@ fn records_come_back_from_a_file_as_they_were() {
                 "{length}"
             );
         }
-    }
+    };
+    // Otherwise this test would run on one core long after all others have ended.
+    std::thread::scope(|scope| {
+        for level in [0, 1, 9] {
+            scope.spawn(move || check(level));
+        }
+    });
 }
 
 #[tokio::test]

@@ -181,8 +181,10 @@ async fn json_is_copied_exactly_and_text_warns_once() {
         json!({ "key": "", "value": "" }),
         json!({ "value": "\r\n" }),
     ];
-    site.terminal
-        .file("lines", &lines.each_ref().map(Value::to_string).join("\n"));
+    site.terminal.file(
+        "lines",
+        &lines.each_ref().map(Value::to_string).join("\n\n\r\n"),
+    );
     let warns_once = |command: &str, warning: &str| {
         let output = site.terminal.shell(command);
         assert!(
@@ -198,9 +200,9 @@ async fn json_is_copied_exactly_and_text_warns_once() {
     for wrong in ["text", "{}", r#"{"value":{}}"#, r#"{"value_base64":"?"}"#] {
         site.terminal
             .shell(&format!(
-                "echo '{wrong}' | kubectl rivven produce orders -J"
+                "(echo; echo '{wrong}') | kubectl rivven produce orders -J"
             ))
-            .assert_error("line 1 is not a record");
+            .assert_error("line 2 is not a record");
     }
     let records = site.records();
     assert_eq!(records.len(), 8);
@@ -337,6 +339,30 @@ async fn records_that_are_held_back_or_were_deleted_unread_are_named() {
     terminal
         .run("groups")
         .assert(0, &["LAG DELETED UNREAD billing orders 0 7 3 9 2 4"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_user_logs_in_only_where_the_pod_checks_logins() {
+    let sim = model();
+    let terminal = terminal(&sim, &[serve(scripted).await]);
+    sim.apply(json!({
+        "apiVersion": "rivven.io/v1alpha1", "kind": "RivvenUser", "metadata": { "name": "ada" },
+        "spec": { "clusterRef": { "name": "x" } },
+    }));
+    sim.edit("rivvenusers.rivven.io", "default", "ada", |user| {
+        user["status"] = json!({ "secretName": "rivven-ada-user" });
+    });
+    sim.apply(json!({
+        "apiVersion": "v1", "kind": "Secret", "metadata": { "name": "rivven-ada-user" },
+        "data": { "username": "YWRh", "password": "YWRh" },
+    }));
+    terminal.run("groups --user ada").assert(0, &["billing"]);
+    sim.edit("pods", "default", "rivven-x-0", |pod| {
+        pod["metadata"]["annotations"]["rivven.io/logins"] = json!("true");
+    });
+    terminal
+        .run("groups --user ada")
+        .assert_error("cannot log in");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -31,6 +31,10 @@ pub(crate) fn run(sample: usize, size: NonZeroUsize, only: &[String]) -> Result<
             "--cargo-arg=--lib",
             "--cargo-arg=--test=fsm",
         ])
+        // A mutant changes one function, so an incremental build in small units is fastest here.
+        .arg("--cargo-arg=--config=profile.dev.package.rivven-fsm.codegen-units=256")
+        .env("CARGO_INCREMENTAL", "1")
+        .env("CARGO_PROFILE_DEV_LTO", "false")
         // The first failure settles a mutant. Only the unstable test harness can stop there.
         .args(["--", "--", "-Zunstable-options", "--fail-fast"])
         .env("RUSTC_BOOTSTRAP", "1")

@@ -67,10 +67,10 @@ fn in_containers(options: &Options) -> Result<()> {
     let programs = if CLUSTER.is_up() {
         CLUSTER.up_without_images(&[&FIRST[..], &images::BESIDE_OPERATOR].concat())?;
         CLUSTER.load_operator(&checkout::path("rivven-operator"))?;
-        Programs::InWholeImage
+        Programs::WholeImage
     } else {
         CLUSTER.up_without_images(&FIRST)?;
-        Programs::InGrowingImage
+        Programs::GrowingImage
     };
     programs.provide_first()?;
     let tour = Tour {
@@ -88,7 +88,7 @@ fn in_containers(options: &Options) -> Result<()> {
         }
     };
     show().inspect_err(|_| Pods::Containers.diagnose())?;
-    if programs == Programs::InGrowingImage {
+    if programs == Programs::GrowingImage {
         println!(
             "\nBefore you try a backup or a restore, run cargo xtask up, which builds their program."
         );
@@ -125,7 +125,7 @@ fn as_processes(options: &Options, why: &str) -> Result<()> {
     )?;
     let tour = Tour {
         pods: Pods::Processes,
-        programs: Programs::InPlace,
+        programs: Programs::BuildFolder,
         began,
     };
     let shown = tour

@@ -15,17 +15,17 @@ const LATER: [&str; 3] = ["rivven-wal-trimmer", "rivven-proxy", "rivven-worker"]
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Programs {
     /// Processes run them where they were built.
-    InPlace,
+    BuildFolder,
     /// The operator's image gets more programs as the tour goes on.
-    InGrowingImage,
+    GrowingImage,
     /// The operator's image has all programs from the start, because pods of an earlier run may use any.
-    InWholeImage,
+    WholeImage,
 }
 
 impl Programs {
     /// Provides [`FIRST`], which must be built.
     pub(super) fn provide_first(self) -> Result<()> {
-        if self != Self::InPlace {
+        if self != Self::BuildFolder {
             CLUSTER.load_test_broker()?;
         }
         self.load_beside_operator(&[])
@@ -33,7 +33,7 @@ impl Programs {
 
     pub(super) fn provide_load_generator(self) -> Result<()> {
         checkout::build(&["load"])?;
-        if self != Self::InPlace {
+        if self != Self::BuildFolder {
             CLUSTER.load(
                 &images::load_generator(),
                 &[(&checkout::path("load"), "/load")],
@@ -47,14 +47,14 @@ impl Programs {
         checkout::build(&LATER)?;
         self.load_beside_operator(&LATER)?;
         released_broker.finish()?;
-        if self != Self::InPlace {
+        if self != Self::BuildFolder {
             CLUSTER.load_released_broker()?;
         }
         Ok(())
     }
 
     fn load_beside_operator(self, others: &[&str]) -> Result<()> {
-        if self == Self::InGrowingImage {
+        if self == Self::GrowingImage {
             CLUSTER.load_operator_with(&checkout::path("rivven-operator"), others)?;
         }
         Ok(())

@@ -80,8 +80,8 @@ impl Home {
     fn with_endless_build(self) -> Self {
         fs::remove_dir_all(self.path(BROKER)).unwrap();
         output(&mut self.shell(
-            r#"mkdir bin && cp /bin/sleep bin/rustc
-            printf '#!/bin/sh\nrustc 900 & wait\n' >bin/cargo && chmod +x bin/cargo"#,
+            r"mkdir bin && cp /bin/sleep bin/rustc
+            printf '#!/bin/sh\nrustc 900 & wait\n' >bin/cargo && chmod +x bin/cargo",
         ));
         self
     }

@@ -153,12 +153,12 @@ impl Connection<'_> {
         Ok(())
     }
 
-    /// Tries to connect for an application that waits `since` then.
+    /// Tries to connect until the limit is reached. `since` is when the application began to wait.
     async fn wait_for_broker(&mut self, since: Instant) -> Result<Link> {
         let deadline = since + self.connector.hold;
         let mut cause = None;
         loop {
-            // Also before the first attempt, because the held request may be what ends each link.
+            // The first attempt waits too, because a held request that breaks every link would cause a busy loop.
             let pause = (since.elapsed() / 25).clamp(MIN_PAUSE, MAX_PAUSE);
             sleep_until(deadline.min(Instant::now() + pause)).await;
             if Instant::now() >= deadline {
@@ -173,7 +173,7 @@ impl Connection<'_> {
                 .connect(since, self.answers.handshake.as_deref())
                 .await;
             self.outgoing.hold_arrived();
-            // It may have sent them again on another connection.
+            // An application that has closed may have sent the held requests again on another connection.
             ensure!(
                 !self.application_has_closed(),
                 "the application has stopped waiting for the broker, so its requests are dropped"
@@ -238,7 +238,7 @@ impl Outgoing {
             } else {
                 return link.shutdown().await;
             };
-            // Before the write, which can be cancelled at any byte, or be answered before its end.
+            // The request is recorded first, because its write can be cancelled, or be answered before it ends.
             if request.effect == Effect::BindsConnection {
                 self.is_bound = true;
             } else {

@@ -59,7 +59,7 @@ impl Connector {
         !self.hold.is_zero()
     }
 
-    /// Makes one attempt for an application that waits `since` then, and repeats its `handshake`.
+    /// Makes one attempt, and repeats the application's `handshake`. `since` is when the application began to wait.
     pub(super) async fn connect(
         &self,
         since: Instant,

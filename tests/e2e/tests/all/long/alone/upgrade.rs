@@ -1,15 +1,19 @@
-//! Replaces the operator of the last release by this one, under an installation with logins, TLS, a
-//! pipeline and a continuous backup. It runs alone, because it replaces the CRDs too.
+//! Replaces the operator of the last release by this one. These tests run alone, because they replace
+//! the CRDs too.
+
+use std::collections::BTreeMap;
 
 use anyhow::{Context, Result, ensure};
 use k8s_openapi::api::apps::v1::StatefulSet;
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{Pod, Secret};
+use kube::ResourceExt;
 use rivven_e2e::{Place, operator, wait};
-use rivven_operator::api::{Phase, RivvenBackup, RivvenConnectStatus};
+use rivven_operator::api::{Phase, RivvenBackup, RivvenConnectStatus, RivvenUser};
 use serde_json::{Value, json};
 
 use crate::long::installation::{CONNECT, RESYNC, keeps_rows_during};
 
+/// The installation has logins, certificates of cert-manager, a pipeline and a continuous backup.
 #[tokio::test]
 async fn an_upgrade_from_the_last_release_restarts_no_broker_and_loses_no_row() -> Result<()> {
     operator::install_last_release(&[RESYNC]).await?;
@@ -21,10 +25,7 @@ async fn an_upgrade_from_the_last_release_restarts_no_broker_and_loses_no_row() 
 
         operator::ensure(&[RESYNC]).await?;
         workers_and_backup_run(&place, ":dev").await?;
-        // This edit changes no pod. Its status shows that the new operator has reconciled the cluster.
-        let edit = json!({ "storage": { "scaleInPolicy": "Retain" } });
-        place.change("x", edit).await?;
-        place.as_wanted("x").await?;
+        new_operator_has_reconciled(&place).await?;
         backup_advances(&place).await
     };
     keeps_rows_during(&place, Box::pin(upgrade)).await?;
@@ -40,6 +41,73 @@ async fn an_upgrade_from_the_last_release_restarts_no_broker_and_loses_no_row() 
         "the broker has changed from {before:#} to {after:#}"
     );
     place.done().await
+}
+
+#[tokio::test]
+async fn an_upgrade_keeps_the_operators_ca_and_the_passwords() -> Result<()> {
+    const WAIT: &str = "kubectl wait rivven --all --for=condition=Ready --timeout=6m";
+    let produce = |text| format!("echo {text} | kubectl rivven produce orders -u billing");
+    operator::install_last_release(&[RESYNC]).await?;
+    let place = Place::alone("upgrade-ca").await?;
+    let auth = json!({ "enabled": true, "mechanism": "scram" });
+    let cluster = json!({ "auth": auth, "tls": { "enabled": true } });
+    place.cluster("x", cluster).await?;
+    place.ready_topic("orders", 1).await?;
+    let user = json!({ "clusterRef": { "name": "x" } });
+    place.create_with::<RivvenUser>("billing", user).await?;
+    place.shell(WAIT).await?;
+    place.shell(&produce("before")).await?;
+    let (old_broker, old_credentials) = (broker(&place).await?, credentials(&place).await?);
+
+    operator::ensure(&[RESYNC]).await?;
+    new_operator_has_reconciled(&place).await?;
+    place.shell(&produce("upgraded")).await?;
+    ensure!(
+        broker(&place).await? == old_broker,
+        "the broker has changed"
+    );
+
+    // Only a new pod has the new proxy, which must accept the same credentials.
+    place.shell("kubectl rivven restart x").await?;
+    wait::patiently("the broker's new pod", || async {
+        let mut uids = place.pods("x").await?.into_values();
+        Ok(uids.find(|uid| old_broker["uid"] != **uid))
+    })
+    .await?;
+    place.as_wanted("x").await?;
+    place.shell(WAIT).await?;
+    place.shell(&produce("restarted")).await?;
+    let read = place
+        .shell("kubectl rivven consume orders -u billing")
+        .await?;
+    ensure!(read.contains("before\nupgraded\nrestarted\n"), "{read}");
+    let new_credentials = credentials(&place).await?;
+    for (name, old) in &old_credentials {
+        ensure!(new_credentials.get(name) == Some(old), "{name} has changed");
+    }
+    place.done().await
+}
+
+/// Makes an edit that changes no pod, and waits until the cluster's status shows it.
+async fn new_operator_has_reconciled(place: &Place) -> Result<()> {
+    let edit = json!({ "storage": { "scaleInPolicy": "Retain" } });
+    place.change("x", edit).await?;
+    place.as_wanted("x").await.map(drop)
+}
+
+/// Returns the certificates, private keys and passwords of the namespace, by `SECRET/KEY`.
+async fn credentials(place: &Place) -> Result<BTreeMap<String, Vec<u8>>> {
+    let secrets = place.list::<Secret>().await?;
+    let mut found = BTreeMap::new();
+    for key in ["ca.crt", "tls.crt", "tls.key", "password"] {
+        let count = found.len();
+        found.extend(secrets.iter().filter_map(|secret| {
+            let value = secret.data.as_ref()?.get(key)?;
+            Some((format!("{}/{key}", secret.name_any()), value.0.clone()))
+        }));
+        ensure!(found.len() > count, "no Secret has the key {key}");
+    }
+    Ok(found)
 }
 
 /// Returns what a restart would change, and the template, whose change would cause one later.

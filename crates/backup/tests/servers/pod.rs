@@ -212,13 +212,19 @@ mod long {
             .map(|count| f64::from(count.load(Ordering::Relaxed) as u32))
         }
 
-        /// Runs `meanwhile` four times a second.
+        /// Measures for at least `seconds`, and runs `meanwhile` four times a second until then.
         async fn rates(load: &Load, seconds: u64, mut meanwhile: impl AsyncFnMut()) -> [f64; 5] {
             let (before, began) = (counted(load), Instant::now());
             while began.elapsed().as_secs() < seconds {
                 sleep(Duration::from_millis(250)).await;
                 meanwhile().await;
             }
+            // On a busy machine one batch can take longer than that, and its client's rate would be zero.
+            eventually("progress of every client that has started", async || {
+                let mut counts = before.into_iter().zip(counted(load));
+                counts.all(|(before, now)| before == 0.0 || now > before)
+            })
+            .await;
             let after = counted(load);
             std::array::from_fn(|it| (after[it] - before[it]) / began.elapsed().as_secs_f64())
         }
@@ -238,6 +244,7 @@ mod long {
 
             load.add_applications(&pod, 0).await;
             load.add_aborts(&pod).await;
+            eventually("every client", async || !counted(&load).contains(&0.0)).await;
             follower.caught_up().await;
             let mut behind = 0_f64;
             let paced = rates(&load, bounds::limit(8, 2), async || {

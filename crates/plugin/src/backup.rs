@@ -166,7 +166,8 @@ pub async fn now(args: &BackupArgs, target: &Target) -> Result<ExitCode, Error> 
             .as_ref()
             .is_some_and(|status| status.active > Some(0))
     };
-    if let Some(other) = jobs.list(&own).await?.iter().find(|job| runs(job)) {
+    let earlier = jobs.list(&own).await?;
+    if let Some(other) = earlier.iter().find(|job| runs(job)) {
         return Err(Error::Usage(format!(
             "{} is still running, and a second backup could delete files that it needs",
             other.name_any()
@@ -174,8 +175,38 @@ pub async fn now(args: &BackupArgs, target: &Target) -> Result<ExitCode, Error> 
     }
     let owner = json!(cron_job.controller_owner_ref(&()));
     let template = json!(cron_job.spec)["jobTemplate"].clone();
-    let done = run(&server, &args.name, "now", template, Some(owner)).await?;
-    Ok(ExitCode::from(u8::from(!done)))
+    let before = last_success(&server, &args.name).await?;
+    let mut name = start(&server, &args.name, "now", template, Some(owner)).await?;
+    loop {
+        // Reading the log can fail because the Job was deleted, so an error counts only if it still exists.
+        let followed = follow(&server, &name).await;
+        let mut remaining = jobs.list(&own).await?.items;
+        remaining.retain(|job| job.metadata.deletion_timestamp.is_none());
+        if matches!(followed, Ok(true)) || remaining.iter().any(|job| job.name_any() == name) {
+            return Ok(conclude(&name, followed?));
+        }
+        // If the template changes while a Job waits, the operator creates another, and then deletes the first.
+        let is_replacement = |job: &&Job| {
+            !job.owner_references().is_empty() && earlier.iter().all(|it| it.uid() != job.uid())
+        };
+        let Some(replacement) = remaining.iter().find(is_replacement) else {
+            break;
+        };
+        let new_name = replacement.name_any();
+        say(&format!("Job {name} was replaced by Job {new_name}."))?;
+        name = new_name;
+    }
+    // The operator deletes a Job that a sidecar keeps running, as soon as it has recorded the success.
+    if last_success(&server, &args.name).await? != before {
+        return Ok(ExitCode::SUCCESS);
+    }
+    eprintln!("kubectl rivven: Job {name} was deleted before it finished; run this command again");
+    Ok(ExitCode::FAILURE)
+}
+
+/// Returns the operator's record of a backup's last successful run.
+async fn last_success(server: &Server, name: &str) -> Result<Value, Error> {
+    Ok(get(server, name).await?["metadata"]["annotations"][names::LAST_BACKUP].clone())
 }
 
 /// Reads an archive back, and compares it with what was written.
@@ -191,8 +222,8 @@ pub async fn verify(server: &Server, name: &str) -> Result<ExitCode, Error> {
     let output = words.iter().position(|word| *word == "--output");
     let archive = output.and_then(|at| words.get(at + 1)).copied();
     *arguments = json!(["verify", "--source", archive]);
-    let done = run(server, name, "verify", template, None).await?;
-    Ok(ExitCode::from(u8::from(!done)))
+    let job = start(server, name, "verify", template, None).await?;
+    Ok(conclude(&job, follow(server, &job).await?))
 }
 
 /// The Job template of a backup, from its CronJob or else from its first Job.
@@ -220,14 +251,14 @@ pub async fn template(server: &Server, name: &str) -> Result<Value, Error> {
     )
 }
 
-/// Runs a Job to its end and prints its logs. Returns whether it succeeded.
-async fn run(
+/// Creates a Job, and returns its name.
+async fn start(
     server: &Server,
     backup: &str,
     what: &str,
     template: Value,
     owner: Option<Value>,
-) -> Result<bool, Error> {
+) -> Result<String, Error> {
     // A Job's name has up to 63 characters. The backup's full name is in the labels.
     let object = names::backup(backup);
     let stem = crate::name::stem(&object, 45);
@@ -242,25 +273,16 @@ async fn run(
     }
     let job: Job = serde_json::from_value(job).map_err(|error| Error::Usage(error.to_string()))?;
     let jobs = server.api::<Job>();
-    let last_success = async || {
-        let backup = server
-            .get::<RivvenBackup>(backup)
-            .await?
-            .unwrap_or_default();
-        Ok::<_, Error>(backup["metadata"]["annotations"][names::LAST_BACKUP].clone())
-    };
-    let before = last_success().await?;
     jobs.create(&PostParams::default(), &job).await?;
-    let followed = follow(server, &name).await;
-    // The operator deletes a Job that a sidecar keeps running, as soon as it has recorded the success.
-    let is_recorded = !job.owner_references().is_empty()
-        && jobs.get_opt(&name).await?.is_none()
-        && last_success().await? != before;
-    let done = is_recorded || followed?;
-    if !done {
-        eprintln!("kubectl rivven: Job {name} failed");
+    Ok(name)
+}
+
+fn conclude(job: &str, has_succeeded: bool) -> ExitCode {
+    if has_succeeded {
+        return ExitCode::SUCCESS;
     }
-    Ok(done)
+    eprintln!("kubectl rivven: Job {job} failed");
+    ExitCode::FAILURE
 }
 
 /// Prints the logs of a Job's pods until the Job ends. Returns whether it succeeded.

@@ -10,6 +10,7 @@ use rivven_test_world as support;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 mod all_namespaces;
+mod backup;
 mod check;
 mod commits;
 mod confirm;

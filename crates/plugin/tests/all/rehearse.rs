@@ -10,7 +10,7 @@ use crate::support::{CLAIMS, CLUSTERS, World, backup, cluster, connect};
 use crate::terminal::{Output, Running, Terminal, USER, operator};
 
 /// Sets the outcome of the pods that run this `rivven-backup` command.
-fn ends(world: &World, command: &'static str, how: Behaviour) {
+pub fn ends(world: &World, command: &'static str, how: Behaviour) {
     world.behave(move |pod| {
         (pod["spec"]["containers"][0]["args"][0] == command).then(|| how.clone())
     });
@@ -20,7 +20,7 @@ fn result(message: &Value) -> Behaviour {
     Behaviour::EndsWith(0, message.to_string())
 }
 
-async fn backed_up() -> (World, Terminal) {
+pub async fn backed_up() -> (World, Terminal) {
     let mut world = World::new(1);
     let saved = json!({ "point": "20200101T020000Z", "records": 12, "bytes": 7, "gaps": 0 });
     ends(&world, "create", result(&saved));
@@ -50,7 +50,7 @@ async fn backed_up() -> (World, Terminal) {
 }
 
 /// Runs the simulation until `holds` is true. Its clock is simulated, and the plugin's is real.
-async fn until(world: &World, mut holds: impl FnMut() -> bool) {
+pub async fn until(world: &World, mut holds: impl FnMut() -> bool) {
     let began = Instant::now();
     while !holds() {
         assert!(began.elapsed() < Duration::from_mins(5));

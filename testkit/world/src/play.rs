@@ -38,6 +38,9 @@ pub struct Operation {
     driver: Option<VolumeBehaviour>,
     /// How the changed pod crashes. The operation then ends with the earlier spec.
     crash: Option<fn(&Value) -> Option<Behaviour>>,
+    /// A removed connector stops even if its worker cannot be rendered. So after a failed read, the
+    /// worker's Deployment is deleted and created instead of updated.
+    removes_connector: bool,
 }
 
 /// Returns an operation on a cluster without other objects.
@@ -56,6 +59,7 @@ const fn to_cluster(
         brokers,
         driver: None,
         crash: None,
+        removes_connector: false,
     }
 }
 
@@ -153,6 +157,17 @@ fn sink(secret: bool) -> Value {
     sink
 }
 
+fn other_connectors() -> Value {
+    let sources = [
+        ("a", None),
+        ("b", None),
+        ("e", None),
+        ("import", Some(json!({ "maxEvents": 7 }))),
+    ];
+    let source = |(name, datagen)| json!({ "name": name, "connector": "datagen", "topic": format!("t-{name}"), "datagen": datagen });
+    json!({ "sources": sources.map(source), "sinks": [sink(false)] })
+}
+
 fn orders() -> Vec<Value> {
     let spec = json!({
         "clusterRef": { "name": "x" }, "partitions": 2, "deleteOnRemove": true, "config": { "retentionMs": 1000 },
@@ -164,16 +179,10 @@ fn orders() -> Vec<Value> {
 /// that the finished source runs again, and deleting the RivvenConnect.
 pub const CONNECTS_CHANGE: [Operation; 3] = [
     to_connect("more workers", || Some(json!({ "replicas": 3 }))),
-    to_connect("other connectors", || {
-        let sources = [
-            ("a", None),
-            ("b", None),
-            ("e", None),
-            ("import", Some(json!({ "maxEvents": 7 }))),
-        ];
-        let source = |(name, datagen)| json!({ "name": name, "connector": "datagen", "topic": format!("t-{name}"), "datagen": datagen });
-        Some(json!({ "sources": sources.map(source), "sinks": [sink(false)] }))
-    }),
+    Operation {
+        removes_connector: true,
+        ..to_connect("other connectors", || Some(other_connectors()))
+    },
     to_connect("deletion of a connect", || None),
 ];
 
@@ -242,6 +251,21 @@ pub struct Played<B: Served> {
     /// How often each object was created, changed and deleted. Status writes are excluded, because they
     /// depend on what happened during the run.
     pub counts: BTreeMap<(Key, Verb), usize>,
+}
+
+impl<B: Served> Played<B> {
+    fn has_failed_read(&self) -> bool {
+        let requests = self.world.sim.log().of(super::OPERATOR).0;
+        let mut reads = requests.iter().filter(|it| it.verb == Verb::Get);
+        reads.any(|it| !matches!(it.code, 200 | 404))
+    }
+
+    /// Returns how many pods were created during the operation.
+    fn new_pods(&self) -> usize {
+        let changes = self.world.sim.history().into_iter();
+        let created = changes.filter(|it| it.version > self.version && it.before.is_none());
+        created.filter(|it| it.key.plural == "pods").count()
+    }
 }
 
 /// The parts of a run that differ between clustered and released brokers.
@@ -413,9 +437,14 @@ impl Operation {
             return Err(twice);
         }
         let log = Log(all_requests().0[before..].to_vec());
-        // One write of the RivvenConnect's ConfigMap can record several moves, so its write count varies.
         let counted = |entry: &Entry| {
-            entry.subresource != "status" && !entry.key.name.starts_with("rivven-connect-p-config")
+            // One write of the RivvenConnect's ConfigMap can record several moves, so its write count varies.
+            let is_placement = entry.key.name.starts_with("rivven-connect-p-config");
+            // The budget of several brokers closes and opens each time that the operator sees a replica lag.
+            let follows_lag = self.brokers.0 > 1
+                && entry.key.plural == "poddisruptionbudgets"
+                && entry.verb == Verb::Update;
+            entry.subresource != "status" && !is_placement && !follows_lag
         };
         let counts = log.writes().only(counted).counts();
         let (requests, writes) = (log.0.len() as u64, log.writes().0.len() as u64);
@@ -446,12 +475,25 @@ impl Operation {
             .play(1, plan)
             .await
             .unwrap_or_else(|why| panic!("{}, {what}: {why}", self.name));
-        differ_nowhere(&reference.end, &run.end, &format!("{}, {what}", self.name));
+        let what = format!("{}, {what}", self.name);
+        let may_recreate = self.removes_connector && run.has_failed_read();
+        let [expected, found] = [reference, &run].map(|it| {
+            let (mut end, mut counts) = (it.end.clone(), it.counts.clone());
+            if may_recreate {
+                let deployments = end.values_mut().filter(|it| it["kind"] == "Deployment");
+                deployments.for_each(|it| it["metadata"]["uid"] = Value::Null);
+                counts.retain(|(key, _), _| key.plural != "deployments");
+            }
+            (end, counts)
+        });
+        differ_nowhere(&expected.0, &found.0, &what);
         assert_eq!(
-            reference.counts, run.counts,
-            "{}, {what}: how often each object was written",
-            self.name
+            expected.1, found.1,
+            "{what}: how often each object was written"
         );
+        if may_recreate {
+            assert_eq!(reference.new_pods(), run.new_pods(), "{what}: new pods");
+        }
         run
     }
 }

@@ -262,10 +262,8 @@ mod long {
             .await
             .expect("tried again");
         world.edit(CLUSTERS, "x", |x| {
-            x["metadata"]["annotations"]
-                .as_object_mut()
-                .unwrap()
-                .remove("rivven.io/restarted-at");
+            // Only an empty value withdraws the restart, which would otherwise replace the other brokers too.
+            x["metadata"]["annotations"]["rivven.io/restarted-at"] = json!("");
             x["spec"]["image"] = json!("ghcr.io/hupe1980/rivven");
             x["metadata"]["generation"] = json!(x["metadata"]["generation"].as_i64().unwrap() + 1);
         });

@@ -440,10 +440,7 @@ impl Operation {
         let counted = |entry: &Entry| {
             // One write of the RivvenConnect's ConfigMap can record several moves, so its write count varies.
             let is_placement = entry.key.name.starts_with("rivven-connect-p-config");
-            // The budget of several brokers closes and opens each time that the operator sees a replica lag.
-            let follows_lag = self.brokers.0 > 1
-                && entry.key.plural == "poddisruptionbudgets"
-                && entry.verb == Verb::Update;
+            let follows_lag = self.brokers.0 > 1 && is_budget_update(entry);
             entry.subresource != "status" && !is_placement && !follows_lag
         };
         let counts = log.writes().only(counted).counts();
@@ -496,6 +493,12 @@ impl Operation {
         }
         run
     }
+}
+
+/// The budget of several brokers closes and opens each time that the operator sees a replica lag. So
+/// while replicas move, the number of its updates depends on timing.
+pub fn is_budget_update(entry: &Entry) -> bool {
+    entry.key.plural == "poddisruptionbudgets" && entry.verb == Verb::Update
 }
 
 /// Waits until the only broker serves with the earlier spec again.

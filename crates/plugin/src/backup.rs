@@ -178,11 +178,14 @@ pub async fn now(args: &BackupArgs, target: &Target) -> Result<ExitCode, Error> 
     let before = last_success(&server, &args.name).await?;
     let mut name = start(&server, &args.name, "now", template, Some(owner)).await?;
     loop {
-        // Reading the log can fail because the Job was deleted, so an error counts only if it still exists.
         let followed = follow(&server, &name).await;
+        if matches!(followed, Ok(true)) {
+            return Ok(ExitCode::SUCCESS);
+        }
+        // Reading the log can fail because the Job was deleted, so an error counts only if it still exists.
         let mut remaining = jobs.list(&own).await?.items;
         remaining.retain(|job| job.metadata.deletion_timestamp.is_none());
-        if matches!(followed, Ok(true)) || remaining.iter().any(|job| job.name_any() == name) {
+        if remaining.iter().any(|job| job.name_any() == name) {
             return Ok(conclude(&name, followed?));
         }
         // If the template changes while a Job waits, the operator creates another, and then deletes the first.

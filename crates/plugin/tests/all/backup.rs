@@ -1,18 +1,24 @@
-//! `kubectl rivven backup`, when the backup is edited while its Job waits.
+//! `kubectl rivven backup`, when its Job is replaced or a request fails.
 
-use rivven_sim::Behaviour;
+use rivven_sim::{Behaviour, Fault, Matcher, Verb};
 use serde_json::{Value, json};
 
 use crate::rehearse::{backed_up, ends, until};
-use crate::terminal::Output;
+use crate::support::World;
+use crate::terminal::{Output, Terminal};
 
 const SAVED: &str = r#"{ "point": "20200102T020000Z", "records": 13, "bytes": 8, "gaps": 0 }"#;
 
-/// Starts a backup whose pod cannot be scheduled, and then edits the spec. Later pods end as `then` says.
-async fn edit_while_waiting(edit: &Value, then: Behaviour) -> Output {
+async fn with_schedule() -> (World, Terminal) {
     let (world, terminal) = backed_up().await;
     world.change("RivvenBackup", "b", &json!({ "schedule": "0 3 * * *" }));
     world.settle().await.unwrap();
+    (world, terminal)
+}
+
+/// Starts a backup whose pod cannot be scheduled, and then edits the spec. Later pods end as `then` says.
+async fn edit_while_waiting(edit: &Value, then: Behaviour) -> Output {
+    let (world, terminal) = with_schedule().await;
     let is_manual = |pod: &Value| pod["metadata"]["name"].to_string().contains("-now-");
     ends(&world, "create", then);
     world.behave(move |pod| is_manual(pod).then(|| Behaviour::Unschedulable("a taint".into())));
@@ -40,4 +46,19 @@ async fn a_job_that_is_deleted_without_a_replacement_is_reported_as_deleted() {
     let edit = json!({ "retention": { "keepLast": 4 }, "suspend": true });
     let output = edit_while_waiting(&edit, Behaviour::EndsWith(0, SAVED.into())).await;
     output.assert(1, &["was deleted before it finished", "again"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_successful_job_is_reported_although_jobs_can_no_longer_be_listed() {
+    let (world, terminal) = with_schedule().await;
+    let list_of_jobs = Matcher {
+        verb: Some(Verb::List),
+        ..Matcher::plural("jobs")
+    };
+    // The first list checks that no other backup runs.
+    terminal.session.on(list_of_jobs, 2, Fault::Answer(500));
+
+    let mut running = terminal.start("backup b");
+    until(&world, || running.0.try_wait().unwrap().is_some()).await;
+    running.finish().assert(0, &[]);
 }

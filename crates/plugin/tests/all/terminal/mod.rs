@@ -22,7 +22,7 @@ use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use kube::client::Body;
-use rivven_sim::{Behaviour, Sim};
+use rivven_sim::{Behaviour, Session, Sim};
 use rivven_test_support::certificates::Ca;
 use serde_json::json;
 use tempfile::TempDir;
@@ -48,6 +48,8 @@ pub struct Terminal {
     home: TempDir,
     /// The address of the simulated API server.
     pub server: SocketAddr,
+    /// Injects faults into the plugin's requests.
+    pub session: Session,
     /// The targets of port-forwards, by `POD` or `POD:PORT`.
     forwarded: Arc<Mutex<BTreeMap<String, SocketAddr>>>,
     /// Container logs by `POD` or `POD/CONTAINER`, because the simulated API server has none.
@@ -133,8 +135,9 @@ impl Terminal {
     /// Serves the simulated API on a local port, in its own thread because a test may block on a command.
     pub fn at(sim: &Sim) -> Self {
         let (tell, reported) = std::sync::mpsc::channel::<SocketAddr>();
-        let (sim, logs, forbidden) = (
-            sim.clone(),
+        let session = sim.session(USER);
+        let (served, logs, forbidden) = (
+            session.clone(),
             Logs::default(),
             Arc::<Mutex<Vec<String>>>::default(),
         );
@@ -150,7 +153,7 @@ impl Terminal {
             runtime.block_on(async move {
                 let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
                 tell.send(listener.local_addr().unwrap()).unwrap();
-                let client = sim.client(USER);
+                let client = served.client();
                 loop {
                     let (stream, _) = tokio::select! {
                         accepted = listener.accept() => accepted.unwrap(),
@@ -216,6 +219,7 @@ impl Terminal {
         Self {
             home,
             server,
+            session,
             forwarded,
             logs,
             forbidden,

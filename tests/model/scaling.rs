@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use crate::level::{assert_enough, cases};
 use crate::support::cluster::{CALL_FAULTS, Clustered};
-use crate::support::play::{differ_nowhere, is_budget_update};
+use crate::support::play::differ_nowhere;
 use crate::support::records::{RECORDS, TOPIC, fill, lost, partitions};
 use crate::support::{
-    CLAIMS, CLUSTERS, EVENTS, SETS, World, assert_condition, assert_phase, change, cluster,
+    CLAIMS, CLUSTERS, EVENTS, SETS, World, assert_condition, assert_phase, budget, change, cluster,
     condition, ready, status, text,
 };
 use rivven_operator::broker::{BrokerAddress, Brokers, Token};
@@ -46,7 +46,7 @@ fn pods(world: &World<Clustered>, resource: &str) -> Vec<String> {
 
 /// Leaves out the writes that depend on what happened during the run.
 fn is_counted(entry: &Entry) -> bool {
-    entry.subresource != "status" && !is_budget_update(entry)
+    entry.subresource != "status" && !budget::is_update(entry)
 }
 
 struct Played {
@@ -76,6 +76,7 @@ async fn out_and_in(
         |world: &World<Clustered>| world.log().writes().effective().only(is_counted).0.len();
     let until_then = changes(&world);
     let before = (world.log().writes().0.len() as u64, world.fleet.calls());
+    let version = world.sim.version();
     plan(&world, &session);
     scale(&world, most);
     ready(&world, most).await?;
@@ -108,6 +109,7 @@ async fn out_and_in(
     let log = world.log().writes();
     let counts = log.only(is_counted).counts();
     let (writes, calls) = (log.0.len() as u64, world.fleet.calls());
+    budget::check_changes(&world.sim, version, calls - before.1)?;
     let changes = changes(&world) - until_then;
     Ok(Played {
         end: world.end(),

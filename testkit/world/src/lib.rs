@@ -10,6 +10,7 @@
 #![allow(missing_docs, reason = "only the tests of this repository use it")]
 
 pub mod broker;
+pub mod budget;
 pub mod cluster;
 pub mod connects;
 pub mod kubelet;

@@ -12,7 +12,7 @@ use super::broker::Fleet;
 use super::cluster::Clustered;
 use super::connects::{CONNECTS, active_twice};
 use super::{
-    CLUSTERS, Served, TOPICS, World, cluster, connect, over, ready, records, status, topic,
+    CLUSTERS, Served, TOPICS, World, budget, cluster, connect, over, ready, records, status, topic,
 };
 
 /// The kind, resource and name of the object that an operation changes.
@@ -440,12 +440,15 @@ impl Operation {
         let counted = |entry: &Entry| {
             // One write of the RivvenConnect's ConfigMap can record several moves, so its write count varies.
             let is_placement = entry.key.name.starts_with("rivven-connect-p-config");
-            let follows_lag = self.brokers.0 > 1 && is_budget_update(entry);
+            let follows_lag = self.brokers.0 > 1 && budget::is_update(entry);
             entry.subresource != "status" && !is_placement && !follows_lag
         };
         let counts = log.writes().only(counted).counts();
         let (requests, writes) = (log.0.len() as u64, log.writes().0.len() as u64);
         let (calls, events) = (world.fleet.changed() - calls, session.events() - events);
+        if self.brokers.0 > 1 {
+            budget::check_changes(&world.sim, version, calls)?;
+        }
         let end = world.end();
         Ok(Played {
             world,
@@ -493,12 +496,6 @@ impl Operation {
         }
         run
     }
-}
-
-/// The budget of several brokers closes and opens each time that the operator sees a replica lag. So
-/// while replicas move, the number of its updates depends on timing.
-pub fn is_budget_update(entry: &Entry) -> bool {
-    entry.key.plural == "poddisruptionbudgets" && entry.verb == Verb::Update
 }
 
 /// Waits until the only broker serves with the earlier spec again.

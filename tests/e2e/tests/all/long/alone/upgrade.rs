@@ -66,6 +66,7 @@ async fn an_upgrade_keeps_the_operators_ca_and_the_passwords() -> Result<()> {
         broker(&place).await? == old_broker,
         "the broker has changed"
     );
+    proxy_has_tag(&place, ":last-release").await?;
 
     // Only a new pod has the new proxy, which must accept the same credentials.
     place.shell("kubectl rivven restart x").await?;
@@ -76,6 +77,7 @@ async fn an_upgrade_keeps_the_operators_ca_and_the_passwords() -> Result<()> {
     .await?;
     place.as_wanted("x").await?;
     place.shell(WAIT).await?;
+    proxy_has_tag(&place, ":dev").await?;
     place.shell(&produce("restarted")).await?;
     let read = place
         .shell("kubectl rivven consume orders -u billing")
@@ -86,6 +88,15 @@ async fn an_upgrade_keeps_the_operators_ca_and_the_passwords() -> Result<()> {
         ensure!(new_credentials.get(name) == Some(old), "{name} has changed");
     }
     place.done().await
+}
+
+async fn proxy_has_tag(place: &Place, tag: &str) -> Result<()> {
+    let pod = place.get::<Pod>("rivven-x-0").await?;
+    let containers = pod.spec.context("the pod's spec")?.containers;
+    let proxy = containers.into_iter().find(|it| it.name == "tls-proxy");
+    let image = proxy.and_then(|it| it.image).context("the proxy's image")?;
+    ensure!(image.ends_with(tag), "the proxy runs {image}, not {tag}");
+    Ok(())
 }
 
 /// Makes an edit that changes no pod, and waits until the cluster's status shows it.

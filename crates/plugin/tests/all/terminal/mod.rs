@@ -136,7 +136,7 @@ impl Terminal {
     pub fn at(sim: &Sim) -> Self {
         let (tell, reported) = std::sync::mpsc::channel::<SocketAddr>();
         let session = sim.session(USER);
-        let (served, logs, forbidden) = (
+        let (plugin_session, logs, forbidden) = (
             session.clone(),
             Logs::default(),
             Arc::<Mutex<Vec<String>>>::default(),
@@ -153,7 +153,7 @@ impl Terminal {
             runtime.block_on(async move {
                 let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
                 tell.send(listener.local_addr().unwrap()).unwrap();
-                let client = served.client();
+                let client = plugin_session.client();
                 loop {
                     let (stream, _) = tokio::select! {
                         accepted = listener.accept() => accepted.unwrap(),

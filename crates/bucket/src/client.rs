@@ -2,9 +2,11 @@
 //! decides whether it is retried.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use http::header::{CONTENT_RANGE, RANGE};
 use http::{Method, StatusCode};
 use http_body_util::{BodyExt, Limited};
 use object_store::client::{
@@ -26,11 +28,22 @@ const SHORT_PAUSE: Duration = Duration::from_secs(5);
 /// GCS and R2 take one write a second for each name, and do not say how long to wait.
 const WRITE_INTERVAL: Duration = Duration::from_secs(1);
 const LARGEST_ERROR: usize = 1 << 20;
+/// How long a patient client retries. It exceeds [`UPLOAD_TIMEOUT`], so that an upload is repeated too.
+const PATIENCE: Duration = Duration::from_secs(310);
 
 /// Retries that leave time to repeat an upload that has timed out.
 pub fn retries() -> RetryConfig {
     RetryConfig {
         retry_timeout: UPLOAD_TIMEOUT * 2,
+        ..RetryConfig::default()
+    }
+}
+
+/// Retries that outlast an outage of five minutes. Use them with [`Options::patient`].
+pub fn patient_retries() -> RetryConfig {
+    RetryConfig {
+        max_retries: usize::MAX,
+        retry_timeout: PATIENCE,
         ..RetryConfig::default()
     }
 }
@@ -51,16 +64,18 @@ impl Connector {
 impl HttpConnector for Connector {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
         let timeout = |options: &ClientOptions| options.get_config_value(&ClientConfigKey::Timeout);
-        let mut upload_options = options.clone();
+        let mut slow_options = options.clone();
         if timeout(options) == timeout(&ClientOptions::new()) {
-            upload_options = upload_options.with_timeout(UPLOAD_TIMEOUT);
+            slow_options = slow_options.with_timeout(UPLOAD_TIMEOUT);
         }
         Ok(HttpClient::new(Client {
             ordinary: ReqwestConnector::default().connect(options)?,
-            uploads: OnceCell::new(),
-            upload_options,
+            slow: OnceCell::new(),
+            slow_options,
             options: self.options,
             signer: self.signer.clone(),
+            has_answered: AtomicBool::new(false),
+            unanswered: AtomicUsize::new(0),
         }))
     }
 }
@@ -68,10 +83,13 @@ impl HttpConnector for Connector {
 #[derive(Debug)]
 struct Client {
     ordinary: HttpClient,
-    uploads: OnceCell<HttpClient>,
-    upload_options: ClientOptions,
+    slow: OnceCell<HttpClient>,
+    slow_options: ClientOptions,
     options: Options,
     signer: Option<Arc<Signer>>,
+    has_answered: AtomicBool,
+    /// The number of requests that failed before the first response.
+    unanswered: AtomicUsize,
 }
 
 #[async_trait]
@@ -99,6 +117,14 @@ impl HttpService for Client {
 }
 
 impl Client {
+    /// An address that has never answered is probably wrong, so it gets only the ordinary number of retries.
+    fn limit_retries(&self, error: HttpError) -> HttpError {
+        let gives_up = self.options.is_patient
+            && !self.has_answered.load(Ordering::Relaxed)
+            && self.unanswered.fetch_add(1, Ordering::Relaxed) >= retries().max_retries;
+        if gives_up { permanent(error) } else { error }
+    }
+
     async fn send(
         &self,
         mut request: HttpRequest,
@@ -106,9 +132,12 @@ impl Client {
         if let Some(signer) = &self.signer {
             request = signer.sign(request).await.map_err(permanent)?;
         }
-        let client = if request.body().content_length() > LARGE_UPLOAD {
-            let connect = async || ReqwestConnector::default().connect(&self.upload_options);
-            self.uploads
+        // To fill one page of a listing, a versioned bucket may have to pass millions of delete markers.
+        let is_slow = request.body().content_length() > LARGE_UPLOAD
+            || self.options.is_patient && is_listing(&request);
+        let client = if is_slow {
+            let connect = async || ReqwestConnector::default().connect(&self.slow_options);
+            self.slow
                 .get_or_try_init(connect)
                 .await
                 .map_err(permanent)?
@@ -117,10 +146,20 @@ impl Client {
         };
         let (action, is_batch) = (action(&request), is_batch(&request));
         let uri = request.uri().clone();
-        let response = client
+        let wants_range = request.headers().contains_key(RANGE);
+        let mut response = client
             .execute(request)
             .await
-            .map_err(|error| no_response(&error, action, &uri, self.options.remedies))?;
+            .map_err(|error| no_response(&error, action, &uri, self.options.remedies))
+            .map_err(|error| self.limit_retries(error))?;
+        self.has_answered.store(true, Ordering::Relaxed);
+        // `rclone serve s3` sends a range with the status of a whole file.
+        if wants_range
+            && response.status() == StatusCode::OK
+            && response.headers().contains_key(CONTENT_RANGE)
+        {
+            *response.status_mut() = StatusCode::PARTIAL_CONTENT;
+        }
         if response.status().is_success() && !is_batch {
             return Ok(Ok(response));
         }
@@ -194,6 +233,11 @@ fn action(request: &HttpRequest) -> Action {
         Method::PUT => Action::Write,
         _ => Action::Read,
     }
+}
+
+fn is_listing(request: &HttpRequest) -> bool {
+    let mut fields = request.uri().query().unwrap_or_default().split('&');
+    fields.any(|field| matches!(field, "list-type=2" | "comp=list"))
 }
 
 /// In Azure files are deleted by a batch, which succeeds even if its parts fail.

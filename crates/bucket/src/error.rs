@@ -4,7 +4,6 @@ use std::error::Error;
 use std::time::Duration;
 use std::{fmt, io, iter};
 
-use anyhow::anyhow;
 use http::{HeaderMap, StatusCode, Uri};
 use hyper_util::client::proxy::matcher::Matcher;
 use object_store::client::{HttpError, HttpErrorKind};
@@ -31,28 +30,78 @@ pub struct Remedies {
     pub region: &'static str,
 }
 
+/// A failure that a program can do something about.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Fault {
+    /// The file is in cold storage.
+    Cold,
+    /// The store is full, or its quota is used up.
+    Full,
+    /// The credentials lack a permission, or the file is locked.
+    Forbidden,
+}
+
+impl Fault {
+    const ALL: [Self; 3] = [Self::Cold, Self::Full, Self::Forbidden];
+
+    /// The fault behind an error of [`plain`], also if that has got a context since.
+    pub fn of(error: &anyhow::Error) -> Option<Self> {
+        error.downcast_ref::<Explained>()?.fault
+    }
+
+    /// Precedes [`MARK`] in the text of an error.
+    const fn tag(self) -> &'static str {
+        match self {
+            Self::Cold => "[cold]",
+            Self::Full => "[full]",
+            Self::Forbidden => "[forbidden]",
+        }
+    }
+}
+
+#[derive(Debug)]
+struct Explained {
+    line: String,
+    fault: Option<Fault>,
+}
+
+impl fmt::Display for Explained {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.line)
+    }
+}
+
+impl Error for Explained {}
+
 /// The cause and the way out, without URLs and responses, which may repeat credentials.
 #[expect(clippy::needless_pass_by_value, reason = "for map_err")]
 pub fn plain(error: object_store::Error) -> anyhow::Error {
-    if let Some((_, line)) = error.to_string().rsplit_once(MARK) {
-        return anyhow!("{line}");
+    if let Some((before, line)) = error.to_string().rsplit_once(MARK) {
+        let fault = Fault::ALL.into_iter().find(|it| before.ends_with(it.tag()));
+        let line = line.to_owned();
+        return Explained { line, fault }.into();
     }
     let cause = root_cause(&error);
+    let mut fault = None;
     let remedy = match find::<io::Error>(&error).map(io::Error::kind) {
         _ if find::<HttpError>(&error).is_some() => {
             "the response is incomplete or invalid; check the endpoint and the network"
         }
         Some(io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) => {
+            fault = Some(Fault::Full);
             "the disk is full: free some space, and run it again"
         }
         Some(io::ErrorKind::PermissionDenied) => {
+            fault = Some(Fault::Forbidden);
             "let this user read, write and delete in the folder; check securityContext and the mount options"
         }
         Some(io::ErrorKind::ReadOnlyFilesystem) => "mount the volume writable",
         Some(_) => "check the path and the volume",
         None => "check the URL and the settings of the store",
     };
-    anyhow!("{cause}: {remedy}")
+    let line = format!("{cause}: {remedy}");
+    Explained { line, fault }.into()
 }
 
 fn chain<'a>(error: &'a (dyn Error + 'static)) -> impl Iterator<Item = &'a (dyn Error + 'static)> {
@@ -213,6 +262,25 @@ impl Refusal {
         self.status == StatusCode::NOT_IMPLEMENTED || self.code == "NotImplemented"
     }
 
+    fn fault(&self) -> Option<Fault> {
+        match (self.status.as_u16(), self.code.as_str()) {
+            _ if self.action == Action::Login => None,
+            (_, "InvalidObjectState" | "BlobArchived") => Some(Fault::Cold),
+            (507, _) | (_, "QuotaExceeded" | "XMinioAdminBucketQuotaExceeded") => Some(Fault::Full),
+            (status, _) => (status == 403 || self.is_locked()).then_some(Fault::Forbidden),
+        }
+    }
+
+    fn is_locked(&self) -> bool {
+        matches!(
+            self.code.as_str(),
+            "RetentionPolicyNotMet"
+                | "ObjectUnderActiveHold"
+                | "BlobImmutableDueToPolicy"
+                | "BlobImmutableDueToLegalHold"
+        )
+    }
+
     fn remedy(&self) -> &'static str {
         match (self.status.as_u16(), self.code.as_str()) {
             (500.., _) if self.action == Action::Login => {
@@ -228,19 +296,15 @@ impl Refusal {
                 "create the bucket or container, or correct the URL"
             }
             (_, "RequestTimeTooSkewed") => "correct the clock of the node or the store",
-            (_, "InvalidObjectState" | "BlobArchived") => {
+            _ if self.fault() == Some(Fault::Cold) => {
                 "the file is in cold storage; retrieve it, and exclude the archive from lifecycle rules"
             }
             (_, "ExpiredToken" | "TokenRefreshRequired") => "renew the credentials",
             (_, "SecondLevelDomainForbidden") => self.remedies.virtual_host,
-            (
-                _,
-                "RetentionPolicyNotMet"
-                | "ObjectUnderActiveHold"
-                | "BlobImmutableDueToPolicy"
-                | "BlobImmutableDueToLegalHold",
-            ) => "the file is locked; keep restore points for longer than the lock lasts",
-            (507, _) | (_, "QuotaExceeded" | "XMinioAdminBucketQuotaExceeded") => {
+            _ if self.is_locked() => {
+                "the file is locked; keep restore points for longer than the lock lasts"
+            }
+            _ if self.fault() == Some(Fault::Full) => {
                 "the store is full; free some space or raise the quota"
             }
             (401, _)
@@ -276,10 +340,11 @@ impl fmt::Display for Refusal {
                 self.status, self.remedies.region
             );
         }
+        let tag = self.fault().map_or("", Fault::tag);
         let comma = if self.code.is_empty() { "" } else { ", " };
         write!(
             f,
-            "{MARK}{}{comma}{}: {}",
+            "{tag}{MARK}{}{comma}{}: {}",
             self.status,
             self.code,
             self.remedy()

@@ -16,8 +16,8 @@ use object_store::azure::{AzureConfigKey, MicrosoftAzure, MicrosoftAzureBuilder}
 use object_store::gcp::{GoogleCloudStorage, GoogleCloudStorageBuilder, GoogleConfigKey};
 
 use self::client::Connector;
-pub use self::client::retries;
-pub use self::error::{Remedies, find, is_not_implemented, plain, requested_pause};
+pub use self::client::{patient_retries, retries};
+pub use self::error::{Fault, Remedies, find, is_not_implemented, plain, requested_pause};
 pub use self::options::Options;
 use self::s3::{Signer, bucket_url};
 

@@ -12,6 +12,7 @@ use crate::error::Remedies;
 pub struct Options {
     pub(crate) remedies: &'static Remedies,
     pub(crate) read_pause: fn(&HeaderMap) -> Option<Duration>,
+    pub(crate) is_patient: bool,
 }
 
 impl From<&'static Remedies> for Options {
@@ -31,6 +32,15 @@ impl Options {
         Self {
             remedies,
             read_pause,
+            is_patient: false,
         }
+    }
+
+    /// For a builder with [`patient_retries`](crate::patient_retries). The client soon ends those retries
+    /// if the address has never answered, and it gives a listing as much time as a large upload.
+    #[must_use]
+    pub const fn patient(mut self) -> Self {
+        self.is_patient = true;
+        self
     }
 }

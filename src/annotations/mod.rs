@@ -86,8 +86,8 @@ annotations! {
         "what a build of its own can do";
     CLIENTS: Text = "rivven.io/clients", on "RivvenCluster", Record, copied,
         "`named`: clients are only where the spec says ([who may connect](../run/network.md#who-may-connect)). Older clusters lack it";
-    CONFIRM_DAMAGE: Text = "rivven.io/confirm-damage", on "RivvenCluster", Confirmation, copied,
-        "the id of the damage to its volume that a person has accepted";
+    CONFIRM_DAMAGE: Text = "rivven.io/confirm-damage", on "RivvenCluster, RivvenRestore", Confirmation, copied,
+        "the id of the damage that a person has accepted: to a cluster's volume, or to the files that a restore needs";
     CONFIRM_OPEN: Number<i64> = "rivven.io/confirm-open", on "RivvenCluster", Confirmation, copied,
         "the value of `rivven.io/logins-ended` that a person has accepted";
     CONNECT_TOPICS: Json = "rivven.io/connect-topics", on "RivvenCluster", Record,

@@ -66,6 +66,15 @@ pub struct RivvenBackupSpec {
     /// Which restore points are kept. Default: all.
     #[serde(default)]
     pub retention: Retention,
+    /// The most MiB that the runs of one day read back from the archive, to find and repair damage. `0` turns that
+    /// off. Default: 1024.
+    #[serde(
+        rename = "readBackMiBPerDay",
+        default,
+        skip_serializing_if = "Option::is_none"
+    )]
+    #[schemars(range(min = 0, max = 1_000_000_000))]
+    pub read_back_mib_per_day: Option<u32>,
     /// Service account of the pods, for cloud workload identity. The Kubernetes token is not
     /// mounted. Cloud identity tokens are, if a webhook injects them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -291,7 +300,7 @@ pub struct RivvenBackupStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bytes: Option<u64>,
     /// Records that the last backup lacks because the broker lost them. Until you confirm their loss,
-    /// also those that the broker deleted before they were saved.
+    /// also those that the broker deleted before they were saved, and those of files that cannot be repaired.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gaps: Option<u64>,
     /// Current conditions: see docs/reference/conditions.md.

@@ -23,7 +23,7 @@ use crate::shared::archive_job::{record_spec, require_follower_node, set_env, se
 use crate::shared::certificate::SECRET_MAX_AGE;
 use crate::shared::cluster_client;
 use crate::shared::last_backup::{confirmed_gap, confirmed_losses};
-use crate::shared::summary::summary;
+use crate::shared::summary::{may_lack_records, summary};
 
 /// Returns the spec to render. Nothing is pruned while records are gone, and nothing runs while the
 /// cluster is stopped or rebuilt.
@@ -145,6 +145,13 @@ pub(super) fn object(
     }
     if let Some(owner) = take_over {
         set_take_over(pod, owner);
+    }
+    if object != Object::Follower
+        && observer
+            .caches
+            .is_cluster(input.namespace, &spec.cluster_ref.name, may_lack_records)
+    {
+        set_env(pod, "RIVVEN_BACKUP_BROKER_DAMAGED", "true");
     }
     set_env(pod, "RIVVEN_BACKUP_NAME", input.name);
     cluster_client::add_to_pod(

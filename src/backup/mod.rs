@@ -95,6 +95,7 @@ impl Reconciler for RivvenBackup {
             (findings.incomplete, findings.not_pruned) =
                 (shortfalls.incomplete, shortfalls.not_pruned);
             findings.superseded = shortfalls.superseded;
+            findings.read_back = shortfalls.read_back.unwrap_or_default();
         }
         let follower = view.desired.get(&Object::Follower);
         if follower.and_then(|it| object::typed::<Deployment>(it).spec?.replicas) == Some(1) {

@@ -358,6 +358,11 @@ fn success(backup: &RivvenBackup, end: &ContainerStateTerminated) -> LastBackup 
             superseded: clean(shortfalls.superseded),
             left_out: clean(shortfalls.left_out),
             missed: shortfalls.missed,
+            read_back: shortfalls.read_back.map(|mut report| {
+                report.repaired = clean(report.repaired);
+                report.error = clean(report.error);
+                report
+            }),
         };
     }
     last

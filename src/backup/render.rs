@@ -166,6 +166,13 @@ pub(super) fn job_pod(input: &Input<'_>) -> Template {
     let labels = names::backup_labels(input.name);
     let metadata = metadata::of_job_pods(&input.spec.inherited_metadata, &labels);
     let mut pod = run(input, "create", options).pod(metadata);
+    if let Some(limit) = input.spec.read_back_mib_per_day {
+        archive_job::set_env(
+            &mut pod,
+            "RIVVEN_BACKUP_READ_BACK_MIB_PER_DAY",
+            &limit.to_string(),
+        );
+    }
     pod.annotate(
         annotations::ARCHIVE,
         &archive_job::archive_id(&input.spec.destination),

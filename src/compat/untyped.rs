@@ -25,6 +25,7 @@ pub fn job(input: &Input<'_>, from: &RestoreFrom, set: &Value, claim: &str, imag
         &typed(set),
         claim,
         image,
+        None,
     );
     json!(job)
 }

@@ -22,7 +22,7 @@ use crate::k8s::pod::container_id;
 use crate::k8s::status::CommonStatus;
 use crate::names;
 use crate::reconcile::Context;
-use crate::shared::summary::summary;
+use crate::shared::summary::{may_lack_records, summary};
 use crate::topic::observe::proxy_rules;
 
 #[derive(Clone)]
@@ -57,6 +57,7 @@ impl Triggers {
                 summary.permissions,
                 summary.allows_pruning(),
                 summary.suspends_backups(),
+                may_lack_records(cluster),
             ),
             cluster.annotations().has(annotations::RESTORED),
             cluster.annotations().load(annotations::USED_BY),

@@ -19,7 +19,7 @@ use crate::api::RivvenRestore;
 use crate::k8s::error::ObserveError;
 use crate::k8s::explain::explain_attempt;
 use crate::k8s::jobs::{
-    Attempt, compare_correctable, is_complete, outcome, pods_of_jobs, read_progress,
+    Attempt, add_to_source, compare_correctable, is_complete, outcome, pods_of_jobs, read_progress,
 };
 use crate::k8s::key::identity;
 use crate::k8s::ownership::uid_of;
@@ -29,7 +29,7 @@ use crate::names;
 use crate::observer::Observer;
 use crate::shared::access::logins::Client;
 use crate::shared::archive::{archive_prerequisites, archive_unsupported};
-use crate::shared::archive_job::record_spec;
+use crate::shared::archive_job::{confirmed_damage, record_spec, set_confirmed_damage};
 use crate::shared::last_backup::sanitized;
 use crate::shared::{cluster_client, summary};
 
@@ -134,8 +134,14 @@ pub(crate) async fn observe_restore(
         &spec.source,
         &mut template,
     );
+    let damage = confirmed_damage(&restore.metadata);
+    set_confirmed_damage(&mut template, damage);
     let desired = {
         let mut job = render::job_with(&template, [namespace, name, uid], spec);
+        if let Some(id) = damage {
+            // The restore that has failed for these files starts again.
+            add_to_source(&mut job, id);
+        }
         cluster_client::replace_with_login(&mut job, &template);
         record_spec(&mut job.metadata, spec);
         json!(job)

@@ -8,6 +8,7 @@ use k8s_openapi::api::core::v1::{
     Container, EnvFromSource, PodSecurityContext, PodSpec, ResourceRequirements, SecretEnvSource,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use rivven_fsm::backup::DAMAGE_ID_PREFIX;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -27,12 +28,12 @@ use crate::names;
 const ARCHIVES: &str = "/archives";
 /// The path of the termination message, which the kubelet copies to the container's status.
 pub(crate) const RESULT: &str = "/dev/termination-log";
-/// The `backoffLimit` of a Job. Each attempt resumes where the previous one ended.
+/// The `backoffLimit` of a Job. Each attempt resumes where the previous one ended, unless it writes a volume.
 const RETRIES: i32 = 6;
 /// The exit codes for another cluster's archive and for an unconfirmed loss. A retry cannot help.
 const NEEDS_PERSON: [i32; 2] = [3, 4];
-/// The exit code of a restore that names a point or a time which the archive lacks.
-const NO_SUCH_POINT: i32 = 5;
+/// The exit codes of a restore that names a point or a time which the archive lacks, or that meets damaged files.
+const CANNOT_RESTORE: [i32; 2] = [5, 6];
 
 const SECRET_DIR: &str = "/etc/rivven-store";
 
@@ -131,7 +132,7 @@ pub(crate) fn job_spec(pod: &Template) -> JobSpec {
         .next()
         .is_some_and(|it| it == "restore")
     {
-        final_codes.push(NO_SUCH_POINT);
+        final_codes.extend(CANNOT_RESTORE);
     }
     // A drain does not count as a failure.
     let drained = PodFailurePolicyRule {
@@ -192,6 +193,19 @@ pub(crate) fn set_cluster(pod: &mut Template, cluster: ObjectKey<'_>) {
 /// Lets a pod take its archive over from this `owner`.
 pub(crate) fn set_take_over(pod: &mut Template, owner: &str) {
     set_env(pod, "RIVVEN_BACKUP_TAKE_OVER", owner.trim());
+}
+
+/// Returns the id of the damaged files that a person has allowed the restore of this object to leave out.
+pub(crate) fn confirmed_damage(owner: &ObjectMeta) -> Option<&str> {
+    let id = owner.load(annotations::CONFIRM_DAMAGE)?.trim();
+    id.starts_with(DAMAGE_ID_PREFIX).then_some(id)
+}
+
+/// Lets a restore leave out the damaged files with this id.
+pub(crate) fn set_confirmed_damage(pod: &mut Template, id: Option<&str>) {
+    if let Some(id) = id {
+        set_env(pod, "RIVVEN_BACKUP_CONFIRM_DAMAGE", id);
+    }
 }
 
 /// Identifies the location of an archive.

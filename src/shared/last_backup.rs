@@ -5,7 +5,7 @@ use std::sync::Arc;
 use chrono::{DateTime, NaiveDateTime, TimeDelta, Utc};
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
-use rivven_fsm::backup::{Missed, Success};
+use rivven_fsm::backup::{Missed, ReadBack, Success};
 use serde::{Deserialize, Serialize};
 
 use super::archive_job::archive_id;
@@ -53,6 +53,8 @@ pub(crate) struct Shortfalls {
     pub(crate) not_pruned: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) superseded: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) read_back: Option<ReadBack>,
     /// A follower updates these two between runs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) missed: Option<Missed>,
@@ -64,6 +66,7 @@ pub(crate) struct Shortfalls {
 /// Makes what a pod reports fit for a status, and for the command in its message.
 pub(crate) fn sanitized(mut missed: Missed) -> Missed {
     missed.offsets = sanitize(&missed.offsets, &[]);
+    missed.damaged = sanitize(&missed.damaged, &[]);
     if Missed::number(&missed.id).is_none() {
         missed.id.clear();
     }

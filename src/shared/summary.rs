@@ -23,6 +23,17 @@ pub(crate) fn summary(cluster: &RivvenCluster) -> Summary {
     summary
 }
 
+/// Returns true while a cluster reports a loss or a damaged volume. In a compacted topic, a backup could not tell
+/// the missing records from deleted ones, and would drop their only copy.
+pub(crate) fn may_lack_records(cluster: &RivvenCluster) -> bool {
+    let mut confirmations = cluster
+        .status
+        .iter()
+        .flat_map(|it| it.confirmations.iter().flatten());
+    !summary(cluster).allows_pruning()
+        || confirmations.any(|it| it.annotation == annotations::CONFIRM_DAMAGE.key)
+}
+
 /// Resolves the cluster of a backup or restore. It also counts as Ready while that `is_needed`.
 pub(crate) fn resolve_cluster_despite(
     caches: &Caches,

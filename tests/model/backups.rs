@@ -7,7 +7,8 @@ use crate::changes::mistakes;
 use crate::continuous::followed;
 use crate::support::broker::Fleet;
 use crate::support::{
-    BACKUPS, CLUSTERS, OPERATOR, World, assert_message, backup, cluster, items, replace, until,
+    BACKUPS, CLUSTERS, OPERATOR, World, assert_message, backup, cluster, condition, items, replace,
+    until,
 };
 use k8s_openapi::ByteString;
 use rivven_sim::Behaviour;
@@ -501,6 +502,63 @@ async fn records_missed_by_a_backup_are_reported_until_the_gap_is_confirmed() {
     world.settle().await.unwrap();
     is(&world, "Ready", "AsWanted");
     assert_eq!(status(&world)["gaps"], 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_status_has_the_check_of_the_archive_and_the_files_that_it_could_not_repair() {
+    let missed =
+        json!({ "id": "gap-7", "records": 5, "offsets": "", "damaged": "data/a is damaged" });
+    let read_back = json!({ "days": 45, "repaired": "data/b is missing" });
+    let reported = json!({ "point": "20200101T020000Z", "records": 50, "bytes": 7, "gaps": 5, "missed": missed, "readBack": read_back });
+    let spec = json!({ "schedule": "0 3 * * *", "readBackMiBPerDay": 10 });
+    let world = begun(&spec, Behaviour::EndsWith(0, reported.to_string())).await;
+    let limit = r#"{"name":"RIVVEN_BACKUP_READ_BACK_MIB_PER_DAY","value":"10"}"#;
+    assert!(
+        there(&world, "cronjobs.batch")
+            .unwrap()
+            .to_string()
+            .contains(limit)
+    );
+    assert_message(
+        &condition(&status(&world), "ArchiveComplete"),
+        "the archive lacks the content of files that cannot be read (data/a is damaged)",
+    );
+
+    world.annotate(BACKUPS, "b", "rivven.io/confirm-gaps", Some("gap-7"));
+    world.settle().await.unwrap();
+    is(&world, "Ready", "AsWanted");
+    for part in ["takes about 45 days", "again, because data/b is missing"] {
+        assert_message(&status(&world), part);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restore_that_meets_damaged_files_starts_again_only_with_their_confirmation() {
+    const RESTORES: &str = "rivvenrestores.rivven.io";
+    let world = begun(&json!({}), saved(1, 0)).await;
+    world.behave(|pod| {
+        let container = &pod["spec"]["containers"][0];
+        let result =
+            json!({ "written": 3, "missed": { "records": 2, "damaged": "data/a is damaged" } });
+        (container["args"][0] == "restore").then(|| {
+            if container["env"].to_string().contains("files-1") {
+                Behaviour::EndsWith(0, result.to_string())
+            } else {
+                Behaviour::EndsWith(6, "rivven.io/confirm-damage=files-1".to_owned())
+            }
+        })
+    });
+    world
+        .apply_and_settle(crate::support::restore(&json!({})))
+        .await;
+    let status = || world.get(RESTORES, "r")["status"].take();
+    assert_message(&status(), "no further attempt follows");
+    world.annotate(RESTORES, "r", "rivven.io/confirm-damage", Some("files-1"));
+    until(&world, "the restore", |_| status()["phase"] == "Ready").await;
+    assert_message(
+        &condition(&status(), "RestoreComplete"),
+        "deleted keys can return",
+    );
 }
 
 #[cfg(feature = "long")]

@@ -119,14 +119,30 @@ async fn a_repair_is_one_event_and_damage_is_reported_until_it_is_confirmed() {
                 json!(result.to_string());
         });
     };
+    world.behave(|pod| {
+        (pod["spec"]["containers"][0]["args"][0] == "create")
+            .then(|| rivven_sim::Behaviour::EndsWith(0, String::new()))
+    });
+    world
+        .apply_and_settle(crate::support::backup(&json!({ "schedule": "0 3 * * *" })))
+        .await;
+    let backups_know = async |world: &World| {
+        world.settle().await.unwrap();
+        let schedule = world.get("cronjobs.batch", "rivven-backup-b");
+        schedule
+            .to_string()
+            .contains("RIVVEN_BACKUP_BROKER_DAMAGED")
+    };
     report(&world, "orders/0 has offsets twice");
     reports(&world, "VolumeDamaged").await;
+    assert!(backups_know(&world).await);
     restart_operator(&mut world).await;
     assert_eq!(world.warnings("VolumeRepaired"), 1);
     let advice = text(&condition(&status(&world), "VolumeIntact")["message"]);
     let id = &advice.split_once("confirm-damage=").unwrap().1[..8];
     world.annotate(CLUSTERS, "x", "rivven.io/confirm-damage", Some(id));
     reports(&world, "AsWanted").await;
+    assert!(!backups_know(&world).await);
     report(&world, "orders/1 has offsets twice");
     reports(&world, "VolumeDamaged").await;
 }

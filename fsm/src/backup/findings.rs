@@ -8,6 +8,7 @@ use super::losses::protected_points;
 use super::missed::Missed;
 use super::observation::Observation;
 use super::overdue::Deadline;
+use super::read_back::ReadBack;
 use crate::facts::{ArchiveJob, Pod, pod_fault};
 use crate::reconcile::CommonStep;
 use crate::status::{Finding, Reason};
@@ -24,6 +25,7 @@ pub struct Findings {
     pub incomplete: Option<String>,
     /// Why the last run could not delete old restore points.
     pub not_pruned: Option<String>,
+    pub read_back: ReadBack,
     /// The pod of the continuous backup. Set while that backup should run.
     pub follower: Option<Follower>,
     /// The time up to which the continuous backup has saved all records, also while it is stopped.
@@ -153,7 +155,12 @@ impl Findings {
             Some(_) => "; the continuous backup has yet to show that it saves newer ones",
             None => "",
         };
-        format!("all records until {until} are saved{later}")
+        let mut read_back = self.read_back.clone();
+        // Without further runs, the check never ends.
+        read_back.days = read_back.days.filter(|_| self.deadline.is_some());
+        let mut parts = vec![format!("all records until {until} are saved{later}")];
+        parts.extend(read_back.describe());
+        parts.join("; ")
     }
 }
 

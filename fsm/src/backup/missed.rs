@@ -1,4 +1,4 @@
-//! Records that the broker deleted before a backup had saved them.
+//! Records that the broker deleted before a backup had saved them, or whose files cannot be read.
 
 use std::cmp::Reverse;
 
@@ -7,7 +7,13 @@ use serde::{Deserialize, Serialize};
 use crate::phase::Kind;
 use crate::status::{Confirmation, Finding, Reason};
 
-/// The report of `rivven-backup` on records that were deleted before they were saved.
+/// How the id of an archive's damaged files begins. That of a volume's damage, in the same annotation, does not.
+pub const DAMAGE_ID_PREFIX: &str = "files-";
+/// What follows if a restore leaves out damaged files.
+pub const EFFECTS_OF_GAPS: &str =
+    "without these files, deleted keys can return, and CDC tables need a new copy";
+
+/// The report of `rivven-backup` on records that an archive or a restore lacks.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
@@ -17,8 +23,11 @@ pub struct Missed {
     pub id: String,
     /// An upper bound on the missed records. 0 once the user's confirmation is stored in the archive.
     pub records: u64,
-    /// The affected topics and offsets, as human-readable text.
+    /// The topics and offsets that were never saved, as human-readable text.
     pub offsets: String,
+    /// The same for those whose files cannot be read, with these files.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub damaged: String,
 }
 
 impl Missed {
@@ -39,20 +48,38 @@ impl Missed {
         self.records > 0 && confirmed != Some(&self.id)
     }
 
+    /// Describes what a restore lacks.
     pub fn describe(&self) -> String {
-        format!(
-            "up to {} records that were never saved ({})",
+        self.join("", &format!("; {EFFECTS_OF_GAPS}"))
+    }
+
+    /// Describes what an archive lacks, and why.
+    pub fn describe_with_cause(&self) -> String {
+        self.join(", because the broker deleted them first", "")
+    }
+
+    fn join(&self, after_unsaved: &str, after_damaged: &str) -> String {
+        let unsaved = format!(
+            "up to {} records that were never saved ({}){after_unsaved}",
             self.records, self.offsets
-        )
+        );
+        let damaged = format!(
+            "the content of files that cannot be read ({}{after_damaged})",
+            self.damaged
+        );
+        if self.damaged.is_empty() {
+            unsaved
+        } else if self.offsets.is_empty() {
+            damaged
+        } else {
+            format!("{unsaved}, and {damaged}")
+        }
     }
 
     pub(crate) fn finding(&self, backup: (&str, &str)) -> Option<Finding> {
         let confirmation = Confirmation::set(Confirmation::GAPS, &self.id);
         let command = confirmation.command(Kind::Backup, backup);
-        let seen = format!(
-            "the archive lacks {}, because the broker deleted them first",
-            self.describe()
-        );
+        let seen = format!("the archive lacks {}", self.describe_with_cause());
         let finding = Finding::warning(Reason::RecordsNotSaved, [seen])?
             .with_action(format!("to confirm the loss, run `{command}`"))
             .confirmed_by(confirmation);

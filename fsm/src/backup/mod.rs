@@ -8,13 +8,15 @@ pub(crate) mod losses;
 mod missed;
 pub mod observation;
 mod overdue;
+mod read_back;
 mod step;
 
 pub use decide::LATEST_START;
 pub use findings::{Findings, Follower, Input};
-pub use missed::Missed;
+pub use missed::{DAMAGE_ID_PREFIX, EFFECTS_OF_GAPS, Missed};
 pub use observation::*;
 pub use overdue::Deadline;
+pub use read_back::ReadBack;
 pub use step::Step;
 
 pub use crate::compat::kinds::backup::*;

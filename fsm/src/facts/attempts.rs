@@ -12,6 +12,8 @@ pub(crate) const FOREIGN_ARCHIVE: i32 = 3;
 pub(crate) const UNCONFIRMED_LOSS: i32 = 4;
 /// Its exit code when the archive lacks the chosen state.
 pub(crate) const NO_SUCH_POINT: i32 = 5;
+/// Its exit code when a restore needs files that are damaged.
+pub(crate) const UNCONFIRMED_DAMAGE: i32 = 6;
 /// What it says about a volume that is too small. That failure has no exit code of its own.
 pub(crate) const VOLUME_FULL: &str = "use a larger one";
 

@@ -150,8 +150,8 @@ condition_types! {
     /// volume.
     RebuildPossible with event => Some(True),
     /// The archive has all records that its backups should have saved.
-    /// It appears only as False, when the broker has deleted records before the backup saved them. It stays until
-    /// you confirm that.
+    /// It appears only as False, when the broker has deleted records before the backup saved them, or when a damaged
+    /// file cannot be repaired. It stays until you confirm that.
     ArchiveComplete with event => Some(True),
     /// The backup that `storage.rebuild` names saves all topics, and keeps running.
     /// It appears only as False, when the backup that `storage.rebuild` names leaves out topics or does not keep

@@ -500,8 +500,9 @@ reasons! {
     /// The volume was rebuilt from the backup, which may lack the last records. Or the proxy has found
     /// records that the broker cannot read.
     Warning: RecordsLost [Loss, RecordsLost] => "Publish the missing records again if you can, then run `kubectl rivven confirm`, or delete the annotation `rivven.io/records-lost` of the cluster. Until then no record expires and no restore point is deleted.",
-    /// The broker deleted records before the backup had saved them.
-    Critical: RecordsNotSaved needs person [Loss, ArchiveComplete] => "Keep records longer, back up more often, or set `continuous`. Then confirm the loss with the annotation `rivven.io/confirm-gaps`, as the message shows.",
+    /// The broker deleted records before the backup had saved them, or a file of the archive is damaged and cannot
+    /// be repaired.
+    Critical: RecordsNotSaved needs person [Loss, ArchiveComplete] => "If records expired unsaved, keep them longer, back up more often, or set `continuous`. If a file is damaged, put an intact copy back if you have one. Then confirm the loss with the annotation `rivven.io/confirm-gaps`, as the message shows.",
     /// A rebuild from the backup that `storage.rebuild` names would not bring everything back.
     Info: RebuildIncomplete [Advice, RebuildComplete] => "Fix the backup, or change the setting that the message names unless it is intended. `storage.rebuild.backupRef` chooses the RivvenBackup.",
     /// The restored backup lacks records or topics that were never saved.

@@ -70,6 +70,7 @@ pub(crate) fn job(
     set: &StatefulSet,
     claim: &str,
     image: &str,
+    confirmed_damage: Option<&str>,
 ) -> Job {
     let inherited = input
         .spec
@@ -119,6 +120,7 @@ pub(crate) fn job(
     pod.spec.tolerations = broker.tolerations;
     archive_job::run_beside_follower(&mut pod, &from.source);
     pod.mount_claim(pod::DATA_DIR, "data", &names::claim(input.name, 0));
+    archive_job::set_confirmed_damage(&mut pod, confirmed_damage);
     if let Purpose::Rebuild { take_over } = purpose {
         push(&mut pod.main.args, "--rebuild".into());
         let cluster = ObjectKey {

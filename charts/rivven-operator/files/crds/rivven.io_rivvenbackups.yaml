@@ -1002,6 +1002,13 @@ spec:
                 maxLength: 253
                 nullable: true
                 type: string
+              readBackMiBPerDay:
+                description: "The most MiB that the runs of one day read back from the archive, to find and repair damage. `0` turns that off. Default: 1024."
+                format: uint32
+                maximum: 1000000000.0
+                minimum: 0.0
+                nullable: true
+                type: integer
               resources:
                 description: "CPU and memory of a backup. Default: requests of 100m and 64Mi, and a limit of 128Mi."
                 nullable: true
@@ -1371,7 +1378,8 @@ spec:
               gaps:
                 description: >-
                   Records that the last backup lacks because the broker lost them. Until you
-                  confirm their loss, also those that the broker deleted before they were saved.
+                  confirm their loss, also those that the broker deleted before they were saved, and
+                  those of files that cannot be repaired.
                 format: uint64
                 maximum: 9007199254740991.0
                 minimum: 0.0

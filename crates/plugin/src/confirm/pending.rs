@@ -114,8 +114,8 @@ const RULES: &[Rule] = &[
         reasons: &[Reason::RecordsNotSaved],
         annotation: Confirmation::GAPS,
         method: Method::Set,
-        before: "Keep records longer, back up more often, or set `continuous`.",
-        effect: "This gap and earlier ones are no longer reported.",
+        before: "If records expired unsaved, keep them longer, back up more often, or set `continuous`. If a file is damaged, put an intact copy back if you have one.",
+        effect: "This gap and earlier ones are no longer reported, and restore points with damaged files expire like any other.",
     },
     Rule {
         kind: Kind::Connect,

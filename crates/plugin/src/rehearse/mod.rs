@@ -182,6 +182,7 @@ async fn conclude(
             topics,
             records,
             newer,
+            extra_keys,
         }) => {
             report(&format!(
                 "The rehearsal succeeded: no difference in {} of {}.\nNewer than the backup: {}.",
@@ -189,6 +190,12 @@ async fn conclude(
                 count(topics, "topic"),
                 count(newer, "record"),
             ));
+            if extra_keys > 0 {
+                report(&format!(
+                    "Only in the backup, and perhaps deleted since: {}.",
+                    count(extra_keys, "key")
+                ));
+            }
             let now = Utc::now().to_rfc3339_opts(SecondsFormat::Secs, true);
             // Require the same uid, because a recreated backup may use another archive.
             let metadata =

@@ -30,6 +30,9 @@ pub struct Compared {
     pub records: usize,
     /// Records that the live cluster got after the backup.
     pub newer: usize,
+    /// Keys of compacted topics that only the restore has. Earlier releases do not count them.
+    #[serde(default, rename = "extraKeys")]
+    pub extra_keys: usize,
 }
 
 /// A result, or why the rehearsal failed.

@@ -11,7 +11,9 @@ use crate::cluster::facts::{GuardedDisk, Observation, Operations, Restore, quant
 use crate::cluster::plan::lost_node;
 use crate::cluster::plan::storage::recovery;
 use crate::cluster::retry;
-use crate::facts::attempts::{FOREIGN_ARCHIVE, NO_SUCH_POINT, UNCONFIRMED_LOSS, VOLUME_FULL};
+use crate::facts::attempts::{
+    FOREIGN_ARCHIVE, NO_SUCH_POINT, UNCONFIRMED_DAMAGE, UNCONFIRMED_LOSS, VOLUME_FULL,
+};
 use crate::facts::pod::MissingPod;
 use crate::phase::Phase;
 use crate::status::{Finding, Reason};
@@ -107,6 +109,7 @@ impl Outages<'_> {
             (Reason::RestoreFailed, _) if is_full => format!("raise storage.size above {}", quantity(self.observed.storage_bytes)),
             (Reason::RestoreFailed, Some(FOREIGN_ARCHIVE)) => format!("set that annotation on {backup} only if this cluster replaces the other one, and is no copy of it"),
             (Reason::RestoreFailed, Some(UNCONFIRMED_LOSS | NO_SUCH_POINT)) => format!("to choose a state: {until}"),
+            (Reason::RestoreFailed, Some(UNCONFIRMED_DAMAGE)) => format!("to give up the records of these files, set that annotation on this cluster; to choose another state: {until}"),
             (Reason::RestoreFailed, Some(_)) => format!("if the archive cannot be reached, correct spec.destination of {backup} or its credentials; if it is damaged, choose an earlier state: {until}"),
             _ => return None,
         })

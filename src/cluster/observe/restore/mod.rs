@@ -31,6 +31,7 @@ use crate::k8s::object;
 use crate::k8s::ownership::uid_of;
 use crate::names;
 use crate::observer::Observer;
+use crate::shared::archive_job::confirmed_damage;
 use crate::shared::rebuild::recorded as recorded_rebuild;
 
 /// The progress of the restore, and the volume claim to create.
@@ -112,7 +113,8 @@ pub(crate) async fn observe_restore_job(
             },
             _ => Purpose::NewCluster,
         };
-        let job = render::restore::job(purpose, input, from, &set, &uid, image);
+        let damage = confirmed_damage(&owner.cluster.metadata);
+        let job = render::restore::job(purpose, input, from, &set, &uid, image, damage);
         json!(job)
     });
     let volume = hash

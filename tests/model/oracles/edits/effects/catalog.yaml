@@ -33,6 +33,7 @@ examples:
         topics: { include: ["o*"], exclude: [old] }
       continuous: { intervalSeconds: 9 }
       destination: &bucket { url: "s3://archive/x", secretName: bucket, useMetadataServer: true }
+      readBackMiBPerDay: 64
       retention: { keepDays: 7, keepLast: 3 }
       schedule: "0 3 15 7 *"
       timeZone: Asia/Tokyo

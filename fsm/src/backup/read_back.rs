@@ -1,0 +1,37 @@
+//! The report of `rivven-backup` on its check of the archive.
+
+use serde::{Deserialize, Serialize};
+
+/// What a run found when it read back its share of the archive. What it could not repair is [`Missed`](super::Missed).
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ReadBack {
+    /// About so many days pass until the runs have read the whole archive. `None` if reading is turned off.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub days: Option<u64>,
+    /// The files whose records it has saved again, and what was wrong with them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub repaired: Option<String>,
+    /// Why the check or a repair did not finish.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
+}
+
+impl ReadBack {
+    /// Returns one sentence for each fact.
+    pub fn describe(&self) -> impl Iterator<Item = String> {
+        let days = self
+            .days
+            .map(|days| format!("a full check of the archive takes about {days} days"));
+        let repaired = self
+            .repaired
+            .as_ref()
+            .map(|files| format!("the last run saved records again, because {files}"));
+        let error = self
+            .error
+            .as_ref()
+            .map(|why| format!("the last check of the archive failed: {why}"));
+        [days, repaired, error].into_iter().flatten()
+    }
+}

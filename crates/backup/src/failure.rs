@@ -13,13 +13,15 @@ pub(crate) enum Blocked {
     OtherCluster(String),
     UnconfirmedLoss(String),
     NoSuchPoint(String),
+    UnconfirmedDamage(String),
 }
 
 impl fmt::Display for Blocked {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (Self::OtherCluster(message)
         | Self::UnconfirmedLoss(message)
-        | Self::NoSuchPoint(message)) = self;
+        | Self::NoSuchPoint(message)
+        | Self::UnconfirmedDamage(message)) = self;
         f.write_str(message)
     }
 }
@@ -31,6 +33,7 @@ pub(crate) fn exit_code(error: &anyhow::Error) -> u8 {
         Some(Blocked::OtherCluster(_)) => 3,
         Some(Blocked::UnconfirmedLoss(_)) => 4,
         Some(Blocked::NoSuchPoint(_)) => 5,
+        Some(Blocked::UnconfirmedDamage(_)) => 6,
         None => 1,
     }
 }

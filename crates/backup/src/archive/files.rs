@@ -1,6 +1,7 @@
 //! Opens an archive, and names, lists, reads and writes its files.
 
 use std::collections::{BTreeMap, HashMap};
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -10,47 +11,102 @@ use std::{fmt, fs};
 use anyhow::{Context, Result};
 use bytes::Bytes;
 use chrono::{DateTime, Utc};
-use futures::{Stream, StreamExt, TryStreamExt};
+use futures::stream::BoxStream;
+use futures::{StreamExt, TryStreamExt, stream};
+use object_store::list::{PaginatedListOptions, PaginatedListStore};
 use object_store::path::Path;
 use object_store::{GetOptions, ObjectMeta, ObjectStore, ObjectStoreExt, PutMode, PutPayload};
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, Semaphore};
 use tokio::task::spawn_blocking;
 
 use super::buffer::download;
+use super::cache::Cache;
 use crate::format::avro::Blocks;
 use crate::format::generation::Generation;
 use crate::format::point::File;
 pub use crate::format::point::sha256;
-use crate::store::{self, Location, plain};
+use crate::store::{self, Fault, Location, Patience, plain};
 
 pub(crate) const DATA: &str = "data";
 pub(super) const POINTS: &str = "points";
 /// The largest file that is read into memory. A file of records has less than 30 MiB, and a restore
 /// point of this size would name some 4 TiB of them.
 pub(crate) const LARGEST_FILE: u64 = 64 << 20;
+/// Each read takes a connection or an open file, and a process may be limited to 256 of them.
+const MOST_READS: usize = 48;
+const CACHED_BYTES: usize = 6 << 20;
 
 /// An archive, which need not exist yet.
 #[derive(Clone)]
 pub struct Archive {
     store: Arc<dyn ObjectStore>,
+    pages: Option<Arc<dyn PaginatedListStore>>,
+    reads: Arc<Semaphore>,
     root: Path,
     pub(super) url: String,
     folder: Option<PathBuf>,
     /// The generation whose files it lists and writes. `None`: the current one at each call.
     pub(super) pinned: Option<Arc<Generation>>,
     pub(super) writers: Arc<Mutex<Writers>>,
+    /// The files of restore points in the last listing.
+    pub(super) versions: Arc<Mutex<Arc<Versions>>>,
+    pub(super) cache: Arc<Mutex<Cache>>,
+    pub(super) caches_journal: bool,
 }
 
 /// The generations that wrote restore points, by the name and the time of their files.
 pub(super) type Writers = HashMap<(String, DateTime<Utc>), u32>;
 
-/// A file that is missing, or has changed.
+/// Tells a restore point from a later one that got its name after it was pruned.
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) struct Version {
+    pub bytes: u64,
+    pub(super) written: DateTime<Utc>,
+    pub(super) tag: Option<String>,
+}
+
+/// By the name of the restore point.
+pub(crate) type Versions = HashMap<String, Version>;
+
+/// Files by their path in a folder.
+type Listing = BoxStream<'static, Result<(String, ObjectMeta)>>;
+
+/// A file that is missing, has changed, or is in cold storage.
 #[derive(Debug)]
-pub struct Damaged(String);
+pub struct Damaged {
+    message: String,
+    pub(crate) path: String,
+    pub(crate) harm: Harm,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Harm {
+    Missing,
+    Changed,
+    Cold,
+}
+
+impl Harm {
+    /// `None`: the error says nothing about a file, as in an outage of the store.
+    pub fn of(error: &anyhow::Error) -> Option<Self> {
+        let cold = (Fault::of(error) == Some(Fault::Cold)).then_some(Self::Cold);
+        error.downcast_ref::<Damaged>().map(|it| it.harm).or(cold)
+    }
+}
+
+impl fmt::Display for Harm {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Missing => "is missing",
+            Self::Changed => "is damaged",
+            Self::Cold => "is in cold storage",
+        })
+    }
+}
 
 impl fmt::Display for Damaged {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
+        f.write_str(&self.message)
     }
 }
 
@@ -64,11 +120,19 @@ pub(crate) fn intact<T>(read: Result<T>) -> Result<Option<T>> {
     }
 }
 
-/// Runs a request in its own task. One that is fetched ahead would time out while nobody polls it.
-pub(crate) async fn detached<T: Send + 'static>(
-    request: impl Future<Output = Result<T>> + Send + 'static,
-) -> Result<T> {
-    tokio::spawn(request).await?
+/// Returns false in place of the error if the keys may not delete, or the file is still locked.
+pub(crate) fn if_allowed(deleted: Result<()>) -> Result<bool> {
+    match deleted {
+        Err(error) if Fault::of(&error) == Some(Fault::Forbidden) => Ok(false),
+        deleted => deleted.map(|()| true),
+    }
+}
+
+/// The variables of this process.
+fn environment() -> impl Iterator<Item = (String, String)> {
+    // What is no text is none of ours.
+    std::env::vars_os()
+        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
 }
 
 /// A file as it lies in an archive.
@@ -87,11 +151,13 @@ impl Archive {
     /// Opens a folder, or a URL that begins with `file://`, `s3://`, `gs://` or `az://`.
     /// Credentials are taken from the environment.
     pub fn open(place: &str) -> Result<Self> {
-        // What is no text is none of ours.
-        let variables = std::env::vars_os().filter_map(|(name, value)| {
-            Some((name.into_string().ok()?, value.into_string().ok()?))
-        });
-        Self::open_with(place, variables)
+        Self::open_with(place, environment())
+    }
+
+    /// The same with a cache. That is only for a command that ends, because it hides later damage.
+    pub(crate) fn for_command(place: &str, patience: Patience) -> Result<Self> {
+        let location = store::open(place, environment(), patience)?;
+        Ok(Self::at(location, Cache::new(CACHED_BYTES)))
     }
 
     /// The same with these variables.
@@ -99,20 +165,30 @@ impl Archive {
         place: &str,
         variables: impl IntoIterator<Item = (String, String)>,
     ) -> Result<Self> {
-        let Location {
-            store,
-            root,
-            url,
-            folder,
-        } = store::open(place, variables)?;
-        Ok(Self {
-            store,
-            root,
-            url,
-            folder,
+        let location = store::open(place, variables, Patience::Seconds)?;
+        Ok(Self::at(location, Cache::default()))
+    }
+
+    fn at(location: Location, cache: Cache) -> Self {
+        Self {
+            store: location.store,
+            pages: location.pages,
+            reads: Semaphore::new(MOST_READS).into(),
+            root: location.root,
+            url: location.url,
+            folder: location.folder,
             pinned: None,
             writers: Arc::default(),
-        })
+            versions: Arc::default(),
+            cache: Mutex::new(cache).into(),
+            caches_journal: false,
+        }
+    }
+
+    /// Also caches the small files of the journal, which a restore reads for each partition.
+    pub(crate) fn caching_journal(mut self) -> Self {
+        self.caches_journal = true;
+        self
     }
 
     pub(crate) fn in_generation(&self, generation: impl Into<Arc<Generation>>) -> Self {
@@ -125,18 +201,11 @@ impl Archive {
     /// The files of every partition.
     pub async fn files(&self) -> Result<HashMap<(String, u32), Epochs>> {
         let mut files: HashMap<_, Epochs> = HashMap::new();
-        let mut list = self.list(DATA);
-        while let Some((path, meta)) = list.try_next().await? {
-            // What else lies there is none of ours.
-            let Some(((topic, partition), epoch, file)) = parse_path(&path) else {
-                continue;
-            };
+        self.for_each_file(|(topic, partition), epoch, stored| {
             let epochs = files.entry((topic.to_owned(), partition)).or_default();
-            epochs.entry(epoch).or_default().push(Stored {
-                file,
-                bytes: meta.size,
-            });
-        }
+            epochs.entry(epoch).or_default().push(stored);
+        })
+        .await?;
         // A folder is listed in no particular order.
         for epoch in files.values_mut().flat_map(Epochs::values_mut) {
             epoch.sort_by_cached_key(|stored| stored.file.to_string());
@@ -144,14 +213,67 @@ impl Archive {
         Ok(files)
     }
 
+    /// Passes on each file of records with its partition and its epoch.
+    /// An old archive has too many for a list in memory.
+    pub(crate) async fn for_each_file(
+        &self,
+        take: impl FnMut((&str, u32), u32, Stored),
+    ) -> Result<()> {
+        self.for_each_file_of(None, take).await
+    }
+
+    /// The same for one partition, if it is given.
+    pub(crate) async fn for_each_file_of(
+        &self,
+        partition: Option<(&str, u32)>,
+        mut take: impl FnMut((&str, u32), u32, Stored),
+    ) -> Result<()> {
+        let folder = partition.map_or_else(
+            || DATA.to_owned(),
+            |(topic, number)| format!("{DATA}/{topic}/{number}"),
+        );
+        let mut list = self.relative(DATA, self.store.list(Some(&self.path(&folder))));
+        while let Some((path, meta)) = list.try_next().await? {
+            // What else lies there is none of ours.
+            if let Some((of, epoch, file)) = parse_path(&path) {
+                take(
+                    of,
+                    epoch,
+                    Stored {
+                        file,
+                        bytes: meta.size,
+                    },
+                );
+            }
+        }
+        Ok(())
+    }
+
     /// What lies under a folder, by its path there.
-    pub(crate) fn list(
+    pub(crate) fn list(&self, folder: &str) -> Listing {
+        self.relative(folder, self.store.list(Some(&self.path(folder))))
+    }
+
+    /// The same without the names up to `name`. Some stores return those too.
+    pub(super) fn list_after(&self, folder: &str, name: &str) -> Listing {
+        let (prefix, offset) = (self.path(folder), self.path(folder).join(name));
+        self.relative(folder, self.store.list_with_offset(Some(&prefix), &offset))
+    }
+
+    /// The same for the names that begin with one of `prefixes`. `None`: this store cannot list so.
+    pub(super) fn list_prefixes(&self, folder: &str, prefixes: Vec<String>) -> Option<Listing> {
+        let (store, path) = (self.pages.clone()?, self.path(folder));
+        let files = stream::iter(prefixes)
+            .flat_map(move |prefix| list_pages(store.clone(), format!("{path}/{prefix}")));
+        Some(self.relative(folder, files.boxed()))
+    }
+
+    fn relative(
         &self,
         folder: &str,
-    ) -> impl Stream<Item = Result<(String, ObjectMeta)>> + Unpin {
-        let folder = self.path(folder);
-        let list = self.store.list(Some(&folder));
-        let begins = folder.as_ref().len() + 1;
+        list: BoxStream<'static, object_store::Result<ObjectMeta>>,
+    ) -> Listing {
+        let begins = self.path(folder).as_ref().len() + 1;
         let url = self.url.clone();
         list.map(move |meta| {
             let meta = meta
@@ -166,6 +288,7 @@ impl Archive {
                 meta,
             ))
         })
+        .boxed()
     }
 
     /// Saves a file of records, which is there as a whole or not at all.
@@ -203,11 +326,22 @@ impl Archive {
         self.get_range(path, None).await
     }
 
+    /// The same for a file that the command will read again.
+    pub(super) async fn get_cached(&self, path: &str) -> Result<Bytes> {
+        if let Some(content) = self.cache.lock().await.get(path) {
+            return Ok(content);
+        }
+        let content = self.get(path).await?;
+        self.cache.lock().await.add(path, &content);
+        Ok(content)
+    }
+
     pub(crate) async fn get_range(&self, path: &str, range: Option<Range<u64>>) -> Result<Bytes> {
         let failed = |error| match error {
-            object_store::Error::NotFound { .. } => self.damaged(path, "is missing"),
+            object_store::Error::NotFound { .. } => self.harmed(path, Harm::Missing, "is missing"),
             error => plain(error).context(format!("{}/{path} cannot be read", self.url)),
         };
+        let _turn = self.reads.acquire().await?;
         let options = GetOptions::new().with_range(range);
         let found = self
             .store
@@ -224,13 +358,70 @@ impl Archive {
     }
 
     pub(crate) fn damaged(&self, path: &str, how: &str) -> anyhow::Error {
-        Damaged(format!("{}/{path} {how}", self.url)).into()
+        self.harmed(path, Harm::Changed, how)
     }
 
-    /// The records of a file, if it is as it was written.
+    fn harmed(&self, path: &str, harm: Harm, how: &str) -> anyhow::Error {
+        let message = format!("{}/{path} {how}", self.url);
+        let path = path.to_owned();
+        Damaged {
+            message,
+            path,
+            harm,
+        }
+        .into()
+    }
+
+    /// Only records count as damaged while they are in cold storage. Other damaged files are ignored or
+    /// pruned, which must not happen to intact ones.
+    pub(super) fn cold_as_damaged(&self, path: &str, read: Result<Bytes>) -> Result<Bytes> {
+        let how = "is in cold storage: retrieve it, and exclude the archive from lifecycle rules";
+        read.map_err(|error| match Fault::of(&error) {
+            Some(Fault::Cold) => self.harmed(path, Harm::Cold, how),
+            _ => error,
+        })
+    }
+
+    /// The records of a file, if it is as it was written, or if a repair has saved them again.
     pub async fn read(&self, of: (&str, u32), epoch: u32, file: &File) -> Result<Blocks> {
+        match self.read_exactly(of, epoch, file).await {
+            Err(error) if error.is::<Damaged>() => {
+                self.read_replacement(of, epoch, file).await?.ok_or(error)
+            }
+            read => read,
+        }
+    }
+
+    /// Reads an intact file with the same records, if there is one. Restore points never change, so those
+    /// from before a repair still name the damaged file.
+    pub(crate) async fn read_replacement(
+        &self,
+        of: (&str, u32),
+        epoch: u32,
+        file: &File,
+    ) -> Result<Option<Blocks>> {
+        let mut names = self.list(&format!("{DATA}/{}/{}/{epoch}", of.0, of.1));
+        while let Some((name, _)) = names.try_next().await? {
+            if let Ok(other) = name.parse::<File>()
+                && other != *file
+                && other.contents() == file.contents()
+                && let Some(blocks) = intact(self.read_exactly(of, epoch, &other).await)?
+            {
+                return Ok(Some(blocks));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Reads this very file, and no replacement.
+    pub(crate) async fn read_exactly(
+        &self,
+        of: (&str, u32),
+        epoch: u32,
+        file: &File,
+    ) -> Result<Blocks> {
         let path = path(of, epoch, file);
-        let content = self.get(&path).await?;
+        let content = self.cold_as_damaged(&path, self.get(&path).await)?;
         let hashed = content.clone();
         if spawn_blocking(move || sha256(&hashed)).await? != file.sha256 {
             return Err(self.damaged(&path, "is damaged: its content has changed"));
@@ -267,6 +458,12 @@ impl Archive {
             .map_err(plain)
             .with_context(|| format!("{}/{path} cannot be read", self.url))?
             .last_modified)
+    }
+
+    /// Whether the store confirms that a file does not exist.
+    pub(crate) async fn is_gone(&self, path: &str) -> bool {
+        let found = self.store.head(&self.path(path)).await;
+        matches!(found, Err(object_store::Error::NotFound { .. }))
     }
 
     /// Deletes what lies at this path in the archive.
@@ -341,6 +538,29 @@ impl Archive {
     }
 }
 
+fn list_pages(
+    store: Arc<dyn PaginatedListStore>,
+    prefix: String,
+) -> BoxStream<'static, object_store::Result<ObjectMeta>> {
+    let first = PaginatedListOptions::default();
+    let pages = stream::try_unfold(Some(first), move |options| {
+        let (store, prefix) = (store.clone(), prefix.clone());
+        async move {
+            let Some(options) = options else {
+                return object_store::Result::<_>::Ok(None);
+            };
+            let page = store.list_paginated(Some(&prefix), options).await?;
+            let token = page.page_token.filter(|token| !token.is_empty());
+            let next = token.map(|token| PaginatedListOptions {
+                page_token: Some(token),
+                ..PaginatedListOptions::default()
+            });
+            Ok(Some((stream::iter(page.result.objects).map(Ok), next)))
+        }
+    });
+    pages.try_flatten().boxed()
+}
+
 /// Where a file of records lies.
 pub(crate) fn path((topic, partition): (&str, u32), epoch: u32, file: &File) -> String {
     format!("{DATA}/{topic}/{partition}/{epoch}/{file}")
@@ -359,6 +579,24 @@ pub(crate) fn parse_path(below: &str) -> Option<((&str, u32), u32, File)> {
     (is_hash && path(of, epoch, &file) == format!("{DATA}/{below}")).then_some((of, epoch, file))
 }
 
+/// The same for a path that begins with [`DATA`].
+pub(crate) fn parse_full_path(path: &str) -> Option<((&str, u32), u32, File)> {
+    parse_path(path.strip_prefix(DATA)?.strip_prefix('/')?)
+}
+
+/// Stands for the records of a file, and is the same for its replacement. The paths of all files of an old
+/// archive would not fit into memory.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+pub(crate) struct Fingerprint(u64);
+
+impl Fingerprint {
+    pub fn of(of: (&str, u32), epoch: u32, file: &File) -> Self {
+        let mut hasher = DefaultHasher::new();
+        (of, epoch, file.contents()).hash(&mut hasher);
+        Self(hasher.finish())
+    }
+}
+
 /// The restore point in a file below [`POINTS`]. `None`: no backup wrote this file.
 pub(super) fn point_name(below: &str) -> Option<&str> {
     below
@@ -375,4 +613,9 @@ fn final_path(unfinished: &str) -> Option<&str> {
 /// Where restore points lie, by name.
 pub(crate) fn point_path(name: &str) -> String {
     format!("{POINTS}/{name}.json")
+}
+
+/// The inverse of [`point_path`].
+pub(crate) fn parse_point_path(path: &str) -> Option<&str> {
+    point_name(path.strip_prefix(POINTS)?.strip_prefix('/')?)
 }

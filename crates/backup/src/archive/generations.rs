@@ -183,8 +183,10 @@ impl Generations {
     /// Makes an announced generation the current one.
     pub async fn begin(archive: &Archive, generation: &Generation) -> Result<()> {
         let path = Mark::Begun.path(generation.number);
+        let text = seal(generation)?;
+        // If the response to a write is lost, its repetition finds the name taken.
         ensure!(
-            archive.create(&path, seal(generation)?).await?,
+            archive.create(&path, text.clone()).await? || archive.get(&path).await? == text,
             "another rebuild from this archive began at the same time: run only one"
         );
         Ok(())
@@ -230,6 +232,18 @@ impl Generations {
         let numbers = self.numbers().into_iter();
         let newer = numbers.take_while(|number| !self.is_started(*number));
         newer.filter(|it| !self.has(*it, Mark::Expired)).collect()
+    }
+
+    /// The time after which only this generation has written restore points. A run of another one
+    /// does not outlast the last rebuild or hand-over by more than [`LONGEST_RUN`].
+    pub(super) fn sole_writer_since(&self, number: u32) -> Option<DateTime<Utc>> {
+        let times = self
+            .owners
+            .iter()
+            .map(|it| &it.since)
+            .chain(self.marks.values());
+        let changed = *times.max()?;
+        (self.current() == number && self.is_started(number)).then_some(changed + LONGEST_RUN)
     }
 
     /// Whether a rebuild has replaced the volume of a generation, or is about to.

@@ -6,14 +6,19 @@ use std::ops::Range;
 use anyhow::Result;
 use chrono::{DateTime, Duration, Utc};
 use futures::TryStreamExt;
+use futures::stream::BoxStream;
 use serde::{Deserialize, Serialize};
 
-use super::files::{Archive, DATA, intact, path, point_path};
+use super::ahead::{ahead, detached};
+use super::files::{Archive, DATA, Fingerprint, intact, path, point_path};
 use super::journal::Stamp;
 use super::missed::Missed;
 use super::runs::{self, Announcement};
-use crate::format::point::{self, Point};
+use crate::format::point::{self, File, Point};
 use crate::format::selection::Selection;
+
+/// A reader fetches as many restore points ahead as fit into so many bytes.
+const BYTES_AHEAD: u64 = 2 << 20;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -44,12 +49,53 @@ pub(crate) struct Notes {
     /// The time of the oldest record that an open transaction held back.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub held_since: Option<DateTime<Utc>>,
+    /// The topics that an earlier restore point calls compacted, each with the name of the newest such
+    /// point. A broker forgets that setting when it restarts. `None`: the writer did not look for them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub compacted: Option<BTreeMap<String, String>>,
+    /// Set if no schedule saves all topics.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub schedules: Option<Schedules>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rotation: Option<Rotation>,
+    /// It is the second restore point of its run, which has repaired files of the first.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub follows_repair: bool,
+}
+
+/// Tells a reader which earlier restore points it needs for the topics of other schedules.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Schedules {
+    /// The newest restore point of each schedule, with the name of that schedule.
+    pub newest: BTreeMap<String, Option<String>>,
+    /// The writer knew all restore points before this name. A slow run can still add a later one,
+    pub known_before: String,
+    /// so these are the later ones that it knew.
+    pub known: BTreeSet<String>,
+}
+
+/// Where the next run continues to read the archive back.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct Rotation {
+    /// When the last run chose its share.
+    pub time: DateTime<Utc>,
+    /// The bytes of all shares of that day, in UTC.
+    pub bytes: u64,
+    /// The position among files of records and restore points, which are ordered by a hash of their paths.
+    pub files: u32,
+    pub journal: Stamp,
 }
 
 impl Notes {
     /// The restore point has the records from before this time.
     pub fn until(&self) -> DateTime<Utc> {
         self.rebuilt_until.or(self.held_since).unwrap_or(self.began)
+    }
+
+    pub fn was_compacted(&self, topic: &str) -> bool {
+        self.compacted
+            .as_ref()
+            .is_some_and(|it| it.contains_key(topic))
     }
 
     pub fn gaps_of(&self, (topic, number): (&str, u32)) -> &[Range<u64>] {
@@ -122,16 +168,38 @@ impl Manifest {
         intact(Self::read(archive, name).await)
     }
 
-    /// The paths of its files of records.
-    pub fn files(&self) -> impl Iterator<Item = String> {
+    /// Reads restore points that were listed, several at a time, and returns them in this order.
+    pub async fn read_all(
+        archive: &Archive,
+        names: Vec<String>,
+    ) -> BoxStream<'static, (String, Result<Self>)> {
+        let (archive, versions) = (archive.clone(), archive.versions().await);
+        let reads = names.into_iter().map(move |name| {
+            let bytes = versions.get(&name).map_or(BYTES_AHEAD, |it| it.bytes);
+            let (archive, wanted) = (archive.clone(), name.clone());
+            let read = detached(async move { Self::read(&archive, &wanted).await });
+            (bytes, async move { (name, read.await) })
+        });
+        ahead(BYTES_AHEAD, reads)
+    }
+
+    /// Its files of records, each with its partition and epoch.
+    pub fn files(&self) -> impl Iterator<Item = ((&str, u32), u32, &File)> {
         self.point
             .partitions()
             .flat_map(|(topic, number, partition)| {
-                partition
-                    .files
-                    .iter()
-                    .map(move |file| path((topic, number), partition.epoch, file))
+                let files = partition.files.iter();
+                files.map(move |file| ((topic, number), partition.epoch, file))
             })
+    }
+
+    pub fn paths(&self) -> impl Iterator<Item = String> {
+        self.files().map(|(of, epoch, file)| path(of, epoch, file))
+    }
+
+    pub fn fingerprints(&self) -> impl Iterator<Item = Fingerprint> {
+        self.files()
+            .map(|(of, epoch, file)| Fingerprint::of(of, epoch, file))
     }
 
     /// Writes it under the first free name from its time on.
@@ -170,7 +238,7 @@ impl Manifest {
         let own = self.point.name();
         for name in archive.points().await? {
             if name != own
-                && !known_before.contains(&name)
+                && known_before.binary_search(&name).is_err()
                 && let Some(other) = Self::read_intact(archive, &name).await?
                 && other.notes.journal.cmp(&self.notes.journal) == own.cmp(&name)
             {
@@ -182,7 +250,7 @@ impl Manifest {
 
     /// Whether all its files exist, and none is about to be deleted.
     pub async fn is_whole(&self, archive: &Archive) -> Result<bool> {
-        let mut missing: BTreeSet<_> = self.files().collect();
+        let mut missing: BTreeSet<_> = self.paths().collect();
         // Before the listing: a prune withdraws its announcement when the files are gone.
         if !missing.is_disjoint(&runs::being_deleted(archive).await?) {
             return Ok(false);

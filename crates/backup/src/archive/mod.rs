@@ -5,13 +5,17 @@
 //! points/TIME.json
 //! losses/TIME.lost, losses/TIME.confirmed
 //! missed/NUMBER-RECORDS-HASH.json, missed/NUMBER.confirmed
+//! damage/PATH.found, ….replaced, ….reported
 //! journal/BACKUP[@GENERATION]/FIRST-LAST-HEADER-HASH.step, ….compacted
 //! owners/NUMBER-UID[@GENERATION].owner
 //! owners/GENERATION.generation, ….started, ….abandoned, ….expired
 //! runs/TIME.ID.deleting, runs/TIME.ID.naming
 //! ```
 
+mod ahead;
 mod buffer;
+mod cache;
+pub(crate) mod damage;
 mod files;
 pub(crate) mod generations;
 pub(crate) mod journal;
@@ -25,6 +29,11 @@ pub(crate) mod superseded;
 pub(crate) mod upload;
 pub(crate) mod voucher;
 
+pub(crate) use ahead::ahead;
 pub use files::{Archive, Damaged, Epochs, Stored, sha256};
-pub(crate) use files::{DATA, intact, parse_path, path, point_path};
+pub(crate) use files::{
+    DATA, Fingerprint, Harm, Versions, if_allowed, intact, parse_full_path, parse_point_path, path,
+    point_path,
+};
 pub(crate) use points::BARRIER;
+pub(crate) use records::{BYTES_AHEAD, largest_file};

@@ -1,5 +1,7 @@
 //! Lists, reads and writes the restore points of a generation.
 
+use std::sync::Arc;
+
 use anyhow::{Context, Result, ensure};
 use chrono::DateTime;
 use futures::TryStreamExt;
@@ -7,7 +9,8 @@ use futures::future::try_join_all;
 use object_store::ObjectMeta;
 use serde::Serialize;
 
-use super::files::{Archive, POINTS, intact, point_name, point_path};
+use super::files::{Archive, POINTS, Version, Versions, intact, point_name, point_path};
+use super::generations::Generations;
 use crate::failure::Blocked;
 use crate::format::point::{self, Point};
 
@@ -32,6 +35,7 @@ impl Archive {
 
     pub(super) async fn list_points(&self) -> Result<Listing> {
         let files: Vec<_> = self.list(POINTS).try_collect().await?;
+        self.note_versions(&files).await;
         let generation = self.generation().await?;
         let (mut listing, mut others) = (Listing::default(), Vec::new());
         for (path, meta) in files {
@@ -40,6 +44,18 @@ impl Archive {
                 Some(name) if generation.inherits_point(name) => listing.own.push(name.to_owned()),
                 Some(name) => others.push((name.to_owned(), meta)),
             }
+        }
+        // Otherwise each command would read all restore points since the last rebuild.
+        if others.len() > READ_AT_ONCE
+            && let Some(since) = Generations::list(self)
+                .await?
+                .sole_writer_since(generation.number)
+        {
+            // By both times, because a node's clock may be wrong, and a copy of the archive has new dates.
+            let later = others.extract_if(.., |(name, meta)| {
+                meta.last_modified > since && point::time(name) > Some(since)
+            });
+            listing.own.extend(later.map(|(name, _)| name));
         }
         for batch in others.chunks(READ_AT_ONCE) {
             let writers = try_join_all(batch.iter().map(|(name, meta)| self.writer(name, meta)));
@@ -53,6 +69,31 @@ impl Archive {
         listing.own.sort();
         listing.left_out.sort();
         Ok(listing)
+    }
+
+    /// The versions of the restore points in the last listing.
+    pub(crate) async fn versions(&self) -> Arc<Versions> {
+        self.versions.lock().await.clone()
+    }
+
+    /// Removes from the cache the restore points that were deleted or replaced since the last listing.
+    async fn note_versions(&self, files: &[(String, ObjectMeta)]) {
+        let listed = files.iter().filter_map(|(path, meta)| {
+            let version = Version {
+                bytes: meta.size,
+                written: meta.last_modified,
+                tag: meta.e_tag.clone(),
+            };
+            Some((point_name(path)?.to_owned(), version))
+        });
+        let listed: Versions = listed.collect();
+        let (mut known, mut cache) = (self.versions.lock().await, self.cache.lock().await);
+        for (name, version) in known.iter() {
+            if listed.get(name) != Some(version) {
+                cache.remove(&point_path(name));
+            }
+        }
+        *known = listed.into();
     }
 
     /// The generation that wrote a restore point. `None`: it is damaged, which its reader reports.
@@ -117,13 +158,8 @@ impl Archive {
         parse: fn(&[u8]) -> Option<T>,
     ) -> Result<T> {
         let path = point_path(name);
-        parse(&self.get(&path).await?)
+        parse(&self.get_cached(&path).await?)
             .ok_or_else(|| self.damaged(&path, "is damaged, or was written by another release"))
-    }
-
-    /// The same, or `None` if it is damaged.
-    pub(crate) async fn read_intact_point(&self, name: &str) -> Result<Option<Point>> {
-        intact(self.read_point(name).await)
     }
 
     /// Writes a restore point. Never over another one: where two runs began in the same second, the

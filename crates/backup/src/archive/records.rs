@@ -2,20 +2,24 @@
 
 use anyhow::Result;
 use futures::stream::BoxStream;
-use futures::{Stream, StreamExt, TryFutureExt, TryStreamExt, stream};
+use futures::{Stream, TryFutureExt, TryStreamExt, stream};
 
-use super::files::{Archive, detached};
+use super::ahead::{ahead, detached};
+use super::files::Archive;
 use crate::format::Record;
 use crate::format::avro::Blocks;
 use crate::format::point::{File, Partition};
 
-/// So many files are fetched at a time, of at most some ten megabytes each.
-const AHEAD: usize = 2;
-/// For many partitions, as many files as fit into so many bytes, up to a number.
-const BYTES_AHEAD: u64 = 27 << 20;
-const MOST_AHEAD: usize = 32;
+/// A reader fetches as many files ahead as fit into so many bytes.
+pub(crate) const BYTES_AHEAD: u64 = 27 << 20;
 /// About the size of a full file, unless its records are very large.
 const FULL_FILE: u64 = 9 << 20;
+
+/// Estimates the size of a partition's largest file. A restore point has only the size of all together.
+pub(crate) fn largest_file(partition: &Partition) -> u64 {
+    let average = partition.bytes / partition.files.len().max(1) as u64;
+    average.max(FULL_FILE).min(partition.bytes)
+}
 
 impl Archive {
     /// The files of these partitions in their order, each with the position of its partition.
@@ -23,20 +27,19 @@ impl Archive {
         &'a self,
         partitions: &'a [((&'a str, u32), &'a Partition)],
     ) -> BoxStream<'a, Result<(usize, Blocks)>> {
-        let (mut files, mut largest) = (Vec::new(), 1);
+        let mut files = Vec::new();
         for (position, (_, partition)) in partitions.iter().enumerate() {
             files.extend((0..partition.files.len()).map(|index| (position, index)));
-            // A restore point has only the size of all files together.
-            let average = partition.bytes / partition.files.len().max(1) as u64;
-            largest = largest.max(average.max(FULL_FILE).min(partition.bytes));
         }
-        let ahead = usize::try_from(BYTES_AHEAD / largest).unwrap_or(MOST_AHEAD);
-        let reads = stream::iter(files).map(move |(position, index)| {
+        let reads = files.into_iter().map(move |(position, index)| {
             let (of, partition) = partitions[position];
-            self.fetch(of, partition, index)
-                .map_ok(move |blocks| (position, blocks))
+            let read = self.fetch(of, partition, index);
+            (
+                largest_file(partition),
+                read.map_ok(move |blocks| (position, blocks)),
+            )
         });
-        reads.buffered(ahead.clamp(AHEAD, MOST_AHEAD)).boxed()
+        ahead(BYTES_AHEAD, reads)
     }
 
     fn fetch(
@@ -57,7 +60,7 @@ impl Archive {
         partition: &'a Partition,
         skip: u64,
     ) -> impl Stream<Item = Result<Vec<Record>>> + 'a {
-        self.records_ahead(of, partition, skip, AHEAD)
+        self.records_ahead(of, partition, skip, BYTES_AHEAD)
     }
 
     pub(crate) fn records_ahead<'a>(
@@ -65,7 +68,7 @@ impl Archive {
         of: (&'a str, u32),
         partition: &'a Partition,
         mut skip: u64,
-        ahead: usize,
+        budget: u64,
     ) -> impl Stream<Item = Result<Vec<Record>>> + 'a {
         let Partition {
             start,
@@ -80,9 +83,9 @@ impl Archive {
             skipped
         };
         let first = files.iter().take_while(whole).count();
-        let files =
-            stream::iter(first..files.len()).map(move |index| self.fetch(of, partition, index));
-        let blocks = files.buffered(ahead).map_ok(stream::iter).try_flatten();
+        let reads = (first..files.len())
+            .map(move |index| (largest_file(partition), self.fetch(of, partition, index)));
+        let blocks = ahead(budget, reads).map_ok(stream::iter).try_flatten();
         blocks.map_ok(move |mut block| {
             block.retain(|record| {
                 let wanted = (start..end).contains(&record.offset);

@@ -12,7 +12,7 @@ use anyhow::Result;
 use chrono::{DateTime, Duration, Utc};
 use futures::TryStreamExt;
 
-use super::files::{Archive, intact};
+use super::files::{Archive, if_allowed, intact};
 use crate::format::point;
 
 const RUNS: &str = "runs";
@@ -67,8 +67,12 @@ impl Announcement {
 /// The files that a prune may delete at any moment. No new restore point may name them.
 pub(crate) async fn being_deleted(archive: &Archive) -> Result<BTreeSet<String>> {
     let mut files = BTreeSet::new();
-    for (path, _) in list(archive).await? {
+    let all = list(archive).await?;
+    // Old announcements stay where the store refuses to delete them, but their runs have ended.
+    let ended = all.iter().map(|(_, written)| *written - LONGEST_RUN).max();
+    for (path, written) in all {
         if path.ends_with(DELETING)
+            && Some(written) >= ended
             && let Some(text) = intact(archive.get(&path).await)?
         {
             files.extend(String::from_utf8_lossy(&text).lines().map(str::to_owned));
@@ -77,11 +81,22 @@ pub(crate) async fn being_deleted(archive: &Archive) -> Result<BTreeSet<String>>
     Ok(files)
 }
 
-/// Deletes the announcements of killed runs.
+/// Whether the store refuses to delete new files. The announcement of the `newest` restore point is
+/// then still there.
+pub(crate) async fn are_new_files_locked(archive: &Archive, newest: &str) -> Result<bool> {
+    let mut paths = list(archive).await?.into_iter().map(|(path, _)| path);
+    match paths.find(|path| path.contains(newest) && path.ends_with(NAMING)) {
+        // The restore point exists, so it protects its name by itself.
+        Some(path) => Ok(!if_allowed(archive.delete(&path).await)?),
+        None => Ok(false),
+    }
+}
+
+/// Deletes the announcements of killed runs, as far as they are not locked.
 pub(crate) async fn sweep(archive: &Archive, before: DateTime<Utc>) -> Result<()> {
     for (path, written) in list(archive).await? {
-        if written < before {
-            archive.delete(&path).await?;
+        if written < before && !if_allowed(archive.delete(&path).await)? {
+            break;
         }
     }
     Ok(())

@@ -12,7 +12,7 @@ use crate::format::avro::Writer;
 use crate::format::point::{File, Partition};
 
 /// A file is ended when it has this size, and a run that is killed loses no more than that.
-const FILE: usize = 8 << 20;
+pub(crate) const FILE: usize = 8 << 20;
 
 #[derive(Clone, Copy)]
 pub(crate) struct Encoding {
@@ -27,7 +27,7 @@ impl Encoding {
         Self { level, salt: None }
     }
 
-    /// No file gets the name of one that a prune is about to delete.
+    /// No file gets the name of one that a prune is about to delete, or that is damaged.
     pub fn unique(level: u32) -> Self {
         Self {
             level,
@@ -74,7 +74,11 @@ impl Draft {
         Ok(())
     }
 
-    fn finish(self) -> Result<(File, Bytes)> {
+    pub fn size(&self) -> usize {
+        self.writer.size()
+    }
+
+    pub fn finish(self) -> Result<(File, Bytes)> {
         let Self {
             from,
             next,
@@ -121,7 +125,7 @@ impl<'a> Uploads<'a> {
 
     /// Returns the draft for the next records.
     pub async fn add_if_full(&mut self, draft: Draft) -> Result<Draft> {
-        if draft.writer.size() < FILE {
+        if draft.size() < FILE {
             return Ok(draft);
         }
         let next = Draft::new(self.of, draft.next, draft.encoding);
@@ -129,21 +133,21 @@ impl<'a> Uploads<'a> {
         Ok(next)
     }
 
-    pub async fn finish(mut self, draft: Draft, (start, end): (u64, u64)) -> Result<Partition> {
+    pub async fn finish(self, draft: Draft, (start, end): (u64, u64)) -> Result<Partition> {
+        let (archive, of, epoch) = (self.archive, self.of, self.epoch);
+        let files = self.into_files(draft).await?;
+        let mut partition = partition_of(epoch, &files, (start, end));
+        partition.records = archive.before(of, &partition, end).await?;
+        Ok(partition)
+    }
+
+    /// Uploads the last file, and returns all.
+    pub async fn into_files(mut self, draft: Draft) -> Result<Vec<Stored>> {
         if draft.records > 0 {
             self.add(draft).await?;
         }
         self.wait().await?;
-        let mut partition = Partition {
-            epoch: self.epoch,
-            start,
-            end,
-            bytes: self.files.iter().map(|stored| stored.bytes).sum(),
-            files: self.files.into_iter().map(|stored| stored.file).collect(),
-            ..Partition::default()
-        };
-        partition.records = self.archive.before(self.of, &partition, end).await?;
-        Ok(partition)
+        Ok(self.files)
     }
 
     async fn add(&mut self, draft: Draft) -> Result<()> {
@@ -166,5 +170,17 @@ impl<'a> Uploads<'a> {
             self.files.push(last.await??);
         }
         Ok(())
+    }
+}
+
+/// A partition with these files, whose records are not counted yet.
+pub(crate) fn partition_of(epoch: u32, files: &[Stored], (start, end): (u64, u64)) -> Partition {
+    Partition {
+        epoch,
+        start,
+        end,
+        bytes: files.iter().map(|stored| stored.bytes).sum(),
+        files: files.iter().map(|stored| stored.file.clone()).collect(),
+        ..Partition::default()
     }
 }

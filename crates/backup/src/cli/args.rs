@@ -144,6 +144,18 @@ pub(super) struct CreateArgs {
         value_parser = clap::value_parser!(u32).range(0..=9)
     )]
     pub compress: u32,
+    /// After saving, read back a share of the archive, and repair it. All runs of a day read at most so many
+    /// MiB; 0 turns that off
+    #[arg(
+        long,
+        value_name = "MIB",
+        default_value_t = 1024,
+        env = "RIVVEN_BACKUP_READ_BACK_MIB_PER_DAY"
+    )]
+    pub read_back_mib_per_day: u32,
+    /// The broker has lost records or has a damaged volume: keep the saved records of compacted topics that it lacks
+    #[arg(long, env = "RIVVEN_BACKUP_BROKER_DAMAGED")]
+    pub broker_damaged: bool,
     #[command(flatten)]
     pub keep: Keep,
 }
@@ -212,6 +224,9 @@ pub(super) struct RestoreArgs {
     /// The version of the broker that will start on the volume
     #[arg(long, value_name = "VERSION", default_value = volume::VERSIONS[0])]
     pub broker_version: String,
+    /// Leave out the damaged files for which a failed restore has named this id, and restore the rest
+    #[arg(long, value_name = "ID", env = "RIVVEN_BACKUP_CONFIRM_DAMAGE")]
+    pub confirm_damage: Option<String>,
     /// Only tell what would be written into the running broker
     #[arg(long)]
     pub dry_run: bool,

@@ -4,12 +4,13 @@ use std::fmt::Write;
 
 use anyhow::{Result, ensure};
 use chrono::DateTime;
+use futures::{StreamExt, TryStreamExt};
 use serde_json::{Value, json};
 
 use super::args::{Cli, ConfirmArgs, PruneArgs, VerifyArgs};
 use super::output::{Printer, deleted, losses, missed, size};
 use crate::archive::Archive;
-use crate::archive::journal;
+use crate::archive::journal::{self, Folders};
 use crate::archive::manifest::Manifest;
 use crate::archive::missed::{Findings, is_id};
 use crate::archive::superseded::Superseded;
@@ -18,6 +19,7 @@ use crate::maintain::prune::Pruner;
 use crate::maintain::verify;
 use crate::state::State;
 use crate::state::loss;
+use crate::store::Patience;
 
 pub(super) async fn list(url: &str, printer: &Printer) -> Result<()> {
     let archive = Archive::open(url)?;
@@ -31,10 +33,13 @@ pub(super) async fn list(url: &str, printer: &Printer) -> Result<()> {
         "POINT", "TOPICS", "RECORDS", "SIZE"
     );
     for place in &places {
-        let archive = Archive::open(place)?.pin().await?;
+        let archive = Archive::for_command(place, Patience::Minutes)?
+            .pin()
+            .await?;
         let protected = loss::protected(&archive).await?;
-        for name in archive.points().await? {
-            let Manifest { point, notes, .. } = Manifest::read(&archive, &name).await?;
+        let mut manifests = Manifest::read_all(&archive, archive.points().await?).await;
+        while let Some((name, read)) = manifests.next().await {
+            let Manifest { point, notes, .. } = read?;
             let sum = |of: fn(&Partition) -> u64| -> u64 {
                 point.partitions().map(|(.., p)| of(p)).sum()
             };
@@ -76,14 +81,15 @@ pub(super) async fn list(url: &str, printer: &Printer) -> Result<()> {
 
 /// The journal as JSON and as a line of text, if there is one.
 async fn describe_journal(archive: &Archive) -> Result<Option<(Value, String)>> {
-    let entries = journal::list(archive, |_| true).await?;
-    if entries.is_empty() {
+    let mut entries = Folders::all(archive).await?.stream(|_| journal::ALL);
+    let (mut files, mut bytes) = (0_u64, 0);
+    while let Some(entry) = entries.try_next().await? {
+        files += 1;
+        bytes += u64::from(entry.bytes);
+    }
+    if files == 0 {
         return Ok(None);
     }
-    let (files, bytes) = (
-        entries.len(),
-        entries.iter().map(|entry| u64::from(entry.bytes)).sum(),
-    );
     let until = rfc3339(State::newest(archive).await?.until.unwrap_or_default());
     let line = format!(
         "\ncontinuous backup: saved until {until}, {files} files, {}",
@@ -96,7 +102,8 @@ async fn describe_journal(archive: &Archive) -> Result<Option<(Value, String)>> 
 }
 
 pub(super) async fn verify(args: &VerifyArgs, printer: &Printer) -> Result<()> {
-    let found = verify::verify(&Archive::open(&args.source.url)?, args.point.as_deref()).await?;
+    let archive = Archive::for_command(&args.source.url, Patience::Minutes)?;
+    let found = verify::verify(&archive, args.point.as_deref()).await?;
     let mut text = format!(
         "{} restore points, {} files, {} records",
         found.whole.len() + found.broken.len(),
@@ -132,7 +139,7 @@ pub(super) async fn verify(args: &VerifyArgs, printer: &Printer) -> Result<()> {
 }
 
 pub(super) async fn prune(cli: &Cli, args: &PruneArgs, printer: &Printer) -> Result<()> {
-    let archive = &Archive::open(&args.source.url)?;
+    let archive = &Archive::for_command(&args.source.url, Patience::Minutes)?;
     let generations = cli.identity.check(archive).await?;
     let archive = &generations.enter(archive).await?;
     if let Some(generation) = args.superseded {
@@ -147,7 +154,7 @@ pub(super) async fn prune(cli: &Cli, args: &PruneArgs, printer: &Printer) -> Res
         return printer.result(&result, &text);
     }
     let backup = cli.identity.backup_name.as_deref();
-    let pruned = Pruner {
+    let (pruned, others) = Pruner {
         archive,
         keep: args.keep,
         backup,
@@ -156,15 +163,7 @@ pub(super) async fn prune(cli: &Cli, args: &PruneArgs, printer: &Printer) -> Res
     .prune()
     .await?;
     let mut text = deleted(&pruned) + &losses(archive, &loss::protected(archive).await?).await?;
-    let mut others = std::collections::BTreeSet::new();
-    for name in &pruned.kept {
-        others.extend(
-            Manifest::read_intact(archive, name)
-                .await?
-                .and_then(|manifest| manifest.notes.backup),
-        );
-    }
-    for other in others.iter().filter(|other| Some(other.as_str()) != backup) {
+    for other in others {
         write!(
             text,
             "\nthe restore points of {other} are pruned only with --backup-name {other}"

@@ -6,12 +6,15 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result};
 use serde::Serialize;
+use serde_json::Value;
 
 use super::args::Format;
 use crate::archive::Archive;
 use crate::archive::missed::Summary;
 use crate::maintain::prune::Pruned;
 use crate::state::loss;
+
+const LONGEST_RESULT: usize = 4000;
 
 pub(super) struct Printer {
     pub format: Format,
@@ -39,6 +42,30 @@ impl Printer {
     }
 }
 
+/// Shortens the longest texts of a result until it fits into a termination message, which would otherwise
+/// be cut and unreadable.
+pub(super) fn fit(mut result: Value) -> Value {
+    while result.to_string().len() > LONGEST_RESULT
+        && let Some(text) = longest_text(&mut result)
+        && text.len() > 100
+    {
+        text.truncate(text.floor_char_boundary(text.len() * 3 / 4));
+        text.push('…');
+    }
+    result
+}
+
+fn longest_text(value: &mut Value) -> Option<&mut String> {
+    match value {
+        Value::String(text) => Some(text),
+        Value::Object(fields) => fields
+            .values_mut()
+            .filter_map(longest_text)
+            .max_by_key(|it| it.len()),
+        _ => None,
+    }
+}
+
 /// One line for each protected restore point.
 pub(super) async fn losses(archive: &Archive, protected: &[String]) -> Result<String> {
     let mut text = String::new();
@@ -57,7 +84,16 @@ pub(super) fn missed(missed: Option<&Summary>) -> String {
     let open = missed.filter(|missed| missed.records > 0);
     open.map_or_else(String::new, |missed| {
         let id = missed.id.as_deref().unwrap_or_default();
-        format!("\nMISSED: {missed}, because the broker deleted them first; back up more often or keep records longer, then run `rivven-backup confirm-loss --source URL --gap {id}`")
+        let report = missed.report();
+        format!(
+            "\nMISSED: {}; {}, then run `rivven-backup confirm-loss --source URL --gap {id}`",
+            report.describe_with_cause(),
+            if report.damaged.is_empty() {
+                "back up more often or keep records longer"
+            } else {
+                "put intact copies back if you have any"
+            }
+        )
     })
 }
 
@@ -78,4 +114,18 @@ pub(super) fn size(bytes: u64) -> String {
         || format!("{bytes} B"),
         |(unit, bits)| format!("{} {unit}", bytes >> bits),
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_result_with_many_long_warnings_fits_into_a_termination_message() {
+        let long = "ä".repeat(900);
+        let result = fit(json!({ "point": "p", "a": long, "b": long, "c": { "d": long } }));
+        assert!(result.to_string().len() < 4096 && result["point"] == "p");
+    }
 }

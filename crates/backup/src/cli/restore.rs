@@ -12,23 +12,25 @@ use serde_json::{Value, json};
 
 use super::args::{Cli, CompareArgs, RestoreArgs};
 use super::output::Printer;
-use crate::archive::Archive;
 use crate::archive::manifest::Manifest;
 use crate::archive::missed::Summary;
 use crate::archive::superseded::Superseded;
+use crate::archive::{Archive, Damaged};
 use crate::broker::Broker;
 use crate::broker::access::Access;
-use crate::failure::short_list;
+use crate::failure::{Blocked, short_list};
 use crate::format::point::rfc3339;
 use crate::format::selection::Selection;
 use crate::format::topics::{Chosen, choose};
 use crate::restore::compare;
+use crate::restore::damage::Attempt;
 use crate::restore::missed;
 use crate::restore::publish::{self, Occupied, Published};
 use crate::restore::rebuild::{self, Lost};
 use crate::restore::volume::{Restored, Volume};
 use crate::state::loss;
 use crate::state::{Moment, Restorable};
+use crate::store::Patience;
 
 /// How long `compare` waits for a broker that is starting.
 const STARTUP: Duration = Duration::from_secs(30);
@@ -36,19 +38,21 @@ const STARTUP: Duration = Duration::from_secs(30);
 const RESUMED_POINTS: usize = 5;
 
 pub(super) async fn restore(cli: &Cli, args: &RestoreArgs, printer: &Printer) -> Result<()> {
-    let run = Run {
+    let mut run = Run {
         cli,
         args,
         printer,
-        archive: Archive::open(&args.source.url)?,
+        archive: Archive::for_command(&args.source.url, Patience::Minutes)?.caching_journal(),
+        attempt: Attempt::First,
     };
-    let target = args.destination.target.as_deref();
-    // Rivven's documentation gives a folder as the target.
-    let folder = target.filter(|target| target.contains('/')).map(Path::new);
-    match folder.or(args.destination.volume.as_deref()) {
-        Some(folder) if args.rebuild => run.rebuild(folder).await,
-        Some(folder) => run.write_volume(folder).await,
-        None => run.publish(target.context("--volume or --target")?).await,
+    match run.restore().await {
+        Err(error) if error.is::<Damaged>() => {
+            eprintln!("warning: {}; all files are now checked", error.root_cause());
+            let confirmed = args.confirm_damage.as_deref();
+            run.attempt = Attempt::AfterDamage { confirmed };
+            run.restore().await
+        }
+        outcome => outcome,
     }
 }
 
@@ -77,9 +81,21 @@ struct Run<'a> {
     args: &'a RestoreArgs,
     printer: &'a Printer,
     archive: Archive,
+    attempt: Attempt<'a>,
 }
 
 impl Run<'_> {
+    async fn restore(&self) -> Result<()> {
+        let target = self.args.destination.target.as_deref();
+        // Rivven's documentation gives a folder as the target.
+        let folder = target.filter(|target| target.contains('/')).map(Path::new);
+        match folder.or(self.args.destination.volume.as_deref()) {
+            Some(folder) if self.args.rebuild => self.rebuild(folder).await,
+            Some(folder) => self.write_volume(folder).await,
+            None => self.publish(target.context("--volume or --target")?).await,
+        }
+    }
+
     fn moment(&self) -> Option<Moment<'_>> {
         self.args
             .until
@@ -95,13 +111,16 @@ impl Run<'_> {
     fn extent(&self, until: &str, missed: Option<&Summary>) -> String {
         match (self.args.superseded, missed) {
             (Some(generation), _) => format!("the late uploads of generation {generation}"),
-            (_, Some(missed)) => format!("the records until {until}, EXCEPT {missed}"),
+            (_, Some(missed)) => format!(
+                "the records until {until}, EXCEPT {}",
+                missed.report().describe()
+            ),
             _ => format!("all records of the restored topics until {until}"),
         }
     }
 
     async fn load(&self, default: Moment<'_>) -> Result<(Restorable, Chosen)> {
-        let source = match self.args.superseded {
+        let mut source = match self.args.superseded {
             Some(generation) => {
                 Restorable::superseded(&self.archive, generation, self.args.point.as_deref())
                     .await?
@@ -121,13 +140,16 @@ impl Run<'_> {
                 "warning: the broker lost records before the newest saved state; `--point {before}` has them ({cause})"
             );
         }
+        self.attempt
+            .pass_damage(&mut source, |topic| self.args.choice.has(topic))
+            .await?;
         let chosen = choose(source.outline(), &self.args.choice, &self.args.rename)?;
         Ok((source, chosen))
     }
 
     async fn missed(&self, source: &Restorable) -> Result<Option<Summary>> {
         let restored = |topic: &str| self.args.choice.has(topic);
-        missed::of_restore(&self.archive, &source.state, restored).await
+        missed::of_restore(&self.archive, source, restored).await
     }
 
     async fn write_volume(&self, folder: &Path) -> Result<()> {
@@ -202,6 +224,7 @@ impl Run<'_> {
             moment,
             &self.args.choice,
             volume,
+            self.attempt,
         )
         .await?;
         let mut text = format!(
@@ -243,23 +266,29 @@ impl Run<'_> {
     }
 
     /// Continues a restore that began before one of the last restore points was written. Those lack the
-    /// records that have expired meanwhile, with which its topics begin.
+    /// records that have expired or were compacted meanwhile, with which its topics begin.
     async fn resume(
         &self,
         broker: &mut Broker,
         newest: &Chosen,
     ) -> Result<Option<(Restorable, Published)>> {
-        let starts = |chosen: &Chosen| -> Vec<u64> {
+        let starts = |chosen: &Chosen| -> Vec<(u32, u64)> {
             let partitions = chosen.topics.values().flat_map(|(_, it)| &it.partitions);
-            partitions.map(|partition| partition.start).collect()
+            partitions.map(|it| (it.epoch, it.start)).collect()
         };
         let (points, mut tried) = (self.archive.points().await?, starts(newest));
         for name in points.iter().skip(1).rev().take(RESUMED_POINTS) {
             let began = Manifest::read(&self.archive, name).await?.notes.began;
             let before = Moment::UntilWithExpired(began - TimeDelta::milliseconds(1));
             // A state that cannot be restored is not the one to continue.
-            let Ok((source, chosen)) = self.load_to_publish(before).await else {
-                continue;
+            let (source, chosen) = match self.load_to_publish(before).await {
+                Err(error)
+                    if matches!(error.downcast_ref(), Some(Blocked::UnconfirmedDamage(_))) =>
+                {
+                    return Err(error);
+                }
+                Err(_) => continue,
+                Ok(loaded) => loaded,
             };
             if std::mem::replace(&mut tried, starts(&chosen)) == tried
                 || chosen.topics.keys().ne(newest.topics.keys())
@@ -320,10 +349,17 @@ pub(super) async fn compare(cli: &Cli, args: &CompareArgs, printer: &Printer) ->
     let mut restored = Broker::connect_within(&args.restored, &Access::default(), STARTUP).await?;
     let mut live = Broker::connect_within(&args.broker, &cli.access(), STARTUP).await?;
     let compared = compare::compare(&mut live, &mut restored, &args.choice, args.until).await?;
-    let text = format!(
+    let mut text = format!(
         "{} records in {} topics are equal; the live broker has {} newer ones",
         compared.records, compared.topics, compared.newer
     );
+    if compared.extra_keys > 0 {
+        write!(
+            text,
+            "\nonly the restored broker has {} keys, which may have been deleted since the backup",
+            compared.extra_keys
+        )?;
+    }
     printer.result(&compared, &text)?;
     printer.brief(&json!(compared))
 }

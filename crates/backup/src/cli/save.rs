@@ -3,14 +3,15 @@
 use std::fmt::Write;
 use std::time::Duration;
 
-use anyhow::{Result, bail};
+use anyhow::{Error, Result, bail};
 use futures::FutureExt;
+use rivven_fsm::backup::ReadBack;
 use serde_json::{Value, json};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
 use super::args::{Cli, CreateArgs, FollowArgs};
-use super::output::{Printer, deleted, losses, missed, size};
+use super::output::{Printer, deleted, fit, losses, missed, size};
 use crate::archive::Archive;
 use crate::archive::missed::Findings;
 use crate::archive::superseded::Superseded;
@@ -23,27 +24,84 @@ use crate::maintain::prune::Pruner;
 use crate::progress;
 use crate::save::create::{self, Options, Outcome};
 use crate::save::follow::{self, Follower, Settings, Status};
+use crate::save::repair;
 use crate::state::loss;
+use crate::store::{Fault, Patience};
 
 /// How many protected restore points go into the termination message, which takes 4 KiB.
 const MOST_REPORTED: usize = 20;
 
 pub(super) async fn create(cli: &Cli, args: &CreateArgs, printer: &Printer) -> Result<()> {
-    let (archive, keep) = (&Archive::open(&args.save.output)?, args.keep);
-    let mut broker = Broker::connect_with(&args.save.broker, &cli.access()).await?;
+    let (archive, keep) = (
+        &Archive::for_command(&args.save.output, Patience::Seconds)?,
+        args.keep,
+    );
+    let connect = async || Broker::connect_with(&args.save.broker, &cli.access()).await;
     let options = Options {
         identity: Some(&cli.identity),
         keep,
+        read_back: u64::from(args.read_back_mib_per_day) << 20,
+        is_broker_damaged: args.broker_damaged,
         ..Options::new(&args.save.choice, args.compress)
     };
+    let save = async || create::run(&mut connect().await?, archive, &options).await;
+    let mut outcome = match save().await {
+        Err(full) if Fault::of(&full) == Some(Fault::Full) && keep.is_given() => {
+            make_room(cli, args, archive, full).await?;
+            save().await?
+        }
+        saved => saved?,
+    };
+    let mut read_back = ReadBack::default();
+    if outcome.created.errors.is_empty() {
+        read_back = repair::check(connect, &options, &mut outcome).await;
+    }
+    finish(cli, args, printer, outcome, &read_back).await
+}
+
+fn pruner<'a>(cli: &'a Cli, args: &CreateArgs, archive: &'a Archive) -> Pruner<'a> {
+    Pruner {
+        archive,
+        keep: args.keep,
+        backup: cli.identity.backup_name.as_deref(),
+        is_scheduled: true,
+    }
+}
+
+/// Prunes a store that is too `full` for a backup. Fails if that has freed nothing.
+async fn make_room(cli: &Cli, args: &CreateArgs, archive: &Archive, full: Error) -> Result<()> {
+    let archive = &cli.identity.check(archive).await?.enter(archive).await?;
+    match pruner(cli, args, archive).delete_expired().await {
+        Ok((pruned, _)) if pruned.bytes == 0 && pruned.deleted.is_empty() => {
+            Err(full.context("nothing has expired that could be pruned"))
+        }
+        Ok((pruned, _)) => {
+            eprintln!("warning: the store was full: {}", deleted(&pruned));
+            Ok(())
+        }
+        Err(error) if Fault::of(&error) == Some(Fault::Full) => Err(error),
+        Err(error) => {
+            Err(full.context(format!("pruning failed too: {}", failure::describe(&error))))
+        }
+    }
+}
+
+/// Prunes after a backup, and reports both.
+async fn finish(
+    cli: &Cli,
+    args: &CreateArgs,
+    printer: &Printer,
+    outcome: Outcome,
+    read_back: &ReadBack,
+) -> Result<()> {
     let Outcome {
         ref archive,
         mut created,
         incomplete,
         left_out,
-        held_since,
-    } = create::run(&mut broker, archive, &options).await?;
-    drop(broker);
+        manifest,
+        ..
+    } = outcome;
     let mut text = format!(
         "restore point {}: {} records, {} of them new, in {}",
         created.point,
@@ -80,14 +138,11 @@ pub(super) async fn create(cli: &Cli, args: &CreateArgs, printer: &Printer) -> R
         warnings.push(("incomplete", "INCOMPLETE", failure::one_line(&incomplete)));
     }
     let backup = cli.identity.backup_name.as_deref();
-    let pruned = if keep.is_given() {
-        let pruner = Pruner {
-            archive,
-            keep,
-            backup,
-            is_scheduled: true,
-        };
-        pruner.prune().await.map(Some)
+    let pruned = if args.keep.is_given() {
+        pruner(cli, args, archive)
+            .prune()
+            .await
+            .map(|(pruned, _)| Some(pruned))
     } else {
         compact(archive, backup).await.map(|()| None)
     };
@@ -106,7 +161,11 @@ pub(super) async fn create(cli: &Cli, args: &CreateArgs, printer: &Printer) -> R
         write!(text, "\n{label}: {message}")?;
         (result[field], brief[field]) = (json!(message), json!(message));
     }
-    if let Some(until) = held_since.map(rfc3339) {
+    for line in read_back.describe() {
+        write!(text, "\n{line}")?;
+    }
+    (result["readBack"], brief["readBack"]) = (json!(read_back), json!(read_back));
+    if let Some(until) = manifest.notes.held_since.map(rfc3339) {
         write!(
             text,
             "\nan open transaction holds back newer records, so it is complete only until {until}"
@@ -127,7 +186,7 @@ pub(super) async fn create(cli: &Cli, args: &CreateArgs, printer: &Printer) -> R
         brief["protected"] = json!(protected[protected.len().saturating_sub(MOST_REPORTED)..]);
     }
     printer.result(&result, &(text + &losses(archive, &protected).await?))?;
-    printer.brief(&brief)
+    printer.brief(&fit(brief))
 }
 
 pub(super) async fn follow(cli: &Cli, args: &FollowArgs) -> Result<()> {

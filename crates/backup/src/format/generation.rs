@@ -16,6 +16,9 @@ pub(crate) const BRIDGE_KEY: &str = "rivven.restored";
 pub(crate) struct Generation {
     /// 0 before the first rebuild.
     pub number: u32,
+    /// A random number, by which a rebuild recognizes its own file.
+    #[serde(default)]
+    pub nonce: u64,
     /// `None`: all files count, except those of the `abandoned` generations.
     pub inherited: Option<Inherited>,
     #[serde(skip)]
@@ -57,6 +60,10 @@ impl Generation {
     pub fn inherits_step(&self, stamp: i64) -> bool {
         let inherited = self.inherited.as_ref();
         inherited.is_some_and(|it| it.steps.contains(&stamp))
+    }
+
+    pub fn last_inherited_step(&self) -> Option<i64> {
+        self.inherited.as_ref()?.steps.last().copied()
     }
 
     pub fn gap(&self, (topic, partition): (&str, u32)) -> Option<Gap> {

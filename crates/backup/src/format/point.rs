@@ -48,7 +48,7 @@ pub struct Topic {
 /// A partition at that time.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Partition {
-    /// Grows when a partition begins anew, as that of a topic which was deleted and created again.
+    /// Grows when a partition is saved from its start again, as after its topic was recreated or compacted.
     pub epoch: u32,
     /// The first offset that the broker had.
     pub start: u64,
@@ -225,6 +225,13 @@ pub struct File {
     pub timestamp: i64,
     /// Of the whole file, in hexadecimal.
     pub sha256: String,
+}
+
+impl File {
+    /// Two files of an epoch hold the same records if this is equal, however they are encoded.
+    pub(crate) fn contents(&self) -> (u64, u64, u64, i64) {
+        (self.from, self.next, self.records, self.timestamp)
+    }
 }
 
 impl fmt::Display for File {

@@ -2,12 +2,13 @@
 
 use std::collections::HashMap;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use futures::StreamExt;
 use serde::Serialize;
 
 use crate::archive::journal::{self, Content};
-use crate::archive::{Archive, Damaged, intact, path};
+use crate::archive::manifest::Manifest;
+use crate::archive::{Archive, Damaged, Harm, path};
 use crate::format::avro::Blocks;
 use crate::format::point::{File, Partition, Point};
 use crate::progress::Progress;
@@ -40,10 +41,11 @@ pub async fn verify(archive: &Archive, point: Option<&str>) -> Result<Verified> 
     let mut found = Verified::default();
     // Most files are in many points, and each is read once.
     let mut seen = HashMap::new();
-    for name in points {
+    let mut manifests = Manifest::read_all(archive, points).await;
+    while let Some((name, read)) = manifests.next().await {
         let damaged = found.damaged.len();
-        let whole = match archive.read_point(&name).await {
-            Ok(point) => found.look(archive, &point, &mut seen).await?,
+        let whole = match read {
+            Ok(Manifest { point, .. }) => found.look(archive, &point, &mut seen).await?,
             Err(error) if error.is::<Damaged>() => {
                 found.damaged.push(error.to_string());
                 false
@@ -77,15 +79,17 @@ fn count(content: &Content) -> Result<u64> {
 
 impl Verified {
     async fn journal(&mut self, archive: &Archive) -> Result<()> {
-        let entries = journal::list(archive, |_| true).await?;
+        let entries = journal::list(archive, journal::ALL).await?;
         let mut contents = journal::contents(archive, &entries);
         while let Some(content) = contents.next().await {
             // A backup may have compacted it since it was listed.
-            let Some(content) = intact(content)? else {
-                continue;
+            let content = match content {
+                Err(error) if Harm::of(&error) == Some(Harm::Missing) => continue,
+                Err(error) if !error.is::<Damaged>() => return Err(error),
+                content => content,
             };
             self.files += 1;
-            match count(&content) {
+            match content.and_then(|content| count(&content)) {
                 Ok(records) => self.records += records,
                 Err(error) => self.damaged.push(format!("{error:#}")),
             }
@@ -105,39 +109,42 @@ impl Verified {
     ) -> Result<bool> {
         let total = point.partitions().map(|(.., of)| of.end - of.start).sum();
         let mut progress = Progress::new("verifying", total);
-        let mut whole = true;
+        let mut unseen = Vec::new();
         for (topic, number, partition) in point.partitions() {
             if let Some(hole) = hole(partition) {
                 self.damaged
                     .push(format!("{}: {topic}/{number}: {hole}", point.name()));
             }
+            let (of, mut rest) = ((topic, number), partition.clone());
+            rest.files
+                .retain(|file| !seen.contains_key(&path(of, partition.epoch, file)));
+            unseen.push((of, rest));
+        }
+        let mut parts = Vec::new();
+        for (of, rest) in &unseen {
+            parts.push((*of, rest));
+        }
+        let mut reads = archive.read_all(&parts);
+        for (of, partition) in &unseen {
             for file in &partition.files {
-                let path = path((topic, number), partition.epoch, file);
-                let known = seen.get(&path).copied();
-                let good = match known {
-                    Some(good) => good,
-                    None => {
-                        self.read(archive, (topic, number), partition.epoch, file)
-                            .await?
-                    }
-                };
-                seen.insert(path, good);
-                whole &= good;
+                let read = reads.next().await.context("a file was not fetched")?;
+                let is_intact = self.add(read.map(|(_, blocks)| blocks), file)?;
+                seen.insert(path(*of, partition.epoch, file), is_intact);
                 progress.reach(file.next.saturating_sub(partition.start));
             }
             progress.end(partition.end - partition.start);
         }
-        Ok(whole)
+        Ok(point.partitions().all(|(topic, number, partition)| {
+            partition
+                .files
+                .iter()
+                .all(|file| seen[&path((topic, number), partition.epoch, file)])
+        }))
     }
 
-    async fn read(
-        &mut self,
-        archive: &Archive,
-        of: (&str, u32),
-        epoch: u32,
-        file: &File,
-    ) -> Result<bool> {
-        let blocks = match archive.read(of, epoch, file).await {
+    /// Counts a file, and says whether it is intact.
+    fn add(&mut self, read: Result<Blocks>, file: &File) -> Result<bool> {
+        let blocks = match read {
             Err(error) if !error.is::<Damaged>() => return Err(error),
             blocks => blocks,
         };

@@ -1,5 +1,8 @@
 //! Compares a broker that was restored from a backup with the live one.
 
+use std::collections::HashMap;
+use std::hash::{BuildHasher, RandomState};
+
 use anyhow::{Result, bail, ensure};
 use chrono::{DateTime, Utc};
 use serde::Serialize;
@@ -17,12 +20,15 @@ use crate::progress::Progress;
 const TOLERANCE_MS: i64 = 10_000;
 
 #[derive(Default, Serialize)]
+#[serde(rename_all = "camelCase")]
 pub(crate) struct Compared {
     pub topics: usize,
     /// Records that are equal on both brokers.
     pub records: u64,
     /// Live records after the restored end.
     pub newer: u64,
+    /// Keys of compacted topics that only the restored broker has.
+    pub extra_keys: usize,
 }
 
 /// Fails at the first difference. `until` is the time of the restored state; without it, that of the
@@ -98,6 +104,7 @@ impl Comparison<'_> {
         };
         let (mut originals, mut copies) = (Cursor::new(of, live), Cursor::new(of, restored));
         let (mut original, mut live_start) = (originals.next(self.live).await?, live.0);
+        let mut extra = ExtraKeys::default();
         while let Some(copy) = copies.next(self.restored).await? {
             self.newest_restored = self.newest_restored.max(Some(copy.timestamp));
             if let Some(record) = original.take_if(|record| record.offset <= copy.offset) {
@@ -110,6 +117,7 @@ impl Comparison<'_> {
                     bail!("{} was restored with {field}", name(&record));
                 }
                 self.compared.records += 1;
+                extra.remove(&record);
                 original = originals.next(self.live).await?;
             } else if copy.offset >= live.1 || copy.offset >= live_start && !is_compacted {
                 // It may have expired during the comparison.
@@ -119,6 +127,8 @@ impl Comparison<'_> {
                     "{} was restored, but the live broker lacks it",
                     name(&copy)
                 );
+            } else if copy.offset >= live_start {
+                extra.add(&copy);
             }
         }
         if let Some(record) = &original {
@@ -135,11 +145,59 @@ impl Comparison<'_> {
                 self.oldest_absent = Some((record.timestamp, name(record)));
             }
         }
-        while original.is_some() {
+        while let Some(record) = &original {
+            extra.remove(record);
             self.compared.newer += 1;
             original = originals.next(self.live).await?;
         }
+        self.count_extra_keys(of, &extra, restored.1).await
+    }
+
+    async fn count_extra_keys(
+        &mut self,
+        (topic, number): (&str, u32),
+        extra: &ExtraKeys,
+        restored_end: u64,
+    ) -> Result<()> {
+        if extra.offsets.is_empty() {
+            return Ok(());
+        }
+        // Again, because keys may have expired or been deleted during the comparison.
+        let (start, end) = self.live.bounds(topic, number).await?;
+        let count = extra.offsets.values().filter(|it| **it >= start).count();
+        self.compared.extra_keys += count;
+        // A newer record may have deleted them, and compaction removes that record too.
+        ensure!(
+            count == 0 || end > restored_end,
+            "{count} keys of {topic}/{number} were restored, but the live broker has deleted or lost them: if they were deleted, run a backup, and restore its point"
+        );
         Ok(())
+    }
+}
+
+/// The keys whose newest restored value the live broker lacks.
+#[derive(Default)]
+struct ExtraKeys {
+    hasher: RandomState,
+    /// The offset of that value, by the hash of its key.
+    offsets: HashMap<u64, u64>,
+}
+
+impl ExtraKeys {
+    fn add(&mut self, record: &Record) {
+        // An empty value deletes its key.
+        if record.value.is_empty() {
+            self.remove(record);
+        } else if let Some(key) = &record.key {
+            self.offsets
+                .insert(self.hasher.hash_one(key), record.offset);
+        }
+    }
+
+    fn remove(&mut self, record: &Record) {
+        if let Some(key) = record.key.as_ref().filter(|_| !self.offsets.is_empty()) {
+            self.offsets.remove(&self.hasher.hash_one(key));
+        }
     }
 }
 

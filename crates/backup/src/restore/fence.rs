@@ -3,7 +3,7 @@
 use anyhow::Result;
 
 use crate::archive::generations::Generations;
-use crate::archive::{Archive, journal};
+use crate::archive::{Archive, journal, runs};
 use crate::format::generation::{Generation, Inherited};
 use crate::state::loss;
 
@@ -18,13 +18,14 @@ pub(super) async fn next_generation(
 
     let archive = &generations.enter(archive).await?;
     let points = archive.points().await?.into_iter().collect();
-    let mut entries = journal::list(archive, |_| true).await?;
+    let mut entries = journal::list(archive, journal::ALL).await?;
     // A listing can miss a file that is written or merged meanwhile, and yet have a later one.
     let newest = entries.iter().map(|entry| entry.last).max();
-    entries.extend(journal::list(archive, |entry| Some(entry.first) <= newest).await?);
+    entries.extend(journal::list(archive, 0..=newest.unwrap_or_default()).await?);
     let steps = entries.iter().flat_map(|it| [it.first, it.last]).collect();
     Ok(Generation {
         number,
+        nonce: runs::random(),
         inherited: Some(Inherited { points, steps }),
         ..Generation::default()
     })

@@ -7,13 +7,13 @@ use anyhow::Result;
 
 use crate::archive::Archive;
 use crate::archive::missed::{Findings, Missed, Summary};
-use crate::state::State;
+use crate::state::Restorable;
 
 /// What the `restored` topics of a state lack. A confirmed finding counts only if the restore would
 /// otherwise have its records.
 pub(crate) async fn of_restore(
     archive: &Archive,
-    state: &State,
+    Restorable { state, passed, .. }: &Restorable,
     restored: impl Fn(&str) -> bool,
 ) -> Result<Option<Summary>> {
     let mut by_partition = BTreeMap::<_, Vec<Missed>>::new();
@@ -40,6 +40,7 @@ pub(crate) async fn of_restore(
                 partition,
                 offsets: history.unread(),
                 since: state.until.unwrap_or_default(),
+                damage: None,
             });
         }
     }
@@ -50,7 +51,9 @@ pub(crate) async fn of_restore(
         let time = time.unwrap_or_default();
         // A topic is absent from the state if none of its records up to that time was saved.
         let would_have = is_within(&missed).unwrap_or(finding.number > time.timestamp_millis());
-        if restored(&missed.topic)
+        // A restore finds damage by itself, because somebody may have put the file back.
+        if missed.damage.is_none()
+            && restored(&missed.topic)
             && missed.since < time
             && (would_have || findings.is_open(finding))
         {
@@ -58,7 +61,8 @@ pub(crate) async fn of_restore(
         }
     });
     each.await?;
-    let all: Vec<_> = by_partition.into_values().flatten().collect();
+    let mut all: Vec<_> = by_partition.into_values().flatten().collect();
+    all.extend_from_slice(&passed.missed);
     Ok((!all.is_empty()).then(|| Summary::of(&all)))
 }
 

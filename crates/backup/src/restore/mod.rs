@@ -1,6 +1,7 @@
 //! Brings saved records back, into a new volume or a running broker, and checks the result.
 
 pub(crate) mod compare;
+pub(crate) mod damage;
 mod fence;
 mod messages;
 pub(crate) mod missed;

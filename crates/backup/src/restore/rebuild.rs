@@ -8,20 +8,22 @@ use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 use chrono::{DateTime, Duration, Utc};
-use futures::TryStreamExt;
+use futures::{StreamExt, TryStreamExt};
 use rivven_fsm::cluster::canary;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use super::damage::Attempt;
 use super::volume::Volume;
 use super::{fence, missed};
+use crate::archive::damage::{Mark, Marks};
 use crate::archive::generations::Generations;
 use crate::archive::journal::{self, Change};
-use crate::archive::manifest::Notes;
+use crate::archive::manifest::{Manifest, Notes};
 use crate::archive::missed::Summary;
 use crate::archive::owner::Identity;
-use crate::archive::upload::{Draft, Encoding, Uploads};
-use crate::archive::{Archive, Epochs};
+use crate::archive::upload::{Draft, Encoding, FILE, Uploads};
+use crate::archive::{Archive, BYTES_AHEAD, Stored, ahead, intact};
 use crate::failure::{Blocked, short_list};
 use crate::format::Record;
 use crate::format::generation::{BRIDGE_KEY, Gap};
@@ -30,7 +32,7 @@ use crate::format::selection::Selection;
 use crate::format::topics::{Choice, Chosen, choose};
 use crate::state::changes::Changes;
 use crate::state::loss;
-use crate::state::{History, Moment, Restorable, State};
+use crate::state::{History, Moment, PARTITION_AHEAD, Restorable, State};
 
 /// Far more records than a broker, which syncs each one, adds to a partition in a second.
 const OFFSETS_PER_SECOND: u64 = 50_000;
@@ -69,7 +71,7 @@ pub(crate) struct Lost {
 impl Rebuilt {
     /// With as many partitions as fit into a termination message.
     pub fn brief(&self) -> Value {
-        let mut bytes = 0;
+        let mut bytes = self.missed.as_ref().map_or(0, |it| it.damaged.len());
         let listed = self.lost.iter().take_while(|lost| {
             bytes += json!(lost).to_string().len() + 1;
             bytes <= LISTED_BYTES
@@ -93,6 +95,7 @@ pub(crate) async fn rebuild(
     moment: Moment<'_>,
     choice: &Choice,
     (folder, version): (&Path, &str),
+    attempt: Attempt<'_>,
 ) -> Result<Rebuilt> {
     archive.some_points().await?;
     let generations = identity.claim(archive).await?;
@@ -118,8 +121,11 @@ pub(crate) async fn rebuild(
     let mut generation = fence::next_generation(archive, &generations).await?;
     let archive = &archive.in_generation(generation.clone());
     let mut source = Restorable::load(archive, moment).await?;
+    // An earlier state is copied to a new restore point with all its topics.
+    let is_read = |topic: &str| choice.has(topic) || moment != Moment::Newest;
+    attempt.pass_damage(&mut source, is_read).await?;
     let (point, until) = (source.name.clone(), source.state.complete_until(choice));
-    let missed = missed::of_restore(archive, &source.state, |topic| choice.has(topic)).await?;
+    let missed = missed::of_restore(archive, &source, |topic| choice.has(topic)).await?;
     let backup = identity
         .backup_name
         .clone()
@@ -138,6 +144,10 @@ pub(crate) async fn rebuild(
         gaps.insert(lost.partition, gap);
     }
     Generations::begin(archive, &generation).await?;
+    // The backups of the new broker must not build on these files.
+    for path in &source.passed.paths {
+        Marks::default().add(archive, path, Mark::Found).await?;
+    }
     if moment != Moment::Newest {
         make_newest(archive, &source, backup.clone()).await?;
         source = Restorable::load(archive, Moment::Newest).await?;
@@ -296,13 +306,11 @@ async fn highest_offsets(
         let known = highest.entry((topic.to_owned(), partition)).or_insert(end);
         *known = end.max(*known);
     };
-    for name in archive
-        .points()
-        .await?
-        .iter()
-        .filter(|name| **name >= since.name)
-    {
-        if let Some(point) = archive.read_intact_point(name).await? {
+    let mut names = archive.points().await?;
+    names.retain(|name| *name >= since.name);
+    let mut manifests = Manifest::read_all(archive, names).await;
+    while let Some((_, read)) = manifests.next().await {
+        if let Some(Manifest { point, .. }) = intact(read)? {
             point
                 .partitions()
                 .for_each(|(topic, number, partition)| note(topic, number, partition.end));
@@ -354,16 +362,15 @@ async fn make_newest(archive: &Archive, source: &Restorable, backup: Option<Stri
         rebuilt_until: Some(source.state.complete_until(&Selection::default())),
         ..Notes::default()
     });
-    let (mut stored, mut outline) = (archive.files().await?, source.outline());
-    for (name, topic) in &mut outline.topics {
-        let histories = &source.state.topics[name].partitions;
-        for ((number, partition), history) in (0..).zip(&mut topic.partitions).zip(histories) {
-            let epochs = stored.remove(&(name.clone(), number)).unwrap_or_default();
-            *partition = files_for(archive, source, (name, number), history, &epochs).await?;
-            manifest
-                .notes
-                .add_gaps((name, number), &history.gaps, (history.start, history.end));
-        }
+    let mut partitions = files_for(archive, source).await?.into_iter();
+    let mut outline = source.outline();
+    for topic in outline.topics.values_mut() {
+        topic.partitions = partitions.by_ref().take(topic.partitions.len()).collect();
+    }
+    for (of, history) in source.state.partitions() {
+        manifest
+            .notes
+            .add_gaps(of, &history.gaps, (history.start, history.end));
     }
     (manifest.point.topics, manifest.point.groups) = (outline.topics, outline.groups);
     ensure!(manifest.commit(archive).await?, CHANGED);
@@ -375,31 +382,52 @@ async fn make_newest(archive: &Archive, source: &Restorable, backup: Option<Stri
     Ok(())
 }
 
-/// Copies a partition into a new epoch, unless the newest one holds exactly its records.
-async fn files_for(
+/// Copies each partition into a new epoch, unless the newest one holds exactly its records.
+async fn files_for(archive: &Archive, source: &Restorable) -> Result<Vec<Partition>> {
+    let marks = Marks::list(archive).await?;
+    // Of each partition: the newest epoch with its end, and how many of the state's files are usable.
+    let mut stored = HashMap::<_, ((u32, u64), usize)>::new();
+    archive
+        .for_each_file(|of, epoch, Stored { file, .. }| {
+            let (newest, usable) = stored.entry((of.0.to_owned(), of.1)).or_default();
+            *newest = (epoch, file.next).max(*newest);
+            let base = source.state.partition(of).map(|history| &history.base);
+            let is_named = base.is_some_and(|it| it.epoch == epoch && it.files.contains(&file));
+            *usable += usize::from(is_named && marks.of_file(of, epoch, &file).is_none());
+        })
+        .await?;
+    let mut jobs = Vec::new();
+    for (of, history) in source.state.partitions() {
+        let (base, stored) = (&history.base, stored.remove(&(of.0.to_owned(), of.1)));
+        let is_newest = stored.is_some_and(|((epoch, end), usable)| {
+            epoch == base.epoch && end <= base.end && usable == base.files.len()
+        });
+        let has_hole = source.passed.missed.iter().any(|missed| missed.of() == of);
+        let job = async move {
+            if is_newest && !has_hole && base.records == history.records() {
+                return Ok(Partition {
+                    end: history.end,
+                    error: None,
+                    ..base.clone()
+                });
+            }
+            let epoch = stored.map_or(0, |((epoch, _), _)| epoch + 1);
+            copy(archive, source, of, history, epoch).await
+        };
+        // A copy holds a file that it reads, one that it fills, and one that it uploads.
+        jobs.push((PARTITION_AHEAD + 3 * history.bytes().min(FILE as u64), job));
+    }
+    ahead(2 * BYTES_AHEAD, jobs.into_iter()).try_collect().await
+}
+
+async fn copy(
     archive: &Archive,
     source: &Restorable,
     of: (&str, u32),
     history: &History,
-    epochs: &Epochs,
+    epoch: u32,
 ) -> Result<Partition> {
-    let (base, newest) = (&history.base, epochs.last_key_value());
-    let is_newest = newest.is_some_and(|(epoch, files)| {
-        *epoch == base.epoch && files.iter().all(|stored| stored.file.next <= base.end)
-    });
-    if is_newest && base.records == history.records() {
-        return Ok(Partition {
-            end: history.end,
-            error: None,
-            ..base.clone()
-        });
-    }
-    let mut uploads = Uploads::new(
-        archive,
-        of,
-        newest.map_or(0, |(epoch, _)| epoch + 1),
-        Vec::new(),
-    );
+    let mut uploads = Uploads::new(archive, of, epoch, Vec::new());
     let mut draft = Draft::new(of, history.start, Encoding::unique(1));
     let mut blocks = source.records(of, 0)?;
     while let Some(block) = blocks.try_next().await? {

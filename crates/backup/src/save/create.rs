@@ -1,31 +1,28 @@
 //! Adds to an archive what a broker has and the archive does not.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
+use std::collections::{BTreeMap, HashMap};
 
 use anyhow::{Context, Result, bail};
-use chrono::{DateTime, Utc};
-use rivven_broker_client::Denied;
+use chrono::Utc;
 use serde::Serialize;
 use serde_json::json;
-use tokio::task::spawn_blocking;
 
-use super::{admission, held};
+use super::chain::Candidates;
+use super::partition::{Run, Target};
+use super::{admission, compacted, held};
+use crate::archive::damage::{Mark, Marks};
 use crate::archive::manifest::{Manifest, Notes};
 use crate::archive::missed::{Findings, Missed};
 use crate::archive::owner::Identity;
-use crate::archive::runs;
-use crate::archive::upload::{Draft, Encoding, Uploads};
 use crate::archive::voucher::Voucher;
-use crate::archive::{Archive, Damaged, Epochs, Stored, path};
+use crate::archive::{Archive, Damaged, Harm, parse_full_path, runs};
+use crate::broker::Broker;
 use crate::broker::live::{self, Live, is_compacted, keeps_newest};
-use crate::broker::reader::Reader;
-use crate::broker::{Broker, Refused};
-use crate::format::Record;
-use crate::format::point::{File, Partition, RecordId, Topic};
+use crate::format::point::{Partition, Topic};
 use crate::format::selection::Selection;
 use crate::format::topics::Choice;
 use crate::maintain::prune::{Keep, Pruned};
+use crate::maintain::share::Share;
 use crate::progress::Progress;
 use crate::state::State;
 use crate::state::loss;
@@ -33,9 +30,9 @@ use crate::state::loss::Loss;
 
 /// So often a backup begins if concurrent prunes delete files that it builds on.
 const ATTEMPTS: u32 = 5;
-/// A last file that is smaller is written again with what follows, so that many runs do not make
-/// many small files.
-const SHORT: u64 = 1 << 20;
+/// A partition can have thousands of earlier versions of its last file, and all of them can be in cold storage.
+/// After so many damaged files, a run tries no further version.
+const MOST_DAMAGED: u32 = 4;
 
 /// What a run did.
 #[derive(Debug, Serialize)]
@@ -91,6 +88,7 @@ pub async fn create(
     Ok(created)
 }
 
+#[derive(Clone, Copy)]
 pub(crate) struct Options<'a> {
     pub choice: &'a Choice,
     pub level: u32,
@@ -98,6 +96,11 @@ pub(crate) struct Options<'a> {
     pub identity: Option<&'a Identity>,
     /// Only noted in the restore point.
     pub keep: Keep,
+    /// The most bytes that the runs of a day read back. 0: none.
+    pub read_back: u64,
+    /// The broker is known to have lost records, or to have a damaged volume.
+    pub is_broker_damaged: bool,
+    pub follows_repair: bool,
 }
 
 impl<'a> Options<'a> {
@@ -107,6 +110,9 @@ impl<'a> Options<'a> {
             level,
             identity: None,
             keep: Keep::default(),
+            read_back: 0,
+            is_broker_damaged: false,
+            follows_repair: false,
         }
     }
 
@@ -125,8 +131,9 @@ pub(crate) struct Outcome {
     pub incomplete: Vec<String>,
     /// The topics that the broker has and the archive does not.
     pub left_out: Vec<String>,
-    /// An open transaction has held back records from this time on.
-    pub held_since: Option<DateTime<Utc>>,
+    pub manifest: Manifest,
+    /// The files to read back, unless that is turned off.
+    pub share: Option<Result<Share>>,
 }
 
 pub(crate) async fn run(
@@ -159,9 +166,9 @@ async fn attempt(
 ) -> Result<Option<Outcome>> {
     let Options {
         choice,
-        level,
         identity,
         keep,
+        ..
     } = *options;
     let choice = &Selection::with_checkpoints(choice);
     let points = archive.points().await?;
@@ -170,8 +177,10 @@ async fn attempt(
     if !archive.is_current().await? {
         return Ok(None);
     }
-    let being_deleted = runs::being_deleted(archive).await?;
-    let mut stored = archive.files().await?;
+    let mut avoided = runs::being_deleted(archive).await?;
+    avoided.extend(Marks::list(archive).await?.paths().cloned());
+    // Before the ends of partitions, or the files of a concurrent run could reach beyond them.
+    let candidates = Candidates::list(archive, None, &saved, &avoided).await?;
     let mut manifest = saved.successor(Notes {
         backup: identity.and_then(|identity| identity.backup_name.clone()),
         keep_last: keep.keep_last,
@@ -179,6 +188,8 @@ async fn attempt(
         began: Utc::now(),
         broker: Some(broker.address().to_owned()),
         choice: choice.clone(),
+        compacted: Some(compacted::topics(archive, &points).await?),
+        follows_repair: options.follows_repair,
         ..Notes::default()
     });
     let mut incomplete = Vec::from_iter(live::hidden(broker, choice).await?);
@@ -193,66 +204,37 @@ async fn attempt(
         return Ok(None);
     };
 
-    let total = live
-        .topics
-        .values()
-        .flat_map(|topic| &topic.bounds)
-        .map(|(start, end)| end - start)
-        .sum();
-    let encoding = if being_deleted.is_empty() {
-        Encoding::repeatable(level)
-    } else {
-        Encoding::unique(level)
-    };
+    let total = live.partitions().map(|(_, (start, end))| end - start).sum();
+    let has_loss = options.is_broker_damaged
+        || !losses.is_empty()
+        || !loss::protected(archive).await?.is_empty();
     let mut run = Run {
         broker,
         archive,
-        encoding,
-        being_deleted,
+        level: options.level,
+        avoided,
+        has_loss,
         progress: Progress::new("saving", total),
         new_records: 0,
         began: manifest.notes.began,
         expired: Vec::new(),
         incomplete,
     };
-    for (name, topic) in &live.topics {
-        let compacted = is_compacted(&topic.config)
-            || saved
-                .topics
-                .get(name)
-                .is_some_and(|saved| is_compacted(&saved.config));
-        let mut partitions = Vec::new();
-        for (number, &bounds) in (0..).zip(&topic.bounds) {
-            let of = (name.as_str(), number);
-            let is_lost = losses
-                .iter()
-                .any(|loss| (loss.topic.as_str(), loss.partition) == of);
-            if let Some(history) = saved.partition(of).filter(|_| !is_lost) {
-                manifest.notes.add_gaps(of, &history.gaps, bounds);
-            }
-            let epochs = stored.remove(&(name.clone(), number)).unwrap_or_default();
-            let partition = run
-                .save(of, bounds, epochs, manifest.notes.gaps_of(of), compacted)
-                .await;
-            partitions.push(
-                partition
-                    .with_context(|| format!("partition {number} of {name} could not be saved"))?,
-            );
-        }
-        manifest.point.topics.insert(
-            name.clone(),
-            Topic {
-                config: topic.config.clone(),
-                partitions,
-            },
-        );
-    }
+    save_topics(
+        &mut run,
+        &mut manifest,
+        (&saved, &losses),
+        &live,
+        candidates,
+    )
+    .await?;
     let has_unread = manifest.point.partitions().any(|it| it.2.error.is_some());
     manifest.notes.failed = has_unread || live.unmatched(choice).is_some();
     if has_unread && losses.is_empty() {
         // The journal may have the records that could not be read now.
         manifest.notes.journal = saved.bases.last().map_or(0, |base| base.notes.journal);
     }
+    let share = choose_share(archive, &saved, &mut manifest.notes, options.read_back).await;
     // The archive may have been handed over during a long run.
     if let Some(identity) = identity {
         identity.check(archive).await?;
@@ -272,7 +254,7 @@ async fn attempt(
     }
     let mut created = summary(&manifest, run.new_records);
     created.errors.extend(live.unmatched(choice));
-    let left_out = manifest.notes.unselected.into_iter().flatten();
+    let left_out = manifest.notes.unselected.iter().flatten().cloned();
     let has_other_schedule = |name: &str| {
         saved.topics.contains_key(name)
             && saved
@@ -284,8 +266,128 @@ async fn attempt(
         created,
         left_out: left_out.filter(|name| !has_other_schedule(name)).collect(),
         incomplete: run.incomplete,
-        held_since: manifest.notes.held_since,
+        manifest,
+        share,
     }))
+}
+
+async fn save_topics(
+    run: &mut Run<'_>,
+    manifest: &mut Manifest,
+    (saved, losses): (&State, &[Loss]),
+    live: &Live,
+    mut candidates: HashMap<(String, u32), Candidates>,
+) -> Result<()> {
+    for (name, topic) in &live.topics {
+        let is_compacted = is_compacted(&topic.config)
+            || manifest.notes.was_compacted(name)
+            || saved
+                .topics
+                .get(name)
+                .is_some_and(|saved| is_compacted(&saved.config));
+        let mut partitions = Vec::new();
+        for (number, &(start, end)) in (0..).zip(&topic.bounds) {
+            let of = (name.as_str(), number);
+            let is_lost = losses
+                .iter()
+                .any(|loss| (loss.topic.as_str(), loss.partition) == of);
+            if let Some(history) = saved.partition(of).filter(|_| !is_lost) {
+                manifest.notes.add_gaps(of, &history.gaps, (start, end));
+            }
+            let target = Target {
+                of,
+                start,
+                end,
+                gaps: manifest.notes.gaps_of(of),
+                is_compacted,
+            };
+            let files = candidates
+                .remove(&(name.clone(), number))
+                .unwrap_or_default();
+            let partition = save_partition(run, saved, target, files).await;
+            partitions.push(
+                partition
+                    .with_context(|| format!("partition {number} of {name} could not be saved"))?,
+            );
+        }
+        let config = topic.config.clone();
+        manifest
+            .point
+            .topics
+            .insert(name.clone(), Topic { config, partitions });
+    }
+    Ok(())
+}
+
+/// Saves a partition. If it meets a damaged file, it begins again without that one.
+async fn save_partition(
+    run: &mut Run<'_>,
+    saved: &State,
+    target: Target<'_>,
+    mut files: Candidates,
+) -> Result<Partition> {
+    let mut damaged_files = 0;
+    loop {
+        let (new_records, expired) = (run.new_records, run.expired.len());
+        let damaged = match try_save_partition(run, target, &files).await {
+            Err(error) if damaged_files < MOST_DAMAGED => error.downcast::<Damaged>()?,
+            saved => return saved,
+        };
+        damaged_files += 1;
+        // A missing one may just have been pruned.
+        if damaged.harm != Harm::Missing {
+            Marks::default()
+                .add(run.archive, &damaged.path, Mark::Found)
+                .await?;
+        }
+        let damaged_from = parse_full_path(&damaged.path).map_or(0, |(.., file)| file.from);
+        run.avoided.insert(damaged.path);
+        run.new_records = new_records;
+        run.expired.truncate(expired);
+        let listed = Candidates::list(run.archive, Some(target.of), saved, &run.avoided).await?;
+        files = listed.into_values().next().unwrap_or_default();
+        if damaged_files == MOST_DAMAGED {
+            files.discard_from(damaged_from);
+        }
+    }
+}
+
+async fn try_save_partition(
+    run: &mut Run<'_>,
+    target: Target<'_>,
+    files: &Candidates,
+) -> Result<Partition> {
+    let chain = run.reuse(target, files).await?;
+    run.progress.skip(chain.end(target.start) - target.start);
+    let (chain, end) = if target.is_compacted && chain.error.is_none() {
+        compacted::save(run, target, chain, files.unused_epoch()).await?
+    } else {
+        (run.append(target, chain).await?, target.end)
+    };
+    let partition = chain
+        .partition(run.archive, target.of, (target.start, end))
+        .await?;
+    run.progress.end(target.end - target.start);
+    Ok(partition)
+}
+
+/// Chooses the files to read back, and notes where the next run continues. A failure here must not fail
+/// the backup.
+async fn choose_share(
+    archive: &Archive,
+    saved: &State,
+    notes: &mut Notes,
+    bytes_per_day: u64,
+) -> Option<Result<Share>> {
+    if bytes_per_day == 0 || notes.failed {
+        return None;
+    }
+    let journal_end = saved.bases.first().map_or(0, |base| base.notes.journal);
+    let share = Share::choose(archive, notes.rotation, journal_end, bytes_per_day).await;
+    if let Ok(share) = &share {
+        notes.rotation = Some(share.rotation);
+    }
+    Some(share)
 }
 
 /// Protects the restore points whose records the broker has lost. `None`: the attempt must be repeated.
@@ -344,7 +446,7 @@ fn summary(Manifest { point, notes, .. }: &Manifest, new_records: u64) -> Create
             .saturating_sub(skipped.sum::<u64>() + unread + expired);
         if missing > 0 {
             *created.missing.entry(topic.to_owned()).or_default() += missing;
-            if !is_compacted(&point.topics[topic].config) {
+            if !is_compacted(&point.topics[topic].config) && !notes.was_compacted(topic) {
                 created.gaps += missing;
             }
         }
@@ -393,150 +495,4 @@ async fn note_missed(
             .await?;
     }
     Findings::note(archive, &missed).await
-}
-
-struct Run<'a> {
-    broker: &'a mut Broker,
-    archive: &'a Archive,
-    encoding: Encoding,
-    being_deleted: BTreeSet<String>,
-    progress: Progress,
-    new_records: u64,
-    /// What the broker deleted during the run, before it could be read.
-    expired: Vec<Missed>,
-    began: DateTime<Utc>,
-    incomplete: Vec<String>,
-}
-
-impl Run<'_> {
-    async fn save(
-        &mut self,
-        of: (&str, u32),
-        (start, end): (u64, u64),
-        epochs: Epochs,
-        gaps: &[Range<u64>],
-        compacted: bool,
-    ) -> Result<Partition> {
-        let mut error = None;
-        let (mut epoch, mut newest) = epochs.into_iter().next_back().unwrap_or_default();
-        let begun = !newest.is_empty();
-        newest.retain(|stored| !self.being_deleted.contains(&path(of, epoch, &stored.file)));
-        let mut files = chain(newest, start);
-        // Its topic may have been created again since, or its broker may have lost records and given
-        // their offsets to others.
-        let goes_on = match files.last().map(|last| RecordId::from(&last.file)) {
-            Some(last) if !gaps.iter().any(|gap| gap.contains(&last.offset)) => {
-                live::difference(self.broker, of, (start, end), last, compacted)
-                    .await?
-                    .is_none()
-            }
-            _ => false,
-        };
-        if begun && !goes_on {
-            epoch += 1;
-            files.clear();
-        }
-        let last = files.last().map(|stored| stored.file.clone());
-        let at = last.as_ref().map_or(start, |last| last.next);
-        self.progress.skip(at - start);
-
-        // Searching a gap for records would block producers.
-        let read_to = gaps
-            .last()
-            .filter(|gap| gap.end == end)
-            .map_or(end, |gap| gap.start);
-        let mut reader = Reader::new(of, at, read_to, last.map(|last| last.timestamp));
-        let mut page = tolerate(reader.next(self.broker).await, &mut error)?;
-        let mut draft = Draft::new(of, at, self.encoding);
-        if !page.is_empty()
-            && let Some(short) = files.last().filter(|last| last.bytes < SHORT)
-            // A damaged one stays, for `verify` to find.
-            && let Ok(longer) = self.again(of, epoch, &short.file).await
-        {
-            draft = longer;
-            files.pop();
-        }
-        let mut uploads = Uploads::new(self.archive, of, epoch, files);
-        let mut unseen = Vec::new();
-        while let Some(first) = page.first() {
-            unseen.push(draft.next..first.offset);
-            self.new_records += page.len() as u64;
-            // The next page is read while this one is compressed.
-            let add = spawn_blocking(move || draft.add(&page).map(|()| draft));
-            let (next, added) = tokio::join!(reader.next(self.broker), add);
-            page = tolerate(next, &mut error)?;
-            draft = uploads.add_if_full(added??).await?;
-            self.progress.reach(draft.next - start);
-        }
-        if error.is_none() {
-            unseen.push(draft.next..read_to);
-        }
-        self.note_expired(of, unseen).await?;
-        let partition = uploads.finish(draft, (start, end)).await?;
-        self.progress.end(end - start);
-        self.incomplete.extend(reader.skipped());
-        Ok(Partition { error, ..partition })
-    }
-
-    /// Notes the offsets between pages that are before the broker's first one by now. The broker has
-    /// deleted their records, and not lost them.
-    async fn note_expired(&mut self, of: (&str, u32), unseen: Vec<Range<u64>>) -> Result<()> {
-        if unseen.iter().all(Range::is_empty) {
-            return Ok(());
-        }
-        let start = match self.broker.bounds(of.0, of.1).await {
-            // The topic was deleted.
-            Err(error) if error.is::<Refused>() => return Ok(()),
-            bounds => bounds?.0,
-        };
-        let expired = unseen.into_iter().map(|it| it.start..it.end.min(start));
-        let expired = expired.filter(|offsets| !offsets.is_empty());
-        self.expired.extend(expired.map(|offsets| Missed {
-            topic: of.0.to_owned(),
-            partition: of.1,
-            offsets,
-            since: self.began,
-        }));
-        Ok(())
-    }
-
-    async fn again(&self, of: (&str, u32), epoch: u32, file: &File) -> Result<Draft> {
-        let mut draft = Draft::new(of, file.from, self.encoding);
-        for block in self.archive.read(of, epoch, file).await? {
-            draft.add(&block?)?;
-        }
-        Ok(draft)
-    }
-}
-
-/// What the broker refuses to read is noted, and the rest is saved.
-fn tolerate(read: Result<Vec<Record>>, error: &mut Option<String>) -> Result<Vec<Record>> {
-    match read {
-        Err(refused) if refused.is::<Refused>() || refused.is::<Denied>() => {
-            *error = Some(refused.to_string());
-            Ok(Vec::new())
-        }
-        read => read,
-    }
-}
-
-/// The files that hold a partition from `start` on, as far as none is missing. Where runs
-/// overlapped, the longest.
-fn chain(files: Vec<Stored>, start: u64) -> Vec<Stored> {
-    let mut longest = BTreeMap::<u64, Stored>::new();
-    for stored in files {
-        if longest
-            .get(&stored.file.from)
-            .is_none_or(|known| known.file.next < stored.file.next)
-        {
-            longest.insert(stored.file.from, stored);
-        }
-    }
-    let first = longest
-        .range(..=start)
-        .rev()
-        .find(|(_, stored)| stored.file.next > start)
-        .map(|(from, _)| *from);
-    let next = |stored: &Stored| longest.get(&stored.file.next).cloned();
-    std::iter::successors(first.and_then(|from| longest.get(&from).cloned()), next).collect()
 }

@@ -1,6 +1,10 @@
 //! Adds the records of a broker to an archive: once, or continuously.
 
 mod admission;
+mod chain;
+mod compacted;
 pub mod create;
 pub(crate) mod follow;
 mod held;
+mod partition;
+pub(crate) mod repair;

@@ -4,8 +4,8 @@ use std::ops::Range;
 
 use anyhow::Result;
 
-use crate::archive::Archive;
-use crate::archive::journal::{Chunk, Entry, Extent};
+use crate::archive::journal::{Chunk, Content, Entry, Extent};
+use crate::archive::{Archive, intact, largest_file};
 use crate::format::Record;
 use crate::format::point::{Partition, RecordId};
 
@@ -15,11 +15,33 @@ pub(super) struct Piece {
     /// The position of its file among those that were replayed.
     pub entry: u32,
     pub extent: Extent,
+    /// 0 if a restore leaves it out, because its file is damaged.
     pub records: u32,
     pub next: u64,
 }
 
-/// The records are in `base`, then in `pieces`, then in `later`.
+/// The saved records of a partition.
+///
+/// It is built in this order: [`Self::new`] from a restore point, [`Self::cut`] at the wanted time,
+/// [`Self::append`] for each chunk of the journal, [`Self::continue_with`] the next restore point, and
+/// [`Self::trim`]. A backup needs only the first and the third step, and keeps no pieces.
+///
+/// # Invariants
+///
+/// 1. The records are those of `base`, then of `pieces`, then of `later`, and their offsets grow strictly.
+///    Files may overlap, so only the bounds of `base` and `later`, and [`Self::offsets`], say what counts.
+/// 2. Records from before and after a loss never mix. [`Self::reset`] discards the earlier ones, and a
+///    source that contradicts `last` is not added.
+/// 3. No saved record before `end` is left out silently. A chunk that does not follow `end` only raises
+///    `expected`, and an open history with `expected > end` cannot be restored.
+/// 4. Once it is `closed`, no record is added.
+/// 5. `last` is the last record of `base` and `pieces` as they were added. Cutting and trimming do not
+///    change it, so it identifies the partition even after that record has expired.
+/// 6. `gaps` are sorted, and no record lies within one.
+/// 7. After trimming, all records lie in `start..end`, and [`Self::records`] is their exact number,
+///    provided that all files are intact.
+/// 8. A damaged file fails none of the steps, because the restore may not need this topic. The file stays
+///    in the history if it may hold wanted records, so reading them fails.
 #[derive(Clone, Default)]
 pub(crate) struct History {
     /// From the restore point before the wanted time.
@@ -64,6 +86,24 @@ impl History {
     pub fn records(&self) -> u64 {
         let pieces = self.pieces.iter().map(|piece| u64::from(piece.records));
         self.base.records + pieces.sum::<u64>() + self.later.records
+    }
+
+    /// The size of its records in the archive, or more.
+    pub fn bytes(&self) -> u64 {
+        let pieces = self.pieces.iter().map(|piece| piece.extent.length.into());
+        pieces.fold(
+            self.base.bytes.saturating_add(self.later.bytes),
+            u64::saturating_add,
+        )
+    }
+
+    /// About the memory that it takes to read one of its files.
+    pub fn largest_file(&self) -> u64 {
+        let pieces = self.pieces.iter().map(|piece| piece.extent.length.into());
+        pieces.fold(
+            largest_file(&self.base).max(largest_file(&self.later)),
+            u64::max,
+        )
     }
 
     /// The offsets that the broker refused to read for the restore point, and nobody has saved since.
@@ -121,6 +161,10 @@ impl History {
             return Ok(false);
         };
         let (mut first, mut last, mut records) = (chunk.first, chunk.last, chunk.records);
+        if first.offset >= next && first.timestamp > until {
+            self.closed = true;
+            return Ok(true);
+        }
         if first.offset < next || chunk.newest > until {
             let all = entry.records(archive, extent).await?;
             let all = all.iter().map(RecordId::from);
@@ -135,16 +179,35 @@ impl History {
             };
             (first, last, records) = (*ends.0, *ends.1, new.len().try_into()?);
         }
+        self.push(position.zip(chunk.extent), (first, last), records);
+        Ok(true)
+    }
+
+    /// Adds a whole chunk for which [`Self::append`] has failed, because its file is damaged.
+    pub(super) fn append_unread(&mut self, position: Option<u32>, chunk: &Chunk, until: i64) {
+        self.push(
+            position.zip(chunk.extent),
+            (chunk.first, chunk.last),
+            chunk.records,
+        );
+        self.closed = chunk.newest > until;
+    }
+
+    fn push(
+        &mut self,
+        place: Option<(u32, Extent)>,
+        (first, last): (RecordId, RecordId),
+        records: u32,
+    ) {
         // A record within a gap: the rebuilt volume was not used, and the old broker goes on.
         self.gaps.retain(|gap| gap.end <= first.offset);
         (self.last, self.end) = (Some(last), last.next());
-        self.pieces.extend(position.map(|entry| Piece {
+        self.pieces.extend(place.map(|(entry, extent)| Piece {
             entry,
             extent,
             records,
             next: last.next(),
         }));
-        Ok(true)
     }
 
     /// Ends the history if the restore point has a record after `until`.
@@ -165,10 +228,10 @@ impl History {
         &mut self,
         archive: &Archive,
         of: (&str, u32),
-        next: Self,
+        next: &Self,
         until: i64,
     ) -> Result<()> {
-        let mut later = next.base;
+        let mut later = next.base.clone();
         if self.closed || !self.is_continued_by(archive, of, &later).await? {
             return Ok(());
         }
@@ -189,7 +252,7 @@ impl History {
             (self.later, self.end) = (later, end);
             self.gaps.retain(|gap| gap.end <= from);
             self.gaps
-                .extend(next.gaps.into_iter().filter(|gap| gap.end > from));
+                .extend(next.gaps.iter().filter(|gap| gap.end > from).cloned());
         }
         Ok(())
     }
@@ -208,7 +271,11 @@ impl History {
             .iter()
             .find(|file| (file.from..file.next).contains(&last.offset))
         {
-            for block in archive.read(of, later.epoch, file).await? {
+            let Some(blocks) = intact(archive.read(of, later.epoch, file).await)? else {
+                // Without its records, only the epoch shows that no loss lies in between.
+                return Ok(later.epoch == self.base.epoch);
+            };
+            for block in blocks {
                 if block?.iter().any(|record| last.contradicts(record.into())) {
                     return Ok(false);
                 }
@@ -230,8 +297,10 @@ impl History {
             narrow(archive, of, part, self.start..self.end).await?;
         }
         self.pieces.retain(|piece| piece.next > self.start);
-        if !self.pieces.is_empty() {
-            self.pieces[0].records = self.read(archive, entries, 0).await?.len().try_into()?;
+        if !self.pieces.is_empty()
+            && let Some(first) = intact(self.read(archive, entries, 0).await)?
+        {
+            self.pieces[0].records = first.len().try_into()?;
         }
         Ok(())
     }
@@ -242,8 +311,28 @@ impl History {
         entries: &[Entry],
         piece: usize,
     ) -> Result<Vec<Record>> {
-        let (Piece { entry, extent, .. }, offsets) = (self.pieces[piece], self.offsets(piece));
-        let mut records = entries[entry as usize].records(archive, extent).await?;
+        let Piece {
+            entry,
+            extent,
+            records,
+            ..
+        } = self.pieces[piece];
+        if records == 0 {
+            return Ok(Vec::new());
+        }
+        self.unpack(
+            piece,
+            &entries[entry as usize]
+                .fetch_extent(archive, extent)
+                .await?,
+        )
+    }
+
+    pub(super) fn unpack(&self, piece: usize, content: &Content) -> Result<Vec<Record>> {
+        let (mut records, offsets) = (
+            content.records(self.pieces[piece].extent)?,
+            self.offsets(piece),
+        );
         records.retain(|record| offsets.contains(&record.offset));
         Ok(records)
     }
@@ -261,7 +350,7 @@ async fn narrow(
         (part.start, part.end) = (start, end);
         part.files
             .retain(|file| file.next.min(end) > file.from.max(start));
-        part.records = archive.before(of, part, end).await?;
+        part.records = intact(archive.before(of, part, end).await)?.unwrap_or(part.records);
     }
     Ok(())
 }
@@ -282,7 +371,12 @@ async fn end_at(
         .count();
     for file in &part.files[earlier.saturating_sub(1)..] {
         let mut end = file.from.max(part.start);
-        for block in archive.read(of, part.epoch, file).await? {
+        let blocks = intact(archive.read(of, part.epoch, file).await)?;
+        if blocks.is_none() && file.timestamp > until {
+            // The wanted time may lie anywhere in this file, so the restore needs it.
+            return Ok(Some(file.next));
+        }
+        for block in blocks.into_iter().flatten() {
             for record in block?.iter().filter(|record| record.offset >= part.start) {
                 if record.timestamp > until {
                     return Ok(Some(end));

@@ -1,26 +1,36 @@
 //! Finds the restore points and the files of the journal that make up a state.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 
 use anyhow::Result;
 use chrono::{DateTime, Duration, Utc};
-use futures::StreamExt;
+use futures::{StreamExt, TryStreamExt};
 
 use super::history::History;
-use super::replay::State;
-use crate::archive::journal::{self, Change, Entry};
+use super::replay::{Base, State};
+use crate::archive::journal::{self, Change, Entry, Folders, Span};
 use crate::archive::manifest::Manifest;
-use crate::archive::{Archive, Damaged};
+use crate::archive::{Archive, BYTES_AHEAD, Damaged, ahead};
 use crate::format::point;
 
 /// The journal is read this far beyond the wanted time: the broker dates a record before it
 /// acknowledges it, and by its own clock.
 const CLOCK_SKEW: Duration = Duration::minutes(1);
 
+/// What a state is loaded for.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Purpose {
+    /// A backup continues it, and need not know where each record is.
+    Backup,
+    Restore,
+    /// A restore for which no intact file has some records of the journal.
+    RestoreWithDamage,
+}
+
 impl State {
     /// The newest state, for a run that continues it. Damage is left out, so that it is saved again.
     pub async fn newest(archive: &Archive) -> Result<Self> {
-        Ok(Self::load(archive, None, false).await?.0)
+        Ok(Self::load(archive, None, Purpose::Backup).await?.0)
     }
 
     /// Only the records in these files, without a restore point before them.
@@ -50,16 +60,17 @@ impl State {
         Ok(state)
     }
 
-    /// Also returns the files that were replayed. Only a `readable` state notes where each record is.
+    /// Also returns the files that were replayed.
     pub(super) async fn load(
         archive: &Archive,
         wanted: Option<DateTime<Utc>>,
-        readable: bool,
+        purpose: Purpose,
     ) -> Result<(Self, Vec<Entry>)> {
         let archive = &archive.pin().await?;
         let mut names = archive.points().await?;
+        let mut lists_all = false;
         loop {
-            let loaded = Self::load_from(archive, &names, wanted, readable).await;
+            let loaded = Self::load_from(archive, &names, wanted, purpose, &mut lists_all).await;
             // A backup that ended meanwhile may have compacted the journal while it was read.
             let now = archive.points().await?;
             if now == names
@@ -71,45 +82,60 @@ impl State {
         }
     }
 
-    /// `None`: the journal changed while it was read.
+    /// `None`: it must be repeated, because the journal has changed, or because `lists_all` is now set.
     async fn load_from(
         archive: &Archive,
         names: &[String],
         wanted: Option<DateTime<Utc>>,
-        readable: bool,
+        purpose: Purpose,
+        lists_all: &mut bool,
     ) -> Result<Option<(Self, Vec<Entry>)>> {
-        let (before, after) = match wanted {
-            Some(wanted) => names.split_at(began_until(archive, names, wanted).await?),
-            None => (names, &[][..]),
+        let before = match wanted {
+            Some(wanted) => began_until(archive, names, wanted).await?,
+            None => names.len(),
         };
-        let mut state = Self::of_points(archive, before.iter().rev()).await?;
-        let next = Self::of_points(archive, after.iter()).await?;
+        let mut state = Self::of_last_points(archive, &names[..before]).await?;
+        let next = Self::of_next_points(archive, names, before).await?;
         state.wanted = wanted;
+        state.keeps_damaged = purpose == Purpose::RestoreWithDamage;
+        let mut cuts = Vec::new();
         for (of, history) in state.partitions_mut() {
             if history.base.error.is_some() {
                 history.end = history.next();
             }
             if let Some(wanted) = wanted {
-                history.cut(archive, of, wanted.timestamp_millis()).await?;
+                cuts.push((
+                    history.largest_file(),
+                    history.cut(archive, of, wanted.timestamp_millis()),
+                ));
             }
         }
+        ahead(BYTES_AHEAD, cuts.into_iter())
+            .try_collect::<()>()
+            .await?;
         if !next.bases.is_empty() {
             let choices = next.bases.iter().map(|base| base.notes.choice.clone());
             state.next_points = Some((next.newest, choices.collect()));
         }
-        let is_before_next = |entry: &Entry| entry.first <= next.newest || !next.covers(entry);
-        let entries =
-            journal::list(archive, |entry| state.lacks(entry) && is_before_next(entry)).await?;
-        state.replay(archive, &entries, readable).await?;
+        let entries = state.list_journal(archive, &next, *lists_all).await?;
+        let reaches_next =
+            next.newest <= state.newest || entries.iter().any(|it| it.last >= next.newest);
+        state
+            .replay(archive, &entries, purpose != Purpose::Backup)
+            .await?;
+        // A merge that did not know the restore point has put the steps after it into a file that begins earlier.
+        if (state.broken.is_some() || !reaches_next) && purpose != Purpose::Backup && !*lists_all {
+            *lists_all = true;
+            return Ok(None);
+        }
         // A listing can miss files that are written or merged meanwhile, which would look like damage.
         if state.broken.is_some() || !next.bases.is_empty() {
-            let was_due = |entry: &Entry| {
-                is_before_next(entry) && entry.first <= state.newest.max(next.newest)
-            };
-            if journal::list(archive, |entry| state.lacks(entry) && was_due(entry))
-                .await?
+            let again = state.list_journal(archive, &next, *lists_all).await?;
+            let was_due = |entry: &&Entry| entry.first <= state.newest.max(next.newest);
+            if again
                 .iter()
-                .ne(entries.iter().filter(|entry| was_due(entry)))
+                .filter(was_due)
+                .ne(entries.iter().filter(was_due))
             {
                 return Ok(None);
             }
@@ -121,49 +147,52 @@ impl State {
         Ok(Some((state, entries)))
     }
 
-    /// The first of these restore points. If it leaves topics out, also the first of each other
-    /// schedule.
-    async fn of_points(archive: &Archive, names: impl Iterator<Item = &String>) -> Result<Self> {
-        let (mut state, mut schedules) = (Self::default(), HashSet::new());
-        for name in names {
-            let manifest = match Manifest::read(archive, name).await {
-                Err(error) if error.is::<Damaged>() => {
-                    if state.bases.is_empty() {
-                        state.damaged_point.get_or_insert(error.to_string());
-                    }
-                    continue;
-                }
-                manifest => manifest?,
+    /// The files of the journal between the restore points of this state and the `next` ones.
+    async fn list_journal(
+        &self,
+        archive: &Archive,
+        next: &Self,
+        lists_all: bool,
+    ) -> Result<Vec<Entry>> {
+        let span = |backup: Option<&str>| -> Span {
+            // A backup merges its journal up to its own restore points. So a file can begin before the point of
+            // another backup, and end after it, unless that point is the newest.
+            let is_boundary = |base: &&Base| {
+                base.notes.backup.as_deref() == backup
+                    || next.bases.is_empty() && self.damaged_point.is_none()
             };
-            if manifest.legacy && !state.bases.is_empty() {
-                break;
+            let base = self
+                .base_for(backup)
+                .filter(is_boundary)
+                .filter(|_| !lists_all);
+            let span = base.map_or(journal::ALL, |base| journal::after(base.notes.journal));
+            if next.covers(backup) {
+                *span.start()..=next.newest
+            } else {
+                span
             }
-            if schedules.insert(manifest.notes.backup.clone()) {
-                let has_all = manifest.notes.choice.is_everything();
-                state.add_point(manifest);
-                if has_all {
-                    break;
-                }
-            }
-        }
-        Ok(state)
+        };
+        let is_new = |entry: &Entry| {
+            let base = self.base_for(entry.backup.as_deref());
+            base.is_none_or(|base| entry.last > base.notes.journal)
+        };
+        Folders::all(archive).await?.list(span, is_new).await
     }
 
-    /// Whether one of the restore points has chosen all topics that a file may hold.
-    fn covers(&self, entry: &Entry) -> bool {
+    /// Whether one of the restore points has chosen all topics that the journal of a backup may hold.
+    fn covers(&self, backup: Option<&str>) -> bool {
         self.bases
             .iter()
-            .any(|base| base.notes.backup == entry.backup || base.notes.choice.is_everything())
+            .any(|base| base.notes.backup.as_deref() == backup || base.notes.choice.is_everything())
     }
 
-    /// Whether a file may hold something that the restore points do not.
-    fn lacks(&self, entry: &Entry) -> bool {
+    /// The restore point after which the journal of a backup may hold something new.
+    fn base_for(&self, backup: Option<&str>) -> Option<&Base> {
         let own = self
             .bases
             .iter()
-            .find(|base| base.notes.backup == entry.backup);
+            .find(|base| base.notes.backup.as_deref() == backup);
         own.or(self.bases.last())
-            .is_none_or(|base| entry.last > base.notes.journal)
     }
 
     async fn replay(&mut self, archive: &Archive, entries: &[Entry], readable: bool) -> Result<()> {
@@ -215,25 +244,34 @@ impl State {
         wanted: DateTime<Utc>,
     ) -> Result<()> {
         let held_since = next.bases.iter().filter_map(|it| it.notes.held_since).min();
-        for (name, later) in next.topics {
+        let mut known = HashMap::new();
+        for (name, later) in &next.topics {
             let topic = self.topics.entry(name.clone()).or_default();
-            let known = topic.partitions.len();
-            if known == 0 {
-                topic.config = later.config;
+            let count = topic.partitions.len();
+            if count == 0 {
+                topic.config.clone_from(&later.config);
             }
             topic
                 .partitions
-                .resize_with(known.max(later.partitions.len()), History::default);
-            for ((number, history), later) in (0..).zip(&mut topic.partitions).zip(later.partitions)
-            {
-                history
-                    .continue_with(archive, (&name, number), later, wanted.timestamp_millis())
-                    .await?;
+                .resize_with(count.max(later.partitions.len()), History::default);
+            known.insert(name, count);
+        }
+        let mut jobs = Vec::new();
+        for (of, history) in self.partitions_mut() {
+            if let Some(later) = next.partition(of) {
+                let job = history.continue_with(archive, of, later, wanted.timestamp_millis());
+                jobs.push((later.largest_file(), job));
             }
+        }
+        ahead(BYTES_AHEAD, jobs.into_iter())
+            .try_collect::<()>()
+            .await?;
+        for (name, topic) in &mut self.topics {
             // Only a record shows that a partition existed at the wanted time.
-            if topic.partitions[known..]
-                .iter()
-                .all(|history| history.records() == 0)
+            if let Some(&known) = known.get(name)
+                && topic.partitions[known..]
+                    .iter()
+                    .all(|history| history.records() == 0)
             {
                 topic.partitions.truncate(known);
             }

@@ -15,7 +15,7 @@ use rivven_fsm::connect::topics::is_checkpoint;
 use super::replay::State;
 use crate::archive::manifest::Manifest;
 use crate::archive::owner::Identity;
-use crate::archive::{Archive, BARRIER, point_path};
+use crate::archive::{Archive, BARRIER, if_allowed, point_path};
 use crate::broker::Broker;
 use crate::broker::live::{self, Live, is_compacted};
 use crate::failure::one_line;
@@ -50,28 +50,28 @@ impl Markers {
             .any(|marker| (from..to).contains(&marker.as_str()))
     }
 
-    /// Protects a restore point if the next of the `later` ones shows a loss, and says whether it did.
-    /// Earlier releases wrote no markers.
+    /// Protects a restore point if the next intact one shows a loss, and says whether it did. Earlier
+    /// releases wrote no markers.
     pub(crate) async fn detect(
         &self,
         archive: &Archive,
         point: &str,
-        later: &[String],
+        before: Option<&Manifest>,
+        after: Option<&Manifest>,
     ) -> Result<bool> {
         if self.has(point, CONFIRMED) {
             return Ok(false);
         }
-        let before = archive.read_intact_point(point).await?;
-        let (Some(before), Some(after)) = (before, first_intact(archive, later).await?) else {
+        let (Some(before), Some(after)) = (before, after) else {
             return Ok(false);
         };
         // Its run has looked for a loss itself. Of two concurrent runs, the later may have less.
         if !after.legacy {
             return Ok(false);
         }
-        let after = after.point;
+        let after = &after.point;
         // A later backup may have chosen other topics, so only one without any shows that all are gone.
-        let Some(loss) = compare(&before, &after, |_| !after.topics.is_empty()) else {
+        let Some(loss) = compare(&before.point, after, |_| !after.topics.is_empty()) else {
             return Ok(false);
         };
         mark(archive, point, LOST, &loss).await?;
@@ -82,7 +82,10 @@ impl Markers {
     pub(crate) async fn delete(&self, archive: &Archive, point: &str) -> Result<()> {
         for marker in [LOST, CONFIRMED] {
             if self.has(point, marker) {
-                archive.delete(&path(point, marker)).await?;
+                // A confirmation is younger than its restore point, and may still be locked.
+                if !if_allowed(archive.delete(&path(point, marker)).await)? {
+                    break;
+                }
             }
         }
         Ok(())
@@ -92,6 +95,9 @@ impl Markers {
 /// The restore points whose loss nobody has confirmed, the oldest first.
 pub async fn protected(archive: &Archive) -> Result<Vec<String>> {
     let markers = Markers::read(archive).await?;
+    if markers.0.is_empty() {
+        return Ok(Vec::new());
+    }
     let mut points = archive.points().await?;
     points.retain(|point| markers.protects(point));
     Ok(points)
@@ -290,15 +296,6 @@ fn with_records(point: &Point) -> impl Iterator<Item = (&str, u32, &Partition)> 
     point
         .partitions()
         .filter(|(topic, _, partition)| partition.records > 0 && !canary::is_reserved(topic))
-}
-
-async fn first_intact(archive: &Archive, names: &[String]) -> Result<Option<Manifest>> {
-    for name in names {
-        if let Some(point) = Manifest::read_intact(archive, name).await? {
-            return Ok(Some(point));
-        }
-    }
-    Ok(None)
 }
 
 /// The text is for people who find the file.

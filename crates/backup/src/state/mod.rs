@@ -1,6 +1,8 @@
 //! What an archive knows of the broker at one time: a restore point, and the journal after it.
 
+mod bases;
 pub(crate) mod changes;
+mod damage;
 mod history;
 mod load;
 pub mod loss;
@@ -9,5 +11,5 @@ mod replay;
 mod unpack;
 
 pub(crate) use history::History;
-pub(crate) use read::{Moment, Restorable};
+pub(crate) use read::{Moment, PARTITION_AHEAD, Restorable};
 pub(crate) use replay::State;

@@ -1,21 +1,29 @@
 //! Reads the records of a state.
 
+use std::collections::BTreeSet;
+use std::ops::Range;
+
 use anyhow::{Context, Result, bail, ensure};
 use chrono::{DateTime, Utc};
 use futures::stream::BoxStream;
-use futures::{StreamExt, TryStreamExt, stream};
+use futures::{StreamExt, TryFutureExt, TryStreamExt, stream};
 
 use super::history::History;
+use super::load::Purpose;
 use super::replay::{Base, SavedTopic, State};
 use super::unpack::{Convert, Unpacker};
-use crate::archive::Archive;
 use crate::archive::journal::{self, Entry, Step};
 use crate::archive::manifest::Manifest;
+use crate::archive::missed::Missed;
 use crate::archive::superseded::Superseded;
+use crate::archive::{Archive, BYTES_AHEAD, Harm, ahead};
 use crate::failure::Blocked;
 use crate::format::Record;
 use crate::format::point::{Partition, Point, Topic, rfc3339};
 use crate::format::topics::Chosen;
+
+/// The reader of one partition fetches so many bytes ahead. Several such readers run at a time.
+pub(crate) const PARTITION_AHEAD: u64 = 2 << 20;
 
 /// Which state is restored.
 #[derive(Clone, Copy, PartialEq, Eq, serde::Serialize)]
@@ -30,13 +38,30 @@ pub(crate) enum Moment<'a> {
     UntilWithExpired(DateTime<Utc>),
 }
 
+/// The files that a restore leaves out.
+#[derive(Default)]
+pub(crate) struct Unreadable {
+    pub paths: BTreeSet<String>,
+    /// Their offsets. A file of the journal can have several partitions.
+    pub missed: Vec<Missed>,
+}
+
+impl Unreadable {
+    pub(super) fn add(&mut self, of: (&str, u32), offsets: Range<u64>, path: String, harm: Harm) {
+        self.missed
+            .push(Missed::damaged(of, offsets, format!("{path} {harm}")));
+        self.paths.insert(path);
+    }
+}
+
 /// A complete state whose records can be read.
 pub(crate) struct Restorable {
     /// The restore point that it builds on.
     pub name: String,
     pub state: State,
-    archive: Archive,
-    entries: Vec<Entry>,
+    pub passed: Unreadable,
+    pub(super) archive: Archive,
+    pub(super) entries: Vec<Entry>,
 }
 
 impl Restorable {
@@ -48,9 +73,9 @@ impl Restorable {
                 (state, Vec::new())
             }
             Moment::Until(time) | Moment::UntilWithExpired(time) => {
-                State::load(archive, Some(time), true).await?
+                replay(archive, Some(time)).await?
             }
-            Moment::Newest | Moment::NewestWithExpired => State::load(archive, None, true).await?,
+            Moment::Newest | Moment::NewestWithExpired => replay(archive, None).await?,
         };
         if let Some(why) = &state.damaged_point {
             bail!(
@@ -75,6 +100,7 @@ impl Restorable {
             );
             oldest
         };
+        let mut trims = Vec::new();
         for (of, history) in state.partitions_mut() {
             if matches!(
                 moment,
@@ -86,11 +112,15 @@ impl Restorable {
             if history.base.error.is_some() && !history.closed {
                 history.end = history.end.max(history.base.end);
             }
-            history.trim(archive, of, &entries).await?;
+            trims.push((history.largest_file(), history.trim(archive, of, &entries)));
         }
+        ahead(BYTES_AHEAD, trims.into_iter())
+            .try_collect::<()>()
+            .await?;
         Ok(Self {
             name,
             state,
+            passed: Unreadable::default(),
             archive: archive.clone(),
             entries,
         })
@@ -128,6 +158,7 @@ impl Restorable {
         Ok(Self {
             name,
             state,
+            passed: Unreadable::default(),
             archive: archive.clone(),
             entries,
         })
@@ -153,6 +184,7 @@ impl Restorable {
         Self {
             name: point.to_owned(),
             state,
+            passed: Unreadable::default(),
             archive: archive.clone(),
             entries: Vec::new(),
         }
@@ -171,6 +203,7 @@ impl Restorable {
     /// Topics, bounds, numbers of records and groups, without files.
     pub fn outline(&self) -> Point {
         let partition = |history: &History| Partition {
+            epoch: history.base.epoch,
             start: history.start,
             end: history.end,
             records: history.records(),
@@ -218,24 +251,34 @@ impl Restorable {
             .with_context(|| format!("{}/{} is not saved", of.0, of.1))
     }
 
-    /// The records of one partition after the first `skip`. Holds one file in memory at a time.
+    /// The records of one partition after the first `skip`. Holds one large file in memory at a time.
     pub fn records<'a>(
         &'a self,
         of: (&'a str, u32),
         skip: u64,
     ) -> Result<BoxStream<'a, Result<Vec<Record>>>> {
         let (archive, history) = (&self.archive, self.history(of)?);
-        let pieces = stream::iter(0..history.pieces.len())
-            .then(|piece| history.read(archive, &self.entries, piece));
+        let needed = (0..history.pieces.len()).filter(|index| history.pieces[*index].records > 0);
+        let reads = needed.map(move |index| {
+            let piece = history.pieces[index];
+            let entry = &self.entries[piece.entry as usize];
+            let read = entry.fetch_extent(archive, piece.extent);
+            (
+                entry.fetched_bytes(piece.extent),
+                read.map_ok(move |content| (index, content)),
+            )
+        });
+        let pieces = ahead(PARTITION_AHEAD, reads)
+            .map(|read| read.and_then(|(index, content)| history.unpack(index, &content)));
         let mut left = usize::try_from(skip.saturating_sub(history.base.records))?;
         let rest = pieces
-            .chain(archive.records_ahead(of, &history.later, 0, 1))
+            .chain(archive.records_ahead(of, &history.later, 0, PARTITION_AHEAD))
             .map_ok(move |mut block| {
                 left -= block.drain(..left.min(block.len())).count();
                 block
             });
         Ok(archive
-            .records_ahead(of, &history.base, skip, 1)
+            .records_ahead(of, &history.base, skip, PARTITION_AHEAD)
             .chain(rest)
             .boxed())
     }
@@ -256,17 +299,7 @@ impl Restorable {
         self.for_each_file(partitions, |history| &history.base, &mut unpacker)
             .await?;
 
-        let mut is_used = vec![false; self.entries.len()];
-        for piece in histories.iter().flat_map(|history| &history.pieces) {
-            is_used[piece.entry as usize] = true;
-        }
-        let used = self
-            .entries
-            .iter()
-            .cloned()
-            .enumerate()
-            .filter(|(position, _)| is_used[*position]);
-        let (positions, entries): (Vec<_>, Vec<_>) = used.unzip();
+        let (positions, entries) = self.entries_of(&histories);
         let mut files = stream::iter(positions).zip(journal::contents(&self.archive, &entries));
         let mut done = vec![0; histories.len()];
         while let Some((position, content)) = files.next().await {
@@ -275,10 +308,12 @@ impl Restorable {
                 while let Some(piece) = history
                     .pieces
                     .get(*done)
-                    .filter(|piece| piece.entry as usize == position)
+                    .filter(|piece| piece.entry as usize <= position)
                 {
-                    let blocks = content.avro(piece.extent)?;
-                    unpacker.add(index, history.offsets(*done), blocks).await?;
+                    if piece.records > 0 {
+                        let blocks = content.avro(piece.extent)?;
+                        unpacker.add(index, history.offsets(*done), blocks).await?;
+                    }
                     *done += 1;
                 }
             }
@@ -286,6 +321,21 @@ impl Restorable {
         self.for_each_file(partitions, |history| &history.later, &mut unpacker)
             .await?;
         unpacker.pass_on(0).await
+    }
+
+    /// The files of the journal with records of these partitions, and their positions.
+    pub(super) fn entries_of(&self, histories: &[&History]) -> (Vec<usize>, Vec<Entry>) {
+        let mut is_used = vec![false; self.entries.len()];
+        for piece in histories.iter().flat_map(|history| &history.pieces) {
+            is_used[piece.entry as usize] |= piece.records > 0;
+        }
+        let used = self
+            .entries
+            .iter()
+            .cloned()
+            .enumerate()
+            .filter(|(position, _)| is_used[*position]);
+        used.unzip()
     }
 
     async fn for_each_file<T: Send + 'static>(
@@ -322,4 +372,14 @@ impl Restorable {
         }
         Ok(count)
     }
+}
+
+/// Prefers intact copies of damaged records, which a second follower or the next restore point may have.
+async fn replay(archive: &Archive, wanted: Option<DateTime<Utc>>) -> Result<(State, Vec<Entry>)> {
+    let loaded = State::load(archive, wanted, Purpose::Restore).await?;
+    if loaded.0.hole().is_none() {
+        return Ok(loaded);
+    }
+    drop(loaded);
+    State::load(archive, wanted, Purpose::RestoreWithDamage).await
 }

@@ -9,7 +9,7 @@ use rivven_fsm::connect::topics::is_checkpoint;
 
 use super::history::History;
 use crate::archive::journal::{Change, Chunk, Entry, Stamp, Step};
-use crate::archive::manifest::{Manifest, Notes};
+use crate::archive::manifest::{Manifest, Notes, Schedules};
 use crate::archive::missed::Missed;
 use crate::archive::{Archive, intact};
 use crate::format::point::{self, Groups};
@@ -67,6 +67,10 @@ pub(crate) struct State {
     /// How far the journal was at the restore points after that time, and which topics they chose.
     /// Later files count for the other topics only.
     pub(super) next_points: Option<(Stamp, Vec<Selection>)>,
+    /// Set if no schedule saves all topics.
+    pub(super) schedules: Option<Schedules>,
+    /// Records of the journal count even if they cannot be read, so that a person can confirm their loss.
+    pub(super) keeps_damaged: bool,
 }
 
 impl State {
@@ -116,6 +120,7 @@ impl State {
             partition: of.1,
             offsets,
             since: self.until_of(of.0).unwrap_or_default(),
+            damage: None,
         })
     }
 
@@ -148,6 +153,11 @@ impl State {
     pub fn successor(&self, notes: Notes) -> Manifest {
         let mut manifest = Manifest::new(Notes {
             journal: self.newest,
+            schedules: self
+                .schedules
+                .clone()
+                .filter(|_| !notes.choice.is_everything()),
+            rotation: self.bases.first().and_then(|base| base.notes.rotation),
             ..notes
         });
         if let Some(base) = self.bases.first()
@@ -308,7 +318,7 @@ impl State {
         chunk: &Chunk,
         step: &Step,
     ) -> Result<()> {
-        let limit = self.limit();
+        let (limit, keeps_damaged) = (self.limit(), self.keeps_damaged);
         // An upload may arrive after a restore point that shows a new epoch.
         let is_outdated = self
             .base_of(topic)
@@ -317,7 +327,10 @@ impl State {
         let Some(history) = self.open(topic, chunk.partition) else {
             return Ok(());
         };
-        if intact(history.append(archive, file, chunk, limit).await)? != Some(true) && is_needed {
+        let appended = intact(history.append(archive, file, chunk, limit).await)?;
+        if appended.is_none() && keeps_damaged && is_needed {
+            history.append_unread(file.1, chunk, limit);
+        } else if appended != Some(true) && is_needed {
             let expected = if chunk.first.timestamp > limit {
                 chunk.from
             } else {

@@ -4,12 +4,13 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result, bail, ensure};
 use base64::prelude::{BASE64_STANDARD, Engine};
-use object_store::ObjectStore;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
 use object_store::azure::MicrosoftAzureBuilder;
 use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey, ServiceAccountKey};
+use object_store::list::PaginatedListStore;
+use object_store::{ObjectStore, RetryConfig};
 use rivven_bucket::text::{is_name, is_true, is_url, trim};
-use rivven_bucket::{Remedies, retries};
+use rivven_bucket::{Options, Remedies, patient_retries, retries};
 use serde_json::Value;
 use url::Url;
 
@@ -23,7 +24,48 @@ const REMEDIES: Remedies = Remedies {
     region: "set AWS_REGION and AWS_ENDPOINT_URL for that region",
 };
 
-pub(super) fn s3(url: &Url, variables: &Variables) -> Result<Arc<dyn ObjectStore>> {
+/// How long a command waits for a bucket that is unavailable or slow.
+#[derive(Clone, Copy)]
+pub(crate) enum Patience {
+    /// For a command whose next attempt continues its work.
+    Seconds,
+    /// For a command that would lose its work, or that lists the whole journal.
+    Minutes,
+}
+
+impl Patience {
+    fn retries(self) -> RetryConfig {
+        match self {
+            Self::Seconds => retries(),
+            Self::Minutes => patient_retries(),
+        }
+    }
+
+    fn options(self) -> Options {
+        let options = Options::from(&REMEDIES);
+        match self {
+            Self::Seconds => options,
+            Self::Minutes => options.patient(),
+        }
+    }
+}
+
+pub(super) struct Client {
+    pub store: Arc<dyn ObjectStore>,
+    pub pages: Option<Arc<dyn PaginatedListStore>>,
+}
+
+impl Client {
+    fn new(store: impl ObjectStore + PaginatedListStore) -> Self {
+        let store = Arc::new(store);
+        Self {
+            store: store.clone(),
+            pages: Some(store),
+        }
+    }
+}
+
+pub(super) fn s3(url: &Url, variables: &Variables, patience: Patience) -> Result<Client> {
     const ECS_PATH: &str = "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI";
     const AGENT_URL: &str = "AWS_CONTAINER_CREDENTIALS_FULL_URI";
     const AGENT_TOKEN: &str = "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE";
@@ -76,7 +118,7 @@ pub(super) fn s3(url: &Url, variables: &Variables) -> Result<Arc<dyn ObjectStore
     let mut builder = AmazonS3Builder::new()
         .with_url(url.as_str())
         .with_client_options(settings.client_options()?)
-        .with_retry(retries());
+        .with_retry(patience.retries());
     if region.starts_with("cn-") {
         let sts = format!("https://sts.{region}.amazonaws.com.cn");
         builder = builder.with_config(AmazonS3ConfigKey::StsEndpoint, sts);
@@ -85,8 +127,18 @@ pub(super) fn s3(url: &Url, variables: &Variables) -> Result<Arc<dyn ObjectStore
     let builder = settings
         .apply(builder, AmazonS3Builder::with_config)
         .with_disable_bulk_delete(true);
-    let store = rivven_bucket::s3(builder, url.host_str().unwrap_or_default(), &REMEDIES);
-    Ok(Arc::new(store.map_err(|error| settings.invalid(error))?))
+    let express = builder.get_config_value(&AmazonS3ConfigKey::S3Express);
+    let store = rivven_bucket::s3(
+        builder,
+        url.host_str().unwrap_or_default(),
+        patience.options(),
+    );
+    let mut client = Client::new(store.map_err(|error| settings.invalid(error))?);
+    // Directory buckets list only whole folders.
+    if express.is_some_and(|it| is_true(&it)) {
+        client.pages = None;
+    }
+    Ok(client)
 }
 
 /// Each holds a key file's content or path. The first that is set counts.
@@ -96,13 +148,13 @@ const GOOGLE_KEYS: [&str; 3] = [
     "GOOGLE_APPLICATION_CREDENTIALS",
 ];
 
-pub(super) fn google(url: &Url, variables: &Variables) -> Result<Arc<dyn ObjectStore>> {
+pub(super) fn google(url: &Url, variables: &Variables, patience: Patience) -> Result<Client> {
     let mut settings = Settings::read("GOOGLE_", variables)?;
     settings.base_urls(&["GOOGLE_BASE_URL"])?;
     let mut builder = GoogleCloudStorageBuilder::new()
         .with_url(url.as_str())
         .with_client_options(settings.client_options()?.with_allow_http(true))
-        .with_retry(retries());
+        .with_retry(patience.retries());
     if let Some(name) = GOOGLE_KEYS.into_iter().find(|name| settings.has(name)) {
         let (key, value) = google_key(&mut settings, name)?;
         builder = builder.with_config(key, value);
@@ -126,8 +178,8 @@ pub(super) fn google(url: &Url, variables: &Variables) -> Result<Arc<dyn ObjectS
         }
     }
     let builder = settings.apply(builder, GoogleCloudStorageBuilder::with_config);
-    let store = rivven_bucket::google(builder, &REMEDIES);
-    Ok(Arc::new(store.map_err(|error| settings.invalid(error))?))
+    let store = rivven_bucket::google(builder, patience.options());
+    Ok(Client::new(store.map_err(|error| settings.invalid(error))?))
 }
 
 /// Checks the key file in this variable, because the errors of its parsers would quote from it.
@@ -170,7 +222,7 @@ fn google_key(
     Ok((GoogleConfigKey::ServiceAccountKey, key.to_string()))
 }
 
-pub(super) fn azure(url: &Url, variables: &Variables) -> Result<Arc<dyn ObjectStore>> {
+pub(super) fn azure(url: &Url, variables: &Variables, patience: Patience) -> Result<Client> {
     const ACCOUNT: &str = "AZURE_STORAGE_ACCOUNT_NAME";
     const KEY: &str = "AZURE_STORAGE_ACCOUNT_KEY";
     const TOKEN_FILE: &str = "AZURE_FEDERATED_TOKEN_FILE";
@@ -218,8 +270,8 @@ pub(super) fn azure(url: &Url, variables: &Variables) -> Result<Arc<dyn ObjectSt
     let builder = MicrosoftAzureBuilder::new()
         .with_url(url.as_str())
         .with_client_options(settings.client_options()?)
-        .with_retry(retries());
+        .with_retry(patience.retries());
     let builder = settings.apply(builder, MicrosoftAzureBuilder::with_config);
-    let store = rivven_bucket::azure(builder, &REMEDIES);
-    Ok(Arc::new(store.map_err(|error| settings.invalid(error))?))
+    let store = rivven_bucket::azure(builder, patience.options());
+    Ok(Client::new(store.map_err(|error| settings.invalid(error))?))
 }

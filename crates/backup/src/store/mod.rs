@@ -12,16 +12,20 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result, bail, ensure};
 use object_store::ObjectStore;
+use object_store::list::PaginatedListStore;
 use object_store::path::Path;
-pub(crate) use rivven_bucket::plain;
+pub(crate) use rivven_bucket::{Fault, plain};
 use url::Url;
 
 use self::bucket::Bucket;
+pub(crate) use self::clouds::Patience;
 use self::folder::Folder;
 
 /// A store, and the path of an archive in it.
 pub(crate) struct Location {
     pub store: Arc<dyn ObjectStore>,
+    /// The same store, if it can list files by the beginning of their names.
+    pub pages: Option<Arc<dyn PaginatedListStore>>,
     pub root: Path,
     pub url: String,
     pub folder: Option<PathBuf>,
@@ -31,11 +35,13 @@ pub(crate) struct Location {
 pub(crate) fn open(
     place: &str,
     variables: impl IntoIterator<Item = (String, String)>,
+    patience: Patience,
 ) -> Result<Location> {
     let Some((scheme, rest)) = place.split_once("://") else {
         let folder = path::absolute(place).with_context(|| format!("{place:?} is no folder"))?;
         return Ok(Location {
             store: Arc::new(Folder::new()),
+            pages: None,
             root: Path::from_absolute_path(&folder)?,
             url: place.trim_end_matches('/').to_owned(),
             folder: Some(folder),
@@ -44,7 +50,7 @@ pub(crate) fn open(
     // It is never repeated in full, as somebody may have put credentials into it.
     let form = "an archive is a folder, s3://BUCKET/PATH, gs://BUCKET/PATH or az://CONTAINER/PATH";
     let connect = match scheme {
-        "file" => return open(rest, []),
+        "file" => return open(rest, [], patience),
         "s3" => clouds::s3,
         "gs" => clouds::google,
         "az" => clouds::azure,
@@ -58,9 +64,10 @@ pub(crate) fn open(
     let url = url.with_context(|| format!("the name of the bucket is invalid: {form}"))?;
     // The store's own choice would be a second library for TLS. Where there is one, it stays.
     let _ = rustls::crypto::ring::default_provider().install_default();
-    let store = connect(&url, &variables.into_iter().collect())?;
+    let client = connect(&url, &variables.into_iter().collect(), patience)?;
     Ok(Location {
-        store: Arc::new(Bucket::new(store)),
+        store: Arc::new(Bucket::new(client.store)),
+        pages: client.pages,
         root: Path::from_url_path(url.path())?,
         url: place.trim_end_matches('/').to_owned(),
         folder: None,

@@ -1,9 +1,11 @@
 //! A bucket of S3, Google or Azure on loopback, with as much of the protocols as an archive needs:
 //! they are nearly the same.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
+use std::ops::Bound;
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
 
 use bytes::Bytes;
 use chrono::{DateTime, SubsecRound, Utc};
@@ -23,6 +25,7 @@ pub const GOOGLE: &str = "gs://backups/orders";
 pub const KEY: &str = "AKIDEXAMPLE";
 pub const SECRET: &str = "wJalrXUtnFEMIK7MDENG";
 const HTTP_DATE: &str = "%a, %d %b %Y %H:%M:%S GMT";
+const PAGE: usize = 1000;
 
 pub type Answer = Response<Full<Bytes>>;
 
@@ -35,8 +38,28 @@ pub struct Bucket {
 
 #[derive(Default)]
 struct State {
-    files: BTreeMap<String, (Bytes, DateTime<Utc>)>,
+    files: Files,
     refusal: Option<(StatusCode, String)>,
+    rule: Option<Box<Rule>>,
+    latency: Duration,
+    log: Vec<Asked>,
+    /// The names of deleted files, for which a versioned bucket keeps markers, and how often listings have passed one.
+    deleted: BTreeSet<String>,
+    passed_markers: usize,
+}
+
+pub type Files = BTreeMap<String, (Bytes, DateTime<Utc>)>;
+/// The status and the code of an error.
+pub type Refusal = Option<(u16, &'static str)>;
+type Rule = dyn FnMut(&Asked, &mut Files) -> Refusal + Send;
+
+#[derive(Clone, Debug)]
+pub struct Asked {
+    /// The method, or `LIST`.
+    pub kind: String,
+    /// The name of the file, or the prefix of the listing.
+    pub name: String,
+    pub body: Bytes,
 }
 
 impl Bucket {
@@ -51,7 +74,11 @@ impl Bucket {
                     signed.contains(&format!("Credential={KEY}/")) || signed.trim() == "Bearer";
                 assert!(known, "{signed}");
             }
-            server.answer(&head, body)
+            let mut answer = server
+                .apply_rule(&head, &body)
+                .unwrap_or_else(|| server.answer(&head, body));
+            answer.extensions_mut().insert(server.state().latency);
+            answer
         });
         Self {
             address: format!("http://{}", address.await),
@@ -88,6 +115,70 @@ impl Bucket {
         self.state().refusal = Some((status, answer.to_owned()));
     }
 
+    /// The names in a folder of the archive.
+    pub fn below(&self, folder: &str) -> Vec<String> {
+        let (mut names, prefix) = (self.names(), format!("orders/{folder}"));
+        names.retain(|name| name.starts_with(&prefix));
+        names
+    }
+
+    pub fn edit<T>(&self, edit: impl FnOnce(&mut Files) -> T) -> T {
+        edit(&mut self.state().files)
+    }
+
+    /// Flips a bit near the end of a file, where a journal has its records.
+    pub fn damage(&self, name: &str) {
+        self.edit(|files| {
+            let file = &mut files.get_mut(name).unwrap().0;
+            let mut content = file.to_vec();
+            content[file.len() - 20] ^= 1;
+            *file = content.into();
+        });
+    }
+
+    /// From now on, this decides which requests are refused.
+    pub fn set_rule(&self, rule: impl FnMut(&Asked, &mut Files) -> Refusal + Send + 'static) {
+        self.state().rule = Some(Box::new(rule));
+    }
+
+    pub fn set_latency(&self, latency: Duration) {
+        self.state().latency = latency;
+    }
+
+    /// The requests since the last call.
+    pub fn take_log(&self) -> Vec<Asked> {
+        std::mem::take(&mut self.state().log)
+    }
+
+    pub fn add_delete_markers(&self, names: impl Iterator<Item = String>) {
+        self.state().deleted.extend(names);
+    }
+
+    pub fn passed_markers(&self) -> usize {
+        self.state().passed_markers
+    }
+
+    fn apply_rule(&self, head: &Parts, body: &Bytes) -> Option<Answer> {
+        let (kind, name) = match fields(head.uri.query().unwrap_or_default()).remove("prefix") {
+            Some(prefix) => ("LIST".to_owned(), prefix),
+            None => (head.method.to_string(), file_name(head)),
+        };
+        let (state, body) = (&mut *self.state(), body.clone());
+        let asked = Asked { kind, name, body };
+        state.log.push(Asked {
+            body: Bytes::new(),
+            ..asked.clone()
+        });
+        let (status, code) = state.rule.as_mut()?(&asked, &mut state.files)?;
+        let body = format!("<Error><Code>{code}</Code></Error>");
+        Some(
+            Response::builder()
+                .status(status)
+                .body(body.into())
+                .unwrap(),
+        )
+    }
+
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap()
     }
@@ -96,9 +187,7 @@ impl Bucket {
     pub fn answer(&self, head: &Parts, body: Bytes) -> Answer {
         let mut modified = Utc::now().trunc_subsecs(0);
         let mut state = self.state();
-        let name = head.uri.path();
-        let name = name.strip_prefix("/backups").unwrap_or(name);
-        let name = plain(name.trim_start_matches('/'));
+        let name = file_name(head);
         let new = [IF_NONE_MATCH.as_str(), "x-goog-if-generation-match"];
         let new = new.iter().any(|header| head.headers.contains_key(*header));
         let (status, content) = match (head.method.clone(), name.as_str()) {
@@ -113,7 +202,7 @@ impl Bucket {
                 state.files.insert(name.clone(), (body, modified));
                 (StatusCode::OK, Bytes::new())
             }
-            (Method::GET, "") => (StatusCode::OK, list(&state, head.uri.query().unwrap())),
+            (Method::GET, "") => (StatusCode::OK, list(&mut state, head.uri.query().unwrap())),
             (Method::GET | Method::HEAD, _) => match state.files.get(&name) {
                 Some((content, time)) => {
                     modified = *time;
@@ -157,9 +246,15 @@ pub async fn serve(
     let service = service_fn(move |request: Request<Incoming>| {
         let (answer, (head, body)) = (answer.clone(), request.into_parts());
         async move {
-            body.collect()
-                .await
-                .map(|body| answer(head, body.to_bytes()))
+            let answer = answer(head, body.collect().await?.to_bytes());
+            if let Some(latency) = answer
+                .extensions()
+                .get::<Duration>()
+                .filter(|it| !it.is_zero())
+            {
+                tokio::time::sleep(*latency).await;
+            }
+            Ok::<_, hyper::Error>(answer)
         }
     });
     tokio::spawn(async move {
@@ -191,20 +286,47 @@ pub fn fields(text: impl AsRef<[u8]>) -> BTreeMap<String, String> {
         .collect()
 }
 
-fn plain(path: &str) -> String {
-    fields(path).into_keys().collect()
+fn file_name(head: &Parts) -> String {
+    let path = head.uri.path();
+    let path = path.strip_prefix("/backups").unwrap_or(path);
+    fields(path.trim_start_matches('/')).into_keys().collect()
 }
 
-fn list(state: &State, query: &str) -> Bytes {
+fn list(state: &mut State, query: &str) -> Bytes {
     let query = fields(query);
     let prefix = query.get("prefix").map_or("", String::as_str);
     let is_azure = query.contains_key("restype");
-    let mut text = String::new();
-    for (name, (content, time)) in state
+    let after = ["continuation-token", "start-after"]
+        .map(|it| query.get(it).map_or(prefix, String::as_str));
+    let after = after[0].max(after[1]);
+    let (mut text, mut at, mut rows) = (String::new(), after.to_owned(), 0);
+    let mut end = format!("{prefix}~");
+    while let Some((name, (content, time))) = state
         .files
-        .iter()
-        .filter(|(name, _)| name.starts_with(prefix))
+        .range::<str, _>((Bound::Excluded(at.as_str()), Bound::Unbounded))
+        .next()
+        && name.starts_with(prefix)
     {
+        if rows == PAGE && !is_azure {
+            write!(text, "<NextContinuationToken>{at}</NextContinuationToken>").unwrap();
+            end = at;
+            break;
+        }
+        rows += 1;
+        at.clone_from(name);
+        if query.contains_key("delimiter")
+            && let Some(slash) = name[prefix.len()..].find('/')
+        {
+            let folder = &name[..=prefix.len() + slash];
+            let [outer, inner] = if is_azure {
+                ["BlobPrefix", "Name"]
+            } else {
+                ["CommonPrefixes", "Prefix"]
+            };
+            write!(text, "<{outer}><{inner}>{folder}</{inner}></{outer}>").unwrap();
+            at = format!("{folder}~");
+            continue;
+        }
         let size = content.len();
         let written = if is_azure {
             let time = time.format(HTTP_DATE);
@@ -219,6 +341,9 @@ fn list(state: &State, query: &str) -> Bytes {
             )
         };
         written.unwrap();
+    }
+    if !query.contains_key("delimiter") {
+        state.passed_markers += state.deleted.range(after.to_owned()..end).count();
     }
     if is_azure {
         format!("<EnumerationResults><Blobs>{text}</Blobs></EnumerationResults>").into()

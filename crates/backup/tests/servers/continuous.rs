@@ -280,12 +280,12 @@ async fn damage_in_the_journal_is_reported_and_saved_again() {
         file.file_name().unwrap().to_str().unwrap(),
         fs::read(&file).unwrap(),
     );
-    for place in [0, intact.len() - 20] {
+    for (place, code) in [(0, 1), (intact.len() - 20, 6)] {
         let mut content = intact.clone();
         content[place] ^= 1;
         fs::write(&file, content).unwrap();
         site.read("verify").await.fails(1, name);
-        site.try_restore("").await.fails(1, name);
+        site.try_restore("").await.fails(code, name);
     }
     fs::remove_file(file).unwrap();
     site.read("verify").await.fails(1, "is missing");

@@ -212,7 +212,7 @@ async fn compare_names_each_kind_of_difference() {
     };
     assert_eq!(
         compare(Some(records(0..6))).await.ok(),
-        json!({ "topics": 2, "records": 5, "newer": 1 })
+        json!({ "topics": 2, "records": 5, "newer": 1, "extraKeys": 0 })
     );
     let mut changed = records(2..6);
     changed[1].headers.clear();

@@ -1,9 +1,8 @@
-//! The files of the follower: what changed on the broker between restore points.
+//! Encodes, reads and writes the files of the journal.
 //!
 //! A file is a header, which is a deflated JSON array of [`Step`]s, and then the Avro blocks that the
 //! steps refer to. Its name has the hash of the header, and the header a checksum of each block.
 
-use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read, Write};
 
@@ -13,29 +12,29 @@ use chrono::{DateTime, Utc};
 use flate2::Compression;
 use flate2::read::DeflateDecoder;
 use flate2::write::DeflateEncoder;
-use futures::{Stream, StreamExt, TryStreamExt, stream};
+use futures::{Stream, StreamExt, stream};
 use object_store::PutPayload;
 use serde::{Deserialize, Serialize};
 
-use super::files::{Archive, LARGEST_FILE, detached, intact, sha256};
-use super::generations::{split_generation, with_generation};
+use crate::archive::ahead::{ahead, detached};
+use crate::archive::files::{Archive, LARGEST_FILE, sha256};
+use crate::archive::generations::{split_generation, with_generation};
 use crate::format::Record;
 use crate::format::avro::{self, Blocks};
 use crate::format::generation::Generation;
 use crate::format::point::RecordId;
 use crate::format::selection::Selection;
 
-const JOURNAL: &str = "journal";
+pub(super) const JOURNAL: &str = "journal";
 /// The folder of a follower without a name. No backup can be called so.
-const UNNAMED: &str = "_";
+pub(super) const UNNAMED: &str = "_";
 /// A file is ended when its records have this size.
 const FULL: u32 = 4 << 20;
 /// A file up to this size is always fetched whole.
 const SMALL: u32 = 64 << 10;
-/// At most so many requests are under way at a time,
-const MOST_AHEAD: u32 = 32;
-/// for about so many bytes.
-const BYTES_AHEAD: u32 = 16 << 20;
+const DELETED_AT_ONCE: usize = 32;
+/// A reader fetches as many files ahead as fit into so many bytes.
+const BYTES_AHEAD: u64 = 16 << 20;
 
 /// Identifies and orders steps: microseconds since 1970, but growing also if the clock is set back.
 pub(crate) type Stamp = i64;
@@ -133,7 +132,7 @@ pub(crate) struct Chunk {
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct Extent {
     at: u32,
-    length: u32,
+    pub length: u32,
     crc32: u32,
 }
 
@@ -147,7 +146,7 @@ pub(crate) struct Entry {
     pub compacted: bool,
     pub bytes: u32,
     header: u32,
-    hash: u128,
+    pub(super) hash: u128,
 }
 
 impl Entry {
@@ -156,7 +155,7 @@ impl Entry {
         format!("{JOURNAL}/{}", with_generation(backup, self.generation))
     }
 
-    fn counts_in(&self, generation: &Generation) -> bool {
+    pub(super) fn counts_in(&self, generation: &Generation) -> bool {
         generation.accepts(self.generation)
             || generation.inherits_step(self.first) && generation.inherits_step(self.last)
     }
@@ -175,7 +174,7 @@ impl Entry {
     }
 
     /// `None`: no backup wrote this file.
-    fn parse(below: &str, bytes: u64) -> Option<Self> {
+    pub(super) fn parse(below: &str, bytes: u64) -> Option<Self> {
         let (folder, name) = below.split_once('/')?;
         let (backup, generation) = split_generation(folder);
         let [first, last, header, hash, kind] = name.split(['-', '.']).collect::<Vec<_>>()[..]
@@ -195,6 +194,15 @@ impl Entry {
         (entry.path() == format!("{JOURNAL}/{below}")).then_some(entry)
     }
 
+    /// The inverse of [`Self::path`]. The size is unknown, so the file can only be read as a whole.
+    pub fn of_path(path: &str) -> Option<Self> {
+        Self::parse(path.strip_prefix(JOURNAL)?.strip_prefix('/')?, LARGEST_FILE)
+    }
+
+    pub async fn fetch_whole(&self, archive: &Archive) -> Result<Content> {
+        self.fetch(archive, 0, self.bytes).await
+    }
+
     pub fn has_records(&self) -> bool {
         self.bytes > self.header
     }
@@ -211,7 +219,13 @@ impl Entry {
             let to = from.saturating_add(length);
             let is_whole = entry.bytes <= SMALL || length == entry.bytes || to > entry.bytes;
             let range = (!is_whole).then(|| from.into()..to.into());
-            let bytes = archive.get_range(&entry.path(), range).await?;
+            let path = entry.path();
+            let read = if entry.bytes <= SMALL && archive.caches_journal {
+                archive.get_cached(&path).await
+            } else {
+                archive.get_range(&path, range).await
+            };
+            let bytes = archive.cold_as_damaged(&path, read)?;
             Ok(Content {
                 archive,
                 entry,
@@ -221,14 +235,22 @@ impl Entry {
         })
     }
 
+    /// The bytes that [`Self::fetch_extent`] downloads.
+    pub fn fetched_bytes(&self, extent: Extent) -> u64 {
+        if self.bytes <= SMALL {
+            self.bytes.into()
+        } else {
+            extent.length.into()
+        }
+    }
+
+    pub async fn fetch_extent(&self, archive: &Archive, extent: Extent) -> Result<Content> {
+        let from = self.header.saturating_add(extent.at);
+        self.fetch(archive, from, extent.length).await
+    }
+
     pub async fn records(&self, archive: &Archive, extent: Extent) -> Result<Vec<Record>> {
-        self.fetch(
-            archive,
-            self.header.saturating_add(extent.at),
-            extent.length,
-        )
-        .await?
-        .records(extent)
+        self.fetch_extent(archive, extent).await?.records(extent)
     }
 }
 
@@ -376,36 +398,6 @@ impl Body {
     }
 }
 
-/// The files of the generation that are `wanted`, the oldest first.
-pub(crate) async fn list(archive: &Archive, wanted: impl Fn(&Entry) -> bool) -> Result<Vec<Entry>> {
-    let generation = archive.generation().await?;
-    let wanted = |entry: &Entry| entry.counts_in(&generation) && wanted(entry);
-    let mut entries = Vec::new();
-    let mut files = archive.list(JOURNAL);
-    while let Some((path, meta)) = files.try_next().await? {
-        entries.extend(Entry::parse(&path, meta.size).filter(wanted));
-    }
-    entries.sort_unstable_by_key(|entry| (entry.first, Reverse(entry.last), entry.hash));
-    Ok(entries)
-}
-
-/// The files that are no part of the generation, the oldest first.
-pub(super) async fn left_out(archive: &Archive) -> Result<Vec<Entry>> {
-    let (generation, mut entries) = (archive.generation().await?, Vec::new());
-    let mut folders = archive.folders(&archive.path(JOURNAL)).await?;
-    folders.retain(|folder| !generation.accepts(split_generation(folder).1));
-    for folder in folders {
-        let path = format!("{JOURNAL}/{folder}");
-        let mut files = archive.list(&path);
-        while let Some((name, meta)) = files.try_next().await? {
-            let entry = Entry::parse(&format!("{folder}/{name}"), meta.size);
-            entries.extend(entry.filter(|entry| !entry.counts_in(&generation)));
-        }
-    }
-    entries.sort_unstable_by_key(|entry| entry.first);
-    Ok(entries)
-}
-
 /// The steps of each file.
 pub(crate) fn steps<'a>(
     archive: &'a Archive,
@@ -414,30 +406,6 @@ pub(crate) fn steps<'a>(
     fetch(archive, entries, |entry| entry.header)
         .map(|content| content?.steps())
         .boxed()
-}
-
-/// Passes on each change in the intact files after a step, with its topic.
-pub(crate) async fn changes_after(
-    archive: &Archive,
-    stamp: Stamp,
-    mut take: impl FnMut(&str, &Change),
-) -> Result<()> {
-    let entries = list(archive, |entry| entry.last > stamp).await?;
-    let mut headers = steps(archive, &entries);
-    while let Some(steps) = headers.next().await {
-        for step in intact(steps)?
-            .iter()
-            .flatten()
-            .filter(|step| step.stamp > stamp)
-        {
-            for (topic, changes) in &step.topics {
-                for change in changes {
-                    take(topic, change);
-                }
-            }
-        }
-    }
-    Ok(())
 }
 
 /// Each file as a whole.
@@ -453,20 +421,19 @@ fn fetch<'a>(
     entries: &'a [Entry],
     length: fn(&Entry) -> u32,
 ) -> stream::BoxStream<'a, Result<Content>> {
-    // In batches, so that one large file does not slow down the reading of thousands of small ones.
-    let batches = stream::iter(entries.chunks(8 * MOST_AHEAD as usize));
-    let contents = batches.flat_map(move |batch| {
-        let largest = batch.iter().map(length).fold(1, u32::max);
-        stream::iter(batch)
-            .map(move |entry| entry.fetch(archive, 0, length(entry)))
-            .buffered((BYTES_AHEAD / largest).clamp(1, MOST_AHEAD) as usize)
+    let reads = entries.iter().map(move |entry| {
+        let length = length(entry);
+        (
+            length.max(entry.bytes.min(SMALL)).into(),
+            entry.fetch(archive, 0, length),
+        )
     });
-    contents.boxed()
+    ahead(BYTES_AHEAD, reads)
 }
 
 /// Deletes files, and stops at the first that the store refuses.
 pub(crate) async fn delete(archive: &Archive, entries: &[Entry]) -> Result<()> {
-    for batch in entries.chunks(MOST_AHEAD as usize) {
+    for batch in entries.chunks(DELETED_AT_ONCE) {
         let paths: Vec<_> = batch.iter().map(Entry::path).collect();
         futures::future::try_join_all(paths.iter().map(|path| archive.delete(path))).await?;
     }

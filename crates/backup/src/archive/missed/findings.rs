@@ -91,6 +91,10 @@ impl<'a> Findings<'a> {
         self.confirmed.last() < Some(&finding.number)
     }
 
+    pub fn any_is_open(&self) -> bool {
+        self.all.last().is_some_and(|it| self.is_open(it))
+    }
+
     /// Writes a finding, without what a run that failed or ran at the same time has noted.
     pub async fn note(archive: &'a Archive, missed: &[Missed]) -> Result<()> {
         let (known, mut missed) = (Self::list(archive).await?, missed.to_vec());
@@ -107,7 +111,7 @@ impl<'a> Findings<'a> {
                 }
             }
         }
-        missed.retain(|missed| !missed.offsets.is_empty());
+        missed.retain(|missed| missed.records() > 0);
         if missed.is_empty() {
             return Ok(());
         }
@@ -122,7 +126,7 @@ impl<'a> Findings<'a> {
         archive.put(&finding.path(), content.into()).await
     }
 
-    /// What nobody has confirmed, with the offsets of the newest finding. It has no records if all
+    /// What nobody has confirmed, with the newest offsets of each cause. It has no records if all
     /// is confirmed, and is `None` if nothing was ever missed.
     pub async fn summary(&self) -> Result<Option<Summary>> {
         let Some(newest) = self.all.last() else {
@@ -131,13 +135,26 @@ impl<'a> Findings<'a> {
         let open: Vec<_> = self.all.iter().filter(|it| self.is_open(it)).collect();
         let mut summary = Summary::default();
         if !open.is_empty() {
-            summary = Summary::of(&newest.read(self.archive).await?);
+            // Unsaved records and damage need different remedies, so neither may hide the other.
+            for finding in open.iter().rev().take(RECENT) {
+                let found = Summary::of(&finding.read(self.archive).await?);
+                if summary.offsets.is_empty() {
+                    summary.offsets = found.offsets;
+                }
+                if summary.damaged.is_empty() {
+                    summary.damaged = found.damaged;
+                }
+            }
             summary.records = open
                 .iter()
                 .fold(0, |sum, it| it.records.saturating_add(sum));
         }
-        if open.len() > 1 {
-            summary.offsets += ", and earlier ones";
+        let mut shown = vec![&mut summary.offsets, &mut summary.damaged];
+        shown.retain(|list| !list.is_empty());
+        if open.len() > shown.len()
+            && let Some(list) = shown.pop()
+        {
+            *list += ", and earlier ones";
         }
         summary.id = Some(newest.id());
         Ok(Some(summary))

@@ -1,4 +1,4 @@
-//! Records that the broker deleted before a backup had saved them.
+//! Records that the broker deleted before a backup had saved them, or whose file cannot be repaired.
 //!
 //! The run that goes on behind such records first writes a file `missed/NUMBER-RECORDS-HASH.json`.
 //! No later run could detect them, and the restore points around them expire. The finding is reported

@@ -251,7 +251,7 @@ impl Follower {
 
     /// Whether another run has added to the journal since `saved` was loaded.
     async fn has_journal_grown(&self, archive: &Archive) -> Result<bool> {
-        let newer = journal::list(archive, |entry| entry.last > self.saved.newest).await?;
+        let newer = journal::list(archive, journal::after(self.saved.newest)).await?;
         Ok(!newer.is_empty())
     }
 

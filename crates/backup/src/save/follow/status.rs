@@ -92,7 +92,10 @@ impl Reporter<'_> {
             if let Some(new) = missed.as_ref().filter(|it| it.records > 0)
                 && status.missed != missed
             {
-                eprintln!("missed: {new}");
+                eprintln!(
+                    "missed: the archive lacks {}",
+                    new.report().describe_with_cause()
+                );
             }
             status.missed = missed;
         });

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::path::Path;
 
 use chrono::Utc;
 use rivven_backup::Record;
@@ -40,6 +41,43 @@ impl Released {
             address: addresses[0].to_string(),
             running: servers::Released::start_at(data, addresses, &[]).await,
         }
+    }
+
+    /// Starts a broker whose segments close after a few records, so that it compacts them.
+    pub async fn with_small_segments() -> Self {
+        let (addresses, size) = (
+            [address(), address()],
+            [("RIVVEN_MAX_SEGMENT_SIZE", "4096")],
+        );
+        Self {
+            address: addresses[0].to_string(),
+            running: servers::Released::start_at(tempdir().unwrap(), addresses, &size).await,
+        }
+    }
+
+    pub async fn set_compacted(&self, topic: &str) {
+        let config = [("cleanup.policy".to_owned(), "compact".to_owned())].into();
+        self.connect()
+            .await
+            .configure(topic, &config)
+            .await
+            .unwrap();
+    }
+
+    /// The records of partition 0, also those behind a gap.
+    pub async fn records(&self, topic: &str) -> Vec<Record> {
+        let (mut client, mut records) = (self.client().await, Vec::new());
+        let (mut at, end) = client.get_offset_bounds(topic, 0).await.unwrap();
+        while at < end {
+            let page = client.consume(topic, 0, at, 1000).await.unwrap();
+            at = page.last().map_or(at, |last| last.offset) + 1;
+            records.extend(page.into_iter().map(Record::from));
+        }
+        records
+    }
+
+    pub fn volume(&self) -> &Path {
+        self.running.data.path()
     }
 
     /// Starts on the newest restore point of an archive.

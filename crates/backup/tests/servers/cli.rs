@@ -15,7 +15,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::broker::Released;
-use crate::bucket::SECRET;
+use crate::bucket::{self, Bucket, SECRET};
 use crate::made::{Topics, add, files, records};
 
 pub const PROGRAM: &str = env!("CARGO_BIN_EXE_rivven-backup");
@@ -24,16 +24,17 @@ pub const PROGRAM: &str = env!("CARGO_BIN_EXE_rivven-backup");
 pub struct Site {
     folder: TempDir,
     pub url: String,
+    pub program: String,
     pub variables: Vec<(String, String)>,
 }
 
 #[derive(Debug)]
 pub struct Outcome {
-    code: Option<i32>,
+    pub code: Option<i32>,
     /// The file of `--result`.
     result: String,
     pub stdout: String,
-    stderr: String,
+    pub stderr: String,
 }
 
 impl Outcome {
@@ -75,6 +76,7 @@ impl Site {
         let folder = tempdir().unwrap();
         Self {
             url: folder.path().display().to_string(),
+            program: std::env::var("RIVVEN_BACKUP").unwrap_or_else(|_| PROGRAM.to_owned()),
             folder,
             variables: Vec::new(),
         }
@@ -102,6 +104,22 @@ impl Site {
         self
     }
 
+    /// An archive in a bucket of its own.
+    pub async fn with_bucket() -> (Self, Bucket) {
+        let bucket = Bucket::start().await;
+        (
+            Self::new().in_bucket(bucket::URL, bucket.variables()),
+            bucket,
+        )
+    }
+
+    /// The same archive with the program of an earlier release, if `RIVVEN_EARLIER_BACKUP` names one.
+    pub fn rolled_back(&self) -> Option<Self> {
+        let mut site = Self::anonymous().in_bucket(&self.url, self.variables.clone());
+        site.program = std::env::var("RIVVEN_EARLIER_BACKUP").ok()?;
+        Some(site)
+    }
+
     pub fn set(&mut self, name: &str, value: &str) {
         self.variables.push((name.to_owned(), value.to_owned()));
     }
@@ -123,7 +141,7 @@ impl Site {
     }
 
     fn command(&self, words: &str) -> Command {
-        let mut command = Command::new(PROGRAM);
+        let mut command = Command::new(&self.program);
         command
             .args(words.split_whitespace())
             .env_clear()
@@ -369,4 +387,12 @@ pub async fn lacks(site: &Site, options: &str) -> Option<u64> {
         "{outcome:?}"
     );
     records
+}
+
+/// Asserts that a restore has failed for damaged files, and returns the option that confirms them.
+#[track_caller]
+pub fn confirmation(outcome: Outcome) -> String {
+    let message = outcome.fails(6, "cannot be read");
+    let (_, rest) = message.split_once("confirm-damage=").unwrap();
+    format!("--confirm-damage {}", rest.split(' ').next().unwrap())
 }

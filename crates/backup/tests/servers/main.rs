@@ -6,21 +6,26 @@
     reason = "small numbers"
 )]
 
+mod age;
 mod broker;
 #[allow(dead_code, reason = "the tests without servers use the rest")]
 mod bucket;
 mod campaign;
 mod cli;
+mod compacted;
 mod concurrent;
 mod continuous;
 mod copies;
 mod cut;
+mod damage;
 mod documents;
 mod earlier;
 mod encrypted;
 mod expired;
 mod full_disk;
 mod generations;
+mod histories;
+mod limits;
 mod load;
 mod losses;
 mod made;

@@ -168,6 +168,84 @@ async fn a_recreated_cluster_warns_and_is_rebuilt_as_its_status_says() -> Result
     place.done().await
 }
 
+/// Changes a byte in each file of a topic, on the node's volume with the archive.
+async fn damage(place: &Place, topic: &str) -> Result<()> {
+    let volume = "kubectl get pv $(kubectl get pvc backups -o jsonpath={.spec.volumeName}) -o jsonpath={.spec.local.path}";
+    let folder = format!("{}/quickstart/data/{topic}/0/0", place.shell(volume).await?);
+    for file in std::fs::read_dir(&folder).context(folder)? {
+        let path = file?.path();
+        let mut content = std::fs::read(&path)?;
+        content[100] ^= 1;
+        std::fs::write(path, content)?;
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn one_damaged_file_is_repaired_and_another_is_passed_in_a_rebuild() -> Result<()> {
+    let place = Place::new("damaged").await?;
+    let rebuild = json!({ "backupRef": { "name": "quickstart" } });
+    place
+        .cluster("x", json!({ "storage": { "rebuild": rebuild } }))
+        .await?;
+    for topic in ["orders", "logs"] {
+        place.ready_topic(topic, 1).await?;
+        place
+            .publish(BROKER, topic, (0..20).map(|nth| format!("{topic} {nth}")))
+            .await?;
+    }
+    let written = consume(&place, 0).await?;
+    place.backup("x").await?;
+    rebuild_warnings(&place, "prepared", str::is_empty).await?;
+    let back_up = async |expected: &str| {
+        place.shell("kubectl wait --for=create cronjob/rivven-backup-quickstart --timeout=2m; kubectl rivven backup quickstart").await?;
+        let look = |backup: Option<RivvenBackup>| {
+            let mut messages = backup?.status?.conditions.into_iter().map(|it| it.message);
+            messages.find(|it| it.contains(expected))
+        };
+        wait::watched(expected, &place.api(), "quickstart", look).await
+    };
+
+    damage(&place, "orders").await?;
+    println!(
+        "{}",
+        back_up("saved records again, because data/orders/0").await?
+    );
+
+    damage(&place, "logs").await?;
+    let [lose, start] = blocks("docs/repair/rebuild.md", "Rebuild a lost volume")?;
+    place.shell(&lose.replace("orders", "x")).await?;
+    place.cluster_reports("x", "VolumeLost").await?;
+    place.shell(&start.replace("orders", "x")).await?;
+    let failed = place.cluster_reports("x", "RestoreFailed").await?;
+    let message = failed.message.context("a message")?;
+    println!("{message}");
+    ensure!(message.contains("logs/0 from offset 0 to 19: data/logs/0"));
+    let id = message
+        .split([' ', '='])
+        .find(|it| it.starts_with("files-"))
+        .context("an id")?;
+    let [confirm] = blocks("docs/protect/restore.md", "Pass damaged files")?;
+    place
+        .shell(&confirm.replace("orders", "x").replace("ID", id))
+        .await?;
+
+    let rebuilt = place.cluster_reports("x", "RecordsLost").await?;
+    let loss = rebuilt
+        .conditions
+        .iter()
+        .find(|it| it.type_ == "RecordsLost");
+    let loss = &loss.context("the condition")?.message;
+    println!("{loss}");
+    ensure!(
+        loss.contains("logs/0 from offset 0 to 19") && loss.contains("deleted keys can return")
+    );
+    place.topic_is("orders", Phase::Ready).await?;
+    ensure!(consume(&place, 0).await? == written);
+    println!("{}", back_up("which breaks the restore points").await?);
+    place.done().await
+}
+
 mod benchmark {
     use super::*;
 

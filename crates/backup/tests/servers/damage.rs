@@ -1,0 +1,253 @@
+//! Runs repair damaged files, and restores pass those that a person has confirmed.
+
+use std::ops::Range;
+
+use chrono::TimeDelta;
+use rivven_backup::Record;
+
+use crate::broker::Released;
+use crate::bucket::Bucket;
+use crate::cli::{Site, confirmation, publish, until_now};
+use crate::made::{add, orders, records};
+
+/// An archive of 400 orders in four files, with the names of these files.
+async fn archive() -> (Site, Bucket, Vec<String>) {
+    let (site, bucket) = Site::with_bucket().await;
+    add(
+        &site.archive(),
+        &orders(records(0..400)),
+        TimeDelta::days(1),
+    )
+    .await;
+    let files = bucket.below("data/");
+    (site, bucket, files)
+}
+
+fn path(name: &str) -> &str {
+    name.strip_prefix("orders/").unwrap()
+}
+
+fn without(gaps: &[Range<u64>]) -> Vec<Record> {
+    records((0..400).filter(|offset| !gaps.iter().any(|gap| gap.contains(offset))))
+}
+
+#[tokio::test]
+async fn a_run_repairs_all_restore_points_without_deleting_or_overwriting() {
+    let (site, bucket, files) = archive().await;
+    let broker = Released::on(&site.archive()).await;
+    bucket.damage(&files[0]);
+    bucket.edit(|all| all.remove(&files[1]));
+    let cold = files[2].clone();
+    bucket.set_rule(move |asked, all| match asked.kind.as_str() {
+        "GET" if asked.name == cold => Some((403, "InvalidObjectState")),
+        "PUT" | "DELETE" if all.contains_key(&asked.name) => Some((403, "AccessDenied")),
+        _ => None,
+    });
+    assert!(site.create(&broker, "--read-back-mib-per-day 0").await["readBack"]["days"].is_null());
+    site.read("verify").await.fails(1, path(&files[0]));
+
+    let result = site.create(&broker, "").await;
+    let repaired = result["readBack"]["repaired"].to_string();
+    assert!(
+        repaired.contains("is damaged") && repaired.contains("cold storage"),
+        "{result}"
+    );
+    assert!(
+        result["missed"].is_null() && result["readBack"]["days"] == 30,
+        "{result}"
+    );
+    site.read("verify").await.ok();
+
+    bucket.take_log();
+    assert!(site.create(&broker, "").await["readBack"]["repaired"].is_null());
+    site.assert_restores(&broker).await;
+    assert!(
+        !bucket
+            .take_log()
+            .iter()
+            .any(|it| files[..3].contains(&it.name))
+    );
+
+    bucket.set_rule(|_, _| None);
+    site.read("prune --keep-last 1").await.ok();
+    assert_eq!(
+        (bucket.below("data/").len(), bucket.below("damage/").len()),
+        (4, 0)
+    );
+    site.assert_restores(&broker).await;
+}
+
+#[tokio::test]
+async fn what_the_broker_lacks_too_is_reported_until_it_is_confirmed_and_costs_no_intact_record() {
+    let (site, bucket, files) = archive().await;
+    let broken = site.points().await.remove(0);
+    let broker = Released::with(&orders(without(&[190..200, 250..260]))).await;
+    bucket.damage(&files[1]);
+    site.create(&broker, "").await;
+    let result = site.create(&broker, "--backup-name other").await;
+    let report = result["missed"]["damaged"].to_string();
+    for part in [path(&files[1]), "orders/0 from offset 100 to 199", &broken] {
+        assert!(report.contains(part), "{result}");
+    }
+    let restored = site.restored("").await.records("orders").await;
+    assert!(restored == records((0..190).chain(200..400)));
+
+    site.create(&broker, "").await;
+    site.read("prune --keep-last 1").await.ok();
+    assert!(
+        bucket.names().contains(&files[1]),
+        "a person may still put it back"
+    );
+    let gap = result["missed"]["id"].as_str().unwrap();
+    let result = site.create(&broker, &format!("--confirm-loss {gap}")).await;
+    assert_eq!(result["missed"]["records"], 0);
+    // That confirmation passes no file.
+    let oldest = site.points().await.remove(0);
+    confirmation(
+        site.try_restore(&format!("--point {oldest} --confirm-damage {gap}"))
+            .await,
+    );
+    site.read("prune --keep-last 1").await.ok();
+    site.read("verify").await.ok();
+}
+
+#[tokio::test]
+async fn the_loss_of_a_replacement_is_reported_once() {
+    let (site, bucket, files) = archive().await;
+    let broker = Released::on(&site.archive()).await;
+    bucket.damage(&files[0]);
+    site.create(&broker, "").await;
+    broker.expire("orders", 100).await;
+    bucket.edit(|all| all.retain(|name, _| !name.contains("/data/") || files.contains(name)));
+    for _ in 0..2 {
+        let result = site.create(&broker, "").await;
+        assert_eq!(result["missed"]["records"], 100, "{result}");
+    }
+}
+
+#[tokio::test]
+async fn an_outage_is_no_damage_and_fails_no_backup() {
+    let (site, bucket, _) = archive().await;
+    let broker = Released::on(&site.archive()).await;
+    bucket.set_rule(|asked, _| {
+        (asked.kind == "GET" && asked.name.contains("/data/")).then_some((503, "SlowDown"))
+    });
+    let result = site.create(&broker, "").await;
+    assert!(
+        result["readBack"]["error"]
+            .to_string()
+            .contains("unavailable"),
+        "{result}"
+    );
+    assert!(result["missed"].is_null() && bucket.below("damage/").is_empty());
+}
+
+#[tokio::test]
+async fn a_replacement_that_is_damaged_too_is_not_used() {
+    let (site, bucket, files) = archive().await;
+    let broker = Released::on(&site.archive()).await;
+    bucket.damage(&files[1]);
+    bucket.set_rule(move |asked, all| {
+        if asked.name.starts_with("orders/data/")
+            && !files.contains(&asked.name)
+            && let Some(file) = all.get_mut(&asked.name)
+        {
+            file.0.truncate(10);
+        }
+        None
+    });
+    let result = site.create(&broker, "").await;
+    assert!(
+        result["incomplete"]
+            .to_string()
+            .contains("not repaired yet"),
+        "{result}"
+    );
+    bucket.set_rule(|_, _| None);
+    assert!(site.create(&broker, "--read-back-mib-per-day 0").await["incomplete"].is_null());
+    site.read("verify").await.ok();
+}
+
+#[tokio::test]
+async fn a_restore_passes_exactly_the_confirmed_files_and_writes_nothing_to_the_archive() {
+    let (site, bucket, files) = archive().await;
+    bucket.set_rule(|asked, _| (asked.kind == "PUT").then_some((403, "AccessDenied")));
+    bucket.damage(&files[0]);
+    let of_one = confirmation(site.try_restore("").await);
+    bucket.edit(|all| all.remove(&files[2]));
+    let failed = site.try_restore(&of_one).await;
+    for (file, offsets) in [(0, "0 to 99"), (2, "200 to 299")] {
+        assert!(
+            failed
+                .stderr
+                .contains(&format!("{offsets}: {}", path(&files[file]))),
+            "{failed:?}"
+        );
+    }
+    let (of_both, rest) = (confirmation(failed), without(&[0..100, 200..300]));
+
+    let (volume, outcome) = site.volume(&of_both).await;
+    outcome.prints("deleted keys can return, and CDC tables need a new copy");
+    assert_eq!(outcome.ok()["missed"]["records"], 200);
+    let broker = Released::start(volume).await;
+    assert!(broker.records("orders").await == rest);
+
+    let publish = format!("restore --target {} --rename orders=copy", broker.address);
+    assert_eq!(confirmation(site.read(&publish).await), of_both);
+    let result = site.read(&format!("{publish} {of_both}")).await.ok();
+    assert!(
+        result["written"] == 200 && result["missed"]["records"] == 200,
+        "{result}"
+    );
+}
+
+#[tokio::test]
+async fn a_rebuild_passes_damage_in_files_and_the_journal_and_its_backups_are_whole() {
+    for is_to_a_time in [false, true] {
+        let (site, bucket, files) = archive().await;
+        let broker = Released::on(&site.archive()).await;
+        for _ in 0..3 {
+            publish(&broker, "orders", 2).await;
+            site.follow(&broker.address, 1).await.has_saved().await;
+        }
+        let until = if is_to_a_time {
+            until_now().await
+        } else {
+            String::new()
+        };
+        let mut expected = broker.records("orders").await;
+        expected.retain(|it| !(300..400).contains(&it.offset) && !(402..404).contains(&it.offset));
+        bucket.damage(&files[3]);
+        bucket.damage(&bucket.below("journal/")[1]);
+
+        let confirmed = confirmation(site.try_restore(&format!("--rebuild {until}")).await);
+        let (broker, result) = site.rebuild(broker, &format!("{until} {confirmed}")).await;
+        assert_eq!(result["missed"]["records"], 102, "{result}");
+        assert!(broker.everything().await[&("orders".to_owned(), 0)].1 == expected);
+        let result = site.create(&broker, "--read-back-mib-per-day 0").await;
+        assert!(result["protected"].is_null(), "{result}");
+        site.assert_restores(&broker).await;
+    }
+}
+
+#[tokio::test]
+async fn a_run_reports_damage_in_the_journal_and_in_a_restore_point() {
+    let (site, bucket, _) = archive().await;
+    let broker = Released::on(&site.archive()).await;
+    publish(&broker, "orders", 2).await;
+    site.follow(&broker.address, 1).await.has_saved().await;
+    // Only the journal has these records now.
+    broker.expire("orders", 402).await;
+    site.create(&broker, "--read-back-mib-per-day 0").await;
+    for (folder, expected) in [
+        ("journal/", "orders/0 from offset 400 to 401: journal/"),
+        ("points/", "breaks that restore point"),
+    ] {
+        bucket.damage(&bucket.below(folder)[0]);
+        let result = site.create(&broker, "").await;
+        assert!(
+            result["missed"]["damaged"].to_string().contains(expected),
+            "{result}"
+        );
+    }
+}

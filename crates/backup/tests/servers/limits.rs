@@ -1,0 +1,153 @@
+//! Stores that are locked, full or unavailable.
+
+use std::time::{Duration, Instant};
+
+use chrono::Utc;
+use hyper::StatusCode;
+use rivven_test_support::process::address;
+
+use crate::broker::Released;
+use crate::bucket::{Bucket, Files, serve};
+use crate::cli::{Site, publish, shop};
+use crate::made::noise;
+
+async fn follow_once(site: &Site, broker: &Released) {
+    publish(broker, "orders", 1).await;
+    site.follow(&broker.address, 1).await.has_saved().await;
+}
+
+async fn saved_shop() -> (Site, Bucket, Released) {
+    let ((site, bucket), broker) = (Site::with_bucket().await, shop().await);
+    site.create(&broker, "").await;
+    (site, bucket, broker)
+}
+
+#[tokio::test]
+async fn keys_that_cannot_delete_cause_no_warning_and_no_repeated_merge() {
+    for (protected, merges) in [("orders/", 0), ("orders/journal/", 3)] {
+        let (site, bucket, broker) = saved_shop().await;
+        bucket.set_rule(move |asked, _| {
+            (asked.kind == "DELETE" && asked.name.starts_with(protected))
+                .then_some((403, "AccessDenied"))
+        });
+        for _ in 0..3 {
+            follow_once(&site, &broker).await;
+            assert!(site.create(&broker, "").await["notPruned"].is_null());
+        }
+        let log = bucket.take_log();
+        let written = log
+            .iter()
+            .filter(|it| it.kind == "PUT" && it.name.ends_with("compacted"));
+        assert_eq!(written.count(), merges);
+        site.assert_restores(&broker).await;
+    }
+}
+
+#[tokio::test]
+async fn a_lock_that_the_retention_outlasts_stops_no_pruning() {
+    let (site, bucket, broker) = saved_shop().await;
+    for _ in 0..6 {
+        let unlocked = bucket.names();
+        bucket.set_rule(move |asked, _| {
+            (asked.kind == "DELETE" && !unlocked.contains(&asked.name))
+                .then_some((403, "RetentionPolicyNotMet"))
+        });
+        follow_once(&site, &broker).await;
+        let result = site.create(&broker, "--keep-last 2").await;
+        assert!(result["notPruned"].is_null(), "{result}");
+    }
+    // The unmerged journal needs the restore point before it.
+    assert_eq!(
+        [
+            bucket.below("points/").len(),
+            bucket.below("journal/").len()
+        ],
+        [3, 2]
+    );
+}
+
+#[tokio::test]
+async fn a_run_prunes_a_full_store_unless_it_cannot_announce_that() {
+    let (site, bucket, broker) = saved_shop().await;
+    for round in 0..4 {
+        site.create(&broker, "").await;
+        broker.publish("orders", vec![noise(round)]).await;
+    }
+    let size = |files: &Files| files.values().map(|it| it.0.len()).sum::<usize>();
+    let leave_room = |room: usize| {
+        let quota = bucket.edit(|files| size(files)) + room;
+        bucket.set_rule(move |asked, files| {
+            (asked.kind == "PUT" && size(files) + asked.body.len() > quota)
+                .then_some((403, "QuotaExceeded"))
+        });
+    };
+    let before = bucket.names();
+    leave_room(0);
+    site.try_create(&broker, "--keep-last 1")
+        .await
+        .fails(1, "nothing was deleted");
+    site.read("prune --keep-last 1")
+        .await
+        .fails(1, "raise the quota");
+    assert_eq!(bucket.names(), before);
+    leave_room(30_000);
+    site.try_create(&broker, "")
+        .await
+        .fails(1, "the store is full");
+    site.create(&broker, "--keep-last 1").await;
+    site.assert_restores(&broker).await;
+}
+
+#[tokio::test]
+async fn a_rebuild_outlasts_an_outage_and_a_lost_response() {
+    let (site, bucket, _broker) = saved_shop().await;
+    // One more than the attempts of other commands.
+    let mut failures = 0..12;
+    bucket.set_rule(move |asked, files| {
+        if asked.kind == "PUT"
+            && asked.name.ends_with("generation")
+            && !files.contains_key(&asked.name)
+        {
+            files.insert(asked.name.clone(), (asked.body.clone(), Utc::now()));
+            return Some((504, "Timeout"));
+        }
+        (asked.name.contains("data/payments") && failures.next().is_some())
+            .then_some((503, "SlowDown"))
+    });
+    bucket.take_log();
+    assert_eq!(site.restore("--rebuild").await["records"], 5);
+    assert_eq!(
+        bucket
+            .take_log()
+            .iter()
+            .filter(|it| it.name.contains("data/orders"))
+            .count(),
+        1
+    );
+}
+
+#[tokio::test]
+async fn a_restore_does_not_wait_for_a_wrong_key_or_address() {
+    let ((mut site, bucket), began) = (Site::with_bucket().await, Instant::now());
+    bucket.set_rule(|_, _| Some((403, "InvalidAccessKeyId")));
+    site.try_restore("").await.fails(1, "check the credentials");
+    site.set("AWS_ENDPOINT_URL", &format!("http://{}", address()));
+    site.try_restore("").await.fails(1, "check the endpoint");
+    assert!(began.elapsed() < Duration::from_mins(2));
+}
+
+#[tokio::test]
+async fn a_range_with_the_status_of_a_whole_file_is_accepted() {
+    let (mut site, bucket, broker) = saved_shop().await;
+    broker.publish("orders", (0..5).map(noise).collect()).await;
+    follow_once(&site, &broker).await;
+    let address = serve(None, move |head, body| {
+        let mut answer = bucket.answer(&head, body);
+        if answer.status() == StatusCode::PARTIAL_CONTENT {
+            *answer.status_mut() = StatusCode::OK;
+        }
+        answer
+    });
+    site.set("AWS_ENDPOINT_URL", &format!("http://{}", address.await));
+    site.assert_restores(&broker).await;
+}

@@ -6,7 +6,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use anyhow::Result;
-use rivven_protocol::{Response, WIRE_HEADER_SIZE, WireFormat};
+use rivven_protocol::{PROTOCOL_VERSION, Response, WIRE_HEADER_SIZE, WireFormat};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::timeout;
 
@@ -195,6 +195,20 @@ pub(crate) fn encode(response: &Response, correlation: u32) -> Result<Vec<u8>> {
 pub(crate) fn error(message: impl Into<String>) -> Response {
     let message = message.into();
     Response::Error { message }
+}
+
+/// The answer to the handshake of a client with this version of the protocol.
+pub(crate) fn handshake(version: u32) -> Response {
+    let compatible = version == PROTOCOL_VERSION;
+    Response::HandshakeResult {
+        server_version: PROTOCOL_VERSION,
+        compatible,
+        message: if compatible {
+            "OK".to_owned()
+        } else {
+            format!("the client has protocol version {version}, but needs {PROTOCOL_VERSION}")
+        },
+    }
 }
 
 /// Whether this is the answer of a broker without logins to a step of a login.

@@ -3,6 +3,8 @@
 use std::future::pending;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use anyhow::{Result, bail};
 use parking_lot::Mutex;
@@ -19,6 +21,8 @@ const WRONG: &str = "wrong user or password";
 /// Clients require both. The login belongs to the connection, and no client would renew it.
 const SESSION_ID: &str = "connection";
 const EXPIRES_IN_SECONDS: u64 = 10 * 365 * 24 * 3600;
+/// How long a connection outlasts its password while it is owed an answer.
+const LAST_ANSWER: Duration = Duration::from_secs(5);
 
 pub(crate) struct Identity<'a> {
     gate: Option<&'a Gate>,
@@ -29,6 +33,7 @@ pub(crate) struct Identity<'a> {
     /// The user, and the password with which it has logged in.
     login: Mutex<Option<(Arc<str>, Verifier)>>,
     exchange: Mutex<Option<Exchange>>,
+    is_owed_answer: AtomicBool,
 }
 
 enum Step<'a> {
@@ -51,6 +56,7 @@ impl<'a> Identity<'a> {
             certificate: certificate.map(Arc::from),
             login: Mutex::default(),
             exchange: Mutex::default(),
+            is_owed_answer: AtomicBool::new(false),
         }
     }
 
@@ -73,14 +79,26 @@ impl<'a> Identity<'a> {
         }
     }
 
+    /// Notes whether a change is running or an answer is partly sent. A forwarder can repeat neither, so
+    /// closing then would break the application's connection, and its producer would store records twice.
+    pub(crate) fn set_owed_answer(&self, is_owed: bool) {
+        self.is_owed_answer.store(is_owed, Ordering::Relaxed);
+    }
+
     /// Fails when the password of this connection leaves the policy, and otherwise never returns.
+    ///
+    /// It leaves time for an answer that is owed. So the session must call [`Self::check_login`] after each.
     pub(crate) async fn watch_revocation(&self) -> Result<()> {
         if let Some(gate) = self.gate {
             let mut policies = gate.policies.clone();
             // It may have changed since the login.
             policies.mark_changed();
             while policies.changed().await.is_ok() {
-                self.check_login()?;
+                let login = self.check_login();
+                if login.is_err() && self.is_owed_answer.load(Ordering::Relaxed) {
+                    tokio::time::sleep(LAST_ANSWER).await;
+                }
+                login?;
             }
         }
         pending().await

@@ -4,22 +4,24 @@
 mod hold;
 mod link;
 mod requests;
+mod socket;
 
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use futures::future::{Either, ready};
 use tokio::net::TcpStream;
 use tokio::signal::unix::Signal;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 use tracing::info;
 
-use self::hold::Start;
-use self::link::{Connector, Failure, TIMEOUT};
+use self::link::{Connector, LastHandshake};
 use crate::budget::Budget;
-use crate::frames::{self, Frames, HEADER};
+use crate::frames::Frames;
 use crate::target::Target;
 use crate::{listener, log};
 
@@ -28,8 +30,8 @@ pub(crate) struct Arguments {
     /// Where clients connect, without TLS and without a login. Must be a loopback address.
     #[arg(long, value_name = "ADDRESS", value_parser = parse_loopback)]
     listen: SocketAddr,
-    /// How long a request or a new connection waits for an unavailable broker. Keep it below the
-    /// client's timeout, which is 30 seconds by default. With 0, connections end with the broker's.
+    /// How long a request waits for an unavailable broker. Most clients give up after 30 seconds.
+    /// With 0, connections end with the broker's.
     #[arg(long, value_name = "N", default_value_t = 25)]
     hold_seconds: u32,
     #[command(flatten)]
@@ -48,10 +50,8 @@ fn parse_loopback(text: &str) -> Result<SocketAddr> {
 pub(crate) async fn run(arguments: Arguments, mut terminate: Signal) -> Result<()> {
     let listener = listener::bind(arguments.listen)?;
     info!(clients = %arguments.listen, "listening");
-    let connector = Arc::new(Connector {
-        target: arguments.target,
-        hold: Duration::from_secs(arguments.hold_seconds.into()),
-    });
+    let hold = Duration::from_secs(arguments.hold_seconds.into());
+    let connector = Arc::new(Connector::new(arguments.target, hold));
     let budget = Budget::in_forwarder();
     let (mut connections, mut is_stopping) = (JoinSet::new(), false);
     // It accepts to the end, because a client may need a new connection to finish its work.
@@ -76,38 +76,17 @@ pub(crate) async fn run(arguments: Arguments, mut terminate: Signal) -> Result<(
 }
 
 async fn forward(mut client: TcpStream, connector: &Connector, budget: &Budget) -> Result<()> {
-    let accepted = Instant::now();
-    let start = match connector.connect(accepted, None).await {
-        Ok(mut link) if link.volume.is_none() => {
+    let handshake = LastHandshake::default();
+    let mut attempt = pin!(connector.connect(Instant::now(), &handshake));
+    let attempt = match connector.unless_away(&mut attempt).await {
+        Some(Ok(mut link)) if link.volume.is_none() => {
             let _ = tokio::io::copy_bidirectional(&mut client, &mut link.stream).await;
             return Ok(());
         }
-        Ok(link) => Start::Connected(link),
-        Err(Failure::Unavailable(_)) if connector.holds() => Start::WaitingSince(accepted),
-        // After a broken connection the client must retry, and not give up on its password.
-        Err(Failure::Unavailable(error) | Failure::Misconfigured(error)) => return Err(error),
-        Err(Failure::Refused(error)) => {
-            let message = format!("Authentication failed: {error:#}");
-            log::limited(&message);
-            let _ = timeout(TIMEOUT, refuse(client, message)).await;
-            return Ok(());
-        }
+        Some(result) => Either::Left(ready(result)),
+        None => Either::Right(attempt),
     };
-    let result = hold::serve(&mut client, start, connector, budget).await;
+    let result = hold::serve(&mut client, attempt, &handshake, connector, budget).await;
     Frames::new(client, |_| {}).close().await;
     result
-}
-
-/// Gives the reason twice, because the published clients ignore an error in their handshake.
-async fn refuse(client: TcpStream, message: String) -> Result<()> {
-    let (mut client, refusal) = (Frames::new(client, |_| {}), frames::error(message));
-    for _ in 0..2 {
-        client.next().await?;
-        let correlation = frames::correlation(client.fill(HEADER).await?);
-        client
-            .write(&frames::encode(&refusal, correlation)?)
-            .await?;
-    }
-    client.close().await;
-    Ok(())
 }

@@ -6,13 +6,13 @@ use std::sync::Arc;
 
 use anyhow::Result;
 use rivven_broker_client::wire;
-use rivven_protocol::{MAX_MESSAGE_SIZE, Request};
+use rivven_protocol::{MAX_MESSAGE_SIZE, PROTOCOL_VERSION, Request};
 use tokio::net::tcp::ReadHalf;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::time::Instant;
 
 use crate::budget::{Budget, Reserved, in_time};
-use crate::frames::{CHUNK, Frames, LENGTH};
+use crate::frames::{self, CHUNK, Frames, HEADER, LENGTH};
 use crate::inspect::Effect;
 
 /// About the memory of a kept request besides its frame.
@@ -27,6 +27,25 @@ pub(super) struct Kept {
 }
 
 impl Kept {
+    /// If this is an ordinary handshake, returns the answer that the broker would give. Another version of
+    /// the protocol is left to the broker, which may be newer than the forwarder.
+    pub(super) fn handshake_answer(&self) -> Option<Vec<u8>> {
+        if self.effect != Effect::Handshake {
+            return None;
+        }
+        match Request::from_wire(&self.bytes[LENGTH..]).ok()? {
+            (
+                Request::Handshake {
+                    protocol_version: PROTOCOL_VERSION,
+                    ..
+                },
+                _,
+                correlation,
+            ) => frames::encode(&frames::handshake(PROTOCOL_VERSION), correlation).ok(),
+            _ => None,
+        }
+    }
+
     /// If this is a long poll, returns it with only the rest of its wait. The whole wait after a
     /// restart could exceed the client's timeout.
     pub(super) fn shortened(&self) -> Option<Vec<u8>> {
@@ -96,5 +115,7 @@ pub(super) async fn read(
             }))?;
         }
         frames.next().await?;
+        // A refusal needs the correlation id.
+        frames.fill(HEADER).await?;
     }
 }

@@ -32,7 +32,7 @@ impl Effect {
     }
 
     #[allow(deprecated, reason = "clients still send `Authenticate`")]
-    fn of_request(request: &Request, size: usize) -> Self {
+    pub(super) fn of_request(request: &Request, size: usize) -> Self {
         match request {
             // It must be small, because it is kept for as long as the connection.
             Request::Handshake { client_id, .. }

@@ -105,6 +105,7 @@ impl<S: Stream> Publishing<'_, S> {
         if may_create && topics::is_reserved(topic) {
             return Ok(Outcome::Answer(topics::reserved_name(topic)));
         }
+        self.identity.set_owed_answer(true);
         let Some(workarounds) = self.workarounds else {
             broker.forward(client).await?;
             if broker.answer().await? {

@@ -8,11 +8,12 @@ use std::time::Duration;
 use anyhow::{Result, anyhow, bail, ensure};
 use rivven_broker_client::access::Right::{Read, Write};
 use rivven_broker_client::{Partition, wire};
-use rivven_protocol::{PROTOCOL_VERSION, Request, Response};
+use rivven_protocol::{Request, Response};
 use tokio::time::{sleep, timeout};
 
 use super::answers;
 use super::decode::{self, Decoded, HEAD, Head};
+use super::effect::Effect;
 use super::operation;
 use super::progress::Progress;
 use super::publish::{Publishing, check_end};
@@ -139,6 +140,8 @@ impl<'a, S: Stream> Session<'a, S> {
             let outcome = Box::pin(self.dispatch(&mut broker)).await?;
             let sent = self.respond(outcome, timer, &mut broker).await?;
             self.count(&self.identity.caller(), size, sent);
+            // A revocation may have waited for that answer, and the next request may be buffered already.
+            self.identity.check_login()?;
             if may_reconnect && size > MAX_BYTES_KEPT {
                 broker.frames.close().await;
                 return Ok(());
@@ -242,7 +245,7 @@ impl<'a, S: Stream> Session<'a, S> {
             Ok(Request::Ping) => Outcome::Answer(Response::Pong),
             Ok(Request::Handshake {
                 protocol_version, ..
-            }) => Outcome::Answer(handshake(protocol_version)),
+            }) => Outcome::Answer(frames::handshake(protocol_version)),
             Ok(request) => match self.identity.log_in(&request).await? {
                 Some(answer) => Outcome::Answer(answer),
                 None => refuse(&needs(&request)),
@@ -273,6 +276,8 @@ impl<'a, S: Stream> Session<'a, S> {
         if is_announcement(&request) {
             return self.offer(&request, broker).await;
         }
+        self.identity
+            .set_owed_answer(Effect::of_request(&request, size) == Effect::Change);
         let plan = match self.plan(request) {
             Ok(Plan::Workaround(request)) => {
                 self.client.discard();
@@ -283,6 +288,7 @@ impl<'a, S: Stream> Session<'a, S> {
                     *request,
                     memory,
                     client,
+                    || self.identity.check_login().is_ok(),
                     &mut self.assignment,
                     broker,
                 );
@@ -441,7 +447,7 @@ impl<'a, S: Stream> Session<'a, S> {
                 .filter(|answer| !frames::says_logins_are_off(answer))
                 .map_or(Ending::OK, Ending::of),
         };
-        self.progress.begin_answer();
+        self.begin_answer();
         let mut tally = Tally::new();
         let sent = match outcome {
             Outcome::Relay => {
@@ -528,11 +534,16 @@ impl<'a, S: Stream> Session<'a, S> {
 
     /// Answers at once, even if the request is still arriving.
     async fn send(&mut self, response: &Response) -> Result<usize> {
-        self.progress.begin_answer();
+        self.begin_answer();
         self.client.discard();
         let frame = frames::encode(response, self.correlation)?;
         in_time(self.client.write(&frame)).await?;
         Ok(frame.len())
+    }
+
+    fn begin_answer(&mut self) {
+        self.progress.begin_answer();
+        self.identity.set_owed_answer(true);
     }
 
     fn start_timer(&self) -> Timer<'a> {
@@ -542,6 +553,7 @@ impl<'a, S: Stream> Session<'a, S> {
 
     fn count(&mut self, caller: &Caller, received: usize, sent: usize) {
         self.progress.finish_answer();
+        self.identity.set_owed_answer(false);
         let amounts = [
             (Counter::Requests, 1),
             (Counter::Received, received),
@@ -558,17 +570,4 @@ fn unknown() -> Outcome {
     Outcome::Invalid(anyhow!(
         "with logins, only the broker's known requests in the postcard format are served"
     ))
-}
-
-fn handshake(version: u32) -> Response {
-    let compatible = version == PROTOCOL_VERSION;
-    Response::HandshakeResult {
-        server_version: PROTOCOL_VERSION,
-        compatible,
-        message: if compatible {
-            "OK".to_owned()
-        } else {
-            format!("the client has protocol version {version}, but needs {PROTOCOL_VERSION}")
-        },
-    }
 }

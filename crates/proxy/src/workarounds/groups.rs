@@ -61,14 +61,15 @@ impl Groups {
         }
     }
 
-    /// A member that waits would prolong the broker's stop.
-    fn may_wait(&self, started: Instant) -> bool {
-        started.elapsed() < MAX_WAIT && !self.shutdown.has_begun()
+    /// A member that waits would prolong the broker's stop, and would get no answer once its password has ended.
+    fn may_wait(&self, started: Instant, has_login: bool) -> bool {
+        started.elapsed() < MAX_WAIT && !self.shutdown.has_begun() && has_login
     }
 
     pub(super) async fn join(
         &self,
         mut request: Request,
+        has_login: impl Fn() -> bool,
         assignment: &mut Assignment,
         broker: &mut Upstream,
     ) -> Result<Response> {
@@ -126,7 +127,7 @@ impl Groups {
                 group.leader.clone_from(leader_id);
                 group.members = members.iter().map(|it| self.hasher.hash_one(it)).collect();
             }
-            if given == leader_id || !self.may_wait(started) {
+            if given == leader_id || !self.may_wait(started, has_login()) {
                 return Ok(answer);
             }
             if let Request::JoinGroup { member_id, .. } = &mut request {
@@ -140,6 +141,7 @@ impl Groups {
     pub(super) async fn sync(
         &self,
         request: &Request,
+        has_login: impl Fn() -> bool,
         assignment: &mut Assignment,
         broker: &mut Upstream,
     ) -> Result<Response> {
@@ -161,7 +163,7 @@ impl Groups {
             return Ok(fetched.1);
         }
         if assignments.is_empty() {
-            return self.wait_for_partitions(&member, broker).await;
+            return self.wait_for_partitions(&member, has_login, broker).await;
         }
         let group = Some(self.by_name.lock(group_id.clone()).await);
         // The broker lets anybody but the leader wait, which must not hold up the group.
@@ -176,10 +178,11 @@ impl Groups {
     async fn wait_for_partitions(
         &self,
         member: &Member,
+        has_login: impl Fn() -> bool,
         broker: &mut Upstream,
     ) -> Result<Response> {
         let started = Instant::now();
-        while self.may_wait(started) {
+        while self.may_wait(started, has_login()) {
             if let Some(answer) = member.partitions(broker).await? {
                 return Ok(answer);
             }

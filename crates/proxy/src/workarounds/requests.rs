@@ -217,6 +217,7 @@ impl Workarounds {
         request: Request,
         memory: usize,
         client: String,
+        has_login: impl Fn() -> bool,
         assignment: &mut Assignment,
         broker: &mut Upstream,
     ) -> Result<Response> {
@@ -270,8 +271,16 @@ impl Workarounds {
                 }
                 Ok(answer)
             }
-            Request::JoinGroup { .. } => self.groups.join(request, assignment, broker).await,
-            Request::SyncGroup { .. } => self.groups.sync(&request, assignment, broker).await,
+            Request::JoinGroup { .. } => {
+                self.groups
+                    .join(request, has_login, assignment, broker)
+                    .await
+            }
+            Request::SyncGroup { .. } => {
+                self.groups
+                    .sync(&request, has_login, assignment, broker)
+                    .await
+            }
             // The broker applies a quota only to its own logins, and never changes its default.
             Request::AlterQuotas { .. } => Ok(error(
                 "UNSUPPORTED_VERSION: this broker accepts quotas without applying them: limit the rate in the client, or its connections with config.maxConnectionsPerIp",

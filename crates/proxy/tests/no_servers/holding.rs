@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use rivven_protocol::{PROTOCOL_VERSION, Request, Response, WireFormat};
 use rivven_test_support::process::Process;
-use rivven_test_support::wait::in_time;
+use rivven_test_support::wait::{in_time, until};
 use rivven_test_support::wire::{consume, publish, receive, send};
 use serde_json::json;
 use tokio::io::AsyncWriteExt;
@@ -228,12 +228,86 @@ async fn held_requests_are_dropped_when_the_application_closes() {
             .submit(&publish("orders", 0, vec![0; bytes]))
             .await;
         application.submit(&write()).await;
+        drop(forwarder.accept().await);
         let mut link = forwarder.accept().await;
         drop(application);
         link.shake_hands("rivven-forwarder", OFFER).await;
         link.shake_hands("shop", "OK").await;
         assert_eq!(link.0.rest().await, "");
     }
+}
+
+#[tokio::test]
+async fn a_slow_first_attempt_does_not_deliver_an_abandoned_write() {
+    let forwarder = Forwarder::start(&[PATIENT]).await;
+    let mut application = tcp(1, forwarder.address).await;
+    let mut link = forwarder.accept().await;
+    application.ok(&handshake("shop")).await;
+    let own_timeout = Duration::from_secs(3);
+    timeout(own_timeout, application.request(&write()))
+        .await
+        .unwrap_err();
+    drop(application);
+    link.shake_hands("rivven-forwarder", OFFER).await;
+    link.shake_hands("shop", "OK").await;
+    assert_eq!(link.0.rest().await, "");
+}
+
+#[tokio::test]
+async fn a_producer_that_closes_at_once_loses_nothing_while_the_broker_is_there() {
+    let forwarder = Forwarder::start(&[PATIENT]).await;
+    for had_link in [false, true] {
+        // On a busy machine, the test's own answers can be so late that the broker counts as away.
+        let delivered = until("a login within a second", async || {
+            let mut application = if had_link {
+                let (application, link) = forwarder.connect(OFFER).await;
+                link.end(Some(2)).await;
+                application
+            } else {
+                tcp(1, forwarder.address).await
+            };
+            let began = std::time::Instant::now();
+            application.submit(&write()).await;
+            drop(application);
+            let mut link = forwarder.accept().await;
+            link.shake_hands("rivven-forwarder", OFFER).await;
+            if had_link {
+                link.shake_hands("shop", "OK").await;
+            }
+            Some(link.0.rest().await).filter(|_| began.elapsed() < Duration::from_secs(1))
+        });
+        assert_contains(delivered.await, "orders");
+    }
+}
+
+#[tokio::test]
+async fn only_an_ordinary_handshake_is_answered_without_the_broker() {
+    let of_later_client = Request::Handshake {
+        protocol_version: PROTOCOL_VERSION + 1,
+        client_id: "shop".into(),
+    };
+    for (flag, request, is_answered) in [
+        (PATIENT, handshake("shop"), true),
+        (PATIENT, handshake("rivven-worker"), false),
+        ("--hold-seconds=1", of_later_client, false),
+        ("--hold-seconds=0", handshake("shop"), false),
+    ] {
+        let forwarder = Forwarder::start(&[flag]).await;
+        drop(forwarder.proxy);
+        let answer = tcp(1, forwarder.address).await.request(&request).await;
+        assert_eq!(answer.is_ok(), is_answered, "{flag} {request:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_connection_that_has_waited_for_an_older_proxy_ends_with_it() {
+    let forwarder = Forwarder::start(&[PATIENT]).await;
+    let mut application = tcp(1, forwarder.address).await;
+    drop(forwarder.accept().await);
+    application.ok(&handshake("shop")).await;
+    application.submit(&Request::Ping).await;
+    forwarder.greet("OK").await.gets(&Request::Ping).await;
+    assert_eq!(application.rest().await, "");
 }
 
 #[tokio::test]
@@ -248,7 +322,7 @@ async fn an_application_that_has_closed_its_side_gets_the_answer() {
 }
 
 #[tokio::test]
-async fn requests_and_new_connections_have_a_limit_and_idle_connections_have_none() {
+async fn requests_have_a_limit_and_idle_connections_have_none() {
     let mut forwarder = Forwarder::start(&["--hold-seconds=3"]).await;
     let (mut idle, link) = forwarder.connect(OFFER).await;
     link.end(None).await;
@@ -258,7 +332,9 @@ async fn requests_and_new_connections_have_a_limit_and_idle_connections_have_non
 
     let began = std::time::Instant::now();
     waiting.submit(&write()).await;
-    let new = tcp(1, forwarder.address).await;
+    let mut new = tcp(1, forwarder.address).await;
+    new.ok(&handshake("shop")).await;
+    new.submit(&write()).await;
     let closes = async |mut application: TcpStream| {
         assert_eq!(application.rest().await, "");
         assert!(began.elapsed() >= Duration::from_secs(3));

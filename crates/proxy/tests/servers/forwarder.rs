@@ -54,3 +54,29 @@ async fn it_adds_tls_and_the_current_password_and_outlasts_its_clients() {
     drop(open);
     assert_eq!(forwarder.exit_code().await, Some(0));
 }
+
+#[tokio::test]
+async fn its_log_names_the_limit_of_connections() {
+    let mut pod = Pod {
+        max_connections: 3,
+        ..Pod::guarded(&policy())
+    };
+    let _running = pod.start_on_volume().await;
+    let (forwarder, address) = pod.forward_as("order-service", &[]).await;
+    let mut open = Vec::new();
+    for _ in 0..pod.max_connections {
+        let mut stream = tcp(1, address).await;
+        assert!(stream.ping().await);
+        open.push(stream);
+    }
+    let mut one_more = tcp(1, address).await;
+    one_more.submit(&publish("orders", 0, "x")).await;
+    forwarder.logs("holding a connection").await;
+    let log = forwarder.log();
+    assert!(
+        log.contains("config.maxConnectionsPerIp") && !log.contains("TLS"),
+        "{log}"
+    );
+    drop(open);
+    one_more.answer().await;
+}

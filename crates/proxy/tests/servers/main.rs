@@ -19,6 +19,7 @@ mod published;
 mod reads;
 mod restarts;
 mod rights;
+mod silence;
 mod support;
 mod transactions;
 mod workarounds;

@@ -1,12 +1,12 @@
 //! Behind the manual's forwarder, with TLS and a login, the published clients notice only a pause.
 
 use std::collections::BTreeSet;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
-use kube::api::EvictParams;
+use kube::api::{EvictParams, LogParams};
 use rivven_client::Client;
 use rivven_e2e::{Place, operator, wait};
 use rivven_operator::api::RivvenUser;
@@ -17,6 +17,9 @@ use super::applications::{self, GROUPS, PARTITIONS, PRODUCERS, TOPIC};
 use super::history::History;
 use super::tunnel;
 use crate::long::own_ca::start_forwarder;
+
+/// The kubelet can take 90 seconds to bring the new password to the forwarder.
+const GRACE_SECONDS: u32 = 120;
 
 #[derive(Clone, Copy, Debug)]
 enum Restart {
@@ -30,7 +33,7 @@ async fn install(place: &Place) -> Result<String> {
     let auth = json!({ "enabled": true, "mechanism": "scram", "rbac": { "enabled": true } });
     let spec = json!({ "tls": { "enabled": true }, "auth": auth });
     place.cluster("shop", spec).await?;
-    let user = json!({ "clusterRef": { "name": "shop" }, "groups": GROUPS.map(|(name, _)| name) });
+    let user = json!({ "clusterRef": { "name": "shop" }, "groups": GROUPS.map(|(name, _)| name), "rotationGraceSeconds": GRACE_SECONDS });
     place.create_with::<RivvenUser>("billing", user).await?;
     let rule = json!({ "principal": "user:billing", "operations": ["Read", "Write"] });
     let topic = json!({ "partitions": PARTITIONS, "acls": [rule] });
@@ -59,6 +62,36 @@ async fn restart(place: &Place, how: Restart) -> Result<()> {
         }
     }
     place.restarted("shop", &before).await
+}
+
+/// Rotates the password, and waits until the proxy closes the connections of the previous one.
+async fn rotate(place: &Place, number: u32) -> Result<()> {
+    let closed = || async {
+        let proxy = LogParams {
+            container: Some("tls-proxy".to_owned()),
+            ..LogParams::default()
+        };
+        let log = place.api::<Pod>().logs("rivven-shop-0", &proxy).await?;
+        anyhow::Ok(
+            log.matches("user billing or its password was removed")
+                .count(),
+        )
+    };
+    let before = closed().await?;
+    place
+        .annotate::<RivvenUser>("billing", "rivven.io/rotate", &number.to_string())
+        .await?;
+    wait::patiently("the end of the grace period", || async {
+        Ok((closed().await? > before).then_some(()))
+    })
+    .await
+}
+
+fn longest_pause(history: &History, since: Instant) -> Duration {
+    let pauses = PRODUCERS
+        .iter()
+        .flat_map(|name| history.pauses(name, since));
+    pauses.max().unwrap_or_default()
 }
 
 /// Waits until each application has written or read more, and each group has read all earlier records.
@@ -101,7 +134,7 @@ async fn stored_once(client: &mut Client) -> Result<BTreeSet<String>> {
 }
 
 #[tokio::test]
-async fn a_restart_breaks_no_connection_and_loses_or_repeats_no_record() -> Result<()> {
+async fn restarts_and_rotations_break_no_connection_and_lose_or_repeat_no_record() -> Result<()> {
     operator::ensure(&[]).await?;
     let place = Place::alone("pause").await?;
     let (forwarder, history) = (install(&place).await?, History::default());
@@ -113,14 +146,20 @@ async fn a_restart_breaks_no_connection_and_loses_or_repeats_no_record() -> Resu
     let mut applications = applications::start(&address, &history);
     all_go_on(&history).await?;
 
+    for number in [1, 2] {
+        let began = Instant::now();
+        rotate(&place, number).await?;
+        all_go_on(&history)
+            .await
+            .context(format!("rotation {number}"))?;
+        let longest = longest_pause(&history, began);
+        println!("Rotation {number}: the longest pause of a producer was {longest:.1?}");
+    }
     for how in [Restart::Planned, Restart::Eviction, Restart::LogLevel] {
         let began = Instant::now();
         restart(&place, how).await?;
         all_go_on(&history).await.context(format!("{how:?}"))?;
-        let pauses = PRODUCERS
-            .iter()
-            .flat_map(|name| history.pauses(name, began));
-        let longest = pauses.max().unwrap_or_default();
+        let longest = longest_pause(&history, began);
         println!("{how:?}: the longest pause of a producer was {longest:.1?}");
     }
 

@@ -1,5 +1,8 @@
 //! Restarts of the released broker and its proxy, as an application sees them through the forwarder.
 
+mod giving_up;
+mod rotations;
+
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -13,7 +16,7 @@ use rivven_test_support::wire::{append_in_transaction, consume, create_topic, pu
 use serde_json::json;
 use tokio::io::AsyncWriteExt;
 
-use crate::support::access::{assert_contains, idempotent, policy};
+use crate::support::access::{assert_contains, hash, idempotent, policy};
 use crate::support::client::{Client, handshake, tcp};
 use crate::support::pod::{HOST, Pod};
 
@@ -32,6 +35,8 @@ enum Fault {
     ReplacePod,
     KillBroker,
     KillProxy,
+    /// The user gets this password, and the grace period of the previous one ends.
+    Rotate(&'static str),
 }
 
 impl Setup {
@@ -77,7 +82,20 @@ impl Setup {
             }
             Fault::KillBroker => self.broker.restart().await,
             Fault::KillProxy => self.proxy.restart(),
+            Fault::Rotate(password) => self.rotate(password).await,
         }
+    }
+
+    /// Takes the operator's steps: the proxy learns the password, the Secret gets it, and the old one ends.
+    async fn rotate(&self, password: &str) {
+        const FILE: &str = "rivven:operator/password";
+        let old = std::fs::read_to_string(self.pod.root.path().join(FILE)).unwrap();
+        let mut policy = policy();
+        policy["users"]["rivven:operator"]["passwords"] = json!([hash(password), hash(&old)]);
+        self.pod.apply(&policy).await;
+        self.pod.write(FILE, password);
+        policy["users"]["rivven:operator"]["passwords"] = json!([hash(password)]);
+        self.pod.apply(&policy).await;
     }
 
     /// Checks that no record is lost or stored twice, and returns how many connections broke.

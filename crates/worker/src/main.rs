@@ -1,6 +1,7 @@
 //! Runs the sources and sinks of a configuration file. The crate's `README.md` is the tour of the code and
 //! explains its terms, and `docs/reference/worker.md` is the manual.
 
+mod backlog;
 mod broker;
 mod change_record;
 mod column_type;

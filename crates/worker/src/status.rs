@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
+use crate::backlog::LogOffset;
 use crate::lock::Lock;
 use crate::redact::Redactor;
 
@@ -151,6 +152,9 @@ pub(crate) struct Report {
     /// The broker has every change that the database's log holds before this position.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) log_position: Option<String>,
+    /// How far a CDC source has published. Unlike `log_position`, it is known while the source catches up.
+    #[serde(skip)]
+    pub(crate) log_offset: Option<LogOffset>,
     /// The requests of a webhook source, by outcome.
     #[serde(skip)]
     pub(crate) requests: std::collections::BTreeMap<&'static str, u64>,

@@ -10,16 +10,14 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use super::cdc::Cdc;
 use super::publisher::Order;
+use crate::backlog::{Backlog, INTERVAL, LogOffset, Sample};
 use crate::context::Context;
 use crate::database::ReachedTest;
 use crate::error::Failure;
 use crate::status::{Report, State};
 
-const INTERVAL: Duration = Duration::from_secs(10);
 /// How many probes in a row must agree. PostgreSQL can take 15 seconds to flush the rest of a record.
 const PROBES_IN_A_ROW: u32 = 2;
-/// A source that publishes fewer records between two probes is not held back by its `ordering`.
-const BUSY_RECORDS: u64 = 200;
 
 const UNREACHABLE: &str = "DatabaseUnreachable";
 const STANDBY: &str = "WaitsForStandby";
@@ -45,6 +43,7 @@ pub(crate) enum Observation {
     SameServer {
         /// Tests whether the source has reached what is now the end of the log.
         end: ReachedTest,
+        end_offset: LogOffset,
         stall_cause: Option<StallCause>,
     },
     /// Another server has answered, as after a failover.
@@ -72,6 +71,7 @@ struct ProbeHistory {
     probes_idle: u32,
     /// How many probes in a row got no answer.
     probes_failed: u32,
+    backlog: Backlog,
 }
 
 struct Warning {
@@ -133,8 +133,12 @@ impl ProbeHistory {
         } else {
             self.probes_idle + 1
         };
-        let (end, stall_cause) = match found {
-            Ok(Observation::SameServer { end, stall_cause }) => (end, stall_cause),
+        let (end, end_offset, stall_cause) = match found {
+            Ok(Observation::SameServer {
+                end,
+                end_offset,
+                stall_cause,
+            }) => (end, end_offset, stall_cause),
             Ok(Observation::OtherServer) => return Err(Reconnect::Replaced),
             // The stream may still work, as when the server has no free connection, so it is kept.
             Err(_) => {
@@ -156,6 +160,17 @@ impl ProbeHistory {
             0
         };
         self.target.get_or_insert(end);
+        if self.probes_behind == 0 {
+            self.backlog = Backlog::default();
+        } else {
+            self.backlog.add(Sample {
+                records: report.events_processed,
+                delay_seconds: report.lag_seconds,
+                position: report.log_offset.clone(),
+                end: end_offset,
+                is_copying: report.copy.is_some(),
+            });
+        }
         // In any other state, an error says what is wrong.
         if self.probes_behind < PROBES_IN_A_ROW || report.status != State::Running {
             return Ok(None);
@@ -163,11 +178,14 @@ impl ProbeHistory {
         if self.probes_idle >= PROBES_IN_A_ROW {
             return stalled(stall_cause).map(Some);
         }
-        let is_slow = ordering == Order::Partition
-            && records >= BUSY_RECORDS
-            && report.copy.is_none()
-            && before.copy.is_none();
-        Ok(is_slow.then(slow_ordering))
+        if !self.backlog.persists() {
+            return Ok(None);
+        }
+        match stall_cause {
+            // No setting of the source helps against a slow standby.
+            Some(StallCause::Standby(_)) => stalled(stall_cause).map(Some),
+            _ => Ok(Some(falls_behind(ordering, report.copy.is_some()))),
+        }
     }
 }
 
@@ -195,10 +213,25 @@ fn unreachable() -> Warning {
     }
 }
 
-fn slow_ordering() -> Warning {
-    let message = "the source falls behind with `ordering: partition`; `pack_changes: true` is many times faster in the same order, if every consumer can unpack; `ordering: row` is faster too, and is safe unless a consumer needs the changes of different rows in their order";
+fn falls_behind(ordering: Order, is_copying: bool) -> Warning {
+    let advice = match ordering {
+        Order::Partition => {
+            "with `ordering: partition`; `pack_changes: true` is many times faster in the same order, if every consumer can unpack; `ordering: row` is faster too, and is safe unless a consumer needs the changes of different rows in their order"
+        }
+        Order::Row | Order::Any => {
+            "with `ordering: row`; `pack_changes: true` is several times faster, if every consumer can unpack"
+        }
+        Order::Packed => {
+            "although it packs its changes; give the worker and the broker more CPU, give the topic more partitions and restart the worker, or divide the tables among several sources"
+        }
+    };
+    let copy = if is_copying {
+        ". The copy of a table with a key waits for the stream, and that of a table without a key pauses the stream until it ends"
+    } else {
+        ""
+    };
     Warning {
         reason: ORDERING,
-        message: message.to_owned(),
+        message: format!("the source falls behind {advice}{copy}"),
     }
 }

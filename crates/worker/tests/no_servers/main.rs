@@ -4,6 +4,7 @@
 #[path = "../servers/support/rendered.rs"]
 mod rendered;
 
+mod backlog;
 mod batches;
 mod configuration;
 mod hidden_columns;

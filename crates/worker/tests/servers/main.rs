@@ -7,6 +7,7 @@ mod benchmark;
 mod buckets;
 mod edits;
 mod elasticsearch;
+mod falling_behind;
 mod generated;
 mod internal_errors;
 mod lake;

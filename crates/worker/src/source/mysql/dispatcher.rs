@@ -18,6 +18,7 @@ use super::progress::{Invalidation, Save};
 use super::progress::{Progress, UNLOGGED};
 use super::recopy_backoff::RecopyBackoff;
 use super::server::{self, Position, Server};
+use crate::backlog::LogOffset;
 use crate::context::Context;
 use crate::source::publisher::Publisher;
 use crate::source::registry::{Problems, TableRegistry};
@@ -433,7 +434,9 @@ impl Dispatcher<'_> {
         let rows = table.and_then(|it| self.catalog.tables.get(it)?.estimated_rows);
         let waiting_for = waiting_for.clone().filter(|_| table == Some(current));
         self.registry.report(table, rows, waiting_for);
-        self.context.status.lock().log_position = state
+        let mut report = self.context.status.lock();
+        report.log_offset = Some(LogOffset::new(&state.position.file, state.position.offset));
+        report.log_position = state
             .gtid_only_until
             .is_none()
             .then(|| state.position.to_string());

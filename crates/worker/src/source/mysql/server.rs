@@ -12,6 +12,7 @@ use super::binlog::charset::{Charsets, hexadecimal};
 use super::binlog::gtid::Gtids;
 use super::config::Config;
 use super::connection::{connect, quote};
+use crate::backlog::LogOffset;
 use crate::database::ReachedTest;
 use crate::source::watchdog::{Observation, Reconnect};
 
@@ -149,6 +150,7 @@ impl Server {
         let end = log_end(&mut connection).await?;
         connection.disconnect().await?;
         Ok(Observation::SameServer {
+            end_offset: LogOffset::new(&end.file, end.offset),
             end: end.into_reached_test(),
             stall_cause: None,
         })

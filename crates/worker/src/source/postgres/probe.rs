@@ -8,6 +8,7 @@ use serde::Deserialize;
 use super::config::Config;
 use super::connection::{Connection, Purpose};
 use super::pgoutput::Lsn;
+use crate::backlog::LogOffset;
 use crate::source::watchdog::{Observation, StallCause};
 
 #[derive(Deserialize)]
@@ -50,6 +51,7 @@ pub(crate) async fn observe(config: &Config, started: &str) -> Result<Observatio
     } = connection.select_one(&sql).await?;
     connection.close().await?;
     Ok(Observation::SameServer {
+        end_offset: LogOffset::new("", flushed.0),
         end: Box::new(move |position| Lsn::parse(position).is_some_and(|lsn| lsn >= flushed)),
         stall_cause: if is_streaming {
             standby.map(StallCause::Standby)

@@ -22,6 +22,7 @@ use super::pgoutput::TableChange;
 use super::pgoutput::{self, Message};
 use super::server;
 use super::tables::{self, Tables};
+use crate::backlog::LogOffset;
 use crate::error::Failure;
 use crate::source::event::CopyKind;
 use crate::source::event::Origin;
@@ -199,9 +200,10 @@ impl Stream<'_> {
             self.feedback.send(None).await?;
         }
         self.copier.report(&self.tables);
-        let position = self.tables.progress.processed_lsn.to_string();
-        self.tables.context.status.lock().log_position =
-            self.has_applied_catalog.then_some(position);
+        let position = self.tables.progress.processed_lsn;
+        let mut report = self.tables.context.status.lock();
+        report.log_position = self.has_applied_catalog.then(|| position.to_string());
+        report.log_offset = Some(LogOffset::new("", position.0));
         Ok(())
     }
 

@@ -1,4 +1,5 @@
-# One released broker for records that matter. It runs alone, so each restart is a short downtime.
+# One released broker with mutual TLS from cert-manager. It has no backup and no logins, so start a new
+# cluster from recommended.yaml instead.
 apiVersion: rivven.io/v1alpha1
 kind: RivvenCluster
 metadata:

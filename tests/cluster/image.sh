@@ -1,12 +1,20 @@
 #!/usr/bin/env bash
 # Builds a from-scratch image and loads it into each node of the cluster.
-# Usage: [CMD=argument] image.sh NAME:TAG ENTRYPOINT USER FILE=/destination ...
+# Usage: [CMD=argument] image.sh NAME:TAG ENTRYPOINT USER FILE_OR_FOLDER=/destination ...
 . "$(dirname "$0")/lib.sh"
 name=$1 entrypoint=$2 user=$3
 shift 3
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
-for file in "$@"; do install -D "${file%%=*}" "$work/root${file#*=}"; done
+for file in "$@"; do
+  from=${file%%=*} to=$work/root${file#*=}
+  if [ -d "$from" ]; then
+    install -d "$to"
+    cp -rT "$from" "$to"
+  else
+    install -D "$from" "$to"
+  fi
+done
 # The programs of an unoptimized build are linked with this machine's C library.
 for library in $(for file in "$@"; do ldd "${file%%=*}" 2>/dev/null || true; done | grep -o '/[^ ]*' | sort -u); do
   install -D "$library" "$work/root$library"

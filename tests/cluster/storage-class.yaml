@@ -36,3 +36,13 @@ provisioner: rivven.io/local
 allowVolumeExpansion: true
 reclaimPolicy: Delete
 volumeBindingMode: WaitForFirstConsumer
+---
+# The class that deploy/samples/recommended.yaml names.
+apiVersion: storage.k8s.io/v1
+kind: StorageClass
+metadata:
+  name: retained
+provisioner: rivven.io/local
+allowVolumeExpansion: true
+reclaimPolicy: Retain
+volumeBindingMode: WaitForFirstConsumer

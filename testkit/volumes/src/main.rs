@@ -29,6 +29,8 @@ use serde_json::json;
 const IMAGES: &str = "rivven-local";
 /// Images that only the node of their first pod can reach.
 const NODE_DISKS: &str = "rivven-node-disk";
+/// Images that outlive their claims. The recommended sample names this class.
+const RETAINED: &str = "retained";
 const FOLDERS: &str = "rivven-folder";
 /// The storage class that Rivven's examples use. Its volumes are folders.
 const OF_EXAMPLES: &str = "fast-ssd";
@@ -140,7 +142,7 @@ async fn serve_claim(claim: &PersistentVolumeClaim, provisioner: &Provisioner) -
     let class = spec
         .storage_class_name
         .as_deref()
-        .filter(|class| [IMAGES, NODE_DISKS, FOLDERS, OF_EXAMPLES].contains(class));
+        .filter(|class| [IMAGES, NODE_DISKS, RETAINED, FOLDERS, OF_EXAMPLES].contains(class));
     let Some(class) = class.filter(|_| claim.metadata.deletion_timestamp.is_none()) else {
         return Ok(Action::await_change());
     };
@@ -195,7 +197,7 @@ async fn provision(
     );
     fs::create_dir_all(&mount)?;
     // If creating the PersistentVolume failed, the retry must not overwrite the mounted image.
-    if [IMAGES, NODE_DISKS].contains(&class) && !mounted(&mount) {
+    if [IMAGES, NODE_DISKS, RETAINED].contains(&class) && !mounted(&mount) {
         fs::File::create(&image)?.set_len(size.max(LEAST))?;
         run(Command::new("mkfs.xfs").args(["-q", "-K"]).arg(&image))?;
         let _one_at_a_time = provisioner.devices.lock().await;
@@ -215,7 +217,7 @@ async fn provision(
         "spec": {
             "capacity": { "storage": size.to_string() },
             "accessModes": ["ReadWriteOnce"],
-            "persistentVolumeReclaimPolicy": "Delete",
+            "persistentVolumeReclaimPolicy": if class == RETAINED { "Retain" } else { "Delete" },
             "storageClassName": class,
             "local": { "path": mount },
             "claimRef": {

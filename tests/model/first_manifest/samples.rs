@@ -64,9 +64,14 @@ fn with_prerequisites(file: &str) -> World {
             world.secret(name, &issued.data());
         }
     }
+    world.sim.apply(json!({
+        "apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "metadata": { "name": "retained" },
+        "provisioner": "model", "reclaimPolicy": "Retain",
+    }));
     for (name, keys) in [
         ("postgres-credentials", "host database user password"),
         ("s3-credentials", "access_key_id secret_access_key"),
+        ("main-backup", "AWS_ACCESS_KEY_ID AWS_SECRET_ACCESS_KEY"),
         ("webhook-token", "token"),
     ] {
         let data: Vec<_> = keys
@@ -99,6 +104,11 @@ fn is_unhealthy(condition: &Value) -> bool {
 fn warnings(world: &World) -> Vec<Value> {
     let mut warnings = world.list(EVENTS);
     warnings.retain(|event| event["type"] == "Warning");
+    // A new cluster cannot be rebuilt until its first backup. The conditions show whether that has ended.
+    warnings.retain(|event| {
+        event["reason"] != "RebuildImpossible"
+            || !text(&event["note"]).contains("has not succeeded yet")
+    });
     for kind in Kind::ALL {
         let resource = format!("{kind}s.rivven.io").to_lowercase();
         for status in world.each(&resource, "/status") {

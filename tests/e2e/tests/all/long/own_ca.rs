@@ -45,17 +45,14 @@ async fn install(place: &Place, url: &str) -> Result<()> {
         .map(drop)
 }
 
-/// Starts the manual's Deployment with only its forwarder.
+/// Starts the manual's Deployment with only its forwarder, in the form for Kubernetes 1.28.
 pub(super) async fn start_forwarder(place: &Place) -> Result<()> {
     let [manifest, _] = blocks(APPLICATIONS, "Connect")?;
     let mut deployment: Value = serde_saphyr::from_str(&manifest)?;
     let pod = &mut deployment["spec"]["template"]["spec"];
-    let mut forwarder = pod["containers"][0].take();
+    let mut forwarder = pod["initContainers"].take()[0].take();
     forwarder["image"] = json!("localhost/rivven-operator:dev");
-    forwarder["securityContext"] = json!({
-        "runAsNonRoot": true, "seccompProfile": { "type": "RuntimeDefault" },
-        "allowPrivilegeEscalation": false, "capabilities": { "drop": ["ALL"] },
-    });
+    forwarder["restartPolicy"].take();
     pod["containers"] = json!([forwarder]);
     place.create::<Deployment>(deployment).await?;
     place

@@ -1,5 +1,6 @@
 //! Long tests that run one at a time, as those of [`crate::alone`] do.
 
+mod applications;
 mod formation;
 mod hostile;
 mod many;

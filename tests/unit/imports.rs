@@ -69,7 +69,7 @@ const FSM_CLUSTER: Layers = &[
         "successor",
         "summary",
     ],
-    &["plan"],
+    &["budget", "plan"],
     &["decide"],
 ];
 

@@ -5,6 +5,7 @@
 //! part has precedence).
 
 pub mod admission;
+mod budget;
 pub mod decide;
 mod deleted_claims;
 pub mod effects;
@@ -18,6 +19,7 @@ pub mod successor;
 mod summary;
 
 pub use admission::{Candidate, admit};
+pub use budget::{Budget, LiveBudget};
 pub use decide::{AbortedRanges, Findings, Input, Namespaces, OpenFiles, ProxyReport, forecast};
 pub use deleted_claims::claim_deleted_with_pod;
 pub use facts::*;

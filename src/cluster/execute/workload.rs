@@ -5,7 +5,7 @@ use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::api::PropagationPolicy::{Foreground, Orphan};
 use kube::api::{Patch, PatchParams};
-use rivven_fsm::cluster::Object;
+use rivven_fsm::cluster::{LiveBudget, Object};
 use serde_json::{Value, json};
 
 use crate::annotations::{self, Annotations};
@@ -94,17 +94,13 @@ impl Workload<'_> {
     pub(super) async fn restart_pod(&self, ordinal: u32, uid: &str) -> StepResult {
         let pod = names::pod(self.cluster.name, ordinal);
         let spec = self.live_metadata().load(ACCEPTED);
-        // Such a budget refuses every eviction. So no drain can take a second broker meanwhile.
-        let blocks_drains = spec
-            .is_some_and(|it| it.pod_disruption_budget.unwrap_or_default().blocks_drains())
-            && self.view.live.contains_key(&Object::PodDisruptionBudget);
-        // A budget counts such a pod as healthy, while the restarted ones cannot become ready beside it.
-        let has_expired = self.view.operations.tls.expired_pods.contains(uid);
-        // The budget is closed because of this broker, and its restart may be what repairs it.
-        let budget = self.view.live.get(&Object::PodDisruptionBudget);
-        let is_repair = self.view.observation.partitions.is_lagging(ordinal)
-            && budget.is_some_and(allows_no_eviction);
-        if blocks_drains || has_expired || is_repair {
+        let mut budget = LiveBudget::default();
+        if let Some(live) = self.view.live.get(&Object::PodDisruptionBudget) {
+            budget.is_closed = allows_no_eviction(live);
+            budget.blocks_drains =
+                spec.is_some_and(|it| it.pod_disruption_budget.unwrap_or_default().blocks_drains());
+        }
+        if budget.is_bypassed(&self.view.observation, &self.view.operations, ordinal) {
             self.executor
                 .delete::<Pod>(self.cluster.namespace, &pod, uid, None)
                 .await?;

@@ -159,30 +159,16 @@ fn adjust_budget(
         Some(set) if set.replicas > 0 => set.replicas,
         _ => initial_replicas(spec, reports),
     };
-    if reports
-        .brokers
-        .iter()
-        .any(|broker| fsm::claim_deleted_with_pod(broker).is_some())
-    {
-        // Stopping the broker would delete its volume, so block node drains too.
-        render::allow_evictions(budget, 0, brokers);
-        // A pod without its trimmer is not ready either.
-        budget.unhealthy_pod_eviction_policy = Some("IfHealthyBudget".into());
-    } else if !settings.enabled {
+    let requested = settings.enabled.then_some(settings.max_unavailable);
+    let Some(desired) = fsm::Budget::desired(requested, &reports.brokers, &reports.partitions)
+    else {
         objects.budget = None;
-    } else if has_lagging_ready_broker(reports) {
-        render::allow_evictions(budget, 0, brokers);
-    } else {
-        render::allow_evictions(budget, settings.max_unavailable, brokers);
+        return;
+    };
+    render::allow_evictions(budget, desired.max_unavailable, brokers);
+    if desired.protects_unready_pods {
+        budget.unhealthy_pod_eviction_policy = Some("IfHealthyBudget".into());
     }
-}
-
-/// Kubernetes counts such a broker as healthy, and would let a drain take a second replica of its partitions.
-fn has_lagging_ready_broker(reports: &BrokerReports) -> bool {
-    reports.brokers.iter().any(|broker| {
-        broker.pod.as_ref().is_some_and(|pod| pod.ready)
-            && reports.partitions.is_lagging(broker.ordinal)
-    })
 }
 
 /// A recreated StatefulSet must adopt all running brokers.

@@ -1,4 +1,4 @@
-//! Chooses the value of `rivven.io/restarted-at` in the pod template of a worker. Only a request changes it.
+//! Collects the values of `rivven.io/restarted-at` from which that of a worker's pod template is chosen.
 
 use k8s_openapi::api::core::v1::PodTemplateSpec;
 use kube::ResourceExt;
@@ -10,24 +10,21 @@ use crate::k8s::caches::Caches;
 use crate::k8s::key::ObjectKey;
 use crate::names;
 
-/// Without a request, a worker keeps the value of its template, because its restart begins when that is written.
 pub(super) fn restarted_at(
     caches: &Caches,
     connect: &RivvenConnect,
     worker: u32,
 ) -> Option<String> {
     let request = connect.annotations().load(RESTARTED_AT);
-    if let Some(request) = request.filter(|it| !it.is_empty()) {
-        return Some(request.clone());
-    }
     let key = ObjectKey::of(connect);
     let name = names::worker(key.name, worker);
     let value = |pod: &PodTemplateSpec| pod.metadata.as_ref()?.load(RESTARTED_AT).cloned();
-    if is_job(worker) {
-        let job = caches.jobs.get(key.namespace, &name)?;
-        value(&job.spec.as_ref()?.template)
+    let template = if is_job(worker) {
+        let job = caches.jobs.get(key.namespace, &name);
+        job.map(|it| value(&it.spec.as_ref()?.template))
     } else {
-        let deployment = caches.deployments.get(key.namespace, &name)?;
-        value(&deployment.spec.as_ref()?.template)
-    }
+        let deployment = caches.deployments.get(key.namespace, &name);
+        deployment.map(|it| value(&it.spec.as_ref()?.template))
+    };
+    rivven_fsm::change::restarted_at(request.map(String::as_str), template, &[])
 }

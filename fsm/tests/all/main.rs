@@ -17,6 +17,7 @@ mod compat;
 mod connects;
 mod containers;
 mod deleted_claims;
+mod deletions;
 mod execution;
 mod expired;
 mod filling;

@@ -61,7 +61,7 @@ mod store;
 mod validate;
 mod watch;
 
-pub use controllers::{Behaviour, Controller, VolumeBehaviour};
+pub use controllers::{Behaviour, Controller, Driver, VolumeBehaviour};
 pub use faults::{Fault, Matcher, View};
 pub use kinds::Kind;
 pub use log::{Entry, Log, Verb};

@@ -293,6 +293,12 @@ impl Sim {
         };
     }
 
+    /// The true size of a bound claim's volume, which the driver may have rounded up.
+    pub fn volume_size(&self, claim: &Value) -> Option<String> {
+        let capacity = claim["status"]["capacity"]["storage"].as_str()?;
+        Some(self.state().nodes.volumes.volume_size(capacity))
+    }
+
     /// Decides how volumes grow.
     pub fn volumes(&self, behaviour: VolumeBehaviour) {
         self.change(|s| s.nodes.volumes = behaviour);
@@ -443,7 +449,7 @@ impl Sim {
 
 /// An object without versions, times, addresses and counters.
 fn timeless(object: &Value) -> Value {
-    const GONE: [&str; 13] = [
+    const GONE: [&str; 14] = [
         "resourceVersion",
         "generation",
         "observedGeneration",
@@ -457,6 +463,7 @@ fn timeless(object: &Value) -> Value {
         "restartCount",
         "disruptedPods",
         "rivven.io/asked-at",
+        "rivven.io/access-refreshed-at",
     ];
     let mut o = object.clone();
     strip(&mut o, &|k| {

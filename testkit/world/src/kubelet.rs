@@ -174,7 +174,7 @@ impl Kubelet {
             &claim,
         );
         let capacity = live
-            .and_then(|claim| bytes(claim["status"]["capacity"]["storage"].as_str()?))
+            .and_then(|claim| bytes(&self.0.sim.volume_size(&claim)?))
             .unwrap_or(0);
         // A file system reserves part of the capacity.
         let capacity = capacity / 100 * 98;

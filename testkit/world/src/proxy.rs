@@ -120,9 +120,7 @@ impl Proxy {
             let claim = sim
                 .get("persistentvolumeclaims", "default", "data-rivven-x-0")
                 .unwrap();
-            let own = claim["status"]["capacity"]["storage"]
-                .as_str()
-                .and_then(bytes);
+            let own = sim.volume_size(&claim).as_deref().and_then(bytes);
             let available = disk.shared.or(own).unwrap().saturating_sub(used);
             report["disk"]["full"] = json!(available < 64 << 20);
             report["disk"]["usage"] = json!({ "usedBytes": used, "availableBytes": available });

@@ -7,6 +7,7 @@ use chrono::{DateTime, Duration, Utc};
 use serde_json::{Value, json};
 
 use super::Nodes;
+use super::csi;
 use super::volumes::VolumeBehaviour;
 use crate::json::{condition, deleting, int, list, text};
 use crate::store::{Key, Store};
@@ -208,13 +209,21 @@ pub(crate) fn run(store: &mut Store, nodes: &Nodes) {
         {
             continue;
         }
+        let can_mount = match nodes.volumes {
+            VolumeBehaviour::Csi(driver) => claims(&pod).all(|name| {
+                let claim = Key::core("persistentvolumeclaims", &key.namespace, name);
+                csi::grow_file_system(store, &claim, &pod, driver)
+            }),
+            _ => true,
+        };
         // Neither time nor a missing Secret changes a healthy pod whose containers all run.
         let version = text(&pod, "/metadata/resourceVersion");
         let is_healthy = behaviour == Behaviour::Ok;
         if is_healthy && store.settled_pods.contains(version) {
             continue;
         }
-        let missing = missing(store, &key.namespace, &pod);
+        let missing = missing(store, &key.namespace, &pod)
+            .or((!can_mount).then(|| ("ContainerCreating", String::new())));
         let serial = store.serial;
         let mut starts = 0;
         let instant = store.now;

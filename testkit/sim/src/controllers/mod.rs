@@ -1,6 +1,7 @@
 //! The controllers of a cluster, as plain functions over the store. Each call does all the work that is
 //! currently possible.
 
+mod csi;
 mod deployment;
 mod disruption;
 mod events;
@@ -14,6 +15,7 @@ use serde_json::{Value, json};
 
 use crate::store::Store;
 
+pub use csi::Driver;
 pub use kubelet::Behaviour;
 pub(crate) use kubelet::{behaviour, restart};
 pub use volumes::VolumeBehaviour;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use chrono::{DateTime, TimeDelta};
 use serde_json::{Value, json};
 
+use super::csi::{self, Driver};
 use super::events;
 use super::kubelet::claims;
 use crate::json::{deleting, list, text};
@@ -39,6 +40,17 @@ pub enum VolumeBehaviour {
     /// The class waits for the first consumer, and its driver is not installed. The scheduler waits for the
     /// volume, and sets no condition on the pod.
     NoDriver,
+    /// The resizer grows the volume, and then the kubelet grows its file system.
+    Csi(Driver),
+}
+
+impl VolumeBehaviour {
+    pub(crate) fn volume_size(self, request: &str) -> String {
+        match self {
+            Self::Csi(_) => csi::rounded(request),
+            _ => request.to_owned(),
+        }
+    }
 }
 
 pub(crate) fn run(store: &mut Store, behaviour: VolumeBehaviour) {
@@ -76,6 +88,11 @@ pub(crate) fn run(store: &mut Store, behaviour: VolumeBehaviour) {
             }
             continue;
         }
+        if let (VolumeBehaviour::Csi(driver), "Bound") = (behaviour, text(&claim, "/status/phase"))
+        {
+            csi::grow_volume(store, &key, &claim, driver);
+            continue;
+        }
         let now = store.timestamp();
         store.edit(&key, |c| match text(c, "/status/phase") {
             "Bound" => grow(c, behaviour, used, &now),
@@ -88,8 +105,8 @@ pub(crate) fn run(store: &mut Store, behaviour: VolumeBehaviour) {
                 c["spec"]["volumeName"] = format!("pvc-{}", text(c, "/metadata/uid")).into();
                 c["status"]["phase"] = "Bound".into();
                 c["status"]["accessModes"] = c["spec"]["accessModes"].clone();
-                c["status"]["capacity"] =
-                    json!({ "storage": c["spec"]["resources"]["requests"]["storage"] });
+                let capacity = behaviour.volume_size(text(c, "/spec/resources/requests/storage"));
+                c["status"]["capacity"] = json!({ "storage": capacity });
             }
         });
     }
@@ -135,7 +152,7 @@ fn grow(claim: &mut Value, behaviour: VolumeBehaviour, used: bool, now: &str) {
         claim["status"]["allocatedResources"] = json!({ "storage": wanted });
     }
     match behaviour {
-        VolumeBehaviour::NoResizer | VolumeBehaviour::NoDriver => {}
+        VolumeBehaviour::NoResizer | VolumeBehaviour::NoDriver | VolumeBehaviour::Csi(_) => {}
         VolumeBehaviour::Offline if used => set(claim, "FileSystemResizePending"),
         VolumeBehaviour::DetachedOnly if !used => set(claim, "FileSystemResizePending"),
         VolumeBehaviour::DetachedOnly if !has(claim, "FileSystemResizePending") => {

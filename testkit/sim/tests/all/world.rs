@@ -152,6 +152,28 @@ fn volumes_expand_on_request_and_never_shrink() {
 }
 
 #[test]
+fn a_file_system_grows_when_the_kubelet_syncs_its_pod_and_a_second_request_waits() {
+    let sim = with_set(1, 1);
+    sim.volumes(VolumeBehaviour::Csi(rivven_sim::Driver::Works));
+    let capacity = || {
+        sim.settle();
+        status(&sim, CLAIMS, "data-set-0")["capacity"]["storage"].clone()
+    };
+    assert_eq!(capacity(), "1Gi");
+    for size in ["1500Mi", "3Gi"] {
+        let spec = json!({ "resources": { "requests": { "storage": size } } });
+        change(&sim, "PersistentVolumeClaim", "data-set-0", &spec);
+        assert_eq!(capacity(), "1Gi");
+    }
+    sim.edit("pods", "default", "set-0", |it| {
+        it["metadata"]["annotations"]["a"] = "b".into()
+    });
+    assert_eq!(capacity(), "1500Mi");
+    sim.advance(std::time::Duration::from_secs(75));
+    assert_eq!(capacity(), "3Gi");
+}
+
+#[test]
 fn a_claim_in_use_survives_deletion_and_a_pdb_counts_allowed_disruptions() {
     let sim = with_set(1, 2);
     sim.apply(json!({

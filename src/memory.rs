@@ -74,6 +74,8 @@ pub(crate) struct State {
     pub refused_objects: BTreeMap<Object, (String, String)>,
     /// The unwatched claims of its brokers, by the uid of the pod and its own generation when they were read.
     pub mounted_claims: BTreeMap<(String, Option<i64>), Option<Claim>>,
+    /// The Events of its claims and pods that await an expansion, by their uid, and when they were read.
+    pub resize_events: BTreeMap<String, (Instant, Events)>,
     /// The usage in its status is the kubelet's, and not the proxy's.
     pub has_kubelet_usage: bool,
     pub acls: Option<Arc<CollectedAcls>>,

@@ -1,12 +1,9 @@
 //! The steps that bring a policy to the proxy.
 
-use k8s_openapi::api::core::v1::Pod;
-use serde_json::json;
 use tokio::time::Instant;
 use tracing::{info, warn};
 
 use super::desired::Desired;
-use crate::annotations;
 use crate::k8s::key::ObjectKey;
 use crate::k8s::object;
 use crate::k8s::write::error::StepError;
@@ -50,11 +47,10 @@ pub(super) async fn write_secret(
 pub(super) async fn refresh_pod(ctx: &Context, cluster: ObjectKey<'_>, access: &mut Access) {
     access.refreshed_at = Some(Instant::now());
     let pod = names::pod(cluster.name, 0);
-    let patch = json!({ "metadata": { "annotations": annotations::ACCESS_REFRESHED_AT.patch(json!(ctx.now()).as_str()) } });
     let write = async {
         ctx.executor.ensure_leader()?;
         ctx.executor
-            .merge::<Pod>(cluster.namespace, &pod, patch)
+            .refresh_pod(cluster.namespace, &pod, ctx.now())
             .await
     };
     if let Err(error) = write.await {

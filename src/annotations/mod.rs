@@ -195,7 +195,7 @@ annotations! {
     ARCHIVE: Text = "rivven.io/archive", on "pod of a backup", Record,
         "hash of its archive's location";
     ACCESS_REFRESHED_AT: Text = "rivven.io/access-refreshed-at", on "pod of a broker", Record,
-        "when the operator last made the kubelet refresh the mounted logins and rules";
+        "a time that the operator changes to make the kubelet refresh the mounted logins and rules, or grow the file system";
     RESIZED: Text = "rivven.io/resized", on "pod of a broker", Record,
         "hash of the CPU and memory that the operator last requested in place, or `pending` during that request. Until a higher memory limit is in force, `pending` is followed by the old one in bytes";
     CERTIFICATE_HASH: Text = "rivven.io/certificate-hash", on "pod of a broker", Record,

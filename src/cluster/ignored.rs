@@ -104,13 +104,12 @@ fn of_retention(spec: &RivvenClusterSpec, seen: &Observation) -> Option<Ignored>
         .filter(|_| scope != Some(DeleteExpired::AllTopics))
 }
 
-/// A stopped cluster gets its objects, but its volumes are neither expanded, protected nor rebuilt.
+/// A stopped cluster gets its objects, but its volumes are neither protected nor rebuilt.
 fn while_stopped(cluster: &RivvenCluster, view: &ClusterView) -> Option<Ignored> {
     let (spec, seen) = (&cluster.spec, &view.observation);
-    let set = seen.stateful_set.as_ref().filter(|_| spec.stopped)?;
+    seen.stateful_set.as_ref().filter(|_| spec.stopped)?;
     let may_rebuild = spec.storage.rebuild.is_some();
     let settings = [
-        ("storage.size", set.claim_bytes < seen.storage_bytes),
         (
             "storage.rebuild",
             may_rebuild && view.operations.rebuild.stage == Stage::Off,

@@ -8,7 +8,7 @@
 //! | `resolve`, `render` | the desired objects | |
 //! | `observe` | how the live objects differ, and the state of volumes, restore and node | the API server, the kubelets |
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use chrono::{DateTime, Utc};
@@ -25,7 +25,9 @@ use super::observe::objects::compare_objects;
 use super::observe::own_ca::{self, CaView, LiveCa};
 use super::observe::references::read_references;
 use super::observe::restore::observe_restore_job;
-use super::observe::{cluster as live_cluster, disk, node, proxy, rebuild, trimmer, volumes};
+use super::observe::{
+    cluster as live_cluster, disk, expansions, node, proxy, rebuild, trimmer, volumes,
+};
 use super::optional::Optional;
 use super::resolve::objects::{self, DesiredObjects};
 use super::resolve::served::Served;
@@ -197,6 +199,7 @@ async fn observe_in_stages(
     }
     operations.provisioning.overdue =
         volumes::overdue_claims(observer, key.namespace, &observation).await;
+    operations.expansions = Box::pin(expansions::observe(observer, key, &observation)).await;
     let view = ClusterView {
         members: list_members(
             &observer.settings,
@@ -247,6 +250,7 @@ fn observe_operations(
     let mut operations = fsm::Operations::default();
     operations.disk = disk::observe(observer, live, &pods.reports.credentials, &mut brokers);
     operations.provisioning = volumes::provisioning(&observer.caches, live, spec);
+    operations.urgent_restarts = urgent_restarts(&observer.caches, live, &brokers);
     operations.stopped = live.cluster.spec.stopped;
     if let Some(before) = &live.history.accepted
         && !before.capabilities().clustering
@@ -275,23 +279,32 @@ fn observe_operations(
     (brokers, operations)
 }
 
-/// Returns true if a pod awaits a restart that a user requested regardless of maintenance windows.
-fn has_urgent_restart(caches: &Caches, live: &LiveCluster<'_>, brokers: &[fsm::Broker]) -> bool {
+/// Returns the brokers that await a restart that a user requested regardless of maintenance windows.
+fn urgent_restarts(
+    caches: &Caches,
+    live: &LiveCluster<'_>,
+    brokers: &[fsm::Broker],
+) -> BTreeSet<u32> {
     let annotations = live.cluster.annotations();
     let requested = annotations.load(annotations::RESTARTED_AT);
     let is_urgent = requested.is_some_and(|it| !it.is_empty())
         && annotations.load(annotations::RESTART_NOW) == requested;
-    let mut pods = brokers
-        .iter()
-        .filter_map(|broker| broker_pod(caches, live.key, broker.ordinal));
-    pods.any(|pod| {
+    let awaits_restart = |ordinal: &u32| {
+        let Some(pod) = broker_pod(caches, live.key, *ordinal) else {
+            return false;
+        };
         let own = pod.annotations();
         (own.load(annotations::RESTART)
             && own
                 .load(annotations::RESTART_NOW)
                 .is_some_and(|it| it == "true"))
             || (is_urgent && pod.annotations().load(annotations::RESTARTED_AT) != requested)
-    })
+    };
+    brokers
+        .iter()
+        .map(|it| it.ordinal)
+        .filter(awaits_restart)
+        .collect()
 }
 
 /// `reclaimPolicy: Delete` waits with the edit that brought it. No pod is checked during a deletion, so a
@@ -332,10 +345,10 @@ fn observation(
         finalizer: live.has_finalizer(),
         paused: cluster.spec.paused,
         adopt_volumes: cluster.annotations().load(annotations::ADOPT_VOLUMES),
-        windows: if has_urgent_restart(caches, live, &brokers) {
-            Vec::new()
-        } else {
+        windows: if urgent_restarts(caches, live, &brokers).is_empty() {
             spec.windows()
+        } else {
+            Vec::new()
         },
         min_ready: Duration::from_secs(spec.min_ready_seconds.into()),
         replicas: spec.replicas,

@@ -21,7 +21,7 @@ use crate::memory::{EXPIRY, Events, Memory, Waiting};
 use crate::names;
 
 /// The delay before Events are read, because a pod is briefly missing in every restart.
-const GRACE: Duration = Duration::from_secs(3);
+pub(crate) const GRACE: Duration = Duration::from_secs(3);
 /// A rejection is permanent only after this long. A quota still counts a stopped pod for a while,
 /// and rejects its replacement.
 const PERMANENT: Duration = Duration::from_secs(10);
@@ -32,7 +32,7 @@ const PROVISIONING: TimeDelta = TimeDelta::seconds(40);
 /// The time that an added container has to finish or to become ready.
 const SLOW_CONTAINER: Duration = Duration::from_mins(2);
 /// The interval at which Events are read.
-const POLL: Duration = Duration::from_secs(10);
+pub(crate) const POLL: Duration = Duration::from_secs(10);
 
 /// The phrases with which the API server rejects a pod by policy. Other errors, such as a failing
 /// webhook, may be transient.
@@ -266,17 +266,34 @@ async fn read_events(
             events,
         });
     }
-    let about = ListParams::default().fields(&format!("regarding.uid={uid}"));
-    let events = reader.api::<Event>(namespace).list(&about).await;
-    let events: Events = events
-        .map(|events| events.items.into())
-        .map_err(|error| ObserveError::reading("Events", namespace, uid)(error).cause());
+    let events = list_events(reader, namespace, uid).await;
     let read = (Instant::now(), events.clone());
     memory.get(uid, |state| state.waiting.as_mut()?.events.replace(read));
     Some(Explained {
         missing_for,
         events,
     })
+}
+
+pub(crate) async fn list_events(reader: &Reader, namespace: &str, uid: &str) -> Events {
+    let about = ListParams::default().fields(&format!("regarding.uid={uid}"));
+    let events = reader.api::<Event>(namespace).list(&about).await;
+    events
+        .map(|events| events.items.into())
+        .map_err(|error| ObserveError::reading("Events", namespace, uid)(error).cause())
+}
+
+/// Returns the newest error of the resizer or the kubelet, unless it is from before this time.
+pub(crate) fn why_no_resize(events: &[Event], since: DateTime<Utc>) -> Option<String> {
+    let event = newest(events, |it| {
+        it.reason.as_deref() == Some("VolumeResizeFailed")
+    })?;
+    // Kubernetes adds this prefix after some retries.
+    let note = event
+        .note
+        .as_ref()?
+        .trim_start_matches("(combined from similar events): ");
+    (time(event)?.as_second() >= since.timestamp()).then(|| redact::sanitize(note, &[]))
 }
 
 const fn is_missing(broker: &fsm::Broker, set: &fsm::StatefulSet) -> bool {

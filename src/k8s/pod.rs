@@ -337,8 +337,8 @@ fn resize(claim: &PersistentVolumeClaim) -> fsm::Resize {
         let why = text
             .or_else(|| infeasible.cloned())
             .unwrap_or_else(|| "the storage reports an error".to_owned());
-        // The condition alone is also set between two attempts.
-        return if infeasible.is_some() {
+        // The condition alone is also set between two attempts. The kubelet retries even an infeasible resize.
+        return if infeasible.is_some() && node_error(claim).is_none() {
             fsm::Resize::Failed { why }
         } else {
             fsm::Resize::Failing { why }
@@ -368,6 +368,25 @@ fn resize_error(claim: &PersistentVolumeClaim) -> Option<&PersistentVolumeClaimC
     let of_controller =
         claim_condition(claim, "ControllerResizeError").filter(|_| pending_resize(claim).is_none());
     claim_condition(claim, "NodeResizeError").or(of_controller)
+}
+
+/// Returns why the kubelet has failed to grow the file system. The condition keeps its first message.
+pub(crate) fn node_error(claim: &PersistentVolumeClaim) -> Option<&str> {
+    let message = claim_condition(claim, "NodeResizeError")?
+        .message
+        .as_deref();
+    Some(message.unwrap_or("the node reports an error"))
+}
+
+/// Returns since when a claim has had this condition.
+pub(crate) fn claim_condition_since(
+    claim: &PersistentVolumeClaim,
+    kind: &str,
+) -> Option<DateTime<Utc>> {
+    claim_condition(claim, kind)?
+        .last_transition_time
+        .as_ref()
+        .map(time)
 }
 
 /// Returns the error or the pending file system resize that an expansion waits for.

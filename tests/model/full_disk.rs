@@ -122,7 +122,7 @@ async fn a_replacement_that_fails_too_is_left_to_a_person() {
 
 #[tokio::test(start_paused = true)]
 async fn usage_from_the_proxy_reaches_the_metrics_and_causes_no_request_while_idle() {
-    for (shared, swing) in [(None, GIB / 100), (Some(2 * GIB), GIB / 4)] {
+    for (shared, swing) in [(None, GIB / 100), (Some(3 * GIB), GIB / 4)] {
         let world = running().await;
         world.fleet.proxy().disk.lock().unwrap().shared = shared;
         fill(&world, GIB / 2);

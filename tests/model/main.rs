@@ -23,6 +23,7 @@ mod claims;
 mod clients;
 mod connect;
 mod continuous;
+mod csi;
 mod daily;
 mod default_image;
 mod external;

@@ -12,7 +12,7 @@ use crate::support::{
     CLAIMS, CLUSTERS, SETS, Served, World, as_wanted, assert_in_phase, assert_phase, assert_reason,
     change, changed, cluster, grown, pods, released, status, until, until_reason,
 };
-use rivven_sim::{Fault, Key, Matcher, Session, Verb, VolumeBehaviour};
+use rivven_sim::{Driver, Fault, Key, Matcher, Session, Verb, VolumeBehaviour};
 use serde_json::{Value, json};
 
 async fn serving<B: Served>(spec: &Value) -> (World<B>, Session) {
@@ -49,6 +49,7 @@ async fn grow(plan: impl FnOnce(&Session)) -> Result<Grown, String> {
         world.log().effective().0.len(),
         world.log().writes().0.len(),
     );
+    world.sim.volumes(VolumeBehaviour::Csi(Driver::Works));
     plan(&session);
     size(&world, "2Gi");
     world

@@ -34,6 +34,16 @@ pub struct Claim {
     pub grows_to: Option<u64>,
 }
 
+impl Claim {
+    /// Whether a file system of this size holds more than this volume, so that a larger claim adds no space.
+    pub fn shares_file_system(&self, file_system_bytes: u64) -> bool {
+        // Drivers round up to whole GiB, but after an expansion the kubelet reports the request as the capacity.
+        const ROUNDING: u64 = 1 << 30;
+        let own = self.requested.max(self.capacity.unwrap_or(0));
+        file_system_bytes > own.saturating_add(ROUNDING)
+    }
+}
+
 /// The progress of a volume expansion.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Resize {

@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::time::Duration;
 
+use chrono::{DateTime, Utc};
+
 use crate::status::Reason;
 
 /// How a step runs. By default it runs in its turn after the status is written, and its failure ends the
@@ -129,6 +131,11 @@ pub enum CommonStep {
     UpdateSecret { name: String },
     /// Records on the cluster that a CA was replaced without an overlap, until a person acknowledges that.
     RecordCaReplacement,
+    /// Annotates a broker's pod, so that the kubelet grows the file system that has been pending since this time.
+    RefreshPod {
+        ordinal: u32,
+        pending_since: DateTime<Utc>,
+    },
 }
 
 impl CommonStep {
@@ -153,6 +160,7 @@ impl CommonStep {
             Self::IssueCertificate { .. } => "IssueCertificate",
             Self::UpdateSecret { .. } => "UpdateSecret",
             Self::RecordCaReplacement => "RecordCaReplacement",
+            Self::RefreshPod { .. } => "RefreshPod",
         }
     }
 }

@@ -292,7 +292,7 @@ reasons! {
     Warning: RestoreAbandoned needs person => "Set `restoreFrom` again. To start with an empty volume instead, delete the claim that the message names, which discards what was restored so far; the archive stays.",
 
     /// The scheduler finds no node for the pod.
-    Warning: Unschedulable => "Add nodes, or relax `resources`, `affinity` or `nodeSelector`: the message quotes the scheduler.",
+    Warning: Unschedulable => "The message quotes the scheduler. If the node of a local volume is lost, see docs/repair/rebuild.md#a-lost-node. Otherwise add nodes, or relax `resources`, `affinity` or `nodeSelector`.",
     /// The pod's volume claim is not bound.
     Warning: VolumeNotBound => "Check the storage class, its provisioner and quotas: `kubectl describe pvc`. A wrong `storage.storageClassName` can still be corrected.",
     /// The image cannot be pulled.
@@ -302,7 +302,7 @@ reasons! {
     /// The broker exited, and the kubelet restarts it.
     Warning: BrokerExited => "Nothing to do if it stays up. The message has the command that shows its log.",
     /// The container exits repeatedly.
-    Warning: CrashLoop needs person => "Read its log with the command in the message, and correct what it names.",
+    Warning: CrashLoop needs person => "Read its log with the command in the message, and correct what it names. If a broker's volume has become read-only, `kubectl rivven restart` mounts it again.",
     /// The broker was killed because it used more memory than its limit.
     Warning: OutOfMemory needs person => "Raise `resources.limits.memory`.",
     /// The pod has failed and is being replaced.

@@ -7,15 +7,15 @@ use rivven_fsm::Phase;
 use rivven_fsm::cluster::canary::{Canary, Probe, Refusal, Topic};
 use rivven_fsm::cluster::{
     AutoExpand, Claim, Figures, GuardedDisk, Input, Membership, Observation, Operations, Resize,
-    Restore, Step, Usage,
+    ResizeReport, Restore, Step, Usage,
 };
-use rivven_fsm::reconcile::Decision;
+use rivven_fsm::reconcile::{AnyStep, CommonStep, Decision};
 use rivven_fsm::status::Reason;
 
 use crate::common::decide::decide_input;
 use crate::common::edit::{claim_mut, pod_mut, set_mut};
-use crate::common::values::text;
-use crate::common::{State, claim, cluster, combinations, knows, now, standalone};
+use crate::common::values::{exit, text};
+use crate::common::{OLD, State, claim, cluster, combinations, knows, now, standalone};
 use crate::sequences::cluster::state::GIB;
 
 #[derive(Debug)]
@@ -57,6 +57,19 @@ impl Case {
             case.disk().stall.get_or_insert_default().since = now();
         }
         case
+    }
+
+    /// The volume has grown under the running broker, and the node may have answered with this code.
+    fn on_node(is_guarded: bool, code: Option<&str>) -> Self {
+        let mut case = Self::growing(true, code.map_or(Resize::FileSystem, |_| failing()));
+        case.operations.disk.take_if(|_| !is_guarded);
+        case.report().pending_since = Some(now());
+        case.report().node_error = code.map(|it| format!("rpc error: code = {it}"));
+        case
+    }
+
+    fn report(&mut self) -> &mut ResizeReport {
+        self.operations.expansions.entry(0).or_default()
     }
 
     fn claim(&mut self) -> &mut Claim {
@@ -291,5 +304,230 @@ fn a_correction_deletes_an_unbound_claim_and_its_orphaned_pod_once() {
             is_due && is_orphan && !is_terminating,
             "{flags:?}"
         );
+    }
+}
+
+#[test]
+fn a_file_system_is_shared_if_rounding_cannot_explain_its_size() {
+    for (requested, capacity) in [(GIB, 2 * GIB), (2 * GIB, GIB)] {
+        let claim = Claim {
+            requested,
+            capacity: Some(capacity),
+            ..claim(0, true, true)
+        };
+        assert!(!claim.shares_file_system(3 * GIB) && claim.shares_file_system(3 * GIB + 1));
+    }
+}
+
+#[test]
+fn an_error_of_the_node_holds_a_restart_unless_one_exception_applies() {
+    for exceptions @ [
+        needs_mount,
+        is_down,
+        has_io_error,
+        has_expired,
+        is_urgent,
+        is_stopped,
+    ] in combinations()
+    {
+        let mut case = Case::on_node(
+            true,
+            Some(if needs_mount {
+                "FailedPrecondition"
+            } else {
+                "Internal"
+            }),
+        );
+        let pod = pod_mut(&mut case.seen, 0);
+        (pod.revision, pod.ready) = (OLD.to_owned(), !is_down);
+        case.operations
+            .tls
+            .expired_pods
+            .extend(has_expired.then(|| pod.uid.clone()));
+        case.disk().io_error = has_io_error.then(text);
+        case.operations
+            .urgent_restarts
+            .extend(is_urgent.then_some(0));
+        case.operations.stopped = is_stopped;
+        let stops = case.after(0).own_steps().any(Step::is_disruptive);
+        assert_eq!(stops, exceptions.contains(&true), "{exceptions:?}");
+    }
+}
+
+#[test]
+fn a_size_that_is_set_back_releases_a_restart_when_the_error_has_ended() {
+    for [has_error, is_outdated] in combinations() {
+        let mut case = Case::on_node(true, has_error.then_some("Internal"));
+        case.seen.storage_bytes = GIB;
+        case.claim().requested = GIB + (1 << 20);
+        pod_mut(&mut case.seen, 0).restart_asked = is_outdated;
+        let decision = case.after(0);
+        assert_eq!(takes(&decision, "RestartPod"), is_outdated && !has_error);
+        assert_eq!(decision.status().phase() == Phase::Ready, !is_outdated);
+        assert_eq!(decision.status().message().contains("Internal"), has_error);
+    }
+}
+
+#[test]
+fn an_urgent_restart_does_not_wait_behind_a_broker_that_is_held() {
+    for is_urgent in [false, true] {
+        let mut case = Case::on_node(false, Some("Internal"));
+        case.seen = cluster(&[State::OutdatedWell; 3]);
+        case.operations.expansions = [(1, case.report().clone())].into();
+        case.operations
+            .urgent_restarts
+            .extend(is_urgent.then_some(0));
+        let decision = case.after(0);
+        let stops = |n| decision.own_steps().any(|it| it.stops(n));
+        assert_eq!([0, 1, 2].map(stops), [is_urgent, false, false]);
+    }
+}
+
+#[test]
+fn a_pending_file_system_gets_its_stop_only_if_it_is_known_to_mount_again() {
+    for code in [None, Some("FailedPrecondition"), Some("Internal")] {
+        for [is_full, is_unreadable] in combinations() {
+            let mut case = Case::on_node(true, code);
+            case.disk().is_full = is_full;
+            case.disk().contents.restart_makes_room = true;
+            case.report().unreadable_events = is_unreadable.then(text);
+            let can_mount = code.map_or(!is_unreadable, |it| it != "Internal");
+            case.assert_deadline(can_mount.then_some(15), |it| takes(it, "Scale"));
+            assert!(can_mount || !case.after(900).status().message().contains("--now"));
+        }
+    }
+}
+
+#[test]
+fn a_broker_without_the_proxy_stops_despite_an_error_of_the_node_only_to_protect_records() {
+    for flags @ [
+        has_refused_write,
+        has_condition,
+        needs_mount,
+        is_new_pod,
+        is_up,
+    ] in combinations()
+    {
+        let mut case = Case::on_node(
+            false,
+            Some(if needs_mount {
+                "FailedPrecondition"
+            } else {
+                "Internal"
+            }),
+        );
+        if !has_condition {
+            case.claim().resize = Resize::FileSystem;
+        }
+        if is_new_pod {
+            pod_mut(&mut case.seen, 0).created = now();
+        }
+        pod_mut(&mut case.seen, 0).ready = is_up;
+        case.canary.recorded.refusal = has_refused_write.then(refused_write);
+        let stops = has_refused_write && is_up && !(needs_mount && is_new_pod);
+        assert_eq!(takes(&case.after(0), "Scale"), stops, "{flags:?}");
+    }
+}
+
+#[test]
+fn a_pod_is_refreshed_once_for_a_pending_file_system() {
+    for obstacles @ [
+        is_done,
+        has_error,
+        is_paused,
+        is_foreign,
+        is_down,
+        lacks_proxy,
+    ] in combinations()
+    {
+        let mut case = Case::on_node(!lacks_proxy, has_error.then_some("Internal"));
+        case.canary.recorded.refusal = Some(refused_write());
+        case.report().pod_refreshed_at = Some(now() - TimeDelta::seconds((!is_done).into()));
+        case.seen.paused = is_paused;
+        case.claim().ours = !is_foreign;
+        pod_mut(&mut case.seen, 0).ready = !is_down;
+        let step = AnyStep::Common(CommonStep::RefreshPod {
+            ordinal: 0,
+            pending_since: now(),
+        });
+        assert_eq!(
+            case.after(0).steps().contains(&step),
+            !obstacles.contains(&true),
+            "{obstacles:?}"
+        );
+    }
+}
+
+#[test]
+fn a_stopped_cluster_raises_only_its_own_unused_claims() {
+    for obstacles @ [has_pod, is_paused, is_foreign, is_replaced, is_large] in combinations() {
+        let mut case = Case::new(if has_pod {
+            State::Terminating
+        } else {
+            State::Absent
+        });
+        (case.operations.stopped, case.seen.paused) = (true, is_paused);
+        case.seen.storage_bytes = 3 * GIB;
+        set_mut(&mut case.seen).replicas = 0;
+        set_mut(&mut case.seen).claim_bytes = if is_replaced { 2 * GIB } else { GIB };
+        case.claim().ours = !is_foreign;
+        case.claim().capacity = Some(if is_large { 3 * GIB } else { GIB });
+        let decision = case.after(0);
+        let steps: Vec<_> = decision.own_steps().map(Step::name).collect();
+        assert_eq!(
+            steps,
+            (!obstacles.contains(&true))
+                .then_some("ExpandVolume")
+                .as_slice(),
+            "{obstacles:?}"
+        );
+        assert_eq!(decision.status().reason(), Reason::Stopped);
+        assert!(!is_large || !decision.status().message().contains("grow"));
+    }
+}
+
+#[test]
+fn a_stopped_cluster_reports_its_expansion_and_polls_only_while_the_volume_has_not_grown() {
+    for (resize, result) in [
+        (Resize::NotReported, "are growing to 2Gi"),
+        (failing(), &text()),
+        (Resize::FileSystem, "have grown to 2Gi"),
+    ] {
+        let mut case = Case::growing(false, resize.clone());
+        (case.operations.stopped, case.seen.recorded) = (true, Some(Phase::Pending));
+        let decision = case.after(3600);
+        crate::common::assert_contains(decision.status().message(), result);
+        assert_eq!(decision.requeue().is_none(), resize == Resize::FileSystem);
+    }
+}
+
+#[test]
+fn a_lost_or_read_only_volume_gets_its_own_advice() {
+    for (state, error, advice) in [
+        (
+            State::Unschedulable,
+            "1 node(s) had volume node affinity conflict",
+            "rebuild.md",
+        ),
+        (
+            State::Unschedulable,
+            "1 node(s) didn't match PersistentVolume's node affinity",
+            "rebuild.md",
+        ),
+        (
+            State::CrashLoop,
+            "Read-only file system (os error 30)",
+            "rivven restart",
+        ),
+    ] {
+        let mut case = Case::new(state);
+        set_mut(&mut case.seen).proven = false;
+        assert!(!case.after(0).status().message().contains(advice));
+        let pod = pod_mut(&mut case.seen, 0);
+        match &mut pod.unschedulable {
+            Some(it) => it.message = error.to_owned(),
+            None => pod.last_exit = Some(exit(1, "Error", error)),
+        }
+        crate::common::assert_contains(case.after(0).status().message(), advice);
     }
 }

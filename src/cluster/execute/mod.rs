@@ -254,6 +254,19 @@ pub(crate) async fn common_step(
                 .label(input.claim_patches.get(name).cloned().unwrap_or_default())
                 .await
         }
+        // With the claim's own time, no difference between clocks can repeat this step or skip the next one.
+        CommonStep::RefreshPod {
+            ordinal,
+            pending_since,
+        } => {
+            let pod = names::pod(&cluster.name_any(), *ordinal);
+            executor
+                .refresh_pod(namespace, &pod, *pending_since)
+                .await?;
+            Ok(format!(
+                "pod {pod} annotated, so that the kubelet grows its file system now"
+            ))
+        }
         _ => executor.end_job(namespace, step).await,
     }
 }

@@ -57,7 +57,7 @@ pub(crate) fn observe(
             reported.compaction.unwrap_or_default(),
         );
         if let (Some(claim), Some(figures)) = (&mut broker.claim, disk.figures) {
-            disk.is_shared = figures.capacity > claim.requested.max(claim.capacity.unwrap_or(0));
+            disk.is_shared = claim.shares_file_system(figures.capacity);
             let is_corrected = reported
                 .usage
                 .is_some_and(|it| it.preallocated_bytes.is_some());

@@ -7,6 +7,7 @@ pub(super) mod cluster;
 pub(crate) mod conditions;
 pub(super) mod dependents;
 pub(super) mod disk;
+pub(super) mod expansions;
 mod external;
 pub(crate) mod live;
 pub(super) mod monitor;

@@ -10,12 +10,13 @@ use kube::ResourceExt;
 use rivven_fsm::cluster::{self as fsm, Claim};
 
 use super::cluster::{LiveCluster, is_storage_edited, own_claims};
+use super::expansions::event_sources;
 use crate::annotations::{self, Annotations};
 use crate::api::RivvenClusterSpec;
 use crate::cluster::rejections;
 use crate::k8s::caches::Caches;
 use crate::k8s::error::ObserveError;
-use crate::k8s::explain::{events_poll_interval, explain_claim};
+use crate::k8s::explain::{self, events_poll_interval, explain_claim};
 use crate::k8s::key::ObjectKey;
 use crate::k8s::read::Reader;
 use crate::k8s::{kubelets, pod, stateful_set};
@@ -217,7 +218,7 @@ async fn measure_volumes(
     .await;
 }
 
-/// Returns the requeue interval for unwatched state: disk usage, and why a pod or volume is not created.
+/// Returns the requeue interval for unwatched state: disk usage, and why a pod or volume is not created or grown.
 pub(crate) fn poll_interval(
     observer: &Observer,
     seen: &fsm::Observation,
@@ -233,6 +234,7 @@ pub(crate) fn poll_interval(
         .into_iter()
         .chain(disk.is_some_and(|it| it.is_full).then_some(WHILE_FULL))
         .chain(unbound_claims(seen).map(|_| WHILE_UNBOUND))
+        .chain(event_sources(seen).map(|_| explain::POLL))
         .chain(events_poll_interval(&observer.memory, seen))
         .min()
 }

@@ -1,5 +1,6 @@
 //! Patches, deletes and evicts objects, each with a precondition.
 
+use chrono::{DateTime, Utc};
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
 use kube::api::{DeleteParams, EvictParams, Patch, PatchParams, Preconditions, PropagationPolicy};
@@ -8,6 +9,7 @@ use serde_json::{Value, json};
 
 use super::error::{StepError, StepResult};
 use super::executor::Executor;
+use crate::annotations::ACCESS_REFRESHED_AT;
 use crate::annotations::{Annotation, Encoding, recorded};
 use crate::k8s::caches::shallow::Shallow;
 use crate::k8s::key::Namespaced;
@@ -61,6 +63,22 @@ impl Executor {
         api.patch(name, &PatchParams::default(), &Patch::Merge(patch))
             .await?;
         Ok(())
+    }
+
+    /// Annotates a broker's pod with this time, because the kubelet syncs the volumes of a changed pod at once.
+    pub(crate) async fn refresh_pod(
+        &self,
+        namespace: &str,
+        pod: &str,
+        at: DateTime<Utc>,
+    ) -> Result<(), StepError> {
+        let annotations = ACCESS_REFRESHED_AT.patch(json!(at).as_str());
+        self.merge::<Pod>(
+            namespace,
+            pod,
+            json!({ "metadata": { "annotations": annotations } }),
+        )
+        .await
     }
 
     /// Deletes an object, with its uid as a precondition.

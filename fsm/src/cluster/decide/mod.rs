@@ -123,12 +123,15 @@ impl<'a> Input<'a> {
         // No watch reports the Secrets that these steps write.
         let after_secrets = common_steps.first().map(|_| retry::CERTIFICATE_ISSUED);
         common_steps.extend(found.common_steps(observed));
+        let refusal = subject
+            .refusal_of(&common_steps)
+            .or_else(|| subject.refusal_of(&intent.common_steps));
         let intent = Intent { cause, ..intent }
             .with_findings(found.warnings(subject.key, observed, self.operations))
             .with_findings(authorities::warnings(observed, &self.operations.tls))
             .with_findings(found.waiting_retention(permissions.unwrap_or_default()))
             .with_findings(findings::unused_claims(subject.key, observed).filter(|_| is_ready))
-            .with_findings(subject.refusal_of(&common_steps))
+            .with_findings(refusal)
             .with_common_steps(common_steps)
             .look_again_in(after_secrets)
             .look_again_in(found.look_again(self.operations));
@@ -178,6 +181,7 @@ impl<'a> Input<'a> {
             observed,
             operations,
             canary,
+            policy: &policy,
             found: self.findings.map(|(_, found)| found),
         };
         let sidecars = Sidecars {
@@ -196,6 +200,7 @@ impl<'a> Input<'a> {
         Intent { cause, ..intent }
             .with_findings(findings)
             .with_steps(canary_steps)
+            .with_common_steps(storage::refresh_pods(observed, operations, &policy))
             .look_again_in(deadline)
             .look_again_in(outages.look_again())
             .look_again_in(sidecars.look_again())

@@ -29,17 +29,17 @@ pub fn intent(
     if observed.deletion.is_some() {
         return chosen;
     }
-    // A stopped cluster needs no renewed certificate, so nothing is polled.
+    // A stopped cluster needs no renewed certificate, so that is not polled.
     let rests = chosen.reason() == Reason::Stopped && observed.admission == Admission::Accepted;
     let polls = chosen
         .requeue
         .into_iter()
-        .chain(conditions::look_again(observed));
+        .chain(conditions::look_again(observed).filter(|_| !rests));
     let of_guard = |it| refusals::of_guard(it, observed, operations);
     let intent = Intent {
         cause: of_guard(chosen.cause),
         blocked_by: chosen.blocked_by.into_iter().map(of_guard).collect(),
-        requeue: polls.min().filter(|_| !rests),
+        requeue: polls.min(),
         ..chosen
     };
     intent.with_findings(conditions::of_spec(observed, operations, policy))
@@ -60,7 +60,7 @@ fn choose(
         return by_spec;
     }
     if operations.stopped
-        && let Some(stopped) = stop(observed)
+        && let Some(stopped) = stop(observed, policy)
     {
         return stopped;
     }
@@ -147,8 +147,9 @@ fn follow(observed: &Observation, phase: Phase, plan: Plan) -> Option<Intent<Ste
 }
 
 /// Stops all brokers at once, each within its grace period. `None`: other steps must run first.
-fn stop(observed: &Observation) -> Option<Intent<Step>> {
+fn stop(observed: &Observation, policy: &Policy) -> Option<Intent<Step>> {
     let has_pods = observed.brokers.iter().any(|broker| broker.pod.is_some());
+    let mut expansion = Plan::Done;
     let steps = match &observed.stateful_set {
         // Only a new StatefulSet can stop the pods that the previous one orphaned.
         None if has_pods => return None,
@@ -160,8 +161,12 @@ fn stop(observed: &Observation) -> Option<Intent<Step>> {
             uid: set.uid.clone(),
             replicas: 0,
         }],
-        Some(_) => match objects::plan(observed) {
+        Some(set) => match objects::plan(observed) {
             Plan::Act { steps, .. } => steps,
+            Plan::Done if !has_pods => {
+                expansion = storage::stopped::plan(observed, set, policy);
+                Vec::new()
+            }
             _ => Vec::new(),
         },
     };
@@ -171,6 +176,10 @@ fn stop(observed: &Observation) -> Option<Intent<Step>> {
         format!("the brokers are {state} and keep their volumes"),
     )
     .with_action("set spec.stopped to false to start them");
+    if let Some(expanding) = follow(observed, Phase::Pending, expansion) {
+        let result = Finding::note(expanding.reason(), expanding.cause.text());
+        return Some(Intent { cause, ..expanding }.with_findings([result]));
+    }
     let poll = steps.first().map(|_| retry::BROKERS);
     Some(toward(observed, Phase::Pending, cause, steps).look_again_in(poll))
 }

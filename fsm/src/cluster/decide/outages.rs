@@ -7,9 +7,9 @@ use super::findings::Findings;
 use super::{losses, room};
 use crate::cluster::facts::canary::{Canary, Topic};
 use crate::cluster::facts::rebuild::Stage;
-use crate::cluster::facts::{GuardedDisk, Observation, Operations, Restore, quantity};
+use crate::cluster::facts::{GuardedDisk, Observation, Operations, Pod, Restore, quantity};
 use crate::cluster::plan::lost_node;
-use crate::cluster::plan::storage::recovery;
+use crate::cluster::plan::storage::{Policy, recovery};
 use crate::cluster::retry;
 use crate::facts::attempts::{FOREIGN_ARCHIVE, NO_SUCH_POINT, UNCONFIRMED_LOSS, VOLUME_FULL};
 use crate::facts::pod::MissingPod;
@@ -20,6 +20,7 @@ pub struct Outages<'a> {
     pub observed: &'a Observation,
     pub operations: &'a Operations,
     pub canary: &'a Canary,
+    pub policy: &'a Policy,
     pub found: Option<&'a Findings>,
 }
 
@@ -31,6 +32,9 @@ impl Outages<'_> {
         if cause.reason() == Reason::VolumeClaimDeleted {
             return findings;
         }
+        // The error outlasts a size that was set back, when nothing else reports it.
+        let held = self.policy.held_brokers.values().next();
+        findings.extend(held.map(|it| Finding::note(it.reason, &it.message)));
         let refused_writes = self.refused_writes();
         if refused_writes.is_some() && !matches!(cause.reason(), Reason::AsWanted | Reason::Paused)
         {
@@ -80,8 +84,28 @@ impl Outages<'_> {
             Reason::OutsideMaintenanceWindow => {
                 format!("to continue now: kubectl rivven restart {cluster} --now")
             }
+            Reason::Unschedulable if self.has_pod(is_tied_to_volume) => {
+                let page = if self.observed.capabilities.clustering {
+                    "on-call.md#a-node-is-lost"
+                } else {
+                    "repair/rebuild.md#a-lost-node"
+                };
+                format!(
+                    "it can run only where its volume is, so make room there or bring that node back; if the node is lost with the volume, see docs/{page}"
+                )
+            }
+            Reason::CrashLoop | Reason::BrokerExited if self.has_pod(has_read_only_volume) => {
+                format!(
+                    "if its volume has become read-only, only a new pod mounts it again, so run: kubectl rivven restart {cluster} --now"
+                )
+            }
             _ => return self.after_failed_rebuild(reason),
         })
+    }
+
+    fn has_pod(&self, matches: fn(&Pod) -> bool) -> bool {
+        let pods = self.observed.desired_brokers().flat_map(|it| &it.pod);
+        pods.filter(|it| !it.ready).any(matches)
     }
 
     /// The Job's error names options of `rivven-backup`, and its pod has settings of both the cluster and the backup.
@@ -138,6 +162,10 @@ impl Outages<'_> {
         let action = match (has_failed, make_room) {
             _ if self.observed.paused => {
                 format!("reconciliation is paused, so first run: kubectl rivven resume {cluster}")
+            }
+            // The other actions need a new pod, or a volume that can grow.
+            _ if !self.policy.held_brokers.is_empty() => {
+                "writes resume once the file system has grown or has space again; see docs/run/storage.md#when-the-node-fails".to_owned()
             }
             _ if full.is_some_and(|it| it.contents.restart_makes_room) => {
                 format!("a new pod frees enough space and loses no record, so {restart}")
@@ -218,4 +246,18 @@ impl Outages<'_> {
         let seen = format!("the pod that restores the volume cannot be created: {why}");
         Some(Finding::new(Reason::PodRefused, seen))
     }
+}
+
+/// The scheduler's wording depends on its version. It says the same if the volume's node only lacks room.
+fn is_tied_to_volume(pod: &Pod) -> bool {
+    const CONFLICTS: [&str; 2] = ["volume node affinity", "PersistentVolume's node affinity"];
+    pod.unschedulable
+        .as_ref()
+        .is_some_and(|it| CONFLICTS.iter().any(|text| it.message.contains(text)))
+}
+
+fn has_read_only_volume(pod: &Pod) -> bool {
+    pod.last_exit
+        .as_ref()
+        .is_some_and(|it| it.log.contains("Read-only file system"))
 }

@@ -97,9 +97,9 @@ pub const PARTS: [PartRule; 6] = [
         does: "brokers restart onto the desired revision, one at a time",
         acts_beside: &[],
         waits_for: &[Part::Expand],
-        plan: |observed, _, _| upgrade(observed),
+        plan: |observed, policy, _| upgrade(observed, policy),
         while_acting: None,
-        while_stuck: None,
+        while_stuck: Some(retry::EXPANSION),
     },
     PartRule {
         part: Part::ScaleIn,
@@ -143,11 +143,14 @@ fn with_failing_surplus(observed: &Observation) -> Option<Observation> {
 
 /// No available broker restarts while a voter that is being removed is unavailable. With both down, the
 /// majority may be lost.
-fn upgrade(observed: &Observation) -> Plan {
+fn upgrade(observed: &Observation, policy: &Policy) -> Plan {
     if is_repair(observed) {
         return Plan::Done;
     }
-    match (rollout::plan(observed), unavailable_surplus_voter(observed)) {
+    match (
+        rollout::plan_under(observed, policy),
+        unavailable_surplus_voter(observed),
+    ) {
         (Plan::Act { .. }, Some(voter)) => {
             let message = format!("broker {voter} is being removed and is not known to be healthy");
             Plan::wait(Reason::AnotherBrokerDown, message, None)
@@ -227,10 +230,14 @@ impl Plans {
 
     /// What blocks the parts.
     pub fn blocked_by(&self) -> Vec<Blocked> {
-        self.0
+        let mut all: Vec<Blocked> = self
+            .0
             .iter()
             .flat_map(|(rule, plan)| blocked_by(rule.part, plan))
-            .collect()
+            .collect();
+        // A node's error blocks both the expansion and the rollout.
+        all.dedup();
+        all
     }
 
     /// When to poll again, because no watch reports what the parts wait for.
@@ -263,7 +270,9 @@ fn blocked_by(part: Part, plan: &Plan) -> Vec<Blocked> {
     match plan {
         // `Availability` reports what blocks the formation of the cluster.
         Plan::Wait { on, .. } if part != Part::Form => on.clone(),
-        Plan::NeedsPerson(cause) if part == Part::Expand => vec![cause.clone().into()],
+        Plan::NeedsPerson(cause) if matches!(part, Part::Expand | Part::Upgrade) => {
+            vec![cause.clone().into()]
+        }
         _ => Vec::new(),
     }
 }

@@ -36,6 +36,33 @@ pub struct Stall {
     pub needs_mount: bool,
 }
 
+/// What Kubernetes reports about an unfinished expansion, besides [`Claim::resize`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ResizeReport {
+    /// The resizer's newest Warning about this expansion, while the volume has not grown. A full pool or a
+    /// timeout sets no condition.
+    pub warning: Option<String>,
+    /// Since when the volume has grown, and its file system has not.
+    pub pending_since: Option<DateTime<Utc>>,
+    /// Why the node has not grown the file system. Before Kubernetes 1.32, only a Warning of the pod says so.
+    pub node_error: Option<String>,
+    /// Why the Events that could have such an error cannot be read.
+    pub unreadable_events: Option<String>,
+    /// When the operator last made the kubelet sync the broker's pod.
+    pub pod_refreshed_at: Option<DateTime<Utc>>,
+}
+
+impl ResizeReport {
+    /// Whether the driver has answered that it grows no file system that is in use. That is the only error
+    /// despite which the kubelet mounts the volume for a new pod.
+    pub(crate) fn needs_new_mount(&self) -> bool {
+        self.node_error
+            .as_ref()
+            .is_some_and(|it| it.contains("code = FailedPrecondition"))
+    }
+}
+
 impl GuardedDisk {
     /// Describes why the proxy refuses records, if it does.
     pub(crate) fn refusal(&self) -> Option<String> {

@@ -19,7 +19,7 @@ pub mod tls;
 pub use crate::facts::{attempts, broker, pod, volume};
 pub use broker::{Answer, Broker, External, Membership};
 pub use contents::{CompactionLimit, CompactionNeed, Contents, TopicFiles};
-pub use disk::{GuardedDisk, Provisioning, Stall};
+pub use disk::{GuardedDisk, Provisioning, ResizeReport, Stall};
 pub use node::FailedNode;
 pub use objects::{Certificate, Object, Outdated, Prerequisite, Presence, StatefulSet};
 pub use observation::{Deletion, Observation};

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::disk::{GuardedDisk, Provisioning};
+use super::disk::{GuardedDisk, Provisioning, ResizeReport};
 use super::rebuild::Rebuild;
 use super::tls::Tls;
 use crate::certificate::Validity;
@@ -50,6 +50,10 @@ pub struct Operations {
     /// `None`: the broker's pod has no proxy that guards its disk. Without a pod, the template counts.
     pub disk: Option<GuardedDisk>,
     pub provisioning: Provisioning,
+    /// The unfinished expansions, by the ordinal of their broker.
+    pub expansions: BTreeMap<u32, ResizeReport>,
+    /// The brokers that await a restart which a user has requested with `--now`.
+    pub urgent_restarts: BTreeSet<u32>,
 }
 
 /// The sidecar that keeps the write-ahead log empty.

@@ -40,6 +40,15 @@ properties! {
     BrokersStayConnected: "Old and new brokers can reach each other during a rollout.",
     VolumesFitSpec: "The spec in force never asks for a smaller volume or another storage class than those that exist.",
     GrowsOnline: "A broker whose proxy guards its disk is stopped only for an expansion that has stalled for 15 minutes, and only once. For an error of the storage, it must also refuse writes.",
+    MountsAreKept: "While a node fails to grow a file system, so that no new pod could mount it, its serving broker stops only for `stopped`, a deletion or `restart --now`, or after a failed write.",
+    GrowsAtOnce: "The pod of a serving broker is annotated once for each file system that waits for the kubelet.",
+    FullVolumesGrow: "With `autoExpand`, a full volume grows, even if the driver has rounded its size up.",
+    NoNeedlessExpansion: "The request of a claim that is large enough is not raised.",
+    StorageErrorsAreQuoted: "An expansion with an error is not reported as progress. A node's error is quoted, without advice to stop the broker.",
+    OnlyRequestedRestarts: "A withdrawn restart reaches no broker unless it has begun, and then it is completed.",
+    DrainsAreSafe: "The disruption budget is closed while a ready broker lags, or the claim of a running one is deleted. While the budget is open, only a pod with an expired certificate is deleted instead of evicted.",
+    BudgetAllowsRollout: "The operator's own disruption budget holds no restart that the guards allow, unless a claim was deleted.",
+    OrphansStay: "A deletion with `--cascade=orphan` stops no broker, and deletes no volume and no topic.",
     OneReplacement: "A pod is replaced unasked only after an I/O error, when the disk has space, and not again while the disk stays broken.",
     ReadableFormat: "The version rises by one release at a time, and falls only in a rollback, when forced, or from one that has not started.",
     SafeguardsStay: "A single broker goes from a tested version to an untested one only in a rollback or when forced.",
@@ -263,6 +272,17 @@ const GROUPS: &[Group] = &[
         transitions: &[(Upgrading, Ready), (Scaling, Ready)],
         guards: guards! {
             EvictionHeld => CheckedFirst,
+        },
+    },
+    Group {
+        kind: Kind::Cluster,
+        name: "mounts",
+        checks: type_name::<cluster::ResizeReport>,
+        files: &["cluster/plan/storage/mounts.rs"],
+        steps: &["RestartPod", "Scale"],
+        transitions: &[(Degraded, Upgrading), (Degraded, Scaling)],
+        guards: guards! {
+            VolumeResizeFailed => MountsAreKept,
         },
     },
     Group {

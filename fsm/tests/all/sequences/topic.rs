@@ -37,6 +37,7 @@ pub struct Topic {
     /// A new topic shows the records of an earlier one with its name.
     has_leftovers: bool,
     pub is_silent: bool,
+    is_orphaning: bool,
     now: DateTime<Utc>,
 }
 
@@ -55,6 +56,7 @@ impl World for Topic {
         "the cluster's owner forbids adoption" => w.seen.adoptable = false,
         "the object is deleted with its topic" => w.seen.deletion = Some(Deletion { requested_at: w.now, delete_topic: true }),
         "the object is deleted" => w.seen.deletion = Some(Deletion { requested_at: w.now, delete_topic: n > 0 }),
+        "the object is deleted with --cascade=orphan" => (w.seen.deletion, w.is_orphaning) = (Some(Deletion { requested_at: w.now, delete_topic: true }), true),
         "the finalizer is removed" => w.seen.finalizer = false,
         "an older object names the topic" => w.seen.older = Some(text()),
         "a newer object names the topic" => w.seen.heir = Some(Heir { name: text(), uid: text() }),
@@ -106,7 +108,7 @@ impl World for Topic {
             &[Upgrading, Ready],
         ),
     ];
-    const PROPERTIES: &[Property] = &[RecordsStay, Property::NothingHidden];
+    const PROPERTIES: &[Property] = &[RecordsStay, Property::NothingHidden, Property::OrphansStay];
 
     fn new() -> Self {
         Self {
@@ -121,6 +123,7 @@ impl World for Topic {
             stored: None,
             has_leftovers: false,
             is_silent: false,
+            is_orphaning: false,
             now: crate::common::now(),
         }
     }
@@ -146,7 +149,9 @@ impl World for Topic {
                 config: it.config.clone(),
             },
         };
-        let decision = Input::new(subject, seen, &self.findings).decision();
+        let mut subject = subject.clone();
+        subject.is_orphaning = self.is_orphaning;
+        let decision = Input::new(&subject, seen, &self.findings).decision();
         checks.guards("spec", GUARD_TABLE, seen);
         let spec = &seen.requested;
         let matches = |it: &Stored| {
@@ -165,6 +170,11 @@ impl World for Topic {
         let seen = &mut self.seen;
         let is_ours =
             matches!(&seen.cluster, Cluster::Ready { uid, .. } if seen.mark.as_ref() == Some(uid));
+        checks.require_if(
+            Property::OrphansStay,
+            self.is_orphaning,
+            !step.asks_broker(),
+        );
         if step.asks_broker() {
             checks.require_if(
                 RecordsStay,

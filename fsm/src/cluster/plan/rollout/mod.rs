@@ -14,6 +14,7 @@ use std::time::Duration;
 use crate::cluster::facts::tls::Tls;
 use crate::cluster::facts::{Broker, Observation};
 use crate::cluster::plan::answer::Plan;
+use crate::cluster::plan::storage::Policy;
 use crate::cluster::step::Step;
 use crate::decision::Blocked;
 use crate::reason::{Cause, Reason};
@@ -33,6 +34,26 @@ pub fn plan(observed: &Observation) -> Plan {
 
 /// Like [`plan`], with the given guards.
 pub(crate) fn plan_by(guards: &[Guard], observed: &Observation) -> Plan {
+    plan_restart(guards, observed, NextRestart::of(observed))
+}
+
+/// Like [`plan`], but ends at a broker whose volume may not mount again. Only the restarts that the owner has
+/// requested with `--now` then go on.
+pub(crate) fn plan_under(observed: &Observation, policy: &Policy) -> Plan {
+    let next = NextRestart::of(observed);
+    let Some(cause) = next
+        .as_ref()
+        .and_then(|it| policy.held_brokers.get(&it.broker.ordinal))
+    else {
+        return plan_restart(GUARD_TABLE, observed, next);
+    };
+    match NextRestart::among(observed, |it| policy.urgent_restarts.contains(&it)) {
+        None => Plan::NeedsPerson(cause.clone()),
+        urgent => plan_restart(GUARD_TABLE, observed, urgent),
+    }
+}
+
+fn plan_restart(guards: &[Guard], observed: &Observation, next: Option<NextRestart<'_>>) -> Plan {
     // Wait until the StatefulSet controller has computed the revision of a changed template. Until then,
     // pods would be compared with the previous revision.
     if observed
@@ -46,7 +67,7 @@ pub(crate) fn plan_by(guards: &[Guard], observed: &Observation) -> Plan {
     if let Some(halt) = halt::plan(observed) {
         return halt;
     }
-    let Some(next) = NextRestart::of(observed) else {
+    let Some(next) = next else {
         return Plan::Done;
     };
     let refusals: Vec<Cause> = guards

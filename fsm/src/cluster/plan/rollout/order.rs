@@ -20,8 +20,14 @@ pub struct NextRestart<'a> {
 
 impl<'a> NextRestart<'a> {
     pub fn of(observed: &'a Observation) -> Option<Self> {
-        let (broker, pod) =
-            to_restart(observed).min_by_key(|(broker, pod)| turn(observed, broker, pod))?;
+        Self::among(observed, |_| true)
+    }
+
+    /// Like [`Self::of`], but considers only some brokers, by their ordinals.
+    pub(crate) fn among(observed: &'a Observation, counts: impl Fn(u32) -> bool) -> Option<Self> {
+        let (broker, pod) = to_restart(observed)
+            .filter(|(broker, _)| counts(broker.ordinal))
+            .min_by_key(|(broker, pod)| turn(observed, broker, pod))?;
         Some(Self {
             observed,
             broker,

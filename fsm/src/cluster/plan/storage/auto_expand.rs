@@ -121,9 +121,7 @@ fn next_size(claim: &Claim, auto: &AutoExpand, policy: &Policy) -> Option<u64> {
     let capacity = policy.full_capacity.unwrap_or(figures.capacity);
     let is_full = policy.full_capacity.is_some()
         || u128::from(figures.used) * 100 >= u128::from(capacity) * u128::from(auto.at_percent);
-    // A file system that is larger than its volume is shared, so a larger claim would add no space.
-    let is_own = Some(capacity) <= claim.capacity;
-    (is_full && is_own).then(|| grown(capacity))
+    (is_full && !claim.shares_file_system(capacity)).then(|| grown(capacity))
 }
 
 /// Adds a quarter, rounded up to whole GiB. The base is the reported capacity, so that a report from

@@ -9,9 +9,10 @@ use chrono::{DateTime, Utc};
 
 use super::claims::{desired_request, usable};
 use super::deadlines::{self, GROWS_WITHIN};
-use super::policy::{Growth, Policy};
+use super::mounts;
+use super::policy::{Growth, NodeFailure, Policy};
 use crate::cluster::facts::canary::Canary;
-use crate::cluster::facts::{Claim, GuardedDisk, Observation, Operations, Resize};
+use crate::cluster::facts::{Claim, GuardedDisk, Observation, Operations, Resize, ResizeReport};
 use crate::phase::Phase;
 
 /// Returns the policy, and the time until a deadline changes it.
@@ -30,14 +31,15 @@ pub fn choose_policy(
         policy.full_capacity = disk.figures.filter(|_| disk.is_full).map(|it| it.capacity);
         let too_small = usable(observed).find(|it| it.capacity < Some(observed.storage_bytes));
         if let Some(claim) = too_small.filter(|_| !policy.is_online()) {
-            let stop_at = stop_at(claim, disk, policy.is_urgent);
+            let stop_at = stop_at(claim, disk, operations.expansions.get(&0), policy.is_urgent);
             policy.growth = growth(observed, claim, disk, stop_at.is_some_and(|at| at <= now));
             changes.extend(stop_at);
         }
     }
-    let may_lose_records = !policy.is_guarded && canary.state().refusal.is_some();
+    policy.may_lose_records = !policy.is_guarded && canary.state().refusal.is_some();
+    add_reports(&mut policy, observed, operations);
     for broker in &observed.brokers {
-        let deadline = deadlines::of(broker, observed, operations, &policy, may_lose_records);
+        let deadline = deadlines::of(broker, observed, operations, &policy);
         match deadline.zip(broker.claim.as_ref()) {
             Some(((at, why), claim)) if at <= now => {
                 policy.overdue.insert(claim.name.clone(), why);
@@ -48,6 +50,33 @@ pub fn choose_policy(
     }
     let next = changes.into_iter().filter(|at| *at > now).min();
     (policy, next.and_then(|at| (at - now).to_std().ok()))
+}
+
+fn add_reports(policy: &mut Policy, observed: &Observation, operations: &Operations) {
+    policy.held_brokers = mounts::held_brokers(observed, operations, policy);
+    policy
+        .urgent_restarts
+        .clone_from(&operations.urgent_restarts);
+    for (broker, claim, report) in mounts::reports(observed, operations) {
+        if let Some(warning) = &report.warning {
+            policy.warnings.insert(claim.name.clone(), warning.clone());
+        }
+        let Some(cause) = mounts::node_failure(claim, report) else {
+            continue;
+        };
+        // A retry could grow the disk under this pod. A driver that needs a new mount gets only one.
+        let is_exposed = broker.pod.as_ref().is_some_and(|pod| {
+            pod.is_up() && (!report.needs_new_mount() || Some(pod.created) < report.pending_since)
+        });
+        let needs_stop = match policy.growth {
+            Growth::Online | Growth::AtNextMount => false,
+            Growth::Offline => policy.may_lose_records && is_exposed,
+            Growth::OfflineRetry => true,
+        };
+        policy
+            .node_failures
+            .insert(claim.name.clone(), NodeFailure { cause, needs_stop });
+    }
 }
 
 fn growth(observed: &Observation, claim: &Claim, disk: &GuardedDisk, is_stop_due: bool) -> Growth {
@@ -72,17 +101,24 @@ fn growth(observed: &Observation, claim: &Claim, disk: &GuardedDisk, is_stop_due
 }
 
 /// Returns from when a stall justifies stopping the broker.
-fn stop_at(claim: &Claim, disk: &GuardedDisk, are_writes_refused: bool) -> Option<DateTime<Utc>> {
+fn stop_at(
+    claim: &Claim,
+    disk: &GuardedDisk,
+    report: Option<&ResizeReport>,
+    are_writes_refused: bool,
+) -> Option<DateTime<Utc>> {
     let asked_at = claim
         .asked_at
         .filter(|_| claim.asked == Some(claim.requested));
+    let needs_mount =
+        claim.resize == Resize::FileSystem || report.is_some_and(ResizeReport::needs_new_mount);
     let since = match claim.resize {
+        // `FileSystemResizePending` is set once, when the volume has grown. The claim may still have that of an
+        // earlier request.
+        _ if needs_mount => asked_at.max(Some(disk.stall.as_ref()?.since)),
         // The resizer renews the error's time at each retry, so the time of our request counts. The stop
         // is a guess, because a cloud's cooldown looks the same.
         Resize::Failing { .. } if are_writes_refused => asked_at,
-        // This condition is set once, when the volume has grown, and asks for a new mount. The claim may
-        // still have that of an earlier request.
-        Resize::FileSystem => asked_at.max(Some(disk.stall.as_ref()?.since)),
         _ => None,
     };
     since?.checked_add_signed(GROWS_WITHIN)

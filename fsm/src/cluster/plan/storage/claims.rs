@@ -39,6 +39,10 @@ pub fn desired_request(claim: &Claim, size: u64) -> u64 {
 /// The size to request now, if it is not requested yet.
 pub fn expansion(claim: &Claim, observed: &Observation, policy: &Policy) -> Option<u64> {
     let bytes = desired_request(claim, observed.storage_bytes);
+    // The driver has rounded the volume up. A request for its capacity would only start the cooldown.
+    if claim.capacity >= Some(bytes) {
+        return None;
+    }
     // Keep a larger request that a user made, not the operator.
     let by_hand = claim.requested > bytes && claim.asked != Some(claim.requested);
     let is_repeated =
@@ -47,24 +51,42 @@ pub fn expansion(claim: &Claim, observed: &Observation, policy: &Policy) -> Opti
     (is_due && refusal(claim, policy).is_none()).then_some(bytes)
 }
 
-/// Whether the claim must still grow. If brokers are stopped for the expansion, a pending file system
-/// resize counts as done, because it happens when the pod starts.
+/// Whether the claim must still grow. If its broker is stopped, a pending file system resize counts as done,
+/// because it happens when the pod starts.
 pub fn is_too_small(claim: &Claim, observed: &Observation, policy: &Policy) -> bool {
+    let is_pending =
+        claim.resize == Resize::FileSystem && !policy.node_failures.contains_key(&claim.name);
     let grows_at_start = match policy.growth {
-        Growth::Online | Growth::OfflineRetry => false,
-        Growth::Offline => claim.resize == Resize::FileSystem,
+        Growth::OfflineRetry => false,
+        Growth::Online => is_pending && is_scaled_away(claim, observed),
+        Growth::Offline => is_pending,
         Growth::AtNextMount => true,
     };
     claim.capacity.unwrap_or(0) < observed.storage_bytes && !grows_at_start
 }
 
+fn is_scaled_away(claim: &Claim, observed: &Observation) -> bool {
+    let started = observed.stateful_set.as_ref().map_or(0, |it| it.replicas);
+    usable_of(started, &observed.brokers).all(|it| it.name != claim.name)
+}
+
 /// Reports a claim that will not reach its size by waiting, and why.
 pub fn stuck(observed: &Observation, policy: &Policy) -> Option<Cause> {
     let mut too_small = usable(observed).filter(|claim| is_too_small(claim, observed, policy));
-    too_small.find_map(|claim| refusal(claim, policy).or_else(|| failure(claim, observed, policy)))
+    let held_stop = policy
+        .held_brokers
+        .values()
+        .next()
+        .filter(|_| !policy.is_online());
+    too_small.find_map(|claim| {
+        held_stop
+            .cloned()
+            .or_else(|| refusal(claim, policy))
+            .or_else(|| failure(claim, observed, policy))
+    })
 }
 
-fn refusal(claim: &Claim, policy: &Policy) -> Option<Cause> {
+pub fn refusal(claim: &Claim, policy: &Policy) -> Option<Cause> {
     let refused = claim.refused.as_ref().map(|it| &it.message);
     let words = refused.or(policy.overdue.get(&claim.name))?;
     let by_quota = words.contains("exceeded quota");
@@ -79,10 +101,22 @@ fn refusal(claim: &Claim, policy: &Policy) -> Option<Cause> {
 fn failure(claim: &Claim, observed: &Observation, policy: &Policy) -> Option<Cause> {
     let message = match &claim.resize {
         _ if claim.requested != desired_request(claim, observed.storage_bytes) => return None,
+        _ if let Some(failure) = policy.node_failures.get(&claim.name) => {
+            return (!failure.needs_stop).then(|| failure.cause.clone());
+        }
         Resize::Failed { why } => format!("{}: {why}", claim.name),
         // The volume may still grow, which does no harm to a running broker of this version.
         Resize::Failing { why } if policy.is_online() => {
             let advice = if policy.is_guarded { DETACH } else { "" };
+            format!("{}: {why}; the storage driver retries{advice}", claim.name)
+        }
+        _ if policy.is_online() => {
+            let why = policy.warnings.get(&claim.name)?;
+            // Older resizers have no condition for any error, not even for a volume that must be detached.
+            let is_in_use = ["FailedPrecondition", "offline expansion"]
+                .iter()
+                .any(|it| why.contains(it));
+            let advice = if is_in_use { DETACH } else { "" };
             format!("{}: {why}; the storage driver retries{advice}", claim.name)
         }
         _ => return None,

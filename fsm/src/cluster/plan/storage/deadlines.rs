@@ -12,13 +12,12 @@ const RESIZER_REACTS_WITHIN: TimeDelta = TimeDelta::minutes(3);
 pub const GROWS_WITHIN: TimeDelta = TimeDelta::minutes(15);
 
 /// Returns the deadline of a pending expansion, and the message to report once it has passed. Stopped brokers
-/// then start again, and other changes go on. `may_lose_records`: an unguarded disk has refused a write.
+/// then start again, and other changes go on.
 pub fn of(
     broker: &Broker,
     observed: &Observation,
     operations: &Operations,
     policy: &Policy,
-    may_lose_records: bool,
 ) -> Option<(DateTime<Utc>, String)> {
     let claim = broker.claim.as_ref()?;
     let is_pending = claim.requested > claim.capacity? && is_too_small(claim, observed, policy);
@@ -39,12 +38,18 @@ pub fn of(
         return Some((after(RESIZER_REACTS_WITHIN)?, message.to_owned()));
     }
     // A full disk that grows under the running broker loses records, so that broker stays stopped.
-    if may_lose_records || claim.requested != desired_request(claim, observed.storage_bytes) {
+    if policy.may_lose_records || claim.requested != desired_request(claim, observed.storage_bytes)
+    {
+        return None;
+    }
+    // Nothing waits for these expansions, and their errors are reported at once.
+    if operations.stopped || policy.node_failures.contains_key(&claim.name) {
         return None;
     }
     let disk = operations.disk.as_ref();
     let state = match &claim.resize {
         Resize::Failing { why } if is_offline => why,
+        _ if let Some(why) = policy.warnings.get(&claim.name) => is_offline.then_some(why)?,
         Resize::NotReported if claim.asked == Some(claim.requested) => "it is still in progress",
         Resize::FileSystem if disk.is_some_and(|it| !it.is_asked_online) => {
             "the file system has not grown"

@@ -9,8 +9,10 @@ mod choice;
 mod claims;
 pub(crate) mod correction;
 mod deadlines;
+mod mounts;
 mod policy;
 pub(crate) mod recovery;
+pub(crate) mod stopped;
 
 use chrono::{DateTime, Utc};
 
@@ -27,6 +29,7 @@ pub(crate) use choice::choose_policy;
 pub use claims::desired_request;
 pub(crate) use claims::needs_stop;
 use claims::{expansion, is_too_small, names, stuck, usable};
+pub(crate) use mounts::refresh_pods;
 pub(crate) use policy::Policy;
 
 #[doc(hidden)]
@@ -125,7 +128,11 @@ fn stop_brokers(expansion: &Expansion<'_>) -> Option<Plan> {
         );
         return Some(Plan::wait(Reason::StoppedToGrow, message, None));
     }
-    let why = match expansion.too_small.iter().find_map(|claim| failure(claim)) {
+    let why = match expansion
+        .too_small
+        .iter()
+        .find_map(|claim| failure(claim, expansion.policy))
+    {
         Some(failure) => format!(
             "{failure}; the broker must be stopped, because the storage may need a detached volume"
         ),
@@ -211,7 +218,7 @@ fn wait_for_storage(expansion: &Expansion<'_>) -> Option<Plan> {
     if let Some(why) = expansion
         .too_small
         .iter()
-        .find_map(|claim| failure(claim))
+        .find_map(|claim| failure(claim, expansion.policy))
         .filter(|_| !expansion.policy.is_online())
     {
         let message =
@@ -226,11 +233,15 @@ fn wait_for_storage(expansion: &Expansion<'_>) -> Option<Plan> {
     Some(Plan::wait(Reason::VolumesGrowing, message, None))
 }
 
-fn failure(claim: &Claim) -> Option<String> {
+fn failure(claim: &Claim, policy: &Policy) -> Option<String> {
     match &claim.resize {
         Resize::Failing { why } => Some(format!("{}: {why}", claim.name)),
         Resize::FileSystem => Some(format!("{}: its file system has not grown", claim.name)),
-        Resize::NotReported | Resize::Failed { .. } => None,
+        Resize::NotReported => policy
+            .warnings
+            .get(&claim.name)
+            .map(|why| format!("{}: {why}", claim.name)),
+        Resize::Failed { .. } => None,
     }
 }
 

@@ -1,8 +1,9 @@
 //! How the volumes are expanded, given the broker's version and the state of its disk.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::cluster::facts::Observation;
+use crate::reason::Cause;
 
 /// Whether the brokers run while their volumes grow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,6 +30,23 @@ pub(crate) struct Policy {
     pub full_capacity: Option<u64>,
     /// The expansions that are no longer awaited, and why, by the name of their claim.
     pub overdue: BTreeMap<String, String>,
+    /// A disk that no proxy guards has refused a write, so it must not grow under its broker.
+    pub may_lose_records: bool,
+    /// The resizer's errors that only Events report, by the name of their claim.
+    pub warnings: BTreeMap<String, String>,
+    /// The file systems that a node has failed to grow, by the name of their claim.
+    pub node_failures: BTreeMap<String, NodeFailure>,
+    /// The brokers that must not stop because their volume may not mount again, and why.
+    pub held_brokers: BTreeMap<u32, Cause>,
+    /// The brokers that restart all the same, because their owner has asked for that with `--now`.
+    pub urgent_restarts: BTreeSet<u32>,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct NodeFailure {
+    pub cause: Cause,
+    /// The broker has to stop. Otherwise it needs a pod, because the node retries only for a pod.
+    pub needs_stop: bool,
 }
 
 impl Policy {
@@ -53,6 +71,11 @@ impl Policy {
             is_urgent: false,
             full_capacity: None,
             overdue: BTreeMap::new(),
+            may_lose_records: false,
+            warnings: BTreeMap::new(),
+            node_failures: BTreeMap::new(),
+            held_brokers: BTreeMap::new(),
+            urgent_restarts: BTreeSet::new(),
         }
     }
 

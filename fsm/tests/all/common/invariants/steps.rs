@@ -147,7 +147,9 @@ pub fn step_holds(o: &Observation, step: &Step, at: DateTime<Utc>) -> Result<(),
         Step::OrphanStatefulSet { .. } => {
             hold!(o.deletion.is_none(), "orphaned while it is deleted");
             // A deleted claim cannot grow. While its broker runs, `records_stay` forbids this step.
-            let grown = |c: &Claim| !c.ours || c.deleting || c.requested >= o.storage_bytes;
+            let grown = |c: &Claim| {
+                !c.ours || c.deleting || c.capacity.max(Some(c.requested)) >= Some(o.storage_bytes)
+            };
             hold!(
                 in_range().filter_map(|b| b.claim.as_ref()).all(grown),
                 "replaced before the volumes have grown"

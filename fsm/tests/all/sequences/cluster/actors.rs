@@ -7,7 +7,8 @@ use rivven_fsm::cluster::{
     Claim, Container, Figures, MissingPod, Pod, PodResize, Resize, Unschedulable, Usage,
 };
 
-use super::disk::MISTYPED;
+use super::csi::{Expansion, volume_bytes};
+use super::disk::{Driver, MISTYPED};
 use super::state::{BROKERS, Cluster, Fault, Process, Volume};
 use crate::common::values::{text, waiting};
 use crate::common::{claim, pod};
@@ -99,11 +100,15 @@ impl Cluster {
                 (broker.claim, self.processes[n as usize]) = (None, Process::default());
             }
             Some(it) if it.capacity >= Some(it.requested) || is_placeholder(it) => {}
+            Some(_) if self.processes[n as usize].expansion.allocated.is_some() => {}
             Some(it) if it.bound && self.is_storage_broken => {
                 it.resize = Resize::Failed { why: text() }
             }
             Some(it) if it.bound && self.operations.without_resizer.contains(&n) => {}
             Some(it) if !it.bound && self.disk.claim_class == MISTYPED => {}
+            Some(it) if it.bound && matches!(self.disk.driver, Driver::Csi(_)) => {
+                self.grow_volume(n)
+            }
             Some(it)
                 if it.bound
                     && let Some(resize) = self.disk.obstacle(is_used) =>
@@ -117,7 +122,9 @@ impl Cluster {
             Some(it) => {
                 self.disk.is_full = false;
                 self.disk.stalled_since = None;
-                (it.bound, it.capacity) = (true, Some(it.requested));
+                self.processes[n as usize].expansion = Expansion::default();
+                (it.bound, it.capacity) =
+                    (true, Some(volume_bytes(it.requested, self.disk.rounds_up)));
                 (it.resize, it.usage) = (Resize::NotReported, Usage::NotRead);
             }
             None => {}
@@ -127,6 +134,9 @@ impl Cluster {
     pub fn kubelet(&mut self, n: u32) {
         if self.process(n).node.is_off {
             return self.sync_without_kubelet();
+        }
+        if !self.grow_file_system(n) {
+            return self.edit_pod(n, |pod| pod.container = waiting("ContainerCreating"));
         }
         self.measure(n);
         let obstacle = self.obstacle(n);

@@ -5,6 +5,7 @@ use rivven_fsm::change::Feature;
 use rivven_fsm::cluster::rebuild::Stage;
 use rivven_fsm::cluster::{Claim, GuardedDisk, Object, Resize, Stall, Step};
 
+use super::csi::CsiFault;
 use super::state::Cluster;
 use crate::common::values::text;
 use crate::sequences::catalog::Property::{AgreedTimes, GrowsOnline, OneReplacement, RecordsStay};
@@ -23,12 +24,16 @@ pub enum Driver {
     NewMount,
     /// It fails and retries.
     Repair,
+    /// It needs the kubelet to grow the file system.
+    Csi(Option<CsiFault>),
 }
 
 #[derive(Clone, Default)]
 #[allow(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct Disk {
     pub driver: Driver,
+    /// Volumes come in whole GiB.
+    pub rounds_up: bool,
     /// Less than the reserve is free.
     pub is_full: bool,
     /// Every pod meets an I/O error.
@@ -83,6 +88,7 @@ impl Cluster {
         disk.stall = self.disk.stalled_since.map(|since| {
             let mut stall = Stall::default();
             stall.since = since;
+            stall.needs_mount = self.process(0).expansion.allocated.is_some();
             stall
         });
         if self.objects.is_available(0) {
@@ -135,6 +141,7 @@ impl Cluster {
                     self.serves(0) && !self.disk.is_full && !self.process(0).refuses_writes;
                 let since = seen.claim(0).and_then(|claim| match claim.resize {
                     Resize::FileSystem => self.disk.stalled_since,
+                    _ if self.process(0).expansion.needs_new_mount() => self.disk.stalled_since,
                     Resize::Failing { .. } if !takes_records => claim.asked_at,
                     _ => None,
                 });

@@ -14,6 +14,7 @@ use rivven_fsm::{Cause, Reason};
 use serde::Deserialize;
 use serde::de::value::{Error, I64Deserializer};
 
+use super::csi::{CsiFault, volume_bytes};
 use super::disk::{Driver, MISTYPED};
 use super::spec::Spec;
 use super::state::{BROKERS, Cluster, Fault, GIB, Volume};
@@ -43,7 +44,11 @@ pub const EVENTS: &[Event<Cluster>] = events! { |w, n|
     },
     "onNodeLoss is set" => w.operations.rebuild.on_node_loss = w.operations.rebuild.mode.map(|_| Duration::from_secs(n.into())),
     "a restart of broker {n} is requested" => w.edit_pod(n, |pod| pod.restart_asked = true),
-    "a restart of all brokers is requested" => w.restarts += 1,
+    "a restart of all brokers is requested" => w.restart_request.renew(false),
+    "a restart is requested with --now" => w.restart_request.renew(true),
+    "the restart is withdrawn" => w.restart_request.value = Some(String::new()),
+    "the annotation of the restart is removed" => w.restart_request.value = None,
+    "the budget blocks drains, or is disabled" => w.max_unavailable = (n < 3).then_some(0),
     "only namespaces up to {n} may connect" => w.spec.network.clients = Some((0..n).map(|it| it.to_string()).collect()),
     "externalAccess is toggled" => w.spec.network.has_external_access ^= true,
     "logins become those of kind {n}" => w.set_logins(n),
@@ -68,6 +73,7 @@ pub const EVENTS: &[Event<Cluster>] = events! { |w, n|
     "a transaction aborts" => w.findings.has_aborted_records |= w.serves(0) && w.history.accepted.as_ref().is_some_and(Revision::hides_aborted_records) && w.process(0).template == w.template,
     "the object is deleted" => w.delete(ReclaimPolicy::Retain),
     "the object is deleted with its volumes" => w.delete(ReclaimPolicy::Delete),
+    "the object is deleted with --cascade=orphan" => { w.delete(ReclaimPolicy::Delete); w.is_orphaning = true; },
 
     // Changes that cannot work.
     "a setting makes brokers crash" => w.spec.pod.crashes = true,
@@ -122,10 +128,13 @@ pub const EVENTS: &[Event<Cluster>] = events! { |w, n|
     },
     "a volume with autoExpand fills" => {
         w.objects.auto_expand = Some(AutoExpand { at_percent: 80, max_bytes: 4 * GIB });
-        w.edit_claim(0, |it| it.usage = Usage::Known(Figures { used: it.requested, capacity: it.requested, percent: 100 }));
+        let bytes = volume_bytes(w.objects.claim(0).map_or(0, |it| it.requested), w.disk.rounds_up);
+        w.edit_claim(0, |it| it.usage = Usage::Known(Figures { used: bytes, capacity: bytes, percent: 100 }));
     },
     "the storage cannot expand volumes" => w.is_storage_broken = true,
     "the driver becomes one of kind {n}" => w.disk.driver = [Driver::DetachedVolume, Driver::NewMount, Driver::Repair, Driver::AttachedVolume, Driver::Nothing][n as usize],
+    "the driver has two stages, and fault {n}" => w.disk.driver = Driver::Csi(CsiFault::ALL.get(n as usize).copied()),
+    "the driver rounds up, and storage.size grows by half a GiB" => { w.disk.rounds_up = true; w.requested().storage_bytes += GIB / 2; },
     "the disk fills" => w.disk.is_full = !w.is_clustered(),
     "space is freed" => w.disk.is_full = false,
     "the disk breaks" => w.disk.is_broken = !w.is_clustered(),

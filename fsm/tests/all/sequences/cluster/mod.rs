@@ -2,11 +2,13 @@
 
 mod actors;
 mod choice;
+mod csi;
 mod disk;
 mod events;
 mod node;
 mod observe;
 mod refusals;
+mod restarts;
 mod safety;
 pub mod spec;
 mod starts;
@@ -44,6 +46,11 @@ pub const RELEASED: (&str, u32) = ("one released broker is requested", 0);
 pub const SETTING: (&str, u32) = ("a setting changes", 0);
 pub const CRASH: (&str, u32) = ("a setting makes brokers crash", 0);
 pub const STORAGE: (&str, u32) = ("storage.size grows", 0);
+const ROUNDING: (&str, u32) = (
+    "the driver rounds up, and storage.size grows by half a GiB",
+    0,
+);
+const TWO_STAGES: (&str, u32) = csi(4);
 const MEMORY: (&str, u32) = ("the memory grows", 0);
 const STOP: (&str, u32) = ("stopped is toggled", 0);
 
@@ -52,6 +59,11 @@ const LOGINS: (&str, u32) = ("logins become those of kind {n}", 2);
 
 pub const fn replicas(count: u32) -> (&'static str, u32) {
     ("replicas is set to {n} + 1", count - 1)
+}
+
+/// The number is an index into `CsiFault::ALL`. Beyond its end, the driver has no fault.
+const fn csi(fault: u32) -> (&'static str, u32) {
+    ("the driver has two stages, and fault {n}", fault)
 }
 
 impl World for Cluster {
@@ -83,6 +95,11 @@ impl World for Cluster {
         (&[replicas(5), SETTLE], &[replicas(3)], &[Scaling, Ready]),
         (&[SETTLE], &[STORAGE], &[Scaling, Ready]),
         (
+            &[RELEASED, TWO_STAGES, SETTLE],
+            &[ROUNDING],
+            &[Scaling, Ready],
+        ),
+        (
             &[SETTLE],
             &[("a volume with autoExpand fills", 0)],
             &[Scaling, Ready],
@@ -112,6 +129,14 @@ impl World for Cluster {
         Property::LossesStayVisible,
         Property::GrowsOnline,
         Property::OneReplacement,
+        Property::GrowsAtOnce,
+        Property::FullVolumesGrow,
+        Property::NoNeedlessExpansion,
+        Property::StorageErrorsAreQuoted,
+        Property::OnlyRequestedRestarts,
+        Property::DrainsAreSafe,
+        Property::BudgetAllowsRollout,
+        Property::OrphansStay,
         Property::RequestedRuns,
         Property::HaltNamesFailure,
         Property::RollbackIsAnnounced,
@@ -135,7 +160,10 @@ impl World for Cluster {
                 asks_for_trimmer: false,
                 variant: Variant::newest(),
             },
+            restart_request: restarts::RestartRequest::default(),
             restarts: 0,
+            max_unavailable: Some(1),
+            is_orphaning: false,
             operator: 1,
             obstacles: Obstacles::default(),
             template: None,
@@ -178,8 +206,10 @@ impl World for Cluster {
     ) -> Decision<Step> {
         self.objects.recorded = recorded;
         let seen = self.observe(checks);
+        let mut subject = subject.clone();
+        subject.is_orphaning = self.is_orphaning;
         let mut input = Input::new(&seen, &self.operations, Some(&self.canary), seen.seen_at)
-            .with_findings(subject, &self.findings);
+            .with_findings(&subject, &self.findings);
         input.forecast = checks.forecast;
         let decision = input.decision();
         if decision.steps().is_empty()
@@ -192,8 +222,11 @@ impl World for Cluster {
             checks.refusing("lost node", [decision.status().reason()]);
         }
         checks.refusing("next pod", [Reason::EvictionHeld]);
-        // The invariants repeat the guards, so they cannot show whether one is needed.
-        if !cfg!(feature = "guard-switch") {
+        if self.is_orphaning {
+            let keeps = |it: &Step| matches!(it, Step::KeepVolume { .. } | Step::RemoveFinalizer);
+            checks.require(Property::OrphansStay, decision.own_steps().all(keeps));
+        } else if !cfg!(feature = "guard-switch") {
+            // The invariants repeat the guards, so they cannot show whether one is needed.
             let violation = whole_decision_holds(&input, &decision).err();
             checks.require(Invariants, violation.is_none());
             checks.detail.extend(violation);
@@ -201,6 +234,8 @@ impl World for Cluster {
         self.check_refusal(decision.status(), checks);
         self.check_waiting(&decision, checks);
         self.check_status(&decision, checks);
+        self.check_storage_status(&decision, checks);
+        self.check_budget(checks);
         self.check_requested(&decision, checks);
         if let Some(proxy) = &mut self.findings.proxy {
             proxy.has_transactions = false;
@@ -218,6 +253,7 @@ impl World for Cluster {
         }
         self.check_choice(step, checks);
         self.check_disk(step, checks);
+        self.check_expansion(step, checks);
         effects::apply(&mut self.objects, &mut self.operations, step);
         match step {
             Step::Apply(Object::StatefulSet) => {
@@ -281,6 +317,10 @@ impl World for Cluster {
                 checks.require(AbortedStayHidden, *has_aborted);
                 found.has_aborted_records = *has_aborted;
             }
+            CommonStep::RefreshPod {
+                ordinal,
+                pending_since,
+            } => self.refresh_pod(*ordinal, *pending_since, checks),
             CommonStep::LabelClaim { claim, .. } => {
                 let is_ours = self.objects.claims().any(|it| it.name == *claim && it.ours);
                 checks.require(OnlyOwnObjects, is_ours);
@@ -330,7 +370,10 @@ impl World for Cluster {
         if self.requested().storage_class == MISTYPED {
             self.requested().storage_class.clear();
         }
-        self.disk.driver = Driver::Nothing;
+        self.disk.driver = match self.disk.driver {
+            Driver::Csi(_) => Driver::Csi(None),
+            _ => Driver::Nothing,
+        };
         self.disk.is_full = false;
         self.disk.is_broken = false;
         self.disk.was_replaced = false;
@@ -372,7 +415,7 @@ impl World for Cluster {
         let says = |reason| status.conditions().iter().any(|it| it.reason == reason);
         // The only broker has to serve on its earlier pod first.
         if says(RolloutHalted) && (self.objects.replicas > 1 || self.serves(0)) {
-            self.restarts += 1;
+            self.restart_request.renew(false);
         }
         if says(DowngradeRefused) || says(VersionSkipRefused) || says(VersionUntested) {
             self.spec.candidate.forced_version = Some(self.requested().version.clone());
@@ -395,7 +438,7 @@ impl World for Cluster {
         };
         let is_restored = |it: &Self| it.process(0).volume == Volume::Restored;
         let has_service = |it: &Self| it.service == Presence::Current;
-        (0..BROKERS).any(has_changed) || is_restored(self) != is_restored(before) || has_service(self) != has_service(before) || self.spec != before.spec || self.restarts != before.restarts || self.history != before.history || self.canary.recorded != before.canary.recorded || self.objects.stateful_set != before.objects.stateful_set || self.objects.finalizer != before.objects.finalizer || self.objects.formed != before.objects.formed || self.objects.paused != before.objects.paused || self.objects.adopt_volumes != before.objects.adopt_volumes || self.objects.windows != before.objects.windows || self.objects.min_ready != before.objects.min_ready || self.objects.moves != before.objects.moves || self.operations.stopped != before.operations.stopped || self.operations.resizes != before.operations.resizes || self.operations.rebuild.stage != before.operations.rebuild.stage || self.operations.rebuild.requested != before.operations.rebuild.requested
+        (0..BROKERS).any(has_changed) || is_restored(self) != is_restored(before) || has_service(self) != has_service(before) || self.spec != before.spec || self.restart_request != before.restart_request || self.history != before.history || self.canary.recorded != before.canary.recorded || self.objects.stateful_set != before.objects.stateful_set || self.objects.finalizer != before.objects.finalizer || self.objects.formed != before.objects.formed || self.objects.paused != before.objects.paused || self.objects.adopt_volumes != before.objects.adopt_volumes || self.objects.windows != before.objects.windows || self.objects.min_ready != before.objects.min_ready || self.objects.moves != before.objects.moves || self.operations.stopped != before.operations.stopped || self.operations.resizes != before.operations.resizes || self.operations.rebuild.stage != before.operations.rebuild.stage || self.operations.rebuild.requested != before.operations.rebuild.requested
             // The periodic write to the canary topic reports its result.
             || self.process(0).refuses_writes != before.process(0).refuses_writes
     }

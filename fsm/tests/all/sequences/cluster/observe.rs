@@ -34,6 +34,8 @@ impl Cluster {
             }
             None => Partitions::Known(self.partitions.as_slice().into()),
         };
+        self.observe_restart(checks);
+        self.observe_expansions();
         self.choose_spec(checks);
         self.compare_objects();
         self.observe_disk();

@@ -260,6 +260,7 @@ impl Cluster {
     fn check_restart(&self, n: u32, checks: &mut Checks) {
         let seen = &self.objects;
         let others = || (0..seen.replicas).filter(|other| *other != n);
+        self.check_eviction(n, checks);
         let is_requested = self.pod(n).is_some_and(|pod| pod.restart_asked);
         checks.require_if(
             HaltContainsDamage,

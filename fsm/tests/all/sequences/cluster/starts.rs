@@ -1,6 +1,9 @@
 //! Where the sequences of a cluster begin. With one more event, they reach every edge, guard and premise.
 
-use super::{CRASH, Cluster, LOGINS, RELEASED, SETTING, STOP, STORAGE, UPGRADE, replicas};
+use super::{
+    CRASH, Cluster, LOGINS, RELEASED, ROUNDING, SETTING, STOP, STORAGE, TWO_STAGES, UPGRADE, csi,
+    replicas,
+};
 use crate::sequences::run::Run;
 use crate::sequences::world::{RECONCILE, SETTLE, Script, minutes, rounds};
 
@@ -144,6 +147,25 @@ pub const STARTS: &[Script] = &[
         SETTLE,
         ("the maintenance window closes", 0),
         STORAGE,
+    ],
+    // Expansions in two stages.
+    &[RELEASED, TWO_STAGES, SETTLE, STORAGE, rounds(2), RECONCILE],
+    &[RELEASED, csi(0), SETTLE, STORAGE, rounds(4)],
+    &[csi(1), SETTLE, STORAGE, rounds(4)],
+    &[
+        RELEASED,
+        TWO_STAGES,
+        SETTLE,
+        ROUNDING,
+        SETTLE,
+        minutes(8 * 60),
+    ],
+    &[TWO_STAGES, SETTLE, STOP, rounds(3), STORAGE, rounds(3)],
+    &[
+        RELEASED,
+        SETTLE,
+        ("a restart of all brokers is requested", 0),
+        RECONCILE,
     ],
 ];
 

@@ -9,7 +9,9 @@ use rivven_fsm::cluster::{
     Presence,
 };
 
+use super::csi::Expansion;
 use super::disk::Disk;
+use super::restarts::RestartRequest;
 use super::spec::{History, Obstacles, Spec, Template};
 
 pub const BROKERS: u32 = 5;
@@ -53,6 +55,7 @@ pub struct Process {
     pub memory: u32,
     pub refuses_writes: bool,
     pub node: Node,
+    pub expansion: Expansion,
 }
 
 /// The only node that reaches a broker's volume.
@@ -67,10 +70,16 @@ pub struct Node {
 }
 
 #[derive(Clone)]
+#[allow(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct Cluster {
     pub spec: Spec,
-    /// How often the annotation for a restart has changed.
+    pub restart_request: RestartRequest,
+    /// The number of the request that the desired template has, as of the last observation.
     pub restarts: u32,
+    /// `None`: the spec disables the disruption budget.
+    pub max_unavailable: Option<u32>,
+    /// The deletion has `--cascade=orphan`.
+    pub is_orphaning: bool,
     /// The number of the operator's image.
     pub operator: u8,
     pub obstacles: Obstacles,

@@ -40,11 +40,12 @@ const WRITTEN: [&str; 13] = [
 ];
 
 /// The annotations and files that only store a spec or its hash. The released broker reads no `rivven.yaml`.
-const STORED: [&str; 8] = [
+const STORED: [&str; 9] = [
     "rivven.io/accepted-spec",
     "rivven.io/desired-hash",
     "rivven.io/logins",
     "rivven.io/proven-spec",
+    "rivven.io/replaced",
     "rivven.io/rollout",
     "rivven.io/source",
     "accepted.json",

@@ -80,6 +80,12 @@ async fn out_and_in(
     plan(&world, &session);
     scale(&world, most);
     ready(&world, most).await?;
+    let required = world.each("poddisruptionbudgets.policy", "/spec/minAvailable");
+    if required != [most - 1] {
+        return Err(format!(
+            "the budget requires {required:?} of {most} brokers"
+        ));
+    }
     let spread = loads(&partitions(&world).await);
     let least = spread.values().min().copied().unwrap_or(0);
     if spread.len() != most as usize || spread.values().any(|replicas| *replicas > least + 1) {

@@ -1,7 +1,7 @@
 //! Checks the disruption budget of several brokers.
 //!
-//! It closes each time that the operator sees a replica lag, and then opens again. So the number of its
-//! updates depends on timing, and two runs cannot be compared by it.
+//! A closed budget allows no eviction. The operator closes it whenever it sees a lagging replica, so the
+//! number of updates depends on timing and differs between runs.
 
 use rivven_sim::{Change, Entry, Sim, Verb};
 use serde_json::Value;

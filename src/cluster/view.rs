@@ -175,6 +175,7 @@ async fn observe_in_stages(
     operations.spec_notes.clone_from(&choice.notes);
     operations.unproven.clone_from(&choice.unproven);
     operations.rebuild = rebuild::with_size(rebuild, &live, &brokers);
+    operations.outdated_image = desired.outdated_image;
     operations.kept_size = request.kept_size;
     operations.missing_restore_pod = restoring.missing_pod;
     operations.certificate = served.validity;

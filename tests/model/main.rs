@@ -43,6 +43,7 @@ mod lost_node;
 mod memory;
 mod missing_pods;
 mod monitoring;
+mod old_sidecars;
 mod one_broker;
 mod online_expansion;
 mod oracles;

@@ -52,7 +52,7 @@ pub fn choose<W: Workload>(
     answers: &Answers<W::Revision>,
 ) -> Result<Choice<W::Revision>, Ask<W::Revision>> {
     let mut history = history.clone();
-    containers::omit_failing(&mut history, facts);
+    containers::replace_or_omit_failing(&mut history, facts);
     let has_no_way_back = rollback::is_blocked(&history, requested, facts, answers)?;
     history.halt.take_if(|_| has_no_way_back);
 

@@ -15,9 +15,10 @@ pub(super) fn must_keep_proxy(facts: &Facts<'_>) -> bool {
     facts.has_aborted_records && is_on::<Start>(Reason::TransactionsInUse)
 }
 
-/// Takes what nobody asked for out of the recorded revisions, if it keeps the pod from starting. The
-/// changed template then replaces the pod, as it does any pod that is down.
-pub(super) fn omit_failing<R: Revision>(history: &mut History<R>, facts: &Facts<'_>) {
+/// Changes the recorded revisions if a sidecar keeps the pod from starting: an old image is replaced first,
+/// and then what nobody asked for is taken out. The changed template replaces the pod, as it does any pod that
+/// is down.
+pub(super) fn replace_or_omit_failing<R: Revision>(history: &mut History<R>, facts: &Facts<'_>) {
     let (Some(accepted), Some(pod), Some(set)) =
         (&history.accepted, &facts.start.broker, facts.set)
     else {
@@ -25,6 +26,17 @@ pub(super) fn omit_failing<R: Revision>(history: &mut History<R>, facts: &Facts<
     };
     // The pod of an earlier template says nothing about this one.
     if pod.ready || set.update_revision.as_ref() != Some(&pod.revision) {
+        return;
+    }
+    if let Some(image) = facts.image
+        && accepted.variant().outdated_image(image).is_some()
+        && facts.start.cannot_pull_sidecars(facts.now)
+    {
+        for variant in rendered(history).map(Revision::variant_mut) {
+            variant.replace_images(image);
+            // An older generation stays, because it is part of the name of a halted rollout.
+            variant.generation = variant.generation.min(Generation::NEWEST);
+        }
         return;
     }
     let keeps_proxy = must_keep_proxy(facts);
@@ -37,11 +49,15 @@ pub(super) fn omit_failing<R: Revision>(history: &mut History<R>, facts: &Facts<
     let Some(change) = start.change(facts.now) else {
         return;
     };
-    // After a rollback, the template is rendered from the proven spec.
-    let proven = history.proven.as_mut().filter(|_| history.halt.is_some());
-    for revision in history.accepted.iter_mut().chain(proven) {
+    for revision in rendered(history) {
         apply(&change, revision, keeps_proxy);
     }
+}
+
+/// Returns the revisions that the template is rendered from. After a rollback, that includes the proven one.
+fn rendered<R>(history: &mut History<R>) -> impl Iterator<Item = &mut R> {
+    let proven = history.proven.as_mut().filter(|_| history.halt.is_some());
+    history.accepted.iter_mut().chain(proven)
 }
 
 fn apply<R: Revision>(change: &Change, revision: &mut R, keeps_proxy: bool) {
@@ -158,12 +174,7 @@ pub(super) fn of_kept<R: Revision>(accepted: &R, facts: &Facts<'_>) -> R {
         if let Some(image) = facts.image {
             variant.trimmer_image = Some(image.to_owned());
             // An older image lacks what the newer template asks of it.
-            for old in [&mut variant.proxy_image, &mut variant.check_image]
-                .into_iter()
-                .flatten()
-            {
-                image.clone_into(old);
-            }
+            variant.replace_images(image);
         }
     } else if facts.set.is_none() && kept.variant().is_of_a_newer_operator() {
         kept.variant_mut().generation = Generation::NEWEST;

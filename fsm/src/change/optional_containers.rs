@@ -69,6 +69,15 @@ impl Start {
         }
     }
 
+    /// The trimmer does not count, because the broker serves without it.
+    pub(super) fn cannot_pull_sidecars(&self, now: DateTime<Utc>) -> bool {
+        let mut sidecars = self.check.iter().chain(&self.proxy);
+        sidecars.any(|it| {
+            it.is_backing_off()
+                && matches!(pod_fault(it, None, now), Some((Reason::ImagePullFailed, _)))
+        })
+    }
+
     /// The launcher becomes the broker, so a failure is its own only if the runtime names it, or if the
     /// exit code says that a program could not be run.
     fn launcher_fault(&self, broker: &Pod, now: DateTime<Utc>) -> Option<String> {

@@ -44,6 +44,24 @@ impl Variant {
     pub fn is_of_a_newer_operator(&self) -> bool {
         self.generation > Generation::NEWEST
     }
+
+    /// Returns the image of a sidecar, if it is not the operator's `current` one.
+    pub fn outdated_image(&self, current: &str) -> Option<&String> {
+        let images = [&self.proxy_image, &self.trimmer_image, &self.check_image];
+        images.into_iter().flatten().find(|it| *it != current)
+    }
+
+    /// Gives this image to the sidecars that the pod has.
+    pub(super) fn replace_images(&mut self, image: &str) {
+        let images = [
+            &mut self.proxy_image,
+            &mut self.trimmer_image,
+            &mut self.check_image,
+        ];
+        for old in images.into_iter().flatten() {
+            image.clone_into(old);
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -324,8 +324,8 @@ reasons! {
     NoAlert: RevisionOutdated => "Wait; brokers restart one at a time.",
     /// A broker restarts in a maintenance window that has `freeDisk`.
     NoAlert: FreeingDisk => "Wait.",
-    /// The brokers' pods were created by an earlier release of the operator and lack an important
-    /// fix.
+    /// The brokers' pods were created by another release of the operator. They lack an important fix,
+    /// or their sidecars have that release's image.
     Info: PodsOutdated [Advice, RestartAdvised] => "Restart the brokers at a convenient time, with the command in the message. Any change of the spec that restarts them does the same.",
     /// A broker is being restarted onto the new revision.
     NoAlert: BrokerRestarting => "Wait; the next broker follows when this one is back.",

@@ -41,6 +41,7 @@ pub(crate) struct DesiredObjects {
     pub(crate) objects: BTreeMap<Object, Value>,
     /// The risks of running pods of an older generation, until the brokers restart.
     pub(crate) outdated: Option<fsm::Outdated>,
+    pub(crate) outdated_image: Option<String>,
     pub(crate) resizable: Option<Resizable>,
     pub(crate) access: Access,
 }
@@ -134,12 +135,16 @@ pub(crate) fn render(
         render::admit_operator_of(&namespace, policy);
     }
     let risks = revision.risks(&input);
+    let own_image = known.settings.backup_image.as_deref();
+    let outdated_image = own_image.and_then(|it| revision.variant.outdated_image(it));
+    let is_outdated = !risks.is_empty() || outdated_image.is_some();
     let restart = names::restart_command(input.namespace, input.name);
     DesiredObjects {
         objects,
         resizable,
         access,
-        outdated: (!risks.is_empty()).then_some(fsm::Outdated { risks, restart }),
+        outdated_image: outdated_image.cloned(),
+        outdated: is_outdated.then_some(fsm::Outdated { risks, restart }),
     }
 }
 

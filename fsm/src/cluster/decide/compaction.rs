@@ -70,7 +70,7 @@ pub fn unguarded(topics: &[String], observed: &Observation) -> Option<Finding> {
     let is_outdated = observed
         .stateful_set
         .as_ref()
-        .is_some_and(|set| set.outdated.is_some());
+        .is_some_and(|set| set.outdated.as_ref().is_some_and(|it| !it.risks.is_empty()));
     let advice = if is_outdated {
         "; see the condition RestartAdvised"
     } else {

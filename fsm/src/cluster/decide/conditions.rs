@@ -31,7 +31,7 @@ pub fn of_spec(observed: &Observation, operations: &Operations, policy: &Policy)
             .and_then(|it| rollout::outlook(observed, it)),
     );
     findings.extend(certificate_valid(observed, operations));
-    findings.extend(restart_advised(observed));
+    findings.extend(restart_advised(observed, operations));
     findings.extend(unmonitored(observed));
     findings.extend(fullness::volumes_filling(observed, policy));
     findings.extend(open_to_clients(observed));
@@ -117,8 +117,12 @@ fn near_expiry(
 }
 
 /// Only advises a restart, because each restart of a standalone broker causes downtime.
-fn restart_advised(observed: &Observation) -> Option<Finding> {
+fn restart_advised(observed: &Observation, operations: &Operations) -> Option<Finding> {
     let Outdated { risks, restart } = observed.stateful_set.as_ref()?.outdated.as_ref()?;
+    let of_image = operations.outdated_image.as_ref().map(|image| {
+        format!("the sidecars still have the image {image}, which is not the operator's")
+    });
+    let risks: Vec<_> = risks.iter().copied().chain(of_image.as_deref()).collect();
     let finding = Finding::new(Reason::PodsOutdated, risks.join("; "));
     Some(finding.with_action(format!("a restart fixes that: {restart}")))
 }

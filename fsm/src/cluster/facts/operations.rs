@@ -16,6 +16,8 @@ use crate::status::Finding;
 pub struct Operations {
     /// `spec.stopped`
     pub stopped: bool,
+    /// The image of the brokers' sidecars, if it is not the operator's.
+    pub outdated_image: Option<String>,
     /// The live pod template is known to be the desired one, so writing the objects restarts nothing.
     pub same_template: bool,
     /// The running pods that differ from the template in CPU and memory only, by ordinal. Their

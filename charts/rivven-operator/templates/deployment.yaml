@@ -1,6 +1,7 @@
 {{- if and (gt (int .Values.replicas) 1) (not .Values.leaderElection) }}
 {{- fail "replicas > 1 needs leaderElection: without it, every replica would write" }}
 {{- end }}
+{{- include "rivven-operator.refuseSecondOperator" . }}
 apiVersion: apps/v1
 kind: Deployment
 metadata:

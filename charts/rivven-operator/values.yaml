@@ -37,7 +37,7 @@ resources:
     cpu: 10m
     memory: 32Mi
   limits:
-    memory: 128Mi
+    memory: 256Mi
 nodeSelector: {}
 tolerations: []
 affinity: {}

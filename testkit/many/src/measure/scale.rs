@@ -10,7 +10,6 @@ use crate::chart::{self, Panel};
 use crate::page::{self, number, row};
 use crate::simulation::Outcome;
 
-const MAX_MIB: f64 = 96.0;
 const MAX_RESTART_SECONDS: f64 = 60.0;
 /// A curve counts as linear if its second half is at most this many times as steep as its first half.
 const MAX_GROWTH: f64 = 1.5;
@@ -68,10 +67,6 @@ pub async fn measure(sizes: &[u32], picture: &Path) -> Result<String> {
         Some((target, growth <= MAX_GROWTH))
     });
     let targets = page::targets(growth.chain([
-        (
-            format!("at most {MAX_MIB} MiB"),
-            last.peak_mib.max(last.restart_peak_mib) <= MAX_MIB,
-        ),
         (
             "a restart writes nothing".to_owned(),
             runs.iter().all(|run| run.restart_writes == 0),

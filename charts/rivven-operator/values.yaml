@@ -44,10 +44,9 @@ affinity: {}
 priorityClassName: ""
 podAnnotations: {}
 podLabels: {}
-# null: not set, so that the platform assigns them, as OpenShift does.
-securityContext:
-  runAsUser: 65532
-  runAsGroup: 65532
+# runAsUser and runAsGroup. Without them, the operator runs as the user of its image, 65532, or as the one that the
+# platform assigns, as OpenShift does.
+securityContext: {}
 
 # What clusters and connectors may use, for Kubernetes clusters that teams share. A trailing * matches any suffix.
 allowed:

@@ -1,9 +1,12 @@
 //! Reads the spec that the brokers of a cluster run with, and who deletes their expired records.
 
 use kube::ResourceExt;
+use rivven_fsm::change::Variant;
 use rivven_fsm::cluster::Capabilities;
 use rivven_fsm::retention::Scope;
 use rivven_fsm::status::ConditionType;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 use crate::annotations::{self, Annotation, Annotations, Json};
 use crate::api::{DeleteExpired, InheritedMetadata, RivvenCluster, RivvenClusterSpec};
@@ -15,20 +18,30 @@ use crate::names;
 pub(crate) const ACCEPTED: Annotation<Json<RivvenClusterSpec>> =
     annotations::ACCEPTED_SPEC.holding();
 
-/// Returns the accepted spec, which is recorded on the StatefulSet. While an expansion replaces that, the
-/// brokers serve, and the copy on the ConfigMap counts.
 pub(crate) fn accepted_spec(caches: &Caches, cluster: ObjectKey<'_>) -> Option<RivvenClusterSpec> {
+    accepted(caches, cluster).filter(is_within_limits)
+}
+
+/// Returns the image of the sidecars that a broker waits for. They are left out if it cannot be pulled.
+pub(crate) fn sidecar_image(caches: &Caches, cluster: ObjectKey<'_>) -> Option<String> {
+    let variant: Variant = accepted(caches, cluster)?;
+    variant.check_image.or(variant.proxy_image)
+}
+
+/// Returns a part of the accepted revision, which is recorded on the StatefulSet. While an expansion replaces
+/// that, the brokers serve, and the copy on the ConfigMap counts.
+fn accepted<T: Serialize + DeserializeOwned>(caches: &Caches, cluster: ObjectKey<'_>) -> Option<T> {
+    let annotation = annotations::ACCEPTED_SPEC.holding::<T>();
     let name = names::stateful_set(cluster.name);
-    let accepted = match caches.stateful_sets.get(cluster.namespace, &name) {
-        Some(set) => set.annotations().load(ACCEPTED),
+    match caches.stateful_sets.get(cluster.namespace, &name) {
+        Some(set) => set.annotations().load(annotation),
         None => caches
             .config_maps
             .get(cluster.namespace, &names::config_map(cluster.name))
             .filter(|map| map.annotations().has(annotations::REPLACED))?
             .annotations()
-            .load(ACCEPTED),
-    };
-    accepted.filter(is_within_limits)
+            .load(annotation),
+    }
 }
 
 /// Returns true if an earlier release of the operator has refused the spec, and nobody has edited it since.

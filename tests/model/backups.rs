@@ -487,6 +487,43 @@ async fn backups_and_restores_inherit_broker_scheduling_unless_they_override_it(
 }
 
 #[tokio::test(start_paused = true)]
+async fn backups_and_restores_inherit_pull_secrets_and_assigned_ids_unless_they_have_their_own() {
+    let mut world = begun(&json!({ "schedule": "0 3 * * *" }), saved(1, 0)).await;
+    let secrets = json!([{ "name": "registry" }]);
+    world.secret("registry", &[(".dockerconfigjson", "{}")]);
+    let brokers =
+        json!({ "imagePullSecrets": secrets, "securityContext": { "assignedByPlatform": true } });
+    crate::support::changed(&world, brokers).await;
+    world
+        .apply_and_settle(crate::support::restore(&json!({})))
+        .await;
+    let secrets_and_user = |job: &Value| {
+        let pod = &job["spec"]["template"]["spec"];
+        json!([pod["imagePullSecrets"], pod["securityContext"]["runAsUser"]])
+    };
+    let of_backup = |world: &World| {
+        secrets_and_user(&there(world, "cronjobs.batch").unwrap()["spec"]["jobTemplate"])
+    };
+    let restore = world.get("jobs.batch", "rivven-restore-r");
+    assert_eq!(secrets_and_user(&restore), json!([secrets, null]));
+
+    for (image, expected) in [
+        ("localhost:5000/operator", &Value::Null),
+        ("operator:next", &secrets),
+    ] {
+        world.image = image;
+        world.restart();
+        world.settle().await.unwrap();
+        assert_eq!(of_backup(&world), json!([expected, null]), "{image}");
+    }
+
+    let own = json!({ "serviceAccountName": "default", "securityContext": { "runAsUser": 1000 } });
+    world.change("RivvenBackup", "b", &own);
+    world.settle().await.unwrap();
+    assert_eq!(of_backup(&world), json!([null, 1000]));
+}
+
+#[tokio::test(start_paused = true)]
 async fn records_missed_by_a_backup_are_reported_until_the_gap_is_confirmed() {
     let missed = crate::continuous::missed("gap-7", 150);
     let reported = json!({ "point": "20200101T020000Z", "records": 50, "bytes": 7, "gaps": 150, "missed": missed });

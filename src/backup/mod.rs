@@ -156,6 +156,10 @@ impl Reconciler for RivvenBackup {
         })
     }
 
+    fn is_urgent(observed: &Observed) -> bool {
+        observed.findings.awaits_suspension
+    }
+
     fn decide(subject: &Subject<'_>, observed: &Observed) -> Decision<Step> {
         Input::new(subject, &observed.view.observation, &observed.findings).decision()
     }

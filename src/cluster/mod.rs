@@ -164,6 +164,11 @@ impl Reconciler for RivvenCluster {
         })
     }
 
+    fn is_urgent(Observed { view, .. }: &Observed) -> bool {
+        let has_pod = view.observation.brokers.iter().any(|it| it.pod.is_some());
+        view.operations.stopped && has_pod
+    }
+
     fn decide(subject: &Subject<'_>, observed: &Observed) -> Decision<Step> {
         let (seen, operations) = (&observed.view.observation, &observed.view.operations);
         Input::new(seen, operations, Some(&observed.canary), seen.seen_at)

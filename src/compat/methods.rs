@@ -32,6 +32,7 @@ use crate::connect::observe::{ConnectView, observe_connect};
 use crate::k8s::caches::Caches;
 use crate::k8s::caches::lists::{Purpose, Unconfirmed};
 use crate::k8s::error::ObserveError;
+use crate::k8s::failed_read;
 use crate::k8s::key::ObjectKey;
 use crate::k8s::kubelets::Kubelets;
 use crate::k8s::malformed::{RecordedStatus, recorded_status};
@@ -101,12 +102,12 @@ impl Observer {
         reading: Reading,
     ) -> Result<ConnectView, ObserveError> {
         if reading == Reading::Cached {
-            return observe_connect(self, connect, Utc::now()).await;
+            return connect_or_failure(self, connect).await;
         }
         let start = || self.live_read(ObjectKey::of(connect), Purpose::Step);
         let mut read = start();
         loop {
-            let view = observe_connect(&self.through(&read), connect, Utc::now()).await?;
+            let view = connect_or_failure(&self.through(&read), connect).await?;
             match read.fetch().await {
                 Ok(false) => return Ok(view),
                 Ok(true) => {}
@@ -334,4 +335,15 @@ pub enum Reading {
     Cached,
     /// The API server.
     Newest,
+}
+
+/// These callers have no loop that would decide when a failed read counts.
+async fn connect_or_failure(
+    observer: &Observer,
+    connect: &RivvenConnect,
+) -> Result<ConnectView, ObserveError> {
+    let observation = Box::pin(observe_connect(observer, connect, Utc::now()));
+    let (view, failure) = failed_read::during(observation).await;
+    let can_wait = !view.findings.edit.is_urgent && connect.metadata.deletion_timestamp.is_none();
+    failure.filter(|_| can_wait).map_or(Ok(view), Err)
 }

@@ -45,7 +45,7 @@ impl Reconciler for RivvenConnect {
     }
 
     async fn observe(&self, ctx: &Context, _: Pass) -> Result<ConnectView, ObserveError> {
-        let mut view = observe_connect(&ctx.observer, self, ctx.now()).await?;
+        let mut view = observe_connect(&ctx.observer, self, ctx.now()).await;
         view.findings.login = logins::confirmation_on(ctx, self, view.in_force.cluster()).await;
         view.findings.undelivered = sinks::losses(self);
         view.findings.stale_tables = tables::with_commands(self, &view);
@@ -69,6 +69,10 @@ impl Reconciler for RivvenConnect {
         view.findings.has_unrecorded_packs =
             packs::missing_record(caches, &view.in_force).is_some();
         Ok(view)
+    }
+
+    fn is_urgent(view: &ConnectView) -> bool {
+        view.findings.edit.is_urgent
     }
 
     fn decide(subject: &Subject<'_>, view: &ConnectView) -> Decision<Step> {

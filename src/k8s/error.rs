@@ -41,6 +41,14 @@ impl ObserveError {
         }
     }
 
+    /// Whether the operator lacks a permission, so that a retry would fail too.
+    pub(crate) fn is_forbidden(&self) -> bool {
+        let Self::Kubernetes { source, .. } = self else {
+            return false;
+        };
+        matches!(&**source, kube::Error::Api(status) if status.code == 403)
+    }
+
     /// Returns the cause without the object's name, for a status that already names it.
     pub(crate) fn cause(&self) -> String {
         match self {

@@ -9,6 +9,7 @@ pub(crate) mod container;
 pub(crate) mod dry_run;
 pub(crate) mod error;
 pub(crate) mod explain;
+pub(crate) mod failed_read;
 pub(crate) mod followed;
 mod holdup;
 pub(crate) mod jobs;

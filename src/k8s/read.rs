@@ -13,7 +13,7 @@ use super::caches::shallow::Each;
 use super::error::ObserveError;
 use super::key::{Namespaced, ObjectKey, identity};
 use super::read_cache::{Key, ReadCache, memory_of};
-use super::{compare, object};
+use super::{compare, failed_read, object};
 
 /// Reads objects that the caches lack. The watches select by the operator's label, which a foreign
 /// object with a conflicting name need not have.
@@ -36,7 +36,7 @@ impl Reader {
         name: &str,
     ) -> Result<Option<K>, ObserveError> {
         let found = self.api(namespace).get_opt(name).await;
-        found.map_err(ObserveError::reading(&K::kind(&()), namespace, name))
+        found.map_err(|error| failure(&K::kind(&()), namespace, name, error))
     }
 
     /// Returns the `resourceVersion` of a Secret, at most `max_age` old. `None`: it does not exist.
@@ -51,7 +51,7 @@ impl Reader {
             return Ok(Some(version));
         }
         let found = self.api::<Secret>(namespace).get_metadata_opt(name).await;
-        let found = found.map_err(ObserveError::reading("Secret", namespace, name))?;
+        let found = found.map_err(|error| failure("Secret", namespace, name, error))?;
         let version = found.map(|secret| secret.metadata.resource_version.unwrap_or_default());
         match &version {
             Some(version) => self.cache.insert(key, version.clone(), 0),
@@ -130,7 +130,13 @@ impl Reader {
                 let group = group.to_owned();
                 Err(ObserveError::NoSuchKind { group, kind })
             }
-            Err(error) => Err(ObserveError::reading(kind, namespace, name)(error)),
+            Err(error) => Err(failure(kind, namespace, name, error)),
         }
     }
+}
+
+fn failure(kind: &str, namespace: &str, name: &str, error: kube::Error) -> ObserveError {
+    let error = ObserveError::reading(kind, namespace, name)(error);
+    failed_read::record(&error);
+    error
 }

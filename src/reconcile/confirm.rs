@@ -5,6 +5,7 @@ use kube::ResourceExt;
 use super::orphaning;
 use super::reconciler::Reconciler;
 use super::run::Run;
+use super::unreadable::observe_or_wait;
 use crate::k8s::caches::lists::{Purpose, Unconfirmed};
 use crate::k8s::key::ObjectKey;
 use crate::memory::Memory;
@@ -43,7 +44,7 @@ pub(super) async fn observe_live<K: Reconciler>(
         pass.phase = object.phase();
     }
     let observation = loop {
-        let observation = object.observe(&ctx, pass).await?;
+        let observation = observe_or_wait(&ctx, &object, pass).await?;
         if !read.fetch().await? {
             break observation;
         }

@@ -64,6 +64,12 @@ pub(crate) trait Reconciler:
         pass: Pass,
     ) -> impl Future<Output = Result<Self::Observed, ObserveError>> + Send;
 
+    /// Returns true if the owner has asked to stop, revoke or hide something. That does not wait for the retry of
+    /// a failed read.
+    fn is_urgent(_observed: &Self::Observed) -> bool {
+        false
+    }
+
     /// Calls the kind's `Input::decision`, as the property tests do.
     fn decide(subject: &Subject<'_>, observed: &Self::Observed) -> Decision<Self::Step>;
 

@@ -1,4 +1,4 @@
-//! Reports an object whose observation keeps failing. Its last status would otherwise look current.
+//! Decides when a failed read counts, for all kinds: a 403 at once, and any other failure after a minute.
 
 use std::time::Duration;
 
@@ -9,35 +9,62 @@ use tokio::time::Instant;
 use tracing::warn;
 
 use super::context::Context;
-use super::reconciler::Reconciler;
+use super::reconciler::{Pass, Reconciler};
 use super::report::log_name;
 use super::run::Run;
 use crate::k8s::error::ObserveError;
+use crate::k8s::failed_read;
 use crate::k8s::key::identity;
 use crate::k8s::write::status::kubernetes_time;
 
 /// A shorter failure, such as a restart of the API server, is not worth a write to every object.
 const PATIENCE: Duration = Duration::from_mins(1);
 
-/// Observes the object, and reports a failure that has lasted. The next decided status replaces that report.
+/// Observes the object, and reports if that is impossible, because its last status would otherwise look current.
+/// The next decided status replaces that report.
 pub(super) async fn observe<K: Reconciler>(run: &Run<'_, K>) -> Result<K::Observed, ObserveError> {
-    let memory = &run.ctx.observer.memory;
-    let [.., uid] = identity(run.object.meta());
-    let error = match run.object.observe(run.ctx, run.pass).await {
-        Ok(observed) => {
-            memory.get(uid, |state| state.unreadable_since.take());
-            return Ok(observed);
-        }
+    let error = match observe_or_wait(run.ctx, &run.object, run.pass).await {
+        Ok(observed) => return Ok(observed),
         Err(error) => error,
     };
-    let since = memory.update(uid, |state| {
-        *state.unreadable_since.get_or_insert_with(Instant::now)
-    });
+    let counts = error.is_forbidden() || has_failure_lasted(run.ctx, &run.object);
     // The stand-in of a malformed object lacks the conditions that must be kept.
-    if since.elapsed() >= PATIENCE && !run.is_malformed {
+    if counts && !run.is_malformed {
         Box::pin(report(run.ctx, &run.object, &error)).await;
     }
     Err(error)
+}
+
+/// Discards an observation with a failed read that does not count yet, unless the object cannot wait for a retry.
+pub(super) async fn observe_or_wait<K: Reconciler>(
+    ctx: &Context,
+    object: &K,
+    pass: Pass,
+) -> Result<K::Observed, ObserveError> {
+    let (observed, failure) = failed_read::during(Box::pin(object.observe(ctx, pass))).await;
+    let observed = observed?;
+    let Some(failure) = failure else {
+        let [.., uid] = identity(object.meta());
+        ctx.observer
+            .memory
+            .get(uid, |state| state.unreadable_since.take());
+        return Ok(observed);
+    };
+    let is_deleted = object.meta().deletion_timestamp.is_some();
+    if has_failure_lasted(ctx, object) || is_deleted || K::is_urgent(&observed) {
+        Ok(observed)
+    } else {
+        Err(failure)
+    }
+}
+
+/// The minute begins with the first call since an observation without a failed read.
+fn has_failure_lasted(ctx: &Context, object: &impl Reconciler) -> bool {
+    let [.., uid] = identity(object.meta());
+    let since = ctx.observer.memory.update(uid, |state| {
+        *state.unreadable_since.get_or_insert_with(Instant::now)
+    });
+    since.elapsed() >= PATIENCE
 }
 
 /// Writes only the condition `Reconciling`, once for each generation. Other kinds act on the rest of the status,

@@ -8,7 +8,7 @@ use chrono::{DateTime, Utc};
 use kube::ResourceExt;
 use rivven_fsm::reconcile::Decision;
 use rivven_fsm::status::Status;
-use rivven_fsm::user::{Input, Step};
+use rivven_fsm::user::{Input, Rotation, Step};
 use rivven_fsm::{Kind, Subject};
 
 use self::observe::UserView;
@@ -32,6 +32,10 @@ impl Reconciler for RivvenUser {
 
     async fn observe(&self, ctx: &Context, _: Pass) -> Result<UserView, ObserveError> {
         observe::observe(ctx, self).await
+    }
+
+    fn is_urgent(view: &UserView) -> bool {
+        view.observation.rotation == Rotation::Revocation
     }
 
     fn decide(subject: &Subject<'_>, view: &UserView) -> Decision<Step> {

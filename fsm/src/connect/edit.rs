@@ -48,6 +48,8 @@ pub struct Edit {
     pub must_stop: BTreeSet<Connector>,
     /// Those of them that may expose a column or admit a sender against their owner's wish.
     pub(super) restricted: BTreeSet<Connector>,
+    /// Such a connector, or every worker, has to stop. The decision must then be made even if a read has failed.
+    pub is_urgent: bool,
     /// The read that has failed, so that nothing is rendered.
     pub unreadable: Option<String>,
 }

@@ -110,7 +110,7 @@ async fn values(
         // The Secret of a stopped worker is empty.
         if let (None, Some(name)) = (&values, name) {
             match secret_data(&observer.reader, &observer.limits, namespace, name).await {
-                Err(error) if unreadable::is_forbidden(&error) => {
+                Err(error) if error.is_forbidden() => {
                     forbidden.insert(id.clone(), unreadable::describe(&error));
                 }
                 read => values = read?,

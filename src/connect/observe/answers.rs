@@ -14,7 +14,6 @@ use super::spec::Draft;
 use super::view::ConnectView;
 use super::{admission, drain};
 use crate::api::RivvenConnect;
-use crate::k8s::error::ObserveError;
 
 pub(super) struct Answers<'a> {
     pub scope: Scope<'a>,
@@ -28,11 +27,6 @@ pub(super) struct Answers<'a> {
 impl<'a> Answers<'a> {
     fn current(&mut self) -> &mut Draft<'a> {
         self.accepted.as_mut().unwrap_or(&mut self.requested)
-    }
-
-    pub(super) fn take_failures(&mut self) -> impl Iterator<Item = ObserveError> + use<> {
-        let failures = [self.requested.failure.take(), self.current().failure.take()];
-        failures.into_iter().flatten()
     }
 
     pub(super) fn into_view(self, choice: Choice) -> ConnectView {

@@ -15,7 +15,7 @@ use super::view::enabled_connectors;
 use super::workers::running;
 use crate::annotations::{self, Annotations};
 use crate::api::RivvenConnect;
-use crate::api::connectors::SourceConnector;
+use crate::api::connectors::{SourceConnector, Table};
 use crate::connect::render::translate::{SecretData, is_credential};
 use crate::connect::render::webhook;
 use crate::k8s::key::ObjectKey;
@@ -134,8 +134,18 @@ fn can_mask(source: &SourceConnector) -> bool {
 }
 
 fn may_hide_more(before: &SourceConnector, after: &SourceConnector) -> bool {
-    before.captured_tables() != after.captured_tables()
+    !shows_as_much(before.captured_tables(), after.captured_tables())
         || changed_keys(before, after).any(|key| !HIDE_NOTHING.contains(&key))
+}
+
+/// Whether the tables are the same, apart from added ones that hide no column.
+fn shows_as_much(before: &[Table], after: &[Table]) -> bool {
+    // A source that names no table captures all, so its first name hides the others.
+    let names_tables = before.iter().any(|it| it.table != "*");
+    let is_plain_addition = |it: &Table| {
+        names_tables && it.columns.is_empty() && it.column_masks.is_empty() && !before.contains(it)
+    };
+    after.iter().filter(|it| !is_plain_addition(it)).eq(before)
 }
 
 fn changed_keys<'a>(

@@ -45,7 +45,6 @@ use self::scope::Scope;
 use self::spec::Draft;
 use self::workers::cached_workers;
 use crate::api::RivvenConnect;
-use crate::k8s::error::ObserveError;
 use crate::k8s::key::ObjectKey;
 use crate::observer::Observer;
 pub use view::ConnectView;
@@ -55,7 +54,7 @@ pub(crate) async fn observe_connect(
     observer: &Observer,
     connect: &RivvenConnect,
     now: DateTime<Utc>,
-) -> Result<ConnectView, ObserveError> {
+) -> ConnectView {
     let key = ObjectKey::of(connect);
     let existing = &cached_workers(&observer.caches, key);
     let mut accepted = Accepted::cached(&observer.caches, connect, existing);
@@ -79,11 +78,5 @@ pub(crate) async fn observe_connect(
     };
     let choice = Box::pin(check_and_choose(facts, &mut answers)).await;
 
-    // The loop retries what may be a short outage before it reports that. A stop does not wait for it.
-    let can_wait = !choice.has_stop() && connect.metadata.deletion_timestamp.is_none();
-    let mut failures = failure.into_iter().chain(answers.take_failures());
-    match failures.find(|it| can_wait && !unreadable::is_forbidden(it)) {
-        Some(failure) => Err(failure),
-        None => Ok(answers.into_view(choice)),
-    }
+    answers.into_view(choice)
 }

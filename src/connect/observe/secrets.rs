@@ -117,7 +117,7 @@ pub(super) async fn connector_secrets(
     let (mut secrets, mut size) = (Secrets::default(), Size::default());
     for (name, connectors) in uses {
         let mut secret = match secret_data(reader, limits, namespace, name).await {
-            Err(error) if unreadable::is_forbidden(&error) => {
+            Err(error) if error.is_forbidden() => {
                 secrets
                     .forbidden
                     .insert(name.clone(), unreadable::describe(&error));

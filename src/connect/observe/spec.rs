@@ -49,8 +49,6 @@ pub(super) struct Draft<'a> {
     connect: Cow<'a, RivvenConnect>,
     pub view: ConnectView,
     pub secrets: Secrets,
-    /// The read that has failed. Only the workers are observed after it, so that they can still be stopped.
-    pub failure: Option<ObserveError>,
     /// `None`: nothing can be rendered.
     pods: Option<SettingsInForce>,
     connection: Option<Connection>,
@@ -79,7 +77,6 @@ impl<'a> Draft<'a> {
             scope,
             connect,
             secrets: Secrets::default(),
-            failure: None,
             pods: None,
             connection: None,
             checked: None,
@@ -123,7 +120,8 @@ impl<'a> Draft<'a> {
         Ok(())
     }
 
-    /// Discards all that was rendered if a read has failed.
+    /// Discards all that was rendered if a read has failed. Only the workers are observed after it, so that they
+    /// can still be stopped.
     fn unless_failed<T>(&mut self, result: Result<T, ObserveError>) -> Option<T> {
         let error = match result {
             Ok(value) => return Some(value),
@@ -131,7 +129,6 @@ impl<'a> Draft<'a> {
         };
         self.view = initial_view(&self.scope, &self.connect);
         self.view.findings.edit.unreadable = Some(unreadable::describe(&error));
-        self.failure = Some(error);
         self.pods = None;
         None
     }

@@ -12,7 +12,8 @@ use super::broker::Fleet;
 use super::cluster::Clustered;
 use super::connects::{CONNECTS, active_twice};
 use super::{
-    CLUSTERS, Served, TOPICS, World, budget, cluster, connect, over, ready, records, status, topic,
+    BACKUPS, CLUSTERS, Served, TOPICS, World, backup, budget, cluster, connect, over, ready,
+    records, status, topic,
 };
 
 /// The kind, resource and name of the object that an operation changes.
@@ -20,6 +21,8 @@ pub type Subject = (&'static str, &'static str, &'static str);
 pub const CLUSTER: Subject = ("RivvenCluster", CLUSTERS, "x");
 pub const CONNECT: Subject = ("RivvenConnect", CONNECTS, "p");
 pub const TOPIC: Subject = ("RivvenTopic", TOPICS, "orders");
+const BACKUP: Subject = ("RivvenBackup", BACKUPS, "b");
+const USER: Subject = ("RivvenUser", "rivvenusers.rivven.io", "app");
 
 /// One user action.
 pub struct Operation {
@@ -38,9 +41,6 @@ pub struct Operation {
     driver: Option<VolumeBehaviour>,
     /// How the changed pod crashes. The operation then ends with the earlier spec.
     crash: Option<fn(&Value) -> Option<Behaviour>>,
-    /// A removed connector stops even if its worker cannot be rendered. So after a failed read, the
-    /// worker's Deployment is deleted and created instead of updated.
-    removes_connector: bool,
 }
 
 /// Returns an operation on a cluster without other objects.
@@ -59,7 +59,6 @@ const fn to_cluster(
         brokers,
         driver: None,
         crash: None,
-        removes_connector: false,
     }
 }
 
@@ -78,6 +77,22 @@ const fn to_topic(name: &'static str, change: fn() -> Option<Value>) -> Operatio
         of: TOPIC,
         beside: orders,
         ..to_cluster(name, one, change, (1, 1))
+    }
+}
+
+const fn to_backup(name: &'static str, change: fn() -> Option<Value>) -> Operation {
+    Operation {
+        of: BACKUP,
+        beside: nightly_backup,
+        ..to_cluster(name, one, change, (1, 1))
+    }
+}
+
+const fn to_user(name: &'static str, change: fn() -> Option<Value>) -> Operation {
+    Operation {
+        of: USER,
+        beside: user_with_own_password,
+        ..to_cluster(name, one_with_logins, change, (1, 1))
     }
 }
 
@@ -110,6 +125,11 @@ fn one_without_proxy() -> Value {
     over(one(), &json!({ "sidecars": { "proxyDisabled": true } }))
 }
 
+fn one_with_logins() -> Value {
+    let auth = json!({ "enabled": true, "mechanism": "scram", "rbac": { "enabled": true } });
+    over(one(), &json!({ "auth": auth }))
+}
+
 fn fatal() -> Value {
     json!({ "env": [{ "name": FATAL_VARIABLE, "value": "0" }] })
 }
@@ -140,12 +160,37 @@ fn pipeline() -> Vec<Value> {
     let mut import = source("import");
     import["datagen"] = json!({ "maxEvents": 5 });
     let sources = json!([source("a"), source("b"), source("c"), source("d"), import]);
-    let data = json!({ "password": "aHVudGVyMg==" });
-    let login = json!({ "apiVersion": "v1", "kind": "Secret", "metadata": { "name": "login" }, "data": data });
     vec![
-        login,
+        login(),
         connect(&json!({ "replicas": 2, "sources": sources, "sinks": [sink(true)] })),
     ]
+}
+
+fn login() -> Value {
+    let data = json!({ "password": "aHVudGVyMg==" });
+    json!({ "apiVersion": "v1", "kind": "Secret", "metadata": { "name": "login" }, "data": data })
+}
+
+fn nightly_backup() -> Vec<Value> {
+    let spec = json!({ "schedule": "0 3 * * *", "destination": { "secretName": "login" } });
+    vec![login(), backup(&spec)]
+}
+
+fn user_with_own_password() -> Vec<Value> {
+    let user = json!({
+        "apiVersion": "rivven.io/v1alpha1", "kind": "RivvenUser", "metadata": { "name": "app" },
+        "spec": { "clusterRef": { "name": "x" }, "passwordSecretRef": { "name": "login" } },
+    });
+    vec![login(), user]
+}
+
+/// Finite sources and the runs of backups finish.
+fn finishes(pod: &Value) -> Option<Behaviour> {
+    if pod["spec"]["containers"][0]["args"][0] == "create" {
+        let result = json!({ "point": "20200101T020000Z", "records": 1, "bytes": 7, "gaps": 0 });
+        return Some(Behaviour::EndsWith(0, result.to_string()));
+    }
+    (pod["spec"]["restartPolicy"] == "OnFailure").then_some(Behaviour::Ends)
 }
 
 fn sink(secret: bool) -> Value {
@@ -179,10 +224,7 @@ fn orders() -> Vec<Value> {
 /// that the finished source runs again, and deleting the RivvenConnect.
 pub const CONNECTS_CHANGE: [Operation; 3] = [
     to_connect("more workers", || Some(json!({ "replicas": 3 }))),
-    Operation {
-        removes_connector: true,
-        ..to_connect("other connectors", || Some(other_connectors()))
-    },
+    to_connect("other connectors", || Some(other_connectors())),
     to_connect("deletion of a connect", || None),
 ];
 
@@ -192,6 +234,16 @@ pub const TOPICS_CHANGE: [Operation; 2] = [
         Some(json!({ "partitions": 4, "config": { "retentionMs": 2000 } }))
     }),
     to_topic("deletion of a topic", || None),
+];
+
+/// Operations on a backup and on a user, which both read a Secret.
+pub const BACKUPS_AND_USERS_CHANGE: [Operation; 4] = [
+    to_backup("another schedule", || {
+        Some(json!({ "schedule": "0 4 * * *" }))
+    }),
+    to_user("another role", || Some(json!({ "roles": ["producer"] }))),
+    to_backup("deletion of a backup", || None),
+    to_user("deletion of a user", || None),
 ];
 
 /// Operations on clustered brokers.
@@ -251,21 +303,6 @@ pub struct Played<B: Served> {
     /// How often each object was created, changed and deleted. Status writes are excluded, because they
     /// depend on what happened during the run.
     pub counts: BTreeMap<(Key, Verb), usize>,
-}
-
-impl<B: Served> Played<B> {
-    fn has_failed_read(&self) -> bool {
-        let requests = self.world.sim.log().of(super::OPERATOR).0;
-        let mut reads = requests.iter().filter(|it| it.verb == Verb::Get);
-        reads.any(|it| !matches!(it.code, 200 | 404))
-    }
-
-    /// Returns how many pods were created during the operation.
-    fn new_pods(&self) -> usize {
-        let changes = self.world.sim.history().into_iter();
-        let created = changes.filter(|it| it.version > self.version && it.before.is_none());
-        created.filter(|it| it.key.plural == "pods").count()
-    }
 }
 
 /// The parts of a run that differ between clustered and released brokers.
@@ -338,9 +375,7 @@ impl Operation {
         let mut world = World::<B>::new(seed);
         world.resync = B::RESYNC.unwrap_or(world.resync);
         let session = world.start(|_| {});
-        // Finite sources finish.
-        world
-            .behave(|pod| (pod["spec"]["restartPolicy"] == "OnFailure").then_some(Behaviour::Ends));
+        world.behave(finishes);
         world.apply(cluster(&(self.spec)()));
         ready(&world, self.brokers.0).await?;
         B::stock(&world).await;
@@ -391,7 +426,7 @@ impl Operation {
         Err(format!("not gone: {:#}", status(world)))
     }
 
-    /// Waits until a RivvenConnect or topic matches its spec or, with `gone`, is deleted.
+    /// Waits until an object other than the cluster matches its spec or, with `gone`, is deleted.
     async fn rests<B: Served>(&self, world: &World<B>, gone: bool) -> Result<(), String> {
         let (_, resource, name) = self.of;
         if self.of == CLUSTER {
@@ -476,24 +511,11 @@ impl Operation {
             .await
             .unwrap_or_else(|why| panic!("{}, {what}: {why}", self.name));
         let what = format!("{}, {what}", self.name);
-        let may_recreate = self.removes_connector && run.has_failed_read();
-        let [expected, found] = [reference, &run].map(|it| {
-            let (mut end, mut counts) = (it.end.clone(), it.counts.clone());
-            if may_recreate {
-                let deployments = end.values_mut().filter(|it| it["kind"] == "Deployment");
-                deployments.for_each(|it| it["metadata"]["uid"] = Value::Null);
-                counts.retain(|(key, _), _| key.plural != "deployments");
-            }
-            (end, counts)
-        });
-        differ_nowhere(&expected.0, &found.0, &what);
+        differ_nowhere(&reference.end, &run.end, &what);
         assert_eq!(
-            expected.1, found.1,
+            reference.counts, run.counts,
             "{what}: how often each object was written"
         );
-        if may_recreate {
-            assert_eq!(reference.new_pods(), run.new_pods(), "{what}: new pods");
-        }
         run
     }
 }

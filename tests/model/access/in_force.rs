@@ -154,8 +154,8 @@ async fn a_principal_without_a_login_is_a_warning_that_suggests_only_the_teams_o
     assert_phase(&status(), "Ready", "AsWanted");
 }
 
-/// Starts another operator, which may not read Secrets.
-fn forbid_secrets(world: &mut World) -> Session {
+/// Starts another operator, whose reads of Secrets fail.
+fn fail_secrets(world: &mut World, code: u16) -> Session {
     let reads = Matcher {
         verb: Some(Verb::Get),
         ..Matcher::plural("secrets")
@@ -163,9 +163,21 @@ fn forbid_secrets(world: &mut World) -> Session {
     world.stop();
     world.start(|session| {
         for nth in 1..2000 {
-            session.on(reads.clone(), nth, Fault::Answer(403));
+            session.on(reads.clone(), nth, Fault::Answer(code));
         }
     })
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_forbidden_read_is_reported_at_once() {
+    let mut world = secured(&json!({})).await;
+    world.apply_and_settle(user("app", &json!({}))).await;
+    fail_secrets(&mut world, 403);
+    world.pass(5).await;
+    assert_eq!(
+        unfinished(&world.status(USERS, "app")),
+        ["Reconciling Unreadable"]
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -173,7 +185,7 @@ async fn an_observation_that_fails_for_a_minute_adds_one_condition_and_keeps_the
     let mut world = secured(&json!({})).await;
     world.apply_and_settle(user("app", &json!({}))).await;
     let before = world.status(USERS, "app");
-    let session = forbid_secrets(&mut world);
+    let session = fail_secrets(&mut world, 503);
     world.pass(55).await;
     assert_eq!(world.status(USERS, "app"), before);
     let requests = || {
@@ -202,7 +214,7 @@ async fn an_observation_that_fails_for_a_minute_adds_one_condition_and_keeps_the
 async fn a_cluster_stops_without_its_secrets() {
     let mut world = secured(&json!({})).await;
     changed(&world, json!({ "tls": { "enabled": true } })).await;
-    forbid_secrets(&mut world);
+    fail_secrets(&mut world, 403);
     changed(&world, json!({ "stopped": true })).await;
     assert!(pods(&world).is_empty(), "{:#}", status(&world));
 }

@@ -375,7 +375,7 @@ async fn an_unreadable_secret_changes_no_worker_and_holds_back_no_stop() {
     let no_sink = json!({ "sinks": [] });
     for (secrets, code, reason, stop, remaining) in [
         (&all[..], 403, "Unreadable", &stopped, ""),
-        (&all[..], 500, "AsWanted", &no_sink, ""),
+        (&all[..], 500, "AsWanted", &stopped, ""),
         (
             &all[..2],
             403,

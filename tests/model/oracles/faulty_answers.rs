@@ -1,12 +1,13 @@
 //! The API server fails or times out at each request: reads, watches, writes and Events (oracle 13).
 
-use rivven_sim::{Fault, Matcher};
+use rivven_sim::{Fault, Matcher, Verb};
 
 use crate::level::few;
 use crate::support::broker::Fleet;
 use crate::support::cluster::Clustered;
 use crate::support::play::{
-    ALONE, CLUSTERED, CONNECTS_CHANGE, Operation, Played, ROLLOUT, Stocked, TOPICS_CHANGE, sample,
+    ALONE, BACKUPS_AND_USERS_CHANGE, CLUSTERED, CONNECTS_CHANGE, Operation, Played, ROLLOUT,
+    Stocked, TOPICS_CHANGE, sample,
 };
 
 const FAULTS: [Fault; 5] = [
@@ -45,6 +46,36 @@ async fn a_deletion_completes_after_api_errors() {
 #[tokio::test(start_paused = true)]
 async fn a_rollout_of_the_only_broker_converges_after_an_api_error_at_any_request() {
     faulty::<Fleet>(&ROLLOUT, u64::MAX).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn backups_and_users_converge_after_api_errors() {
+    for operation in &BACKUPS_AND_USERS_CHANGE {
+        faulty::<Fleet>(operation, 10).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_secret_that_cannot_be_read_changes_no_status_for_a_minute() {
+    let reads = Matcher {
+        verb: Some(Verb::Get),
+        name: Some("login".to_owned()),
+        ..Matcher::plural("secrets")
+    };
+    for operation in BACKUPS_AND_USERS_CHANGE[..2]
+        .iter()
+        .chain(&CONNECTS_CHANGE[..1])
+    {
+        let (mut world, _) = operation.before::<Fleet>(1).await.unwrap();
+        let (kind, resource, name) = operation.of;
+        let before = world.get(resource, name);
+        world.stop();
+        world.start(|it| (1..=200).for_each(|nth| it.on(reads.clone(), nth, Fault::Answer(429))));
+        world.pass(55).await;
+        assert_eq!(world.get(resource, name), before, "{kind}");
+        world.pass(70).await;
+        crate::support::assert_message(&world.status(resource, name), "login");
+    }
 }
 
 #[cfg(feature = "long")]

@@ -37,13 +37,14 @@ impl Choice {
         }
     }
 
-    /// Whether something has to stop. The decision must then be made even if a read has failed.
+    /// Whether something has to stop.
     pub fn has_stop(&self) -> bool {
         self.in_force.replicas == 0 || !self.must_stop.is_empty()
     }
 
     /// Adds the hold and the stops to the input of the decision.
     pub fn report(self, edit: &mut Edit) {
+        edit.is_urgent = self.in_force.replicas == 0 || !self.restricted.is_empty();
         edit.hold = self.hold;
         edit.must_stop = self.must_stop;
         edit.restricted = self.restricted;

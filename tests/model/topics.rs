@@ -11,7 +11,7 @@ use crate::support::{
     clustered, connect, released, topic, topic_of_x,
 };
 use rivven_operator::names::TOPIC_MARK;
-use rivven_sim::Sim;
+use rivven_sim::{Behaviour, Sim};
 use serde_json::{Value, json};
 
 fn status(sim: &Sim, name: &str) -> Value {
@@ -66,6 +66,38 @@ async fn made_and_kept(world: &mut World<Fleet>) {
     let altered = world.fleet.writes().split_off(writes.len());
     assert_eq!(altered, ["alter b"], "that one, once");
     assert_eq!(status(&world.sim, "b")["phase"], "Ready");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lost_pod_costs_two_status_writes_for_each_default_topic_and_few_warnings() {
+    const COUNT: usize = 20;
+    let world: World = World::with(released()).await;
+    for nth in 0..COUNT {
+        world.apply(topic_of_x(&format!("t-{nth}"), &json!({})));
+    }
+    world.settle().await.unwrap();
+    let writes = || {
+        world
+            .log()
+            .writes()
+            .only(|it| it.key.plural == "rivventopics")
+            .0
+            .len()
+    };
+    let (writes_before, calls_before) = (writes(), world.fleet.writes().len());
+
+    world.sim.behave_pod("rivven-x-0", Behaviour::OomKilled);
+    until(&world, "t-0", "ClusterNotReady").await;
+    world.pass(10).await;
+    world.delete("pods", "rivven-x-0");
+    world.sim.behave_pod("rivven-x-0", Behaviour::Ok);
+    until(&world, "t-0", "AsWanted").await;
+    world.settle().await.unwrap();
+
+    let written = writes() - writes_before;
+    assert!((COUNT..=2 * COUNT).contains(&written), "{written} writes");
+    assert!(world.fleet.writes().len() - calls_before < COUNT);
+    assert!((1..COUNT).contains(&world.warnings("ClusterNotReady")));
 }
 
 #[tokio::test(start_paused = true)]

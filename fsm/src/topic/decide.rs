@@ -44,17 +44,10 @@ impl Input<'_> {
             return false;
         };
         let is_new = !self.observed.adopt && !self.observed.recorded.is_some_and(Phase::has_served);
-        let is_standalone = matches!(
-            self.observed.cluster,
-            Cluster::Ready {
-                replicates: false,
-                ..
-            }
-        );
         let compacts = entries
             .get("cleanup.policy")
             .is_some_and(|it| it.contains("compact"));
-        is_new || (is_standalone && !compacts)
+        is_new || (is_standalone(self.observed) && !compacts)
     }
 
     pub(crate) fn intent(&self, guards: &[Guard<Observation>]) -> Intent<Step> {
@@ -119,6 +112,16 @@ impl Input<'_> {
         ));
         all
     }
+}
+
+const fn is_standalone(observed: &Observation) -> bool {
+    matches!(
+        observed.cluster,
+        Cluster::Ready {
+            replicates: false,
+            ..
+        }
+    )
 }
 
 /// Whether the topic stays in use, because only changes to it are refused.
@@ -263,7 +266,9 @@ fn on_topic(
     let entries: BTreeMap<String, String> = drifted
         .map(|(key, value)| (key.clone(), value.clone()))
         .collect();
-    if !entries.is_empty() {
+    // A released broker ignores this key and resets it at each start, which would otherwise change every topic.
+    let has_effect = |key: &String| key != "compression.type" || !is_standalone(observed);
+    if entries.keys().any(has_effect) {
         let keys: Vec<&str> = entries.keys().map(String::as_str).collect();
         let message = format!(
             "applying the settings that the broker lacks: {}",

@@ -27,6 +27,13 @@ const GROUP_BURST: u32 = 10;
 /// The corresponding limit for one object.
 const OBJECT_BURST: u32 = 25;
 const FLUSH_DELAY: Duration = Duration::from_secs(5);
+/// These only repeat the state of the object's cluster.
+const OF_CLUSTER: [Reason; 4] = [
+    Reason::ClusterNotReady,
+    Reason::ClusterStopped,
+    Reason::ClusterTerminating,
+    Reason::BrokerUnreachable,
+];
 
 impl Executor {
     /// Records a phase transition. A failed write is only logged, so that it blocks no reconcile.
@@ -100,8 +107,9 @@ impl Executor {
             return;
         }
         let about = object.object_ref(&());
-        // Warnings stay on the object itself.
-        let many = group.filter(|_| event.type_ == EventType::Normal);
+        // A Warning about the object itself stays on it.
+        let is_of_cluster = OF_CLUSTER.iter().any(|it| it.as_str() == event.reason);
+        let many = group.filter(|_| event.type_ == EventType::Normal || is_of_cluster);
         let group = many.unwrap_or(&about);
         let similar = Similar {
             group: uid(group),

@@ -314,6 +314,14 @@ impl<B: Served> World<B> {
                 json!({ "partitions": topic.partitions, "config": topic.config }),
             );
         }
+        // A released broker ignores this key, so the operator restores it only together with another one.
+        for object in world.values_mut() {
+            for config in ["/config", "/status/config"] {
+                if let Some(Value::Object(config)) = object.pointer_mut(config) {
+                    config.remove("compression.type");
+                }
+            }
+        }
         world
     }
 

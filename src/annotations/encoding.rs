@@ -28,6 +28,8 @@ pub(crate) trait Encoding {
 }
 
 pub(crate) struct Text;
+/// An empty value counts as absent.
+pub(crate) struct NonEmpty;
 pub(crate) struct Flag;
 pub(crate) struct Time;
 pub(crate) struct Number<T>(PhantomData<T>);
@@ -44,6 +46,20 @@ impl Encoding for Text {
 
     fn decode(text: Option<&String>) -> Option<&String> {
         text
+    }
+}
+
+impl Encoding for NonEmpty {
+    const NAME: &str = Text::NAME;
+    type Stored = str;
+    type Loaded<'a> = Option<&'a String>;
+
+    fn encode(value: &str) -> String {
+        value.to_owned()
+    }
+
+    fn decode(text: Option<&String>) -> Option<&String> {
+        text.filter(|it| !it.is_empty())
     }
 }
 

@@ -13,7 +13,7 @@ use rivven_fsm::status::Ignored;
 use serde_json::Value;
 
 pub(crate) use self::encoding::{Annotation, Annotations, Encoding, Json, Text};
-use self::encoding::{Flag, Number, Time};
+use self::encoding::{Flag, NonEmpty, Number, Time};
 
 /// What a person does with an annotation.
 #[derive(Clone, Copy)]
@@ -138,9 +138,9 @@ annotations! {
         "first partition that the object has added. From it on, records from before that time are those of a deleted topic";
     TOPIC_MADE_AT: Number<i64> = "rivven.io/topic-made-at", on "RivvenTopic", Record, copied,
         "time by the broker's clock (milliseconds since 1970) at which the topic was made, if it then held records of a deleted topic of its name";
-    REVOKE: Text = "rivven.io/revoke", on "RivvenUser", RecordedRequest,
+    REVOKE: NonEmpty = "rivven.io/revoke", on "RivvenUser", RecordedRequest,
         "a changed value replaces its password, and ends all earlier ones without a grace period";
-    ROTATE: Text = "rivven.io/rotate", on "RivvenUser", RecordedRequest,
+    ROTATE: NonEmpty = "rivven.io/rotate", on "RivvenUser", RecordedRequest,
         "a changed value rotates its generated password";
     BUNDLED_WORKER: Flag = "rivven.io/bundled-worker", on "ConfigMap and pods of a connect", Record,
         "it runs the worker in the operator's image, and keeps that if it names no `image`";

@@ -2,7 +2,7 @@
 //! depend on what it observes.
 
 use kube::ResourceExt;
-use rivven_fsm::status::Ignored;
+use rivven_fsm::status::{Ignored, Reason};
 use serde::Serialize;
 use serde_json::json;
 
@@ -185,7 +185,8 @@ fn requests(cluster: &RivvenCluster) -> impl Iterator<Item = Ignored> {
                 && all.load(annotations::RESTART_NOW) != all.load(annotations::RESTARTED_AT),
             annotations::RESTART_NOW.key,
             &format!("the same value as {}", annotations::RESTARTED_AT),
-        ),
+        )
+        .map(|it| it.while_held_by(&[Reason::OutsideMaintenanceWindow])),
         advice_if(
             all.has(annotations::ADOPTABLE_TOPICS) && spec.allowed_namespaces.is_empty(),
             annotations::ADOPTABLE_TOPICS.key,
@@ -196,7 +197,14 @@ fn requests(cluster: &RivvenCluster) -> impl Iterator<Item = Ignored> {
                 .is_some_and(|it| it != spec.release()),
             annotations::FORCE_VERSION.key,
             "the requested version as its value",
-        ),
+        )
+        .map(|it| {
+            it.while_held_by(&[
+                Reason::DowngradeRefused,
+                Reason::VersionSkipRefused,
+                Reason::VersionUntested,
+            ])
+        }),
         // Only tag or digest are compared, because the operator may replace the default repository.
         advice_if(
             all.load(annotations::SKIP_IMAGE_CHECK).is_some_and(|it| {
@@ -204,7 +212,8 @@ fn requests(cluster: &RivvenCluster) -> impl Iterator<Item = Ignored> {
             }),
             annotations::SKIP_IMAGE_CHECK.key,
             "the requested image with its tag as its value",
-        ),
+        )
+        .map(|it| it.while_held_by(&[Reason::CheckingImage, Reason::ImageCheckFailed])),
     ]
     .into_iter()
     .flatten()
@@ -305,7 +314,8 @@ impl IgnoredSettings for RivvenRestore {
 impl IgnoredSettings for RivvenUser {
     fn ignored_settings(&self) -> Vec<Ignored> {
         Vec::from_iter(advice_if(
-            self.annotations().has(annotations::ROTATE) && self.spec.password_secret_ref.is_some(),
+            self.annotations().load(annotations::ROTATE).is_some()
+                && self.spec.password_secret_ref.is_some(),
             annotations::ROTATE.key,
             "a generated password, so change the Secret in passwordSecretRef instead",
         ))

@@ -10,9 +10,9 @@ use crate::level::cases;
 use crate::support::cluster::Clustered;
 use crate::support::connects::CONNECTS;
 use crate::support::{
-    CLAIMS, CLUSTERS, SETS, Served, TOPICS, World, as_wanted, assert_phase, backup, change,
-    changed, cluster, clustered, condition, connect, pods, ready, replace, restarted, restore,
-    status, text, topic_of_x, until, until_reason,
+    CLAIMS, CLUSTERS, SETS, Served, TOPICS, World, as_wanted, assert_message, assert_phase, backup,
+    change, changed, cluster, clustered, condition, connect, pods, ready, replace, restarted,
+    restore, status, text, topic_of_x, until, until_reason,
 };
 
 const FULL: &str = "WAL write failed: No space left on device (os error 28)";
@@ -115,6 +115,21 @@ async fn mistype_unchecked(world: &World) {
     world.annotate(CLUSTERS, "x", "rivven.io/skip-image-check", Some(TYPO));
     force_version(world, "0.0.23");
     reports(world, "ImagePullFailed").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_spent_override_is_reported_only_while_its_guard_holds_something() {
+    let world = running().await;
+    for name in ["force-version", "restart-now", "skip-image-check"] {
+        world.annotate(CLUSTERS, "x", &format!("rivven.io/{name}"), Some("0.0.20"));
+    }
+    world.settle().await.unwrap();
+    let advice = || condition(&status(&world), "SettingsApplied");
+    assert_eq!(advice(), Value::Null);
+
+    change(&world, &json!({ "version": "0.0.21" }));
+    reports(&world, "DowngradeRefused").await;
+    assert_message(&advice(), "no effect: rivven.io/force-version needs");
 }
 
 #[tokio::test(start_paused = true)]

@@ -205,7 +205,7 @@ pub const GUARD_TABLE: &[Guard<Candidate>] = &[
 fn broker_cannot_cluster(c: &Candidate) -> Option<String> {
     (c.requested.replicas > 1 && !c.capabilities.clustering).then(|| {
         format!(
-            "Rivven {} runs standalone only, so {} brokers would be {} unrelated stores: set replicas to 1; clustering needs 0.1.0 or later",
+            "Rivven {} runs standalone only, so {} brokers would be {} unrelated stores: set replicas to 1, with version {NEWEST}",
             c.requested.version, c.requested.replicas, c.requested.replicas
         )
     })
@@ -213,7 +213,7 @@ fn broker_cannot_cluster(c: &Candidate) -> Option<String> {
 
 fn broker_cannot_serve_tls(c: &Candidate) -> Option<String> {
     (c.requested.tls && !c.capabilities.tls && !c.capabilities.uses_tls_proxy()).then(|| {
-        format!("Rivven {} is not known to serve TLS between brokers: set replicas to 1, or use version 0.1.0 or later", c.requested.version)
+        format!("Rivven {} is not known to serve TLS between brokers: set replicas to 1, with version {NEWEST}", c.requested.version)
     })
 }
 
@@ -223,7 +223,7 @@ fn broker_cannot_authenticate(c: &Candidate) -> Option<String> {
     }
     (c.requested.auth && !c.capabilities.auth).then(|| {
         format!(
-            "Rivven {} has no way to create a user, and the proxy checks logins for version {NEWEST} only: set version to that, or auth.enabled to false",
+            "Rivven {} has no way to create a user, and the proxy checks logins for one broker of version {NEWEST} only: set version to that, with one replica",
             c.requested.version
         )
     })

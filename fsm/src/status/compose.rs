@@ -52,7 +52,10 @@ pub struct Status {
 impl Status {
     /// `failure` is that of a step, which ran when the object had the `recorded` phase.
     pub(crate) fn compose(of: &Assessment, failure: Option<&Finding>) -> Self {
-        let ignored = ignored::findings(&of.ignored);
+        let ignored = ignored::findings(&of.ignored, |guard| {
+            let mut found = of.findings.iter().chain(&of.blocked_by).chain([&of.cause]);
+            found.any(|it| it.reason == *guard)
+        });
         let mut findings: Vec<&Finding> = of.findings.iter().chain(&ignored).collect();
         findings.sort_by(|one, other| one.by_urgency(other));
         findings.dedup();

@@ -10,6 +10,8 @@ pub struct Ignored {
     names: Vec<String>,
     needs: String,
     is_protection: bool,
+    /// The reasons of the guards that the setting overrides, if it is an override.
+    guards: &'static [Reason],
 }
 
 impl Ignored {
@@ -23,6 +25,7 @@ impl Ignored {
             names,
             needs: needs.into(),
             is_protection: false,
+            guards: &[],
         })
     }
 
@@ -37,6 +40,14 @@ impl Ignored {
         })
     }
 
+    /// Reports an override only while one of these guards holds something. Otherwise it is spent, and the advice
+    /// would turn off a guard for a later change.
+    #[must_use]
+    pub const fn while_held_by(mut self, guards: &'static [Reason]) -> Self {
+        self.guards = guards;
+        self
+    }
+
     fn text(&self) -> String {
         let verb = if self.names.len() == 1 {
             "needs"
@@ -48,8 +59,11 @@ impl Ignored {
 }
 
 /// Returns one finding for the protections, and one for the advice.
-pub(super) fn findings(ignored: &[Ignored]) -> Vec<Finding> {
-    let (protections, advice): (Vec<_>, Vec<_>) = ignored.iter().partition(|it| it.is_protection);
+pub(super) fn findings(ignored: &[Ignored], holds: impl Fn(&Reason) -> bool) -> Vec<Finding> {
+    let (protections, advice): (Vec<_>, Vec<_>) = ignored
+        .iter()
+        .filter(|it| it.guards.is_empty() || it.guards.iter().any(&holds))
+        .partition(|it| it.is_protection);
     let needs = |all: &[&Ignored]| {
         all.iter()
             .map(|it| it.text())

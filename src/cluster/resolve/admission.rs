@@ -60,7 +60,8 @@ pub(crate) fn candidate(
     spec.problems
         .extend(requested.spec.login_problems(can, has_open_clients));
     let factors = requested.spec.factors_of_one_broker();
-    if spec.replicas > 1 && !can.clustering && !factors.is_empty() {
+    let needs_one_broker = !can.clustering || spec.tls && !can.tls || spec.auth && !can.auth;
+    if spec.replicas > 1 && needs_one_broker && !factors.is_empty() {
         spec.unsupported
             .push(format!("for one broker, also set {}", factors.join(", ")));
     }

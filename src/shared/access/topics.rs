@@ -95,8 +95,16 @@ fn closest_login<'a>(policy: &'a Policy, wanted: &str, team: Option<&str>) -> Op
     let same_name = own.clone().find(|it| team_and_name(it).1 == wanted);
     same_name.or_else(|| {
         own.take(MAX_COMPARED)
-            .min_by_key(|it| strsim::levenshtein(team_and_name(it).1, wanted))
+            .map(|it| (strsim::osa_distance(team_and_name(it).1, wanted), it))
+            .filter(|(edits, _)| *edits <= max_typing_errors(wanted))
+            .min()
+            .map(|(_, login)| login)
     })
+}
+
+/// A more distant login is another application, which must not get the topic by our advice.
+fn max_typing_errors(name: &str) -> usize {
+    (name.len() / 3).min(2)
 }
 
 fn team_and_name(login: &str) -> (Option<&str>, &str) {

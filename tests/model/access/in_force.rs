@@ -145,7 +145,10 @@ async fn a_principal_without_a_login_is_a_warning_that_suggests_only_the_teams_o
     assert!(!status().to_string().contains("billings"));
     assert_eq!(unfinished(&status()), [""; 0]);
 
-    world.apply(of_team(user("audit", &json!({}))));
+    world
+        .apply_and_settle(of_team(user("audit", &json!({}))))
+        .await;
+    assert!(!status().to_string().contains("audit"));
     world
         .apply_and_settle(of_team(user("biling", &json!({}))))
         .await;

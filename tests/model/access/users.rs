@@ -133,6 +133,19 @@ async fn a_revocation_ends_every_password_whatever_the_next_edit_is() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_empty_value_requests_neither_a_rotation_nor_a_revocation() {
+    let (world, _) = with_app().await;
+    for request in ["rivven.io/rotate", "rivven.io/revoke"] {
+        for (value, is_request) in [("", false), ("1", true), ("", false)] {
+            let before = password(&world);
+            world.annotate(USERS, "app", request, Some(value));
+            world.settle().await.unwrap();
+            assert_eq!(password(&world) != before, is_request, "{request}={value}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_revocation_of_a_followed_password_reads_the_new_one_at_once_or_asks_for_it() {
     let world = secured(&json!({})).await;
     world.secret("own", &[("password", "one")]);

@@ -37,6 +37,9 @@ const EXCEPTIONS: &[&str] = &[
     // These permit or confirm what the operator would otherwise wait for or refuse.
     "*/adopt*=true",
     "*/confirm-*",
+    "*/force-version=*",
+    "*/restart-now=*",
+    "*/skip-image-check=*",
     "*/skip-pod-check=true",
     "off: /backup rivven.io/take-over-archive=*",
     "working: /cluster rivven.io/adoptable-topics=*",

@@ -5,7 +5,7 @@ use chrono::{DateTime, Utc};
 use crate::facts::Cluster;
 use crate::reason::{Cause, Reason};
 use crate::reconcile::CommonStep;
-use crate::status::Finding;
+use crate::status::{Finding, Ignored};
 
 /// Everything that a decision depends on. Each kind has an alias of this type, with a method `decision`.
 #[derive(Debug)]
@@ -38,6 +38,8 @@ pub struct Subject<'a> {
     pub refused_steps: Vec<(CommonStep, String)>,
     /// The object is being deleted with `--cascade=orphan`, so nothing is stopped, deleted or awaited.
     pub is_orphaning: bool,
+    /// The settings that the object itself shows to have no effect.
+    pub ignored: Vec<Ignored>,
 }
 
 impl Subject<'_> {

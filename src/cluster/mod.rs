@@ -27,7 +27,7 @@ use rivven_broker_client::access::Mode;
 use rivven_fsm::cluster::canary::Canary;
 use rivven_fsm::cluster::{Broker, Findings, Input, Object, ProxyReport, Step};
 use rivven_fsm::reconcile::{CommonStep, Decision};
-use rivven_fsm::status::{Ignored, Status};
+use rivven_fsm::status::Status;
 use rivven_fsm::{Kind, Phase, Subject};
 
 use self::execute::canary::record_canary;
@@ -56,7 +56,6 @@ pub(crate) struct Observed {
     view: ClusterView,
     canary: Canary,
     findings: Findings,
-    ignored: Vec<Ignored>,
     common: CommonInput,
 }
 
@@ -151,8 +150,8 @@ impl Reconciler for RivvenCluster {
         findings.node_loss_delay = view.operations.rebuild.on_node_loss;
         let claim_patches = claim_metadata::patches(caches, key, seen);
         findings.unlabelled_claims = claim_patches.keys().cloned().collect();
+        findings.ignored = ignored::settings(caches, self, &view);
         Ok(Observed {
-            ignored: ignored::settings(caches, self, &view),
             view,
             canary,
             findings,
@@ -174,7 +173,6 @@ impl Reconciler for RivvenCluster {
         Input::new(seen, operations, Some(&observed.canary), seen.seen_at)
             .with_findings(subject, &observed.findings)
             .decision()
-            .with_ignored(&observed.ignored)
     }
 
     fn new_status(

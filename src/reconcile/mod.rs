@@ -177,9 +177,12 @@ async fn pass<K: Reconciler>(
 
 /// Returns the kind's decision, with the settings that the object itself shows to have no effect.
 fn decide<K: Reconciler>(ctx: &Context, object: &K, observed: &K::Observed) -> Decision<K::Step> {
-    let mut ignored = object.ignored_settings();
-    ignored.extend(annotations::ignored(K::KIND, object.annotations()));
-    K::decide(&report::subject(ctx, object), observed).with_ignored(&ignored)
+    let mut subject = report::subject(ctx, object);
+    subject.ignored = object.ignored_settings();
+    subject
+        .ignored
+        .extend(annotations::ignored(K::KIND, object.annotations()));
+    K::decide(&subject, observed)
 }
 
 fn succeeded<S>(

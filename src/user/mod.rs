@@ -39,9 +39,7 @@ impl Reconciler for RivvenUser {
     }
 
     fn decide(subject: &Subject<'_>, view: &UserView) -> Decision<Step> {
-        Input::new(subject, &view.observation, &())
-            .decision()
-            .with_ignored(&view.ignored)
+        Input::new(subject, &view.observation, &()).decision()
     }
 
     fn new_status(&self, view: &UserView, decided: &Status, now: DateTime<Utc>) -> Self::Status {

@@ -54,7 +54,6 @@ pub(crate) struct UserView {
     /// The current password in the cluster's policy, which outlives a deleted Secret.
     pub(super) in_use: Option<Verifier>,
     pub(super) inherited: InheritedMetadata,
-    pub(super) ignored: Vec<Ignored>,
 }
 
 struct LiveSecret {
@@ -81,7 +80,6 @@ pub(super) async fn observe(ctx: &Context, user: &RivvenUser) -> Result<UserView
         followed: None,
         in_use: None,
         inherited: InheritedMetadata::default(),
-        ignored: Vec::new(),
     };
     let (namespace, name) = reference.target(key.namespace);
     let found = caches.clusters.get(namespace, name);
@@ -106,7 +104,7 @@ pub(super) async fn observe(ctx: &Context, user: &RivvenUser) -> Result<UserView
     } else if seen.cluster != Cluster::NotAllowed {
         let turn = turn(ctx, key.uid);
         seen.next_read = Some(turn.next_in.min(ctx.resync));
-        view.ignored
+        seen.ignored
             .extend(ignored_rights(user, cluster, seen.has_logins));
         add_followed(&ctx.observer, user, turn.max_age, &mut view).await;
         add_metadata(&ctx.observer, user, cluster_key, &mut view);
@@ -298,7 +296,8 @@ async fn add_revocation(observer: &Observer, user: &RivvenUser, view: &mut UserV
         add_followed(observer, user, Duration::ZERO, view).await;
         if view.followed.as_ref() == Some(&passwords.current.text) && passwords.previous.is_none() {
             let needs = "a new password in the Secret of passwordSecretRef";
-            view.ignored
+            view.observation
+                .ignored
                 .extend(Ignored::protection([annotations::REVOKE.key], needs));
             return;
         }

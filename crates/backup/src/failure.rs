@@ -14,6 +14,7 @@ pub(crate) enum Blocked {
     UnconfirmedLoss(String),
     NoSuchPoint(String),
     UnconfirmedDamage(String),
+    VolumeFull(String),
 }
 
 impl fmt::Display for Blocked {
@@ -21,7 +22,8 @@ impl fmt::Display for Blocked {
         let (Self::OtherCluster(message)
         | Self::UnconfirmedLoss(message)
         | Self::NoSuchPoint(message)
-        | Self::UnconfirmedDamage(message)) = self;
+        | Self::UnconfirmedDamage(message)
+        | Self::VolumeFull(message)) = self;
         f.write_str(message)
     }
 }
@@ -34,6 +36,7 @@ pub(crate) fn exit_code(error: &anyhow::Error) -> u8 {
         Some(Blocked::UnconfirmedLoss(_)) => 4,
         Some(Blocked::NoSuchPoint(_)) => 5,
         Some(Blocked::UnconfirmedDamage(_)) => 6,
+        Some(Blocked::VolumeFull(_)) => 7,
         None => 1,
     }
 }

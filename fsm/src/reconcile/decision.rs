@@ -29,7 +29,7 @@ impl<S: HasRules> Decision<S> {
             is_progressing: intent.is_progressing,
             has_steps: !intent.steps.is_empty(),
             findings: intent.findings,
-            ignored: Vec::new(),
+            ignored: intent.ignored,
             blocked_by: intent.blocked_by,
             plan: intent.plan,
         };
@@ -57,7 +57,8 @@ impl<S: HasRules> Decision<S> {
         self
     }
 
-    /// Also reports these settings as having no effect. That changes neither the phase nor the steps.
+    /// Also reports these settings as having no effect. That changes neither the phase nor the steps. The
+    /// operator passes them in [`Subject::ignored`](crate::Subject::ignored) instead.
     #[must_use]
     pub fn with_ignored(mut self, ignored: &[Ignored]) -> Self {
         if !ignored.is_empty() && self.assessment.phase != Phase::Terminating {

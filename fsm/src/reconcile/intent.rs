@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::steps::CommonStep;
 use crate::phase::Phase;
-use crate::status::{Finding, Planned, Reason};
+use crate::status::{Finding, Ignored, Planned, Reason};
 
 #[derive(Clone, Debug)]
 #[must_use]
@@ -19,6 +19,7 @@ pub(crate) struct Intent<S> {
     pub common_steps: Vec<CommonStep>,
     /// What else was found, in any order.
     pub findings: Vec<Finding>,
+    pub ignored: Vec<Ignored>,
     pub blocked_by: Vec<Finding>,
     pub plan: Vec<Planned>,
     /// When to reconcile again, although no watch reports a change.
@@ -38,6 +39,7 @@ impl<S> Intent<S> {
             steps: Vec::new(),
             common_steps: Vec::new(),
             findings: Vec::new(),
+            ignored: Vec::new(),
             blocked_by: Vec::new(),
             plan: Vec::new(),
             requeue: None,
@@ -56,6 +58,14 @@ impl<S> Intent<S> {
 
     pub const fn progressing(mut self, is_progressing: bool) -> Self {
         self.is_progressing = Some(is_progressing);
+        self
+    }
+
+    /// Reports these settings as having no effect, unless the object is being deleted.
+    pub fn with_ignored(mut self, ignored: &[Ignored]) -> Self {
+        if self.phase != Phase::Terminating {
+            self.ignored.extend_from_slice(ignored);
+        }
         self
     }
 

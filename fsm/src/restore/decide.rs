@@ -36,10 +36,11 @@ impl Input<'_> {
                 &self.findings.incomplete,
             ))
             .with_findings(self.subject.refusal_of(&common_steps))
+            .with_ignored(self.ignored_edit().as_slice())
+            .with_ignored(&self.subject.ignored)
             .with_common_steps(common_steps)
             .look_again_in(job.look_again(self.observed.running.as_ref()));
         Decision::new(Kind::Restore, self.observed.recorded, intent)
-            .with_ignored(self.ignored_edit().as_slice())
     }
 
     fn ignored_edit(&self) -> Option<Ignored> {

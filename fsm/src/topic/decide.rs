@@ -31,10 +31,13 @@ impl Input<'_> {
     /// Decides what to report and what to do next.
     pub fn decision(&self) -> Decision<Step> {
         let hold = self.findings.hold.as_ref().map(hold_finding);
-        let intent = self.intent(GUARD_TABLE).with_findings(hold);
+        let intent = self
+            .intent(GUARD_TABLE)
+            .with_findings(hold)
+            .with_ignored(&self.ignored())
+            .with_ignored(&self.subject.ignored);
         Decision::new(Kind::Topic, self.observed.recorded, intent)
             .with_harmless(|step| self.configures_no_deletion(step))
-            .with_ignored(&self.ignored())
     }
 
     /// Thousands of topics are configured when they are new, and after each start of a standalone broker. Such a

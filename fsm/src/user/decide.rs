@@ -68,11 +68,10 @@ pub type Input<'a> = crate::input::Input<'a, Observation, ()>;
 impl Input<'_> {
     /// Decides what to report and what to do next.
     pub fn decision(&self) -> Decision<Step> {
-        Decision::new(
-            Kind::User,
-            self.observed.recorded,
-            intent(self.subject, self.observed),
-        )
+        let intent = intent(self.subject, self.observed)
+            .with_ignored(&self.observed.ignored)
+            .with_ignored(&self.subject.ignored);
+        Decision::new(Kind::User, self.observed.recorded, intent)
     }
 }
 

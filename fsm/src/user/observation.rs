@@ -8,6 +8,7 @@ use crate::access::Confirmation;
 use crate::facts::{Cluster, Presence};
 use crate::phase::Phase;
 use crate::reason::Cause;
+use crate::status::Ignored;
 
 /// How far a change of the password is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,6 +67,8 @@ pub struct Observation {
     pub connection: Connection,
     /// When to look at the user's Secrets again, whose changes no watch reports.
     pub next_read: Option<Duration>,
+    /// The settings that have no effect with this cluster or password.
+    pub ignored: Vec<Ignored>,
 }
 
 impl Observation {
@@ -88,6 +91,7 @@ impl Observation {
             confirmation: Confirmation::Pending,
             connection: Connection::WithLogin,
             next_read: None,
+            ignored: Vec::new(),
         }
     }
 }

@@ -70,6 +70,15 @@ async fn a_failed_rebuild_names_the_field_whose_change_starts_it_again() {
             ),
         ),
         (
+            Behaviour::EndsWith(7, "no space".to_owned()),
+            "raise storage.size above 1Gi",
+            (
+                "RivvenCluster",
+                "x",
+                json!({ "storage": { "size": "2Gi" } }),
+            ),
+        ),
+        (
             Behaviour::OomKilled,
             "raise resources.limits.memory",
             ("RivvenCluster", "x", memory),

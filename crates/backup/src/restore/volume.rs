@@ -19,6 +19,7 @@ use serde_json::{Value, json};
 use super::messages::Messages;
 use super::segments::{Background, Log, sync};
 use crate::archive::Archive;
+use crate::failure::Blocked;
 use crate::format::topics::Chosen;
 use crate::progress::Progress;
 use crate::state::Restorable;
@@ -171,16 +172,17 @@ impl<'a> Volume<'a> {
         if let Err(error) = write(source, chosen, &unfinished).await {
             let _ = fs::remove_dir_all(&unfinished);
             let full = |error: &io::Error| error.kind() == ErrorKind::StorageFull;
-            let way_out = if error.downcast_ref().is_some_and(full) {
-                // The operator recognizes the first four words, and then names `storage.size`.
-                "use a larger one, or leave topics out with --exclude"
-            } else {
-                "run it again"
-            };
-            return Err(error.context(format!(
-                "{} could not be written and is empty again: {way_out}",
+            let state = format!(
+                "{} could not be written and is empty again",
                 volume.display()
-            )));
+            );
+            return Err(if error.downcast_ref().is_some_and(full) {
+                // Operators before 0.1.4 recognize the first four words, instead of the exit code.
+                let way_out = "use a larger one, or leave topics out with --exclude";
+                error.context(Blocked::VolumeFull(format!("{state}: {way_out}")))
+            } else {
+                error.context(format!("{state}: run it again"))
+            });
         }
         note["request"] = request.clone();
         write_file(&unfinished.join(DONE), &serde_json::to_vec(&note)?)?;

@@ -14,7 +14,7 @@ use crate::facts::Jobs;
 use crate::reason::Cause;
 use crate::reconcile::CommonStep;
 use crate::retention::{Circumstances, Enforcement, hold_finding, kept_records};
-use crate::status::{ConditionType, Confirmation, Finding, Reason};
+use crate::status::{ConditionType, Confirmation, Finding, Ignored, Reason};
 
 /// The time that a machine may need to reboot.
 const REBOOT: Duration = Duration::from_mins(15);
@@ -80,6 +80,8 @@ pub struct Findings {
     pub unlabelled_claims: Vec<String>,
     /// The delay after which the volume of a dead node is rebuilt.
     pub node_loss_delay: Option<Duration>,
+    /// The settings that have no effect with this broker version, or in the cluster's present state.
+    pub ignored: Vec<Ignored>,
 }
 
 impl Findings {

@@ -13,6 +13,7 @@ use crate::cluster::plan::storage::{Policy, recovery};
 use crate::cluster::retry;
 use crate::facts::attempts::{
     FOREIGN_ARCHIVE, NO_SUCH_POINT, UNCONFIRMED_DAMAGE, UNCONFIRMED_LOSS, VOLUME_FULL,
+    VOLUME_FULL_TEXT,
 };
 use crate::facts::pod::MissingPod;
 use crate::phase::Phase;
@@ -123,7 +124,8 @@ impl Outages<'_> {
             return None;
         };
         let exit = failed.as_ref().or(running.as_ref())?.last_exit.as_ref();
-        let is_full = exit.is_some_and(|it| it.log.contains(VOLUME_FULL));
+        let is_full =
+            exit.is_some_and(|it| it.code == VOLUME_FULL || it.log.contains(VOLUME_FULL_TEXT));
         let backup = format!("RivvenBackup {}", rebuild.backup);
         let until = format!("kubectl rivven rebuild {} --until TIME", self.arguments());
         Some(match (reason, exit.map(|it| it.code)) {

@@ -56,6 +56,14 @@ pub(super) enum Basis {
 }
 
 impl Basis {
+    pub(super) const fn name(&self) -> &'static str {
+        match self {
+            Self::Caches => "cache",
+            Self::LiveRead => "live read",
+            Self::FailedRead(_) => "cache, after a failed live read",
+        }
+    }
+
     /// Returns why a step that needs a live read must not run.
     fn objection(&self) -> Option<StepError> {
         match self {

@@ -21,6 +21,7 @@ use kube::ResourceExt;
 use kube::runtime::controller::Action;
 use rivven_fsm::Kind;
 use rivven_fsm::reconcile::{Decision, HasRules};
+use tracing::debug;
 
 use self::context::CACHE_LAG;
 use self::execute::{Attempt, Basis, execute, needs_live_read};
@@ -122,6 +123,7 @@ async fn pass<K: Reconciler>(
             Err(Unconfirmed::Failed(error)) => basis = Basis::FailedRead(error),
         }
     }
+    log_decision(ctx, &run.object, &basis, &decision);
     let backoff = retry.as_ref().and_then(|it| it.backoff);
 
     // The status comes first, so that users see what is about to happen.
@@ -183,6 +185,27 @@ fn decide<K: Reconciler>(ctx: &Context, object: &K, observed: &K::Observed) -> D
         .ignored
         .extend(annotations::ignored(K::KIND, object.annotations()));
     K::decide(&subject, observed)
+}
+
+/// Logs only the names of steps and the codes of reasons, because their arguments and messages can quote a Secret.
+fn log_decision<K: Reconciler>(
+    ctx: &Context,
+    object: &K,
+    basis: &Basis,
+    decision: &Decision<K::Step>,
+) {
+    let status = decision.status();
+    let steps = decision.steps().iter().map(|it| it.rules().name);
+    let blockers = status.blocked_by().iter().map(|it| it.reason().as_str());
+    debug!(
+        object = %report::log_name(K::KIND, object.meta()),
+        basis = basis.name(),
+        phase = %status.phase(),
+        reason = %status.reason(),
+        steps = steps.collect::<Vec<_>>().join(","),
+        blockers = blockers.collect::<Vec<_>>().join(","),
+        next_look = ?decision.requeue().unwrap_or(ctx.resync),
+    );
 }
 
 fn succeeded<S>(

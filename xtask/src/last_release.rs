@@ -10,7 +10,7 @@ use crate::progress::{note, step};
 use crate::shell::program;
 use crate::{checkout, images, paths};
 
-const COMMIT: &str = "95ef9abe";
+const COMMIT: &str = "be943f8b";
 
 /// Returns its commit, and says so if another one stands in for it.
 pub(crate) fn commit() -> Result<String> {

@@ -65,7 +65,7 @@ pub(super) fn grow_volume(store: &mut Store, key: &Key, claim: &Value, driver: D
     match text(claim, STATE) {
         "" if size(request) > size(text(claim, "/status/capacity/storage")) => {
             store.edit(key, |it| {
-                it["status"]["allocatedResources"] = json!({ "storage": request })
+                it["status"]["allocatedResources"] = json!({ "storage": request });
             });
             report(store, key, "ControllerResizeInProgress", "Resizing", "");
         }
@@ -75,7 +75,7 @@ pub(super) fn grow_volume(store: &mut Store, key: &Key, claim: &Value, driver: D
             events::tell(store, claim, "VolumeResizeFailed", note);
         }
         "ControllerResizeInProgress" | "NodeResizeInfeasible" => {
-            report(store, key, "NodeResizePending", PENDING, "")
+            report(store, key, "NodeResizePending", PENDING, "");
         }
         _ => {}
     }

@@ -166,7 +166,7 @@ fn a_file_system_grows_when_the_kubelet_syncs_its_pod_and_a_second_request_waits
         assert_eq!(capacity(), "1Gi");
     }
     sim.edit("pods", "default", "set-0", |it| {
-        it["metadata"]["annotations"]["a"] = "b".into()
+        it["metadata"]["annotations"]["a"] = "b".into();
     });
     assert_eq!(capacity(), "1500Mi");
     sim.advance(std::time::Duration::from_secs(75));

@@ -89,7 +89,7 @@ pub fn refresh_pods(
         let pending_since = report.pending_since?;
         // After an error, the kubelet retries by itself.
         let is_due = report.node_error.is_none() && report.pod_refreshed_at < Some(pending_since);
-        (claim.ours && is_up && is_due).then(|| CommonStep::RefreshPod {
+        (claim.ours && is_up && is_due).then_some(CommonStep::RefreshPod {
             ordinal: broker.ordinal,
             pending_since,
         })

@@ -107,7 +107,7 @@ impl Cluster {
             Some(it) if it.bound && self.operations.without_resizer.contains(&n) => {}
             Some(it) if !it.bound && self.disk.claim_class == MISTYPED => {}
             Some(it) if it.bound && matches!(self.disk.driver, Driver::Csi(_)) => {
-                self.grow_volume(n)
+                self.grow_volume(n);
             }
             Some(it)
                 if it.bound

@@ -46,7 +46,7 @@ pub(crate) async fn check(
     }
     match repair(connect, options, outcome, checked.damaged).await {
         Ok(repaired) => {
-            report.repaired = (!repaired.is_empty()).then(|| short_list(repaired.iter()))
+            report.repaired = (!repaired.is_empty()).then(|| short_list(repaired.iter()));
         }
         Err(error) => checked.failures.insert(0, error),
     }
@@ -217,8 +217,8 @@ async fn describe_losses(
         let missed = if let Some((of, epoch, file)) = parse_full_path(path) {
             // A file and its replacement can both be lost, and their records count once.
             let points = match broken.remove(&Fingerprint::of(of, epoch, &file)) {
-                Some((first, last)) if first == last => format!("restore point {first}"),
-                Some((first, last)) => format!("the restore points from {first} to {last}"),
+                Some((oldest, newest)) if oldest == newest => format!("restore point {oldest}"),
+                Some((oldest, newest)) => format!("the restore points from {oldest} to {newest}"),
                 None => continue,
             };
             vec![Missed::damaged(

@@ -127,6 +127,30 @@ async fn each_value_changes_an_object_or_is_named_also_beside_a_switch_that_is_o
 }
 
 #[tokio::test]
+async fn a_second_operator_is_refused_unless_it_watches_its_own_namespaces() -> Result<()> {
+    let place = Place::new("second-operator").await?;
+    let chart = rivven_e2e::operator::chart()?;
+    let install = [
+        "install",
+        "second",
+        &chart,
+        "--dry-run=server",
+        "--take-ownership",
+        "--disable-openapi-validation",
+        "--set=crds.enabled=false",
+    ];
+    let refusal = helm(&install).await.err().context("it was accepted")?;
+    ensure!(
+        refusal
+            .to_string()
+            .contains("already has a Rivven operator"),
+        "{refusal}"
+    );
+    helm(&[&install[..], &["--set=watchNamespaces={default}"]].concat()).await?;
+    place.done().await
+}
+
+#[tokio::test]
 async fn the_test_pod_has_the_user_and_pull_secrets_of_its_cluster() -> Result<()> {
     let secrets = json!([{ "name": "registry" }]);
     for (ids, user, group) in [

@@ -22,9 +22,15 @@ use crate::http_server;
 const APPLICATIONS: &str = "docs/run/applications.md";
 const TLS: &str = "docs/run/tls.md";
 
-async fn install(place: &Place, url: &str) -> Result<()> {
+/// Creates the cluster `shop` with a login, a continuous backup, and a sink that sends its topic to `url`.
+pub(super) async fn install(place: &Place, url: &str, has_tls: bool) -> Result<()> {
     let auth = json!({ "enabled": true, "mechanism": "scram" });
-    place.cluster("shop", json!({ "auth": auth })).await?;
+    place
+        .cluster(
+            "shop",
+            json!({ "auth": auth, "tls": { "enabled": has_tls } }),
+        )
+        .await?;
     place
         .topic("orders", "shop", json!({ "partitions": 1 }))
         .await?;
@@ -97,7 +103,7 @@ mod with_python_client {
     async fn turning_on_tls_costs_one_restart_and_no_other_edit() -> Result<()> {
         let place = Place::new("one-line").await?;
         let (url, requests) = http_server::start(&place).await?;
-        install(&place, &url).await?;
+        install(&place, &url, false).await?;
         start_forwarder(&place).await?;
         let forwarder = forward_port(&place).await?;
         let [source] = blocks(APPLICATIONS, "Python")?;

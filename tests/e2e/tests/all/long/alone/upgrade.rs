@@ -26,7 +26,7 @@ async fn an_upgrade_from_the_last_release_restarts_no_broker_and_loses_no_row() 
         operator::ensure(&[RESYNC]).await?;
         workers_and_backup_run(&place, ":dev").await?;
         new_operator_has_reconciled(&place).await?;
-        backup_advances(&place).await
+        backup_advances(&place, "x").await
     };
     keeps_rows_during(&place, Box::pin(upgrade)).await?;
     // A worker that could not read the earlier one's state would list its tables as stale.
@@ -66,7 +66,7 @@ async fn an_upgrade_keeps_the_operators_ca_and_the_passwords() -> Result<()> {
         broker(&place).await? == old_broker,
         "the broker has changed"
     );
-    proxy_has_tag(&place, ":last-release").await?;
+    proxy_has_tag(&place, "x", ":last-release").await?;
 
     // Only a new pod has the new proxy, which must accept the same credentials.
     place.shell("kubectl rivven restart x").await?;
@@ -77,7 +77,7 @@ async fn an_upgrade_keeps_the_operators_ca_and_the_passwords() -> Result<()> {
     .await?;
     place.as_wanted("x").await?;
     place.shell(WAIT).await?;
-    proxy_has_tag(&place, ":dev").await?;
+    proxy_has_tag(&place, "x", ":dev").await?;
     place.shell(&produce("restarted")).await?;
     let read = place
         .shell("kubectl rivven consume orders -u billing")
@@ -90,8 +90,8 @@ async fn an_upgrade_keeps_the_operators_ca_and_the_passwords() -> Result<()> {
     place.done().await
 }
 
-async fn proxy_has_tag(place: &Place, tag: &str) -> Result<()> {
-    let pod = place.get::<Pod>("rivven-x-0").await?;
+pub(super) async fn proxy_has_tag(place: &Place, cluster: &str, tag: &str) -> Result<()> {
+    let pod = place.get::<Pod>(&format!("rivven-{cluster}-0")).await?;
     let containers = pod.spec.context("the pod's spec")?.containers;
     let proxy = containers.into_iter().find(|it| it.name == "tls-proxy");
     let image = proxy.and_then(|it| it.image).context("the proxy's image")?;
@@ -137,7 +137,7 @@ async fn broker(place: &Place) -> Result<Value> {
 }
 
 /// Waits until the workers and the continuous backup are ready, all with the image of this tag.
-async fn workers_and_backup_run(place: &Place, tag: &str) -> Result<()> {
+pub(super) async fn workers_and_backup_run(place: &Place, tag: &str) -> Result<()> {
     let runs = |pod: &Pod| {
         let pod = json!(pod);
         let image = pod["spec"]["containers"][0]["image"].as_str();
@@ -155,11 +155,17 @@ async fn workers_and_backup_run(place: &Place, tag: &str) -> Result<()> {
 }
 
 /// Waits until the archive has records that are written from now on.
-async fn backup_advances(place: &Place) -> Result<()> {
+pub(super) async fn backup_advances(place: &Place, name: &str) -> Result<()> {
     let now = chrono::Utc::now().timestamp();
     let has_advanced = |backup: Option<RivvenBackup>| {
         let until = backup?.status?.recoverable_until?;
         (until.0.as_second() > now).then_some(())
     };
-    wait::watched("new records in the backup", &place.api(), "x", has_advanced).await
+    wait::watched(
+        "new records in the backup",
+        &place.api(),
+        name,
+        has_advanced,
+    )
+    .await
 }

@@ -4,4 +4,5 @@ mod applications;
 mod benchmark;
 mod history;
 mod tunnel;
+mod upgrade;
 mod with_python_client;

@@ -339,7 +339,7 @@ pub const OF_CLUSTERS: &[Alert] = &[
         by: "namespace, name",
         when: Conditions(&[ConditionType::ArchiveComplete]),
         minutes: 0,
-        summary: "Records expired before backup {{ $labels.namespace }}/{{ $labels.name }} had saved them",
+        summary: "Backup {{ $labels.namespace }}/{{ $labels.name }} lacks records, because they expired unsaved or their file is damaged",
         description: "No restore has them. The condition ArchiveComplete names them, and the command that confirms the loss.",
         section: "a-backup-is-missing",
     },

@@ -2,7 +2,7 @@
 //!
 //! - [`api`]: the custom resources and their CRDs.
 //! - [`names`]: the names, labels, annotations and ports of the objects that the operator creates.
-//! - [`fsm`]: the state machines that make every decision, without I/O.
+//! - [`fsm`]: the state machines that decide phases and steps, without I/O.
 //!
 //! The hidden modules serve the operator's program, its `kubectl` plugin and its tests.
 //! `docs/dev/architecture.md` explains them.

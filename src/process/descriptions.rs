@@ -39,7 +39,7 @@ pub(super) const ERRORS: Description = describe(
     "rivven_operator_reconcile_errors_total",
     "counter",
     &["kind", "category"],
-    "Failed reconciles by cause: kubernetes, conflict, broker, timeout or internal",
+    "Failed reconciles by cause: kubernetes, conflict, broker, timeout, panic or internal",
 );
 pub(super) const DURATION: Description = describe(
     "rivven_operator_reconcile_duration_seconds",

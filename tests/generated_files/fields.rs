@@ -16,6 +16,16 @@ const INTRODUCTION: &str = "# Fields
 \"Restarts\" says whether a change restarts the brokers, which is a short downtime with a single broker. `kubectl rivven plan -f FILE` shows it for a specific change.
 ";
 
+/// The order in which users meet the kinds.
+const ORDER: [&str; 6] = [
+    "RivvenCluster",
+    "RivvenTopic",
+    "RivvenUser",
+    "RivvenConnect",
+    "RivvenBackup",
+    "RivvenRestore",
+];
+
 /// Fields with Kubernetes' own types, whose subfields Kubernetes documents.
 const FOREIGN: [&str; 6] = [
     "affinity",
@@ -26,6 +36,7 @@ const FOREIGN: [&str; 6] = [
     "conditions",
 ];
 
+#[derive(Clone)]
 struct Field<'a> {
     path: String,
     schema: &'a Value,
@@ -37,7 +48,9 @@ type Column = (&'static str, fn(&Field<'_>) -> String);
 /// Returns the reference page, which lists every field of every kind.
 pub fn page() -> Result<String, Box<dyn Error>> {
     let mut text = format!("{NOTE}{INTRODUCTION}");
-    for crd in api::crds() {
+    let mut crds = api::crds();
+    crds.sort_by_key(|crd| ORDER.iter().position(|it| *it == crd.spec.names.kind));
+    for crd in crds {
         let value = serde_json::to_value(&crd)?;
         let schema = value
             .pointer("/spec/versions/0/schema/openAPIV3Schema/properties")
@@ -51,11 +64,29 @@ pub fn page() -> Result<String, Box<dyn Error>> {
         if kind == "RivvenCluster" {
             columns.push(("Restarts", restarts));
         }
-        let spec = table(&fields("spec", &schema["spec"]), &columns);
+        let spec = sections(kind, &fields("spec", &schema["spec"]), &columns);
         let status = table(&fields("status", &schema["status"]), &[]);
         write!(text, "\n## {kind}\n\n{spec}\n### {kind} status\n\n{status}")?;
     }
     Ok(text)
+}
+
+/// Returns a table of the single fields, and then a section for each block of fields.
+fn sections(kind: &str, fields: &[Field<'_>], columns: &[Column]) -> String {
+    let (mut single, mut blocks) = (Vec::new(), String::new());
+    for block in fields.chunk_by(|one, next| block_name(one) == block_name(next)) {
+        if let [field] = block {
+            single.push(field.clone());
+        } else {
+            let (name, table) = (block_name(&block[0]), table(block, columns));
+            let _ = write!(blocks, "\n### {kind} {name}\n\n{table}");
+        }
+    }
+    table(&single, columns) + &blocks
+}
+
+fn block_name<'a>(field: &'a Field<'_>) -> &'a str {
+    field.path.split(['.', '[']).nth(1).unwrap_or_default()
 }
 
 fn fields<'a>(path: &str, parent: &'a Value) -> Vec<Field<'a>> {

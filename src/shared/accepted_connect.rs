@@ -1,9 +1,12 @@
 //! Reads the spec that the workers of a connect run with. Its ConfigMap has it, beside the placement.
 
 use k8s_openapi::api::core::v1::ConfigMap;
+use rivven_fsm::connect::Subscription;
+use rivven_fsm::connect::choice::ConnectorFacts;
 use rivven_fsm::status::ConditionType;
 
 use crate::api::connect::{BUNDLED, bundled_image};
+use crate::api::connectors::SinkConnector;
 use crate::api::{RivvenConnect, RivvenConnectSpec};
 use crate::k8s::caches::Caches;
 use crate::k8s::key::ObjectKey;
@@ -42,7 +45,7 @@ pub(crate) fn overlaid(connect: &RivvenConnect, accepted: &RivvenConnectSpec) ->
         for sink in &accepted.sinks {
             let has_successor = sinks
                 .iter()
-                .any(|it| it.consumer_group == sink.consumer_group);
+                .any(|it| sink_facts(it, accepted).takes_over(&sink.consumer_group));
             if has_successor && sinks.iter().all(|it| it.name != sink.name) {
                 sinks.push(sink.clone());
             }
@@ -60,6 +63,25 @@ pub(crate) fn overlaid(connect: &RivvenConnect, accepted: &RivvenConnectSpec) ->
         }
     }
     connect
+}
+
+pub(crate) fn subscription(sink: &SinkConnector) -> Subscription<'_> {
+    Subscription::new(
+        &sink.consumer_group,
+        &sink.topics,
+        sink.dead_letter_topic.as_deref(),
+    )
+}
+
+fn sink_facts<'a>(sink: &'a SinkConnector, accepted: &'a RivvenConnectSpec) -> ConnectorFacts<'a> {
+    let mut facts = ConnectorFacts::default();
+    facts.requested = Some(subscription(sink));
+    facts.accepted = accepted
+        .sinks
+        .iter()
+        .find(|it| it.name == sink.name)
+        .map(subscription);
+    facts
 }
 
 /// Returns [`overlaid`] for the cached record. `None`: the connect's own spec is in force, or none is.

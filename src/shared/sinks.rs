@@ -4,13 +4,12 @@ use std::sync::Arc;
 
 use kube::ResourceExt;
 use kube::core::DeserializeGuard;
-use rivven_fsm::connect::Subscription;
 use rivven_fsm::retention::Losses;
 
 use super::accepted_connect::in_force;
+pub(crate) use super::accepted_connect::subscription;
 use crate::annotations::{self, Annotation, Annotations, Json};
 use crate::api::RivvenConnect;
-use crate::api::connectors::SinkConnector;
 use crate::k8s::caches::Caches;
 use crate::k8s::key::ObjectKey;
 
@@ -50,14 +49,6 @@ impl Readers {
     pub(crate) fn iter(&self) -> impl Iterator<Item = &RivvenConnect> {
         self.0.iter().filter_map(|found| found.0.as_ref().ok())
     }
-}
-
-pub(crate) fn subscription(sink: &SinkConnector) -> Subscription<'_> {
-    Subscription::new(
-        &sink.consumer_group,
-        &sink.topics,
-        sink.dead_letter_topic.as_deref(),
-    )
 }
 
 pub(crate) const LOSSES: Annotation<Json<Losses>> = annotations::UNDELIVERED.holding();

@@ -62,12 +62,18 @@ impl Facts<'_> {
         found.map(|(id, _)| id.clone()).collect()
     }
 
-    /// Whether the edit gives the consumer group of this sink to a new sink, or to one with new topics.
     pub(super) fn has_successor(&self, sink: &ConnectorFacts<'_>) -> bool {
-        let connectors = self.connectors.values();
-        connectors
-            .filter(|it| it.requested != it.accepted)
-            .filter_map(|it| it.requested.zip(sink.accepted))
-            .any(|(next, before)| next.group == before.group)
+        sink.accepted.is_some_and(|before| {
+            self.connectors
+                .values()
+                .any(|it| it.takes_over(before.group))
+        })
+    }
+}
+
+impl ConnectorFacts<'_> {
+    /// Whether the edit gives this consumer group to this sink, which is new or has new topics.
+    pub fn takes_over(&self, group: &str) -> bool {
+        self.requested != self.accepted && self.requested.is_some_and(|it| it.group == group)
     }
 }

@@ -152,7 +152,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: 'Records expired before backup {{ $labels.namespace }}/{{ $labels.name }} had saved them'
+          summary: 'Backup {{ $labels.namespace }}/{{ $labels.name }} lacks records, because they expired unsaved or their file is damaged'
           description: 'No restore has them. The condition ArchiveComplete names them, and the command that confirms the loss.'
           runbook_url: 'docs/on-call.md#a-backup-is-missing'
       - alert: RivvenBackupBehind

@@ -553,7 +553,7 @@ tests:
               name: 'x'
               severity: 'critical'
             exp_annotations:
-              summary: 'Records expired before backup a/x had saved them'
+              summary: 'Backup a/x lacks records, because they expired unsaved or their file is damaged'
               description: 'No restore has them. The condition ArchiveComplete names them, and the command that confirms the loss.'
               runbook_url: 'docs/on-call.md#a-backup-is-missing'
   - name: RivvenBackupBehind is silent

@@ -210,9 +210,9 @@ reasons! {
     /// The spec uses something that this installation of the operator does not allow.
     Info: NotAllowedByInstallation needs person [Advice, SpecAllowed] => "Remove what the message names, or ask your administrator to allow it in the operator's chart; the message names the value.",
     /// The spec has more than one broker, but this broker version runs standalone only.
-    Warning: BrokerCannotCluster needs person => "Set `replicas: 1` and `version: 0.0.22`. No released Rivven can form a cluster: see docs/run/several-brokers.md.",
+    Warning: BrokerCannotCluster needs person => "Set `replicas: 1` and the `version` in the message. No released Rivven can form a cluster: see docs/run/several-brokers.md.",
     /// TLS is enabled, but this broker version is not known to support it between brokers.
-    Warning: BrokerCannotServeTls needs person => "Set `replicas: 1` and `version: 0.0.22`, for which a proxy terminates TLS.",
+    Warning: BrokerCannotServeTls needs person => "Set `replicas: 1` and the `version` in the message. A proxy then terminates TLS.",
     /// The brokers do not support the requested authentication mechanism.
     Warning: BrokerCannotAuthenticate needs person => "Use `auth.mechanism: scram` or `mtls`, with a tested `version`. Or set `auth.enabled: false`, and restrict clients with `networkPolicy.clientsFrom`.",
     /// The certificate of the brokers or of the workers cannot be used.

@@ -87,10 +87,11 @@ async fn a_lost_pod_costs_two_status_writes_for_each_default_topic_and_few_warni
     let (writes_before, calls_before) = (writes(), world.fleet.writes().len());
 
     world.sim.behave_pod("rivven-x-0", Behaviour::OomKilled);
-    until(&world, "t-0", "ClusterNotReady").await;
-    world.pass(10).await;
+    world.pass(20).await;
+    assert_reason(&status(&world.sim, "t-0"), "ClusterNotReady");
     world.delete("pods", "rivven-x-0");
     world.sim.behave_pod("rivven-x-0", Behaviour::Ok);
+    crate::support::as_wanted(&world).await;
     until(&world, "t-0", "AsWanted").await;
     world.settle().await.unwrap();
 

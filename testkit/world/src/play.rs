@@ -172,7 +172,8 @@ fn login() -> Value {
 }
 
 fn nightly_backup() -> Vec<Value> {
-    let spec = json!({ "schedule": "0 3 * * *", "destination": { "secretName": "login" } });
+    let destination = json!({ "url": "s3://archive/x", "secretName": "login" });
+    let spec = json!({ "schedule": "0 3 * * *", "destination": destination });
     vec![login(), backup(&spec)]
 }
 

@@ -88,11 +88,7 @@ fn in_containers(options: &Options) -> Result<()> {
         }
     };
     show().inspect_err(|_| Pods::Containers.diagnose())?;
-    if programs == Programs::GrowingImage {
-        println!(
-            "\nBefore you try a backup or a restore, run cargo xtask up, which builds their program."
-        );
-    }
+    programs.complete_image()?;
     print_next_steps()
 }
 

@@ -53,6 +53,15 @@ impl Programs {
         Ok(())
     }
 
+    /// Adds what the tour does not use, so that a backup or a restore works afterwards.
+    pub(super) fn complete_image(self) -> Result<()> {
+        if self == Self::GrowingImage {
+            println!("==> the tour is over, and the image now gets the program for backups");
+            checkout::build(&images::BESIDE_OPERATOR)?;
+        }
+        self.load_beside_operator(&images::BESIDE_OPERATOR)
+    }
+
     fn load_beside_operator(self, others: &[&str]) -> Result<()> {
         if self == Self::GrowingImage {
             CLUSTER.load_operator_with(&checkout::path("rivven-operator"), others)?;

@@ -24,6 +24,7 @@ mod quick_start;
 mod ready_made;
 mod release;
 mod shell;
+mod site;
 mod test;
 mod tools;
 
@@ -150,6 +151,12 @@ enum Task {
         #[arg(long)]
         check: bool,
     },
+    /// Builds the manual as a site with a search, in `target/site`.
+    Site {
+        /// Also tests its links, diagrams and search. That needs Node.js and Chromium.
+        #[arg(long)]
+        check: bool,
+    },
     /// Writes everything that is published into one folder, and checks it.
     Release {
         /// A new or empty folder, instead of `target/release-assets`.
@@ -159,6 +166,9 @@ enum Task {
         /// for this machine are built.
         #[arg(long, value_name = "DIR")]
         programs: Option<PathBuf>,
+        /// A folder with the manual's site. Without it, the site is built.
+        #[arg(long, value_name = "DIR")]
+        site: Option<PathBuf>,
         #[command(flatten)]
         to: release::Destination,
     },
@@ -249,6 +259,12 @@ fn run(task: Task) -> Result<()> {
             Cluster::down,
         ),
         Task::Generate { check } => generate::run(check),
-        Task::Release { out, programs, to } => release::run(out, programs.as_deref(), &to),
+        Task::Site { check } => site::run(check),
+        Task::Release {
+            out,
+            programs,
+            site,
+            to,
+        } => release::run(out, programs.as_deref(), site, &to),
     }
 }

@@ -16,20 +16,27 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
 
-use self::assets::{Assets, CRDS, IMAGES, OPERATOR, PLATFORMS, PLUGIN, Platform, VERSION};
+use self::assets::{Assets, CRDS, IMAGES, MANUAL, OPERATOR, PLATFORMS, PLUGIN, Platform, VERSION};
 pub(crate) use self::destination::Destination;
 use crate::shell::program;
-use crate::{checkout, generate, paths, tools};
+use crate::{checkout, generate, paths, site, tools};
 
 /// Writes the release to `out`, and checks it. Takes the programs from `programs`, or builds them for this machine.
-pub(crate) fn run(out: Option<PathBuf>, programs: Option<&Path>, to: &Destination) -> Result<()> {
+pub(crate) fn run(
+    out: Option<PathBuf>,
+    programs: Option<&Path>,
+    site: Option<PathBuf>,
+    to: &Destination,
+) -> Result<()> {
     let out = empty(out)?;
     generate::manifests_are_current(true)?;
+    let manual = manual(&site.map_or_else(site::build, Ok)?)?;
     let built = match programs {
         Some(folder) => built_elsewhere(folder)?,
         None => vec![build()?],
     };
     let mut assets = for_all_machines(&out, to)?;
+    assets.insert(format!("{MANUAL}.tar.gz"), manual);
     let scratch = out.join("scratch");
     fs::create_dir(&scratch)?;
     assets.extend(schemas::of(&crd_files()?, &scratch)?);
@@ -173,6 +180,12 @@ fn chart(name: &str, out: &Path, to: &Destination) -> Result<Vec<u8>> {
         }
     }
     archive::gzip(&archive::tar(&files)?)
+}
+
+fn manual(folder: &Path) -> Result<Vec<u8>> {
+    let files = site::read(folder)?.into_iter();
+    let files = files.map(|(name, content)| (format!("{MANUAL}/{name}"), 0o644, content));
+    archive::gzip(&archive::tar(&files.collect::<Vec<_>>())?)
 }
 
 fn plugin(folder: &Path) -> Result<Vec<u8>> {

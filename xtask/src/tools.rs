@@ -336,17 +336,26 @@ pub(crate) fn opensearch() -> Result<PathBuf> {
 }
 
 pub(crate) fn azurite() -> Result<()> {
-    const AZURITE: &str = "azurite@3.35.0";
-    let root = paths::cache()?.join("azurite");
+    npm("azurite", "3.35.0").map(drop)
+}
+
+/// The library that drives Chromium in the test of the site. Returns the folder for `NODE_PATH`.
+pub(crate) fn playwright() -> Result<PathBuf> {
+    npm("playwright-core", "1.64.1")
+}
+
+/// Installs a package of Node.js, and returns the folder of its modules.
+fn npm(name: &str, version: &str) -> Result<PathBuf> {
+    let (root, package) = (paths::cache()?.join(name), format!("{name}@{version}"));
     let stamp = root.join(".installed");
-    if fs::read_to_string(&stamp).is_ok_and(|installed| installed == AZURITE) {
-        return Ok(());
+    if !fs::read_to_string(&stamp).is_ok_and(|installed| installed == package) {
+        step(&format!("installing {package}"), || {
+            let install = program("npm").args(["install", &package, "--prefix"]);
+            install.arg(&root).quiet()?;
+            Ok(fs::write(stamp, &package)?)
+        })?;
     }
-    step(&format!("installing {AZURITE}"), || {
-        let install = program("npm").args(["install", AZURITE, "--prefix"]);
-        install.arg(&root).quiet()?;
-        Ok(fs::write(stamp, AZURITE)?)
-    })
+    Ok(root.join("node_modules"))
 }
 
 /// MinIO, as the S3 server of pipelines.
@@ -545,6 +554,23 @@ pub(crate) fn cargo_semver_checks() -> Result<PathBuf> {
 
 pub(crate) fn cargo_mutants() -> Result<PathBuf> {
     cargo_tool("cargo-mutants", CARGO_MUTANTS)
+}
+
+pub(crate) fn mdbook() -> Result<PathBuf> {
+    ready_made_or_built("mdbook", "0.5.2")
+}
+
+/// The program that contains Mermaid, which draws the site's diagrams.
+pub(crate) fn mdbook_mermaid() -> Result<PathBuf> {
+    ready_made_or_built("mdbook-mermaid", "0.17.0")
+}
+
+fn ready_made_or_built(name: &str, version: &str) -> Result<PathBuf> {
+    let bin = paths::bin()?;
+    if ready_made::install(&bin, name, &[&format!("{name}={version}")], &[name])? {
+        return Ok(bin.join(name));
+    }
+    cargo_tool(name, version)
 }
 
 /// Builds a tool from its published crate. Cargo does nothing if that version is installed.

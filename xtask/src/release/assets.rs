@@ -8,6 +8,8 @@ pub(super) const VERSION: &str = env!("CARGO_PKG_VERSION");
 pub(super) const OPERATOR: &str = "rivven-operator";
 pub(super) const PLUGIN: &str = "kubectl-rivven";
 pub(super) const CRDS: &str = "rivven-crds.yaml";
+/// The archive of the manual's site, and the folder in it.
+pub(super) const MANUAL: &str = concat!("rivven-manual-", env!("CARGO_PKG_VERSION"));
 /// The entrypoint of each image, which is also its name, and its other programs.
 pub(super) const IMAGES: [(&str, &[&str]); 2] =
     [(OPERATOR, &BESIDE_OPERATOR), ("rivven-worker", &[])];

@@ -81,12 +81,17 @@ fn prepare(
             fs::set_permissions(program, fs::Permissions::from_mode(permissions)).unwrap();
         }
     }
+    let site = new(&format!("{name}-site"));
+    fs::create_dir_all(site.join("docs")).unwrap();
+    fs::write(site.join("docs/index.html"), "").unwrap();
     let mut release = Command::new(env!("CARGO_BIN_EXE_xtask"));
     release
         .args(["release", "--registry", "Registry.example/Team/"])
         .args(["--repository", "https://git.example/team/operator"])
         .arg("--programs")
         .arg(programs)
+        .arg("--site")
+        .arg(site)
         .arg("--out")
         .arg(&out);
     (out, release)
@@ -132,6 +137,16 @@ fn a_release_of_the_same_binaries_is_byte_identical() {
 }
 
 #[test]
+fn the_manual_unpacks_into_one_folder() {
+    let name = format!("rivven-manual-{VERSION}");
+    let files = listed(&COMPLETE.join(format!("{name}.tar.gz")));
+    assert!(
+        files.ends_with(&format!(" {name}/docs/index.html\n")),
+        "{files}"
+    );
+}
+
+#[test]
 fn every_artifact_exists_and_has_a_checksum() {
     let out = &*COMPLETE;
     let files = content(out);
@@ -142,6 +157,7 @@ fn every_artifact_exists_and_has_a_checksum() {
         format!("kubectl-rivven-{VERSION}-linux-arm64.tar.gz"),
         format!("kubectl-rivven-{VERSION}.cdx.json"),
         format!("rivven-{VERSION}.tgz"),
+        format!("rivven-manual-{VERSION}.tar.gz"),
         format!("rivven-backup-{VERSION}.cdx.json"),
         format!("rivven-operator-{VERSION}-image-amd64.tar"),
         format!("rivven-operator-{VERSION}-image-arm64.tar"),

@@ -192,7 +192,8 @@ fn every_artifact_exists_and_has_a_checksum() {
     assert_eq!(checked.lines().count(), files.len() - 1);
     let sums = String::from_utf8(files["SHA256SUMS"].clone()).unwrap();
     let krew = String::from_utf8(files["krew-rivven.yaml"].clone()).unwrap();
-    for line in sums.lines().filter(|line| line.ends_with(".tar.gz")) {
+    let is_plugin = |line: &&str| line.contains(" kubectl-rivven-") && line.ends_with(".tar.gz");
+    for line in sums.lines().filter(is_plugin) {
         let (sum, name) = line.split_once("  ").unwrap();
         assert!(
             krew.contains(&format!("/v{VERSION}/{name}\n      sha256: {sum}\n")),

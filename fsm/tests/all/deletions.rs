@@ -196,6 +196,27 @@ fn a_deleted_cluster_deletes_its_volume() {
 }
 
 #[test]
+fn a_claim_that_outlives_its_cluster_is_kept_from_pruning() {
+    for [retains, is_orphaning] in combinations() {
+        let mut seen = single(State::Well);
+        seen.deletion = Some(Deletion {
+            requested_at: now(),
+            reclaim: policy(retains),
+        });
+        let decision = decide(
+            &seen,
+            &Operations::default(),
+            &Findings::default(),
+            is_orphaning,
+        );
+        let keeps = decision
+            .own_steps()
+            .any(|it| matches!(it, Step::KeepVolume { .. }));
+        assert_eq!(keeps, retains || is_orphaning);
+    }
+}
+
+#[test]
 fn a_deleted_cluster_deletes_its_orphaned_pod() {
     only_without(
         |[

@@ -54,7 +54,8 @@ pub(super) fn collect(root: &Path) -> Result<Files> {
 /// The text of a file, or the names of the files in a folder.
 fn read(path: &Path) -> Result<String> {
     if path.is_dir() {
-        return Ok(Vec::from_iter(super::read(path)?.into_keys()).join("\n"));
+        let names: Vec<_> = super::read(path)?.into_keys().collect();
+        return Ok(names.join("\n"));
     }
     Ok(fs::read_to_string(path)?)
 }

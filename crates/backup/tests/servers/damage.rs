@@ -80,7 +80,7 @@ async fn a_run_repairs_all_restore_points_without_deleting_or_overwriting() {
 #[tokio::test]
 async fn what_the_broker_lacks_too_is_reported_until_it_is_confirmed_and_costs_no_intact_record() {
     let (site, bucket, files) = archive().await;
-    let broken = site.points().await.remove(0);
+    let point = site.points().await.remove(0);
     let broker = Released::with(&orders(without(&[190..200, 250..260]))).await;
     bucket.damage(&files[1]);
     site.create(&broker, "").await;

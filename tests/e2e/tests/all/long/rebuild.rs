@@ -197,8 +197,15 @@ async fn one_damaged_file_is_repaired_and_another_is_passed_in_a_rebuild() -> Re
     let written = consume(&place, 0).await?;
     place.backup("x").await?;
     rebuild_warnings(&place, "prepared", str::is_empty).await?;
+    place
+        .shell("kubectl wait --for=condition=Ready rivvenbackup/quickstart --timeout=3m")
+        .await?;
     let back_up = async |expected: &str| {
-        place.shell("kubectl wait --for=create cronjob/rivven-backup-quickstart --timeout=2m; kubectl rivven backup quickstart").await?;
+        // The plugin refuses while the Job of an earlier run has not ended.
+        wait::until("another backup", || async {
+            Ok(place.shell("kubectl rivven backup quickstart").await.ok())
+        })
+        .await?;
         let look = |backup: Option<RivvenBackup>| {
             let mut messages = backup?.status?.conditions.into_iter().map(|it| it.message);
             messages.find(|it| it.contains(expected))
@@ -213,8 +220,8 @@ async fn one_damaged_file_is_repaired_and_another_is_passed_in_a_rebuild() -> Re
     );
 
     damage(&place, "logs").await?;
-    let [lose, start] = blocks("docs/repair/rebuild.md", "Rebuild a lost volume")?;
-    place.shell(&lose.replace("orders", "x")).await?;
+    let [delete_volume, start] = blocks("docs/repair/rebuild.md", "Rebuild a lost volume")?;
+    place.shell(&delete_volume.replace("orders", "x")).await?;
     place.cluster_reports("x", "VolumeLost").await?;
     place.shell(&start.replace("orders", "x")).await?;
     let failed = place.cluster_reports("x", "RestoreFailed").await?;
@@ -230,8 +237,8 @@ async fn one_damaged_file_is_repaired_and_another_is_passed_in_a_rebuild() -> Re
         .shell(&confirm.replace("orders", "x").replace("ID", id))
         .await?;
 
-    let rebuilt = place.cluster_reports("x", "RecordsLost").await?;
-    let loss = rebuilt
+    let status = place.cluster_reports("x", "RecordsLost").await?;
+    let loss = status
         .conditions
         .iter()
         .find(|it| it.type_ == "RecordsLost");

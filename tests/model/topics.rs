@@ -37,7 +37,8 @@ async fn made_and_kept(world: &mut World<Fleet>) {
     world.start(|_| {});
     world.apply(released());
     for name in ["a", "b", "c"] {
-        world.apply(topic_of_x(name, &json!({ "partitions": 2 })));
+        let spec = json!({ "partitions": 2, "config": { "retentionMs": 60_000 } });
+        world.apply(topic_of_x(name, &spec));
     }
     world.settle().await.unwrap();
     for name in ["a", "b", "c"] {

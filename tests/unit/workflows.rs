@@ -5,6 +5,7 @@ use serde_json::Value;
 const CI: &str = include_str!("../../.github/workflows/ci.yaml");
 const PREPARE: &str = include_str!("../../.github/actions/prepare/action.yaml");
 const ADVISORIES: &str = include_str!("../../.github/workflows/advisories.yaml");
+const PAGES: &str = include_str!("../../.github/workflows/pages.yaml");
 
 #[test]
 fn the_job_that_may_publish_builds_nothing_and_signs_the_charts() {

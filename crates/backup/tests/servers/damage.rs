@@ -86,7 +86,7 @@ async fn what_the_broker_lacks_too_is_reported_until_it_is_confirmed_and_costs_n
     site.create(&broker, "").await;
     let result = site.create(&broker, "--backup-name other").await;
     let report = result["missed"]["damaged"].to_string();
-    for part in [path(&files[1]), "orders/0 from offset 100 to 199", &broken] {
+    for part in [path(&files[1]), "orders/0 from offset 100 to 199", &point] {
         assert!(report.contains(part), "{result}");
     }
     let restored = site.restored("").await.records("orders").await;

@@ -73,11 +73,11 @@ async fn a_run_prunes_a_full_store_unless_it_cannot_announce_that() {
         site.create(&broker, "").await;
         broker.publish("orders", vec![noise(round)]).await;
     }
-    let size = |files: &Files| files.values().map(|it| it.0.len()).sum::<usize>();
+    let used = |files: &Files| files.values().map(|it| it.0.len()).sum::<usize>();
     let leave_room = |room: usize| {
-        let quota = bucket.edit(|files| size(files)) + room;
+        let quota = bucket.edit(|files| used(files)) + room;
         bucket.set_rule(move |asked, files| {
-            (asked.kind == "PUT" && size(files) + asked.body.len() > quota)
+            (asked.kind == "PUT" && used(files) + asked.body.len() > quota)
                 .then_some((403, "QuotaExceeded"))
         });
     };

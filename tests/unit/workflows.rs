@@ -21,7 +21,9 @@ fn the_job_that_may_publish_builds_nothing_and_signs_the_charts() {
 
 #[test]
 fn actions_and_the_base_image_are_pinned_by_hash() {
-    let lines = [CI, ADVISORIES, PREPARE].into_iter().flat_map(str::lines);
+    let lines = [CI, ADVISORIES, PAGES, PREPARE]
+        .into_iter()
+        .flat_map(str::lines);
     for action in lines.filter(|line| line.contains("uses:") && !line.contains("uses: ./")) {
         let version = action.split_once('@').unwrap().1;
         assert_eq!(

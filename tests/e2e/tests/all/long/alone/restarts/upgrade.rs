@@ -128,7 +128,7 @@ async fn an_upgrade_and_its_rollback_lose_no_record_and_restart_no_broker_unaske
     let acknowledged = history.values(&[PRODUCER]);
     ensure!(acknowledged.len() > 100, "the producer has stalled");
     let stored = place
-        .shell("kubectl rivven consume orders -u billing")
+        .shell("kubectl rivven consume orders --cluster shop -u billing")
         .await?;
     for record in &acknowledged {
         let count = stored.matches(record.as_str()).count();

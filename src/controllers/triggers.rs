@@ -71,9 +71,12 @@ impl Triggers {
             .send_if_changed(name_of(meta), "cluster", &format!("{relevant:?}"));
     }
 
+    /// Announces a broker's new container. The cluster's status announces the end of one, and topics that noticed
+    /// it earlier would write their status twice.
     pub(super) fn on_pod(&self, pod: &Pod) {
-        if let Some(cluster) = owner(&pod.metadata, names::CLUSTER) {
-            let container = container_id(pod).unwrap_or_default();
+        if let Some(cluster) = owner(&pod.metadata, names::CLUSTER)
+            && let Some(container) = container_id(pod)
+        {
             self.clusters
                 .send_if_changed(cluster, &pod.name_any(), container);
         }

@@ -11,7 +11,7 @@ use crate::support::{
     clustered, connect, released, topic, topic_of_x,
 };
 use rivven_operator::names::TOPIC_MARK;
-use rivven_sim::{Behaviour, Sim};
+use rivven_sim::Sim;
 use serde_json::{Value, json};
 
 fn status(sim: &Sim, name: &str) -> Value {
@@ -70,35 +70,36 @@ async fn made_and_kept(world: &mut World<Fleet>) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lost_pod_costs_two_status_writes_for_each_default_topic_and_few_warnings() {
+async fn a_restart_costs_two_status_writes_for_each_default_topic_and_few_warnings() {
     const COUNT: usize = 20;
-    let world: World = World::with(released()).await;
+    let world: World = World::with_resync(Duration::from_mins(5));
+    world.apply_and_settle(released()).await;
     for nth in 0..COUNT {
         world.apply(topic_of_x(&format!("t-{nth}"), &json!({})));
     }
     world.settle().await.unwrap();
-    let writes = || {
-        world
-            .log()
-            .writes()
-            .only(|it| it.key.plural == "rivventopics")
-            .0
-            .len()
-    };
-    let (writes_before, calls_before) = (writes(), world.fleet.writes().len());
 
-    world.sim.behave_pod("rivven-x-0", Behaviour::OomKilled);
-    world.pass(20).await;
-    assert_reason(&status(&world.sim, "t-0"), "ClusterNotReady");
-    world.delete("pods", "rivven-x-0");
-    world.sim.behave_pod("rivven-x-0", Behaviour::Ok);
-    crate::support::as_wanted(&world).await;
-    until(&world, "t-0", "AsWanted").await;
-    world.settle().await.unwrap();
+    for is_planned in [true, false] {
+        let (version, calls) = (world.sim.version(), world.fleet.writes().len());
+        let before = crate::support::pods(&world);
+        if is_planned {
+            world.annotate(CLUSTERS, "x", "rivven.io/restarted-at", Some("now"));
+        } else {
+            world.delete("pods", "rivven-x-0");
+        }
+        crate::support::restarted(&world, &before).await;
+        world.settle().await.unwrap();
 
-    let written = writes() - writes_before;
-    assert!((COUNT..=2 * COUNT).contains(&written), "{written} writes");
-    assert!(world.fleet.writes().len() - calls_before < COUNT);
+        let mut changes = world.sim.history();
+        changes.retain(|it| it.version > version && it.key.plural == "rivventopics");
+        let written = changes.iter().filter_map(|it| it.after.as_ref());
+        let messages: Vec<_> = written.map(|it| &it["status"]["message"]).collect();
+        assert!(
+            (COUNT..=2 * COUNT).contains(&messages.len()),
+            "planned: {is_planned}, {messages:#?}"
+        );
+        assert!(world.fleet.writes().len() - calls < COUNT);
+    }
     assert!((1..COUNT).contains(&world.warnings("ClusterNotReady")));
 }
 

@@ -321,8 +321,8 @@ spec:
             description: No restore has them. The condition ArchiveComplete names them, and
               the command that confirms the loss.
             runbook_url: docs/on-call.md#a-backup-is-missing
-            summary: Records expired before backup {{ $labels.namespace }}/{{ $labels.name }}
-              had saved them
+            summary: Backup {{ $labels.namespace }}/{{ $labels.name }} lacks records, because
+              they expired unsaved or their file is damaged
           expr: max by (namespace, name) (max_over_time((rivven_operator_condition{type=~"ArchiveComplete"})[2m:15s]))
           for: 0m
           labels:

@@ -183,7 +183,7 @@ fn chart(name: &str, out: &Path, to: &Destination) -> Result<Vec<u8>> {
 }
 
 fn manual(folder: &Path) -> Result<Vec<u8>> {
-    let files = site::read(folder)?.into_iter();
+    let files = site::files::read(folder)?.into_iter();
     let files = files.map(|(name, content)| (format!("{MANUAL}/{name}"), 0o644, content));
     archive::gzip(&archive::tar(&files.collect::<Vec<_>>())?)
 }

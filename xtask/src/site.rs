@@ -3,20 +3,18 @@
 
 mod book;
 mod entries;
+pub(crate) mod files;
 mod markdown;
 
-use std::collections::BTreeMap;
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 
+use self::files::{read, write};
 use crate::progress::step;
 use crate::shell::program;
 use crate::{paths, tools};
-
-/// Content by relative path.
-type Files = BTreeMap<String, Vec<u8>>;
 
 const SETTINGS: &str = "xtask/site";
 const MERMAID: &str = "mermaid.min.js";
@@ -66,30 +64,4 @@ pub(crate) fn build() -> Result<PathBuf> {
         Ok(())
     })?;
     Ok(site)
-}
-
-/// Reads all files below a folder.
-pub(crate) fn read(root: &Path) -> Result<Files> {
-    let (mut files, mut folders) = (Files::new(), vec![root.to_owned()]);
-    while let Some(folder) = folders.pop() {
-        for entry in fs::read_dir(&folder).with_context(|| folder.display().to_string())? {
-            let path = entry?.path();
-            if path.is_dir() {
-                folders.push(path);
-            } else {
-                let name = path.strip_prefix(root)?.display().to_string();
-                files.insert(name, fs::read(path)?);
-            }
-        }
-    }
-    Ok(files)
-}
-
-fn write(root: &Path, files: &Files) -> Result<()> {
-    for (name, content) in files {
-        let file = root.join(name);
-        fs::create_dir_all(file.parent().unwrap_or(root))?;
-        fs::write(file, content)?;
-    }
-    Ok(())
 }

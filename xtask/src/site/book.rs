@@ -7,8 +7,9 @@ use std::path::Path;
 
 use anyhow::{Context, Result};
 
+use super::entries;
+use super::files::{self, Files};
 use super::markdown::{map_links, resolve};
-use super::{Files, entries};
 
 const HOME: &str = "README.md";
 /// The only table of contents. The sidebar has its sections, and its links in their order.
@@ -54,7 +55,7 @@ pub(super) fn collect(root: &Path) -> Result<Files> {
 /// The text of a file, or the names of the files in a folder.
 fn read(path: &Path) -> Result<String> {
     if path.is_dir() {
-        let names: Vec<_> = super::read(path)?.into_keys().collect();
+        let names: Vec<_> = files::read(path)?.into_keys().collect();
         return Ok(names.join("\n"));
     }
     Ok(fs::read_to_string(path)?)

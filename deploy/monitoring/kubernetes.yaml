@@ -10,10 +10,10 @@ metadata:
     app.kubernetes.io/name: rivven-operator
     app.kubernetes.io/instance: rivven-operator
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.1.3"
+    app.kubernetes.io/version: "0.1.4"
     app.kubernetes.io/part-of: rivven
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: rivven-operator-0.1.3
+    helm.sh/chart: rivven-operator-0.1.4
 spec:
   selector:
     matchLabels:
@@ -39,10 +39,10 @@ metadata:
     app.kubernetes.io/name: rivven-operator
     app.kubernetes.io/instance: rivven-operator
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.1.3"
+    app.kubernetes.io/version: "0.1.4"
     app.kubernetes.io/part-of: rivven
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: rivven-operator-0.1.3
+    helm.sh/chart: rivven-operator-0.1.4
 spec:
   namespaceSelector:
     any: true
@@ -75,10 +75,10 @@ metadata:
     app.kubernetes.io/name: rivven-operator
     app.kubernetes.io/instance: rivven-operator
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.1.3"
+    app.kubernetes.io/version: "0.1.4"
     app.kubernetes.io/part-of: rivven
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: rivven-operator-0.1.3
+    helm.sh/chart: rivven-operator-0.1.4
 spec:
   namespaceSelector:
     any: true
@@ -106,10 +106,10 @@ metadata:
     app.kubernetes.io/name: rivven-operator
     app.kubernetes.io/instance: rivven-operator
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.1.3"
+    app.kubernetes.io/version: "0.1.4"
     app.kubernetes.io/part-of: rivven
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: rivven-operator-0.1.3
+    helm.sh/chart: rivven-operator-0.1.4
 spec:
   groups:
     - name: rivven-clusters

@@ -6,14 +6,17 @@ const path = require("node:path");
 const { pathToFileURL } = require("node:url");
 const { chromium } = require("playwright-core");
 
+/** @typedef {import("playwright-core").Page} Tab */
+
 const folder = process.argv[2];
 const root = `${pathToFileURL(folder)}/`;
+/** @type {Set<string>} */
 const problems = new Set();
 /** How many results a reader sees without scrolling. */
 const FIRST_RESULTS = 6;
 
 function findBrowser() {
-  const folders = process.env.PATH.split(path.delimiter);
+  const folders = (process.env.PATH ?? "").split(path.delimiter);
   const names = ["chromium", "chromium-browser", "google-chrome"];
   const files = names.flatMap((name) => folders.map((it) => path.join(it, name)));
   const file = process.env.RIVVEN_CHROMIUM ?? files.find((it) => fs.existsSync(it));
@@ -23,18 +26,21 @@ function findBrowser() {
 
 /** Runs in the browser. */
 function describePage() {
-  const all = (selector) => [...document.querySelectorAll(selector)];
+  const all = (/** @type {string} */ selector) => [...document.querySelectorAll(selector)];
   return {
     ids: all("[id]").map((it) => it.id),
-    links: all("a[href]").map((it) => it.href),
+    links: [...document.links].map((it) => it.href),
     diagrams: all(".diagram > svg").length,
     isTooWide: all(".table-wrapper").some((it) => it.scrollWidth > it.clientWidth + 1),
   };
 }
 
+/** @param {Tab} tab */
 async function checkPages(tab) {
+  /** @type {Map<string, ReturnType<typeof describePage>>} */
   const pages = new Map();
-  for (const name of fs.readdirSync(folder, { recursive: true }).filter((it) => it.endsWith(".html"))) {
+  const files = fs.readdirSync(folder, { recursive: true, encoding: "utf8" });
+  for (const name of files.filter((it) => it.endsWith(".html"))) {
     await tab.goto(root + name);
     await tab
       .waitForFunction(() => !document.querySelector("code.language-mermaid"))
@@ -56,6 +62,10 @@ async function checkPages(tab) {
   console.log(`checked ${pages.size} pages, ${targets.size} targets of links and ${diagrams} diagrams`);
 }
 
+/**
+ * @param {string} file
+ * @param {RegExp} pattern
+ */
 function matches(file, pattern) {
   const found = [...fs.readFileSync(file, "utf8").matchAll(pattern)];
   if (found.length === 0) throw new Error(`${file} has nothing like ${pattern}`);
@@ -67,12 +77,12 @@ function searches() {
   const reasons = matches("docs/reference/reasons.md", /^\| `(\w+)`/gm);
   const alerts = matches("deploy/monitoring/rules.yaml", /alert: "?(\w+).*?on-call\.md#([\w-]+)/gs);
   const wanted = new Map([
-    ...reasons.map(([name]) => [name, `docs/reference/reasons.html#${name}`]),
-    ...alerts.map(([name, anchor]) => [name, `docs/on-call.html#${anchor}`]),
     ["deleteExpired", "docs/reference/fields.html#RivvenCluster.spec.storage.deleteExpired"],
     ["storage.size", "docs/reference/fields.html#RivvenCluster.spec.storage.size"],
   ]);
-  let kind;
+  for (const [name] of reasons) wanted.set(name, `docs/reference/reasons.html#${name}`);
+  for (const [name, anchor] of alerts) wanted.set(name, `docs/on-call.html#${anchor}`);
+  let kind = "";
   for (const [heading, name] of matches("docs/reference/fields.md", /^## (\w+)|^\| `([^`]+)`/gm)) {
     kind = heading ?? kind;
     if (name) wanted.set(`${name} ${kind}`, `docs/reference/fields.html#${kind}.${name.replaceAll("[]", "")}`);
@@ -80,14 +90,19 @@ function searches() {
   return wanted;
 }
 
-/** Runs in the browser, because typing hundreds of names would take minutes. */
+/**
+ * Runs in the browser, because typing hundreds of names would take minutes.
+ * @param {string} words
+ */
 function search(words) {
-  const input = document.querySelector("#mdbook-searchbar");
+  const input = /** @type {HTMLInputElement} */ (document.querySelector("#mdbook-searchbar"));
   input.value = words;
   input.dispatchEvent(new KeyboardEvent("keyup"));
-  return [...document.querySelectorAll("#mdbook-searchresults a")].map((it) => it.href.replace(/\?[^#]*/, ""));
+  const results = document.querySelector("#mdbook-searchresults")?.querySelectorAll("a") ?? [];
+  return [...results].map((it) => it.href.replace(/\?[^#]*/, ""));
 }
 
+/** @param {Tab} tab */
 async function checkSearch(tab) {
   await tab.goto(`${root}docs/index.html`);
   await tab.click("#mdbook-search-toggle");
@@ -113,7 +128,7 @@ async function main() {
     tab.on("pageerror", (error) => problems.add(`${tab.url()}: ${error.message}`));
     tab.on("requestfailed", (request) => {
       // Leaving a page aborts its requests.
-      if (request.failure().errorText !== "net::ERR_ABORTED") problems.add(`${request.url()} cannot be loaded`);
+      if (request.failure()?.errorText !== "net::ERR_ABORTED") problems.add(`${request.url()} cannot be loaded`);
     });
     await checkSearch(tab);
     await checkPages(tab);

@@ -22,7 +22,7 @@ if (diagrams.length > 0) {
       const figure = document.createElement("figure");
       figure.className = "diagram";
       figure.innerHTML = (await mermaid.render(`diagram-${index}`, code.textContent)).svg;
-      code.closest("pre").replaceWith(figure);
+      code.closest("pre")?.replaceWith(figure);
     }
     // The drawings have moved what is below them.
     document.querySelector(":target")?.scrollIntoView();

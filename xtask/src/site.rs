@@ -7,7 +7,7 @@ pub(crate) mod files;
 mod markdown;
 
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Result, ensure};
 
@@ -23,14 +23,29 @@ pub(crate) fn run(check: bool) -> Result<()> {
     let site = build()?;
     println!("wrote {}", site.join("index.html").display());
     if check {
+        let modules = tools::for_site_check()?;
+        check_types(&modules)?;
         program("node")
             .arg(paths::root().join(SETTINGS).join("check.js"))
             .arg(site)
-            .env("NODE_PATH", tools::playwright()?)
+            .env("NODE_PATH", modules)
             .dir(paths::root())
             .show()?;
     }
     Ok(())
+}
+
+fn check_types(modules: &Path) -> Result<()> {
+    program(modules.join(".bin/tsc"))
+        .args(["--checkJs", "--noEmit", "--strict", "--skipLibCheck"])
+        .args(["--target", "es2023", "--module", "node16"])
+        .arg("--baseUrl")
+        .arg(modules)
+        .arg("--typeRoots")
+        .arg(modules.join("@types"))
+        .args(["check.js", "site.js", "globals.d.ts"])
+        .dir(paths::root().join(SETTINGS))
+        .show()
 }
 
 /// Builds the site, and returns its folder.

@@ -336,23 +336,30 @@ pub(crate) fn opensearch() -> Result<PathBuf> {
 }
 
 pub(crate) fn azurite() -> Result<()> {
-    npm("azurite", "3.35.0").map(drop)
+    npm("azurite", &["azurite@3.35.0"]).map(drop)
 }
 
-/// The library that drives Chromium in the test of the site. Returns the folder for `NODE_PATH`.
-pub(crate) fn playwright() -> Result<PathBuf> {
-    npm("playwright-core", "1.64.1")
+/// The type checker of the site's scripts, and the library that drives Chromium. Returns the folder for `NODE_PATH`.
+pub(crate) fn for_site_check() -> Result<PathBuf> {
+    npm(
+        "site-check",
+        &[
+            "playwright-core@1.64.1",
+            "typescript@5.9.3",
+            "@types/node@20.19.25",
+        ],
+    )
 }
 
-/// Installs a package of Node.js, and returns the folder of its modules.
-fn npm(name: &str, version: &str) -> Result<PathBuf> {
-    let (root, package) = (paths::cache()?.join(name), format!("{name}@{version}"));
+/// Installs packages of Node.js, and returns the folder of their modules.
+fn npm(folder: &str, packages: &[&str]) -> Result<PathBuf> {
+    let (root, names) = (paths::cache()?.join(folder), packages.join(", "));
     let stamp = root.join(".installed");
-    if !fs::read_to_string(&stamp).is_ok_and(|installed| installed == package) {
-        step(&format!("installing {package}"), || {
-            let install = program("npm").args(["install", &package, "--prefix"]);
-            install.arg(&root).quiet()?;
-            Ok(fs::write(stamp, &package)?)
+    if !fs::read_to_string(&stamp).is_ok_and(|installed| installed == names) {
+        step(&format!("installing {names}"), || {
+            let install = program("npm").arg("install").args(packages);
+            install.arg("--prefix").arg(&root).quiet()?;
+            Ok(fs::write(stamp, &names)?)
         })?;
     }
     Ok(root.join("node_modules"))

@@ -62,6 +62,26 @@ pub mod report {
 
     use crate::api;
 
+    /// Such a decision may not know the name of its object, so its remedies still have the placeholder.
+    fn named<S: Clone>(
+        decision: &Decision<S>,
+        object: &impl kube::Resource,
+    ) -> fsm::status::Status {
+        let name = object.meta().name.as_deref().unwrap_or_default();
+        let mut named = decision.clone();
+        let stalled = decision
+            .unfinished()
+            .filter(|it| it.kind == fsm::ConditionType::Stalled);
+        named.conditions.extend(stalled);
+        for condition in &mut named.conditions {
+            let reason = fsm::status::Reason::from(condition.reason);
+            if let Some(cause) = condition.message.strip_suffix(reason.remedy()) {
+                condition.message = format!("{cause}{}", reason.remedy_for(name));
+            }
+        }
+        (&named).into()
+    }
+
     #[cfg_attr(any(clippy, doc), deprecated = "only for older programs")]
     pub fn backup(
         object: &api::RivvenBackup,
@@ -72,7 +92,7 @@ pub mod report {
     ) -> api::RivvenBackupStatus {
         api::RivvenBackupStatus {
             confirmations: None,
-            ..crate::backup::status::build(object, seen, run, &decision.into(), now)
+            ..crate::backup::status::build(object, seen, run, &named(decision, object), now)
         }
     }
 
@@ -85,7 +105,7 @@ pub mod report {
     ) -> api::RivvenClusterStatus {
         api::RivvenClusterStatus {
             confirmations: None,
-            ..crate::cluster::status::build(object, seen, &decision.into(), now)
+            ..crate::cluster::status::build(object, seen, &named(decision, object), now)
         }
     }
 
@@ -98,7 +118,7 @@ pub mod report {
     ) -> api::RivvenConnectStatus {
         api::RivvenConnectStatus {
             confirmations: None,
-            ..crate::connect::status::build(object, seen, &decision.into(), now)
+            ..crate::connect::status::build(object, seen, &named(decision, object), now)
         }
     }
 
@@ -110,7 +130,7 @@ pub mod report {
         decision: &Decision<fsm::restore::Step>,
         now: DateTime<Utc>,
     ) -> api::RivvenRestoreStatus {
-        crate::restore::status::build(object, seen, progress, &decision.into(), now)
+        crate::restore::status::build(object, seen, progress, &named(decision, object), now)
     }
 
     #[cfg_attr(any(clippy, doc), deprecated = "only for older programs")]
@@ -120,6 +140,6 @@ pub mod report {
         decision: &Decision<fsm::topic::Step>,
         now: DateTime<Utc>,
     ) -> api::RivvenTopicStatus {
-        crate::topic::status::build(object, seen, &decision.into(), now)
+        crate::topic::status::build(object, seen, &named(decision, object), now)
     }
 }

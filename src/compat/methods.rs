@@ -343,7 +343,8 @@ async fn connect_or_failure(
     connect: &RivvenConnect,
 ) -> Result<ConnectView, ObserveError> {
     let observation = Box::pin(observe_connect(observer, connect, Utc::now()));
-    let (view, failure) = failed_read::during(observation).await;
+    let (mut view, failure) = failed_read::during(observation).await;
+    view.starts.require_offsets(&mut view.observation);
     let can_wait = !view.findings.edit.is_urgent && connect.metadata.deletion_timestamp.is_none();
     failure.filter(|_| can_wait).map_or(Ok(view), Err)
 }

@@ -39,7 +39,7 @@ impl Input<'_> {
             .with_findings(job_findings)
             .with_findings(archive_findings)
             .with_findings(self.subject.refusal_of(&common_steps))
-            .with_ignored(&self.subject.ignored)
+            .about(self.subject)
             .with_common_steps(common_steps)
             .look_again_in(self.findings.look_again())
             .look_again_in(job.look_again(self.observed.running.as_ref()));

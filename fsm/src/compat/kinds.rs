@@ -129,7 +129,7 @@ pub mod connect {
         observed: &Observation,
         now: DateTime<Utc>,
     ) -> Decision<Step> {
-        let intent = crate::connect::decide::intent(&current(guards), &at(now), observed);
+        let intent = crate::connect::decide::intent(&current(guards), &at(now), observed, false);
         released(Kind::Connect, observed.recorded, intent)
     }
 
@@ -357,6 +357,21 @@ pub mod cluster_forecast {
             events: forecast.events,
             downtime: forecast.downtime,
             end: forecast.end.released(),
+        }
+    }
+}
+
+impl crate::connect::choice::Starts {
+    /// Reports a stale ConfigMap as drifted if its write needs offsets, for a decision without `Rollout`.
+    #[cfg_attr(any(clippy, doc), deprecated = "use Rollout::needs_offsets")]
+    pub fn require_offsets(&self, observed: &mut crate::connect::Observation) {
+        use crate::connect::Object;
+        use crate::facts::Presence;
+
+        for object in &mut observed.objects {
+            if self.may_forget_time() && *object == (Object::ConfigMap, Presence::Stale) {
+                object.1 = Presence::Drifted;
+            }
         }
     }
 }

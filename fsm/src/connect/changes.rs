@@ -12,15 +12,15 @@ use crate::facts::{Cluster, Presence};
 /// A step and its name in messages.
 pub type Change = (Step, String);
 
-pub fn changes(observed: &Observation, missing: &[NewTopic]) -> Vec<Change> {
+pub fn changes(observed: &Observation, missing: &[NewTopic], needs_offsets: bool) -> Vec<Change> {
     let topics = missing.iter().map(|topic| {
         (
             create_topic(observed, topic),
             format!("topic {}", topic.topic),
         )
     });
-    let drifted = drifted(observed);
-    let shared = drifted
+    let due = to_apply(observed, needs_offsets);
+    let shared = due
         .iter()
         .filter(|object| !matches!(object, Object::Worker(_)));
     let shared = shared.map(|object| (Step::Apply(*object), object.kind().to_owned()));
@@ -36,16 +36,16 @@ pub fn changes(observed: &Observation, missing: &[NewTopic]) -> Vec<Change> {
     let stopping = observed
         .workers
         .iter()
-        .filter(|worker| has_to_go(observed, worker, &drifted));
+        .filter(|worker| has_to_go(observed, worker, &due));
     let stopping = stopping
         .filter_map(|worker| Some((Step::delete(worker)?, format!("worker {}", worker.index))));
-    let starting: Vec<Change> = drifted
+    let starting: Vec<Change> = due
         .iter()
         .filter_map(|object| start(observed, *object))
         .collect();
     // Commit before any worker starts, not only the sink's: a source may publish records at once.
     let offsets = start_offsets(observed)
-        .filter(|_| drifted.contains(&Object::ConfigMap) || !starting.is_empty());
+        .filter(|_| due.contains(&Object::ConfigMap) || !starting.is_empty());
     topics
         .chain(offsets)
         .chain(shared)
@@ -65,20 +65,25 @@ fn start_offsets(observed: &Observation) -> Option<Change> {
         .then(|| (Step::CommitStartOffsets { sinks }, "start offsets".into()))
 }
 
-fn drifted(observed: &Observation) -> Vec<Object> {
-    let differs = |presence: &Presence| matches!(presence, Presence::Missing | Presence::Drifted);
+/// A stale ConfigMap is written before all other changes, unless it has to wait for the start offsets.
+fn to_apply(observed: &Observation, needs_offsets: bool) -> Vec<Object> {
+    let is_due = |(object, presence): &&(Object, Presence)| match presence {
+        Presence::Missing | Presence::Drifted => true,
+        Presence::Stale => *object == Object::ConfigMap && needs_offsets,
+        _ => false,
+    };
     observed
         .objects
         .iter()
-        .filter(|(_, presence)| differs(presence))
+        .filter(is_due)
         .map(|(object, _)| *object)
         .collect()
 }
 
 /// A worker without connectors is deleted. So is an outdated Job, because a Job cannot be changed. Its
 /// replacement is created afterwards.
-fn has_to_go(observed: &Observation, worker: &Worker, drifted: &[Object]) -> bool {
-    let is_outdated_job = is_job(worker.index) && drifted.contains(&Object::Worker(worker.index));
+fn has_to_go(observed: &Observation, worker: &Worker, due: &[Object]) -> bool {
+    let is_outdated_job = is_job(worker.index) && due.contains(&Object::Worker(worker.index));
     is_outdated_job || !observed.placement.runs.contains_key(&worker.index)
 }
 

@@ -33,11 +33,12 @@ pub(super) const SOON: Duration = Duration::from_secs(2);
 /// The requeue delay while a prerequisite is missing.
 const PREREQUISITE_RETRY: Duration = Duration::from_secs(10);
 
-/// Decides from the observation alone.
+/// Decides from the observation, and from [`Rollout::needs_offsets`](super::rollout::Rollout::needs_offsets).
 pub(crate) fn intent(
     guards: &[Guard<Observation>],
     subject: &Subject<'_>,
     observed: &Observation,
+    needs_offsets: bool,
 ) -> Intent<Step> {
     if let Some(requested_at) = observed.deletion {
         return deletion::intent(observed, requested_at, subject.now);
@@ -50,7 +51,7 @@ pub(crate) fn intent(
         Intent::waiting(Phase::waiting(observed.recorded), refusal)
             .look_again_in(may_pass.then_some(PREREQUISITE_RETRY))
     } else {
-        let intent = by_cluster(subject, observed);
+        let intent = by_cluster(subject, observed, needs_offsets);
         let connectors = connectors_accepted(observed, &intent.cause);
         intent
             .with_findings([connectors])
@@ -90,15 +91,15 @@ pub(super) fn tells_of_completion(worker: &Worker, observed: &Observation) -> bo
     job.is_some_and(|job| job.runs.iter().all(is_completed))
 }
 
-fn by_cluster(subject: &Subject<'_>, observed: &Observation) -> Intent<Step> {
+fn by_cluster(subject: &Subject<'_>, observed: &Observation, needs_offsets: bool) -> Intent<Step> {
     if !matches!(observed.cluster, Cluster::Ready { .. }) {
         let phase = observed.cluster.waiting_phase(observed.recorded);
         return Intent::waiting(phase, subject.cluster_state(&observed.cluster, "connects"));
     }
     if observed.paused {
-        return paused(observed, subject.now);
+        return paused(observed, needs_offsets, subject.now);
     }
-    let intent = on_cluster(observed, subject.now);
+    let intent = on_cluster(observed, needs_offsets, subject.now);
     let retries = retry_refused_topics(observed);
     if intent.steps.is_empty() && !retries.is_empty() {
         // The status stays as it is, because the broker is likely to refuse again.
@@ -108,9 +109,9 @@ fn by_cluster(subject: &Subject<'_>, observed: &Observation) -> Intent<Step> {
 }
 
 /// Writes nothing but the status, which still reports what is observed.
-fn paused(observed: &Observation, now: DateTime<Utc>) -> Intent<Step> {
+fn paused(observed: &Observation, needs_offsets: bool, now: DateTime<Utc>) -> Intent<Step> {
     const PAUSED: &str = "reconciliation is paused";
-    let unpaused = on_cluster(observed, now);
+    let unpaused = on_cluster(observed, needs_offsets, now);
     let intent = if unpaused.steps.is_empty() {
         unpaused
     } else {
@@ -146,9 +147,9 @@ fn retry_refused_topics(observed: &Observation) -> Vec<Step> {
     }
 }
 
-fn on_cluster(observed: &Observation, now: DateTime<Utc>) -> Intent<Step> {
+fn on_cluster(observed: &Observation, needs_offsets: bool, now: DateTime<Utc>) -> Intent<Step> {
     if !observed.finalizer {
-        return add_finalizer(observed, now);
+        return add_finalizer(observed, needs_offsets, now);
     }
     let missing = match &observed.topics {
         Topics::Known { missing, .. } => missing,
@@ -163,7 +164,9 @@ fn on_cluster(observed: &Observation, now: DateTime<Utc>) -> Intent<Step> {
         let phase = Phase::waiting(observed.recorded);
         return Intent::waiting(phase, cause).look_again_in(PREREQUISITE_RETRY);
     }
-    let (steps, names): (Vec<Step>, Vec<String>) = changes(observed, missing).into_iter().unzip();
+    let (steps, names): (Vec<Step>, Vec<String>) = changes(observed, missing, needs_offsets)
+        .into_iter()
+        .unzip();
     if !steps.is_empty() {
         return apply(observed, steps, &names.join(", "));
     }
@@ -183,7 +186,7 @@ fn on_cluster(observed: &Observation, now: DateTime<Utc>) -> Intent<Step> {
     }
 }
 
-fn add_finalizer(observed: &Observation, now: DateTime<Utc>) -> Intent<Step> {
+fn add_finalizer(observed: &Observation, needs_offsets: bool, now: DateTime<Utc>) -> Intent<Step> {
     let intent = if observed.has_served() {
         // The object was replaced, which removed its finalizer. The workers are unaffected, so the
         // phase stays.
@@ -192,6 +195,7 @@ fn add_finalizer(observed: &Observation, now: DateTime<Utc>) -> Intent<Step> {
                 finalizer: true,
                 ..observed.clone()
             },
+            needs_offsets,
             now,
         )
     } else {

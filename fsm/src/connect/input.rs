@@ -153,7 +153,7 @@ impl Input<'_> {
             .with_findings(self.findings.warnings(self.subject.key))
             .with_findings(advice)
             .with_findings(self.subject.refusal_of(&common_steps))
-            .with_ignored(&self.subject.ignored)
+            .about(self.subject)
             .with_common_steps(common_steps);
         Decision::new(Kind::Connect, observed.recorded, intent)
     }

@@ -37,6 +37,9 @@ pub struct Rollout {
     pub certificate: Option<Validity>,
     /// Why the workers do not have the requested `tls` yet.
     pub pending_tls: Option<String>,
+    /// The next write of the ConfigMap forgets an old start time of a sink. Offsets must then be committed first,
+    /// even if no worker's file changes.
+    pub needs_offsets: bool,
 }
 
 impl Rollout {
@@ -47,7 +50,7 @@ impl Rollout {
         observed: &Observation,
         is_urgent: bool,
     ) -> Intent<Step> {
-        let by_spec = super::decide::intent(GUARD_TABLE, subject, observed);
+        let by_spec = super::decide::intent(GUARD_TABLE, subject, observed, self.needs_offsets);
         // No check may hold back the stop of workers that the cluster no longer allows.
         let is_ending = observed.deletion.is_some() || observed.cluster == Cluster::NotAllowed;
         if is_ending || !observed.finalizer || !refusals(GUARD_TABLE, observed).is_empty() {
@@ -88,7 +91,8 @@ impl Rollout {
             return steps;
         }
         let is_unrecorded = observed.presence(Object::ConfigMap) == Some(&Presence::Stale);
-        let record = is_unrecorded.then_some(Step::Apply(Object::ConfigMap));
+        let record =
+            (is_unrecorded && !self.needs_offsets).then_some(Step::Apply(Object::ConfigMap));
         let object = Object::CheckJob;
         let job = match self.job.clone() {
             Some(Presence::Missing) => Some(Step::Apply(object)),

@@ -23,6 +23,7 @@ impl<S: HasRules> Decision<S> {
     pub(crate) fn new(kind: Kind, recorded: Option<Phase>, intent: Intent<S>) -> Self {
         let assessment = Assessment {
             kind,
+            name: intent.name,
             recorded,
             phase: intent.phase,
             cause: intent.cause,

@@ -3,12 +3,15 @@
 use std::time::Duration;
 
 use super::steps::CommonStep;
+use crate::input::Subject;
 use crate::phase::Phase;
 use crate::status::{Finding, Ignored, Planned, Reason};
 
 #[derive(Clone, Debug)]
 #[must_use]
 pub(crate) struct Intent<S> {
+    /// The name of the object, for the commands in remedies.
+    pub name: Option<String>,
     /// The phase to go to, if the transition table allows it and no finding is a fault.
     pub phase: Phase,
     /// Why the object should have that phase.
@@ -33,6 +36,7 @@ impl<S> Intent<S> {
 
     pub fn because(phase: Phase, cause: impl Into<Finding>) -> Self {
         Self {
+            name: None,
             phase,
             cause: cause.into(),
             is_progressing: None,
@@ -59,6 +63,13 @@ impl<S> Intent<S> {
     pub const fn progressing(mut self, is_progressing: bool) -> Self {
         self.is_progressing = Some(is_progressing);
         self
+    }
+
+    /// Adds the name of the object, and its ignored settings.
+    pub fn about(mut self, subject: &Subject<'_>) -> Self {
+        let (_, name) = subject.key;
+        self.name = (!name.is_empty()).then(|| name.to_owned());
+        self.with_ignored(&subject.ignored)
     }
 
     /// Reports these settings as having no effect, unless the object is being deleted.

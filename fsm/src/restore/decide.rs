@@ -37,7 +37,7 @@ impl Input<'_> {
             ))
             .with_findings(self.subject.refusal_of(&common_steps))
             .with_ignored(self.ignored_edit().as_slice())
-            .with_ignored(&self.subject.ignored)
+            .about(self.subject)
             .with_common_steps(common_steps)
             .look_again_in(job.look_again(self.observed.running.as_ref()));
         Decision::new(Kind::Restore, self.observed.recorded, intent)

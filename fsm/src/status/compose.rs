@@ -20,6 +20,8 @@ pub struct Planned {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Assessment {
     pub kind: Kind,
+    /// The name of the object. `None`: remedies keep their placeholder.
+    pub name: Option<String>,
     pub recorded: Option<Phase>,
     /// The phase that the planners ask for, and why.
     pub phase: Phase,
@@ -89,12 +91,12 @@ impl Status {
             target == Phase::Ready,
             headline,
         ));
-        conditions.push(degraded(of.kind, is_degraded, headline));
+        conditions.push(degraded(of, is_degraded, headline));
         conditions.extend(progressing(of, fault));
         // The sort is stable, so a finding's own `Progressing` stays.
         conditions.sort_by_key(|it| it.kind);
         conditions.dedup_by_key(|it| it.kind);
-        conditions.extend(unfinished(phase, headline, &findings));
+        conditions.extend(unfinished(of, phase, headline, &findings));
 
         let outages = findings
             .iter()
@@ -231,24 +233,24 @@ fn condition(kind: ConditionType, holds: bool, because: &Finding) -> Condition {
     }
 }
 
-fn condition_with_remedy(kind: ConditionType, because: &Finding) -> Condition {
+fn condition_with_remedy(of: &Assessment, kind: ConditionType, because: &Finding) -> Condition {
     let text = because.text();
+    let remedy = match &of.name {
+        Some(name) => because.reason.remedy_for(name),
+        None => because.reason.remedy().to_owned(),
+    };
     Condition {
         kind,
         status: ConditionStatus::True,
         reason: because.reason,
-        message: format!(
-            "{}. {}",
-            text.trim_end_matches('.'),
-            because.reason.remedy()
-        ),
+        message: format!("{}. {remedy}", text.trim_end_matches('.')),
     }
 }
 
-fn degraded(kind: Kind, is_degraded: bool, headline: &Finding) -> Condition {
+fn degraded(of: &Assessment, is_degraded: bool, headline: &Finding) -> Condition {
     // After an alert about a cluster, users read this condition first.
-    if is_degraded && kind == Kind::Cluster {
-        condition_with_remedy(ConditionType::Degraded, headline)
+    if is_degraded && of.kind == Kind::Cluster {
+        condition_with_remedy(of, ConditionType::Degraded, headline)
     } else {
         condition(ConditionType::Degraded, is_degraded, headline)
     }
@@ -265,7 +267,12 @@ fn progressing(of: &Assessment, fault: Option<&Finding>) -> Option<Condition> {
 }
 
 /// The condition `Stalled` or `Reconciling`, which tools such as Flux, Argo CD and Helm read.
-fn unfinished(phase: Phase, headline: &Finding, findings: &[&Finding]) -> Option<Condition> {
+fn unfinished(
+    of: &Assessment,
+    phase: Phase,
+    headline: &Finding,
+    findings: &[&Finding],
+) -> Option<Condition> {
     let refusal = findings.iter().find(|it| it.rank == Rank::Refusal);
     let unmet = findings.iter().find(|it| it.is_unmet);
     let is_ready = phase == Phase::Ready;
@@ -275,10 +282,10 @@ fn unfinished(phase: Phase, headline: &Finding, findings: &[&Finding]) -> Option
             Some(condition(ConditionType::Stalled, true, refusal))
         }
         _ if !is_ready && headline.needs_person => {
-            Some(condition_with_remedy(ConditionType::Stalled, headline))
+            Some(condition_with_remedy(of, ConditionType::Stalled, headline))
         }
         _ if let Some(unmet) = unmet.filter(|it| it.needs_person) => {
-            Some(condition_with_remedy(ConditionType::Stalled, unmet))
+            Some(condition_with_remedy(of, ConditionType::Stalled, unmet))
         }
         // The spec asks for the stop, so nothing is left to reconcile.
         None if matches!(headline.reason, Reason::Stopped | Reason::ClusterStopped) => None,

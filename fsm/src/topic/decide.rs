@@ -35,7 +35,7 @@ impl Input<'_> {
             .intent(GUARD_TABLE)
             .with_findings(hold)
             .with_ignored(&self.ignored())
-            .with_ignored(&self.subject.ignored);
+            .about(self.subject);
         Decision::new(Kind::Topic, self.observed.recorded, intent)
             .with_harmless(|step| self.configures_no_deletion(step))
     }

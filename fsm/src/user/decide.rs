@@ -70,7 +70,7 @@ impl Input<'_> {
     pub fn decision(&self) -> Decision<Step> {
         let intent = intent(self.subject, self.observed)
             .with_ignored(&self.observed.ignored)
-            .with_ignored(&self.subject.ignored);
+            .about(self.subject);
         Decision::new(Kind::User, self.observed.recorded, intent)
     }
 }

@@ -203,7 +203,7 @@ impl<'a> Draft<'a> {
         {
             pods.add(observer, connect, view, scope.now);
         }
-        view.starts.require_offsets(&mut view.observation);
+        view.findings.rollout.needs_offsets = view.starts.may_forget_time();
         let in_force = &view.in_force;
         view.stale_tables = tables::stale(connect, &view.stats);
         view.addresses = webhooks::addresses(in_force, &observer.settings.domain);

@@ -143,15 +143,7 @@ pub(crate) fn new_conditions(
     now: DateTime<Utc>,
 ) -> Vec<Condition> {
     let (before, generation) = (object.conditions(), object.meta().generation);
-    let name = object.meta().name.as_deref().unwrap_or_default();
-    let mut all = conditions(status, before, generation, &kubernetes_time(now));
-    // A general remedy has a placeholder for the name. Users' text before it stays as it is.
-    for (condition, decided) in all.iter_mut().zip(status.conditions()) {
-        if let Some(cause) = decided.message.strip_suffix(decided.reason.remedy()) {
-            condition.message = format!("{cause}{}", decided.reason.remedy_for(name));
-        }
-    }
-    all
+    conditions(status, before, generation, &kubernetes_time(now))
 }
 
 #[cfg(test)]

@@ -133,7 +133,7 @@ impl<'a> Input<'a> {
             .with_findings(findings::unused_claims(subject.key, observed).filter(|_| is_ready))
             .with_findings(refusal)
             .with_ignored(&found.ignored)
-            .with_ignored(&subject.ignored)
+            .about(subject)
             .with_common_steps(common_steps)
             .look_again_in(after_secrets)
             .look_again_in(found.look_again(self.operations));

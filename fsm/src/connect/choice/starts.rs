@@ -9,9 +9,9 @@ use serde::{Deserialize, Serialize};
 use super::facts::Facts;
 use super::selection::{Selection, Settings};
 use crate::connect::latest::Committed;
-use crate::connect::observation::{Object, Observation};
+use crate::connect::observation::Observation;
 use crate::connect::subscription::Subscription;
-use crate::facts::{Cluster, Presence};
+use crate::facts::Cluster;
 use crate::pattern::matches;
 
 /// `None` stands for the creation of the connect, and so is earlier than any other time.
@@ -142,14 +142,8 @@ impl Starts {
         self.known.times(group, |_| true).len() > 1
     }
 
-    /// Has offsets committed before an old time is forgotten, even if no worker's file changes. That
-    /// step precedes the write of a ConfigMap that has drifted, but not of a stale one.
-    pub fn require_offsets(&self, observed: &mut Observation) {
-        let is_due = self.is_changed && self.known.0.keys().any(|it| self.needs_offsets(it));
-        for object in &mut observed.objects {
-            if is_due && *object == (Object::ConfigMap, Presence::Stale) {
-                object.1 = Presence::Drifted;
-            }
-        }
+    /// Whether storing the next times may forget an old one, from which offsets must be committed first.
+    pub fn may_forget_time(&self) -> bool {
+        self.is_changed && self.known.0.keys().any(|it| self.needs_offsets(it))
     }
 }

@@ -397,6 +397,9 @@ impl<W: World> Run<W> {
         let is_ready = ready.is_some_and(|it| it.status == true.into());
         self.checks
             .require_if(HonestStatus, to == Phase::Ready, is_ready);
+        let mut conditions = status.conditions().iter();
+        let has_placeholder = conditions.any(|it| it.message.contains("{name}"));
+        self.checks.require(HonestStatus, !has_placeholder);
         if W::KIND != Kind::Cluster {
             let lacks_cluster = status.reason() == Reason::ClusterNotFound;
             self.checks.require_if(

@@ -321,6 +321,7 @@ fn the_time_of_a_group_advances_only_where_offsets_are_committed_first() {
         let View {
             starts,
             mut observed,
+            findings,
             ..
         } = with_wider_pattern(brokers);
         let since = starts.of_topic(GROUPS[0], "b.1", Committed::InOtherTopics);
@@ -328,7 +329,24 @@ fn the_time_of_a_group_advances_only_where_offsets_are_committed_first() {
         assert_eq!(starts.needs_offsets(GROUPS[0]), advances);
 
         // The file of a worker that gets a list of topics stays the same.
-        observed.objects[0].1 = Presence::Stale;
+        for (object, presence) in &mut observed.objects {
+            *presence = match object {
+                Object::ConfigMap => Presence::Stale,
+                _ => Presence::Current,
+            };
+        }
+        let decision = Input::new(&rivven_fsm::Subject::default(), &observed, &findings).decision();
+        let steps: Vec<_> = decision.own_steps().collect();
+        assert_eq!(
+            matches!(steps[0], Step::CommitStartOffsets { .. }),
+            advances
+        );
+        assert_eq!(
+            steps[usize::from(advances)..],
+            [&Step::Apply(Object::ConfigMap)]
+        );
+
+        #[allow(deprecated, reason = "older programs decide without the findings")]
         starts.require_offsets(&mut observed);
         assert_eq!(observed.objects[0].1 == Presence::Drifted, advances);
     }

@@ -347,7 +347,7 @@ impl Checks for Answers<'_> {
                 again: Vec::new(),
             };
             view.observed.objects = world.compare(&desired);
-            view.starts.require_offsets(&mut view.observed);
+            view.findings.rollout.needs_offsets = view.starts.may_forget_time();
             view.desired = Some(desired);
         }
         let file = view.desired.as_ref().and_then(|it| it.file.as_ref());

@@ -46,7 +46,7 @@ impl Pipeline {
         checks.require_if(
             RequestedRuns,
             is_idle && self.spec.replicas > 0,
-            !chosen.has_stop,
+            !chosen.has_stop && !chosen.view.findings.edit.is_urgent,
         );
 
         // After a drain that was called off, the source has yet to start again.
@@ -101,8 +101,9 @@ impl Pipeline {
             .is_some_and(|it| !it.has_ended && self.now - it.created < TimeDelta::minutes(3));
         let has_verdict = !replaces_job && !is_job_running;
 
+        let is_urgent = chosen.view.findings.edit.is_urgent;
         let mut may_stop = self.spec.replicas == 0;
-        checks.require_if(StopsTakeEffect, may_stop, is_deleted && chosen.has_stop);
+        checks.require_if(StopsTakeEffect, may_stop, is_deleted && is_urgent);
         for (id, running) in &deployed.spec.connectors {
             let next = next.and_then(|it| it.spec.connectors.get(id));
             if let Some(requested) = self.spec.connectors.get(id) {
@@ -111,7 +112,7 @@ impl Pipeline {
                 checks.require_if(
                     MasksFailClosed,
                     lacks_mask && has_verdict,
-                    is_closed && chosen.has_stop,
+                    is_closed && is_urgent,
                 );
                 may_stop |= lacks_mask;
             } else if self.has_to_drain(id) {

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use crate::one_broker::{close_windows, lose_volume, message, reports, restart_operator, running};
 use crate::support::{
     BACKUPS, CLAIMS, EACH, SETS, TOPICS, World, backup, change, changed, condition, one_of_each,
-    pods, ready, status, topic, topic_of_x,
+    pods, ready, restarted, status, topic, topic_of_x,
 };
 
 fn memory(limit: &str) -> Value {
@@ -187,23 +187,61 @@ async fn a_missing_cluster_or_claim_is_reported_in_the_status() {
     assert_eq!(world.status(BACKUPS, "b")["reason"], "PrerequisiteMissing");
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_transition_to_degraded_is_logged_as_a_warning() {
+/// Returns the log of the operator, with its debug lines, until `scenario` has ended on a running broker.
+async fn log_of(scenario: impl AsyncFnOnce(&World)) -> String {
     // With only one subscriber, `tracing` would let another thread disable the log event globally.
     let _second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::default());
     let file = tempfile::NamedTempFile::new().unwrap();
     let subscriber = tracing_subscriber::fmt()
         .with_ansi(false)
+        .with_max_level(tracing::Level::DEBUG)
         .with_writer(file.reopen().unwrap())
         .finish();
     let _logging = tracing::subscriber::set_default(subscriber);
     let world = running().await;
     // Another thread may have cached the log event as disabled while the subscriber was being set.
     tracing::callsite::rebuild_interest_cache();
-    lose_volume(&world, 0);
-    reports(&world, "RecordsGone").await;
+    scenario(&world).await;
+    std::fs::read_to_string(file.path()).unwrap()
+}
 
-    let log = std::fs::read_to_string(file.path()).unwrap();
+#[tokio::test(start_paused = true)]
+async fn each_pass_logs_its_basis_and_its_decision() {
+    let log = log_of(async |world| {
+        close_windows(world).await;
+        changed(world, json!({ "config": { "logLevel": "debug" } })).await;
+        let before = pods(world);
+        change(world, &json!({ "maintenanceWindows": null }));
+        restarted(world, &before).await;
+    })
+    .await;
+    let passes: Vec<_> = log.lines().filter(|it| it.contains("next_look=")).collect();
+    for parts in [
+        [r#"basis="cache""#, "phase=Ready", "reason=AsWanted"],
+        [
+            r#"basis="cache""#,
+            r#"steps="""#,
+            r#"blockers="OutsideMaintenanceWindow""#,
+        ],
+        [
+            r#"basis="live read""#,
+            "phase=Upgrading",
+            r#"steps="RestartPod""#,
+        ],
+    ] {
+        let has_parts =
+            |line: &&str| line.contains("DEBUG") && parts.iter().all(|it| line.contains(it));
+        assert!(passes.iter().any(has_parts), "{parts:?} in {passes:#?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_transition_to_degraded_is_logged_as_a_warning() {
+    let log = log_of(async |world| {
+        lose_volume(world, 0);
+        reports(world, "RecordsGone").await;
+    })
+    .await;
     assert!(log.contains(" -> Degraded: "), "{log}");
     for line in log.lines() {
         if line.contains(" -> Degraded: ") {

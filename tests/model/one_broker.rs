@@ -119,17 +119,42 @@ async fn mistype_unchecked(world: &World) {
 
 #[tokio::test(start_paused = true)]
 async fn a_spent_override_is_reported_only_while_its_guard_holds_something() {
-    let world = running().await;
-    for name in ["force-version", "restart-now", "skip-image-check"] {
-        world.annotate(CLUSTERS, "x", &format!("rivven.io/{name}"), Some("0.0.20"));
-    }
-    world.settle().await.unwrap();
-    let advice = || condition(&status(&world), "SettingsApplied");
-    assert_eq!(advice(), Value::Null);
+    let missing = "localhost/missing:0.0.22";
+    let cases = [
+        (
+            "force-version",
+            json!({ "version": "0.0.21" }),
+            "DowngradeRefused",
+        ),
+        (
+            "restart-now",
+            json!({ "config": { "logLevel": "debug" } }),
+            "OutsideMaintenanceWindow",
+        ),
+        (
+            "skip-image-check",
+            json!({ "image": missing }),
+            "ImageCheckFailed",
+        ),
+    ];
+    for (name, edit, guard) in &cases {
+        let world = running().await;
+        world.sim.behave_image(missing, Behaviour::ImagePullFails);
+        close_windows(&world).await;
+        for (name, ..) in &cases {
+            world.annotate(CLUSTERS, "x", &format!("rivven.io/{name}"), Some("0.0.20"));
+        }
+        world.settle().await.unwrap();
+        let advice = || condition(&status(&world), "SettingsApplied");
+        assert_eq!(advice(), Value::Null);
 
-    change(&world, &json!({ "version": "0.0.21" }));
-    reports(&world, "DowngradeRefused").await;
-    assert_message(&advice(), "no effect: rivven.io/force-version needs");
+        change(&world, edit);
+        until(&world, guard, |_| {
+            status(&world).to_string().contains(guard)
+        })
+        .await;
+        assert_message(&advice(), &format!("no effect: rivven.io/{name} needs"));
+    }
 }
 
 #[tokio::test(start_paused = true)]

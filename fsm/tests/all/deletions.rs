@@ -7,8 +7,8 @@ use rivven_fsm::cluster::canary::Canary;
 use rivven_fsm::cluster::plan::{objects, scaling};
 use rivven_fsm::cluster::rebuild::{Mode, NO_VOLUME, Stage};
 use rivven_fsm::cluster::{
-    Deletion, Figures, Findings, Input, Membership, Observation, Operations, ReclaimPolicy,
-    Restore, Step, TopicFiles,
+    Deletion, Figures, Findings, Input, LiveBudget, Membership, Observation, Operations,
+    ReclaimPolicy, Restore, Step, TopicFiles,
 };
 use rivven_fsm::reconcile::Decision;
 use rivven_fsm::retention::{Enforcement, Kept, Rules, Scope};
@@ -19,7 +19,8 @@ use crate::common::edit::{claim_mut, pod_mut, set_mut};
 use crate::common::situations::on;
 use crate::common::values::text;
 use crate::common::{
-    State, broker, claim, cluster, combinations, knows, members, next, now, standalone, steps_of,
+    State, broker, claim, cluster, combinations, knows, members, next, now, one_partition,
+    standalone, steps_of,
 };
 
 /// Checks that something happens without the obstacles, and with no combination of them.
@@ -183,14 +184,15 @@ fn a_deleted_cluster_deletes_its_volume() {
             seen.stateful_set.take_if(|_| !has_set);
             claim_mut(&mut seen, 0).ours = !is_foreign;
             claim_mut(&mut seen, 0).deleting = is_deleting;
-            decide(
+            let decision = decide(
                 &seen,
                 &Operations::default(),
                 &Findings::default(),
                 is_orphaning,
-            )
-            .own_steps()
-            .any(deletes_volume)
+            );
+            let deletes = decision.own_steps().any(deletes_volume);
+            assert!(!deletes || decision.requeue() == Some(Duration::ZERO));
+            deletes
         },
     );
 }
@@ -388,5 +390,23 @@ fn retention_confirms_a_deletion_only_if_the_rules_of_its_topic_are_unchanged() 
                 "{earlier:?} {current:?}"
             );
         }
+    }
+}
+
+#[test]
+fn a_restart_deletes_its_pod_only_if_the_budget_would_never_allow_the_eviction() {
+    for flags @ [blocks_drains, has_expired, is_closed, is_lagging] in combinations() {
+        let mut seen = cluster(&[State::Well; 3]);
+        seen.partitions = one_partition(&[0, 1, 2], &[u32::from(is_lagging), 2], 1);
+        let mut operations = Operations::default();
+        let expired = pod_mut(&mut seen, (!has_expired).into()).uid.clone();
+        operations.tls.expired_pods.extend([expired]);
+        let mut budget = LiveBudget::default();
+        (budget.blocks_drains, budget.is_closed) = (blocks_drains, is_closed);
+        assert_eq!(
+            budget.is_bypassed(&seen, &operations, 0),
+            blocks_drains || has_expired || (is_closed && is_lagging),
+            "{flags:?}"
+        );
     }
 }

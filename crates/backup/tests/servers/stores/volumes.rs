@@ -64,6 +64,23 @@ fn a_full_volume_is_reported() {
     });
 }
 
+#[test]
+fn a_restore_to_a_full_volume_has_its_own_exit_code() {
+    isolated(async || {
+        let (broker, mut pod) = (broker().await, Pod::new("Volumes").await);
+        let create = format!(
+            "rivven-backup create --broker {} --output MY_URL",
+            broker.address
+        );
+        pod.shell(&create).await.unwrap();
+        pod.wrapper = failing("fsync,fdatasync,syncfs", "ENOSPC");
+        let restore =
+            "rivven-backup restore --source MY_URL --volume restored || echo exit code $?";
+        let printed = pod.shell(restore).await.unwrap();
+        assert!(printed.contains("exit code 7"), "{printed}");
+    });
+}
+
 /// Saves a small file to partition 0, and one of a MiB to partition 1.
 async fn save_two_files(archive: &Archive) {
     for (partition, size) in [(0, 10), (1, 1 << 20)] {

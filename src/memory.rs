@@ -54,8 +54,8 @@ pub(crate) struct State {
     pub stale_objects: Vec<IsStale>,
     pub backoff: Option<Box<ExponentialBackoff>>,
     pub failed_step: Option<Box<FailedStep>>,
-    /// The time since which every observation has failed.
-    pub unreadable_since: Option<Instant>,
+    /// The time since which each attempt of these reads has failed.
+    pub unreadable_since: BTreeMap<Reads, Instant>,
     /// It is being deleted with `--cascade=orphan`.
     pub is_orphaning: bool,
     /// The steps that block nothing, and that the API server has refused.
@@ -119,6 +119,15 @@ pub(crate) struct State {
     pub waiting: Option<Box<Waiting>>,
 }
 
+/// The reads for one object that fail and recover independently of each other.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Reads {
+    Observation,
+    BeforeStep,
+    Access,
+    Retention,
+}
+
 /// Returns true until a cache has received the next change of an object.
 pub(crate) type IsStale = Arc<dyn Fn() -> bool + Send + Sync>;
 
@@ -176,7 +185,15 @@ pub(crate) struct AccessSecret {
 }
 
 /// The current text of a watched key, or why there is none.
-pub(crate) type Followed = tokio::sync::watch::Receiver<Result<String, String>>;
+pub(crate) type Followed = tokio::sync::watch::Receiver<Result<String, NoText>>;
+
+#[derive(Clone)]
+pub(crate) enum NoText {
+    /// The key or its object does not exist, or the operator may not read it.
+    Unavailable(String),
+    /// A retry may succeed.
+    FailedRead(String),
+}
 
 /// The result of the last retention run.
 #[derive(Clone, Default)]

@@ -6,7 +6,7 @@ use rivven_broker_client::scram::Verifier;
 use serde::Deserialize;
 
 use crate::api::security::AuthSpec;
-use crate::k8s::followed::follow;
+use crate::k8s::followed::{follow, text_of};
 use crate::k8s::key::ObjectKey;
 use crate::k8s::secret::Texts;
 use crate::names;
@@ -109,7 +109,7 @@ async fn read_roles(ctx: &Context, cluster: ObjectKey<'_>, name: &str) -> Result
     let memory = &ctx.observer.memory;
     let running = memory.get(cluster.uid, |state| state.roles.clone());
     if let Some(running) = running.filter(|it| it.0 == name) {
-        return running.1.borrow().clone();
+        return text_of(&running.1, cluster.namespace, name);
     }
     let changes = ctx.access_inputs.clone();
     let owner = (cluster.namespace.to_owned(), cluster.name.to_owned());
@@ -118,7 +118,7 @@ async fn read_roles(ctx: &Context, cluster: ObjectKey<'_>, name: &str) -> Result
         changes.send(owner.clone());
     })
     .await;
-    let text = followed.borrow().clone();
+    let text = text_of(&followed, cluster.namespace, name);
     let running = Some(Box::new((name.to_owned(), followed)));
     memory.update(cluster.uid, |state| state.roles = running);
     text

@@ -20,11 +20,12 @@ use tracing::warn;
 
 use crate::api::RivvenCluster;
 use crate::k8s::changes::name_of;
+use crate::k8s::failed_read;
 use crate::k8s::key::ObjectKey;
 use crate::k8s::read_cache::MAX_AGE;
-use crate::memory::Access;
+use crate::memory::{Access, Reads};
 use crate::names;
-use crate::reconcile::{Context, Reconciled};
+use crate::reconcile::{Context, ReconcileError, Reconciled, unreadable};
 use crate::shared::access::state;
 use crate::shared::brokers::broker_pod;
 
@@ -51,13 +52,25 @@ pub(crate) async fn reconcile(
     let mut access = Access::clone(&before);
     access.problems.clear();
     access.lacks_file = false;
-    let requeue = Box::pin(deliver(&ctx, cluster, &mut access)).await;
-    let requeue = requeue.unwrap_or_else(|error| {
+    let (requeue, failure) =
+        failed_read::during(Box::pin(deliver(&ctx, cluster, &mut access))).await;
+    let mut requeue = requeue.unwrap_or_else(|error| {
         warn!(cluster = key.name, %error, "logins and access rules could not be written");
         access.problems.push(error);
         access.read_at = None;
         Some(RETRY)
     });
+    // Only the report waits for a retry. What could be read was written, because it may be a revocation.
+    if let Some(error) = failure {
+        if !unreadable::counts(&ctx, cluster, Reads::Access, &error) {
+            access.problems.clone_from(&before.problems);
+            access.lacks_file = before.lacks_file;
+        }
+        let retry = RETRY.max(ReconcileError::from(error).retry_after());
+        requeue = Some(requeue.map_or(retry, |it| it.min(retry)));
+    } else {
+        unreadable::forget(&ctx, cluster, Reads::Access);
+    }
     let has_changed = outcome(&access) != outcome(&before);
     state::remember(observer, key.uid, Arc::new(access));
     if has_changed {

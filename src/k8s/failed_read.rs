@@ -31,7 +31,7 @@ pub(super) fn record(error: &ObserveError) {
         asked: asked.clone(),
         source: Box::new(source),
     };
-    // Steps and the other controllers read too, and handle their failures themselves.
+    // Steps read too, and fail with the error.
     let _ = FIRST.try_with(|first| {
         first.borrow_mut().get_or_insert(copy);
     });

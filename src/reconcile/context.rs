@@ -62,7 +62,7 @@ pub enum ReconcileError {
 }
 
 impl ReconcileError {
-    pub(super) fn retry_after(&self) -> Duration {
+    pub(crate) fn retry_after(&self) -> Duration {
         match self {
             Self::Observe(ObserveError::Kubernetes { source, .. })
             | Self::Step(StepError::Kubernetes(source)) => retry_after(source),

@@ -11,7 +11,7 @@ mod retry;
 mod run;
 pub(crate) mod slots;
 mod steps;
-mod unreadable;
+pub(crate) mod unreadable;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -31,6 +31,7 @@ use crate::k8s::caches::known::{allows, recorded_users};
 use crate::k8s::caches::lists::Unconfirmed;
 use crate::k8s::key::identity;
 use crate::k8s::malformed::recorded_status;
+use crate::memory::Reads;
 use crate::process::metrics::Outcome;
 use crate::process::panics;
 pub(crate) use context::Reconciled;
@@ -120,11 +121,26 @@ async fn pass<K: Reconciler>(
             }
             Ok(None) => return Ok(Some(Action::await_change())),
             Err(Unconfirmed::Deferred(wait)) => return Ok(Some(Action::requeue(wait))),
-            Err(Unconfirmed::Failed(error)) => basis = Basis::FailedRead(error),
+            Err(Unconfirmed::Failed(error)) => {
+                if unreadable::waits_for_retry(
+                    ctx,
+                    &run.object,
+                    &observed,
+                    Reads::BeforeStep,
+                    &error,
+                ) {
+                    return Err(error.into());
+                }
+                basis = Basis::FailedRead(error);
+            }
         }
     }
     log_decision(ctx, &run.object, &basis, &decision);
     let backoff = retry.as_ref().and_then(|it| it.backoff);
+    // During a back-off nothing is read, which does not show that the reads work again.
+    if !matches!(basis, Basis::FailedRead(_)) && backoff.is_none() {
+        unreadable::forget(ctx, &run.object, Reads::BeforeStep);
+    }
 
     // The status comes first, so that users see what is about to happen.
     let is_transient = decision.is_transient() && !run.skipped_phase;

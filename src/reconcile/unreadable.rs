@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
+use kube::Resource;
 use rivven_fsm::status::{ConditionStatus, ConditionType, Reason};
 use serde_json::json;
 use tokio::time::Instant;
@@ -16,9 +17,47 @@ use crate::k8s::error::ObserveError;
 use crate::k8s::failed_read;
 use crate::k8s::key::identity;
 use crate::k8s::write::status::kubernetes_time;
+use crate::memory::Reads;
 
 /// A shorter failure, such as a restart of the API server, is not worth a write to every object.
 const PATIENCE: Duration = Duration::from_mins(1);
+
+/// Returns whether the failure is reported now. The minute begins with the first call since [`forget`].
+pub(crate) fn counts(
+    ctx: &Context,
+    object: &impl Resource,
+    reads: Reads,
+    error: &ObserveError,
+) -> bool {
+    let [.., uid] = identity(object.meta());
+    let since = ctx.observer.memory.update(uid, |state| {
+        *state
+            .unreadable_since
+            .entry(reads)
+            .or_insert_with(Instant::now)
+    });
+    error.is_forbidden() || since.elapsed() >= PATIENCE
+}
+
+/// Forgets the failures of reads that have succeeded, or that are no longer needed.
+pub(crate) fn forget(ctx: &Context, object: &impl Resource, reads: Reads) {
+    let [.., uid] = identity(object.meta());
+    ctx.observer
+        .memory
+        .get(uid, |state| state.unreadable_since.remove(&reads));
+}
+
+/// Returns whether the reconcile ends without a change, because the failure does not count yet and nothing is urgent.
+pub(super) fn waits_for_retry<K: Reconciler>(
+    ctx: &Context,
+    object: &K,
+    observed: &K::Observed,
+    reads: Reads,
+    error: &ObserveError,
+) -> bool {
+    let is_deleted = object.meta().deletion_timestamp.is_some();
+    !counts(ctx, object, reads, error) && !is_deleted && !K::is_urgent(observed)
+}
 
 /// Observes the object, and reports if that is impossible, because its last status would otherwise look current.
 /// The next decided status replaces that report.
@@ -27,9 +66,8 @@ pub(super) async fn observe<K: Reconciler>(run: &Run<'_, K>) -> Result<K::Observ
         Ok(observed) => return Ok(observed),
         Err(error) => error,
     };
-    let counts = error.is_forbidden() || has_failure_lasted(run.ctx, &run.object);
     // The stand-in of a malformed object lacks the conditions that must be kept.
-    if counts && !run.is_malformed {
+    if counts(run.ctx, &run.object, Reads::Observation, &error) && !run.is_malformed {
         Box::pin(report(run.ctx, &run.object, &error)).await;
     }
     Err(error)
@@ -43,28 +81,14 @@ pub(super) async fn observe_or_wait<K: Reconciler>(
 ) -> Result<K::Observed, ObserveError> {
     let (observed, failure) = failed_read::during(Box::pin(object.observe(ctx, pass))).await;
     let observed = observed?;
-    let Some(failure) = failure else {
-        let [.., uid] = identity(object.meta());
-        ctx.observer
-            .memory
-            .get(uid, |state| state.unreadable_since.take());
-        return Ok(observed);
-    };
-    let is_deleted = object.meta().deletion_timestamp.is_some();
-    if has_failure_lasted(ctx, object) || is_deleted || K::is_urgent(&observed) {
-        Ok(observed)
-    } else {
-        Err(failure)
+    match failure {
+        Some(error) if waits_for_retry(ctx, object, &observed, Reads::Observation, &error) => {
+            return Err(error);
+        }
+        Some(_) => {}
+        None => forget(ctx, object, Reads::Observation),
     }
-}
-
-/// The minute begins with the first call since an observation without a failed read.
-fn has_failure_lasted(ctx: &Context, object: &impl Reconciler) -> bool {
-    let [.., uid] = identity(object.meta());
-    let since = ctx.observer.memory.update(uid, |state| {
-        *state.unreadable_since.get_or_insert_with(Instant::now)
-    });
-    since.elapsed() >= PATIENCE
+    Ok(observed)
 }
 
 /// Writes only the condition `Reconciling`, once for each generation. Other kinds act on the rest of the status,

@@ -33,8 +33,9 @@ use crate::api::RivvenCluster;
 use crate::k8s::changes::name_of;
 use crate::k8s::key::ObjectKey;
 use crate::k8s::write::error::StepError;
+use crate::memory::Reads;
 use crate::memory::{Memory, SinkRisks};
-use crate::reconcile::{Context, Reconciled};
+use crate::reconcile::{Context, Reconciled, unreadable};
 use crate::shared::retention::hold;
 use crate::shared::sinks::Readers;
 
@@ -104,8 +105,16 @@ async fn enforce_if_due(
             warn!(cluster = cluster.name_any(), %error, "expired records could not be deleted");
             schedule.give_up();
         }
-        let failure = outcome.err().map(|error| error.to_string());
-        remember_retention(memory, uid, &target.rules, failure);
+        let is_reported = if let Err(Failure::Unread(error)) = &outcome {
+            unreadable::counts(ctx, cluster, Reads::Retention, error)
+        } else {
+            unreadable::forget(ctx, cluster, Reads::Retention);
+            true
+        };
+        if is_reported {
+            let failure = outcome.err().map(|error| error.to_string());
+            remember_retention(memory, uid, &target.rules, failure);
+        }
     }
     if let Some(holds) = schedule.holds() {
         remember_holds(ctx, cluster, holds.clone());

@@ -157,23 +157,49 @@ async fn few_topics_are_read_by_name_and_many_share_a_list() {
 
 #[tokio::test(start_paused = true)]
 async fn a_step_waits_for_its_live_read_and_the_status_says_what_cannot_be_read() {
-    let mut world: World = World::new(1);
-    let session = world.start(|_| {});
-    world.apply_and_settle(released()).await;
-    let before = pods(&world);
-    let lists = Matcher {
-        verb: Some(Verb::List),
-        ..Matcher::plural("persistentvolumeclaims")
+    for (code, failures) in [(500, 12), (403, 8)] {
+        let mut world: World = World::new(1);
+        let session = world.start(|_| {});
+        world.apply_and_settle(released()).await;
+        let (before, healthy) = (pods(&world), status(&world));
+        let lists = Matcher {
+            verb: Some(Verb::List),
+            ..Matcher::plural("persistentvolumeclaims")
+        };
+        (1..=failures).for_each(|nth| session.on(lists.clone(), nth, Fault::Answer(code)));
+        world.annotate("pods", "rivven-x-0", "rivven.io/restart", Some("true"));
+        if code == 403 {
+            world.pass(2).await;
+        } else {
+            world.pass(55).await;
+            assert_eq!(status(&world), healthy);
+            until_reason(&world, "StepFailed").await;
+        }
+        assert_message(
+            &status(&world),
+            "RestartPod failed: the operator must first read PersistentVolumeClaim",
+        );
+        assert_eq!(pods(&world), before);
+        world.pass(240).await;
+        restarted(&world, &before).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn retention_reports_a_failed_live_read_after_a_minute() {
+    let (world, session) = with_topics(1).await;
+    let reads = Matcher {
+        verb: Some(Verb::Get),
+        ..Matcher::plural("rivventopics")
     };
-    (1..=4).for_each(|nth| session.on(lists.clone(), nth, Fault::Answer(500)));
-    world.annotate("pods", "rivven-x-0", "rivven.io/restart", Some("true"));
-    until_reason(&world, "StepFailed").await;
-    assert_message(
-        &status(&world),
-        "RestartPod failed: the operator must first read PersistentVolumeClaim",
-    );
-    assert_eq!(pods(&world), before);
-    restarted(&world, &before).await;
+    (1..=100).for_each(|nth| session.on(reads.clone(), nth, Fault::Answer(500)));
+    add_expired_records(&world, 0..1);
+    let is_reported = || status(&world).to_string().contains("must first read");
+    until(&world, "a read", |_| reads_of_topics(&world).0 > 0).await;
+    world.pass(55).await;
+    assert!(!is_reported());
+    until(&world, "the report", |_| is_reported()).await;
+    assert_eq!(kept(&world, 0..1), 1);
 }
 
 #[cfg(feature = "long")]

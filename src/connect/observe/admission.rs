@@ -36,7 +36,7 @@ pub(super) async fn check(
     observed: &mut Observation,
 ) -> Result<Option<Checked>, ObserveError> {
     let connect = selected(scope, connect, selection);
-    let (kept, forbidden) = values(scope, &connect, selection, secrets).await?;
+    let (kept, unreadable) = values(scope, &connect, selection, secrets).await?;
     let is_requested = kept.is_empty() && selection.refusals.is_empty();
     let topics = &connection.topics;
     let matched = match matching::matched(scope.observer, &connect, topics, is_requested).await {
@@ -56,7 +56,7 @@ pub(super) async fn check(
     let mut outcome = checks.run(observed, topics, &connection.access).await;
     // The checks have taken such a Secret for a missing one.
     for (id, refusal) in &mut outcome.refused {
-        if let Some(why) = forbidden.get(id) {
+        if let Some(why) = unreadable.get(id) {
             *refusal = Cause::new(Reason::Unreadable, format!("configSecretRef: {why}"));
         }
     }
@@ -98,25 +98,25 @@ async fn values(
     secrets: &Secrets,
 ) -> Result<(Kept, BTreeMap<Connector, String>), ObserveError> {
     let (observer, namespace) = (scope.observer, ObjectKey::of(connect).namespace);
-    let (mut kept, mut forbidden) = (Kept::new(), BTreeMap::new());
+    let (mut kept, mut unreadable) = (Kept::new(), BTreeMap::new());
     for id in enabled_connectors(&connect.spec) {
         let name = Entry::of(&connect.spec, &id).and_then(Entry::secret);
         if selection.settings(&id) != Settings::Accepted {
-            let why = name.and_then(|it| secrets.forbidden.get(it));
-            forbidden.extend(why.map(|why| (id, why.clone())));
+            let why = name.and_then(|it| secrets.unreadable.get(it));
+            unreadable.extend(why.map(|why| (id, why.clone())));
             continue;
         }
         let mut values = scope.accepted.values(&id).map(Arc::new);
         // The Secret of a stopped worker is empty.
         if let (None, Some(name)) = (&values, name) {
             match secret_data(&observer.reader, &observer.limits, namespace, name).await {
-                Err(error) if error.is_forbidden() => {
-                    forbidden.insert(id.clone(), unreadable::describe(&error));
+                Err(error @ ObserveError::Kubernetes { .. }) => {
+                    unreadable.insert(id.clone(), unreadable::describe(&error));
                 }
                 read => values = read?,
             }
         }
         kept.insert(id, values);
     }
-    Ok((kept, forbidden))
+    Ok((kept, unreadable))
 }

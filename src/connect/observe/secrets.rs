@@ -32,8 +32,8 @@ use crate::observer::Limits;
 pub(super) struct Secrets {
     /// The content of each. `None` if it does not exist.
     pub data: BTreeMap<String, Option<Arc<SecretData>>>,
-    /// Why the operator may not read the others.
-    pub forbidden: BTreeMap<String, String>,
+    /// Why the operator cannot read the others.
+    pub unreadable: BTreeMap<String, String>,
     /// It is held for as long as large Secrets are.
     permit: Option<Permit>,
 }
@@ -117,9 +117,9 @@ pub(super) async fn connector_secrets(
     let (mut secrets, mut size) = (Secrets::default(), Size::default());
     for (name, connectors) in uses {
         let mut secret = match secret_data(reader, limits, namespace, name).await {
-            Err(error) if error.is_forbidden() => {
+            Err(error @ ObserveError::Kubernetes { .. }) => {
                 secrets
-                    .forbidden
+                    .unreadable
                     .insert(name.clone(), unreadable::describe(&error));
                 continue;
             }

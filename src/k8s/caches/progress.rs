@@ -312,6 +312,11 @@ impl Watch {
     }
 }
 
+/// Whether a retry of the watch would fail too.
+pub(crate) fn is_refused(error: &watcher::Error) -> bool {
+    refusal(error).is_some()
+}
+
 /// Returns how the API server has refused, with its message.
 fn refusal(error: &watcher::Error) -> Option<(Refusal, &str)> {
     use watcher::Error::{InitialListFailed, WatchError, WatchFailed, WatchStartFailed};

@@ -1,6 +1,7 @@
 //! The rules of topics, roles, and other namespaces.
 
 use rivven_broker_client::access::Right::{Read, Write};
+use rivven_sim::{Fault, Matcher, Verb};
 use rivven_test_broker::users::password_hash;
 use serde_json::json;
 
@@ -128,6 +129,33 @@ async fn roles_and_imported_users_change_without_a_restart_and_survive_a_typing_
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_failed_read_of_imported_users_is_reported_after_a_minute_and_delays_no_revocation() {
+    for code in [429, 403] {
+        let mut world = secured(&json!({})).await;
+        let file = json!({ "users": { "old": { "password_hash": password_hash("pw", 4096) } } });
+        world.secret("users", &[("users.yaml", &file.to_string())]);
+        world.apply(user("app", &json!({})));
+        changed(&world, auth(&json!({ "scramSecretName": "users" }))).await;
+        assert!(policy(&world).users.contains_key("app"));
+
+        let reads = Matcher {
+            verb: Some(Verb::Get),
+            name: Some("users".to_owned()),
+            ..Matcher::plural("secrets")
+        };
+        world.stop();
+        world.start(|it| (1..=500).for_each(|nth| it.on(reads.clone(), nth, Fault::Answer(code))));
+        world.delete(USERS, "app");
+        let is_reported = || status(&world).to_string().contains("last valid users.yaml");
+        world.pass(55).await;
+        assert_eq!(is_reported(), code == 403, "{:#}", status(&world));
+        assert!(accepts(&world, "old", "pw") && !policy(&world).users.contains_key("app"));
+        world.pass(70).await;
+        assert!(is_reported(), "{:#}", status(&world));
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_restarted_operator_writes_nothing_and_an_idle_one_reads_only_secrets() {
     let mut world = secured(&json!({})).await;
     roles(&world, "*", "consume");
@@ -144,7 +172,7 @@ async fn a_restarted_operator_writes_nothing_and_an_idle_one_reads_only_secrets(
     let others = || {
         world
             .log()
-            .only(|it| it.key.plural != "secrets" && it.verb != rivven_sim::Verb::Watch)
+            .only(|it| it.key.plural != "secrets" && it.verb != Verb::Watch)
             .lines()
     };
     let requests = others().len();

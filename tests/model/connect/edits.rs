@@ -398,6 +398,53 @@ async fn an_unreadable_secret_changes_no_worker_and_holds_back_no_stop() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_removed_connector_stops_once_a_failed_read_counts() {
+    let mut world = start().await;
+    fail_reads(&mut world, &["login"], 500).await;
+    world.change("RivvenConnect", "p", &json!({ "sinks": [] }));
+    world.pass(50).await;
+    assert_eq!(runs(&world), [ALL]);
+    world.pass(110).await;
+    assert_eq!(
+        runs(&world),
+        ["source/db,source/hook"],
+        "{:#}",
+        status(&world)
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn during_a_failed_read_an_added_table_stops_its_source_only_if_it_has_a_mask() {
+    for (added, stops) in [
+        (json!({ "table": "users" }), false),
+        (
+            json!({ "table": "users", "columnMasks": { "email": "*" } }),
+            true,
+        ),
+    ] {
+        let mut world = start().await;
+        let orders = json!({ "table": "orders" });
+        edit(&world, &with_source(0, &json!({ "tables": [orders] }))).await;
+        assert_eq!(runs(&world), [ALL]);
+        fail_reads(&mut world, &["login"], 500).await;
+        world.change(
+            "RivvenConnect",
+            "p",
+            &with_source(0, &json!({ "tables": [orders, added] })),
+        );
+        for seconds in [45, 120] {
+            world.pass(seconds).await;
+            assert_eq!(
+                runs(&world).concat().contains("source/db"),
+                !stops,
+                "{:#}",
+                status(&world)
+            );
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_worker_that_has_missed_an_accepted_mask_stops_while_it_cannot_get_it() {
     let mut world = start().await;
     world.stop();

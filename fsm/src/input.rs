@@ -4,7 +4,7 @@ use chrono::{DateTime, Utc};
 
 use crate::facts::Cluster;
 use crate::reason::{Cause, Reason};
-use crate::reconcile::CommonStep;
+use crate::reconcile::{CommonStep, Intent};
 use crate::status::{Finding, Ignored};
 
 /// Everything that a decision depends on. Each kind has an alias of this type, with a method `decision`.
@@ -57,5 +57,14 @@ impl Subject<'_> {
         let (step, error) = refusals.find(|(step, _)| steps.contains(step))?;
         let seen = format!("{} is refused: {error}", step.name());
         Some(Finding::note(Reason::StepFailed, seen))
+    }
+}
+
+impl<S> Intent<S> {
+    /// Adds the name of the object, and its ignored settings.
+    pub fn about(mut self, subject: &Subject<'_>) -> Self {
+        let (_, name) = subject.key;
+        self.name = (!name.is_empty()).then(|| name.to_owned());
+        self.with_ignored(&subject.ignored)
     }
 }

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use super::steps::CommonStep;
-use crate::input::Subject;
 use crate::phase::Phase;
 use crate::status::{Finding, Ignored, Planned, Reason};
 
@@ -63,13 +62,6 @@ impl<S> Intent<S> {
     pub const fn progressing(mut self, is_progressing: bool) -> Self {
         self.is_progressing = Some(is_progressing);
         self
-    }
-
-    /// Adds the name of the object, and its ignored settings.
-    pub fn about(mut self, subject: &Subject<'_>) -> Self {
-        let (_, name) = subject.key;
-        self.name = (!name.is_empty()).then(|| name.to_owned());
-        self.with_ignored(&subject.ignored)
     }
 
     /// Reports these settings as having no effect, unless the object is being deleted.

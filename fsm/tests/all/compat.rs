@@ -21,6 +21,7 @@ use crate::common::topics::a_topic;
 use crate::common::values::text;
 use crate::common::{self, now, phases, requested, standalone};
 use crate::sequences::connect::a_connect;
+use crate::sequences::pipeline::with_wider_pattern;
 use crate::sequences::workers::connector;
 use crate::state_space::{clusters, every_broker_state};
 
@@ -190,4 +191,14 @@ fn adding_a_worker_moves_connectors_only_to_the_new_worker() {
     assert_eq!(worker_of(&all[0], 0), None);
     let placed = place([(&all[0], false)], 5, &Runs::new(), false);
     assert!(placed.runs.into_keys().eq(worker_of(&all[0], 5)));
+}
+
+#[test]
+fn a_stale_config_map_counts_as_drifted_where_its_write_needs_offsets() {
+    for (brokers, expected) in [(1, Presence::Drifted), (3, Presence::Stale)] {
+        let mut view = with_wider_pattern(brokers);
+        view.observed.objects[0].1 = Presence::Stale;
+        view.starts.require_offsets(&mut view.observed);
+        assert_eq!(view.observed.objects[0].1, expected);
+    }
 }

@@ -23,7 +23,7 @@ mod edits;
 mod jobs;
 #[cfg(feature = "guard-switch")]
 mod necessity;
-mod pipeline;
+pub mod pipeline;
 mod restore;
 pub mod run;
 mod search;

@@ -307,7 +307,7 @@ impl World for Pipeline {
 }
 
 /// Returns what the operator observes when the sink of a running connect has got a wider pattern.
-fn with_wider_pattern(brokers: u32) -> View {
+pub fn with_wider_pattern(brokers: u32) -> View {
     let mut world = Run::<Pipeline>::after(&[SETTLE]).world;
     world.skips_validation = true;
     world.clusters[0] = ready_cluster(brokers);
@@ -345,9 +345,5 @@ fn the_time_of_a_group_advances_only_where_offsets_are_committed_first() {
             steps[usize::from(advances)..],
             [&Step::Apply(Object::ConfigMap)]
         );
-
-        #[allow(deprecated, reason = "older programs decide without the findings")]
-        starts.require_offsets(&mut observed);
-        assert_eq!(observed.objects[0].1 == Presence::Drifted, advances);
     }
 }

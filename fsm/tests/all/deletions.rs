@@ -12,7 +12,7 @@ use rivven_fsm::cluster::{
 };
 use rivven_fsm::reconcile::Decision;
 use rivven_fsm::retention::{Enforcement, Kept, Rules, Scope};
-use rivven_fsm::{Cause, Reason};
+use rivven_fsm::{Cause, Phase, Reason};
 
 use crate::common::decide::{next_during, subject};
 use crate::common::edit::{claim_mut, pod_mut, set_mut};
@@ -119,6 +119,24 @@ fn the_volume_of_a_failed_node_is_given_up() {
 }
 
 #[test]
+fn the_delay_for_a_failed_node_ends_at_the_announced_second() {
+    for (delay, has_ended) in [(61, false), (60, true)] {
+        let seen = single(State::Absent);
+        let mut operations = rebuilding();
+        operations.rebuild.on_node_loss = Some(Duration::from_secs(delay));
+        operations.rebuild.stage = Stage::Lost {
+            since: seen.seen_at - Duration::from_mins(1),
+        };
+        let node = operations.rebuild.failed_node.get_or_insert_default();
+        (node.is_dead, node.local_volume) = (true, Some(text()));
+        let begins = next_during(&seen, &operations, now())
+            .own_steps()
+            .any(|it| matches!(it, Step::RetainVolume { .. }));
+        assert_eq!(begins, has_ended, "{delay}");
+    }
+}
+
+#[test]
 fn a_rebuild_deletes_its_placeholder() {
     only_without(
         |[
@@ -161,6 +179,35 @@ fn a_restore_deletes_the_volume_of_an_earlier_attempt() {
         claim_mut(&mut seen, 0).deleting = is_deleting;
         steps_of(objects::plan(&seen)).iter().any(deletes_volume)
     });
+}
+
+#[test]
+fn a_start_deletes_a_stateful_set_that_has_another_storage_class() {
+    only_without(
+        |[
+            has_same_class,
+            has_replica,
+            has_pod,
+            has_started,
+            is_foreign,
+            is_deleting,
+        ]| {
+            let mut seen = single(stopped_unless(has_pod));
+            seen.recorded = Some(if has_started {
+                Phase::Provisioning
+            } else {
+                Phase::Pending
+            });
+            set_mut(&mut seen).replicas = has_replica.into();
+            set_mut(&mut seen).deleting = is_deleting;
+            claim_mut(&mut seen, 0).ours = !is_foreign;
+            let mut operations = Operations::default();
+            operations.provisioning.has_other_class = !has_same_class;
+            next_during(&seen, &operations, now())
+                .own_steps()
+                .any(|it| matches!(it, Step::DeleteStatefulSet { .. }))
+        },
+    );
 }
 
 #[test]

@@ -73,15 +73,17 @@ pub(super) fn count(tests: Run) -> Result<Tally> {
         .stderr(theirs)
         .spawn()?;
     let mut tally = Tally::default();
+    let mut follows_panic = false;
     for line in BufReader::new(output).lines() {
         let line = line?;
         println!("{line}");
-        if line.starts_with("Error: ")
-            || line.contains(" panicked at ")
-            || line.contains(" ... FAILED")
+        // The message of a panic is on the next line. Only that says which wait has timed out.
+        let is_panic = line.contains(" panicked at ");
+        if is_panic || follows_panic || line.starts_with("Error: ") || line.contains(" ... FAILED")
         {
             tally.failures.push(line.clone());
         }
+        follows_panic = is_panic;
         tally.took.extend(timing(&line));
         Progress::current().update(&format!("tests finished: {}", tally.took.len()));
         if let Some(result) = line.strip_prefix("test result: ") {
@@ -124,4 +126,22 @@ fn number_before(text: &str, word: &str) -> usize {
         .next()
         .and_then(|number| number.parse().ok())
         .unwrap_or(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::shell::program;
+
+    #[test]
+    fn the_summary_has_the_message_of_a_panic() {
+        let failure = [
+            "thread 'a' panicked at wait.rs:16:9:",
+            "timed out waiting for the broker",
+        ];
+        let result = "note: run with a backtrace\ntest result: FAILED. 0 passed; 1 failed";
+        let output = format!("{}\n{result}", failure.join("\n"));
+        let tally = count(program("sh").args(["-c", r#"echo "$0""#, &output])).unwrap();
+        assert_eq!(tally.failures, failure);
+    }
 }

@@ -15,6 +15,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::ops::Range;
 
 use anyhow::Result;
+use rivven_broker_client::{Class, Refused};
 use serde::{Deserialize, Serialize};
 
 use crate::broker::{Broker, Partition};
@@ -134,8 +135,10 @@ impl LastRecords {
         self.checked.keys().chain(unchecked).cloned().collect()
     }
 
-    /// Forgets the unused topics that have none of the `existing` partitions.
-    fn forget_deleted(&mut self, existing: &[Partition]) {
+    /// Forgets the unused topics that the broker no longer has. Returns whether there were any.
+    async fn forget_deleted(&mut self, broker: &mut Broker) -> Result<bool> {
+        let existing = broker.partitions_of(&self.unused).await?;
+        let count = self.unused.len();
         let is_absent = |topic: &String| existing.iter().all(|it| it.topic != *topic);
         for topic in self.unused.extract_if(.., is_absent) {
             tracing::info!(
@@ -146,6 +149,7 @@ impl LastRecords {
             self.foreign_offsets.retain(|it, _| it.topic != topic);
             self.deleted.insert(topic);
         }
+        Ok(self.unused.len() < count)
     }
 
     /// A measure of the memory that the next check frees.
@@ -178,8 +182,26 @@ impl LastRecords {
         broker: &mut Broker,
         check: Check,
     ) -> Result<Option<Partition>> {
+        loop {
+            let result = self.check_partitions(broker, check).await;
+            let lacks_records = match &result {
+                Ok(lost) => lost.is_some(),
+                Err(error) => Refused::is(error, Class::NotFound),
+            };
+            // The user can delete an unused topic between any two requests of a check. So deleted topics are
+            // looked for after the check has missed something, and not before it.
+            if !lacks_records || !self.forget_deleted(broker).await? {
+                return result;
+            }
+        }
+    }
+
+    async fn check_partitions(
+        &mut self,
+        broker: &mut Broker,
+        check: Check,
+    ) -> Result<Option<Partition>> {
         let existing = broker.partitions_of(&self.topics()).await?;
-        self.forget_deleted(&existing);
         let mut missing: HashSet<_> = self.unchecked.keys().cloned().collect();
         for (topic, last_records) in &self.checked {
             missing.extend(last_records.keys().map(|&index| Partition {

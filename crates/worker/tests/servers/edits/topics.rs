@@ -1,5 +1,8 @@
 //! Tables that have topics of their own, as they come and go.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use rivven_protocol::{Request, Response};
 use rivven_test_support::wait::eventually;
 use serde_json::{Value, json};
@@ -8,9 +11,11 @@ use super::Case;
 use crate::generated::{Database, Engine};
 use crate::support::broker::Broker;
 use crate::support::cdc::is_stale;
+use crate::support::relay::{Action, Relay, ask};
 use crate::support::worker::Worker;
 
 const LOSS: &str = "has lost records";
+const PARTITIONS: u32 = 2;
 
 #[tokio::test]
 async fn a_postgres_source_gives_each_table_a_topic_and_forgets_a_deleted_one() {
@@ -22,14 +27,33 @@ async fn a_mariadb_source_gives_each_table_a_topic_and_forgets_a_deleted_one() {
     cases!(Engine::Mariadb; invalid_name, unlisted, listed);
 }
 
+#[tokio::test]
+async fn a_source_forgets_a_topic_that_is_deleted_during_its_check() {
+    cases!(Engine::Mariadb; during_check);
+}
+
 impl Case<'_> {
-    fn start_routed(&self, pattern: &str, tables: &Value) -> Worker {
+    fn routed(&self, pattern: &str, tables: &Value) -> Value {
         let mut source = self.source(&json!({ "topic_routing": pattern, "tables": tables }));
         if self.is_postgres() {
             source["config"]["schemas"] = json!(["public"]);
         }
-        source["topic_config"] = json!({ "partitions": 2 });
-        Worker::source(self.broker, &source)
+        source["topic_config"] = json!({ "partitions": PARTITIONS });
+        source
+    }
+
+    fn start_routed(&self, pattern: &str, tables: &Value) -> Worker {
+        Worker::source(self.broker, &self.routed(pattern, tables))
+    }
+
+    /// Waits for the `truncate` in every partition, because a later one would create the deleted topic again.
+    async fn is_truncated(&self, topic: &str) {
+        eventually("a truncate in each partition", async || {
+            let events = self.broker.events(topic, 0).await.into_iter();
+            let truncates = events.filter(|it| it["event_type"] == "truncate");
+            truncates.count() == PARTITIONS as usize
+        })
+        .await;
     }
 
     async fn delete_topic(&self, name: &str) {
@@ -48,15 +72,10 @@ impl Case<'_> {
         if self.is_postgres() {
             is_stale(&worker, &self.stream("u"), "").await;
         } else {
-            self.has_in(&topic, "u", &[]).await;
+            self.is_truncated(&topic).await;
         }
         self.delete_topic(&topic).await;
-        eventually("the source to forget the topic", async || {
-            let log = worker.process.log();
-            assert!(!log.contains(LOSS), "the source reports a loss");
-            log.contains("forgets the topic")
-        })
-        .await;
+        forgets_topic(&worker).await;
 
         self.create("u").await;
         self.has_in(&topic, "u", &["private"]).await;
@@ -65,12 +84,58 @@ impl Case<'_> {
         };
         let metadata = self.broker.request(request).await;
         assert!(
-            matches!(metadata, Response::Metadata { partitions: 2, .. }),
+            matches!(
+                metadata,
+                Response::Metadata {
+                    partitions: PARTITIONS,
+                    ..
+                }
+            ),
             "{metadata:?}"
         );
         assert!(!worker.process.log().contains(LOSS));
         (worker, topic)
     }
+}
+
+async fn forgets_topic(worker: &Worker) {
+    eventually("the source to forget the topic", async || {
+        let log = worker.process.log();
+        assert!(!log.contains(LOSS), "the source reports a loss");
+        assert!(!log.contains("Topic not found"), "the source has failed");
+        log.contains("forgets the topic")
+    })
+    .await;
+}
+
+/// The relay deletes the topic after the source has listed its partitions, and before it reads them.
+async fn during_check(case: Case<'_>) {
+    case.create("u").await;
+    let (address, topic) = (case.broker.address, case.expand("cdc.@u"));
+    let is_dropped = Arc::new(AtomicBool::new(false));
+    let (is_due, name) = (is_dropped.clone(), topic.clone());
+    let relay = Relay::start(case.broker, move |request| {
+        let is_read = matches!(&request, Request::GetOffsetBounds { topic, .. } if *topic == name);
+        let deletes = is_read && is_due.swap(false, Ordering::Relaxed);
+        let deletion = Request::DeleteTopic { name: name.clone() };
+        async move {
+            if deletes {
+                ask(address, &deletion).await;
+            }
+            Action::Forward
+        }
+    })
+    .await;
+    let config = json!({
+        "broker": { "bootstrap_servers": [relay.address] },
+        "sources": { "in": case.routed("cdc.{table}", &json!([])) },
+    });
+    let worker = Worker::start(case.broker, config);
+    case.verify(&worker, 0).await;
+    case.sql("DROP TABLE @u").await;
+    case.is_truncated(&topic).await;
+    is_dropped.store(true, Ordering::Relaxed);
+    forgets_topic(&worker).await;
 }
 
 async fn unlisted(case: Case<'_>) {

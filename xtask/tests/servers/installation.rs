@@ -66,6 +66,19 @@ const MANIFESTS_FIRST: &str = r#"
     test "$(selects)" = .spec.clusterRef.name
 "#;
 
+/// Helm 4 ignores a `null` in a parent's values, so OpenShift would refuse any id that the chart sets by default.
+const AS_DEPENDENCY: &str = r#"
+    mkdir -p "$HOME/parent/charts"
+    cp -r "$chart" "$HOME/parent/charts/"
+    chart=$HOME/parent
+    echo '{apiVersion: v2, name: parent, version: 1.0.0, dependencies: [{name: rivven-operator, version: "*"}]}' >"$chart/Chart.yaml"
+    echo 'rivven-operator: {securityContext: {runAsUser: null, runAsGroup: null}}' >"$chart/values.yaml"
+    release install --namespace rivven-system --create-namespace
+    pod=$(kubectl get deployment rivven-operator --namespace rivven-system -o 'jsonpath={.spec.template.spec}')
+    grep -qF '"runAsNonRoot":true' <<<"$pod"
+    test -z "$(grep -oE 'runAsUser|runAsGroup|fsGroup' <<<"$pod")"
+"#;
+
 impl Helm {
     /// Runs commands, which must all succeed, against a new API server.
     fn run(&self, commands: &str) {
@@ -118,6 +131,11 @@ mod with_helm_4 {
     #[test]
     fn helm_4_installs_the_chart_after_the_crds() {
         HELM_4.run(CRDS_FIRST);
+    }
+
+    #[test]
+    fn as_a_dependency_the_chart_leaves_the_user_to_the_platform() {
+        HELM_4.run(AS_DEPENDENCY);
     }
 
     mod long {

@@ -89,8 +89,8 @@ async fn a_failed_rebuild_names_the_field_whose_change_starts_it_again() {
             ("RivvenBackup", "b", destination),
         ),
     ];
-    let world = protected("OnRequest").await;
     for (failure, advice, (kind, name, correction)) in sampled(failures) {
+        let world = protected("OnRequest").await;
         restores_end(&world.sim, failure);
         lose_volume(&world, 0);
         until_reason(&world, "VolumeLost").await;

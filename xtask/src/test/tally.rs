@@ -72,11 +72,26 @@ pub(super) fn count(tests: Run) -> Result<Tally> {
         .stdout(theirs.try_clone()?)
         .stderr(theirs)
         .spawn()?;
+    let lines = BufReader::new(output).lines();
+    let tally = read(lines.inspect(|line| {
+        if let Ok(line) = line {
+            println!("{line}");
+        }
+    }))?;
+    let status = child.wait()?;
+    // A test program that crashed printed no result line, so count the crash as a failure.
+    if !status.success() && tally.failed == 0 {
+        bail!("the tests could not be run: {status}");
+    }
+    Ok(tally)
+}
+
+/// Adds up the output of a test program.
+fn read(lines: impl Iterator<Item = std::io::Result<String>>) -> Result<Tally> {
     let mut tally = Tally::default();
     let mut follows_panic = false;
-    for line in BufReader::new(output).lines() {
+    for line in lines {
         let line = line?;
-        println!("{line}");
         // The message of a panic is on the next line. Only that says which wait has timed out.
         let is_panic = line.contains(" panicked at ");
         if is_panic || follows_panic || line.starts_with("Error: ") || line.contains(" ... FAILED")
@@ -99,11 +114,6 @@ pub(super) fn count(tests: Run) -> Result<Tally> {
         tally.failures.clear();
     }
     tally.failures.dedup();
-    let status = child.wait()?;
-    // A test program that crashed printed no result line, so count the crash as a failure.
-    if !status.success() && tally.failed == 0 {
-        bail!("the tests could not be run: {status}");
-    }
     Ok(tally)
 }
 
@@ -131,7 +141,6 @@ fn number_before(text: &str, word: &str) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::shell::program;
 
     #[test]
     fn the_summary_has_the_message_of_a_panic() {
@@ -141,7 +150,7 @@ mod tests {
         ];
         let result = "note: run with a backtrace\ntest result: FAILED. 0 passed; 1 failed";
         let output = format!("{}\n{result}", failure.join("\n"));
-        let tally = count(program("sh").args(["-c", r#"echo "$0""#, &output])).unwrap();
+        let tally = read(output.as_bytes().lines()).unwrap();
         assert_eq!(tally.failures, failure);
     }
 }

@@ -73,6 +73,7 @@ impl Case<'_> {
             is_stale(&worker, &self.stream("u"), "").await;
         } else {
             self.is_truncated(&topic).await;
+            self.has_in(&topic, "u", &[]).await;
         }
         self.delete_topic(&topic).await;
         forgets_topic(&worker).await;

@@ -250,7 +250,11 @@ mod long {
                 ),
             ),
         ] {
-            let pod = Pod::inspecting();
+            // Each side is idle while the other two are measured, which can take minutes.
+            let pod = Pod {
+                broker_settings: vec![("RIVVEN_IDLE_TIMEOUT_SECS", "3600")],
+                ..Pod::inspecting()
+            };
             let (proxy, broker) = pod.start_with_orders().await;
             let mut sides = [Vec::new(), Vec::new(), Vec::new()];
             for client in (1..).take(PRODUCERS) {

@@ -52,8 +52,11 @@ async fn the_broker_compacts_only_what_fits_and_never_beside_a_copy() {
     client.set_policy(TOPIC, "delete,Compact").await.unwrap();
     broker_gets(&pod, "compact,delete").await;
 
-    // These bytes would fit, but not as so many records.
-    client.publish(0, 10_000, 1).await.unwrap();
+    // These bytes would fit, but not as so many records. The broker syncs each record of a batch, so
+    // a single batch would time out on a busy machine.
+    for _ in 0..20 {
+        client.publish(0, 500, 1).await.unwrap();
+    }
     assert_withheld(&pod, &proxy, Cause::Memory).await;
     proxy.restart().await;
     let limited = assert_withheld(&pod, &proxy, Cause::Memory).await;
@@ -193,6 +196,8 @@ async fn compaction_is_reported_as_withheld_only_once_the_broker_has_been_told()
 }
 
 mod long {
+    use std::time::Instant;
+
     use futures::future::join_all;
     use rivven_core::Message;
     use rivven_test_support::process::Process;
@@ -229,6 +234,15 @@ mod long {
         volume
     }
 
+    /// Waits longer than other tests do, because the broker starts to compact only after a minute.
+    async fn compacted(broker: &Process) {
+        let deadline = Instant::now() + Duration::from_mins(10);
+        while !broker.log().contains("Log compaction completed") {
+            assert!(Instant::now() < deadline, "the broker did not compact");
+            tokio::time::sleep(Duration::from_millis(200)).await;
+        }
+    }
+
     /// Returns the limit that the proxy asks for, and the broker's peak.
     async fn measure(volume: &Volume) -> (u64, u64) {
         let pod = Pod::new(volume.path());
@@ -249,7 +263,7 @@ mod long {
             }
         };
         tokio::select! {
-            () = broker.logs("Log compaction completed") => {}
+            () = compacted(&broker) => {}
             () = watch => {}
         }
         (needed, peak)

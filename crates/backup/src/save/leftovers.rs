@@ -62,10 +62,11 @@ pub(crate) async fn delete(
             // Compaction explains single absent records, but neither a deleted topic nor the gap of a rebuild.
             let has_expired = first_unsaved < file.next.min(bounds.0)
                 && (!keeps_newest(config) || file.next <= bounds.0);
+            // A copy from before a rebuild ends within its gap. A later one only spans it.
             let mut gaps = history.iter().flat_map(|it| &it.gaps);
-            let is_in_gap = gaps.any(|gap| gap.start < file.next && file.from < gap.end);
+            let ends_in_gap = gaps.any(|gap| gap.start < file.next && file.next <= gap.end);
             if !has_expired
-                && !is_in_gap
+                && !ends_in_gap
                 && live::difference(broker, of, bounds, file.into(), true)
                     .await?
                     .is_none()

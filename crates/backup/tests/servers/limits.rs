@@ -234,3 +234,34 @@ async fn a_full_store_keeps_an_interrupted_copy_whose_records_the_broker_has_los
         assert_eq!(bucket.below("data/"), copies, "rebuilt: {is_rebuilt}");
     }
 }
+
+#[tokio::test]
+async fn a_full_store_deletes_an_outdated_copy_that_was_interrupted_after_a_rebuild() {
+    let ((site, bucket), first) = (Site::with_bucket().await, compacted(0).await);
+    site.create(&first, "").await;
+    let (_, rebuilt) = site.rebuild(first, "").await;
+    let after_gap = rebuilt["lost"][0]["to"].as_u64().unwrap();
+    let rebuilt_without = async |removed: u64| {
+        let offsets = (0..10).filter(|it| !(1..=removed).contains(it));
+        let records = offsets.chain([after_gap]).map(noise).collect();
+        let broker = Released::with(&[("orders", vec![records; 4])]).await;
+        broker.set_compacted("orders").await;
+        broker
+    };
+    bucket.set_rule(|asked, _| {
+        (asked.kind == "PUT" && asked.name.contains("orders/3/")).then_some((400, "Killed"))
+    });
+    site.try_create(&rebuilt_without(1).await, "")
+        .await
+        .fails(1, "Killed");
+
+    let used = |files: &Files| files.values().map(|it| it.0.len()).sum::<usize>();
+    let quota = bucket.edit(|files| used(files));
+    bucket.set_rule(move |asked, files| {
+        (asked.kind == "PUT" && used(files) + asked.body.len() > quota)
+            .then_some((403, "QuotaExceeded"))
+    });
+    let broker = rebuilt_without(5).await;
+    site.create(&broker, "--keep-last 9").await;
+    site.assert_restores(&broker).await;
+}

@@ -5,12 +5,14 @@
 //! depends only on the [`Request`] and on what is observed, which includes the [`Record`] on the cluster.
 
 mod decide;
+mod losses;
 mod observation;
 mod plan;
 mod request;
 mod step;
 
 pub use decide::next;
+pub use losses::Losses;
 pub use observation::{Backup, Claim, Holder, Observation, Presence, Volume};
 pub use plan::plan;
 pub use request::{Record, Request, time};

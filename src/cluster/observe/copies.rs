@@ -4,7 +4,7 @@ use chrono::{DateTime, Utc};
 use kube::{Resource, ResourceExt};
 use rivven_fsm::cluster::Observation;
 use rivven_fsm::cluster::canary::Canary;
-use rivven_fsm::recovery::Record;
+use rivven_fsm::recovery::{Losses, Record};
 
 use crate::annotations::{self, Annotation, Annotations, Json};
 use crate::api::{RivvenBackup, RivvenCluster};
@@ -68,9 +68,6 @@ pub(super) fn observe(
 }
 
 /// Returns the time up to which a journal has the records from before the loss.
-///
-/// The time that the backup has found is better than `lost_at`, which is too late if the empty broker restarted before
-/// the operator saw it. But until the backup has met that broker, its newest loss is an earlier one.
 fn saved_until(backup: &RivvenBackup, lost_at: DateTime<Utc>) -> Option<DateTime<Utc>> {
     let status = backup
         .spec
@@ -78,11 +75,12 @@ fn saved_until(backup: &RivvenBackup, lost_at: DateTime<Utc>) -> Option<DateTime
         .as_ref()
         .and(backup.status.as_ref())?;
     let saved = pod::time(status.recoverable_until.as_ref()?);
-    let connected = status.saving_since.as_ref().map(pod::time);
-    let has_met_broker = connected.max(Some(saved)) >= Some(lost_at);
-    let times = status.losses.iter().filter_map(|it| it.until.parse().ok());
-    let found = times.filter(|it| *it <= lost_at && has_met_broker).max();
-    Some(found.unwrap_or(lost_at))
+    let reported = status.losses.iter().filter_map(|it| it.until.parse().ok());
+    let mut losses = Losses::default();
+    losses.lost_at = Some(lost_at);
+    losses.reported = reported.collect();
+    losses.reached_at = status.saving_since.as_ref().map(pod::time).max(Some(saved));
+    losses.before_open_loss()
 }
 
 /// Returns false if the cluster got its records from a backup, or from a claim that existed before it.

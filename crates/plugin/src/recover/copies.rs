@@ -15,8 +15,8 @@ use serde_json::Value;
 
 use super::messages::{how_to_prepare, several_brokers};
 use super::observe::{
-    backups, before_open_loss, has_several_brokers, is_continuous, is_deleting, is_of_claim,
-    is_retained, loss_times, main_backup, text, time,
+    backups, has_several_brokers, is_continuous, is_deleting, is_of_claim, is_retained, losses,
+    main_backup, text, time,
 };
 use crate::annotations::{self, REBUILD, annotation, canary, is_protected};
 use crate::server::{Error, Server, name_of};
@@ -266,8 +266,8 @@ impl Copies<'_> {
                 how_to_prepare(self.cluster, Some(backup))
             )
         };
-        let losses = loss_times(self.cluster, backup);
-        let open = before_open_loss(self.cluster, backup);
+        let losses = losses(self.cluster, backup);
+        let (open, losses) = (losses.before_open_loss(), losses.times());
         let before_loss = |until: &DateTime<Utc>| Candidate {
             rank: if Some(*until) == open {
                 Rank::BeforeLoss

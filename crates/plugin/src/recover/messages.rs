@@ -5,7 +5,7 @@ use rivven_fsm::recovery::{Object, Obstacle, Record, Request, Step, time};
 use rivven_operator::names;
 use serde_json::Value;
 
-use super::observe::{View, before_open_loss, is_of_claim, text};
+use super::observe::{View, is_of_claim, losses, text};
 use crate::server::{condition, name_of};
 use crate::text::plain;
 
@@ -142,7 +142,7 @@ pub fn obstacle(view: &View<'_>, obstacle: &Obstacle) -> String {
         Obstacle::NeedsUntil => {
             let until = view
                 .backup()
-                .and_then(|it| before_open_loss(&view.cluster, it));
+                .and_then(|it| losses(&view.cluster, it).before_open_loss());
             let mut best = request.clone();
             best.until = Some(time(until.unwrap_or(Utc::now().trunc_subsecs(3))));
             format!(

@@ -8,7 +8,7 @@ use kube::Resource;
 use kube::api::ListParams;
 use rivven_fsm::Reason;
 use rivven_fsm::cluster::rebuild::NO_VOLUME;
-use rivven_fsm::recovery::{Backup, Claim, Holder, Observation, Presence, Request, Volume};
+use rivven_fsm::recovery::{Backup, Claim, Holder, Losses, Observation, Presence, Request, Volume};
 use rivven_fsm::status::Confirmation;
 use rivven_operator::api::RivvenBackup;
 use rivven_operator::names;
@@ -123,7 +123,7 @@ impl<'a> View<'a> {
             backup.owner = status["archiveOwner"]["uid"].as_str().map(str::to_owned);
             backup.is_foreign = status["archiveOwner"]["cluster"].is_string();
             backup.take_over = annotation(object, TAKE_OVER).map(str::to_owned);
-            backup.has_unconfirmed_loss = !loss_times(cluster, object).is_empty();
+            backup.has_unconfirmed_loss = !losses(cluster, object).times().is_empty();
             backup.saves = self.saves(object);
             backup
         });
@@ -214,37 +214,15 @@ pub fn main_backup<'a>(cluster: &Value, backups: &'a [Value]) -> Option<&'a Valu
         .find(|it| named.is_none_or(|name| name == name_of(it)))
 }
 
-/// The times up to which an archive has the records from before each unconfirmed loss, the newest first.
-pub fn loss_times(cluster: &Value, backup: &Value) -> Vec<DateTime<Utc>> {
-    let status = &backup["status"];
-    let reported = items(&status["losses"])
-        .iter()
-        .rev()
-        .filter_map(|it| time(&it["until"]));
-    // The cluster knows of a loss before the backup has met the empty broker.
-    let met = time(&status["savingSince"]).max(time(&status["recoverableUntil"]));
-    let is_news = |at: &DateTime<Utc>| met < Some(*at) || status["losses"].is_null();
-    let of_cluster = canary(cluster).lost_at.filter(is_news);
-    of_cluster.into_iter().chain(reported).collect()
-}
-
-/// Returns the one of these times that has the most complete state. `None`: the newest state is the most complete.
-///
-/// A recovery ends a loss, although that waits for its confirmation. The last state before such a loss may be that of
-/// the empty broker which the recovery has replaced.
-pub fn before_open_loss(cluster: &Value, backup: &Value) -> Option<DateTime<Utc>> {
-    let times = loss_times(cluster, backup);
-    if let Some(lost_at) = canary(cluster).lost_at {
-        // A later loss has cost only what the empty broker had received.
-        return times
-            .iter()
-            .find(|it| **it <= lost_at)
-            .or(times.last())
-            .copied();
-    }
-    let is_on_recovered_volume = annotation(cluster, Confirmation::RESTORED).is_some();
-    let newest = times.first().copied();
-    newest.filter(|it| !is_on_recovered_volume && Some(*it) > rebuilt_at(cluster))
+pub fn losses(cluster: &Value, backup: &Value) -> Losses {
+    let (status, mut losses) = (&backup["status"], Losses::default());
+    let reported = items(&status["losses"]).iter();
+    losses.reported = reported.filter_map(|it| time(&it["until"])).collect();
+    losses.reached_at = time(&status["savingSince"]).max(time(&status["recoverableUntil"]));
+    losses.lost_at = canary(cluster).lost_at;
+    losses.rebuilt_at = rebuilt_at(cluster);
+    losses.is_on_recovered_volume = annotation(cluster, Confirmation::RESTORED).is_some();
+    losses
 }
 
 /// Whether a volume has, or last had, a claim with the name of the broker's.

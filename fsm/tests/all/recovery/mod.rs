@@ -2,6 +2,7 @@
 //! be run again for another copy.
 
 mod advice;
+mod losses;
 mod world;
 
 use std::collections::HashSet;

@@ -184,10 +184,7 @@ impl<'a> Case<'a> {
 
     /// The records of a table, sorted as the manual describes.
     pub(super) async fn sorted(&self, table: &str) -> Vec<Value> {
-        let mut events = self.events(table).await;
-        events.sort_by_cached_key(place);
-        events.dedup_by_key(|event| place(event));
-        events
+        in_order(self.events(table).await)
     }
 
     /// The first letter of each record's type, in upper case for those of a copy.
@@ -286,13 +283,19 @@ pub(super) fn place(event: &Value) -> (String, u64) {
     )
 }
 
+pub(super) fn in_order(mut events: Vec<Value>) -> Vec<Value> {
+    events.sort_by_cached_key(place);
+    events.dedup_by_key(|event| place(event));
+    events
+}
+
 /// A missing column is the same as NULL.
 fn text(row: &Map<String, Value>) -> String {
     let fields: BTreeMap<_, _> = row.iter().filter(|(_, value)| !value.is_null()).collect();
     json!(fields).to_string()
 }
 
-fn replay(events: &[Value]) -> Vec<String> {
+pub(super) fn replay(events: &[Value]) -> Vec<String> {
     let (mut keyed, mut others) = (BTreeMap::<&str, Map<String, Value>>::new(), Vec::new());
     for event in events {
         let data = &event["data"];

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::case::{Case, TABLE, flavors, place};
+use super::case::{Case, TABLE, flavors, in_order, place, replay};
 use crate::support::backup::Archive;
 use crate::support::broker::Broker;
 use crate::support::mysql::{Flavor, Mysql, replicate, replicated};
@@ -112,6 +112,8 @@ async fn a_rebuild_to_a_time_before_a_failover_copies_the_tables_again() {
     let mut worker = case.capture("INSERT INTO t VALUES (2)").await;
     case.assert_equal(&worker, "t").await;
     assert_eq!(case.history("t").await, "Ii");
+    let mut read = case.sorted("t").await;
+    let Case { name, config, .. } = case;
 
     worker.process.kill();
     archive.rebuild(&mut broker).await;
@@ -120,6 +122,15 @@ async fn a_rebuild_to_a_time_before_a_failover_copies_the_tables_again() {
         .process
         .logs("rebuilt.t is copied again, because the broker has lost records")
         .await;
+    let case = Case {
+        broker: &broker,
+        server: &new,
+        name,
+        config,
+    };
+    case.assert_equal(&worker, "t").await;
+    read.extend(case.sorted("t").await);
+    assert_eq!(replay(&in_order(read)), [r#"{"v":"1"}"#, r#"{"v":"2"}"#]);
 }
 
 #[tokio::test]

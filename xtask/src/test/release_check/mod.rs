@@ -28,7 +28,8 @@ impl Check {
             let parts = suite.parts().into_iter();
             parts.map(move |part| (Some(suite), part))
         });
-        let all = of_suites.chain([(None, API)]);
+        // The API comes first, because a fix for it changes the code that the suites test.
+        let all = [(None, API)].into_iter().chain(of_suites);
         all.map(|(suite, part)| Self { suite, part }).collect()
     }
 

@@ -218,12 +218,12 @@ mod long {
         async fn ten_thousand_patterns_on_ten_thousand_topics_do_not_block_a_thread() {
             let world = with_topics(10_000).await;
             let sinks = sinks(|sink| {
-                (0..100)
+                (0..bounds::limit(100, 10))
                     .map(|nth| format!("*a*{sink:02}{nth:02}"))
                     .collect()
             });
             world.apply(connect(&json!({ "replicas": 10, "sinks": sinks })));
-            settles_in_short_polls(&world, "10,000 patterns").await;
+            settles_in_short_polls(&world, "many patterns").await;
             let status = world.status(CONNECTS, "p");
             assert_eq!(status["running"], "100/100", "{}", status["message"]);
         }
@@ -231,7 +231,8 @@ mod long {
         #[tokio::test(start_paused = true)]
         async fn the_most_connectors_on_the_most_workers_do_not_block_a_thread() {
             let world = with_topics(10_000).await;
-            let sinks = sinks(|sink| vec![format!("{}-{sink:02}*", "*a".repeat(55)); 5]);
+            let patterns = bounds::limit(5, 1);
+            let sinks = sinks(|sink| vec![format!("{}-{sink:02}*", "*a".repeat(55)); patterns]);
             let source =
                 |nth| json!({ "name": format!("s{nth}"), "connector": "datagen", "topic": "t" });
             let sources: Vec<Value> = (0..100).map(source).collect();

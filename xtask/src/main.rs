@@ -85,6 +85,9 @@ enum Task {
         #[arg(long)]
         show: bool,
     },
+    /// Compiles the tools that the long suites on Kubernetes need. `check-release` calls this.
+    #[command(hide = true)]
+    LongTools,
     /// Checks the dependencies for security advisories. It needs the internet.
     Advisories,
     /// Checks that the published libraries still offer the API of the last release. It needs a full clone.
@@ -257,6 +260,7 @@ fn run(task: Task) -> Result<()> {
         }
         Task::CheckRelease { show: true, .. } => test::release_check::show(),
         Task::CheckRelease { again, .. } => test::release_check::run(again),
+        Task::LongTools => tools::for_long_suites(),
         Task::Guards { name } => guards::run(name.as_deref()),
         Task::Mutants { sample, size, only } => mutants::run(sample, size, &only),
         Task::E2e { names, release } => {

@@ -169,6 +169,13 @@ pub(crate) fn network_policies() -> Result<()> {
     go(&bin, LOCAL, name, what, "-s -w", &[format!("./{name}")]).map(drop)
 }
 
+/// Compiles the tools that the long suites on Kubernetes need, which takes many minutes the first time.
+pub(crate) fn for_long_suites() -> Result<()> {
+    cert_manager()?;
+    network_policies()?;
+    minimum_api_server().map(drop)
+}
+
 /// The API server of the oldest Kubernetes that is supported, and etcd.
 pub(crate) fn oldest() -> Result<(PathBuf, PathBuf)> {
     let bin = paths::bin()?;

@@ -10,7 +10,9 @@ use anyhow::{Result, ensure};
 use self::results::{Outcome, Results};
 use super::tally::{ONE, Part};
 use super::{Depth, Suite, command_of, optional, programs, run_part};
+use crate::background::Background;
 use crate::history::git;
+use crate::shell::program;
 use crate::{api, checkout, last_release, paths};
 
 const API: Part = ("Rust API", || api::check().map(|()| ONE));
@@ -48,6 +50,13 @@ impl Check {
         }
     }
 
+    fn needs_long_tools(&self) -> bool {
+        matches!(
+            self.suite,
+            Some(Suite::Cluster | Suite::Serial | Suite::Nodes | Suite::Soak)
+        )
+    }
+
     fn is_due(&self, results: &Results) -> bool {
         self.exemption().is_none() && !results.get(&self.name()).is_some_and(Outcome::has_passed)
     }
@@ -81,8 +90,13 @@ pub(crate) fn run(again: bool) -> Result<()> {
     }
     let mut due = Check::all();
     due.retain(|check| check.is_due(&results));
+    let mut long_tools = build_long_tools(&due)?;
     build(&due)?;
     for check in due {
+        // Otherwise the suite would build the same tool into the same file.
+        if check.needs_long_tools() {
+            std::mem::replace(&mut long_tools, Background::DONE).finish()?;
+        }
         let outcome = check.run(commit.clone())?;
         // Each part builds what has changed, so its result would be that of other code.
         ensure!(
@@ -110,6 +124,15 @@ fn build(due: &[Check]) -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// Uses the minutes in which the earlier suites only wait for a broker.
+fn build_long_tools(due: &[Check]) -> Result<Background> {
+    if !due.iter().any(Check::needs_long_tools) {
+        return Ok(Background::DONE);
+    }
+    let build = program(std::env::current_exe()?).arg("long-tools");
+    Background::start("building the tools for Kubernetes".to_owned(), &build)
 }
 
 /// Returns the commit that a result belongs to.

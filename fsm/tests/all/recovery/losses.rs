@@ -17,7 +17,9 @@ fn losses(lost_at: Option<i64>, reported: &[i64], reached_at: i64) -> Losses {
 
 #[test]
 fn an_empty_broker_is_offered_the_last_state_before_its_loss() {
-    let cases: [(&str, &[i64], i64, &[i64], i64); 6] = [
+    // What it shows, the reported losses, when the backup reached a broker, the offered times, and the best one.
+    type Case = (&'static str, &'static [i64], i64, &'static [i64], i64);
+    let cases: [Case; 6] = [
         ("the backup reports nothing", &[], 60, &[50], 50),
         ("it knows only an earlier loss", &[10], 49, &[50, 10], 50),
         ("it knows a better time", &[10, 40], 50, &[40, 10], 40),

@@ -14,7 +14,7 @@ type Offsets = HashMap<(String, u32), Vec<Range<u64>>>;
 #[derive(Default)]
 pub(crate) struct Skipped {
     gaps: Offsets,
-    /// The offsets of the damaged files that they passed, and these files.
+    /// The other offsets that they could not restore, and the damaged files that they passed.
     passed: Offsets,
     paths: BTreeSet<String>,
 }

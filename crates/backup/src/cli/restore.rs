@@ -159,7 +159,8 @@ impl Run<'_> {
 
     async fn missed(&self, source: &Restorable) -> Result<Option<Summary>> {
         let restored = |topic: &str| self.args.choice.has(topic);
-        missed::of_restore(&self.archive, source, restored).await
+        let lacks = missed::of_restore(&self.archive, source, restored).await?;
+        Ok(lacks.summary)
     }
 
     async fn write_volume(&self, folder: &Path) -> Result<()> {

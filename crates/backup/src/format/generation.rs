@@ -26,21 +26,22 @@ pub(crate) struct Generation {
     pub abandoned: BTreeSet<u32>,
     /// By topic and partition. They tell the rebuilt volume from the one that it replaces.
     pub gaps: BTreeMap<String, BTreeMap<u32, Gap>>,
-    /// The damaged files that a person gave up, and that the rebuilt volume therefore lacks.
+    /// What the rebuilt volume lacks before its gaps, and the rebuild has reported.
     #[serde(default, skip_serializing_if = "Passed::is_empty")]
     pub passed: Passed,
 }
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Passed {
+    /// The damaged files that a person gave up.
     pub paths: BTreeSet<String>,
-    /// Each with its topic and partition.
+    /// Their offsets, and those that no file has. Each with its topic and partition.
     pub offsets: Vec<(String, u32, Range<u64>)>,
 }
 
 impl Passed {
     fn is_empty(&self) -> bool {
-        self.paths.is_empty()
+        self.paths.is_empty() && self.offsets.is_empty()
     }
 
     pub fn contains(&self, of: (&str, u32), offset: u64) -> bool {

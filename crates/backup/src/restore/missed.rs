@@ -10,13 +10,20 @@ use crate::archive::missed::{Findings, Missed, Summary, without_gaps};
 use crate::format::point::rfc3339;
 use crate::state::Restorable;
 
+pub(crate) struct Lacks {
+    /// The offsets that no file has.
+    pub unsaved: Vec<Missed>,
+    /// Also covers the damaged files that the restore passes. `None`: nothing is missing.
+    pub summary: Option<Summary>,
+}
+
 /// What the `restored` topics of a state lack. A confirmed finding counts only if the restore would
 /// otherwise have its records.
 pub(crate) async fn of_restore(
     archive: &Archive,
     Restorable { state, passed, .. }: &Restorable,
     restored: impl Fn(&str) -> bool,
-) -> Result<Option<Summary>> {
+) -> Result<Lacks> {
     let mut by_partition = BTreeMap::<_, Vec<Missed>>::new();
     let mut add = |missed: Missed| {
         let of = (missed.topic.clone(), missed.partition);
@@ -74,8 +81,8 @@ pub(crate) async fn of_restore(
         }
     });
     each.await?;
-    let mut all: Vec<_> = by_partition.into_values().flatten().collect();
-    all.extend_from_slice(&passed.missed);
+    let unsaved: Vec<_> = by_partition.into_values().flatten().collect();
+    let all = [&unsaved[..], &passed.missed].concat();
     let mut summary = Summary::of(&all);
     if let Some(wanted) = state.wanted.filter(|_| !incomplete.is_empty()) {
         let times: Vec<_> = state
@@ -93,7 +100,8 @@ pub(crate) async fn of_restore(
         };
         summary.offsets += &nearest;
     }
-    Ok((!all.is_empty()).then_some(summary))
+    let summary = (!all.is_empty()).then_some(summary);
+    Ok(Lacks { unsaved, summary })
 }
 
 /// Adds offsets to a sorted list, and joins those that touch.

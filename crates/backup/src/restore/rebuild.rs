@@ -20,7 +20,7 @@ use crate::archive::damage::{Mark, Marks};
 use crate::archive::generations::Generations;
 use crate::archive::journal::{self, Change};
 use crate::archive::manifest::{Manifest, Notes};
-use crate::archive::missed::Summary;
+use crate::archive::missed::{Missed, Summary};
 use crate::archive::owner::Identity;
 use crate::archive::upload::{Draft, Encoding, FILE, Uploads};
 use crate::archive::{Archive, BYTES_AHEAD, Stored, ahead, intact};
@@ -128,7 +128,7 @@ pub(crate) async fn rebuild(
     let is_read = |topic: &str| choice.has(topic) || moment != Moment::Newest;
     attempt.pass_damage(&mut source, is_read).await?;
     let (point, until) = (source.name.clone(), source.state.complete_until(choice));
-    let missed = missed::of_restore(archive, &source, |topic| choice.has(topic)).await?;
+    let lacks = missed::of_restore(archive, &source, |topic| choice.has(topic)).await?;
     let backup = identity
         .backup_name
         .clone()
@@ -146,7 +146,7 @@ pub(crate) async fn rebuild(
         let gaps = generation.gaps.entry(lost.topic.clone()).or_default();
         gaps.insert(lost.partition, gap);
     }
-    generation.passed = passed(&source);
+    generation.passed = passed(&source, &lacks.unsaved);
     Generations::begin(archive, &generation).await?;
     // The backups of the new broker must not build on these files.
     for path in &source.passed.paths {
@@ -178,7 +178,7 @@ pub(crate) async fn rebuild(
         records: chosen.records(),
         until: rfc3339(until),
         lost,
-        missed,
+        missed: lacks.summary,
         left_out: left_out(&source.state, &chosen),
     };
     volume.write(&source, &chosen, &request, &rebuilt).await?;
@@ -187,8 +187,15 @@ pub(crate) async fn rebuild(
 
 const CHANGED: &str = "another run changed the archive during the rebuild: run it again";
 
-fn passed(source: &Restorable) -> Passed {
-    let missed = source.passed.missed.iter().cloned();
+/// The holes of the new volume. Its backups would otherwise report them again, as a loss of the broker.
+fn passed(source: &Restorable, unsaved: &[Missed]) -> Passed {
+    let is_counted = |missed: &&Missed| {
+        let history = source.state.partition(missed.of());
+        history.is_some_and(|it| it.start < missed.offsets.end)
+            && !source.state.is_compacted(&missed.topic)
+    };
+    let unsaved = unsaved.iter().filter(is_counted);
+    let missed = source.passed.missed.iter().chain(unsaved).cloned();
     Passed {
         paths: source.passed.paths.clone(),
         offsets: missed

@@ -82,6 +82,33 @@ async fn a_follower_reports_what_expired_while_it_was_away() {
 }
 
 #[tokio::test]
+async fn what_a_rebuilt_volume_lacks_is_counted_once_and_only_until_it_is_confirmed() {
+    for is_followed in [false, true] {
+        let (site, broker) = (Site::new(), shop().await);
+        site.create(&broker, "").await;
+        publish(&broker, "orders", 7).await;
+        let between = until_now().await;
+        broker.expire("orders", 8).await;
+        if is_followed {
+            let follower = site.follow(&broker.address, 1).await;
+            follower.has_saved().await;
+            follower.stop().await;
+        } else {
+            site.create(&broker, "").await;
+        }
+
+        // The new volume has the offsets 0 to 2, 8 and 9.
+        let (broker, rebuilt) = site.rebuild(broker, &between).await;
+        assert_eq!(rebuilt["missed"]["records"], 5, "{rebuilt}");
+        let found = site.create(&broker, "").await;
+        assert_eq!(found["gaps"], 5, "{found}");
+        let confirm = format!("--confirm-loss {}", id(&found));
+        assert_eq!(site.create(&broker, &confirm).await["gaps"], 0);
+        site.assert_restores(&broker).await;
+    }
+}
+
+#[tokio::test]
 async fn saved_records_markers_and_newly_selected_topics_are_no_gap() {
     let (site, broker) = (Site::new(), shop().await);
     site.create(&broker, "--topics orders").await;

@@ -1,10 +1,10 @@
 //! The state of an archive that is offered after a loss. Times are seconds.
 
-use chrono::{DateTime, Utc};
+use chrono::{DateTime, Duration, Utc};
 use rivven_fsm::recovery::Losses;
 
 fn at(seconds: i64) -> DateTime<Utc> {
-    DateTime::from_timestamp(seconds, 0).unwrap()
+    DateTime::UNIX_EPOCH + Duration::seconds(seconds)
 }
 
 fn losses(lost_at: Option<i64>, reported: &[i64], reached_at: i64) -> Losses {

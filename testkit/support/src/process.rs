@@ -5,8 +5,9 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU16, Ordering};
 
+use rustix::io::retry_on_intr;
 pub use rustix::process::Signal;
-use rustix::process::{Pid, kill_process};
+use rustix::process::{Pid, WaitId, WaitIdOptions, kill_process, waitid};
 use tempfile::{NamedTempFile, TempDir};
 
 use crate::wait::{eventually, until};
@@ -107,9 +108,14 @@ impl Process {
         Pid::from_child(&self.child)
     }
 
-    /// Sends a signal.
+    /// Sends a signal. After `SIGSTOP`, it waits until all threads have stopped.
     pub fn signal(&self, signal: Signal) {
         kill_process(self.pid(), signal).unwrap();
+        // Until one thread is scheduled and takes the signal, the others still answer requests.
+        if signal == Signal::STOP {
+            let until = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
+            retry_on_intr(|| waitid(WaitId::Pid(self.pid()), until)).unwrap();
+        }
     }
 
     /// Waits for the program to exit. Returns `None` if a signal has ended it.

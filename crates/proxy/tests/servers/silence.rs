@@ -15,7 +15,7 @@ mod long {
 
     use crate::support::access::assert_contains;
     use crate::support::client::{Client, tcp};
-    use crate::support::pod::{Pod, freeze};
+    use crate::support::pod::Pod;
 
     const DEFAULT_HOLD: Duration = Duration::from_secs(25);
 
@@ -90,7 +90,7 @@ mod long {
             tokio::join!(tcp(1, local), tcp(1, local), tcp(1, local));
         assert!(reader.ping().await && small.ping().await && large.ping().await);
         reader.submit(&long_poll()).await;
-        freeze(&broker.process).await;
+        broker.process.signal(Signal::STOP);
         small.submit(&publish("orders", 0, "x")).await;
         // This record closes the proxy's receive window.
         large.submit(&publish("orders", 0, vec![0; 9 << 20])).await;

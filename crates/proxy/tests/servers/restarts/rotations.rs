@@ -11,7 +11,7 @@ use tokio::net::TcpStream;
 use super::{Fault, Setup};
 use crate::support::access::{assert_contains, policy};
 use crate::support::client::{Client, tcp};
-use crate::support::pod::{Pod, freeze};
+use crate::support::pod::Pod;
 
 /// Sends the requests behind a login step, which the proxy refuses without the broker. So on return the
 /// proxy has begun the first of them.
@@ -87,7 +87,7 @@ async fn a_deleted_user_gets_the_answer_to_a_running_write_and_nothing_else() {
         let mut writer = setup.pod.as_user("rivven:operator").await;
         let mut reader = setup.pod.as_user("rivven:operator").await;
         assert!(writer.ping().await && reader.ping().await);
-        freeze(&setup.broker.process).await;
+        setup.broker.process.signal(Signal::STOP);
         begin(
             &mut writer,
             &["running", "later"].map(|it| publish("orders", 0, it)),

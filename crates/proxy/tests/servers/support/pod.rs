@@ -192,14 +192,3 @@ pub(crate) async fn assert_serves(pod: &Pod, secret: &Secret) {
         );
     }
 }
-
-/// Stops a process until `SIGCONT`. Its threads go on until one of them has taken the signal.
-pub(crate) async fn freeze(process: &Process) {
-    process.signal(Signal::STOP);
-    eventually("the stop", async || {
-        fs::read_to_string(process.proc("status"))
-            .unwrap()
-            .contains("(stopped)")
-    })
-    .await;
-}

@@ -194,7 +194,14 @@ fn passed(source: &Restorable, unsaved: &[Missed]) -> Passed {
         history.is_some_and(|it| it.start < missed.offsets.end)
             && !source.state.is_compacted(&missed.topic)
     };
+    // After a loss, the offsets of an unconfirmed gap can have new records. The next backup looks for the
+    // last record to detect a loss, so that one must never count as a hole.
+    let has_last_record = |missed: &Missed| {
+        let last = source.state.partition(missed.of()).and_then(|it| it.last);
+        last.is_some_and(|last| missed.offsets.contains(&last.offset))
+    };
     let unsaved = unsaved.iter().filter(is_counted);
+    let unsaved = unsaved.filter(|missed| !has_last_record(missed));
     let missed = source.passed.missed.iter().chain(unsaved).cloned();
     Passed {
         paths: source.passed.paths.clone(),

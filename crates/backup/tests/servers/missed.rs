@@ -5,9 +5,11 @@ use std::fs;
 use rivven_test_support::wire::append_in_transaction;
 use serde_json::Value;
 
+use crate::broker::Released;
 use crate::cli::lacks;
 use crate::cli::{Site, publish, shop, until_now};
 use crate::continuous::followed_shop;
+use crate::made::{orders, records};
 
 fn id(result: &Value) -> &str {
     result["missed"]["id"].as_str().unwrap()
@@ -106,6 +108,32 @@ async fn what_a_rebuilt_volume_lacks_is_counted_once_and_only_until_it_is_confir
         assert_eq!(site.create(&broker, &confirm).await["gaps"], 0);
         site.assert_restores(&broker).await;
     }
+}
+
+#[tokio::test]
+async fn a_gap_from_before_a_loss_does_not_excuse_a_new_record_at_its_offsets() {
+    let (site, broker) = (Site::new(), Released::with(&orders(records(0..3))).await);
+    site.create(&broker, "").await;
+    publish(&broker, "orders", 7).await;
+    broker.expire("orders", 8).await;
+    assert_eq!(site.create(&broker, "").await["gaps"], 5);
+
+    // An emptied volume uses the offsets of that gap again. Nobody confirms the gap.
+    let broker = Released::with(&orders(records(0..6))).await;
+    let emptied = site.create(&broker, "").await;
+    let confirm = format!(
+        "--confirm-loss {}",
+        emptied["protected"][0].as_str().unwrap()
+    );
+    assert!(site.create(&broker, &confirm).await["protected"].is_null());
+    let (broker, rebuilt) = site.rebuild(broker, "").await;
+    assert!(site.create(&broker, "").await["protected"].is_null());
+
+    let behind_gap = rebuilt["lost"][0]["to"].as_u64().unwrap();
+    let without_last = records((0..5).chain([behind_gap]));
+    let broker = Released::with(&orders(without_last)).await;
+    let found = site.create(&broker, "").await;
+    assert!(found["protected"].is_array(), "{found}");
 }
 
 #[tokio::test]

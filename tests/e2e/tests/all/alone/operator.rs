@@ -66,7 +66,7 @@ mod long {
             operator::ensure(&[]).await?;
             let place = Place::alone("quick").await?;
             let (mut with, mut alone) = (Vec::new(), Vec::new());
-            for round in 0..5 {
+            for round in 0..bounds::limit(5, 3) {
                 let name = format!("r{round}");
                 let began = Instant::now();
                 place.cluster(&name, json!({})).await?;

@@ -197,7 +197,7 @@ mod benchmark {
         operator::ensure(&[]).await?;
         let place = Place::alone("quick").await?;
         let mut ratios = Vec::new();
-        for round in 0..3 {
+        for round in 0..bounds::limit(3, 1) {
             let (ours, bare) = (format!("ours{round}"), format!("bare{round}"));
             let began = Instant::now();
             place.clustered(&ours, json!({})).await?;
@@ -245,13 +245,10 @@ mod benchmark {
             ratios.push(ratio);
         }
         ratios.sort_by(f64::total_cmp);
-        println!(
-            "median ratio of {}, three brokers: {:.2}",
-            ratios.len(),
-            ratios[1]
-        );
+        let (count, median) = (ratios.len(), ratios[ratios.len() / 2]);
+        println!("median ratio of {count}, three brokers: {median:.2}");
         let most = bounds::limit(1.5, 4.0);
-        ensure!(ratios[1] <= most, "at most {most} times: {ratios:?}");
+        ensure!(median <= most, "at most {most} times: {ratios:?}");
         place.done().await
     }
 }

@@ -99,8 +99,11 @@ fn read(lines: impl Iterator<Item = std::io::Result<String>>) -> Result<Tally> {
             tally.failures.push(line.clone());
         }
         follows_panic = is_panic;
-        tally.took.extend(timing(&line));
-        Progress::current().update(&format!("tests finished: {}", tally.took.len()));
+        if let Some((seconds, test)) = timing(&line) {
+            // A count would be wrong, because a part starts several processes.
+            Progress::current().update(&format!("last finished: {test}"));
+            tally.took.push((seconds, test));
+        }
         if let Some(result) = line.strip_prefix("test result: ") {
             tally.passed += number_before(result, " passed");
             tally.failed += number_before(result, " failed");

@@ -39,7 +39,6 @@ spec:
       type: date
     - jsonPath: .status.reason
       name: Reason
-      priority: 1
       type: string
     - jsonPath: .status.message
       name: Message
@@ -1004,14 +1003,14 @@ spec:
                 properties:
                   defaultPartitions:
                     default: 3
-                    description: Default number of partitions of a new topic.
+                    description: "Partitions of a topic that a client creates without a number. A RivvenTopic does not inherit this: set its `partitions`."
                     format: uint32
                     maximum: 1000.0
                     minimum: 1.0
                     type: integer
                   defaultReplicationFactor:
                     default: 1
-                    description: Default replication factor of a new topic.
+                    description: "Replicas of a topic that a client creates without a number. A RivvenTopic does not inherit this: set its `replicationFactor`."
                     format: uint32
                     maximum: 99.0
                     minimum: 1.0
@@ -1031,14 +1030,14 @@ spec:
                     type: string
                   logRetentionBytes:
                     default: -1
-                    description: "How many bytes of a partition are kept, unless the topic overrides it; -1 is no limit. The released broker (0.0.22) deletes none: see `storage.deleteExpired`."
+                    description: "How many bytes of a partition are kept, in topics without a RivvenTopic; -1 is no limit. A RivvenTopic does not inherit this: set its `config.retentionBytes`. The released broker (0.0.22) deletes none: see `storage.deleteExpired`."
                     format: int64
                     maximum: 9007199254740991.0
                     minimum: -1.0
                     type: integer
                   logRetentionHours:
                     default: 168
-                    description: "How long records are kept, in hours, unless the topic overrides it. The released broker (0.0.22) deletes none: see `storage.deleteExpired`."
+                    description: "How long records are kept, in hours, in topics without a RivvenTopic. A RivvenTopic does not inherit this: it keeps records for seven days unless you set its `config.retentionMs`. The released broker (0.0.22) deletes none: see `storage.deleteExpired`."
                     format: uint32
                     maximum: 876000.0
                     minimum: 1.0
@@ -1068,9 +1067,7 @@ spec:
                     type: integer
                   minInsyncReplicas:
                     default: 1
-                    description: >-
-                      Replicas that must be in sync for a write to be acknowledged, unless the topic
-                      overrides it.
+                    description: "Replicas that must be in sync for a write to be acknowledged, in topics without a RivvenTopic. A RivvenTopic does not inherit this: set its `config.minInsyncReplicas`."
                     format: uint32
                     maximum: 99.0
                     minimum: 1.0

@@ -46,7 +46,7 @@ pub use super::pods::SecurityContextSpec;
     printcolumn(name = "Version", type_ = "string", json_path = ".status.version"),
     printcolumn(name = "Storage", type_ = "string", json_path = ".status.storage"),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
-    printcolumn(name = "Reason", type_ = "string", json_path = ".status.reason", priority = "1"),
+    printcolumn(name = "Reason", type_ = "string", json_path = ".status.reason"),
     printcolumn(name = "Message", type_ = "string", json_path = ".status.message", priority = "1"),
     validation = Rule::new("!self.metadata.name.contains('.')").message("metadata.name must have no dot: Service names cannot contain one"),
     validation = Rule::new("self.metadata.name.size() <= 45").message("metadata.name must have at most 45 characters: the names of pods and services are derived from it")
@@ -360,25 +360,30 @@ pub enum ReclaimPolicy {
     validation = Rule::new("!has(self.minInsyncReplicas) || !has(self.defaultReplicationFactor) || self.minInsyncReplicas <= self.defaultReplicationFactor").message("config.minInsyncReplicas must not be greater than config.defaultReplicationFactor: no write could ever succeed")
 )]
 pub struct BrokerConfig {
-    /// Default number of partitions of a new topic.
+    /// Partitions of a topic that a client creates without a number. A RivvenTopic does not inherit
+    /// this: set its `partitions`.
     #[serde(default = "default_partitions")]
     #[schemars(range(min = 1, max = 1000))]
     pub default_partitions: u32,
-    /// Default replication factor of a new topic.
+    /// Replicas of a topic that a client creates without a number. A RivvenTopic does not inherit
+    /// this: set its `replicationFactor`.
     #[serde(default = "default_replication_factor")]
     #[schemars(range(min = 1, max = 99))]
     pub default_replication_factor: u32,
-    /// Replicas that must be in sync for a write to be acknowledged, unless the topic overrides it.
+    /// Replicas that must be in sync for a write to be acknowledged, in topics without a RivvenTopic.
+    /// A RivvenTopic does not inherit this: set its `config.minInsyncReplicas`.
     #[serde(default = "min_insync_replicas")]
     #[schemars(range(min = 1, max = 99))]
     pub min_insync_replicas: u32,
-    /// How long records are kept, in hours, unless the topic overrides it. The released broker
-    /// (0.0.22) deletes none: see `storage.deleteExpired`.
+    /// How long records are kept, in hours, in topics without a RivvenTopic. A RivvenTopic does not
+    /// inherit this: it keeps records for seven days unless you set its `config.retentionMs`. The
+    /// released broker (0.0.22) deletes none: see `storage.deleteExpired`.
     #[serde(default = "log_retention_hours")]
     #[schemars(range(min = 1, max = 876_000))]
     pub log_retention_hours: u32,
-    /// How many bytes of a partition are kept, unless the topic overrides it; -1 is no limit. The
-    /// released broker (0.0.22) deletes none: see `storage.deleteExpired`.
+    /// How many bytes of a partition are kept, in topics without a RivvenTopic; -1 is no limit. A
+    /// RivvenTopic does not inherit this: set its `config.retentionBytes`. The released broker
+    /// (0.0.22) deletes none: see `storage.deleteExpired`.
     #[serde(default = "log_retention_bytes")]
     #[schemars(range(min = -1, max = 9_007_199_254_740_991_i64))]
     pub log_retention_bytes: i64,

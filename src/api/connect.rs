@@ -39,10 +39,10 @@ use super::security::TlsSpec;
     printcolumn(name = "Connectors", type_ = "string", json_path = ".status.running"),
     printcolumn(name = "Phase", type_ = "string", json_path = ".status.phase"),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
-    printcolumn(name = "Reason", type_ = "string", json_path = ".status.reason", priority = "1"),
-    printcolumn(name = "Message", type_ = "string", json_path = ".status.message", priority = "1"),
     printcolumn(name = "Rate", type_ = "integer", json_path = ".status.recordsPerSecond"),
     printcolumn(name = "Lag", type_ = "integer", json_path = ".status.lag"),
+    printcolumn(name = "Reason", type_ = "string", json_path = ".status.reason"),
+    printcolumn(name = "Message", type_ = "string", json_path = ".status.message", priority = "1"),
     validation = Rule::new("!self.metadata.name.contains('.')").message("metadata.name must have no dot: Service names cannot contain one"),
     validation = Rule::new("self.metadata.name.size() <= 42").message("metadata.name must have at most 42 characters: the names of pods and services are derived from it")
 )]

@@ -46,12 +46,7 @@ use super::common::{BlockedBy, ClusterRef, Phase, defaults, is_false};
         type_ = "date",
         json_path = ".metadata.creationTimestamp"
     ),
-    printcolumn(
-        name = "Reason",
-        type_ = "string",
-        json_path = ".status.reason",
-        priority = "1"
-    ),
+    printcolumn(name = "Reason", type_ = "string", json_path = ".status.reason"),
     printcolumn(
         name = "Message",
         type_ = "string",

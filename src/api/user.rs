@@ -24,7 +24,7 @@ use super::metadata::InheritedMetadata;
     printcolumn(name = "Secret", type_ = "string", json_path = ".status.secretName"),
     printcolumn(name = "Phase", type_ = "string", json_path = ".status.phase"),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
-    printcolumn(name = "Reason", type_ = "string", json_path = ".status.reason", priority = "1"),
+    printcolumn(name = "Reason", type_ = "string", json_path = ".status.reason"),
     printcolumn(name = "Message", type_ = "string", json_path = ".status.message", priority = "1"),
     validation = Rule::new("!self.metadata.name.contains('.') && self.metadata.name.size() <= 63").message("metadata.name must have no dot and at most 63 characters: in a login, a dot follows the namespace")
 )]

@@ -72,7 +72,13 @@ impl Store {
     ) -> Result<Self, ObserveError> {
         let (key, archive) = (ObjectKey::of(backup), &backup.spec.destination);
         let mut store = Self {
-            prerequisites: archive_prerequisites(&observer.reader, key.namespace, archive).await?,
+            prerequisites: archive_prerequisites(
+                &observer.reader,
+                key.namespace,
+                "destination",
+                archive,
+            )
+            .await?,
             ..Self::default()
         };
         if backup.spec.continuous.is_none() {

@@ -39,7 +39,7 @@ pub use self::calls::caller::CallObserver;
 pub use self::capabilities::{as_reported, capabilities, capabilities_of};
 pub use self::error::Error;
 pub use self::http::admin::Member;
-pub(crate) use self::http::worker::{ConnectorStats, ReportedTable, Verdict};
+pub(crate) use self::http::worker::{BrokerStart, ConnectorStats, ReportedTable, Verdict};
 pub(crate) use self::operations::canary::CanaryTopic;
 pub use self::operations::exchange::{exchange, exchange_with_tls, first_records};
 pub use self::operations::health::Inquiry;

@@ -40,8 +40,7 @@ pub(crate) fn build(
         .collect();
     let pods = seen.brokers.iter().filter(|b| b.pod.is_some()).count();
     let capacity = seen
-        .brokers
-        .iter()
+        .desired_brokers()
         .filter_map(|b| b.claim.as_ref()?.capacity)
         .min();
     let exists = seen.stateful_set.is_some();

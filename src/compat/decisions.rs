@@ -7,6 +7,7 @@ use rivven_fsm::{Decision, Kind, Phase, Reason};
 
 use crate::k8s::write::executor::Executor;
 use crate::process::metrics::Metrics;
+use crate::reconcile::warnings::has_trouble;
 
 #[cfg_attr(any(clippy, doc), deprecated = "only for older programs")]
 pub fn conditions<S>(
@@ -30,7 +31,8 @@ impl Executor {
     ) where
         K: Resource<DynamicType = ()>,
     {
-        self.record_transition(object, group, from, &decision.into())
+        let status = decision.into();
+        self.record_transition(object, group, from, &status, has_trouble(&status))
             .await;
     }
 

@@ -348,3 +348,22 @@ async fn connect_or_failure(
     let can_wait = !view.findings.edit.is_urgent && connect.metadata.deletion_timestamp.is_none();
     failure.filter(|_| can_wait).map_or(Ok(view), Err)
 }
+
+#[doc(hidden)]
+#[cfg_attr(any(clippy, doc), deprecated = "only for older programs")]
+impl Brokers {
+    pub async fn worker(
+        &self,
+        address: &broker::BrokerAddress,
+        worker: &str,
+        container_id: &str,
+    ) -> fsm::connect::Answer {
+        self.worker_health(
+            address,
+            worker,
+            container_id,
+            &broker::BrokerStart::default(),
+        )
+        .await
+    }
+}

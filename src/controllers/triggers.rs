@@ -63,7 +63,12 @@ impl Triggers {
             cluster.annotations().load(annotations::USED_BY),
             (&cluster.spec.allowed_namespaces, &cluster.spec.auth),
             cluster.spec.tls.enabled,
-            cluster.spec.storage.delete_expired,
+            (
+                cluster.spec.storage.delete_expired,
+                cluster.spec.config.log_retention_hours,
+                cluster.spec.config.default_replication_factor,
+                cluster.spec.config.min_insync_replicas,
+            ),
             cluster.annotations().load(annotations::ADOPTABLE_TOPICS),
             cluster.annotations().text(annotations::PACKED_TOPICS.key),
         );

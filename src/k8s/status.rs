@@ -12,6 +12,7 @@ use crate::api::{
 
 pub(crate) trait CommonStatus: Resource + HasStatus {
     fn phase(&self) -> Option<Phase>;
+    fn message(&self) -> Option<&str>;
     fn conditions(&self) -> &[Condition];
 }
 
@@ -20,6 +21,10 @@ macro_rules! common_status {
         impl CommonStatus for $kind {
             fn phase(&self) -> Option<Phase> {
                 Some(self.status.as_ref()?.phase?.into())
+            }
+
+            fn message(&self) -> Option<&str> {
+                self.status.as_ref()?.message.as_deref()
             }
 
             fn conditions(&self) -> &[Condition] {

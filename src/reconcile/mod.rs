@@ -12,6 +12,7 @@ mod run;
 pub(crate) mod slots;
 mod steps;
 pub(crate) mod unreadable;
+pub(crate) mod warnings;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
+use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::{Resource, ResourceExt};
 use rivven_fsm::cluster::Permissions;
 use rivven_fsm::reconcile::{CommonStep, Decision};
-use rivven_fsm::status::{Condition, ConditionType, Reason, Status};
+use rivven_fsm::status::{Reason, Status};
 use rivven_fsm::{Kind, Phase, Subject};
 use serde_json::json;
 use tracing::{error, info, warn};
@@ -15,6 +16,7 @@ use tracing::{error, info, warn};
 use super::context::Context;
 use super::orphaning::is_orphaning;
 use super::reconciler::Reconciler;
+use super::warnings::{Reported, Warning};
 use crate::k8s::key::identity;
 use crate::k8s::malformed::RecordedStatus;
 use crate::k8s::remembered::is_unrecorded;
@@ -81,7 +83,10 @@ pub(super) async fn write<K: Reconciler>(
             .write_status::<K>(object.meta(), before, &status)
             .await?
     };
-    let before = object.conditions().to_vec();
+    let reported = Reported {
+        message: object.message().unwrap_or_default().to_owned(),
+        conditions: object.conditions().to_vec(),
+    };
     *object.status_mut() = Some(status);
     let [namespace, name, uid] = identity(object.meta());
     ctx.metrics.status(K::KIND, namespace, name, decided);
@@ -98,56 +103,58 @@ pub(super) async fn write<K: Reconciler>(
     });
     *object.meta_mut() = written;
 
-    let is_new = |it: &Condition| {
-        !before
-            .iter()
-            .any(|old| old.type_ == it.kind.as_str() && old.message == it.message)
-    };
-    for condition in decided.conditions() {
-        if condition.kind.has_event() && is_new(condition) {
-            warn_about(executor, object, condition).await;
-        }
-    }
     let name = log_name(K::KIND, object.meta());
-    if count_transition(&ctx.metrics, K::KIND, from, decided) {
-        let outcome = format!(
-            "{} -> {}: {}",
-            from.map_or("new", Phase::as_str),
-            decided.phase(),
-            decided.message()
-        );
-        if decided.phase() == Phase::Degraded {
-            warn!(object = %name, %outcome, reason = %decided.reason());
-        } else {
-            info!(object = %name, %outcome, reason = %decided.reason());
-        }
-        // The Event of the step that adds the finalizer says the same.
-        if (from, decided.phase(), decided.reason()) != (None, Phase::Pending, Reason::Applying) {
-            executor
-                .record_transition(object, K::event_group(observed), from, decided)
-                .await;
-        }
-    } else if let Some(refusal) = decided.condition(ConditionType::SpecAccepted)
-        && refusal.needs_attention() && is_new(refusal)
-        // Every upgrade passes through the check of its image.
-        && refusal.reason != Reason::CheckingImage
-    {
-        // A running object stays Ready when a change is refused, so no transition reports it.
-        info!(object = %name, outcome = %refusal.message, reason = %refusal.reason);
-        warn_about(executor, object, refusal).await;
+    let changes_phase = count_transition(&ctx.metrics, K::KIND, from, decided);
+    if changes_phase {
+        log_transition(&name, from, decided);
+    }
+    // The Event of the step that adds the finalizer says the same.
+    let has_event = changes_phase
+        && (from, decided.phase(), decided.reason()) != (None, Phase::Pending, Reason::Applying);
+    let (warnings, group) = (
+        reported.warnings(decided, has_event),
+        K::event_group(observed),
+    );
+    warn_about(executor, object, group, warnings.others).await;
+    if has_event {
+        executor
+            .record_transition(object, group, from, decided, warnings.of_transition)
+            .await;
     }
     Ok(())
 }
 
-async fn warn_about(executor: &Executor, object: &impl Reconciler, about: &Condition) {
-    executor
-        .record_warning(
-            object,
-            about.kind.as_str(),
-            about.reason,
-            about.message.clone(),
-        )
-        .await;
+fn log_transition(name: &str, from: Option<Phase>, decided: &Status) {
+    let outcome = format!(
+        "{} -> {}: {}",
+        from.map_or("new", Phase::as_str),
+        decided.phase(),
+        decided.message()
+    );
+    if decided.phase() == Phase::Degraded {
+        warn!(object = %name, %outcome, reason = %decided.reason());
+    } else {
+        info!(object = %name, %outcome, reason = %decided.reason());
+    }
+}
+
+async fn warn_about<K: Reconciler>(
+    executor: &Executor,
+    object: &K,
+    group: Option<&ObjectReference>,
+    warnings: Vec<Warning>,
+) {
+    for Warning {
+        action,
+        reason,
+        message,
+    } in warnings
+    {
+        info!(object = %log_name(K::KIND, object.meta()), outcome = %message, %reason);
+        executor
+            .record_warning_among(object, group, action, reason, message)
+            .await;
+    }
 }
 
 /// Returns whether the decision changes the phase.
@@ -178,6 +185,14 @@ pub(super) async fn malformed<K: Reconciler>(
     let decision = Decision::malformed(K::KIND, before.phase, message);
     if untyped::<K>(ctx, meta, before, decision.status()).await? {
         warn!(object = %log_name(K::KIND, meta), outcome = %format_args!("malformed: {message}"));
+        if let Ok(object) = before.stand_in::<K>() {
+            let reported = Reported {
+                message: String::new(),
+                conditions: before.conditions.clone(),
+            };
+            let warnings = reported.warnings(decision.status(), false);
+            warn_about(&ctx.executor, &object, None, warnings.others).await;
+        }
     }
     Ok(decision)
 }
@@ -243,8 +258,9 @@ pub(super) fn subject<'a>(ctx: &Context, object: &'a impl Reconciler) -> Subject
     } else {
         names.into_iter().take(10).collect::<Vec<_>>().join(", ")
     };
-    let message =
-        format!("RivvenCluster {namespace}/{name} does not exist; clusters in {own}: {names}");
+    let message = format!(
+        "clusterRef: RivvenCluster {namespace}/{name} does not exist; clusters in {own}: {names}"
+    );
     subject.missing_cluster = Some(message);
     subject
 }

@@ -119,7 +119,7 @@ pub(crate) async fn observe_restore(
         return Ok((view, missed.flatten().map(sanitized)));
     }
     observation.prerequisites =
-        archive_prerequisites(&observer.reader, namespace, &spec.source).await?;
+        archive_prerequisites(&observer.reader, namespace, "source", &spec.source).await?;
     let image = observer
         .settings
         .backup_image

@@ -45,17 +45,18 @@ pub(crate) fn archive_unsupported(
     reasons
 }
 
-/// Checks that the Secret with the archive's credentials exists.
+/// Checks that the Secret with the archive's credentials exists. `field` is the archive's place in the spec.
 pub(crate) async fn archive_prerequisites(
     reader: &Reader,
     namespace: &str,
+    field: &str,
     archive: &Destination,
 ) -> Result<Vec<Prerequisite>, ObserveError> {
     let Some(name) = &archive.secret_name else {
         return Ok(Vec::new());
     };
     Ok(vec![Prerequisite {
-        what: format!("Secret {name}"),
+        what: format!("{field}.secretName: Secret {name}"),
         present: Some(
             reader
                 .secret_version(namespace, name, MAX_AGE)

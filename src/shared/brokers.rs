@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Pod;
 
+use super::accepted_spec::accepted_spec;
 use super::auth_secret::AuthKeys;
 use super::credentials::{Credentials, running_credentials};
 use crate::broker::{BrokerAddress, Freshness, Inquiry};
@@ -96,13 +97,20 @@ pub(crate) async fn admin_broker(
     running.into_iter().next()
 }
 
-/// Returns the pod of the broker that restarted last.
+/// Returns the pod of the broker that restarted last. Pods that the spec does not ask for do not count.
 pub(crate) fn newest_broker(
     caches: &Caches,
     (namespace, cluster): (&str, &str),
 ) -> Option<rivven_fsm::cluster::Pod> {
+    let key = ObjectKey {
+        namespace,
+        name: cluster,
+        uid: "",
+    };
+    let replicas = accepted_spec(caches, key).map(|it| it.replicas);
     let pods = caches.pods.select_by_metadata(namespace, |it| {
-        names::ordinal(cluster, it.name.as_deref().unwrap_or_default()).is_some()
+        let ordinal = names::ordinal(cluster, it.name.as_deref().unwrap_or_default());
+        ordinal.is_some_and(|ordinal| replicas.is_none_or(|it| ordinal < it))
     });
     pods.iter()
         .map(|it| pod::facts(it))

@@ -37,19 +37,19 @@ pub(crate) enum SecretError {
 }
 
 impl SecretError {
-    /// Converts the error to an unmet prerequisite of the spec.
-    pub(crate) fn prerequisite(&self) -> Prerequisite {
+    /// Converts the error to an unmet prerequisite of this `field` of the spec.
+    pub(crate) fn prerequisite(&self, field: &str) -> Prerequisite {
         match self {
             Self::Missing(name) => Prerequisite {
-                what: format!("Secret {name}"),
+                what: format!("{field}: Secret {name}"),
                 present: Some(false),
             },
             Self::MissingKey(what) => Prerequisite {
-                what: what.clone(),
+                what: format!("{field}: {what}"),
                 present: Some(false),
             },
             Self::Unknown(what) | Self::Invalid(what) => Prerequisite {
-                what: what.clone(),
+                what: format!("{field}: {what}"),
                 present: None,
             },
         }

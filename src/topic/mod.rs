@@ -1,5 +1,6 @@
 //! Reconciles a `RivvenTopic`.
 
+mod defaults;
 pub(crate) mod execute;
 mod ignored;
 mod leftovers;
@@ -58,6 +59,7 @@ impl Reconciler for RivvenTopic {
         findings.rival = rival;
         findings.withheld = withheld(&observer.caches, self);
         findings.ignored_settings = ignored::settings(&observer.caches, self);
+        defaults::observe(&observer.caches, self, &view.observation, &mut findings);
         findings.rules = access_rules(observer, self, &view.observation).await;
         Ok(Observed { view, findings })
     }

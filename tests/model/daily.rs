@@ -202,7 +202,7 @@ async fn a_missing_cluster_or_claim_is_reported_in_the_status() {
     world.pass(60).await;
     assert_eq!(
         world.status(TOPICS, "orders")["message"],
-        "RivvenCluster default/y does not exist; clusters in default: x"
+        "clusterRef: RivvenCluster default/y does not exist; clusters in default: x"
     );
     assert_eq!(world.status(BACKUPS, "b")["reason"], "PrerequisiteMissing");
 }

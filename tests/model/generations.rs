@@ -107,7 +107,8 @@ fn annotate<B: Served>(world: &World<B>, key: &str, value: &str) {
 #[tokio::test(start_paused = true)]
 async fn an_operator_upgrade_changes_no_pod_and_reports_why_a_restart_is_advised() {
     let world = upgraded::<Fleet>(ALONE).await;
-    assert_eq!(written(&world), Vec::<String>::new());
+    // The client Service now selects the one pod.
+    assert_eq!(written(&world), ["Update services rivven-x"]);
     let advice = advice(&world).expect("it is said");
     assert!(
         advice.contains("records can be lost")

@@ -9,36 +9,45 @@ use super::topics::NewTopic;
 use crate::facts::placement::{assign, first_broker};
 use crate::facts::{Cluster, Presence};
 
-/// A step and its name in messages.
+/// A step, and what the message says that it does.
 pub type Change = (Step, String);
 
 pub fn changes(observed: &Observation, missing: &[NewTopic], needs_offsets: bool) -> Vec<Change> {
     let topics = missing.iter().map(|topic| {
         (
             create_topic(observed, topic),
-            format!("topic {}", topic.topic),
+            format!("creating topic {}", topic.topic),
         )
     });
     let due = to_apply(observed, needs_offsets);
     let shared = due
         .iter()
         .filter(|object| !matches!(object, Object::Worker(_)));
-    let shared = shared.map(|object| (Step::Apply(*object), object.kind().to_owned()));
+    let shared = shared.map(|object| {
+        (
+            Step::Apply(*object),
+            format!("writing the {}", object.kind()),
+        )
+    });
     let leftovers = observed.leftovers.iter().map(|(object, uid)| {
         (
             Step::DeleteObject {
                 object: *object,
                 uid: uid.clone(),
             },
-            object.kind().to_owned(),
+            format!("deleting the {}", object.kind()),
         )
     });
     let stopping = observed
         .workers
         .iter()
         .filter(|worker| has_to_go(observed, worker, &due));
-    let stopping = stopping
-        .filter_map(|worker| Some((Step::delete(worker)?, format!("worker {}", worker.index))));
+    let stopping = stopping.filter_map(|worker| {
+        Some((
+            Step::delete(worker)?,
+            format!("stopping worker {}", worker.index),
+        ))
+    });
     let starting: Vec<Change> = due
         .iter()
         .filter_map(|object| start(observed, *object))
@@ -61,8 +70,8 @@ fn start_offsets(observed: &Observation) -> Option<Change> {
     let sinks: Vec<_> = placed.filter(|id| id.role == Role::Sink).cloned().collect();
     let is_standalone =
         matches!(observed.cluster, Cluster::Ready { replicates, .. } if !replicates);
-    (is_standalone && !sinks.is_empty())
-        .then(|| (Step::CommitStartOffsets { sinks }, "start offsets".into()))
+    let does = "setting the offsets at which new sinks start";
+    (is_standalone && !sinks.is_empty()).then(|| (Step::CommitStartOffsets { sinks }, does.into()))
 }
 
 /// A stale ConfigMap is written before all other changes, unless it has to wait for the start offsets.
@@ -101,7 +110,8 @@ fn start(observed: &Observation, object: Object) -> Option<Change> {
     if still_runs || (is_job(index) && !is_missing) {
         return None;
     }
-    Some((Step::Apply(object), format!("worker {index}")))
+    let does = if is_missing { "starting" } else { "updating" };
+    Some((Step::Apply(object), format!("{does} worker {index}")))
 }
 
 pub fn create_topic(observed: &Observation, topic: &NewTopic) -> Step {

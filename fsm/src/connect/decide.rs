@@ -9,7 +9,7 @@ use super::connector::Connector;
 use super::deletion;
 use super::observation::{Object, Observation, RequestedConnector, Topics, Worker};
 use super::placement::is_job;
-use super::state::{ConnectorState, State, states};
+use super::state::{ConnectorState, State, awaits_topic, states};
 use super::workers::{blocked_by, fault};
 use crate::decision::Blocked;
 use crate::facts::Cluster;
@@ -52,7 +52,7 @@ pub(crate) fn intent(
             .look_again_in(may_pass.then_some(PREREQUISITE_RETRY))
     } else {
         let intent = by_cluster(subject, observed, needs_offsets);
-        let connectors = connectors_accepted(observed, &intent.cause);
+        let connectors = connectors_accepted(observed, &intent);
         intent
             .with_findings([connectors])
             .with_findings(unmonitored(observed))
@@ -164,11 +164,11 @@ fn on_cluster(observed: &Observation, needs_offsets: bool, now: DateTime<Utc>) -
         let phase = Phase::waiting(observed.recorded);
         return Intent::waiting(phase, cause).look_again_in(PREREQUISITE_RETRY);
     }
-    let (steps, names): (Vec<Step>, Vec<String>) = changes(observed, missing, needs_offsets)
+    let (steps, descriptions): (Vec<Step>, Vec<String>) = changes(observed, missing, needs_offsets)
         .into_iter()
         .unzip();
     if !steps.is_empty() {
-        return apply(observed, steps, &names.join(", "));
+        return apply(observed, steps, &descriptions.join(", "));
     }
     let blocked_by = blocked_by(observed);
     if let Some(Cause { reason, message }) = observed
@@ -221,7 +221,7 @@ fn nothing_can_run(observed: &Observation) -> Option<Cause> {
     (all_refused && none_ran).then(|| Cause::new(first.reason, messages.join("; ")))
 }
 
-fn apply(observed: &Observation, steps: Vec<Step>, names: &str) -> Intent<Step> {
+fn apply(observed: &Observation, steps: Vec<Step>, changes: &str) -> Intent<Step> {
     let scales = is_scaling(observed);
     let reason = if scales {
         Reason::WorkersChanging
@@ -237,7 +237,7 @@ fn apply(observed: &Observation, steps: Vec<Step>, names: &str) -> Intent<Step> 
     let writes_secret = steps
         .iter()
         .any(|step| matches!(step, Step::Apply(Object::Secret(_))));
-    Intent::new(phase, reason, format!("{names} being applied"))
+    Intent::new(phase, reason, changes)
         .progressing(true)
         .with_steps(steps)
         .look_again_in(if writes_secret { Duration::ZERO } else { SOON })
@@ -376,21 +376,31 @@ pub(super) fn refused_connectors(observed: &Observation) -> Vec<String> {
         .collect()
 }
 
-/// `cause` is that of the phase, and says why the connectors were not checked, if they were not.
-fn connectors_accepted(observed: &Observation, cause: &Finding) -> Finding {
+/// Returns the condition `ConnectorsAccepted`. The `intent` says why the connectors were not checked, if they
+/// were not.
+fn connectors_accepted(observed: &Observation, intent: &Intent<Step>) -> Finding {
     let kind = ConditionType::ConnectorsAccepted;
     if !matches!(observed.topics, Topics::Known { .. }) {
-        let seen = format!("not checked: {}", cause.text());
-        return Finding::state(kind, ConditionStatus::Unknown, cause.reason(), seen);
+        let seen = format!("not checked: {}", intent.cause.text());
+        return Finding::state(kind, ConditionStatus::Unknown, intent.reason(), seen);
     }
-    match guard::list(&refused_connectors(observed)) {
-        Some(refused) => Finding::state(kind, false, Reason::ConnectorRefused, refused),
-        None => Finding::state(
-            kind,
-            true,
-            Reason::Accepted,
-            "every enabled connector can be run",
-        ),
+    let Some(seen) = guard::list(&refused_connectors(observed)) else {
+        let seen = "every enabled connector can be run";
+        return Finding::state(kind, true, Reason::Accepted, seen);
+    };
+    let connectors = observed.requested.connectors.iter();
+    let mut refusals = connectors.filter_map(|it| it.refusal.as_ref());
+    if refusals
+        .clone()
+        .all(|it| awaits_topic(it, Some(intent.phase)))
+    {
+        return Finding::state(kind, ConditionStatus::Unknown, Reason::TopicMissing, seen);
+    }
+    let refusal = Finding::state(kind, false, Reason::ConnectorRefused, seen);
+    if refusals.any(|it| crate::status::Reason::from(it.reason).needs_person()) {
+        refusal
+    } else {
+        refusal.needing_no_person()
     }
 }
 

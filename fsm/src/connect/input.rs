@@ -6,6 +6,7 @@ use std::time::Duration;
 use chrono::{DateTime, Utc};
 
 use super::connector::Connector;
+use super::decide::SOON;
 use super::edit::Edit;
 use super::observation::Observation;
 use super::reconnect::{LastError, are_reconnecting, awaits_first_report};
@@ -202,7 +203,8 @@ impl Input<'_> {
                 phase,
                 cause: Finding::new(Reason::WorkersStarting, seen),
                 ..intent
-            };
+            }
+            .look_again_in(SOON);
         }
         match awaits_first_report(observed, now) {
             Some(phase) if intent.reason() == Reason::ConnectorsUnknown => Intent {

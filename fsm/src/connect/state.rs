@@ -2,7 +2,8 @@
 
 use super::connector::Connector;
 use super::observation::{Answer, Observation, Report, RequestedConnector, Topics};
-use crate::reason::Cause;
+use crate::phase::Phase;
+use crate::reason::{Cause, Reason};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum State {
@@ -86,6 +87,9 @@ fn state(observed: &Observation, wanted: &RequestedConnector, worker: Option<u32
         return State::Completed;
     }
     match (&wanted.refusal, worker) {
+        (Some(refusal), None) if awaits_topic(refusal, observed.recorded) => {
+            State::Waiting(refusal.message.clone())
+        }
         (Some(refusal), None) => State::Refused(refusal.clone()),
         // A refused connector that has a worker runs with its last accepted settings.
         (_, Some(worker)) => state_on_worker(observed, &wanted.id, worker),
@@ -94,6 +98,11 @@ fn state(observed: &Observation, wanted: &RequestedConnector, worker: Option<u32
         }
         (None, None) => State::Waiting(what_it_waits_for(observed, &wanted.id)),
     }
+}
+
+/// Whether a connector only waits for its topic, because a new connect is usually created together with its topics.
+pub(super) fn awaits_topic(refusal: &Cause, phase: Option<Phase>) -> bool {
+    refusal.reason == Reason::TopicMissing && !phase.is_some_and(Phase::has_served)
 }
 
 fn what_it_waits_for(observed: &Observation, id: &Connector) -> String {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::facts::RejectedRequest;
 pub use crate::facts::is_checkpoint;
+use crate::guard::count;
 use crate::pattern::matches;
 use crate::reason::{Cause, Reason};
 
@@ -78,16 +79,20 @@ impl TopicRules<'_> {
             );
             return refused(Reason::TopicMissing, message);
         }
+        let field = match self.asked.get(topic).and_then(|it| it.replication) {
+            Some(_) => "topicConfig.replicationFactor",
+            None => "settings.topic.defaultReplicationFactor",
+        };
         if copies > 1 && !self.replicates {
             let message = format!(
-                "topic {topic}: {copies} replicas are requested, but the brokers do not replicate: set 1"
+                "topic {topic}: {copies} replicas are requested, but the brokers do not replicate: set {field} to 1"
             );
             return refused(Reason::BrokerCannotReplicate, message);
         }
         if copies > self.brokers {
             let message = format!(
-                "topic {topic}: {copies} replicas are requested, but there are {} brokers: set fewer",
-                self.brokers
+                "topic {topic}: {copies} replicas are requested, but the cluster has {}: lower {field}",
+                count(self.brokers, "broker")
             );
             return refused(Reason::NotEnoughBrokers, message);
         }

@@ -22,6 +22,7 @@ mod shortened;
 mod sizes;
 mod tail;
 mod undelivered;
+mod wording;
 
 pub use aged::{Aged, Dated, Millis, Question};
 pub use checkpoints::{Attachment, CHECKPOINT_PERIOD, Checkpoint, expired_checkpoints};

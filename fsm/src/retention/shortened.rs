@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use super::aged::Millis;
-use super::kept::{Kept, NO_LIMIT};
-use crate::facts::quantity;
+use super::kept::Kept;
+use super::wording::{size, span};
 use crate::reason::Reason;
 
 /// A topic whose retention limits were lowered.
@@ -35,36 +34,6 @@ impl Shortened {
             grace.as_secs().div_ceil(60),
         );
         (Reason::RetentionShortened, note)
-    }
-}
-
-/// Formats a retention time for a message.
-fn span(time: Millis) -> String {
-    const UNITS: [(Millis, &str); 4] = [
-        (86_400_000, "days"),
-        (3_600_000, "hours"),
-        (60_000, "minutes"),
-        (1000, "seconds"),
-    ];
-    if time == NO_LIMIT {
-        return "forever".to_owned();
-    }
-    let unit = UNITS
-        .iter()
-        .find(|(unit, _)| time >= 2 * unit && time % unit == 0);
-    unit.map_or_else(
-        || format!("for {time} ms"),
-        |(unit, name)| format!("for {} {name}", time / unit),
-    )
-}
-
-/// Formats a size limit for a message.
-fn size(bytes: i64) -> String {
-    match u64::try_from(bytes) {
-        Ok(bytes) if bytes < NO_LIMIT.unsigned_abs() => {
-            format!("up to {} per partition", quantity(bytes))
-        }
-        _ => "at any size".to_owned(),
     }
 }
 

@@ -48,6 +48,7 @@ pub struct Status {
     conditions: Vec<Condition>,
     blocked_by: Vec<Finding>,
     unconfirmed: Vec<Finding>,
+    announced: Vec<Finding>,
     plan: Vec<Planned>,
 }
 
@@ -106,6 +107,7 @@ impl Status {
             .iter()
             .copied()
             .filter(|it| it.confirmation.is_some());
+        let announced = findings.iter().copied().filter(|it| it.is_announced());
         Self {
             phase,
             target,
@@ -115,6 +117,7 @@ impl Status {
             conditions,
             blocked_by: outages.chain(&of.blocked_by).cloned().collect(),
             unconfirmed: unconfirmed.cloned().collect(),
+            announced: announced.cloned().collect(),
             plan: of.plan.clone(),
         }
     }
@@ -136,6 +139,7 @@ impl Status {
             conditions,
             blocked_by,
             unconfirmed: Vec::new(),
+            announced: Vec::new(),
             plan,
         }
     }
@@ -175,6 +179,12 @@ impl Status {
     /// The findings that are reported until a person confirms them.
     pub fn unconfirmed(&self) -> &[Finding] {
         &self.unconfirmed
+    }
+
+    /// The findings that get a Warning Event when they appear: refusals, which have a condition, and some notes,
+    /// which are only in the message.
+    pub fn announced(&self) -> &[Finding] {
+        &self.announced
     }
 
     /// The steps that will follow, in order.

@@ -55,6 +55,8 @@ pub struct Finding {
     pub(super) needs_person: bool,
     /// See [`Self::unmet`].
     pub(super) is_unmet: bool,
+    /// See [`Self::with_event`].
+    has_event: bool,
     on: Option<String>,
 }
 
@@ -75,6 +77,7 @@ impl Finding {
             effect: Effect::None,
             needs_person: reason.needs_person(),
             is_unmet: false,
+            has_event: false,
             on: None,
         }
     }
@@ -153,6 +156,18 @@ impl Finding {
     /// Says that nothing goes on until a person acts, although that is not so for its reason in general.
     pub(crate) const fn needing_person(mut self) -> Self {
         self.needs_person = true;
+        self
+    }
+
+    /// Says that it may end without a person, although that is not so for its reason in general.
+    pub(crate) const fn needing_no_person(mut self) -> Self {
+        self.needs_person = false;
+        self
+    }
+
+    /// Gives a note a Warning Event when it appears in the message.
+    pub(crate) const fn with_event(mut self) -> Self {
+        self.has_event = true;
         self
     }
 
@@ -239,6 +254,19 @@ impl Finding {
                 None => self.text(),
             },
         })
+    }
+
+    /// Whether it gets a Warning Event when it appears, as every refusal of a spec or of a part of it does.
+    pub(super) fn is_announced(&self) -> bool {
+        let is_refusal = match self.condition_type {
+            // Valid edits pass through these checks too.
+            _ if matches!(self.reason, Reason::CheckingImage | Reason::CheckingPod) => false,
+            Some(ConditionType::ConnectorsAccepted | ConditionType::AclsApplied) => {
+                self.needs_person && self.condition_status == Some(ConditionStatus::False)
+            }
+            _ => self.rank == Rank::Refusal,
+        };
+        is_refusal || self.has_event
     }
 
     pub(super) const fn is_fault(&self) -> bool {

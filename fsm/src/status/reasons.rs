@@ -170,7 +170,7 @@ reasons! {
     Warning: StepFailed => "The operator retries. If it persists, fix what the message names: often a permission that the operator lacks, or a policy of the namespace.",
     /// An object that must be replaced is still being deleted.
     NoAlert: WaitingForDeletion => "Wait; if it hangs, look for another controller's finalizer on the object that the message names.",
-    /// The StatefulSet controller has not yet acted on the newest template.
+    /// Kubernetes has not yet processed the latest change of the StatefulSet.
     NoAlert: RevisionUnknown => "Wait; if it persists, check that the Kubernetes controller manager runs.",
     /// Another broker is down, and the operator disrupts only one at a time.
     NoAlert: AnotherBrokerDown => "Wait; see the broker that the message names.",

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::adoption::Adoption;
+use super::defaults;
 use super::deletion::{self, BROKER_RETRY};
 use super::guards::{GUARD_TABLE, REFUSED_CHANGES};
 use super::input::Input;
@@ -110,12 +111,27 @@ impl Input<'_> {
             (Cluster::Ready { uid, .. }, _) if self.findings.rival.is_some() => {
                 on_cluster(&without_deletion(observed), uid, false)
             }
-            (Cluster::Ready { uid, .. }, _) => on_cluster(observed, uid, self.ignored().is_empty()),
+            (Cluster::Ready { uid, .. }, _) => {
+                self.with_retention(on_cluster(observed, uid, self.ignored().is_empty()))
+            }
             // A name that the namespace may not use is observed like a namespace that is not allowed.
             (Cluster::NotAllowed, Some(withheld)) => Intent::waiting(phase, withheld.clone())
                 .with_findings([Finding::of_spec(Some(withheld.clone().into()))]),
             (cluster, _) => Intent::waiting(phase, self.subject.cluster_state(cluster, "topics")),
         }
+    }
+
+    /// Tells the owner of a Ready topic when its records expire, and what the topic does not inherit.
+    fn with_retention(&self, mut intent: Intent<Step>) -> Intent<Step> {
+        if intent.phase != Phase::Ready {
+            return intent;
+        }
+        if self.findings.operator_deletes_records {
+            let kept = defaults::retention(self.observed).describe();
+            let message = format!("{}; its records {kept}", intent.cause.text());
+            intent.cause = Finding::new(intent.reason(), message);
+        }
+        intent.with_findings(defaults::finding(self.observed, &self.findings.uninherited))
     }
 
     /// They are reported even for a refused spec, because they may have been written earlier.

@@ -1,6 +1,7 @@
 //! The guards on a topic's spec. They are checked before any change is requested from the broker.
 
 use super::observation::{Cluster, Observation, Reported};
+use crate::guard::count;
 use crate::reconcile::Guard;
 use crate::status::Reason;
 
@@ -87,7 +88,7 @@ fn more_replicas_than_brokers(observed: &Observation) -> Option<String> {
     let replication = observed.requested.replication;
     (replication > brokers).then(|| {
         format!(
-            "replicationFactor {replication} is requested, but the cluster has {brokers} brokers: set {} to at most {brokers}", fields_above(observed, brokers)
+            "replicationFactor {replication} is requested, but the cluster has {}: set {} to at most {brokers}", count(brokers, "broker"), fields_above(observed, brokers)
         )
     })
 }
@@ -170,7 +171,7 @@ fn other_replication(observed: &Observation) -> Option<String> {
     let (topic, desired) = (&observed.requested.topic, observed.requested.replication);
     (replicas != desired).then(|| {
         format!(
-            "topic {topic} has {replicas} replicas but replicationFactor is {desired}, and this release cannot change it: set it to {replicas}"
+            "topic {topic} has {}, and this release cannot change that to {desired}: set replicationFactor to {replicas}", count(replicas, "replica")
         )
     })
 }

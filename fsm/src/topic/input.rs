@@ -2,6 +2,7 @@
 
 use chrono::{DateTime, Utc};
 
+use super::defaults::Uninherited;
 use super::observation::Observation;
 use crate::access::TopicRules;
 use crate::reason::Cause;
@@ -24,6 +25,9 @@ pub struct Findings {
     pub created_at: Option<DateTime<Utc>>,
     /// See [`Ownership::rival`](super::Ownership::rival).
     pub rival: Option<String>,
+    /// The operator deletes the expired records of this cluster.
+    pub operator_deletes_records: bool,
+    pub uninherited: Vec<Uninherited>,
 }
 
 pub type Input<'a> = crate::input::Input<'a, Observation, Findings>;

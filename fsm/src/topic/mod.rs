@@ -3,6 +3,7 @@
 
 mod adoption;
 pub mod decide;
+mod defaults;
 mod deletion;
 pub mod guards;
 mod input;
@@ -12,6 +13,7 @@ mod step;
 pub use crate::facts::ownership::{Claimant, Ownership};
 pub use crate::facts::placement;
 pub use adoption::Adoption;
+pub use defaults::Uninherited;
 pub use deletion::RELEASE_AFTER;
 pub use input::{Findings, Input};
 pub use observation::*;

@@ -157,8 +157,8 @@ fn next_step(observed: &Observation, now: DateTime<Utc>) -> Option<Step> {
 fn act(observed: &Observation, step: Step) -> Intent<Step> {
     let rotating = Reason::PasswordRotating;
     let (reason, message) = match step {
-        Step::AddFinalizer | Step::RemoveFinalizer => (Reason::Applying, "applying the finalizer"),
-        Step::Apply => (Reason::Applying, "applying the Secret"),
+        Step::AddFinalizer | Step::RemoveFinalizer => (Reason::Applying, "adding the finalizer"),
+        Step::Apply => (Reason::Applying, "writing the Secret"),
         Step::StagePassword => (rotating, "the next password is being prepared"),
         Step::PromotePassword => (rotating, "the new password is being written to the Secret"),
         Step::ExpirePassword => (rotating, "the previous password is being revoked"),

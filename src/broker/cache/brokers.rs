@@ -15,7 +15,7 @@ use crate::broker::calls::caller::{CallObserver, Caller};
 use crate::broker::calls::sessions::Sessions;
 use crate::broker::error::Error;
 use crate::broker::http::admin;
-use crate::broker::http::worker::{ConnectorStats, Workers};
+use crate::broker::http::worker::{BrokerStart, ConnectorStats, Workers};
 use crate::broker::remembered::{Cached, Freshness, RESPONSE_TTL};
 use crate::broker::requests::canary::Answers;
 use crate::broker::requests::request::Request;
@@ -115,18 +115,19 @@ impl Brokers {
         known.retain(|address, _| address.namespace != namespace || !gone(&address.pod));
     }
 
-    /// Returns the connector health that a Connect worker reports, cached per container.
-    pub async fn worker(
+    /// Returns the connector health that a Connect worker reports, cached per container and start of the `broker`.
+    pub(crate) async fn worker_health(
         &self,
         address: &BrokerAddress,
         worker: &str,
         container_id: &str,
+        broker: &BrokerStart,
     ) -> connect::Answer {
         let caller = &self.shared.caller;
         let ask = || caller.timed("worker_health", admin::worker_health(caller, address));
         self.shared
             .workers
-            .ask(&address.namespace, worker, container_id, ask)
+            .ask(&address.namespace, worker, container_id, broker, ask)
             .await
     }
 

@@ -4,13 +4,18 @@
 //! connector is considered failing until its count has been stable for longer than the worker's
 //! maximum back-off. This is tracked in memory, so a restarted operator treats any failure as new.
 //! `rivven-worker` reports the state itself.
+//!
+//! A response is valid only for the start of the broker under which it was given. Otherwise a connect would be
+//! Ready by a response from before an outage, and then fail for the errors of that outage.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
+use chrono::{DateTime, Utc};
 use parking_lot::Mutex;
 use rivven_broker_client::redact::without_logins;
+use rivven_fsm::cluster::Pod;
 use rivven_fsm::connect::{Answer, Connector, Report, Role, StaleTables};
 use serde::Deserialize;
 use tokio::time::Instant;
@@ -24,6 +29,8 @@ const TTL: Duration = Duration::from_secs(25);
 const RETRY: Duration = Duration::from_secs(1);
 /// A worker restarts a failed connector within a minute, and the start may take another.
 const FAILURE_WINDOW: Duration = Duration::from_secs(150);
+/// For this long after a start of the broker, an unhealthy connector is expected to recover within seconds.
+const RECONNECTS_WITHIN: Duration = Duration::from_mins(1);
 /// A younger worker's report is not trusted, because first attempts may still be running.
 const MIN_UPTIME_SECS: u64 = 5;
 const MAX_CONNECTORS: usize = 1000;
@@ -94,6 +101,13 @@ pub(crate) struct ReportedTable {
     pub cause: String,
 }
 
+impl WorkerHealth {
+    fn has_unhealthy_connector(&self) -> bool {
+        let mut connectors = self.sources.iter().chain(&self.sinks);
+        connectors.any(|it| it.status == "unhealthy")
+    }
+}
+
 impl ConnectorHealth {
     fn copy(&self) -> Option<ReportedCopy> {
         self.copy.as_ref().map(|copy| ReportedCopy {
@@ -140,15 +154,44 @@ pub(crate) struct ConnectorStats {
 
 type Stats = BTreeMap<Connector, ConnectorStats>;
 
+/// Identifies a start of the workers' broker. `None`: the cluster does not serve.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct BrokerStart(Option<(String, Option<DateTime<Utc>>)>);
+
+impl BrokerStart {
+    pub(crate) fn of(serving: Option<Pod>) -> Self {
+        Self(serving.map(|pod| (pod.uid, pod.ready_changed)))
+    }
+}
+
 /// The cached response of one worker container.
 struct Cached {
     container_id: String,
+    broker: BrokerStart,
+    /// When `broker` was seen to change.
+    broker_changed_at: Option<Instant>,
     answer: Answer,
     at: Instant,
     ttl: Duration,
-    /// Each connector's error count, and the time at which it was observed to change.
-    failed: BTreeMap<Connector, (u64, Instant)>,
+    failed: BTreeMap<Connector, Errors>,
     stats: Stats,
+}
+
+/// The errors of a connector, as of the last response.
+struct Errors {
+    count: u64,
+    /// When the count was observed to change.
+    changed_at: Instant,
+    /// Whether a higher count in the next response shows a new failure.
+    is_baseline: bool,
+}
+
+/// The next response may count errors from while the broker was away, which say nothing about a connector.
+fn without_baseline(mut failed: BTreeMap<Connector, Errors>) -> BTreeMap<Connector, Errors> {
+    for errors in failed.values_mut() {
+        errors.is_baseline = false;
+    }
+    failed
 }
 
 type Slot = Arc<tokio::sync::Mutex<Option<Cached>>>;
@@ -163,6 +206,7 @@ impl Workers {
         namespace: &str,
         worker: &str,
         container_id: &str,
+        broker: &BrokerStart,
         health: impl FnOnce() -> F,
     ) -> Answer
     where
@@ -178,7 +222,15 @@ impl Workers {
         let before = slot
             .take()
             .filter(|cached| cached.container_id == container_id);
+        let broker_changed_at = before.as_ref().and_then(|cached| {
+            let has_changed = cached.broker != *broker;
+            has_changed.then(Instant::now).or(cached.broker_changed_at)
+        });
         let (mut failed, last) = match before {
+            Some(cached) if cached.broker != *broker => (
+                without_baseline(cached.failed),
+                Some((cached.at, cached.stats)),
+            ),
             Some(cached) if cached.at.elapsed() < cached.ttl => {
                 return slot.insert(cached).answer.clone();
             }
@@ -201,11 +253,14 @@ impl Workers {
             }
             Ok(health) => {
                 stats = stats_since(&health, last.as_ref());
+                let reconnects = health.has_unhealthy_connector()
+                    && broker_changed_at.is_some_and(|at| at.elapsed() < RECONNECTS_WITHIN);
                 let reports = reports(health, &mut failed);
                 for (id, stats) in &mut stats {
-                    stats.last_error_at = failed.get(id).map(|(_, at)| *at);
+                    stats.last_error_at = failed.get(id).map(|it| it.changed_at);
                 }
-                (Answer::Reported(reports), TTL)
+                let ttl = if reconnects { RETRY } else { TTL };
+                (Answer::Reported(reports), ttl)
             }
             Err(error) => (
                 Answer::Missing {
@@ -217,6 +272,8 @@ impl Workers {
         let (container_id, at) = (container_id.to_owned(), Instant::now());
         slot.insert(Cached {
             container_id,
+            broker: broker.clone(),
+            broker_changed_at,
             answer,
             at,
             ttl,
@@ -288,7 +345,7 @@ fn stats_since(health: &WorkerHealth, last: Option<&(Instant, Stats)>) -> Stats 
 
 fn reports(
     health: WorkerHealth,
-    failed: &mut BTreeMap<Connector, (u64, Instant)>,
+    failed: &mut BTreeMap<Connector, Errors>,
 ) -> BTreeMap<Connector, Report> {
     let of = |role, connectors: Vec<ConnectorHealth>| {
         connectors
@@ -304,16 +361,21 @@ fn reports(
                 name: connector.name,
             };
             let errors = connector.errors_count;
-            let has_failed_again = failed.get(&id).is_some_and(|last| last.0 != errors);
-            let last = failed.entry(id.clone()).or_insert((0, Instant::now()));
-            if errors != last.0 {
-                *last = (errors, Instant::now());
+            let last = failed.entry(id.clone()).or_insert(Errors {
+                count: 0,
+                changed_at: Instant::now(),
+                is_baseline: false,
+            });
+            let has_failed_again = last.is_baseline && errors != last.count;
+            if errors != last.count {
+                (last.count, last.changed_at) = (errors, Instant::now());
             }
+            last.is_baseline = true;
             let failing = match connector.status.as_str() {
                 "failed" | "unhealthy" => true,
                 // A connector that fails again and again also runs in between.
                 "running" => has_failed_again,
-                _ => errors > 0 && last.1.elapsed() < FAILURE_WINDOW,
+                _ => errors > 0 && last.changed_at.elapsed() < FAILURE_WINDOW,
             };
             // The worker's error has the command too, but redaction could garble it.
             let stopped = connector.changes_missing.map(|cause| {
@@ -374,7 +436,13 @@ mod tests {
             health.sources[0].events_processed = Some(records);
             tokio::time::advance(TTL).await;
             workers
-                .ask("ns", "w", container_id, async || Ok(health))
+                .ask(
+                    "ns",
+                    "w",
+                    container_id,
+                    &BrokerStart::default(),
+                    async || Ok(health),
+                )
                 .await;
             workers
                 .stats("ns", "w")
@@ -394,7 +462,13 @@ mod tests {
         let workers = Workers::default();
         let ask = async |container_id: &str, errors, uptime| {
             let answer = workers
-                .ask("ns", "w", container_id, async || Ok(health(errors, uptime)))
+                .ask(
+                    "ns",
+                    "w",
+                    container_id,
+                    &BrokerStart::default(),
+                    async || Ok(health(errors, uptime)),
+                )
                 .await;
             failing(&answer)
         };
@@ -415,7 +489,7 @@ mod tests {
     async fn unreachable_worker_is_reported_missing() {
         let workers = Workers::default();
         let answer = workers
-            .ask("ns", "w", "1", async || {
+            .ask("ns", "w", "1", &BrokerStart::default(), async || {
                 Err(Error::Unreachable("gone".to_owned()))
             })
             .await;

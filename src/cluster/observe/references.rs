@@ -116,11 +116,11 @@ impl References<'_> {
         let users = self
             .users(spec)
             .and_then(|users| users.as_ref().err())
-            .map(SecretError::prerequisite);
+            .map(|it| it.prerequisite("auth.scramSecretName"));
         let rules = spec.rules().and_then(|name| {
             let present = self.rules.get(name)?.as_ref().ok().map(Option::is_some);
             Some(Prerequisite {
-                what: format!("ConfigMap {name}"),
+                what: format!("auth.rbac.configMapName: ConfigMap {name}"),
                 present,
             })
         });

@@ -216,9 +216,20 @@ fn client_service(input: &Input<'_>) -> Service {
     let spec = ServiceSpec {
         type_: Some("ClusterIP".into()),
         ports: Some(ports),
+        // If something else scales the StatefulSet, the other pods are unrelated brokers, and must get no records.
+        selector: (!input.capabilities.clustering).then(|| broker_selector(input, 0)),
         ..Default::default()
     };
     service(input, &names::client_service(input.name), spec)
+}
+
+fn broker_selector(input: &Input<'_>, ordinal: u32) -> BTreeMap<String, String> {
+    let mut selector = names::selector(input.name);
+    selector.insert(
+        "statefulset.kubernetes.io/pod-name".to_owned(),
+        names::pod(input.name, ordinal),
+    );
+    selector
 }
 
 /// Renders an internal Service. It is dual-stack only if the spec says so, because clients would be
@@ -231,7 +242,7 @@ fn service(input: &Input<'_>, name: &str, spec: ServiceSpec) -> Service {
     Service {
         metadata: metadata(input, name),
         spec: Some(ServiceSpec {
-            selector: Some(names::selector(input.name)),
+            selector: spec.selector.or_else(|| Some(names::selector(input.name))),
             ip_family_policy: families.map(str::to_owned),
             ..spec
         }),
@@ -273,11 +284,6 @@ fn service_monitor(input: &Input<'_>, server_name: Option<String>) -> Value {
 /// fast and try another. The traffic policy is `Local`: one endpoint needs no balancing, and
 /// brokers count connections by client IP, which a second hop would replace with the node's.
 fn external_service(input: &Input<'_>, access: &ExternalAccessSpec, ordinal: u32) -> Service {
-    let mut selector = names::selector(input.name);
-    selector.insert(
-        "statefulset.kubernetes.io/pod-name".to_owned(),
-        names::pod(input.name, ordinal),
-    );
     let mut metadata = metadata(input, &names::external_service(input.name, ordinal));
     annotate(&mut metadata, &access.annotations);
     let ranges = non_empty(&access.load_balancer_source_ranges);
@@ -293,7 +299,7 @@ fn external_service(input: &Input<'_>, access: &ExternalAccessSpec, ordinal: u32
         spec: Some(ServiceSpec {
             type_: Some(type_.into()),
             external_traffic_policy: Some("Local".into()),
-            selector: Some(selector),
+            selector: Some(broker_selector(input, ordinal)),
             ports: Some(vec![service_port("client", names::CLIENT_PORT)]),
             load_balancer_source_ranges: ranges,
             ..Default::default()

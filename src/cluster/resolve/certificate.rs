@@ -122,7 +122,11 @@ impl Checker<'_> {
         let certificate = read.as_deref().map_err(|error| match error {
             SecretError::Invalid(why) => invalid(why.clone()),
             _ if tls.issuer_ref.is_some() => Unusable::NotIssued(error.message()),
-            _ => Unusable::Missing(error.prerequisite()),
+            SecretError::Missing(name) if tls.client_ca_secret_name.as_ref() == Some(name) => {
+                Unusable::Missing(error.prerequisite("tls.clientCaSecretName"))
+            }
+            SecretError::Missing(_) => Unusable::Missing(error.prerequisite("tls.certSecretName")),
+            _ => Unusable::Missing(error.prerequisite("tls")),
         })?;
         if let Some(why) = self
             .problem(revision, certificate)

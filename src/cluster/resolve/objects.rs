@@ -117,7 +117,7 @@ pub(crate) fn render(
         storage_bytes,
     );
     let resizable = record_history(&mut objects, pods, choice);
-    adjust_budget(&mut objects, &revision.spec, live, reports);
+    adjust_budget(&mut objects, &input, live, reports);
     let map = &mut objects.config_map;
     map.metadata
         .store_any(annotations::REPLACED, carry_over.as_ref());
@@ -150,10 +150,11 @@ pub(crate) fn render(
 
 fn adjust_budget(
     objects: &mut render::Objects,
-    spec: &RivvenClusterSpec,
+    input: &render::Input<'_>,
     live: &LiveCluster<'_>,
     reports: &BrokerReports,
 ) {
+    let spec = input.spec;
     let Some(budget) = objects.budget.as_mut().and_then(|it| it.spec.as_mut()) else {
         return;
     };
@@ -161,6 +162,8 @@ fn adjust_budget(
     // The spec is ahead while scaling. Its number would let a drain evict several brokers, or block the
     // rollout that a scale-out waits for.
     let brokers = match &live.stateful_set {
+        // Further pods are unrelated brokers, which the operator stops.
+        _ if !input.capabilities.clustering => spec.replicas,
         Some(set) if set.replicas > 0 => set.replicas,
         _ => initial_replicas(spec, reports),
     };

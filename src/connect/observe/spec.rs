@@ -30,7 +30,7 @@ use super::{
 };
 use crate::annotations::{self, Annotations};
 use crate::api::{RivvenConnect, RivvenConnectSpec};
-use crate::broker::{Brokers, connector_stats};
+use crate::broker::{BrokerStart, Brokers, connector_stats};
 use crate::connect::render::{self, translate};
 use crate::k8s::caches::Caches;
 use crate::k8s::error::ObserveError;
@@ -40,6 +40,7 @@ use crate::k8s::status::CommonStatus;
 use crate::k8s::{object, pod};
 use crate::names;
 use crate::shared::accepted_connect::overlaid;
+use crate::shared::brokers::newest_broker;
 use crate::shared::cluster_ref::{has_own_users, resolve_cluster};
 use crate::shared::retention;
 
@@ -269,6 +270,7 @@ async fn add_workers(
         scope.existing,
         runs,
         &templates(&view.desired),
+        &broker_start(scope, connect),
     )
     .await;
     workers.retain(|worker| is_active(&worker.index));
@@ -288,6 +290,15 @@ async fn add_workers(
         }
     }
     view.observation.workers = workers;
+}
+
+/// Returns the present start of the broker that the workers use. During a move, that is the accepted spec's.
+fn broker_start(scope: &Scope<'_>, connect: &RivvenConnect) -> BrokerStart {
+    let (caches, namespace) = (&scope.observer.caches, ObjectKey::of(connect).namespace);
+    let spec = scope.accepted.spec.as_deref().unwrap_or(&connect.spec);
+    let cluster = resolve_cluster(caches, namespace, &spec.cluster_ref);
+    let broker = newest_broker(caches, spec.cluster_ref.target(namespace));
+    BrokerStart::of(broker.filter(|_| matches!(cluster, Cluster::Ready { .. })))
 }
 
 /// Builds the view from the object itself and the cluster that it refers to.

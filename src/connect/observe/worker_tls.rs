@@ -36,7 +36,7 @@ pub(super) async fn observe(
     if let Some(name) = tls.secret.clone().filter(|_| !tls.copies_ca) {
         let data = secret_data(&observer.reader, &observer.limits, key.namespace, &name).await?;
         prerequisites.push(Prerequisite {
-            what: format!("Secret {name}"),
+            what: format!("tls.certSecretName: Secret {name}"),
             present: Some(data.is_some()),
         });
         let data = data.unwrap_or_default();

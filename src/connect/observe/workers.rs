@@ -17,7 +17,7 @@ use super::view::source_id;
 use crate::annotations::{self, Annotations};
 use crate::api::connectors::SourceConnector;
 use crate::api::{RivvenConnect, RivvenConnectSpec};
-use crate::broker::Brokers;
+use crate::broker::{BrokerStart, Brokers};
 use crate::connect::render::{mounted_file, source_hash};
 use crate::k8s::caches::Caches;
 use crate::k8s::explain::{explain_start, why_no_pod_of_job};
@@ -174,6 +174,7 @@ pub(super) async fn observe_workers(
     existing: &Existing,
     runs: &Runs,
     templates: &BTreeMap<u32, String>,
+    broker: &BrokerStart,
 ) -> Vec<fsm::Worker> {
     let (key, health) = (ObjectKey::of(connect), &connect.spec.settings.health);
     let indices: BTreeSet<u32> = existing
@@ -203,7 +204,8 @@ pub(super) async fn observe_workers(
             && let Some(up) = worker.current().filter(|_| worker.is_up())
             && let Some(pod) = pods.iter().find(|pod| pod.name_any() == up.name)
         {
-            worker.answer = query_worker(&observer.brokers, key, index, pod, health.port).await;
+            worker.answer =
+                query_worker(&observer.brokers, key, index, pod, health.port, broker).await;
         }
         let is_awaited =
             fsm::is_job(index) && pods.is_empty() && deployed.is_some_and(|job| !job.succeeded);
@@ -233,13 +235,19 @@ async fn query_worker(
     index: u32,
     pod: &Pod,
     port: u16,
+    broker: &BrokerStart,
 ) -> fsm::Answer {
     let address = pod::address(pod, port);
     let (Some(address), Some(container_id)) = (address, pod::container_id(pod)) else {
         return fsm::Answer::NotAsked;
     };
     brokers
-        .worker(&address, &names::worker(connect.name, index), container_id)
+        .worker_health(
+            &address,
+            &names::worker(connect.name, index),
+            container_id,
+            broker,
+        )
         .await
 }
 

@@ -11,7 +11,7 @@ use kube::api::{Patch, PatchParams, PostParams};
 use kube::runtime::events::{Event, EventType};
 use kube::{Api, Resource};
 use rivven_fsm::Phase;
-use rivven_fsm::status::{ConditionType, Reason, Status};
+use rivven_fsm::status::{Reason, Status};
 use serde_json::json;
 use tokio::time::Instant;
 use tracing::warn;
@@ -27,12 +27,13 @@ const GROUP_BURST: u32 = 10;
 /// The corresponding limit for one object.
 const OBJECT_BURST: u32 = 25;
 const FLUSH_DELAY: Duration = Duration::from_secs(5);
-/// These only repeat the state of the object's cluster.
-const OF_CLUSTER: [Reason; 4] = [
+/// These are about the state or the settings of the object's cluster.
+const OF_CLUSTER: [Reason; 5] = [
     Reason::ClusterNotReady,
     Reason::ClusterStopped,
     Reason::ClusterTerminating,
     Reason::BrokerUnreachable,
+    Reason::SettingIgnored,
 ];
 
 impl Executor {
@@ -44,11 +45,11 @@ impl Executor {
         group: Option<&ObjectReference>,
         from: Option<Phase>,
         status: &Status,
+        is_warning: bool,
     ) where
         K: Resource<DynamicType = ()>,
     {
-        let stalled = status.condition(ConditionType::Stalled).is_some();
-        let type_ = if status.phase() == Phase::Degraded || stalled {
+        let type_ = if is_warning {
             EventType::Warning
         } else {
             EventType::Normal
@@ -95,8 +96,23 @@ impl Executor {
     ) where
         K: Resource<DynamicType = ()>,
     {
-        let warning = event(EventType::Warning, reason.into().as_str(), action, note);
-        self.emit(object, None, warning).await;
+        self.record_warning_among(object, None, action, reason.into(), note)
+            .await;
+    }
+
+    /// Records a warning. If it follows from the cluster, similar ones of many objects are aggregated on `group`.
+    pub(crate) async fn record_warning_among<K>(
+        &self,
+        object: &K,
+        group: Option<&ObjectReference>,
+        action: &'static str,
+        reason: Reason,
+        note: String,
+    ) where
+        K: Resource<DynamicType = ()>,
+    {
+        let warning = event(EventType::Warning, reason.as_str(), action, note);
+        self.emit(object, group, warning).await;
     }
 
     async fn emit<K>(&self, object: &K, group: Option<&ObjectReference>, event: Event)

@@ -106,11 +106,35 @@ impl<B: Served> World<B> {
         self.list(resource).iter().map(at).collect()
     }
 
+    /// Returns the rows that `kubectl get --watch` has printed for an object, without repetitions.
+    pub fn rows(&self, kind: &str, name: &str) -> Vec<String> {
+        let history = self.sim.history();
+        let versions = history.iter().filter_map(|it| it.after.as_ref());
+        let mut rows: Vec<String> = versions
+            .filter(|it| it["kind"] == kind && it["metadata"]["name"] == name)
+            .map(|it| default_row(it))
+            .collect();
+        rows.dedup();
+        rows
+    }
+
     /// Returns how many Warning Events have this reason.
     pub fn warnings(&self, reason: &str) -> usize {
         let is_match = |event: &&Value| event["type"] == "Warning" && event["reason"] == reason;
         self.list(EVENTS).iter().filter(is_match).count()
     }
+}
+
+/// Returns the cells that plain `kubectl get` prints for one of our objects, without its name and its times.
+pub fn default_row(object: &Value) -> String {
+    let mut crds = crate::definitions().iter();
+    let crd = crds.find(|it| it["spec"]["names"]["kind"] == object["kind"]);
+    let columns = items(&crd.unwrap()["spec"]["versions"][0]["additionalPrinterColumns"]);
+    let cells = columns
+        .filter(|it| it["priority"].as_i64().unwrap_or(0) == 0 && it["type"] != "date")
+        .filter_map(|it| object.pointer(&text(&it["jsonPath"]).replace('.', "/")))
+        .map(|it| it.as_str().map_or_else(|| it.to_string(), str::to_owned));
+    cells.collect::<Vec<_>>().join(" ")
 }
 
 /// Returns `value` as a string. Panics on any other type.

@@ -1,6 +1,6 @@
-//! Each of our samples ends without a warning, if it has what `deploy/samples/README.md` says that it needs.
+//! Each of our samples shows no refusal and ends without a warning, if it has what `deploy/samples/README.md` says that it needs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 
 use rivven_fsm::Kind;
@@ -10,7 +10,7 @@ use rivven_test_support::certificates::Ca;
 use serde_json::{Value, json};
 
 use crate::support::kubelet::Kubelet;
-use crate::support::{EVENTS, World, items, text};
+use crate::support::{EVENTS, World, condition, items, text};
 use crate::tls::install_certificate_kind;
 
 const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy/samples");
@@ -153,6 +153,26 @@ fn detours(world: &World) -> Vec<String> {
     stories.iter().map(|it| format!("{it:?}")).collect()
 }
 
+/// Returns what any status has ever reported as refused.
+fn refusals(world: &World) -> BTreeSet<String> {
+    let history = world.sim.history();
+    let objects = history.iter().filter_map(|it| it.after.as_ref());
+    let statuses = objects
+        .filter(|it| text(&it["kind"]).starts_with("Rivven"))
+        .map(|it| &it["status"]);
+    let is_refused = |status: &&Value| {
+        let is_false = |kind| condition(status, kind)["status"] == "False";
+        status["conditions"].is_array()
+            && (is_false("SpecAccepted")
+                || is_false("ConnectorsAccepted")
+                || status.to_string().contains("Refused"))
+    };
+    statuses
+        .filter(is_refused)
+        .map(|it| text(&it["message"]))
+        .collect()
+}
+
 #[tokio::test(start_paused = true)]
 async fn each_of_our_samples_ends_without_a_warning() {
     let files = our_samples();
@@ -167,6 +187,7 @@ async fn each_of_our_samples_ends_without_a_warning() {
         world.pass(70).await;
         world.settle().await.unwrap();
         found.extend(detours(&world).iter().map(|it| format!("{file}: {it}")));
+        found.extend(refusals(&world).iter().map(|it| format!("{file}: {it}")));
         found.extend(warnings(&world).iter().map(|it| format!("{file}: {it}")));
     }
     assert!(found.is_empty(), "{}", found.join("\n"));

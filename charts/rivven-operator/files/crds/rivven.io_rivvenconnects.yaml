@@ -37,20 +37,19 @@ spec:
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
-    - jsonPath: .status.reason
-      name: Reason
-      priority: 1
-      type: string
-    - jsonPath: .status.message
-      name: Message
-      priority: 1
-      type: string
     - jsonPath: .status.recordsPerSecond
       name: Rate
       type: integer
     - jsonPath: .status.lag
       name: Lag
       type: integer
+    - jsonPath: .status.reason
+      name: Reason
+      type: string
+    - jsonPath: .status.message
+      name: Message
+      priority: 1
+      type: string
     name: v1alpha1
     schema:
       openAPIV3Schema:

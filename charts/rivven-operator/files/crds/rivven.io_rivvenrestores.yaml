@@ -42,7 +42,6 @@ spec:
       type: date
     - jsonPath: .status.reason
       name: Reason
-      priority: 1
       type: string
     - jsonPath: .status.message
       name: Message

@@ -34,22 +34,13 @@ async fn with_the_manifest() -> World {
 #[tokio::test(start_paused = true)]
 async fn the_manifest_causes_the_lines_beside_it() {
     let world = with_the_manifest().await;
-    let mut rows = vec!["NAME PHASE READY VERSION STORAGE".to_owned()];
-    let history = world.sim.history();
-    let changes = history
-        .iter()
-        .filter(|it| it.key.plural == "rivvenclusters");
-    for object in changes.filter_map(|change| change.after.as_ref()) {
-        let status = ["phase", "ready", "version", "storage"].map(|it| &object["status"][it]);
-        let cells = [&object["metadata"]["name"]].into_iter().chain(status);
-        rows.push(
-            cells
-                .filter_map(Value::as_str)
-                .collect::<Vec<_>>()
-                .join(" "),
-        );
-    }
-    rows.dedup();
+    let mut rows = vec!["NAME PHASE READY VERSION STORAGE REASON".to_owned()];
+    let watched = world.rows("RivvenCluster", "orders");
+    rows.extend(
+        watched
+            .iter()
+            .map(|it| format!("orders {it}").trim().to_owned()),
+    );
     let words = |line: &str| line.split_whitespace().collect::<Vec<_>>().join(" ");
     let shown: Vec<_> = block("console").lines().skip(1).map(words).collect();
     assert_eq!(shown, rows);

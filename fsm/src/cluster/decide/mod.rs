@@ -11,6 +11,7 @@ mod conditions;
 mod copies;
 mod findings;
 pub mod forecast;
+mod foreign_scaling;
 mod fullness;
 mod limits;
 mod losses;
@@ -27,6 +28,7 @@ mod spec;
 
 use chrono::{DateTime, Utc};
 
+use self::foreign_scaling::ForeignScaling;
 use self::outages::Outages;
 use self::serving::Serving;
 use self::sidecars::Sidecars;
@@ -171,7 +173,10 @@ impl<'a> Input<'a> {
         } = *self;
         let (policy, deadline) = storage::choose_policy(observed, operations, canary, now);
         let seen = storage::recovery::request_restart(observed, operations.disk.as_ref(), canary);
-        let intent = self.intent_for(&seen, &policy);
+        let intent = match ForeignScaling::of(&seen, canary) {
+            Some(scaling) => scaling.undo(self.intent_for(&scaling.undone(), &policy)),
+            None => self.intent_for(&seen, &policy),
+        };
         if observed.deletion.is_some() || matches!(observed.admission, Admission::Refused(_)) {
             return intent;
         }

@@ -250,7 +250,9 @@ fn paused(
         .iter_mut()
         .filter_map(|broker| broker.pod.as_mut())
     {
-        pod.revision = set.update_revision.clone()?;
+        if let Some(revision) = &set.update_revision {
+            pod.revision.clone_from(revision);
+        }
         pod.restart_asked = false;
     }
     let changes = if has_changes {

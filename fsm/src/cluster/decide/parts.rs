@@ -11,6 +11,7 @@ use crate::cluster::plan::{Plan, formation, rollout, scaling, storage};
 use crate::cluster::retry;
 use crate::cluster::step::Step;
 use crate::decision::Blocked;
+use crate::phase::Phase;
 use crate::reason::{Cause, Reason};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -148,6 +149,9 @@ fn upgrade(observed: &Observation, policy: &Policy) -> Plan {
     if is_repair(observed) || rollout::restart_silent(observed, policy).is_some() {
         return Plan::Done;
     }
+    if stays_ready_without_revision(observed) {
+        return Plan::Done;
+    }
     match (
         rollout::plan_under(observed, policy),
         unavailable_surplus_voter(observed),
@@ -158,6 +162,15 @@ fn upgrade(observed: &Observation, policy: &Policy) -> Plan {
         }
         (plan, _) => plan,
     }
+}
+
+/// Each change of a StatefulSet's replicas hides its revision for a moment. The only broker stays Ready meanwhile,
+/// because the operator records Upgrading before it changes the template itself.
+fn stays_ready_without_revision(observed: &Observation) -> bool {
+    let set = observed.stateful_set.as_ref();
+    !observed.capabilities.clustering
+        && observed.recorded == Some(Phase::Ready)
+        && set.is_some_and(|it| it.update_revision.is_none())
 }
 
 /// The current plan of each part.

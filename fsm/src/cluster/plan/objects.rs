@@ -46,10 +46,31 @@ pub fn plan(observed: &Observation) -> Plan {
     }
 }
 
-/// A plan that runs these steps, with a message that names the objects.
+/// A plan that runs these steps, with a message that says what they do to which objects.
 pub fn apply(steps: Vec<Step>) -> Plan {
-    let message = format!("applying {}", names(&steps));
-    Plan::act_all(steps, Reason::Applying, message)
+    let mut changes: Vec<_> = steps.iter().filter_map(change).collect();
+    changes.dedup();
+    let clauses: Vec<String> = changes
+        .chunk_by(|one, next| one.0 == next.0)
+        .map(|alike| {
+            let objects: Vec<&str> = alike.iter().map(|it| it.1).collect();
+            format!("{} the {}", alike[0].0, objects.join(", "))
+        })
+        .collect();
+    Plan::act_all(steps, Reason::Applying, clauses.join(", and "))
+}
+
+/// Returns what a step does, and to what.
+const fn change(step: &Step) -> Option<(&'static str, &'static str)> {
+    Some(match step {
+        Step::Apply(object) => ("writing", object.kind()),
+        Step::DeleteObject { object, .. } => ("deleting", object.kind()),
+        Step::AddFinalizer => ("adding", "finalizer"),
+        Step::AdoptVolume { .. } => ("adopting", "volume claims"),
+        Step::CreateVolume => ("creating", "volume claim"),
+        Step::DeleteVolume { .. } => ("deleting", "volume claim"),
+        _ => return None,
+    })
 }
 
 /// Names the objects that these steps write, for messages.
@@ -63,11 +84,11 @@ pub fn names(steps: &[Step]) -> String {
 fn name(step: &Step) -> Option<String> {
     match step {
         Step::Apply(object) => Some(object.kind().to_owned()),
-        Step::DeleteObject { object, .. } => Some(format!("the removal of {}", object.kind())),
+        Step::DeleteObject { object, .. } => Some(format!("the deletion of the {}", object.kind())),
         Step::AddFinalizer => Some("the finalizer".to_owned()),
         Step::AdoptVolume { .. } => Some("the adoption of volume claims".to_owned()),
         Step::CreateVolume => Some("the volume claim".to_owned()),
-        Step::DeleteVolume { .. } => Some("the removal of the volume claim".to_owned()),
+        Step::DeleteVolume { .. } => Some("the deletion of the volume claim".to_owned()),
         _ => None,
     }
 }

@@ -336,6 +336,30 @@ async fn a_helm_release_creates_a_cluster_and_topics_that_accept_a_record() -> R
 }
 
 #[tokio::test]
+async fn the_notes_advise_an_edit_that_works_with_the_values_of_rivvens_guide() -> Result<()> {
+    let chart = chart()?;
+    let of_guide =
+        "--set=cluster.replicas=3,image.repository=ghcr.io/hupe1980/rivven,image.tag=latest";
+    for values in [
+        of_guide,
+        "--set=cluster.replicas=3",
+        "--set=cluster.version=latest",
+    ] {
+        let mut install = vec!["install", "rivven", &chart, "--dry-run", values];
+        let notes = helm(&install).await?;
+        ensure!(notes.contains("docs/start/from-rivven.md"), "{notes}");
+        let advice = notes.lines().find_map(|it| it.split_once("broker needs: "));
+        install.extend(advice.context(notes.clone())?.1.split(' '));
+        let corrected = helm(&install).await?;
+        ensure!(
+            corrected.contains("version: 0.0.22") && !corrected.contains("broker needs: "),
+            "{corrected}"
+        );
+    }
+    Ok(())
+}
+
+#[tokio::test]
 async fn a_reinstall_fails_during_the_deletion_and_can_then_adopt_what_is_left() -> Result<()> {
     let place = Place::new("reinstall").await?;
     let chart = chart()?;

@@ -19,4 +19,5 @@ mod operator;
 mod own_objects;
 mod records;
 mod refused;
+mod rows;
 mod unreadable;

@@ -7,6 +7,7 @@ use rivven_sim::Behaviour;
 use serde_json::{Value, json};
 
 use super::mistakes::{CATALOG, TYPO};
+use super::visibility::VERDICT;
 use crate::changes::mistakes;
 use crate::support::play::{CLUSTER, CONNECT, Subject, TOPIC};
 use crate::support::{BACKUPS, World, condition, text};
@@ -52,7 +53,7 @@ fn behaviour(pod: &Value) -> Option<Behaviour> {
     let arguments = container["args"].as_array();
     let runs = |command: &str| arguments.is_some_and(|all| all.iter().any(|it| it == command));
     if runs("validate") && container["env"].to_string().contains(TYPO) {
-        let result = json!({ "sources": {}, "sinks": {}, "error": "invalid setting" });
+        let result = json!({ "sources": {}, "sinks": {}, "error": VERDICT });
         return Some(Behaviour::EndsWith(0, result.to_string()));
     }
     let mut fields = pod["spec"].as_object()?.iter();

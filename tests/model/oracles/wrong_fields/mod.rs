@@ -1,8 +1,9 @@
-//! Each field of each kind is made wrong in turn. What ran keeps running, the correction alone leads
-//! back to a working installation, and a stop needs no valid spec.
+//! Each field of each kind is made wrong in turn. What ran keeps running, a refusal is visible, the correction
+//! alone leads back to a working installation, and a stop needs no valid spec.
 
 mod installation;
 mod mistakes;
+mod visibility;
 
 use rivven_fsm::pattern::matches;
 use serde_json::{Value, json};
@@ -11,6 +12,7 @@ use self::installation::{
     BACKUP, KINDS, RESTORE, USER, Work, install, set_spec, unready, wait, work,
 };
 use self::mistakes::CATALOG;
+use self::visibility::Seen;
 use crate::backups::run;
 use crate::level::few;
 use crate::support::connects::active_twice;
@@ -94,6 +96,7 @@ fn stop(world: &World, subject @ (kind, resource, name): Subject) -> &'static [&
 async fn check(subject: Subject, field: &str, wrong: &Value) -> Result<(), String> {
     let world = &install(subject).await;
     let before = work(world);
+    let seen = Seen::of(world, subject);
 
     set_spec(world, subject, wrong);
     // The operator is also idle while it waits for a check.
@@ -102,6 +105,7 @@ async fn check(subject: Subject, field: &str, wrong: &Value) -> Result<(), Strin
         harmed(world, subject, field, &before)
     })
     .await?;
+    seen.check_edit(world, subject, field)?;
     if subject == BACKUP {
         run(world, "scheduled").await;
     }
@@ -163,7 +167,13 @@ async fn a_refused_choice_of_topics_takes_no_right_from_a_running_backup_or_rest
         let mut wrong = CATALOG["specs"][subject.0].clone();
         wrong["topics"] = json!({ "include": ["orders"] });
         wrong[archive]["secretName"] = json!(mistakes::TYPO);
-        check(subject, subject.0, &wrong).await.unwrap();
+        check(
+            subject,
+            &format!("{}.{archive}.secretName", subject.0),
+            &wrong,
+        )
+        .await
+        .unwrap();
     }
 }
 

@@ -63,7 +63,7 @@ fn plan_restart(guards: &[Guard], observed: &Observation, next: Option<NextResta
         .as_ref()
         .is_none_or(|set| set.update_revision.is_none())
     {
-        let message = "the StatefulSet controller has not yet acted on the newest template";
+        let message = "waiting for Kubernetes to process the latest change of the StatefulSet";
         return Plan::wait(Reason::RevisionUnknown, message, None);
     }
     if let Some(halt) = halt::plan(observed) {

@@ -96,7 +96,15 @@ pub fn refusal(claim: &Claim, policy: &Policy) -> Option<Cause> {
     } else {
         Reason::VolumeCannotExpand
     };
-    Some(Cause::new(reason, format!("{}: {words}", claim.name)))
+    let advice = match refused {
+        None => "",
+        Some(_) if by_quota => "; raise the quota, or lower storage.size or storage.autoExpand.max",
+        Some(_) => {
+            "; set allowVolumeExpansion: true on its storage class if the driver supports expansion, or set storage.size back and remove storage.autoExpand"
+        }
+    };
+    let message = format!("volume claim {} cannot grow: {words}{advice}", claim.name);
+    Some(Cause::new(reason, message))
 }
 
 fn failure(claim: &Claim, observed: &Observation, policy: &Policy) -> Option<Cause> {

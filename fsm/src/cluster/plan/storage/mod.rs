@@ -196,7 +196,7 @@ fn request_size(
         return None;
     }
     let names = names(requests.iter().map(|(claim, _)| *claim));
-    let message = format!("{names} to {}", quantity(observed.storage_bytes));
+    let message = format!("expanding {names} to {}", quantity(observed.storage_bytes));
     let expand = |(claim, bytes): &(&Claim, u64)| Step::ExpandVolume {
         claim: claim.name.clone(),
         uid: claim.uid.clone(),

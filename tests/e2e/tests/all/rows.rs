@@ -204,8 +204,10 @@ async fn each_operation_leaves_ready_at_most_once_and_loses_no_record() -> Resul
     place.delete::<RivvenTopic>("orders").await?;
     place.delete::<RivvenCluster>("x").await?;
     place.gone::<RivvenCluster>("x").await?;
-    for watch in &mut watches.0 {
-        let rows = watch.until(&["Terminating"]).await?;
+    // The deletion of a topic takes one reconcile, so its phase Terminating is not written.
+    let ends: [&[&str]; 3] = [&["Terminating"], &[], &["Terminating"]];
+    for (watch, cells) in watches.0.iter_mut().zip(ends) {
+        let rows = watch.until(cells).await?;
         let mut ending = rows.iter().skip_while(|it| has_cell(it, "Ready"));
         ensure!(ending.all(|it| has_cell(it, "Terminating")), "{rows:#?}");
     }

@@ -15,7 +15,7 @@ pub mod backup;
     dead_code,
     reason = "`necessity` and the generated reference use the rest"
 )]
-mod catalog;
+pub mod catalog;
 pub mod cluster;
 pub mod connect;
 mod coverage;

@@ -63,7 +63,7 @@ pub const fn replicas(count: u32) -> (&'static str, u32) {
 }
 
 /// The number is an index into `CsiFault::ALL`. Beyond its end, the driver has no fault.
-const fn csi(fault: u32) -> (&'static str, u32) {
+pub const fn csi(fault: u32) -> (&'static str, u32) {
     ("the driver has two stages, and fault {n}", fault)
 }
 

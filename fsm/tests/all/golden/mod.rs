@@ -1,6 +1,8 @@
 //! Whole lifecycles as readable traces, compared with `tests/golden/`. `UPDATE_GOLDEN=1` rewrites those
 //! files.
 
+mod restarts;
+
 use std::fmt::{Debug, Write};
 use std::path::Path;
 
@@ -23,6 +25,8 @@ struct Trace {
     text: String,
     tick: usize,
     last: String,
+    /// Whether the trace also has `status.plan`, and the time until the next reconcile.
+    shows_plan: bool,
 }
 
 impl Trace {
@@ -48,6 +52,18 @@ impl Trace {
                 .on()
                 .map_or_else(String::new, |on| format!(" ({on})"));
             let _ = writeln!(line, "     waits   {}{on}", blocked.reason());
+        }
+        if self.shows_plan {
+            for planned in decision.status().plan() {
+                let _ = writeln!(line, "     plans   {} ({})", planned.step, planned.on);
+            }
+            if let Some(wait) = decision.requeue() {
+                let _ = writeln!(
+                    line,
+                    "     wakes   within {} min",
+                    wait.as_secs().div_ceil(60)
+                );
+            }
         }
         for condition in decision.status().conditions() {
             let _ = writeln!(
@@ -79,6 +95,7 @@ impl Trace {
             );
         }
         run.script(events);
+        run.checks.forecast = self.shows_plan;
         let mut steps = Vec::new();
         for _ in 0..rounds {
             if run.is_gone {

@@ -3,11 +3,14 @@
 mod access;
 mod advice;
 mod archives;
+mod claims;
 mod clusters;
 mod edits;
 mod limits;
 mod planners;
 mod reports;
+mod restarts;
+mod scaling;
 mod workers;
 
 use rivven_fsm::cluster::canary::Canary;

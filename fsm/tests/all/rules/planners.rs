@@ -3,14 +3,18 @@
 use chrono::TimeDelta;
 use rivven_fsm::Phase;
 use rivven_fsm::cluster::forecast::{Event, simulate};
+use rivven_fsm::cluster::plan::own_ca;
 use rivven_fsm::cluster::rebuild::{Mode, Stage};
-use rivven_fsm::cluster::{Certificate, Container, Object, Presence, Restore, Step, effects};
+use rivven_fsm::cluster::tls::{OwnCa, OwnSecret};
+use rivven_fsm::cluster::{
+    Admission, Certificate, Container, Object, Presence, Restore, Step, effects,
+};
 use rivven_fsm::status::Reason;
 
 use super::{Case, for_all, reports, says};
 use crate::common::edit::{claim_mut, pod_mut, set_mut};
-use crate::common::values::{foreign, text};
-use crate::common::{State, now};
+use crate::common::values::{foreign, text, unreadable};
+use crate::common::{State, now, refusal};
 
 #[test]
 fn every_name_collision_is_reported_at_once_and_a_single_one_with_its_owner() {
@@ -153,5 +157,38 @@ fn an_expansion_counts_as_online_exactly_if_the_broker_was_not_stopped() {
         };
         effects::apply(&mut case.seen, &mut case.operations, &step);
         assert_eq!(case.operations.disk.unwrap().is_asked_online, runs);
+    });
+}
+
+#[test]
+fn a_cluster_without_a_valid_spec_gets_only_the_job_that_checks_its_image() {
+    for_all(|[is_paused]| {
+        let mut case = Case::released(State::Absent);
+        (case.seen.admission, case.seen.paused) = (Admission::Refused(vec![refusal()]), is_paused);
+        case.seen.objects = vec![
+            (Object::ConfigMap, Presence::Missing),
+            (Object::ImageCheckJob, Presence::Missing),
+        ];
+        let job = Step::Apply(Object::ImageCheckJob);
+        assert!(case.decide().own_steps().eq((!is_paused).then_some(&job)));
+    });
+}
+
+#[test]
+fn a_pod_lacks_the_own_certificate_only_if_that_is_known_to_be_invalid() {
+    for_all(|[is_readable, is_valid]| {
+        let presence = if is_readable {
+            Presence::Current
+        } else {
+            unreadable()
+        };
+        let secret = OwnSecret::new(text(), presence);
+        let mut own = OwnCa::new(secret.clone(), secret);
+        own.certificate.get_or_insert_default().expires =
+            now() + TimeDelta::seconds(is_valid.into());
+        assert_eq!(
+            own_ca::lacks_certificate(&own, now()),
+            is_readable && !is_valid
+        );
     });
 }

@@ -1,4 +1,6 @@
-//! What a planner says about the steps that cannot run yet.
+//! For the result of a reconcile, see [`reconcile::Decision`](crate::reconcile::Decision) in `reconcile/decision.rs`.
+//!
+//! This file has what a planner says about the steps that cannot run yet.
 
 use crate::reason::{Cause, Reason};
 use crate::status::Finding;

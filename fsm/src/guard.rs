@@ -1,4 +1,6 @@
-//! What guards share: the switch of `cargo xtask guards`, and parts of their messages.
+//! For the type of a guard, see [`reconcile::Guard`](crate::reconcile::Guard) in `reconcile/guard.rs`.
+//!
+//! This file has what guards share: the switch of `cargo xtask guards`, and parts of their messages.
 
 use crate::reason::Cause;
 use crate::status::Reason;

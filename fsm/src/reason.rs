@@ -1,5 +1,6 @@
-//! The reasons that plans and observations can hold. Their types are released, so this enum cannot grow.
-//! Guards and findings take any [`status::Reason`], which also has the meaning of each.
+//! For all reasons and their meanings, see [`status::Reason`] in `status/reasons.rs`. Guards and findings use those.
+//!
+//! This file has the reasons that plans and observations can hold. Their types are released, so this enum cannot grow.
 
 use crate::status::subset::{subset, subset_of_reasons};
 use crate::status::{self, Finding};

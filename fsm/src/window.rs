@@ -20,15 +20,6 @@ pub struct Window {
 }
 
 impl Window {
-    pub(crate) fn always_open(frees_disk: bool) -> Self {
-        Self {
-            schedule: "* * * * *".to_owned(),
-            time_zone: "UTC".to_owned(),
-            minutes: 2,
-            frees_disk,
-        }
-    }
-
     /// Returns a message if the schedule or the time zone is invalid, or the window never opens.
     pub fn problem(&self) -> Option<String> {
         schedule::problem(&self.schedule, &self.time_zone)

@@ -397,11 +397,7 @@ fn observation(
         finalizer: live.has_finalizer(),
         paused: cluster.spec.paused,
         adopt_volumes: cluster.annotations().load(annotations::ADOPT_VOLUMES),
-        windows: if urgent_restarts(caches, live, &brokers).is_empty() {
-            spec.windows()
-        } else {
-            Vec::new()
-        },
+        windows: spec.windows(),
         min_ready: Duration::from_secs(spec.min_ready_seconds.into()),
         replicas: spec.replicas,
         rebalance: spec.rebalance,

@@ -9,6 +9,7 @@ use std::fmt::Write;
 use std::fs;
 use std::path::Path;
 
+use rivven_fsm::cluster::plan::rollout::{Priority, RESTART_CAUSES, ROLLOUT_GUARDS, RestartCause};
 use rivven_fsm::status::Reason;
 use rivven_fsm::{Edge, Kind};
 
@@ -24,8 +25,68 @@ one guard at a time, and checks that the property beside it then fails. The orde
 it is removed, is covered by the same properties, but cannot be switched off.
 ";
 
+const RESTARTS: &str = "
+## When a broker restarts
+
+The first row that applies to a broker counts. Some rows restart no broker by themselves, and only let a due restart
+run sooner. [What is done first](phases.md#what-is-done-first) has the order of the parts.
+
+| Cause | Restarts | Part | Waits for a window | [Guards](#rivvencluster-restart) |
+|---|---|---|---|---|
+";
+
+const AFTER_RESTARTS: &str = "
+Three more rules apply:
+
+- The rollout ends at a serving broker whose volume [may not mount again](#rivvencluster-mounts), and asks for a person.
+  Only `restart --now` continues it.
+- The part *upgrade* waits with `AnotherBrokerDown` while a voter that is being removed is unavailable.
+- The guards of [deleted claims](#rivvencluster-deleted-claims) and of the [next pod](#rivvencluster-next-pod) hold back a
+  restart like any other stop.
+";
+
+fn restart_causes() -> Result<String, Box<dyn Error>> {
+    let mut text = RESTARTS.to_owned();
+    for cause in RESTART_CAUSES {
+        let restarts = if cause.is_sufficient {
+            "by itself"
+        } else {
+            "if a restart is due"
+        };
+        let part = match cause.priority {
+            Priority::Emergency => "before all parts",
+            Priority::Repair => "heal",
+            Priority::Upgrade => "upgrade",
+            other => return Err(format!("describe the priority {other:?}").into()),
+        };
+        let waits = if cause.waits_for_window { "yes" } else { "no" };
+        let (when, guards) = (cause.when, guards_of(cause));
+        let _ = writeln!(
+            text,
+            "| {when} | {restarts} | {part} | {waits} | {guards} |"
+        );
+    }
+    Ok(text + AFTER_RESTARTS)
+}
+
+/// Names the guards that apply, or those that do not if they are fewer.
+fn guards_of(cause: &RestartCause) -> String {
+    let applies = |reason: &Reason| cause.guards().any(|it| it.reason == *reason);
+    let all = ROLLOUT_GUARDS.iter().map(|it| it.reason);
+    let (applied, skipped): (Vec<Reason>, Vec<Reason>) = all.partition(applies);
+    let names = |reasons: Vec<Reason>| {
+        let names: Vec<String> = reasons.iter().map(|it| format!("`{it}`")).collect();
+        names.join(", ")
+    };
+    if skipped.len() < applied.len() {
+        format!("all except {}", names(skipped))
+    } else {
+        names(applied)
+    }
+}
+
 pub fn page() -> Result<String, Box<dyn Error>> {
-    let mut text = format!("{NOTE}{INTRODUCTION}");
+    let mut text = format!("{NOTE}{INTRODUCTION}{}", restart_causes()?);
     for group in Kind::ALL.into_iter().flat_map(groups) {
         let _ = write!(
             text,

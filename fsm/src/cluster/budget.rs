@@ -3,7 +3,7 @@
 use super::deleted_claims::claim_deleted_with_pod;
 use super::facts::canary::Canary;
 use super::facts::{Broker, Observation, Operations, Partitions};
-use super::plan::storage;
+use super::plan::{Facts, storage};
 
 /// The desired disruption budget of the brokers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,11 +53,12 @@ impl Budget {
         operations: &Operations,
         canary: &Canary,
     ) -> bool {
-        let (policy, _) = storage::choose_policy(observed, operations, canary, observed.seen_at);
+        let mut facts = Facts::of(observed);
+        (facts.operations, facts.canary) = (operations, canary);
+        facts.expansion = storage::choose_policy(&facts);
+        let held = storage::held_brokers(&facts);
         let mut reports = operations.expansions.iter();
-        reports.any(|(ordinal, it)| {
-            it.node_error.is_some() && policy.held_brokers.contains_key(ordinal)
-        })
+        reports.any(|(ordinal, it)| it.node_error.is_some() && held.contains_key(ordinal))
     }
 }
 

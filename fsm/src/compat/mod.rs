@@ -6,12 +6,14 @@
 
 pub mod decision;
 mod execution;
+pub mod expansion;
 pub mod guards;
 pub mod kinds;
 pub mod later;
 mod paths;
 pub mod placement;
 pub mod reports;
+pub mod rollout;
 pub mod warning;
 
 pub use paths::*;

@@ -14,12 +14,12 @@ use rivven_fsm::{
 };
 
 use crate::common::backups::a_backup;
-use crate::common::decide::decide;
+use crate::common::decide::{decide, next_to_restart, plan_rollout};
 use crate::common::restores::a_restore;
-use crate::common::situations::{shrinking, unformed, upgrading};
+use crate::common::situations::{nightly, shrinking, unformed, upgrading};
 use crate::common::topics::a_topic;
 use crate::common::values::text;
-use crate::common::{self, now, phases, requested, standalone};
+use crate::common::{self, State, now, phases, requested, standalone};
 use crate::sequences::connect::a_connect;
 use crate::sequences::pipeline::with_wider_pattern;
 use crate::sequences::workers::connector;
@@ -95,6 +95,23 @@ fn the_released_decisions_for_the_other_kinds_agree_with_the_current_ones() {
 
         let seen = user::Observation::new(text(), cluster);
         assert_agree(&user::decide(&seen, now()), &decide(&seen, now()));
+    }
+}
+
+#[test]
+fn the_released_rollout_agrees_with_the_current_one_if_only_the_observation_is_known() {
+    for first in State::ALL {
+        for second in State::ALL {
+            let mut seen = common::cluster(&[first, second, State::OutdatedWell]);
+            seen.windows = vec![nightly(now(), 5)];
+            assert_eq!(
+                rollout::plan(&seen),
+                plan_rollout(&seen),
+                "{first:?} {second:?}"
+            );
+            let next = rollout::NextRestart::of(&seen);
+            assert_eq!(next.map(|it| it.broker.ordinal), next_to_restart(&seen));
+        }
     }
 }
 

@@ -2,11 +2,12 @@
 
 use rivven_fsm::cluster::admission::refusals;
 use rivven_fsm::cluster::partitions::ELSEWHERE;
-use rivven_fsm::cluster::plan::{rollout, scaling};
+use rivven_fsm::cluster::plan::scaling;
 use rivven_fsm::cluster::{Admission, Candidate, Membership, Plan, admit};
 use rivven_fsm::status::Reason;
 use rivven_fsm::topic;
 
+use crate::common::decide::plan_rollout;
 use crate::common::edit::{pod_mut, set_mut};
 use crate::common::situations::{on, rolling};
 use crate::common::topics::a_topic;
@@ -106,7 +107,7 @@ fn a_repair_waits_for_a_silent_broker_unless_that_is_overdue_and_needs_a_restart
             OLD.clone_into(&mut pod.revision);
         }
         assert_eq!(
-            matches!(rollout::plan(&seen), Plan::Act { .. }),
+            matches!(plan_rollout(&seen), Plan::Act { .. }),
             conditions == [true; 3],
             "{conditions:?}"
         );

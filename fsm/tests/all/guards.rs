@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use crate::common::backups::a_backup;
-use crate::common::decide::{Observed, decide};
+use crate::common::decide::{Observed, decide, plan_rollout};
 use crate::common::edit::pod_mut;
 use crate::common::restores::a_restore;
 use crate::common::situations::*;
@@ -16,8 +16,8 @@ use crate::common::{
 };
 use crate::sequences::connect::a_connect;
 use rivven_fsm::change::pod_check::DryRun;
-use rivven_fsm::cluster::plan::rollout::NextRestart;
-use rivven_fsm::cluster::plan::{formation, rollout, scaling};
+use rivven_fsm::cluster::plan::rollout::{ROLLOUT_GUARDS, Restart, RolloutGuard};
+use rivven_fsm::cluster::plan::{Facts, formation, scaling};
 use rivven_fsm::cluster::successor::{self, Successor};
 use rivven_fsm::cluster::{
     Admission, Answer, Candidate, Capabilities, Membership, Observation, Partitions, Plan, Step,
@@ -43,13 +43,16 @@ impl<O> AnyGuard<O> for Guard<O> {
     }
 }
 
-impl AnyGuard<Observation> for rollout::Guard {
+impl AnyGuard<Observation> for RolloutGuard {
     fn reason(&self) -> Reason {
         self.reason
     }
 
     fn refusal(&self, case: &Observation) -> Option<Finding> {
-        self.check(&NextRestart::of(case)?)
+        let facts = Facts::of(case);
+        let next = Restart::next(&facts)?;
+        let mut guards = next.cause()?.guards();
+        guards.find(|it| it.reason == self.reason)?.check(&next)
     }
 }
 
@@ -428,14 +431,14 @@ fn every_guard_on_a_restart_changes_a_decision() {
     ];
     // The broker itself may be out of sync: its restart may be what repairs it.
     assert!(matches!(
-        rollout::plan(&partitions(&[1, 2])),
+        plan_rollout(&partitions(&[1, 2])),
         Plan::Act { .. }
     ));
     let passing = partitions(&[0, 1, 2]);
-    assert!(matches!(rollout::plan(&passing), Plan::Act { .. }));
-    assert!(matches!(rollout::plan(&settled(10)), Plan::Act { .. }));
-    assert_every_guard_matters(rollout::GUARD_TABLE, &cases, &passing, |o| {
-        obstacles_of_plan(rollout::plan(o))
+    assert!(matches!(plan_rollout(&passing), Plan::Act { .. }));
+    assert!(matches!(plan_rollout(&settled(10)), Plan::Act { .. }));
+    assert_every_guard_matters(ROLLOUT_GUARDS, &cases, &passing, |o| {
+        obstacles_of_plan(plan_rollout(o))
     });
 }
 
@@ -614,7 +617,11 @@ fn every_guard_on_the_next_pod_holds_the_stop() {
 #[test]
 fn every_list_of_guards_has_a_test() {
     let sources = crate::common::sources::modules().into_iter();
-    let lists = sources.map(|(_, source)| source.matches("pub const GUARD_TABLE:").count());
+    let current = sources.filter(|(module, _)| !module.starts_with("compat/"));
+    let lists = current.map(|(_, source)| {
+        source.matches("pub const GUARD_TABLE:").count()
+            + source.matches("pub const ROLLOUT_GUARDS:").count()
+    });
     let tests = include_str!("guards.rs").matches("\nfn every_guard_on_");
     assert_eq!(lists.sum::<usize>(), tests.count());
 }

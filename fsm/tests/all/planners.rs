@@ -1,6 +1,6 @@
 //! Tests the steps that are planned for a cluster in specific situations, such as a rollout.
 
-use crate::common::decide::{OwnSteps, decide};
+use crate::common::decide::{OwnSteps, decide, next_to_restart, plan_rollout};
 use crate::common::edit::{claim_mut, pod_mut, set_mut};
 use crate::common::situations::*;
 use crate::common::values::{text, waiting};
@@ -11,8 +11,7 @@ use crate::common::{
 use chrono::Duration;
 use rivven_fsm::Phase;
 use rivven_fsm::cluster::diagnosis::ready_brokers;
-use rivven_fsm::cluster::plan::rollout::NextRestart;
-use rivven_fsm::cluster::plan::{formation, rollout, scaling, storage};
+use rivven_fsm::cluster::plan::{formation, scaling};
 use rivven_fsm::cluster::{
     Answer, Broker, Certificate, Container, Deletion, External, Leadership, Membership, MissingPod,
     Object, Observation, Partition, Partitions, Plan, Presence, ReclaimPolicy, Step,
@@ -20,7 +19,7 @@ use rivven_fsm::cluster::{
 use rivven_fsm::status::{ConditionStatus, ConditionType, Reason};
 
 fn halts(o: &Observation) -> bool {
-    matches!(steps_of(rollout::plan(o))[..], [Step::HaltRollout { .. }])
+    matches!(steps_of(plan_rollout(o))[..], [Step::HaltRollout { .. }])
 }
 
 fn restart(ordinal: u32) -> Step {
@@ -41,8 +40,8 @@ fn rollout_waits_during_leader_election() {
                 .for_each(|broker| broker.answer = electing());
         },
     );
-    let Plan::Wait { on: blocked, .. } = rollout::plan(&observed) else {
-        panic!("{:?}", rollout::plan(&observed))
+    let Plan::Wait { on: blocked, .. } = plan_rollout(&observed) else {
+        panic!("{:?}", plan_rollout(&observed))
     };
     assert!(
         blocked
@@ -81,9 +80,9 @@ fn failed_pod_is_unavailable_and_blocks_other_restarts() {
     });
     assert!(!observed.is_available(2));
     assert!(
-        matches!(rollout::plan(&observed), Plan::Wait { .. }),
+        matches!(plan_rollout(&observed), Plan::Wait { .. }),
         "{:?}",
-        rollout::plan(&observed)
+        plan_rollout(&observed)
     );
 }
 
@@ -142,16 +141,15 @@ fn running_broker_that_has_not_responded_is_not_stopped_for_expansion() {
                 o.brokers[0].answer = answer;
             }
         });
-        storage::plan(&observed)
+        decide(&observed, now())
     };
-    assert!(
-        matches!(grows(None), Plan::Act { steps, .. } if matches!(steps[..], [Step::TryExpansion { .. }, Step::Scale { replicas: 0, .. }]))
-    );
+    assert!(matches!(
+        grows(None).own()[..],
+        [Step::TryExpansion { .. }, Step::Scale { replicas: 0, .. }]
+    ));
     let silent = grows(Some(Answer::Missing { why: text() }));
-    assert_eq!(
-        silent.cause().map(|blocked| blocked.reason.into()),
-        Some(Reason::BrokerSilent)
-    );
+    assert_status(&silent, Phase::Scaling, Reason::BrokerSilent);
+    assert_eq!(silent.own(), []);
 }
 
 #[test]
@@ -288,7 +286,7 @@ fn cluster_is_not_marked_formed_while_the_leader_reports_a_foreign_member() {
 #[test]
 fn time_based_guards_requeue_when_they_expire_and_do_not_block_repairs() {
     use State::{OutdatedBroken as Broken, Well};
-    let wait = |o: &Observation| match rollout::plan(o) {
+    let wait = |o: &Observation| match plan_rollout(o) {
         Plan::Wait {
             look_again: again, ..
         } => again.map(|wait| wait.as_secs()),
@@ -307,12 +305,12 @@ fn time_based_guards_requeue_when_they_expire_and_do_not_block_repairs() {
     );
     assert_contains(decision.status().message(), "opens at");
     closed.seen_at += chrono::Duration::hours(3);
-    assert!(matches!(rollout::plan(&closed), Plan::Act { .. }), "open");
+    assert!(matches!(plan_rollout(&closed), Plan::Act { .. }), "open");
     let broken = rolling(&[Broken, Well, Well], |o| {
         (o.windows, o.min_ready) = (vec![never()], std::time::Duration::from_hours(10));
     });
     assert!(
-        matches!(rollout::plan(&broken), Plan::Act { .. }),
+        matches!(plan_rollout(&broken), Plan::Act { .. }),
         "healing waits for neither"
     );
 }
@@ -333,7 +331,7 @@ fn a_broker_transfers_its_leadership_before_it_restarts() {
         partition,
         to,
     };
-    let steps = steps_of(rollout::plan(&observed));
+    let steps = steps_of(plan_rollout(&observed));
     // Each partition goes to the broker that leads the fewest.
     let leaders = vec![elect(0, 1), elect(1, 0)];
     let election = [Step::ElectLeaders { leaders }];
@@ -342,17 +340,17 @@ fn a_broker_transfers_its_leadership_before_it_restarts() {
     // next restart waits until that pod is ready.
     let notices = |o: &mut Observation, ready| pod_mut(o, 1).ready = ready;
     notices(&mut observed, false);
-    assert_eq!(steps_of(rollout::plan(&observed)), election);
+    assert_eq!(steps_of(plan_rollout(&observed)), election);
     observed.partitions = led_by([1, 0, 0]);
     assert_eq!(
-        steps_of(rollout::plan(&observed)),
+        steps_of(plan_rollout(&observed)),
         [Step::TransferController { to: 0 }]
     );
     observed.brokers[2].answer = crate::common::health(true, false);
     observed.brokers[0].answer = crate::common::health(true, true);
-    assert!(matches!(rollout::plan(&observed), Plan::Wait { .. }));
+    assert!(matches!(plan_rollout(&observed), Plan::Wait { .. }));
     notices(&mut observed, true);
-    assert_eq!(steps_of(rollout::plan(&observed)), [restart(2)]);
+    assert_eq!(steps_of(plan_rollout(&observed)), [restart(2)]);
     assert_eq!(decide(&observed, now()).status().plan().len(), 1);
 }
 
@@ -405,12 +403,12 @@ fn requested_restart_runs_even_in_a_halted_rollout() {
     let mut observed = rolling(&[Well, Well, Well], |o| {
         pod_mut(o, 1).restart_asked = true;
     });
-    assert_eq!(steps_of(rollout::plan(&observed)), [restart(1)]);
+    assert_eq!(steps_of(plan_rollout(&observed)), [restart(1)]);
     observed = upgrading(|o| {
         pod_mut(o, 1).restart_asked = true;
     });
     observed.admission = kept(rivven_fsm::Reason::RolloutHalted);
-    assert_eq!(steps_of(rollout::plan(&observed)), [restart(1)]);
+    assert_eq!(steps_of(plan_rollout(&observed)), [restart(1)]);
 }
 
 #[test]
@@ -611,7 +609,7 @@ fn a_broken_outdated_broker_restarts_even_while_another_broker_is_down() {
     use State::{CrashLoop, OutdatedBroken, OutdatedWell};
     let mut observed = cluster(&[OutdatedBroken, CrashLoop, OutdatedWell]);
     observed.stateful_set.as_mut().unwrap().proven = false;
-    assert_eq!(steps_of(rollout::plan(&observed)), [restart(0)]);
+    assert_eq!(steps_of(plan_rollout(&observed)), [restart(0)]);
 }
 
 #[test]
@@ -632,7 +630,7 @@ fn a_broken_broker_restarts_first_and_the_leader_last() {
     use State::{OutdatedBroken, OutdatedWell};
     let mut observed = cluster(&[OutdatedWell, OutdatedBroken, OutdatedWell]);
     let mut order = Vec::new();
-    while let Some(ordinal) = NextRestart::of(&observed).map(|next| next.broker.ordinal) {
+    while let Some(ordinal) = next_to_restart(&observed) {
         order.push(ordinal);
         pod_mut(&mut observed, ordinal).revision = crate::common::WANTED.to_owned();
     }

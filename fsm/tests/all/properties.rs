@@ -1,6 +1,7 @@
 //! Property tests on arbitrary observations, with any text, unusual times and surplus brokers.
 
 use crate::common::decide::OwnSteps;
+use crate::common::decide::plan_rollout;
 use crate::common::invariants::failures_hold;
 use crate::common::values::{exit, text};
 use crate::common::{self, now, refusal};
@@ -418,9 +419,9 @@ fn any_observed_cluster_state_leads_to_a_safe_decision() {
 fn surplus_brokers_do_not_affect_the_rollout_plan() {
     check(observation(), |mut o| {
         let wanted = o.replicas as usize;
-        let with = cluster::plan::rollout::plan(&o);
+        let with = plan_rollout(&o);
         o.brokers.truncate(wanted);
-        prop_assert_eq!(with, cluster::plan::rollout::plan(&o));
+        prop_assert_eq!(with, plan_rollout(&o));
         Ok(())
     });
 }

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 
 use chrono::{DateTime, Utc};
 use kube::ResourceExt;
-use rivven_fsm::cluster::plan::rollout::NextRestart;
+use rivven_fsm::cluster::plan::Facts;
+use rivven_fsm::cluster::plan::rollout::Restart;
 use rivven_fsm::cluster::{Broker, Observation, Resize, ResizeReport};
 use tokio::time::Instant;
 
@@ -85,7 +86,7 @@ fn event_source<'a>(seen: &Observation, broker: &'a Broker) -> Option<&'a str> {
     let is_awaited = claim.capacity? < seen.storage_bytes;
     match claim.resize {
         Resize::NotReported if is_awaited => Some(&claim.uid),
-        Resize::FileSystem if is_awaited || NextRestart::of(seen).is_some() => {
+        Resize::FileSystem if is_awaited || Restart::next(&Facts::of(seen)).is_some() => {
             Some(&broker.pod.as_ref()?.uid)
         }
         _ => None,

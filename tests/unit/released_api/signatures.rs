@@ -90,6 +90,16 @@ pin! {
     rollout::GUARDS => &[rollout::RestartGuard];
     rollout::plan_with => fn(&[rollout::RestartGuard], &Observation) -> Plan;
     rollout::RestartGuard::check => fn(&rollout::RestartGuard, &rollout::NextRestart<'_>) -> Option<Cause>;
+    rollout::GUARD_TABLE => &[rollout::Guard];
+    rollout::Guard::check => fn(&rollout::Guard, &rollout::NextRestart<'_>) -> Option<rivven_fsm::status::Finding>;
+    rollout::NextRestart::of => fn(&'static Observation) -> Option<rollout::NextRestart<'static>>;
+    rollout::plan => fn(&Observation) -> Plan;
+    rollout::repairs => fn(&Observation) -> bool;
+    cluster::storage::plan => fn(&Observation) -> Plan;
+    cluster::storage::retries => fn(&Observation) -> Vec<cluster::Step>;
+    cluster::storage::stops_brokers => fn(&Observation) -> bool;
+    cluster::storage::rests_until => fn(&Observation) -> Option<Time>;
+    cluster::decide::Plans::of => fn(&Observation, Time) -> cluster::decide::Plans;
     Plan::blocked_by => fn(&[Guard<Observation>], &Observation) -> Option<Plan>;
 
     Warning::report => fn(Warning, Any, &[String]) -> Any;

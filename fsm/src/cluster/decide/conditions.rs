@@ -7,16 +7,17 @@ use super::refusals;
 use crate::cluster::facts::{
     Admission, Certificate, Exposure, Object, Observation, Operations, Outdated, Presence,
 };
-use crate::cluster::plan::rollout::{self, NextRestart};
-use crate::cluster::plan::storage::{self, Policy};
+use crate::cluster::plan::rollout::{self, Restart};
+use crate::cluster::plan::{Facts, storage};
 use crate::cluster::retry;
 use crate::reason::{Cause, Reason};
 use crate::status::{ConditionType, Finding};
 
 const ACCESS_PENDING: &str = "the running brokers do not check the requested TLS, logins or rules yet, and the network is not widened until they do";
 
-pub fn of_spec(observed: &Observation, operations: &Operations, policy: &Policy) -> Vec<Finding> {
-    let mut findings = vec![spec_accepted(observed, operations)];
+pub fn of_spec(facts: &Facts<'_>) -> Vec<Finding> {
+    let (observed, operations) = (facts.observed, facts.operations);
+    let mut findings = vec![spec_accepted(facts)];
     if matches!(observed.admission, Admission::Refused(_)) {
         return findings;
     }
@@ -30,10 +31,10 @@ pub fn of_spec(observed: &Observation, operations: &Operations, policy: &Policy)
             .as_ref()
             .and_then(|it| rollout::outlook(observed, it)),
     );
-    findings.extend(certificate_valid(observed, operations));
+    findings.extend(certificate_valid(facts));
     findings.extend(restart_advised(observed, operations));
     findings.extend(unmonitored(observed));
-    findings.extend(fullness::volumes_filling(observed, policy));
+    findings.extend(fullness::volumes_filling(observed, &facts.expansion));
     findings.extend(open_to_clients(observed));
     findings
 }
@@ -47,10 +48,11 @@ pub fn look_again(observed: &Observation) -> Option<Duration> {
     (has_spec && observed.certificate.is_some()).then_some(retry::CERTIFICATE_RENEWED)
 }
 
-fn spec_accepted(observed: &Observation, operations: &Operations) -> Finding {
+fn spec_accepted(facts: &Facts<'_>) -> Finding {
+    let operations = facts.operations;
     let kept_size = operations.kept_size.as_ref();
     let kept_size = kept_size.map(|why| Finding::new(Reason::StorageShrinkRefused, why));
-    match refusals::of_spec(observed, operations).or(kept_size) {
+    match refusals::of_spec(facts).or(kept_size) {
         None if operations.is_access_pending => {
             let seen = format!("the spec is accepted, but {ACCESS_PENDING}");
             Finding::state(ConditionType::SpecAccepted, true, Reason::Accepted, seen)
@@ -77,10 +79,9 @@ const fn is_about_certificate(refusal: &Cause) -> bool {
     )
 }
 
-fn certificate_valid(observed: &Observation, operations: &Operations) -> Option<Finding> {
-    let certificate = observed.certificate.as_ref()?;
-    let problem =
-        unusable_certificate(observed).or_else(|| near_expiry(certificate, observed, operations));
+fn certificate_valid(facts: &Facts<'_>) -> Option<Finding> {
+    let certificate = facts.observed.certificate.as_ref()?;
+    let problem = unusable_certificate(facts.observed).or_else(|| near_expiry(certificate, facts));
     let kind = ConditionType::CertificateValid;
     Some(match problem {
         Some(Cause { reason, message }) => Finding::state(kind, false, reason, message),
@@ -102,11 +103,8 @@ pub fn unusable_certificate(observed: &Observation) -> Option<Cause> {
 }
 
 /// It is left out if the served certificate is reported, because that report has the date.
-fn near_expiry(
-    certificate: &Certificate,
-    observed: &Observation,
-    operations: &Operations,
-) -> Option<Cause> {
+fn near_expiry(certificate: &Certificate, facts: &Facts<'_>) -> Option<Cause> {
+    let (observed, operations) = (facts.observed, facts.operations);
     let served = operations
         .certificate
         .as_ref()
@@ -158,16 +156,17 @@ fn open_to_clients(observed: &Observation) -> Option<Finding> {
 }
 
 /// Reports unavoidable downtime, before and while it happens.
-pub fn downtime_expected(observed: &Observation, policy: &Policy) -> Option<Finding> {
-    downtime(observed, policy).map(|seen| Finding::new(Reason::NoOtherCopy, seen))
+pub fn downtime_expected(facts: &Facts<'_>) -> Option<Finding> {
+    downtime(facts).map(|seen| Finding::new(Reason::NoOtherCopy, seen))
 }
 
-fn downtime(observed: &Observation, policy: &Policy) -> Option<String> {
-    if storage::needs_stop(observed, policy) {
+fn downtime(facts: &Facts<'_>) -> Option<String> {
+    let observed = facts.observed;
+    if storage::needs_stop(facts) {
         let message = "this broker version is stopped while its volume grows; its data is unavailable meanwhile";
         return Some(message.to_owned());
     }
-    let next = NextRestart::of(observed).filter(|next| next.pod.ready || next.pod.terminating)?;
+    let next = Restart::next(facts).filter(|next| next.pod.ready || next.pod.terminating)?;
     let ordinal = next.broker.ordinal;
     if observed.replicas == 1 {
         return Some(format!(

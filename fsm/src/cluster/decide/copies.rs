@@ -3,6 +3,7 @@
 
 use crate::cluster::facts::canary::Canary;
 use crate::cluster::facts::rebuild::{Rebuild, Stage};
+use crate::cluster::plan::Facts;
 use crate::recovery::{Request, time};
 use crate::status::{Finding, Reason};
 
@@ -87,16 +88,16 @@ pub fn started_empty(canary: &Canary) -> Option<Finding> {
 }
 
 /// This replaces other advice, because resuming the cluster halfway through a recovery could start an empty broker.
-pub fn continue_recovery(canary: &Canary) -> Option<String> {
-    let again = command(canary, canary.recovery.as_ref()?);
+pub fn continue_recovery(facts: &Facts<'_>) -> Option<String> {
+    let again = facts.recovery?.command(&facts.arguments());
     Some(format!(
         "if the command that recovers this cluster has ended, run it again: {again}"
     ))
 }
 
-pub fn unfinished_recovery(canary: &Canary) -> Option<Finding> {
+pub fn unfinished_recovery(facts: &Facts<'_>) -> Option<Finding> {
     let note = Finding::note(Reason::Restoring, "a recovery has not finished");
-    Some(note.with_action(continue_recovery(canary)?))
+    Some(note.with_action(continue_recovery(facts)?))
 }
 
 fn command(canary: &Canary, request: &Request) -> String {

@@ -1,88 +1,20 @@
-//! What is found about a cluster besides its observation. None of it changes the phase.
+//! The warnings and the common steps that follow from [`Findings`]. None of them changes the phase.
 
 use std::time::Duration;
 
 use super::compaction;
-use super::limits::{OpenFiles, ProxyReport};
-use super::namespaces::Namespaces;
 use crate::access;
+use crate::cluster::facts::findings::{Findings, OpenFiles, ProxyReport};
 use crate::cluster::facts::{Observation, Operations};
 use crate::cluster::permissions::Permissions;
 use crate::cluster::plan::objects;
 use crate::cluster::retry;
-use crate::facts::Jobs;
-use crate::reason::Cause;
 use crate::reconcile::CommonStep;
-use crate::retention::{Circumstances, Enforcement, hold_finding, kept_records};
-use crate::status::{ConditionType, Confirmation, Finding, Ignored, Reason};
+use crate::retention::{hold_finding, kept_records};
+use crate::status::{ConditionType, Confirmation, Finding, Reason};
 
 /// The time that a machine may need to reboot.
 const REBOOT: Duration = Duration::from_mins(15);
-
-/// What was found besides the [`Observation`].
-#[derive(Clone, Debug, Default)]
-#[non_exhaustive]
-#[allow(clippy::struct_excessive_bools, reason = "independent facts")]
-pub struct Findings {
-    pub retention: Option<Enforcement>,
-    /// The partitions of all topics, as far as they are known.
-    pub partitions: u64,
-    /// The compacted topics of a broker whose pod does not limit compaction.
-    pub unguarded_compactions: Vec<String>,
-    /// What the permission of retention depends on. This decision supplies whether the cluster serves.
-    pub retention_circumstances: Option<Circumstances>,
-    pub namespaces: Namespaces,
-    /// The expired records that are kept until a person confirms a restore.
-    pub kept_records: u64,
-    /// Why retention waits for a backup, or no longer can.
-    pub hold: Option<Cause>,
-    /// How often the usage of the volumes is read.
-    pub poll_interval: Option<Duration>,
-    pub incomplete_restore: Option<String>,
-    pub empty_restore: Option<String>,
-    pub lost_in_rebuilds: Vec<String>,
-    /// The proxy has confirmed a policy in audit mode.
-    pub is_audited: bool,
-    pub access_problems: Vec<String>,
-    /// One of these problems is that the roles or the users that the spec names are not in force.
-    pub lacks_access_file: bool,
-    /// The fields that make the spec one of a released broker, unless it names a build of its own.
-    pub single_broker_edit: Option<String>,
-    pub size_without_unit: Option<String>,
-    pub connection_limit: Option<String>,
-    /// The settings of the accepted spec that this installation does not allow.
-    pub not_allowed: Vec<String>,
-    /// What the check before the broker's start has repaired.
-    pub volume_repaired: Option<String>,
-    /// What it could not repair, until a person confirms it.
-    pub volume_damaged: Option<String>,
-    /// The id that confirms this damage.
-    pub damage_id: Option<String>,
-    /// Why the volume was not checked.
-    pub volume_unchecked: Option<String>,
-    /// Why no proxy works around the broker's faults.
-    pub clients_unprotected: Option<String>,
-    /// A client has begun a transaction.
-    pub has_transactions: bool,
-    /// The claim of the volume says that it may have aborted records.
-    pub has_aborted_records: bool,
-    /// The pod would start without its proxy, were it not for these records.
-    pub waits_for_proxy: bool,
-    /// `None`: no proxy answers.
-    pub proxy: Option<ProxyReport>,
-    /// `None`: the broker has no pod, or is not known to keep its segments open.
-    pub open_files: Option<OpenFiles>,
-    /// The Job that restores the volume.
-    pub jobs: Jobs,
-    /// Why Kubernetes refuses the disruption budget.
-    pub refused_budget: Option<String>,
-    /// The names of the claims that lack the inherited metadata.
-    pub unlabelled_claims: Vec<String>,
-    /// The delay after which the volume of a dead node is rebuilt.
-    pub node_loss_delay: Option<Duration>,
-    /// The settings that have no effect with this broker version, or in the cluster's present state.
-    pub ignored: Vec<Ignored>,
-}
 
 impl Findings {
     pub(crate) fn common_steps(&self, observed: &Observation) -> Vec<CommonStep> {

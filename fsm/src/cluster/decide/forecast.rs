@@ -6,12 +6,11 @@ use std::time::Duration;
 use chrono::{DateTime, Utc};
 
 use crate::cluster::effects::{self, edit_partitions, new_claim, set_presence};
-use crate::cluster::facts::canary::Canary;
 use crate::cluster::facts::{
     Answer, Broker, Container, Membership, Object, Observation, Operations, Partitions, Pod,
     PodResize, Presence, Restore, Restored,
 };
-use crate::cluster::plan::storage::{self, Policy};
+use crate::cluster::plan::{Facts, Faults, storage};
 use crate::cluster::step::Step;
 use crate::phase::{Kind, Phase};
 use crate::reconcile::Decision;
@@ -44,25 +43,25 @@ pub struct Forecast {
 }
 
 /// Simulates reconciles until no more steps follow.
+#[allow(clippy::needless_pass_by_value, reason = "the signature is released")]
 pub fn simulate(seen: Observation, operations: Operations, now: DateTime<Utc>) -> Forecast {
-    let (policy, _) = storage::choose_policy(&seen, &operations, &Canary::default(), now);
-    simulate_under(seen, operations, &policy.without_faults(), now)
+    let mut assumed = Facts::of(&seen);
+    (assumed.operations, assumed.now) = (&operations, now);
+    assumed.expansion = storage::choose_policy(&assumed).without_faults();
+    simulate_from(&assumed)
 }
 
-fn simulate_under(
-    mut seen: Observation,
-    mut operations: Operations,
-    policy: &Policy,
-    now: DateTime<Utc>,
-) -> Forecast {
-    seen.seen_at = now;
+/// The steps change the observation and the operations. All other facts stay as `assumed`.
+fn simulate_from(assumed: &Facts<'_>) -> Forecast {
+    let (mut seen, mut operations) = (assumed.observed.clone(), assumed.operations.clone());
+    seen.seen_at = assumed.now;
     seen.objects
         .retain(|(_, presence)| *presence != Presence::Stale);
     let revision = desired_revision(&seen, &operations);
     let mut events = Vec::new();
     let mut downtime = Vec::new();
     let mut waits = 0;
-    let mut end = decide(&seen, &operations, policy, now);
+    let mut end = decide(&seen, &operations, assumed);
     for _ in 0..MAX_DECISIONS {
         let status = end.status();
         seen.recorded = Some(status.phase());
@@ -101,7 +100,7 @@ fn simulate_under(
             }
         }
         settle(&mut seen, &mut operations, &revision);
-        end = decide(&seen, &operations, policy, seen.seen_at);
+        end = decide(&seen, &operations, assumed);
     }
     Forecast {
         events,
@@ -110,26 +109,19 @@ fn simulate_under(
     }
 }
 
-fn decide(
-    seen: &Observation,
-    operations: &Operations,
-    policy: &Policy,
-    now: DateTime<Utc>,
-) -> Decision<Step> {
-    Decision::new(
-        Kind::Cluster,
-        seen.recorded,
-        super::operations::intent(seen, operations, policy, now),
-    )
+fn decide(observed: &Observation, operations: &Operations, assumed: &Facts<'_>) -> Decision<Step> {
+    let facts = Facts {
+        now: observed.seen_at,
+        operations,
+        ..assumed.with(observed)
+    };
+    let intent = super::operations::intent(&facts);
+    Decision::new(Kind::Cluster, observed.recorded, intent)
 }
 
 /// Returns the restarts and volume expansions that will run once they are unblocked.
-pub(super) fn plan(
-    observed: &Observation,
-    operations: &Operations,
-    policy: &Policy,
-    now: DateTime<Utc>,
-) -> Vec<Planned> {
+pub(super) fn plan(facts: &Facts<'_>) -> Vec<Planned> {
+    let observed = facts.observed;
     if observed.deletion.is_some() || observed.stateful_set.is_none() {
         return Vec::new();
     }
@@ -164,11 +156,18 @@ pub(super) fn plan(
             on,
         })
     };
-    simulate_under(unblocked, operations.clone(), &policy.without_faults(), now)
-        .events
-        .into_iter()
-        .filter_map(planned)
-        .collect()
+    let assumed = Facts {
+        expansion: facts.expansion.without_faults(),
+        // The replacement is a step of the plan. All other faults count as ended.
+        faults: Faults {
+            pod_to_replace: facts.faults.pod_to_replace.clone(),
+            ..Faults::default()
+        },
+        is_unblocked: true,
+        ..facts.with(&unblocked)
+    };
+    let events = simulate_from(&assumed).events;
+    events.into_iter().filter_map(planned).collect()
 }
 
 fn desired_revision(seen: &Observation, operations: &Operations) -> String {

@@ -1,48 +1,12 @@
 //! Warns of the limits of a single broker and its proxy, and keeps what the proxy would forget.
 
-use crate::cluster::facts::{GuardedDisk, Observation};
+use crate::cluster::facts::Observation;
+use crate::cluster::facts::findings::{OpenFiles, ProxyReport};
 use crate::reconcile::CommonStep;
 use crate::status::{Finding, Reason};
 
 /// What containerd 2 allows. It is assumed for a pod whose limit no check has reported.
 const USUAL_FILE_LIMIT: u64 = 1024;
-
-/// The files of a broker that holds two for each segment.
-#[derive(Clone, Debug, Default)]
-#[non_exhaustive]
-pub struct OpenFiles {
-    pub limit: Option<u64>,
-    /// The segments at the start of the pod, or those of a full volume if that has more.
-    pub segments: u64,
-    pub connections: u64,
-    /// The topics that the broker runs without.
-    pub closed: Option<String>,
-    /// Why no launcher has raised the limit.
-    pub not_raised: Option<String>,
-}
-
-/// What the proxy reports about transactions and losses.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct ProxyReport {
-    pub has_transactions: bool,
-    /// `None`: the proxy is too old to count them.
-    pub aborted: Option<AbortedRanges>,
-    /// The losses that were never recorded on the cluster.
-    pub new_losses: Vec<String>,
-    /// An earlier release has recorded a loss without the id that it has now.
-    pub has_unrecorded_ids: bool,
-    pub disk: Option<GuardedDisk>,
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Deserialize)]
-#[non_exhaustive]
-pub struct AbortedRanges {
-    pub count: u64,
-    pub limit: u64,
-    /// The topic with the most.
-    pub topic: Option<String>,
-}
 
 impl OpenFiles {
     /// The messages have no count, so that the status does not change with each segment.

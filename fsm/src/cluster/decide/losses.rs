@@ -3,14 +3,14 @@
 use super::copies;
 use crate::cluster::facts::Observation;
 use crate::cluster::facts::canary::Canary;
-use crate::cluster::facts::rebuild::Rebuild;
-use crate::cluster::plan::{Plan, formation};
+use crate::cluster::plan::{Facts, Plan, formation};
 use crate::phase::Kind;
 use crate::status::{Confirmation, Finding, Reason};
 
 /// The loss is an outage while the broker is up. Otherwise the cluster keeps the planners' `reason`, which
 /// says why it is not. So it does for a deleted claim, whose records can still be saved.
-pub fn records_gone(canary: &Canary, rebuild: &Rebuild, reason: Reason) -> Option<Finding> {
+pub fn records_gone(facts: &Facts<'_>, reason: Reason) -> Option<Finding> {
+    let (canary, rebuild) = (facts.canary, &facts.operations.rebuild);
     let state = canary.state();
     let lost_at = state.lost_at?.format("%Y-%m-%d %H:%M UTC");
     if canary.probe.is_none() && reason == Reason::AsWanted {

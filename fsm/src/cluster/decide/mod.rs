@@ -1,8 +1,8 @@
 //! Decides the next steps for a cluster, and the status to record.
 //!
-//! `spec` reconciles the cluster with its spec: [`PARTS`] orders the changes to the brokers, and
-//! [`PHASES`] orders the phases. `operations` adds stopping, resizing and rebuilding. The other files
-//! return findings, which change no step, and [`forecast`] predicts the remaining steps.
+//! Five layers decide, and each outranks the next: [`Input::decision`], `OPERATIONS` in `operations.rs`,
+//! `spec::intent`, [`PARTS`] and [`PHASES`]. The crate's README says what each decides. [`forecast`] predicts the
+//! remaining steps. The other files return findings, and `authorities` and `findings` also steps that stop no broker.
 
 mod authorities;
 mod availability;
@@ -27,14 +27,12 @@ mod spec;
 
 use chrono::{DateTime, Utc};
 
-use self::outages::Outages;
-use self::serving::Serving;
-use self::sidecars::Sidecars;
 use super::facts::Operations;
 use crate::cluster::facts::canary::Canary;
 use crate::cluster::facts::{Admission, Object, Observation};
 use crate::cluster::permissions::Permissions;
-use crate::cluster::plan::{canary, deletion, restore, storage};
+use crate::cluster::plan::rollout::{io_error, silent};
+use crate::cluster::plan::{Facts, Faults, canary, deletion, restore, storage};
 use crate::cluster::retry;
 use crate::cluster::step::Step;
 use crate::cluster::successor;
@@ -42,9 +40,10 @@ use crate::input::Subject;
 use crate::phase::{Kind, Phase};
 use crate::reconcile::{Decision, Intent};
 use crate::status::{Finding, Reason};
-pub use findings::Findings;
-pub use limits::{AbortedRanges, OpenFiles, ProxyReport};
-pub use namespaces::Namespaces;
+
+pub use crate::cluster::facts::findings::{
+    AbortedRanges, Findings, Namespaces, OpenFiles, ProxyReport,
+};
 pub use parts::{PARTS, Part, PartRule, Plans};
 pub use phases::{PHASES, PhaseRule, Reasons};
 
@@ -89,23 +88,39 @@ impl<'a> Input<'a> {
         self
     }
 
+    /// Collects what the planners and the rollout's guards see.
+    pub fn facts(&self) -> Facts<'a> {
+        let mut facts = Facts::of(self.observed);
+        (facts.operations, facts.now) = (self.operations, self.now);
+        facts.findings = self.findings.map(|(_, findings)| findings);
+        let Some(canary) = self.canary else {
+            return facts;
+        };
+        facts.canary = canary;
+        facts.recovery = canary.recovery.as_ref();
+        facts.key = (&canary.namespace, &canary.name);
+        facts.expansion = storage::choose_policy(&facts);
+        facts.faults = Faults {
+            has_failed_write: io_error::has_failed_write(&facts),
+            pod_to_replace: io_error::pod_to_replace(&facts),
+            is_silent: silent::is_silent(self.observed),
+            held_mounts: storage::held_brokers(&facts),
+        };
+        facts
+    }
+
     /// Decides what to report and what to do next. The same input always gives the same decision.
     pub fn decision(&self) -> Decision<Step> {
-        let observed = self.observed;
+        let (observed, facts) = (self.observed, &self.facts());
         let is_orphaning = self
             .findings
             .is_some_and(|(subject, _)| subject.is_orphaning);
         let intent = match (observed.deletion, self.canary) {
             (Some(deletion), _) if is_orphaning => deletion::orphaning(observed, deletion),
-            (_, Some(canary)) => self.intent_with(canary),
-            (_, None) => self.intent_for(observed, &storage::Policy::of_version(observed)),
+            (_, Some(_)) => with_canary(facts, self.intent(facts)),
+            (_, None) => self.intent(facts),
         };
-        let serving = Serving {
-            observed,
-            operations: self.operations,
-            canary: self.canary,
-        };
-        let intent = intent.with_findings(serving.findings());
+        let intent = intent.with_findings(serving::findings(facts));
         let Some((subject, found)) = self.findings else {
             return self.decided(intent);
         };
@@ -151,65 +166,44 @@ impl<'a> Input<'a> {
     }
 
     /// Asks the planners.
-    fn intent_for(&self, seen: &Observation, policy: &storage::Policy) -> Intent<Step> {
-        let intent = operations::intent(seen, self.operations, policy, self.now);
-        let may_change = intent.reason() != Reason::AsWanted || seen.paused;
+    fn intent(&self, facts: &Facts<'_>) -> Intent<Step> {
+        let intent = operations::intent(facts);
+        let may_change = intent.reason() != Reason::AsWanted || facts.observed.paused;
         if !self.forecast || !may_change {
             return intent;
         }
-        let plan = forecast::plan(seen, self.operations, policy, self.now);
+        let plan = forecast::plan(facts);
         Intent { plan, ..intent }
     }
+}
 
-    /// Asks the planners, and adds what the canary and the sidecars show.
-    fn intent_with(&self, canary: &Canary) -> Intent<Step> {
-        let Self {
-            observed,
-            operations,
-            now,
-            ..
-        } = *self;
-        let (policy, deadline) = storage::choose_policy(observed, operations, canary, now);
-        let seen = storage::recovery::request_restart(observed, operations.disk.as_ref(), canary);
-        let intent = self.intent_for(&seen, &policy);
-        if observed.deletion.is_some() || matches!(observed.admission, Admission::Refused(_)) {
-            return intent;
-        }
-        let reason = intent.reason();
-        let mut findings =
-            Vec::from_iter(losses::records_gone(canary, &operations.rebuild, reason));
-        if reason == Reason::Stopped {
-            return intent.with_findings(findings);
-        }
-        let outages = Outages {
-            observed,
-            operations,
-            canary,
-            policy: &policy,
-            found: self.findings.map(|(_, found)| found),
-        };
-        let sidecars = Sidecars {
-            observed,
-            operations,
-            now,
-        };
-        findings.extend(copies::started_empty(canary));
-        findings.extend(copies::unfinished_recovery(canary));
-        findings.extend(losses::lost_membership(observed, canary));
-        findings.extend(outages.findings(intent.phase, &intent.cause));
-        findings.extend(sidecars.findings(intent.phase, reason));
-        findings.extend(restore::unconfirmed_damage(observed));
-        let canary_steps = canary::steps(observed, operations, canary, &intent.steps);
-        let cause = match outages.action(reason) {
-            Some(action) => intent.cause.with_action(action),
-            None => intent.cause,
-        };
-        Intent { cause, ..intent }
-            .with_findings(findings)
-            .with_steps(canary_steps)
-            .with_common_steps(storage::refresh_pods(observed, operations, &policy))
-            .look_again_in(deadline)
-            .look_again_in(outages.look_again())
-            .look_again_in(sidecars.look_again())
+/// Adds what the canary and the sidecars show.
+fn with_canary(facts: &Facts<'_>, intent: Intent<Step>) -> Intent<Step> {
+    let (observed, canary) = (facts.observed, facts.canary);
+    if observed.deletion.is_some() || matches!(observed.admission, Admission::Refused(_)) {
+        return intent;
     }
+    let reason = intent.reason();
+    let mut findings = Vec::from_iter(losses::records_gone(facts, reason));
+    if reason == Reason::Stopped {
+        return intent.with_findings(findings);
+    }
+    findings.extend(copies::started_empty(canary));
+    findings.extend(copies::unfinished_recovery(facts));
+    findings.extend(losses::lost_membership(observed, canary));
+    findings.extend(outages::findings(facts, intent.phase, &intent.cause));
+    findings.extend(sidecars::findings(facts, intent.phase, reason));
+    findings.extend(restore::unconfirmed_damage(observed));
+    let canary_steps = canary::steps(facts, &intent.steps);
+    let cause = match outages::action(facts, reason) {
+        Some(action) => intent.cause.with_action(action),
+        None => intent.cause,
+    };
+    Intent { cause, ..intent }
+        .with_findings(findings)
+        .with_steps(canary_steps)
+        .with_common_steps(storage::refresh_pods(facts))
+        .look_again_in(facts.expansion.changes_in)
+        .look_again_in(outages::look_again(facts))
+        .look_again_in(sidecars::look_again(facts))
 }

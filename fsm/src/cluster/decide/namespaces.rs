@@ -2,22 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use crate::cluster::facts::findings::Namespaces;
 use crate::reconcile::CommonStep;
 use crate::status::{Finding, Reason};
-
-/// The namespaces that a cluster is shared with.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Namespaces {
-    /// Those that had objects on the cluster, as it has recorded.
-    pub recorded: BTreeSet<String>,
-    /// Those that have objects on it now, and the recorded ones that are unknown.
-    pub using: BTreeSet<String>,
-    /// The recorded ones that are still allowed, and are not watched.
-    pub unwatched: BTreeSet<String>,
-    /// The entries of `allowedNamespaces` that are not watched.
-    pub unwatched_entries: BTreeSet<String>,
-}
 
 impl Namespaces {
     pub(super) fn step(&self) -> Option<CommonStep> {

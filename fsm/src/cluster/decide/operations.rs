@@ -1,16 +1,13 @@
-//! Chooses between operations, in this order of precedence: stop, storage correction, rebuild, spec change,
-//! replacement of an expired certificate, pod resize.
-
-use chrono::{DateTime, Utc};
+//! Chooses between the operations on a cluster and the change that its spec asks for.
 
 use super::conditions;
 use super::refusals;
 use super::spec::{self, toward};
 use crate::cluster::deleted_claims::records_at_risk;
 use crate::cluster::facts::rebuild::{Rebuild, is_placeholder};
-use crate::cluster::facts::{Admission, Observation, Operations, Presence};
-use crate::cluster::plan::storage::Policy;
-use crate::cluster::plan::{Plan, lost_node, objects, rebuild, resize, rollout, storage};
+use crate::cluster::facts::{Admission, Observation, Presence};
+use crate::cluster::plan::rollout::{Priority, plan_restart};
+use crate::cluster::plan::{Facts, Plan, lost_node, objects, rebuild, resize, storage};
 use crate::cluster::retry;
 use crate::cluster::step::Step;
 use crate::phase::Phase;
@@ -18,14 +15,27 @@ use crate::reason::Reason;
 use crate::reconcile::Intent;
 use crate::status::Finding;
 
+/// Gets the intent of the spec, and returns one that replaces it. `None`: the next operation is asked.
+type Operation = fn(&Facts<'_>, &Intent<Step>) -> Option<Intent<Step>>;
+
+/// The operations in order of precedence. The first that returns an intent decides. If none does, the spec does.
+const OPERATIONS: [Operation; 8] = [
+    forbid_operations,
+    stop,
+    correct_storage,
+    rebuild,
+    pause,
+    apply_without_restart,
+    replace_expired,
+    resize,
+];
+
 /// Returns the next steps, with the conditions of the spec.
-pub fn intent(
-    observed: &Observation,
-    operations: &Operations,
-    policy: &Policy,
-    now: DateTime<Utc>,
-) -> Intent<Step> {
-    let chosen = choose(observed, operations, policy, now);
+pub fn intent(facts: &Facts<'_>) -> Intent<Step> {
+    let observed = facts.observed;
+    let by_spec = spec::intent(facts);
+    let chosen = OPERATIONS.iter().find_map(|it| it(facts, &by_spec));
+    let chosen = chosen.unwrap_or(by_spec);
     if observed.deletion.is_some() {
         return chosen;
     }
@@ -35,119 +45,31 @@ pub fn intent(
         .requeue
         .into_iter()
         .chain(conditions::look_again(observed).filter(|_| !rests));
-    let of_guard = |it| refusals::of_guard(it, observed, operations);
+    let of_guard = |it| refusals::of_guard(it, facts);
     let intent = Intent {
         cause: of_guard(chosen.cause),
         blocked_by: chosen.blocked_by.into_iter().map(of_guard).collect(),
         requeue: polls.min(),
         ..chosen
     };
-    intent.with_findings(conditions::of_spec(observed, operations, policy))
+    intent.with_findings(conditions::of_spec(facts))
 }
 
-fn choose(
-    observed: &Observation,
-    operations: &Operations,
-    policy: &Policy,
-    now: DateTime<Utc>,
-) -> Intent<Step> {
-    let by_spec = spec::intent(observed, operations, policy, now);
-    // No operation may stop a broker whose claim is terminating: the volume would be deleted.
-    if observed.deletion.is_some()
+/// No operation runs during a deletion, without a spec, or while a stop would delete a terminating claim.
+fn forbid_operations(facts: &Facts<'_>, by_spec: &Intent<Step>) -> Option<Intent<Step>> {
+    let observed = facts.observed;
+    let is_forbidden = observed.deletion.is_some()
         || matches!(observed.admission, Admission::Refused(_))
-        || records_at_risk(observed).is_some()
-    {
-        return by_spec;
-    }
-    if operations.stopped
-        && let Some(stopped) = stop(observed, policy)
-    {
-        return stopped;
-    }
-    let correction = storage::correction::plan(observed, operations);
-    if let Some(correcting) = follow(observed, Phase::waiting(observed.recorded), correction) {
-        return correcting;
-    }
-    if let Some(rebuilding) = rebuild(observed, operations, &by_spec) {
-        return rebuilding;
-    }
-    if observed.paused {
-        let has_changes = by_spec.reason() != Reason::AsWanted;
-        return paused(observed, operations, has_changes, policy, now).unwrap_or(by_spec);
-    }
-    // An upgrade ends only when its last object is written.
-    let restarts_nothing = operations.same_template && observed.recorded != Some(Phase::Upgrading);
-    if by_spec.phase == Phase::Upgrading && by_spec.reason() == Reason::Applying && restarts_nothing
-    {
-        // The cluster stays Ready if it is so once the objects are written, so that its topics stay Ready.
-        let afterwards = spec::intent(&with_objects_applied(observed), operations, policy, now);
-        if afterwards.phase == Phase::Ready {
-            return Intent {
-                phase: Phase::Ready,
-                ..by_spec
-            };
-        }
-    }
-    replace_expired(observed, operations, &by_spec)
-        .unwrap_or_else(|| resize(observed, operations, by_spec))
-}
-
-fn replace_expired(
-    observed: &Observation,
-    operations: &Operations,
-    by_spec: &Intent<Step>,
-) -> Option<Intent<Step>> {
-    // A pod restarts with the live template, so that must be written first.
-    if operations.tls.expired_pods.is_empty()
-        || !objects::leave_brokers_alone(observed, &by_spec.steps)
-    {
-        return None;
-    }
-    let plan = rollout::replace_expired(observed, &operations.tls);
-    follow(
-        observed,
-        Phase::Upgrading.if_served(observed.recorded),
-        plan,
-    )
-}
-
-/// A resize stops nothing, so it does not wait for a change that waits.
-fn resize(observed: &Observation, operations: &Operations, by_spec: Intent<Step>) -> Intent<Step> {
-    let phase = Phase::Upgrading.if_served(observed.recorded);
-    let Some(resizing) = follow(observed, phase, resize::plan(observed, operations)) else {
-        return by_spec;
-    };
-    let all_serve = (0..observed.replicas).all(|it| observed.is_available(it));
-    if !by_spec.steps.is_empty() || !all_serve || !matches!(objects::plan(observed), Plan::Done) {
-        return by_spec;
-    }
-    if by_spec.phase == Phase::Ready {
-        return resizing;
-    }
-    by_spec
-        .with_findings([Finding::note(resizing.reason(), resizing.cause.text())])
-        .blocked_by(resizing.blocked_by)
-        .with_steps(resizing.steps)
-        .look_again_in(resizing.requeue)
-}
-
-/// Carries out a plan, unless it is done.
-fn follow(observed: &Observation, phase: Phase, plan: Plan) -> Option<Intent<Step>> {
-    let cause = plan.cause()?;
-    Some(match plan {
-        // A rejected request causes no watch event, so poll.
-        Plan::Act { steps, .. } if !steps.is_empty() => {
-            toward(observed, phase, cause, steps).look_again_in(retry::BROKERS)
-        }
-        Plan::Wait { on, look_again } => toward(observed, phase, cause, Vec::new())
-            .blocked_by(on)
-            .look_again_in(look_again),
-        _ => toward(observed, phase, cause, Vec::new()),
-    })
+        || records_at_risk(observed).is_some();
+    is_forbidden.then(|| by_spec.clone())
 }
 
 /// Stops all brokers at once, each within its grace period. `None`: other steps must run first.
-fn stop(observed: &Observation, policy: &Policy) -> Option<Intent<Step>> {
+fn stop(facts: &Facts<'_>, _: &Intent<Step>) -> Option<Intent<Step>> {
+    if !facts.operations.stopped {
+        return None;
+    }
+    let observed = facts.observed;
     let has_pods = observed.brokers.iter().any(|broker| broker.pod.is_some());
     let mut expansion = Plan::Done;
     let steps = match &observed.stateful_set {
@@ -164,7 +86,7 @@ fn stop(observed: &Observation, policy: &Policy) -> Option<Intent<Step>> {
         Some(set) => match objects::plan(observed) {
             Plan::Act { steps, .. } => steps,
             Plan::Done if !has_pods => {
-                expansion = storage::stopped::plan(observed, set, policy);
+                expansion = storage::stopped::plan(facts, set);
                 Vec::new()
             }
             _ => Vec::new(),
@@ -184,21 +106,23 @@ fn stop(observed: &Observation, policy: &Policy) -> Option<Intent<Step>> {
     Some(toward(observed, Phase::Pending, cause, steps).look_again_in(poll))
 }
 
-fn rebuild(
-    observed: &Observation,
-    operations: &Operations,
-    by_spec: &Intent<Step>,
-) -> Option<Intent<Step>> {
-    let rebuild = &operations.rebuild;
+fn correct_storage(facts: &Facts<'_>, _: &Intent<Step>) -> Option<Intent<Step>> {
+    let phase = Phase::waiting(facts.observed.recorded);
+    follow(facts.observed, phase, storage::correction::plan(facts))
+}
+
+fn rebuild(facts: &Facts<'_>, by_spec: &Intent<Step>) -> Option<Intent<Step>> {
+    let observed = facts.observed;
+    let rebuild = &facts.operations.rebuild;
     if !observed.finalizer
         || (*rebuild == Rebuild::default() && !observed.claims().any(is_placeholder))
     {
         return None;
     }
-    if let Some(plan) = lost_node::plan(observed, rebuild) {
+    if let Some(plan) = lost_node::plan(facts) {
         return follow(observed, Phase::Degraded, plan);
     }
-    let plan = match rebuild::plan(observed, rebuild) {
+    let plan = match rebuild::plan(facts) {
         Plan::Done => Plan::Done,
         _ if observed.paused => Plan::wait(
             Reason::VolumeLost,
@@ -208,7 +132,7 @@ fn rebuild(
         plan => plan,
     };
     let rebuilding = follow(observed, Phase::Degraded, plan);
-    let Some(step) = rebuild::protect(observed, rebuild).filter(|_| !observed.paused) else {
+    let Some(step) = rebuild::protect(facts).filter(|_| !observed.paused) else {
         return rebuilding;
     };
     let intent = match rebuilding {
@@ -227,14 +151,15 @@ fn rebuild(
     Some(intent.postponed().with_steps([step]).progressing(true))
 }
 
+/// The operations before this one report their state during a pause too, but return no step.
+fn pause(facts: &Facts<'_>, by_spec: &Intent<Step>) -> Option<Intent<Step>> {
+    let is_paused = facts.observed.paused;
+    is_paused.then(|| ready_while_paused(facts, by_spec).unwrap_or_else(|| by_spec.clone()))
+}
+
 /// A paused cluster is Ready if its brokers are ready, even if changes are pending.
-fn paused(
-    observed: &Observation,
-    operations: &Operations,
-    has_changes: bool,
-    policy: &Policy,
-    now: DateTime<Utc>,
-) -> Option<Intent<Step>> {
+fn ready_while_paused(facts: &Facts<'_>, by_spec: &Intent<Step>) -> Option<Intent<Step>> {
+    let observed = facts.observed;
     let set = observed
         .stateful_set
         .as_ref()
@@ -253,14 +178,76 @@ fn paused(
         pod.revision = set.update_revision.clone()?;
         pod.restart_asked = false;
     }
-    let changes = if has_changes {
-        ", and changes are not applied"
-    } else {
+    let changes = if by_spec.reason() == Reason::AsWanted {
         ""
+    } else {
+        ", and changes are not applied"
     };
     let pause = Finding::new(Reason::Paused, format!("reconciliation is paused{changes}"));
-    let intent = spec::intent(&running, operations, policy, now);
+    let intent = spec::intent(&facts.with(&running));
     (intent.phase == Phase::Ready).then(|| intent.with_findings([pause]))
+}
+
+/// The cluster stays Ready if it is so once the objects are written, so that its topics stay Ready.
+fn apply_without_restart(facts: &Facts<'_>, by_spec: &Intent<Step>) -> Option<Intent<Step>> {
+    let is_applying = by_spec.phase == Phase::Upgrading && by_spec.reason() == Reason::Applying;
+    // An upgrade ends only when its last object is written.
+    let restarts_nothing =
+        facts.operations.same_template && facts.observed.recorded != Some(Phase::Upgrading);
+    if !is_applying || !restarts_nothing {
+        return None;
+    }
+    let afterwards = spec::intent(&facts.with(&with_objects_applied(facts.observed)));
+    (afterwards.phase == Phase::Ready).then(|| Intent {
+        phase: Phase::Ready,
+        ..by_spec.clone()
+    })
+}
+
+fn replace_expired(facts: &Facts<'_>, by_spec: &Intent<Step>) -> Option<Intent<Step>> {
+    let observed = facts.observed;
+    // A pod restarts with the live template, so that must be written first.
+    if !objects::leave_brokers_alone(observed, &by_spec.steps) {
+        return None;
+    }
+    let phase = Phase::Upgrading.if_served(observed.recorded);
+    follow(observed, phase, plan_restart(facts, Priority::Emergency))
+}
+
+/// A resize stops nothing, so it does not wait for a change that waits.
+fn resize(facts: &Facts<'_>, by_spec: &Intent<Step>) -> Option<Intent<Step>> {
+    let observed = facts.observed;
+    let phase = Phase::Upgrading.if_served(observed.recorded);
+    let resizing = follow(observed, phase, resize::plan(facts))?;
+    let all_serve = (0..observed.replicas).all(|it| observed.is_available(it));
+    if !by_spec.steps.is_empty() || !all_serve || !matches!(objects::plan(observed), Plan::Done) {
+        return None;
+    }
+    if by_spec.phase == Phase::Ready {
+        return Some(resizing);
+    }
+    let both = by_spec
+        .clone()
+        .with_findings([Finding::note(resizing.reason(), resizing.cause.text())])
+        .blocked_by(resizing.blocked_by)
+        .with_steps(resizing.steps)
+        .look_again_in(resizing.requeue);
+    Some(both)
+}
+
+/// Carries out a plan, unless it is done.
+fn follow(observed: &Observation, phase: Phase, plan: Plan) -> Option<Intent<Step>> {
+    let cause = plan.cause()?;
+    Some(match plan {
+        // A rejected request causes no watch event, so poll.
+        Plan::Act { steps, .. } if !steps.is_empty() => {
+            toward(observed, phase, cause, steps).look_again_in(retry::BROKERS)
+        }
+        Plan::Wait { on, look_again } => toward(observed, phase, cause, Vec::new())
+            .blocked_by(on)
+            .look_again_in(look_again),
+        _ => toward(observed, phase, cause, Vec::new()),
+    })
 }
 
 fn with_objects_applied(observed: &Observation) -> Observation {

@@ -3,14 +3,12 @@
 
 use std::time::Duration;
 
-use super::findings::Findings;
 use super::{copies, losses, room};
-use crate::cluster::facts::canary::{Canary, Topic};
+use crate::cluster::facts::canary::Topic;
 use crate::cluster::facts::rebuild::Stage;
-use crate::cluster::facts::{GuardedDisk, Observation, Operations, Pod, Restore, quantity};
-use crate::cluster::plan::lost_node;
-use crate::cluster::plan::rollout::advice_if_silent;
-use crate::cluster::plan::storage::{Policy, recovery};
+use crate::cluster::facts::{GuardedDisk, Pod, Restore, quantity};
+use crate::cluster::plan::rollout::{io_error, silent};
+use crate::cluster::plan::{Facts, lost_node};
 use crate::cluster::retry;
 use crate::facts::attempts::{
     FOREIGN_ARCHIVE, NO_SUCH_POINT, UNCONFIRMED_DAMAGE, UNCONFIRMED_LOSS, VOLUME_FULL,
@@ -20,248 +18,229 @@ use crate::facts::pod::MissingPod;
 use crate::phase::Phase;
 use crate::status::{Finding, Reason};
 
-pub struct Outages<'a> {
-    pub observed: &'a Observation,
-    pub operations: &'a Operations,
-    pub canary: &'a Canary,
-    pub policy: &'a Policy,
-    pub found: Option<&'a Findings>,
+/// `phase` and `cause` are what the planners report.
+pub fn findings(facts: &Facts<'_>, phase: Phase, cause: &Finding) -> Vec<Finding> {
+    let mut findings = Vec::from_iter(unreadable_node(facts));
+    // A deleted claim has priority: the user can still save the records, but only without a restart.
+    if cause.reason() == Reason::VolumeClaimDeleted {
+        return findings;
+    }
+    // The error outlasts a size that was set back, when nothing else reports it.
+    let held = facts.faults.held_mounts.values().next();
+    findings.extend(held.map(|it| Finding::note(it.reason, &it.message)));
+    let refused_writes = refused_writes(facts);
+    if refused_writes.is_some() && !matches!(cause.reason(), Reason::AsWanted | Reason::Paused) {
+        // It may be why the outage lasts, such as a volume that cannot grow or a refused eviction.
+        findings.push(Finding::note(cause.reason(), cause.summary()));
+    }
+    let outages = [
+        refused_writes,
+        stopped_and_paused(facts),
+        silent_broker(facts).filter(|_| phase == Phase::Ready),
+        failed_node(facts),
+        refused_restore_pod(facts),
+        unbound_claim(facts).filter(|_| cause.reason() != Reason::VolumeNotBound),
+    ];
+    findings.extend(outages.into_iter().flatten().map(Finding::outage));
+    findings
 }
 
-impl Outages<'_> {
-    /// `phase` and `cause` are what the planners report.
-    pub fn findings(&self, phase: Phase, cause: &Finding) -> Vec<Finding> {
-        let mut findings = Vec::from_iter(self.unreadable_node());
-        // A deleted claim has priority: the user can still save the records, but only without a restart.
-        if cause.reason() == Reason::VolumeClaimDeleted {
-            return findings;
+/// No watch reports nodes, the canary, or why a Job has no pod.
+pub fn look_again(facts: &Facts<'_>) -> Option<Duration> {
+    let rebuild = &facts.operations.rebuild;
+    if rebuild.failed_node.is_some() && rebuild.unreadable_node.is_none() {
+        return Some(retry::NODE);
+    }
+    let is_unknown = rebuild.unreadable_node.is_some()
+        || canary_error(facts).is_some()
+        || facts.operations.missing_restore_pod.is_some();
+    is_unknown.then_some(retry::PREREQUISITE)
+}
+
+/// Returns what a person can do about a planner's `reason`. The planners do not know the cluster's name.
+pub fn action(facts: &Facts<'_>, reason: Reason) -> Option<String> {
+    let (cluster, canary) = (facts.arguments(), facts.canary);
+    let (namespace, name) = facts.key;
+    Some(match reason {
+        Reason::MembershipLost => losses::after_lost_membership(canary),
+        Reason::VolumeLost => {
+            copies::continue_recovery(facts).unwrap_or_else(|| copies::after_lost_claim(canary))
         }
-        // The error outlasts a size that was set back, when nothing else reports it.
-        let held = self.policy.held_brokers.values().next();
-        findings.extend(held.map(|it| Finding::note(it.reason, &it.message)));
-        let refused_writes = self.refused_writes();
-        if refused_writes.is_some() && !matches!(cause.reason(), Reason::AsWanted | Reason::Paused)
-        {
-            // It may be why the outage lasts, such as a volume that cannot grow or a refused eviction.
-            findings.push(Finding::note(cause.reason(), cause.summary()));
+        Reason::VolumeClaimDeleted if facts.observed.replicas == 1 => {
+            return copies::after_deleted_claim(canary);
         }
-        let outages = [
-            refused_writes,
-            self.stopped_and_paused(),
-            self.silent_broker().filter(|_| phase == Phase::Ready),
-            self.failed_node(),
-            self.refused_restore_pod(),
-            self.unbound_claim()
-                .filter(|_| cause.reason() != Reason::VolumeNotBound),
-        ];
-        findings.extend(outages.into_iter().flatten().map(Finding::outage));
-        findings
-    }
-
-    /// No watch reports nodes, the canary, or why a Job has no pod.
-    pub fn look_again(&self) -> Option<Duration> {
-        let rebuild = &self.operations.rebuild;
-        if rebuild.failed_node.is_some() && rebuild.unreadable_node.is_none() {
-            return Some(retry::NODE);
+        Reason::PodCannotStart => {
+            format!("see: kubectl describe pods -n {namespace} -l rivven.io/cluster={name}")
         }
-        let is_unknown = rebuild.unreadable_node.is_some()
-            || self.canary_error().is_some()
-            || self.operations.missing_restore_pod.is_some();
-        is_unknown.then_some(retry::PREREQUISITE)
-    }
-
-    /// Returns what a person can do about a planner's `reason`. The planners do not know the cluster's name.
-    pub fn action(&self, reason: Reason) -> Option<String> {
-        let cluster = self.arguments();
-        Some(match reason {
-            Reason::MembershipLost => losses::after_lost_membership(self.canary),
-            Reason::VolumeLost => copies::continue_recovery(self.canary)
-                .unwrap_or_else(|| copies::after_lost_claim(self.canary)),
-            Reason::VolumeClaimDeleted if self.observed.replicas == 1 => {
-                return copies::after_deleted_claim(self.canary);
-            }
-            Reason::PodCannotStart => format!(
-                "see: kubectl describe pods -n {} -l rivven.io/cluster={}",
-                self.canary.namespace, self.canary.name
-            ),
-            Reason::ImagePullFailed if self.observed.restore.is_none() => {
-                "correct version, image or imagePullSecrets".to_owned()
-            }
-            Reason::BrokerSilent => advice_if_silent(self.observed, self.operations, &cluster)?,
-            Reason::OutsideMaintenanceWindow => {
-                format!("to continue now: kubectl rivven restart {cluster} --now")
-            }
-            Reason::Unschedulable if self.has_pod(is_tied_to_volume) => {
-                let page = if self.observed.capabilities.clustering {
-                    "on-call.md#a-node-is-lost"
-                } else {
-                    "repair/rebuild.md#a-lost-node"
-                };
-                format!(
-                    "it can run only where its volume is, so make room there or bring that node back; if the node is lost with the volume, see docs/{page}"
-                )
-            }
-            Reason::CrashLoop | Reason::BrokerExited if self.has_pod(has_read_only_volume) => {
-                format!(
-                    "if its volume has become read-only, only a new pod mounts it again, so run: kubectl rivven restart {cluster} --now"
-                )
-            }
-            _ => return self.after_failed_rebuild(reason),
-        })
-    }
-
-    fn has_pod(&self, matches: fn(&Pod) -> bool) -> bool {
-        let pods = self.observed.desired_brokers().flat_map(|it| &it.pod);
-        pods.filter(|it| !it.ready).any(matches)
-    }
-
-    /// The Job's error names options of `rivven-backup`, and its pod has settings of both the cluster and the backup.
-    fn after_failed_rebuild(&self, reason: Reason) -> Option<String> {
-        let rebuild = &self.operations.rebuild;
-        let (
-            Stage::Rebuilding { .. },
-            Some(Restore::Writing {
-                failed, running, ..
-            }),
-        ) = (rebuild.stage, &self.observed.restore)
-        else {
-            return None;
-        };
-        let exit = failed.as_ref().or(running.as_ref())?.last_exit.as_ref();
-        let is_full =
-            exit.is_some_and(|it| it.code == VOLUME_FULL || it.log.contains(VOLUME_FULL_TEXT));
-        let backup = format!("RivvenBackup {}", rebuild.backup);
-        let until = format!("kubectl rivven rebuild {} --until TIME", self.arguments());
-        Some(match (reason, exit.map(|it| it.code)) {
-            (Reason::OutOfMemory, _) => "raise resources.limits.memory of the cluster".to_owned(),
-            (Reason::Unschedulable, _) => "make room on a node, or correct resources, nodeSelector, affinity or tolerations of the cluster".to_owned(),
-            (Reason::ContainerConfigError | Reason::PrerequisiteMissing, _) => format!("create what is missing, or correct spec.destination of {backup}"),
-            (Reason::RestoreFailed, _) if is_full => format!("raise storage.size above {}", quantity(self.observed.storage_bytes)),
-            (Reason::RestoreFailed, Some(FOREIGN_ARCHIVE)) => format!("set that annotation on {backup} only if this cluster replaces the other one, and is no copy of it"),
-            (Reason::RestoreFailed, Some(UNCONFIRMED_LOSS | NO_SUCH_POINT)) => format!("to choose a state: {until}"),
-            (Reason::RestoreFailed, Some(UNCONFIRMED_DAMAGE)) => format!("to choose another state: {until}; to give up the records of these files, run the command that this lists: kubectl rivven confirm -n {}", self.canary.namespace),
-            (Reason::RestoreFailed, Some(_)) => format!("if the archive cannot be reached, correct spec.destination of {backup} or its credentials; if it is damaged, choose an earlier state: {until}"),
-            _ => return None,
-        })
-    }
-
-    /// The arguments that select the cluster in a command.
-    fn arguments(&self) -> String {
-        format!("{} -n {}", self.canary.name, self.canary.namespace)
-    }
-
-    fn refused_writes(&self) -> Option<Finding> {
-        let disk = self.operations.disk.as_ref();
-        let cluster = self.arguments();
-        let restart = format!("run: kubectl rivven restart {cluster} --now");
-        let seen = match disk.and_then(GuardedDisk::refusal) {
-            Some(refusal) => format!("{refusal}; its proxy refuses new records, and reads go on"),
-            None => format!(
-                "broker 0 refused a write: {}; until it restarts, new records can be lost",
-                self.canary.refusal()?.message
-            ),
-        };
-        let has_failed = disk.is_some_and(|it| it.io_error.is_some());
-        let full = disk.filter(|it| it.is_full);
-        let seen = match full.and_then(room::largest_topics) {
-            Some(topics) => format!("{seen}; {topics}"),
-            None => seen,
-        };
-        let make_room = full.map(|it| room::remedies(self.observed, it, self.found));
-        let action = match (has_failed, make_room) {
-            _ if self.observed.paused => {
-                format!("reconciliation is paused, so first run: kubectl rivven resume {cluster}")
-            }
-            // The other actions need a new pod, or a volume that can grow.
-            _ if !self.policy.held_brokers.is_empty() => {
-                "writes resume once the file system has grown or has space again; see docs/run/storage.md#when-the-node-fails".to_owned()
-            }
-            _ if full.is_some_and(|it| it.contents.restart_makes_room) => {
-                format!("a new pod frees enough space and loses no record, so {restart}")
-            }
-            (true, _) if recovery::is_replacement(self.observed, self.canary) => {
-                format!("a new pod has not helped, so fix or expand the disk, and then {restart}")
-            }
-            (true, Some(make_room)) => {
-                format!(
-                    "the disk is full, and the pod is replaced once there is space: {make_room}"
-                )
-            }
-            (true, None) => "the operator replaces the pod, which checks the volume".to_owned(),
-            (false, Some(make_room)) => format!("writes resume once there is space: {make_room}"),
-            (false, None) => format!("raise storage.size if the disk is full, or {restart}"),
-        };
-        Some(Finding::new(Reason::WritesRefused, seen).with_action(action))
-    }
-
-    fn stopped_and_paused(&self) -> Option<Finding> {
-        let observed = self.observed;
-        let is_stopped = match &observed.stateful_set {
-            Some(set) => set.replicas == 0,
-            None => observed.has_served() && observed.brokers.iter().all(|it| it.pod.is_none()),
-        };
-        (observed.paused && is_stopped).then(|| {
-            let seen = "no broker runs, and none starts while reconciliation is paused";
-            let action = match copies::continue_recovery(self.canary) {
-                Some(again) => again,
-                // Resuming could start a rebuild, although the volume may still exist.
-                None if self.operations.rebuild.stage.lacks_volume() => {
-                    copies::after_lost_claim(self.canary)
-                }
-                None => format!("run: kubectl rivven resume {}", self.arguments()),
+        Reason::ImagePullFailed if facts.observed.restore.is_none() => {
+            "correct version, image or imagePullSecrets".to_owned()
+        }
+        Reason::BrokerSilent => silent::advice(facts)?,
+        Reason::OutsideMaintenanceWindow => {
+            format!("to continue now: kubectl rivven restart {cluster} --now")
+        }
+        Reason::Unschedulable if has_pod(facts, is_tied_to_volume) => {
+            let page = if facts.observed.capabilities.clustering {
+                "on-call.md#a-node-is-lost"
+            } else {
+                "repair/rebuild.md#a-lost-node"
             };
-            Finding::new(Reason::Paused, seen).with_action(action)
-        })
-    }
-
-    fn canary_error(&self) -> Option<&str> {
-        match &self.canary.probe.as_ref()?.topic {
-            Topic::Unknown { why } => Some(why),
-            _ => None,
+            format!(
+                "it can run only where its volume is, so make room there or bring that node back; if the node is lost with the volume, see docs/{page}"
+            )
         }
-    }
+        Reason::CrashLoop | Reason::BrokerExited if has_pod(facts, has_read_only_volume) => {
+            format!(
+                "if its volume has become read-only, only a new pod mounts it again, so run: kubectl rivven restart {cluster} --now"
+            )
+        }
+        _ => return after_failed_rebuild(facts, reason),
+    })
+}
 
-    fn silent_broker(&self) -> Option<Finding> {
-        let why = self
-            .canary_error()
-            .filter(|_| self.canary.recorded.created)?;
-        let seen =
-            format!("broker 0 does not answer requests for the operator's canary topic: {why}");
-        Some(Finding::new(Reason::BrokerSilent, seen))
-    }
+fn has_pod(facts: &Facts<'_>, matches: fn(&Pod) -> bool) -> bool {
+    let pods = facts.observed.desired_brokers().flat_map(|it| &it.pod);
+    pods.filter(|it| !it.ready).any(matches)
+}
 
-    fn unreadable_node(&self) -> Option<Finding> {
-        let why = self.operations.rebuild.unreadable_node.as_ref()?;
-        Some(Finding::note(
-            Reason::Unreadable,
-            format!("its node or volume cannot be read: {why}"),
-        ))
-    }
+/// The Job's error names options of `rivven-backup`, and its pod has settings of both the cluster and the backup.
+fn after_failed_rebuild(facts: &Facts<'_>, reason: Reason) -> Option<String> {
+    let rebuild = &facts.operations.rebuild;
+    let (
+        Stage::Rebuilding { .. },
+        Some(Restore::Writing {
+            failed, running, ..
+        }),
+    ) = (rebuild.stage, &facts.observed.restore)
+    else {
+        return None;
+    };
+    let exit = failed.as_ref().or(running.as_ref())?.last_exit.as_ref();
+    let is_full =
+        exit.is_some_and(|it| it.code == VOLUME_FULL || it.log.contains(VOLUME_FULL_TEXT));
+    let (namespace, _) = facts.key;
+    let backup = format!("RivvenBackup {}", rebuild.backup);
+    let until = format!("kubectl rivven rebuild {} --until TIME", facts.arguments());
+    Some(match (reason, exit.map(|it| it.code)) {
+        (Reason::OutOfMemory, _) => "raise resources.limits.memory of the cluster".to_owned(),
+        (Reason::Unschedulable, _) => "make room on a node, or correct resources, nodeSelector, affinity or tolerations of the cluster".to_owned(),
+        (Reason::ContainerConfigError | Reason::PrerequisiteMissing, _) => format!("create what is missing, or correct spec.destination of {backup}"),
+        (Reason::RestoreFailed, _) if is_full => format!("raise storage.size above {}", quantity(facts.observed.storage_bytes)),
+        (Reason::RestoreFailed, Some(FOREIGN_ARCHIVE)) => format!("set that annotation on {backup} only if this cluster replaces the other one, and is no copy of it"),
+        (Reason::RestoreFailed, Some(UNCONFIRMED_LOSS | NO_SUCH_POINT)) => format!("to choose a state: {until}"),
+        (Reason::RestoreFailed, Some(UNCONFIRMED_DAMAGE)) => format!("to choose another state: {until}; to give up the records of these files, run the command that this lists: kubectl rivven confirm -n {namespace}"),
+        (Reason::RestoreFailed, Some(_)) => format!("if the archive cannot be reached, correct spec.destination of {backup} or its credentials; if it is damaged, choose an earlier state: {until}"),
+        _ => return None,
+    })
+}
 
-    /// A failed node is reported instead of its symptoms, unless its volume is already being given up.
-    fn failed_node(&self) -> Option<Finding> {
-        let rebuild = &self.operations.rebuild;
-        let node = rebuild.failed_node.as_ref()?;
-        let is_news =
-            rebuild.unreadable_node.is_none() && lost_node::plan(self.observed, rebuild).is_none();
-        is_news.then(|| lost_node::describe(node).into())
-    }
+fn refused_writes(facts: &Facts<'_>) -> Option<Finding> {
+    let disk = facts.operations.disk.as_ref();
+    let cluster = facts.arguments();
+    let restart = format!("run: kubectl rivven restart {cluster} --now");
+    let seen = match disk.and_then(GuardedDisk::refusal) {
+        Some(refusal) => format!("{refusal}; its proxy refuses new records, and reads go on"),
+        None => format!(
+            "broker 0 refused a write: {}; until it restarts, new records can be lost",
+            facts.canary.refusal()?.message
+        ),
+    };
+    let has_failed = disk.is_some_and(|it| it.io_error.is_some());
+    let full = disk.filter(|it| it.is_full);
+    let seen = match full.and_then(room::largest_topics) {
+        Some(topics) => format!("{seen}; {topics}"),
+        None => seen,
+    };
+    let make_room = full.map(|it| room::remedies(facts, it));
+    let action = match (has_failed, make_room) {
+        _ if facts.observed.paused => {
+            format!("reconciliation is paused, so first run: kubectl rivven resume {cluster}")
+        }
+        // The other actions need a new pod, or a volume that can grow.
+        _ if !facts.faults.held_mounts.is_empty() => {
+            "writes resume once the file system has grown or has space again; see docs/run/storage.md#when-the-node-fails".to_owned()
+        }
+        _ if full.is_some_and(|it| it.contents.restart_makes_room) => {
+            format!("a new pod frees enough space and loses no record, so {restart}")
+        }
+        (true, _) if io_error::is_replacement(facts) => {
+            format!("a new pod has not helped, so fix or expand the disk, and then {restart}")
+        }
+        (true, Some(make_room)) => {
+            format!(
+                "the disk is full, and the pod is replaced once there is space: {make_room}"
+            )
+        }
+        (true, None) => "the operator replaces the pod, which checks the volume".to_owned(),
+        (false, Some(make_room)) => format!("writes resume once there is space: {make_room}"),
+        (false, None) => format!("raise storage.size if the disk is full, or {restart}"),
+    };
+    Some(Finding::new(Reason::WritesRefused, seen).with_action(action))
+}
 
-    /// The scheduler says nothing about a pod for ten minutes while it waits for the pod's volume.
-    fn unbound_claim(&self) -> Option<Finding> {
-        let (claim, why) = self.operations.provisioning.overdue.first_key_value()?;
-        let seen = format!("volume claim {claim} is not bound: {why}");
-        let action = "check that the driver of its storage class is installed and may create volumes, or correct storage.storageClassName";
-        Some(Finding::new(Reason::VolumeNotBound, seen).with_action(action))
-    }
-
-    fn refused_restore_pod(&self) -> Option<Finding> {
-        let Some(MissingPod::Refused { why }) = &self.operations.missing_restore_pod else {
-            return None;
+fn stopped_and_paused(facts: &Facts<'_>) -> Option<Finding> {
+    let observed = facts.observed;
+    let is_stopped = match &observed.stateful_set {
+        Some(set) => set.replicas == 0,
+        None => observed.has_served() && observed.brokers.iter().all(|it| it.pod.is_none()),
+    };
+    (observed.paused && is_stopped).then(|| {
+        let seen = "no broker runs, and none starts while reconciliation is paused";
+        let action = match copies::continue_recovery(facts) {
+            Some(again) => again,
+            // Resuming could start a rebuild, although the volume may still exist.
+            None if facts.operations.rebuild.stage.lacks_volume() => {
+                copies::after_lost_claim(facts.canary)
+            }
+            None => format!("run: kubectl rivven resume {}", facts.arguments()),
         };
-        let seen = format!("the pod that restores the volume cannot be created: {why}");
-        Some(Finding::new(Reason::PodRefused, seen))
+        Finding::new(Reason::Paused, seen).with_action(action)
+    })
+}
+
+fn canary_error<'a>(facts: &Facts<'a>) -> Option<&'a str> {
+    match &facts.canary.probe.as_ref()?.topic {
+        Topic::Unknown { why } => Some(why),
+        _ => None,
     }
+}
+
+fn silent_broker(facts: &Facts<'_>) -> Option<Finding> {
+    let why = canary_error(facts).filter(|_| facts.canary.recorded.created)?;
+    let seen = format!("broker 0 does not answer requests for the operator's canary topic: {why}");
+    Some(Finding::new(Reason::BrokerSilent, seen))
+}
+
+fn unreadable_node(facts: &Facts<'_>) -> Option<Finding> {
+    let why = facts.operations.rebuild.unreadable_node.as_ref()?;
+    Some(Finding::note(
+        Reason::Unreadable,
+        format!("its node or volume cannot be read: {why}"),
+    ))
+}
+
+/// A failed node is reported instead of its symptoms, unless its volume is already being given up.
+fn failed_node(facts: &Facts<'_>) -> Option<Finding> {
+    let rebuild = &facts.operations.rebuild;
+    let node = rebuild.failed_node.as_ref()?;
+    let is_news = rebuild.unreadable_node.is_none() && lost_node::plan(facts).is_none();
+    is_news.then(|| lost_node::describe(node).into())
+}
+
+/// The scheduler says nothing about a pod for ten minutes while it waits for the pod's volume.
+fn unbound_claim(facts: &Facts<'_>) -> Option<Finding> {
+    let (claim, why) = facts.operations.provisioning.overdue.first_key_value()?;
+    let seen = format!("volume claim {claim} is not bound: {why}");
+    let action = "check that the driver of its storage class is installed and may create volumes, or correct storage.storageClassName";
+    Some(Finding::new(Reason::VolumeNotBound, seen).with_action(action))
+}
+
+fn refused_restore_pod(facts: &Facts<'_>) -> Option<Finding> {
+    let Some(MissingPod::Refused { why }) = &facts.operations.missing_restore_pod else {
+        return None;
+    };
+    let seen = format!("the pod that restores the volume cannot be created: {why}");
+    Some(Finding::new(Reason::PodRefused, seen))
 }
 
 /// The scheduler's wording depends on its version. It says the same if the volume's node only lacks room.

@@ -2,16 +2,12 @@
 
 use std::time::Duration;
 
-use chrono::{DateTime, Utc};
-
-use crate::cluster::facts::Observation;
-use crate::cluster::facts::members::unavailable_surplus_voter;
-use crate::cluster::plan::storage::Policy;
-use crate::cluster::plan::{Plan, formation, rollout, scaling, storage};
+use crate::cluster::plan::rollout::{Priority, plan_restart};
+use crate::cluster::plan::{Facts, Plan, formation, scaling, storage};
 use crate::cluster::retry;
 use crate::cluster::step::Step;
 use crate::decision::Blocked;
-use crate::reason::{Cause, Reason};
+use crate::reason::Cause;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Part {
@@ -46,7 +42,7 @@ pub struct PartRule {
     pub acts_beside: &'static [Part],
     /// This part does not act while any of these parts acts or waits.
     pub waits_for: &'static [Part],
-    plan: fn(&Observation, &Policy, DateTime<Utc>) -> Plan,
+    plan: fn(&Facts<'_>) -> Plan,
     /// The poll intervals while the part acts, and while it needs manual action. `None`: a watch reports
     /// the changes.
     while_acting: Option<Duration>,
@@ -60,7 +56,7 @@ pub const PARTS: [PartRule; 6] = [
         does: "a failed rollout is halted, or an unavailable broker restarts onto the desired revision",
         acts_beside: &[],
         waits_for: &[],
-        plan: |observed, policy, _| heal(observed, policy),
+        plan: |facts| plan_restart(facts, Priority::Repair),
         while_acting: None,
         while_stuck: None,
     },
@@ -69,7 +65,7 @@ pub const PARTS: [PartRule; 6] = [
         does: "the brokers form a cluster",
         acts_beside: &[],
         waits_for: &[],
-        plan: |observed, _, _| formation::plan(observed),
+        plan: |facts| formation::plan(facts.observed),
         while_acting: Some(retry::BROKERS),
         while_stuck: Some(retry::BROKERS),
     },
@@ -79,7 +75,7 @@ pub const PARTS: [PartRule; 6] = [
         does: "volumes grow",
         acts_beside: &[Part::Heal, Part::Form],
         waits_for: &[],
-        plan: |observed, policy, _| storage::plan_under(observed, policy),
+        plan: storage::plan_under,
         while_acting: None,
         while_stuck: Some(retry::EXPANSION),
     },
@@ -88,7 +84,7 @@ pub const PARTS: [PartRule; 6] = [
         does: "brokers are added, and replica moves complete",
         acts_beside: &[],
         waits_for: &[Part::Expand],
-        plan: |observed, _, _| scaling::plan_out(observed),
+        plan: |facts| scaling::plan_out(facts.observed),
         while_acting: Some(retry::BROKERS),
         while_stuck: Some(retry::PREREQUISITE),
     },
@@ -97,7 +93,7 @@ pub const PARTS: [PartRule; 6] = [
         does: "brokers restart onto the desired revision, one at a time",
         acts_beside: &[],
         waits_for: &[Part::Expand],
-        plan: |observed, policy, _| upgrade(observed, policy),
+        plan: |facts| plan_restart(facts, Priority::Upgrade),
         while_acting: None,
         while_stuck: Some(retry::EXPANSION),
     },
@@ -106,73 +102,21 @@ pub const PARTS: [PartRule; 6] = [
         does: "brokers are drained and removed",
         acts_beside: &[],
         waits_for: &[Part::Expand, Part::ScaleOut],
-        plan: |observed, _, now| scaling::plan_in(observed, now),
+        plan: |facts| scaling::plan_in(facts.observed, facts.now),
         while_acting: Some(retry::BROKERS),
         while_stuck: Some(retry::PREREQUISITE),
     },
 ];
 
-/// A halt counts as a repair, so that a rollback does not wait for an expansion or for scaling.
-fn is_repair(observed: &Observation) -> bool {
-    rollout::repairs(observed) || rollout::plan_halt(observed).is_some()
-}
-
-fn heal(observed: &Observation, policy: &Policy) -> Plan {
-    if is_repair(observed) {
-        return rollout::plan(observed);
-    }
-    match with_failing_surplus(observed).filter(is_repair) {
-        Some(all) => rollout::plan(&all),
-        // This is a repair too, because an expansion may wait for the answer.
-        None => rollout::restart_silent(observed, policy).unwrap_or(Plan::Done),
-    }
-}
-
-/// Counts the brokers that wait for their removal as desired, if the pod of one fails. The scale-in may wait for
-/// that broker, so its repair must not wait for the scale-in.
-fn with_failing_surplus(observed: &Observation) -> Option<Observation> {
-    let replicas = observed.stateful_set.as_ref()?.replicas;
-    let mut surplus =
-        (observed.replicas..replicas).filter_map(|it| observed.broker(it)?.pod.as_ref());
-    let fails = surplus
-        .any(|it| !it.terminating && (it.is_backing_off() || it.is_overdue(observed.seen_at)));
-    (fails && observed.formed).then(|| Observation {
-        replicas,
-        ..observed.clone()
-    })
-}
-
-/// No available broker restarts while a voter that is being removed is unavailable. With both down, the
-/// majority may be lost.
-fn upgrade(observed: &Observation, policy: &Policy) -> Plan {
-    if is_repair(observed) || rollout::restart_silent(observed, policy).is_some() {
-        return Plan::Done;
-    }
-    match (
-        rollout::plan_under(observed, policy),
-        unavailable_surplus_voter(observed),
-    ) {
-        (Plan::Act { .. }, Some(voter)) => {
-            let message = format!("broker {voter} is being removed and is not known to be healthy");
-            Plan::wait(Reason::AnotherBrokerDown, message, None)
-        }
-        (plan, _) => plan,
-    }
-}
-
 /// The current plan of each part.
 pub struct Plans(Vec<(&'static PartRule, Plan)>);
 
 impl Plans {
-    pub fn of(observed: &Observation, now: DateTime<Utc>) -> Self {
-        Self::under(observed, &Policy::of_version(observed), now)
-    }
-
-    pub(super) fn under(observed: &Observation, policy: &Policy, now: DateTime<Utc>) -> Self {
+    pub(crate) fn under(facts: &Facts<'_>) -> Self {
         let mut plans = Self(
             PARTS
                 .iter()
-                .map(|rule| (rule, (rule.plan)(observed, policy, now)))
+                .map(|rule| (rule, (rule.plan)(facts)))
                 .collect(),
         );
         if plans.is_in_progress(Part::Expand) {

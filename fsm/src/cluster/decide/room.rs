@@ -1,7 +1,8 @@
 //! Says what fills a disk, and what makes room on it.
 
-use super::findings::Findings;
-use crate::cluster::facts::{GuardedDisk, Observation, TopicFiles, canary, quantity};
+use crate::cluster::facts::findings::Findings;
+use crate::cluster::facts::{GuardedDisk, TopicFiles, canary, quantity};
+use crate::cluster::plan::Facts;
 use crate::facts::is_checkpoint;
 use crate::reason::Reason;
 
@@ -25,9 +26,9 @@ pub fn largest_topics(disk: &GuardedDisk) -> Option<String> {
 }
 
 /// Returns the actions that make room on a full disk, the harmless one first.
-pub fn remedies(observed: &Observation, disk: &GuardedDisk, found: Option<&Findings>) -> String {
-    let add_space = super::fullness::how_to_add_space(observed, disk);
-    match found.and_then(|found| how_to_delete(disk, found)) {
+pub fn remedies(facts: &Facts<'_>, disk: &GuardedDisk) -> String {
+    let add_space = super::fullness::how_to_add_space(facts.observed, disk);
+    match facts.findings.and_then(|found| how_to_delete(disk, found)) {
         Some(delete) => format!("{add_space}, or {delete}"),
         None => add_space.to_owned(),
     }

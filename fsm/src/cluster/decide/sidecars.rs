@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-use chrono::{DateTime, TimeDelta, Utc};
+use chrono::TimeDelta;
 
 use super::conditions::unusable_certificate;
 use crate::cluster::facts::diagnosis::pod_fault;
-use crate::cluster::facts::{Container, Observation, Operations, Trimmer};
+use crate::cluster::facts::{Container, Trimmer};
+use crate::cluster::plan::Facts;
 use crate::cluster::retry;
 use crate::phase::Phase;
 use crate::status::{ConditionType, Finding, Reason};
@@ -14,70 +15,61 @@ use crate::status::{ConditionType, Finding, Reason};
 /// How long a sidecar may take to start if there is no error, for example during an image pull.
 const STARTS_WITHIN: TimeDelta = TimeDelta::minutes(2);
 
-pub struct Sidecars<'a> {
-    pub observed: &'a Observation,
-    pub operations: &'a Operations,
-    pub now: DateTime<Utc>,
+/// `phase` and `reason` are what the planners report.
+pub fn findings(facts: &Facts<'_>, phase: Phase, reason: Reason) -> Vec<Finding> {
+    let certificate = certificate(facts, phase, reason).into_iter();
+    certificate.chain(untrimmed_log(facts)).collect()
 }
 
-impl Sidecars<'_> {
-    /// `phase` and `reason` are what the planners report.
-    pub fn findings(&self, phase: Phase, reason: Reason) -> impl Iterator<Item = Finding> + use<> {
-        self.certificate(phase, reason)
-            .into_iter()
-            .chain(self.untrimmed_log())
-    }
+/// No watch reports that a certificate expires, or that a start takes too long.
+pub fn look_again(facts: &Facts<'_>) -> Option<Duration> {
+    let certificate = facts.operations.certificate.as_ref();
+    let expiry = certificate.and_then(|it| it.look_again(facts.now));
+    let is_starting = stopped_trimmer(facts).is_some() && untrimmed_log(facts).is_none();
+    expiry
+        .into_iter()
+        .chain(is_starting.then_some(retry::PREREQUISITE))
+        .min()
+}
 
-    /// No watch reports that a certificate expires, or that a start takes too long.
-    pub fn look_again(&self) -> Option<Duration> {
-        let certificate = self.operations.certificate.as_ref();
-        let expiry = certificate.and_then(|it| it.look_again(self.now));
-        let is_starting = self.stopped_trimmer().is_some() && self.untrimmed_log().is_none();
-        expiry
-            .into_iter()
-            .chain(is_starting.then_some(retry::PREREQUISITE))
-            .min()
+/// Returns the trimmer if it does not run beside an available broker.
+fn stopped_trimmer<'a>(facts: &Facts<'a>) -> Option<&'a Trimmer> {
+    match facts.operations.trimmer.as_ref()? {
+        Trimmer::Container(pod) if pod.container == Container::Running => None,
+        trimmer => facts.observed.is_available(0).then_some(trimmer),
     }
+}
 
-    /// Returns the trimmer if it does not run beside an available broker.
-    fn stopped_trimmer(&self) -> Option<&Trimmer> {
-        match self.operations.trimmer.as_ref()? {
-            Trimmer::Container(pod) if pod.container == Container::Running => None,
-            trimmer => self.observed.is_available(0).then_some(trimmer),
-        }
-    }
+fn untrimmed_log(facts: &Facts<'_>) -> Option<Finding> {
+    let why = match stopped_trimmer(facts)? {
+        Trimmer::Omitted(why) => why.clone(),
+        Trimmer::Container(pod) => match pod_fault(pod, None, facts.now) {
+            Some((_, why)) => format!("container wal-trimmer: {why}"),
+            None if facts.now - pod.created < STARTS_WITHIN => return None,
+            None => "container wal-trimmer has not started".to_owned(),
+        },
+    };
+    let summary = "the broker's write-ahead log grows, and it may not start after a kill";
+    Some(Finding::warning(Reason::WalNotTrimmed, [why])?.with_summary(summary))
+}
 
-    fn untrimmed_log(&self) -> Option<Finding> {
-        let why = match self.stopped_trimmer()? {
-            Trimmer::Omitted(why) => why.clone(),
-            Trimmer::Container(pod) => match pod_fault(pod, None, self.now) {
-                Some((_, why)) => format!("container wal-trimmer: {why}"),
-                None if self.now - pod.created < STARTS_WITHIN => return None,
-                None => "container wal-trimmer has not started".to_owned(),
-            },
-        };
-        let summary = "the broker's write-ahead log grows, and it may not start after a kill";
-        Some(Finding::warning(Reason::WalNotTrimmed, [why])?.with_summary(summary))
+fn certificate(facts: &Facts<'_>, phase: Phase, reason: Reason) -> Option<Finding> {
+    let validity = facts.operations.certificate.as_ref()?;
+    let cause = validity.cause(facts.now)?;
+    let has_expired =
+        validity.has_expired(facts.now) || !facts.operations.tls.expired_pods.is_empty();
+    // A rejected new certificate takes priority over the current one's dates, until that expires.
+    if !has_expired && unusable_certificate(facts.observed).is_some() {
+        return None;
     }
-
-    fn certificate(&self, phase: Phase, reason: Reason) -> Option<Finding> {
-        let validity = self.operations.certificate.as_ref()?;
-        let cause = validity.cause(self.now)?;
-        let has_expired =
-            validity.has_expired(self.now) || !self.operations.tls.expired_pods.is_empty();
-        // A rejected new certificate takes priority over the current one's dates, until that expires.
-        if !has_expired && unusable_certificate(self.observed).is_some() {
-            return None;
-        }
-        let would_be_hidden = phase == Phase::Ready
-            || matches!(
-                reason,
-                Reason::BrokerSilent | Reason::PartitionsUnknown | Reason::OutsideMaintenanceWindow
-            );
-        if has_expired && would_be_hidden {
-            let seen = format!("new clients cannot connect, because {}", cause.message);
-            return Some(Finding::new(cause.reason, seen).outage());
-        }
-        Some(Finding::from(cause).in_condition(ConditionType::CertificateValid))
+    let would_be_hidden = phase == Phase::Ready
+        || matches!(
+            reason,
+            Reason::BrokerSilent | Reason::PartitionsUnknown | Reason::OutsideMaintenanceWindow
+        );
+    if has_expired && would_be_hidden {
+        let seen = format!("new clients cannot connect, because {}", cause.message);
+        return Some(Finding::new(cause.reason, seen).outage());
     }
+    Some(Finding::from(cause).in_condition(ConditionType::CertificateValid))
 }

@@ -3,17 +3,14 @@
 
 use std::time::Duration;
 
-use chrono::{DateTime, Utc};
-
 use super::availability::Availability;
 use super::conditions;
 use super::parts::Plans;
 use super::phases::{self, Situation};
 use super::refusals;
 use crate::cluster::deleted_claims::{records_at_risk, would_lose_records};
-use crate::cluster::facts::{Admission, Broker, Observation, Operations};
-use crate::cluster::plan::storage::Policy;
-use crate::cluster::plan::{Plan, deletion, objects, restore, rollout, storage};
+use crate::cluster::facts::{Admission, Broker, Observation};
+use crate::cluster::plan::{Facts, Plan, deletion, objects, restore, rollout, storage};
 use crate::cluster::retry;
 use crate::cluster::step::Step;
 use crate::decision::Blocked;
@@ -22,17 +19,13 @@ use crate::reason::{Cause, Reason};
 use crate::reconcile::Intent;
 use crate::status::{ConditionType, Finding};
 
-pub fn intent(
-    observed: &Observation,
-    operations: &Operations,
-    policy: &Policy,
-    now: DateTime<Utc>,
-) -> Intent<Step> {
+pub fn intent(facts: &Facts<'_>) -> Intent<Step> {
+    let observed = facts.observed;
     let mut intent = match (observed.deletion, &observed.admission) {
         (Some(deletion), _) => deletion::intent(observed, deletion),
-        (None, Admission::Refused(_)) => without_spec(observed, operations),
-        (None, _) if observed.paused => paused(observed, policy, now),
-        (None, _) => spec_in_force(observed, policy, now),
+        (None, Admission::Refused(_)) => without_spec(facts),
+        (None, _) if observed.paused => paused(facts),
+        (None, _) => spec_in_force(facts),
     };
     // Whichever planner asks for it, no broker stops while that would delete its volume.
     if let Some(risk) = records_at_risk(observed) {
@@ -69,9 +62,10 @@ pub fn toward(
 }
 
 /// Reconciles the Kubernetes objects, then the brokers, with the spec that is in effect.
-fn spec_in_force(observed: &Observation, policy: &Policy, now: DateTime<Utc>) -> Intent<Step> {
+fn spec_in_force(facts: &Facts<'_>) -> Intent<Step> {
+    let observed = facts.observed;
     if !observed.finalizer && observed.stateful_set.is_some() {
-        return restore_finalizer(observed, policy, now);
+        return restore_finalizer(facts);
     }
     // Nothing is created until the finalizer guarantees an orderly deletion.
     let objects = if observed.finalizer {
@@ -81,8 +75,8 @@ fn spec_in_force(observed: &Observation, policy: &Policy, now: DateTime<Utc>) ->
     };
     let intent = match objects {
         Plan::Wait { on, .. } => return blocked_by_object(observed, on),
-        Plan::Act { steps, because } => apply(observed, policy, now, steps, because),
-        Plan::Done | Plan::NeedsPerson(_) => brokers(observed, policy, now, None, true),
+        Plan::Act { steps, because } => apply(facts, steps, because),
+        Plan::Done | Plan::NeedsPerson(_) => brokers(facts, None, true),
     };
     if !observed.finalizer {
         return intent.look_again_in(Duration::ZERO);
@@ -100,24 +94,19 @@ fn spec_in_force(observed: &Observation, policy: &Policy, now: DateTime<Utc>) ->
 
 /// Adds the finalizer again after a replace of the resource dropped it. The cluster is unchanged, so its
 /// phase stays, but no other step runs until the finalizer is back.
-fn restore_finalizer(observed: &Observation, policy: &Policy, now: DateTime<Utc>) -> Intent<Step> {
+fn restore_finalizer(facts: &Facts<'_>) -> Intent<Step> {
     let restored = Observation {
         finalizer: true,
-        ..observed.clone()
+        ..facts.observed.clone()
     };
-    spec_in_force(&restored, policy, now)
+    spec_in_force(&facts.with(&restored))
         .postponed()
         .acting([Step::AddFinalizer])
 }
 
 /// Writes objects. Brokers change in the same reconcile only if they need none of these objects.
-fn apply(
-    observed: &Observation,
-    policy: &Policy,
-    now: DateTime<Utc>,
-    steps: Vec<Step>,
-    because: Cause,
-) -> Intent<Step> {
+fn apply(facts: &Facts<'_>, steps: Vec<Step>, because: Cause) -> Intent<Step> {
+    let observed = facts.observed;
     let may_act = objects::leave_brokers_alone(observed, &steps);
     if !may_act && objects::is_stateful_set_replaced(observed) {
         let message = "the StatefulSet is being recreated";
@@ -134,7 +123,7 @@ fn apply(
             steps,
         );
     }
-    brokers(observed, policy, now, Some(because), may_act)
+    brokers(facts, Some(because), may_act)
         .with_steps(steps)
         .progressing(true)
 }
@@ -160,15 +149,10 @@ fn phase_of_creation(observed: &Observation) -> Phase {
 
 /// Decides the status of the brokers, and their steps if `may_act`. `objects` is the reason why objects
 /// still have to be written.
-fn brokers(
-    observed: &Observation,
-    policy: &Policy,
-    now: DateTime<Utc>,
-    objects: Option<Cause>,
-    may_act: bool,
-) -> Intent<Step> {
-    let plans = Plans::under(observed, policy, now);
-    let availability = Availability::of(observed, &plans, now);
+fn brokers(facts: &Facts<'_>, objects: Option<Cause>, may_act: bool) -> Intent<Step> {
+    let observed = facts.observed;
+    let plans = Plans::under(facts);
+    let availability = Availability::of(observed, &plans, facts.now);
     let (phase, cause) = phases::phase(&Situation {
         observed,
         plans: &plans,
@@ -176,7 +160,7 @@ fn brokers(
         objects,
     });
     let steps = if may_act {
-        steps(observed, policy, &plans)
+        steps(facts, &plans)
     } else {
         Vec::new()
     };
@@ -185,7 +169,7 @@ fn brokers(
         .any(Step::takes_effect_at_once)
         .then_some(Duration::ZERO);
     toward(observed, phase, cause, steps)
-        .with_findings(conditions::downtime_expected(observed, policy))
+        .with_findings(conditions::downtime_expected(facts))
         .blocked_by(plans.blocked_by())
         .blocked_by(availability.unavailable)
         .blocked_by(observed.brokers.iter().filter_map(awaited_address))
@@ -195,10 +179,10 @@ fn brokers(
         .look_again_in(rollout::time_to_deadline(observed))
 }
 
-fn steps(observed: &Observation, policy: &Policy, plans: &Plans) -> Vec<Step> {
+fn steps(facts: &Facts<'_>, plans: &Plans) -> Vec<Step> {
     let steps = plans.steps();
     if steps.is_empty() {
-        storage::retries_under(observed, policy)
+        storage::retries_under(facts)
     } else {
         steps
     }
@@ -222,8 +206,9 @@ fn awaited_address(broker: &Broker) -> Option<Blocked> {
 }
 
 /// A cluster has never had a valid spec, so none of its brokers' objects is created.
-fn without_spec(observed: &Observation, operations: &Operations) -> Intent<Step> {
-    let refusal = refusals::of_spec(observed, operations);
+fn without_spec(facts: &Facts<'_>) -> Intent<Step> {
+    let observed = facts.observed;
+    let refusal = refusals::of_spec(facts);
     let refusal = refusal.unwrap_or_else(|| Finding::new(Reason::InvalidSpec, ""));
     let mut causes = observed.admission.refusals().iter();
     let is_checking = causes.any(|it| it.reason == Reason::CheckingImage);
@@ -234,8 +219,9 @@ fn without_spec(observed: &Observation, operations: &Operations) -> Intent<Step>
 }
 
 /// A paused cluster gets no steps, but its status still reports the observed state.
-fn paused(observed: &Observation, policy: &Policy, now: DateTime<Utc>) -> Intent<Step> {
+fn paused(facts: &Facts<'_>) -> Intent<Step> {
     const PAUSED: &str = "reconciliation is paused";
+    let observed = facts.observed;
     let intent = if observed.stateful_set.is_some() {
         let objects = match objects::plan(observed) {
             Plan::Act { steps, .. } => {
@@ -244,7 +230,7 @@ fn paused(observed: &Observation, policy: &Policy, now: DateTime<Utc>) -> Intent
             }
             blocked_or_done => blocked_or_done.cause(),
         };
-        brokers(observed, policy, now, objects, false)
+        brokers(facts, objects, false)
     } else {
         Intent::new(Phase::waiting(observed.recorded), Reason::Paused, PAUSED)
     };

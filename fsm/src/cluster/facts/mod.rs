@@ -5,6 +5,7 @@ pub mod canary;
 mod contents;
 pub mod diagnosis;
 mod disk;
+pub(crate) mod findings;
 pub mod members;
 mod node;
 pub mod objects;

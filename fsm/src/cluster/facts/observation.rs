@@ -25,8 +25,7 @@ pub struct Deletion {
 #[allow(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 pub struct Observation {
     pub seen_at: DateTime<Utc>,
-    /// `status.phase`, from which the next phase transition starts. No other part of the status is read
-    /// back.
+    /// `status.phase`, from which the next phase transition starts.
     pub recorded: Option<Phase>,
     pub deletion: Option<Deletion>,
     /// The operator's finalizer is on the object.
@@ -94,6 +93,11 @@ impl Observation {
         holds: impl Fn(&Broker) -> bool,
     ) -> impl Iterator<Item = u32> {
         (0..self.replicas).filter(move |ordinal| !self.broker(*ordinal).is_some_and(&holds))
+    }
+
+    /// The revision of the pod template. `None`: the StatefulSet controller has not computed it yet.
+    pub(crate) fn desired_revision(&self) -> Option<&str> {
+        self.stateful_set.as_ref()?.update_revision.as_deref()
     }
 
     /// Whether this broker is known to serve.

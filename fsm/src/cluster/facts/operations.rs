@@ -55,7 +55,8 @@ pub struct Operations {
     pub provisioning: Provisioning,
     /// The unfinished expansions, by the ordinal of their broker.
     pub expansions: BTreeMap<u32, ResizeReport>,
-    /// The brokers that await a restart which a user has requested with `--now`.
+    /// The brokers that await a restart which a user has requested with `--now`. While there is one, no
+    /// maintenance window applies.
     pub urgent_restarts: BTreeSet<u32>,
     /// The pod template has another version than the first broker's pod.
     pub changes_version: bool,

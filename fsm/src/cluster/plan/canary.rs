@@ -1,17 +1,13 @@
 //! Creates the canary topic, and records the results of its probes.
 
-use super::storage::recovery;
-use crate::cluster::facts::canary::{Canary, State, Topic};
-use crate::cluster::facts::{Observation, Operations};
+use super::facts::Facts;
+use super::rollout::io_error;
+use crate::cluster::facts::canary::{State, Topic};
 use crate::cluster::step::Step;
 
 /// Returns the canary topic's steps, which run before the steps in `others`.
-pub fn steps(
-    observed: &Observation,
-    operations: &Operations,
-    canary: &Canary,
-    others: &[Step],
-) -> Vec<Step> {
+pub fn steps(facts: &Facts<'_>, others: &[Step]) -> Vec<Step> {
+    let (observed, canary) = (facts.observed, facts.canary);
     // A restored pod may run before the adoption. Its probe must not replace the earlier cluster's record.
     if let Some(earlier) = &canary.inheritable {
         return Vec::from_iter(inherit(earlier, others));
@@ -37,7 +33,7 @@ pub fn steps(
     });
     let state = State {
         created: state.created || creates,
-        replaced_pod: recovery::replaced_pod(observed, operations.disk.as_ref(), canary),
+        replaced_pod: io_error::replaced_pod(facts),
         inherited_from: state.inherited_from.filter(|_| !creates),
         volume: state.volume.or(canary.volume.clone().filter(|_| creates)),
         ..state

@@ -3,17 +3,19 @@
 //! Until the claim is deleted, a node that returns cancels this: `rebuild::protect` then finds a volume.
 
 use super::answer::Plan;
+use super::facts::Facts;
 use super::rebuild::{may_run, remove_claim, start};
 use super::restore::BROKER;
-use crate::cluster::facts::rebuild::{Rebuild, Stage};
-use crate::cluster::facts::{FailedNode, Observation};
+use crate::cluster::facts::FailedNode;
+use crate::cluster::facts::rebuild::Stage;
 use crate::cluster::retry;
 use crate::cluster::step::Step;
 use crate::guard::is_on;
 use crate::reason::{Cause, Reason};
 
 /// Returns `None` unless the broker's volume is to be given up.
-pub fn plan(observed: &Observation, rebuild: &Rebuild) -> Option<Plan> {
+pub fn plan(facts: &Facts<'_>) -> Option<Plan> {
+    let (observed, rebuild) = (facts.observed, &facts.operations.rebuild);
     let (node, delay) = (rebuild.failed_node.as_ref()?, rebuild.on_node_loss?);
     let (volume, claim) = (node.local_volume.as_ref()?, observed.claim(BROKER)?);
     let guard = is_on::<FailedNode>;

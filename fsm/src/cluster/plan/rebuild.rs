@@ -4,6 +4,7 @@
 use chrono::{DateTime, Utc};
 
 use super::answer::Plan;
+use super::facts::Facts;
 use super::restore::BROKER;
 use crate::cluster::facts::rebuild::{Mode, Rebuild, Stage, is_placeholder};
 use crate::cluster::facts::{Claim, Object, Observation, Pod, Presence};
@@ -14,7 +15,8 @@ use crate::reason::Reason;
 const GONE: &str = "the volume claim of broker 0 is gone, and no empty broker starts";
 
 /// Returns the step that turns on or off the protection against replacing a lost volume with an empty one.
-pub fn protect(observed: &Observation, rebuild: &Rebuild) -> Option<Step> {
+pub fn protect(facts: &Facts<'_>) -> Option<Step> {
+    let (observed, rebuild) = (facts.observed, &facts.operations.rebuild);
     // Until the first claim is bound there is nothing to protect, and its settings can still be corrected.
     let counts = |claim: &Claim| !claim.deleting && (claim.bound || rebuild.stage != Stage::Off);
     let has_volume = volume(observed).is_some_and(counts) && observed.restore.is_none();
@@ -47,7 +49,8 @@ pub fn protect(observed: &Observation, rebuild: &Rebuild) -> Option<Step> {
 }
 
 /// Plans the preparation of a rebuild. Done if a volume exists, or once the new volume can be written.
-pub fn plan(observed: &Observation, rebuild: &Rebuild) -> Plan {
+pub fn plan(facts: &Facts<'_>) -> Plan {
+    let (observed, rebuild) = (facts.observed, &facts.operations.rebuild);
     if let Some(claim) = volume(observed) {
         return release_deleted_claim(observed, claim);
     }

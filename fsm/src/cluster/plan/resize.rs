@@ -1,11 +1,13 @@
 //! Resizes running pods, one at a time. That causes no downtime, so it needs no maintenance window.
 
 use super::answer::Plan;
-use crate::cluster::facts::{Observation, Operations, PodResize};
+use super::facts::Facts;
+use crate::cluster::facts::PodResize;
 use crate::cluster::step::Step;
 use crate::reason::Reason;
 
-pub fn plan(observed: &Observation, operations: &Operations) -> Plan {
+pub fn plan(facts: &Facts<'_>) -> Plan {
+    let (observed, operations) = (facts.observed, facts.operations);
     let mut pods = operations.resizes.iter().filter_map(|(ordinal, resize)| {
         Some((*ordinal, observed.broker(*ordinal)?.pod.as_ref()?, resize))
     });

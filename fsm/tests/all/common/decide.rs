@@ -6,6 +6,8 @@ use chrono::{DateTime, Utc};
 use rivven_fsm::access::Confirmation;
 use rivven_fsm::cluster::Operations;
 use rivven_fsm::cluster::canary::Canary;
+use rivven_fsm::cluster::plan::rollout::{Priority, Restart, plan_restart};
+use rivven_fsm::cluster::plan::{Facts, Plan};
 use rivven_fsm::reconcile::{AnyStep, Decision, HasRules};
 use rivven_fsm::{Subject, backup, cluster, connect, restore, topic, user};
 
@@ -52,6 +54,20 @@ pub fn decide_input(input: &cluster::Input<'_>) -> Decision<cluster::Step> {
     input
         .with_findings(&subject(input.now), &cluster::Findings::default())
         .decision()
+}
+
+/// Plans the next repair, or else the next upgrade, if only the observation is known.
+pub fn plan_rollout(observed: &cluster::Observation) -> Plan {
+    let facts = Facts::of(observed);
+    match plan_restart(&facts, Priority::Repair) {
+        Plan::Done => plan_restart(&facts, Priority::Upgrade),
+        repair => repair,
+    }
+}
+
+/// The ordinal of the broker that restarts next.
+pub fn next_to_restart(observed: &cluster::Observation) -> Option<u32> {
+    Some(Restart::next(&Facts::of(observed))?.broker.ordinal)
 }
 
 pub trait OwnSteps<S> {

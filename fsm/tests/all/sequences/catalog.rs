@@ -248,7 +248,7 @@ const GROUPS: &[Group] = &[
     Group {
         kind: Kind::Cluster,
         name: "restart",
-        checks: type_name::<cluster::plan::rollout::NextRestart<'_>>,
+        checks: type_name::<cluster::plan::rollout::Restart<'_>>,
         files: &["cluster/plan/rollout/guards.rs"],
         steps: &["ElectLeaders", "TransferController", "RestartPod"],
         transitions: &[(Upgrading, Ready)],

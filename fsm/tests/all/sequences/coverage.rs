@@ -192,7 +192,7 @@ fn the_catalog_has_every_listed_guard_and_only_legal_transitions() {
         (
             Kind::Cluster,
             "restart",
-            rollout::GUARD_TABLE
+            rollout::ROLLOUT_GUARDS
                 .iter()
                 .map(|guard| guard.reason)
                 .collect(),

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::order::NextRestart;
+use super::restart::Restart;
 use crate::cluster::facts::{Answer, Broker, Observation};
 use crate::guard::is_on;
 use crate::status::{Finding, Reason};
@@ -18,119 +18,114 @@ pub enum AppliesTo {
     Unavailable,
 }
 
-/// A check of the next restart.
-#[derive(Clone, Copy)]
+impl AppliesTo {
+    pub(crate) const fn includes(self, is_serving: bool) -> bool {
+        match self {
+            Self::Every => true,
+            Self::Serving => is_serving,
+            Self::Unavailable => !is_serving,
+        }
+    }
+}
+
+/// A row of [`ROLLOUT_GUARDS`].
 #[non_exhaustive]
-pub struct Guard {
+pub struct RolloutGuard {
     pub reason: Reason,
     pub applies_to: AppliesTo,
-    pub refuses: fn(&NextRestart<'_>) -> Option<String>,
+    pub(crate) refuses: fn(&Restart<'_>) -> Option<String>,
 }
 
-impl Guard {
-    pub fn check(&self, next: &NextRestart<'_>) -> Option<Finding> {
-        self.check_as(next, next.broker.is_unavailable())
-    }
-
-    pub(super) fn check_as(&self, next: &NextRestart<'_>, is_unavailable: bool) -> Option<Finding> {
-        let applies = match self.applies_to {
-            AppliesTo::Every => true,
-            AppliesTo::Serving => !is_unavailable,
-            AppliesTo::Unavailable => is_unavailable,
-        };
-        if !applies || !is_on::<NextRestart<'_>>(self.reason) {
-            return None;
-        }
+impl RolloutGuard {
+    /// Returns the refusal of this guard. The restart's cause says whether the guard applies.
+    pub fn check(&self, next: &Restart<'_>) -> Option<Finding> {
         let message = (self.refuses)(next)?;
-        Some(Finding::new(self.reason, message))
+        is_on::<Restart<'_>>(self.reason).then(|| Finding::new(self.reason, message))
     }
 }
 
-pub const GUARD_TABLE: &[Guard] = &[
-    Guard {
+pub const ROLLOUT_GUARDS: &[RolloutGuard] = &[
+    RolloutGuard {
         reason: Reason::Paused,
         applies_to: AppliesTo::Every,
         refuses: paused,
     },
-    Guard {
+    RolloutGuard {
         reason: Reason::RolloutHalted,
         applies_to: AppliesTo::Every,
         refuses: halted,
     },
-    Guard {
+    RolloutGuard {
         reason: Reason::BrokerRestarting,
         applies_to: AppliesTo::Every,
         refuses: already_restarting,
     },
-    Guard {
+    RolloutGuard {
         reason: Reason::TokenRefused,
         applies_to: AppliesTo::Serving,
         refuses: token_refused,
     },
-    Guard {
+    RolloutGuard {
         reason: Reason::BrokerSilent,
         applies_to: AppliesTo::Serving,
         refuses: silent,
     },
-    Guard {
+    RolloutGuard {
         reason: Reason::BrokerNotReady,
         applies_to: AppliesTo::Serving,
         refuses: briefly_unhealthy,
     },
-    Guard {
+    RolloutGuard {
         reason: Reason::AnotherBrokerDown,
         applies_to: AppliesTo::Serving,
         refuses: another_not_available,
     },
-    Guard {
+    RolloutGuard {
         reason: Reason::BrokersStarting,
         applies_to: AppliesTo::Unavailable,
         refuses: another_restarting,
     },
-    Guard {
+    RolloutGuard {
         reason: Reason::PartitionsUnknown,
         applies_to: AppliesTo::Serving,
         refuses: partitions_unknown,
     },
-    Guard {
+    RolloutGuard {
         reason: Reason::LoginRefused,
         applies_to: AppliesTo::Serving,
         refuses: login_refused,
     },
-    Guard {
+    RolloutGuard {
         reason: Reason::ReplicaOutOfSync,
         applies_to: AppliesTo::Serving,
         refuses: replicas_out_of_sync,
     },
-    Guard {
+    RolloutGuard {
         reason: Reason::BrokerSettling,
         applies_to: AppliesTo::Serving,
         refuses: another_settling,
     },
-    Guard {
+    RolloutGuard {
         reason: Reason::OutsideMaintenanceWindow,
         applies_to: AppliesTo::Serving,
         refuses: no_window,
     },
 ];
 
-fn paused(next: &NextRestart<'_>) -> Option<String> {
-    next.observed
-        .paused
-        .then(|| "reconciliation is paused".to_owned())
+fn paused(next: &Restart<'_>) -> Option<String> {
+    let is_paused = next.facts.observed.paused;
+    is_paused.then(|| "reconciliation is paused".to_owned())
 }
 
 /// A halted rollout leaves the broken broker for the user to inspect, and restarts no other. A single
 /// broker returns to the last spec that ran, because nothing else can serve.
-fn halted(next: &NextRestart<'_>) -> Option<String> {
-    let halt = next
-        .observed
-        .halt()
-        .filter(|_| next.observed.replicas > 1)?;
+fn halted(next: &Restart<'_>) -> Option<String> {
+    let observed = next.facts.observed;
+    let halt = observed.halt().filter(|_| observed.replicas > 1)?;
     (!next.pod.restart_asked).then(|| halt.message.clone())
 }
 
-fn already_restarting(next: &NextRestart<'_>) -> Option<String> {
+fn already_restarting(next: &Restart<'_>) -> Option<String> {
     next.pod
         .terminating
         .then(|| format!("broker {} is stopping", next.broker.ordinal))
@@ -138,7 +133,7 @@ fn already_restarting(next: &NextRestart<'_>) -> Option<String> {
 
 /// A restarted broker gets the new token, and the brokers with the old token reject it. Restarting them
 /// one by one would lose the majority.
-fn token_refused(next: &NextRestart<'_>) -> Option<String> {
+fn token_refused(next: &Restart<'_>) -> Option<String> {
     let Answer::TokenRefused { remedy } = &next.broker.answer else {
         return None;
     };
@@ -148,7 +143,7 @@ fn token_refused(next: &NextRestart<'_>) -> Option<String> {
     ))
 }
 
-fn silent(next: &NextRestart<'_>) -> Option<String> {
+fn silent(next: &Restart<'_>) -> Option<String> {
     let ordinal = next.broker.ordinal;
     let is_silent = matches!(
         next.broker.answer,
@@ -163,17 +158,18 @@ fn silent(next: &NextRestart<'_>) -> Option<String> {
 /// Example: broker 2 was restarted and is catching up, so only 0 and 1 are in sync. The leader is lost,
 /// and all three report that they are unhealthy. If broker 1 counted as unavailable, it would skip the
 /// other guards, and its restart would leave one replica in sync.
-fn briefly_unhealthy(next: &NextRestart<'_>) -> Option<String> {
+fn briefly_unhealthy(next: &Restart<'_>) -> Option<String> {
     let ordinal = next.broker.ordinal;
     matches!(next.broker.answer, Answer::Reported { healthy: false, .. })
         .then(|| format!("broker {ordinal} reports that it is not healthy, which may be temporary"))
 }
 
 /// Only one broker may be unavailable at a time.
-fn another_not_available(next: &NextRestart<'_>) -> Option<String> {
+fn another_not_available(next: &Restart<'_>) -> Option<String> {
+    let observed = next.facts.observed;
     let others = next
         .others()
-        .filter(|ordinal| !next.observed.is_available(*ordinal));
+        .filter(|ordinal| !observed.is_available(*ordinal));
     let others: Vec<String> = others.map(|ordinal| ordinal.to_string()).collect();
     (!others.is_empty()).then(|| format!("broker {} is not known to be healthy", others.join(", ")))
 }
@@ -184,18 +180,15 @@ fn another_not_available(next: &NextRestart<'_>) -> Option<String> {
 /// Example: broker 0 crashes, and broker 1 restarts. Broker 2 is fine, but has no majority, so it
 /// reports that it is unhealthy. It recovers when broker 1 is back. Restarting it would only prolong the
 /// outage.
-fn another_restarting(next: &NextRestart<'_>) -> Option<String> {
+fn another_restarting(next: &Restart<'_>) -> Option<String> {
+    let observed = next.facts.observed;
     let is_restarting = |ordinal: &u32| {
-        next.observed
+        observed
             .broker(*ordinal)
-            .is_none_or(|it| it.is_restarting() && !needs_repair(it, next.observed))
+            .is_none_or(|it| it.is_restarting() && !needs_repair(it, observed))
     };
     // A broker that has yet to be added is not restarting: the scale-out waits for this repair.
-    let created = next
-        .observed
-        .stateful_set
-        .as_ref()
-        .map_or(0, |set| set.replicas);
+    let created = observed.stateful_set.as_ref().map_or(0, |set| set.replicas);
     let restarting = next
         .others()
         .filter(|it| *it < created)
@@ -206,25 +199,24 @@ fn another_restarting(next: &NextRestart<'_>) -> Option<String> {
 /// An outdated pod that has been unready and silent for too long may never answer, for example because its
 /// certificate has expired. Two such brokers would wait for each other for ever.
 fn needs_repair(broker: &Broker, observed: &Observation) -> bool {
-    let set = observed.stateful_set.as_ref();
-    let desired = set.and_then(|it| it.update_revision.as_ref());
+    let desired = observed.desired_revision();
     broker.pod.as_ref().is_some_and(|pod| {
-        !pod.terminating && Some(&pod.revision) != desired && pod.is_overdue(observed.seen_at)
+        !pod.terminating && Some(&*pod.revision) != desired && pod.is_overdue(observed.seen_at)
     })
 }
 
-fn partitions_unknown(next: &NextRestart<'_>) -> Option<String> {
+fn partitions_unknown(next: &Restart<'_>) -> Option<String> {
     unknown_because(next, Reason::PartitionsUnknown)
 }
 
 /// The brokers reject the operator's login, so the in-sync replicas are unknown. If the last restart
 /// caused that, the next one would do the same.
-fn login_refused(next: &NextRestart<'_>) -> Option<String> {
+fn login_refused(next: &Restart<'_>) -> Option<String> {
     unknown_because(next, Reason::LoginRefused)
 }
 
-fn unknown_because(next: &NextRestart<'_>, reason: Reason) -> Option<String> {
-    let unknown = next.observed.partitions.unknown()?;
+fn unknown_because(next: &Restart<'_>, reason: Reason) -> Option<String> {
+    let unknown = next.facts.observed.partitions.unknown()?;
     (reason == unknown.reason).then_some(unknown.message)
 }
 
@@ -233,49 +225,47 @@ fn unknown_because(next: &NextRestart<'_>, reason: Reason) -> Option<String> {
 /// While all others are in sync, a partition that can spare a replica keeps at least
 /// `min.insync.replicas` without this broker. The broker's own replicas may be out of sync: its restart
 /// may be what repairs them.
-fn replicas_out_of_sync(next: &NextRestart<'_>) -> Option<String> {
-    let behind = next
-        .observed
-        .partitions
-        .out_of_sync(Some(next.broker.ordinal))?;
+fn replicas_out_of_sync(next: &Restart<'_>) -> Option<String> {
+    let observed = next.facts.observed;
+    let behind = observed.partitions.out_of_sync(Some(next.broker.ordinal))?;
     Some(behind.message)
 }
 
-fn another_settling(next: &NextRestart<'_>) -> Option<String> {
+fn another_settling(next: &Restart<'_>) -> Option<String> {
     let (ordinal, _) = settling(next)?;
     Some(format!(
         "broker {ordinal} has not been ready for {} s yet",
-        next.observed.min_ready.as_secs()
+        next.facts.observed.min_ready.as_secs()
     ))
 }
 
 /// Returns the other broker that became ready last, and its remaining `minReadySeconds`.
-pub fn settling(next: &NextRestart<'_>) -> Option<(u32, Duration)> {
+pub fn settling(next: &Restart<'_>) -> Option<(u32, Duration)> {
     let settling = next
         .others()
         .filter_map(|ordinal| Some((ordinal, remaining(next, ordinal)?)));
     settling.max_by_key(|(_, remaining)| *remaining)
 }
 
-fn remaining(next: &NextRestart<'_>, ordinal: u32) -> Option<Duration> {
-    let pod = next
-        .observed
+fn remaining(next: &Restart<'_>, ordinal: u32) -> Option<Duration> {
+    let observed = next.facts.observed;
+    let pod = observed
         .broker(ordinal)?
         .pod
         .as_ref()
         .filter(|pod| pod.ready)?;
-    let ready_for = next
-        .observed
+    let ready_for = observed
         .seen_at
         .signed_duration_since(pod.ready_changed?)
         .to_std()
         .unwrap_or_default();
-    next.observed
+    observed
         .min_ready
         .checked_sub(ready_for)
         .filter(|remaining| !remaining.is_zero())
 }
 
-fn no_window(next: &NextRestart<'_>) -> Option<String> {
-    window::next_opening(&next.observed.windows, next.observed.seen_at)
+fn no_window(next: &Restart<'_>) -> Option<String> {
+    let observed = next.facts.observed;
+    window::next_opening(&observed.windows, observed.seen_at)
 }

@@ -49,11 +49,11 @@ pub fn outlook(observed: &Observation, unproven: &Unproven) -> Option<Finding> {
     let broker = observed
         .broker(0)
         .filter(|_| strategy(observed) == Strategy::Recreate)?;
-    let revision = observed.stateful_set.as_ref()?.update_revision.as_ref()?;
+    let revision = observed.desired_revision()?;
     let pod = broker
         .pod
         .as_ref()
-        .filter(|it| it.revision == *revision && !it.ready && !it.terminating)?;
+        .filter(|it| it.revision == revision && !it.ready && !it.terminating)?;
     if pod.restarts == 0 && !matches!(diagnose(broker, observed.seen_at), Health::Faulty(..)) {
         return None;
     }
@@ -68,7 +68,7 @@ fn verdict(observed: &Observation) -> Option<Verdict> {
     if observed.halt().is_some() || observed.paused {
         return None;
     }
-    let revision = observed.stateful_set.as_ref()?.update_revision.as_ref()?;
+    let revision = observed.desired_revision()?;
     let replicas = Replica::of_brokers(observed.replicas, revision, &observed.brokers);
     Some(judge(strategy(observed), &replicas, observed.seen_at))
 }

@@ -4,8 +4,9 @@
 use crate::cluster::facts::members::{members, voters};
 use crate::cluster::facts::partitions::ELSEWHERE;
 use crate::cluster::facts::{Observation, Partitions};
+use crate::cluster::plan::facts::Facts;
 use crate::cluster::plan::formation;
-use crate::cluster::plan::rollout::NextRestart;
+use crate::cluster::plan::rollout::Restart;
 use crate::reconcile::Guard;
 use crate::status::Reason;
 
@@ -85,7 +86,7 @@ fn voter_not_available(observed: &Observation) -> Option<String> {
 /// upgrade may wait for its replicas.
 fn upgrading(observed: &Observation) -> Option<String> {
     let leaving = leaving(observed)?;
-    let next = NextRestart::of(observed)?.broker.ordinal;
+    let next = Restart::next(&Facts::of(observed))?.broker.ordinal;
     observed
         .is_available(leaving)
         .then(|| format!("broker {next} moves to the desired revision first"))

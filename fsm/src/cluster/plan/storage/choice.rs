@@ -3,28 +3,22 @@
 //! Kubernetes does not say whether a storage driver needs a detached volume. So an expansion that stalls
 //! may start over, once, with the broker stopped.
 
-use std::time::Duration;
-
 use chrono::{DateTime, Utc};
 
 use super::claims::{desired_request, usable};
 use super::deadlines::{self, GROWS_WITHIN};
 use super::mounts;
 use super::policy::{Growth, NodeFailure, Policy};
-use crate::cluster::facts::canary::Canary;
-use crate::cluster::facts::{Claim, GuardedDisk, Observation, Operations, Resize, ResizeReport};
+use crate::cluster::facts::{Claim, GuardedDisk, Observation, Resize, ResizeReport};
+use crate::cluster::plan::facts::Facts;
 use crate::phase::Phase;
 
-/// Returns the policy, and the time until a deadline changes it.
-pub fn choose_policy(
-    observed: &Observation,
-    operations: &Operations,
-    canary: &Canary,
-    now: DateTime<Utc>,
-) -> (Policy, Option<Duration>) {
+/// Computes `Facts::expansion` from the other facts.
+pub fn choose_policy(facts: &Facts<'_>) -> Policy {
+    let (observed, operations, now) = (facts.observed, facts.operations, facts.now);
     let mut policy = Policy::of_version(observed);
     let mut changes = Vec::new();
-    policy.is_urgent = canary.refusal().is_some();
+    policy.is_urgent = facts.canary.refusal().is_some();
     if let Some(disk) = &operations.disk {
         policy.is_guarded = true;
         policy.is_urgent |= disk.refusal().is_some();
@@ -36,10 +30,10 @@ pub fn choose_policy(
             changes.extend(stop_at);
         }
     }
-    policy.may_lose_records = !policy.is_guarded && canary.state().refusal.is_some();
-    add_reports(&mut policy, observed, operations);
+    policy.may_lose_records = !policy.is_guarded && facts.canary.state().refusal.is_some();
+    add_reports(&mut policy, facts);
     for broker in &observed.brokers {
-        let deadline = deadlines::of(broker, observed, operations, &policy);
+        let deadline = deadlines::of(broker, facts, &policy);
         match deadline.zip(broker.claim.as_ref()) {
             Some(((at, why), claim)) if at <= now => {
                 policy.overdue.insert(claim.name.clone(), why);
@@ -49,16 +43,12 @@ pub fn choose_policy(
         }
     }
     let next = changes.into_iter().filter(|at| *at > now).min();
-    (policy, next.and_then(|at| (at - now).to_std().ok()))
+    policy.changes_in = next.and_then(|at| (at - now).to_std().ok());
+    policy
 }
 
-fn add_reports(policy: &mut Policy, observed: &Observation, operations: &Operations) {
-    policy.held_brokers = mounts::held_brokers(observed, operations, policy);
-    policy
-        .urgent_restarts
-        .clone_from(&operations.urgent_restarts);
-    policy.changes_version = operations.changes_version;
-    for (broker, claim, report) in mounts::reports(observed, operations) {
+fn add_reports(policy: &mut Policy, facts: &Facts<'_>) {
+    for (broker, claim, report) in mounts::reports(facts) {
         if let Some(warning) = &report.warning {
             policy.warnings.insert(claim.name.clone(), warning.clone());
         }

@@ -2,6 +2,7 @@
 
 use super::policy::{Growth, Policy};
 use crate::cluster::facts::{Broker, Claim, Observation, Resize};
+use crate::cluster::plan::facts::Facts;
 use crate::reason::{Cause, Reason};
 
 /// A lowered request exceeds the capacity by this much, because the API server rejects an equal value.
@@ -72,13 +73,11 @@ fn is_scaled_away(claim: &Claim, observed: &Observation) -> bool {
 }
 
 /// Reports a claim that will not reach its size by waiting, and why.
-pub fn stuck(observed: &Observation, policy: &Policy) -> Option<Cause> {
+pub fn stuck(facts: &Facts<'_>) -> Option<Cause> {
+    let (observed, policy) = (facts.observed, &facts.expansion);
     let mut too_small = usable(observed).filter(|claim| is_too_small(claim, observed, policy));
-    let held_stop = policy
-        .held_brokers
-        .values()
-        .next()
-        .filter(|_| !policy.is_online());
+    let held = facts.faults.held_mounts.values().next();
+    let held_stop = held.filter(|_| !policy.is_online());
     too_small.find_map(|claim| {
         held_stop
             .cloned()
@@ -131,8 +130,9 @@ pub fn names<'a>(claims: impl Iterator<Item = &'a Claim>) -> String {
 }
 
 /// Whether the brokers are stopped so that their volumes can grow, or will be.
-pub fn needs_stop(observed: &Observation, policy: &Policy) -> bool {
+pub fn needs_stop(facts: &Facts<'_>) -> bool {
+    let (observed, policy) = (facts.observed, &facts.expansion);
     !policy.is_online()
-        && stuck(observed, policy).is_none()
+        && stuck(facts).is_none()
         && usable(observed).any(|claim| is_too_small(claim, observed, policy))
 }

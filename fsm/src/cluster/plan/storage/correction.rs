@@ -4,12 +4,14 @@
 use crate::cluster::facts::rebuild::Stage;
 use crate::cluster::facts::{Broker, Observation, Operations};
 use crate::cluster::plan::answer::Plan;
+use crate::cluster::plan::facts::Facts;
 use crate::cluster::step::Step;
 use crate::phase::Phase;
 use crate::reason::Reason;
 
-pub fn plan(observed: &Observation, operations: &Operations) -> Plan {
-    let steps = steps(observed, operations);
+pub fn plan(facts: &Facts<'_>) -> Plan {
+    let observed = facts.observed;
+    let steps = steps(observed, facts.operations);
     // A restore replaces its own claim.
     if steps.is_empty() || observed.paused || !observed.finalizer || observed.restore.is_some() {
         return Plan::Done;

@@ -4,7 +4,8 @@ use chrono::{DateTime, TimeDelta, Utc};
 
 use super::claims::{DETACH, desired_request, is_too_small};
 use super::policy::{Growth, Policy};
-use crate::cluster::facts::{Broker, Observation, Operations, Resize};
+use crate::cluster::facts::{Broker, Resize};
+use crate::cluster::plan::facts::Facts;
 
 /// A resizer marks the claim within seconds.
 const RESIZER_REACTS_WITHIN: TimeDelta = TimeDelta::minutes(3);
@@ -13,12 +14,8 @@ pub const GROWS_WITHIN: TimeDelta = TimeDelta::minutes(15);
 
 /// Returns the deadline of a pending expansion, and the message to report once it has passed. Stopped brokers
 /// then start again, and other changes go on.
-pub fn of(
-    broker: &Broker,
-    observed: &Observation,
-    operations: &Operations,
-    policy: &Policy,
-) -> Option<(DateTime<Utc>, String)> {
+pub fn of(broker: &Broker, facts: &Facts<'_>, policy: &Policy) -> Option<(DateTime<Utc>, String)> {
+    let (observed, operations) = (facts.observed, facts.operations);
     let claim = broker.claim.as_ref()?;
     let is_pending = claim.requested > claim.capacity? && is_too_small(claim, observed, policy);
     if !is_pending || claim.refused.is_some() || policy.growth == Growth::OfflineRetry {

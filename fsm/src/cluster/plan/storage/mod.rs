@@ -10,15 +10,13 @@ mod claims;
 pub(crate) mod correction;
 mod deadlines;
 mod mounts;
-mod policy;
-pub(crate) mod recovery;
+pub(super) mod policy;
 pub(crate) mod stopped;
-
-use chrono::{DateTime, Utc};
 
 use crate::cluster::facts::diagnosis::{Health, diagnose};
 use crate::cluster::facts::{Broker, Claim, Observation, Pod, Resize, StatefulSet};
 use crate::cluster::plan::answer::Plan;
+use crate::cluster::plan::facts::Facts;
 use crate::cluster::step::Step;
 use crate::reason::Reason;
 use crate::window;
@@ -29,16 +27,18 @@ pub(crate) use choice::choose_policy;
 pub use claims::desired_request;
 pub(crate) use claims::needs_stop;
 use claims::{expansion, is_too_small, names, stuck, usable};
-pub(crate) use mounts::refresh_pods;
+pub(crate) use mounts::{held_brokers, refresh_pods};
 pub(crate) use policy::Policy;
 
 #[doc(hidden)]
 pub use crate::cluster::facts::quantity;
 #[doc(hidden)]
 pub use crate::compat::cluster_storage::*;
+pub use crate::compat::expansion::*;
 
 /// The state that the stages of an expansion share.
 struct Expansion<'a> {
+    facts: &'a Facts<'a>,
     observed: &'a Observation,
     set: &'a StatefulSet,
     /// The claims that must still grow.
@@ -58,11 +58,13 @@ const STAGES: [fn(&Expansion<'_>) -> Option<Plan>; 8] = [
     expand_if_full,
 ];
 
-pub(crate) fn plan_under(observed: &Observation, policy: &Policy) -> Plan {
+pub(crate) fn plan_under(facts: &Facts<'_>) -> Plan {
+    let (observed, policy) = (facts.observed, &facts.expansion);
     let Some(set) = observed.stateful_set.as_ref().filter(|set| !set.deleting) else {
         return Plan::Done;
     };
     let expansion = Expansion {
+        facts,
         observed,
         set,
         too_small: usable(observed)
@@ -100,7 +102,7 @@ fn record_size(Expansion { observed, .. }: &Expansion<'_>) -> Option<Plan> {
 
 /// Volumes that cannot grow need manual action. Brokers that were stopped for them start again.
 fn give_up(expansion: &Expansion<'_>) -> Option<Plan> {
-    let cause = stuck(expansion.observed, expansion.policy)?;
+    let cause = stuck(expansion.facts)?;
     if expansion.are_brokers_stopped() {
         let steps = vec![expansion.scale(expansion.observed.replicas)];
         return Some(Plan::Act {
@@ -152,6 +154,7 @@ fn stop_brokers(expansion: &Expansion<'_>) -> Option<Plan> {
     // Faulty brokers, perhaps with a full disk, serve no clients, so they need no window.
     let is_faulty = |broker| matches!(diagnose(broker, observed.seen_at), Health::Faulty(..));
     if !expansion.policy.is_urgent
+        && !expansion.facts.skips_windows()
         && !observed.desired_brokers().all(is_faulty)
         && let Some(opening) = window::next_opening(&observed.windows, observed.seen_at)
     {
@@ -286,7 +289,8 @@ fn expand_if_full(
 }
 
 /// Retries requests that were refused some time ago. Used only when there are no other steps.
-pub(crate) fn retries_under(observed: &Observation, policy: &Policy) -> Vec<Step> {
+pub(crate) fn retries_under(facts: &Facts<'_>) -> Vec<Step> {
+    let (observed, policy) = (facts.observed, &facts.expansion);
     let may_retry = |claim: &&Claim| claim.refused.as_ref().is_some_and(|refused| refused.retry);
     usable(observed)
         .filter(may_retry)
@@ -306,24 +310,4 @@ fn retry(claim: &Claim, observed: &Observation, policy: &Policy) -> Step {
         // Dry run only: the broker must be stopped before its volume grows.
         Step::TryExpansion { claim, uid, bytes }
     }
-}
-
-/// Plans the expansion of volumes that no proxy guards.
-pub fn plan(observed: &Observation) -> Plan {
-    plan_under(observed, &Policy::of_version(observed))
-}
-
-/// Retries the refused requests for volumes that no proxy guards.
-pub fn retries(observed: &Observation) -> Vec<Step> {
-    retries_under(observed, &Policy::of_version(observed))
-}
-
-/// Whether brokers without a proxy are stopped so that their volumes can grow, or will be.
-pub fn stops_brokers(observed: &Observation) -> bool {
-    needs_stop(observed, &Policy::of_version(observed))
-}
-
-/// The end of the cooldown of automatic expansion, while the brokers accept writes.
-pub fn rests_until(observed: &Observation) -> Option<DateTime<Utc>> {
-    cooldown_end(observed, &Policy::of_version(observed))
 }

@@ -5,19 +5,18 @@
 
 use std::collections::BTreeMap;
 
-use super::policy::Policy;
-use crate::cluster::facts::{Broker, Claim, Observation, Operations, Pod, ResizeReport};
+use crate::cluster::facts::{Broker, Claim, Operations, Pod, ResizeReport};
+use crate::cluster::plan::facts::Facts;
 use crate::guard::is_on;
 use crate::reason::{Cause, Reason};
 use crate::reconcile::CommonStep;
 
 /// Returns the unfinished expansions of the desired brokers.
 pub fn reports<'a>(
-    observed: &'a Observation,
-    operations: &'a Operations,
+    facts: &Facts<'a>,
 ) -> impl Iterator<Item = (&'a Broker, &'a Claim, &'a ResizeReport)> {
-    observed.desired_brokers().filter_map(|broker| {
-        let report = operations.expansions.get(&broker.ordinal)?;
+    facts.observed.desired_brokers().filter_map(|broker| {
+        let report = facts.operations.expansions.get(&broker.ordinal)?;
         Some((broker, broker.claim.as_ref()?, report))
     })
 }
@@ -39,17 +38,15 @@ pub fn node_failure(claim: &Claim, report: &ResizeReport) -> Option<Cause> {
 /// The guard: returns the serving brokers whose volume may not mount again, and why, by ordinal.
 ///
 /// The desired size does not matter. After a lowered request the kubelet still tries the size that the volume has.
-pub fn held_brokers(
-    observed: &Observation,
-    operations: &Operations,
-    policy: &Policy,
-) -> BTreeMap<u32, Cause> {
+pub fn held_brokers(facts: &Facts<'_>) -> BTreeMap<u32, Cause> {
     // Only a stop keeps such a broker from acknowledging records that its next start would drop.
-    if policy.may_lose_records || !is_on::<ResizeReport>(Reason::VolumeResizeFailed) {
+    if facts.expansion.may_lose_records || !is_on::<ResizeReport>(Reason::VolumeResizeFailed) {
         return BTreeMap::new();
     }
-    reports(observed, operations)
-        .filter(|(broker, _, report)| may_serve(broker, operations) && !report.needs_new_mount())
+    reports(facts)
+        .filter(|(broker, _, report)| {
+            may_serve(broker, facts.operations) && !report.needs_new_mount()
+        })
         .filter_map(|(broker, claim, report)| {
             let cause = node_failure(claim, report).or_else(|| unknown_failure(claim, report))?;
             Some((broker.ordinal, cause))
@@ -76,12 +73,8 @@ fn may_serve(broker: &Broker, operations: &Operations) -> bool {
 }
 
 /// Makes the kubelet grow each pending file system now, instead of at its next sync of the pod.
-pub fn refresh_pods(
-    observed: &Observation,
-    operations: &Operations,
-    policy: &Policy,
-) -> Vec<CommonStep> {
-    if observed.paused || policy.may_lose_records {
+pub fn refresh_pods(facts: &Facts<'_>) -> Vec<CommonStep> {
+    if facts.observed.paused || facts.expansion.may_lose_records {
         return Vec::new();
     }
     let refresh = |(broker, claim, report): (&Broker, &Claim, &ResizeReport)| {
@@ -94,5 +87,5 @@ pub fn refresh_pods(
             pending_since,
         })
     };
-    reports(observed, operations).filter_map(refresh).collect()
+    reports(facts).filter_map(refresh).collect()
 }

@@ -1,6 +1,7 @@
 //! How the volumes are expanded, given the broker's version and the state of its disk.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::time::Duration;
 
 use crate::cluster::facts::Observation;
 use crate::reason::Cause;
@@ -19,7 +20,6 @@ pub(crate) enum Growth {
 }
 
 #[derive(Clone, Debug)]
-#[allow(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 pub(crate) struct Policy {
     pub growth: Growth,
     /// A proxy guards the disk, so the user may choose between an online and an offline expansion.
@@ -37,12 +37,8 @@ pub(crate) struct Policy {
     pub warnings: BTreeMap<String, String>,
     /// The file systems that a node has failed to grow, by the name of their claim.
     pub node_failures: BTreeMap<String, NodeFailure>,
-    /// The brokers that must not stop because their volume may not mount again, and why.
-    pub held_brokers: BTreeMap<u32, Cause>,
-    /// The brokers that restart all the same, because their owner has asked for that with `--now`.
-    pub urgent_restarts: BTreeSet<u32>,
-    /// A restart would give the first broker another version.
-    pub changes_version: bool,
+    /// The time until a deadline changes this policy.
+    pub changes_in: Option<Duration>,
 }
 
 #[derive(Clone, Debug)]
@@ -77,9 +73,7 @@ impl Policy {
             may_lose_records: false,
             warnings: BTreeMap::new(),
             node_failures: BTreeMap::new(),
-            held_brokers: BTreeMap::new(),
-            urgent_restarts: BTreeSet::new(),
-            changes_version: false,
+            changes_in: None,
         }
     }
 

@@ -5,12 +5,14 @@ use super::claims::{desired_request, expansion, refusal, usable};
 use super::policy::Policy;
 use crate::cluster::facts::{Claim, Observation, Resize, StatefulSet, quantity};
 use crate::cluster::plan::answer::Plan;
+use crate::cluster::plan::facts::Facts;
 use crate::cluster::retry;
 use crate::cluster::step::Step;
 use crate::reason::{Cause, Reason};
 
 /// Plans the expansion of volumes that no pod uses.
-pub fn plan(observed: &Observation, set: &StatefulSet, policy: &Policy) -> Plan {
+pub fn plan(facts: &Facts<'_>, set: &StatefulSet) -> Plan {
+    let (observed, policy) = (facts.observed, &facts.expansion);
     // A person has put a claim that is smaller than the template in place, and may be about to lower
     // `storage.size`. Raising it now would undo that move for good.
     let (claims, replaced): (Vec<&Claim>, Vec<&Claim>) =

@@ -2,7 +2,6 @@
 
 use chrono::{DateTime, Utc};
 use rivven_fsm::Reason;
-use rivven_fsm::cluster::plan::rollout;
 use rivven_fsm::cluster::rebuild::is_placeholder;
 use rivven_fsm::cluster::{
     Answer, Broker, Claim, Leadership, Membership, MissingPod, Object, Observation, Plan, Pod,
@@ -14,6 +13,7 @@ use super::members::{
     change_holds, discard_holds, holds_none, is_healthy, knows_of, leaders_membership, leads,
     moves_hold, named_claim, named_partition, partitions, reassign_holds, scale_holds, voters_hold,
 };
+use crate::common::decide::plan_rollout;
 
 #[allow(
     clippy::too_many_lines,
@@ -446,7 +446,7 @@ fn restart_holds(o: &Observation, ordinal: u32, uid: &str) -> Result<(), String>
         }
     }
     hold!(
-        matches!(rollout::plan(o), Plan::Act { .. }),
+        matches!(plan_rollout(o), Plan::Act { .. }),
         "restart that is not the plan's"
     );
     Ok(())

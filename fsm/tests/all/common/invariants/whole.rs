@@ -1,5 +1,7 @@
 //! Applies the invariants to the decision that the operator runs, with its operations and its canary.
 
+use std::borrow::Cow;
+
 use rivven_fsm::Phase;
 use rivven_fsm::cluster::canary::Canary;
 use rivven_fsm::cluster::rebuild::Stage;
@@ -65,8 +67,12 @@ pub fn whole_decision_holds(input: &Input<'_>, decision: &Decision<Step>) -> Res
 
 /// An operation allows steps that a change of the spec does not.
 fn step_holds(input: &Input<'_>, step: &Step) -> Result<(), String> {
-    let seen = input.observed;
     let operations = input.operations;
+    let mut seen = Cow::Borrowed(input.observed);
+    if !operations.urgent_restarts.is_empty() {
+        seen.to_mut().windows.clear();
+    }
+    let seen = &*seen;
     let rebuild = &operations.rebuild;
     let is_node_dead = rebuild.failed_node.as_ref().is_some_and(|it| it.is_dead);
     let has_no_records = seen.claims().all(|it| !it.bound);

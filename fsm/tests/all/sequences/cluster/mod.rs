@@ -22,8 +22,8 @@ use chrono::{DateTime, Utc};
 use rivven_fsm::Phase::{self, Pending, Provisioning, Ready, Scaling, Upgrading};
 use rivven_fsm::change::{Halt, Network, Variant};
 use rivven_fsm::cluster::canary::Canary;
-use rivven_fsm::cluster::plan::rollout::{self, NextRestart};
-use rivven_fsm::cluster::plan::{formation, objects, scaling};
+use rivven_fsm::cluster::plan::rollout::Restart;
+use rivven_fsm::cluster::plan::{Facts, formation, objects, scaling};
 use rivven_fsm::cluster::{
     Broker, Candidate, Findings, Input, Object, Observation, Operations, Plan, PodResize, Presence,
     Step, effects,
@@ -227,7 +227,7 @@ impl World for Cluster {
             && decision.status().phase() != Ready
             && checks.only.is_none()
         {
-            note_guards(&seen, checks);
+            note_guards(&input.facts(), checks);
         }
         if self.operations.rebuild.failed_node.is_some() {
             checks.refusing("lost node", [decision.status().reason()]);
@@ -534,7 +534,8 @@ impl Cluster {
 }
 
 /// Asks each planner which guards it waits for, because several groups use the same reasons.
-fn note_guards(seen: &Observation, checks: &mut Checks) {
+fn note_guards(facts: &Facts<'_>, checks: &mut Checks) {
+    let seen = facts.observed;
     let waits_for = |plan| match plan {
         Plan::Wait { on, .. } => on.iter().map(|it| it.reason).collect(),
         _ => Vec::new(),
@@ -545,8 +546,11 @@ fn note_guards(seen: &Observation, checks: &mut Checks) {
         "formation",
         formation::plan(seen).cause().map(|it| it.reason),
     );
-    if NextRestart::of(seen).is_some() {
-        checks.refusing("restart", waits_for(rollout::plan(seen)));
+    if let Some(next) = Restart::next(facts)
+        && let Some(cause) = next.cause()
+    {
+        let refusals = cause.guards().filter_map(|guard| guard.check(&next));
+        checks.refusing("restart", refusals.map(|it| it.reason()));
     }
     let mut scaling = [
         scaling::plan_out(seen),

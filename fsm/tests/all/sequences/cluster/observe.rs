@@ -46,9 +46,6 @@ impl Cluster {
         let mut seen = self.objects.clone();
         seen.brokers
             .retain(|it| it.ordinal < seen.replicas || it.pod.is_some() || it.claim.is_some());
-        if !self.operations.urgent_restarts.is_empty() {
-            seen.windows.clear();
-        }
         seen
     }
 

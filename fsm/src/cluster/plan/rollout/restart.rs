@@ -1,0 +1,33 @@
+//! [`Restart`]: what the rollout's causes and guards check.
+
+use crate::cluster::facts::{Broker, Pod};
+use crate::cluster::plan::facts::Facts;
+
+/// The restart of one broker, with all facts of its cluster.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct Restart<'a> {
+    pub facts: &'a Facts<'a>,
+    pub broker: &'a Broker,
+    pub pod: &'a Pod,
+}
+
+impl<'a> Restart<'a> {
+    /// `None`: the broker has no pod.
+    pub(super) fn of(facts: &'a Facts<'a>, broker: &'a Broker) -> Option<Self> {
+        let pod = broker.pod.as_ref()?;
+        Some(Self { facts, broker, pod })
+    }
+
+    /// The ordinals of the other desired brokers.
+    pub(crate) fn others(&self) -> impl Iterator<Item = u32> + use<> {
+        let own = self.broker.ordinal;
+        (0..self.facts.observed.replicas).filter(move |ordinal| *ordinal != own)
+    }
+
+    /// Whether the owner has requested the restart of this broker with `--now`.
+    pub(super) fn is_urgent(&self) -> bool {
+        let urgent = &self.facts.operations.urgent_restarts;
+        urgent.contains(&self.broker.ordinal)
+    }
+}

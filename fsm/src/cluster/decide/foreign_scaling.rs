@@ -4,8 +4,8 @@
 //! of the cluster, so its phase stays.
 
 use crate::cluster::deleted_claims::would_lose_records;
-use crate::cluster::facts::canary::Canary;
 use crate::cluster::facts::{Observation, StatefulSet};
+use crate::cluster::plan::Facts;
 use crate::cluster::retry;
 use crate::cluster::step::Step;
 use crate::reconcile::Intent;
@@ -20,7 +20,8 @@ pub struct ForeignScaling<'a> {
 impl<'a> ForeignScaling<'a> {
     /// The canary proves that the cluster has served with one broker. Without it, the replicas may be those of an
     /// earlier spec whose brokers never started.
-    pub fn of(observed: &'a Observation, canary: &'a Canary) -> Option<Self> {
+    pub fn of(facts: &Facts<'a>) -> Option<Self> {
+        let (observed, canary) = (facts.observed, facts.canary);
         let set = observed.stateful_set.as_ref()?;
         let has_served_alone =
             canary.recorded.created && !observed.capabilities.clustering && observed.replicas == 1;
@@ -28,7 +29,7 @@ impl<'a> ForeignScaling<'a> {
         (has_served_alone && set.replicas > 1 && !is_deleted).then_some(Self {
             observed,
             set,
-            cluster: &canary.name,
+            cluster: facts.key.1,
         })
     }
 

@@ -209,6 +209,8 @@ impl<'a> Identity<'a> {
         gate.metrics.failed_logins.inc();
         // An unknown name may be a password in the wrong field.
         let is_known = gate.in_force().policy.users.contains_key(user);
+        gate.refusals
+            .record_failed_login(is_known.then(|| user.into()), self.address);
         let user = if is_known { user } else { "an unknown user" };
         log::limited(format_args!(
             "a login of {user} from {} failed",

@@ -59,8 +59,21 @@ impl Refusals {
             Need::ProducerId(_) if user.is_some() => ("producer".into(), "Own".into()),
             Need::Producer | Need::ProducerId(_) => ("producer".into(), "Write".into()),
         };
+        refusal.mode = mode;
+        self.add(user, address, refusal);
+    }
+
+    /// Audit mode does not accept a wrong password either.
+    pub(super) fn record_failed_login(&self, user: Option<Arc<str>>, address: IpAddr) {
+        let mut refusal = Refusal::default();
+        (refusal.resource, refusal.right) = ("cluster".into(), "Login".into());
+        refusal.mode = Mode::Enforce;
+        self.add(user, address, refusal);
+    }
+
+    fn add(&self, user: Option<Arc<str>>, address: IpAddr, mut refusal: Refusal) {
         refusal.user = user.as_deref().map(str::to_owned);
-        (refusal.address, refusal.mode) = (address.to_string(), mode);
+        refusal.address = address.to_string();
         let dropped = match user {
             Some(user) => self.users.lock().add(user, refusal),
             None => self.strangers.lock().add(address, refusal),

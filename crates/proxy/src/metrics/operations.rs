@@ -51,6 +51,10 @@ impl Ending {
         let message = match answer {
             Response::Error { message } => message,
             Response::Throttled { .. } => return Self::THROTTLED,
+            // SCRAM refuses a login with an ordinary answer.
+            Response::ScramServerFinal { message, .. } if message.starts_with(b"e=") => {
+                return Self::DENIED;
+            }
             _ => return Self::OK,
         };
         let code = message.split(':').next().unwrap_or_default();

@@ -64,9 +64,20 @@ async fn failures_slow_down_logins_and_reveal_no_names() {
     log_in(&mut stream, "analytics", PASSWORD).await.unwrap();
     assert!(started.elapsed() >= Duration::from_millis(200));
     assert!(!proxy.log().contains("mistyped") && !proxy.log().contains(PASSWORD));
-    assert_contains(
-        pod.get("/metrics").await,
+    let metrics = pod.get("/metrics").await.1;
+    for series in [
         "rivven_proxy_failed_logins_total 2",
+        r#"{operation="ScramClientFinal",outcome="denied"} 2"#,
+    ] {
+        assert!(metrics.contains(series), "{series} is not in {metrics}");
+    }
+    let refusals = pod.refusals().await;
+    let rows = refusals
+        .iter()
+        .map(|it| (it.user.as_deref(), it.right.as_str(), it.count));
+    assert_eq!(
+        Vec::from_iter(rows),
+        [(Some("analytics"), "Login", 1), (None, "Login", 1)]
     );
 
     let salt = async |user| {

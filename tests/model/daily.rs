@@ -191,6 +191,16 @@ async fn refused_connections_are_reported_although_the_broker_counts_few() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_cluster_whose_operator_is_locked_out_names_the_limit() {
+    let world = running().await;
+    world.fleet.crowd();
+    reports(&world, "BrokerSilent").await;
+    world.pass(70).await;
+    let message = message(&world);
+    assert!(message.contains("config.maxConnectionsPerIp"), "{message}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_missing_cluster_or_claim_is_reported_in_the_status() {
     let world = running().await;
     world.apply(topic("orders", &json!({ "clusterRef": { "name": "y" } })));

@@ -14,8 +14,9 @@ use crate::budget::Budget;
 const FIRST: Ipv4Addr = Ipv4Addr::new(127, 1, 0, 1);
 /// More than the 10,000 connections that a broker accepts.
 const CAPACITY: u32 = 14_000;
-/// How long a refusal is reported. That outlasts the time between two checks of the operator.
-const REPORTED_FOR: Duration = Duration::from_mins(15);
+/// How long a refusal is reported. That outlasts the time between two checks of the operator. It is shorter than
+/// the 15 minutes that the alert waits, or one refusal would raise an alert just as its condition ends.
+const REPORTED_FOR: Duration = Duration::from_mins(10);
 
 pub(crate) struct Addresses {
     max_connections: usize,

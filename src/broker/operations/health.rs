@@ -1,6 +1,7 @@
 //! The health and the partition metadata that a broker reports.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::time::Duration;
 
 use rivven_fsm::cluster::{Answer, Membership, Partitions};
@@ -168,9 +169,11 @@ async fn probe(
         caller.timed("health", admin::health(caller, address)),
         caller.timed("version", admin::version(caller, address))
     )?;
+    let limited = health.proxy.as_ref().and_then(|it| it.limited_address);
     *brokers.known(address).proxy.lock() = health.proxy;
     // The process reports healthy even without a client port (observed on 0.0.22).
-    brokers.call(address, container_id, &Ping).await?;
+    let answer = brokers.call(address, container_id, &Ping).await;
+    answer.map_err(|error| with_connection_limit(error, limited))?;
     let mut healthy = health.ok;
     let membership = match inquiry.token {
         None => Membership::Alone,
@@ -198,6 +201,17 @@ async fn probe(
         leader: health.leader,
         membership,
     })
+}
+
+/// The proxy closes a connection above the limit without a word, so only its health says why. That has a port of
+/// its own, to which the limit does not apply.
+fn with_connection_limit(error: Error, limited: Option<IpAddr>) -> Error {
+    match (error, limited) {
+        (Error::Unreachable(why), Some(address)) => Error::Unreachable(format!(
+            "{why}; its proxy refuses connections from {address}, so raise config.maxConnectionsPerIp if the operator shares an address with clients"
+        )),
+        (error, _) => error,
+    }
 }
 
 fn membership(nodes: &[admin::Node], member: &(dyn Fn(&str) -> Option<u32> + Sync)) -> Membership {

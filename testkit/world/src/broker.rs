@@ -174,6 +174,9 @@ struct Inner {
     /// The number of client protocol requests, both reads and writes.
     asked: Mutex<usize>,
     down: Mutex<bool>,
+    hangs: Mutex<bool>,
+    /// The client port closes every connection.
+    is_crowded: Mutex<bool>,
     /// The HTTP path or request name that gets a nonsensical response, and how often it got one.
     garbled: Mutex<Option<(&'static str, Nonsense, u32)>>,
     /// The error with which every write is refused.
@@ -206,6 +209,8 @@ impl Fleet {
             calls: Mutex::default(),
             asked: Mutex::default(),
             down: Mutex::default(),
+            hangs: Mutex::default(),
+            is_crowded: Mutex::default(),
             garbled: Mutex::default(),
             write_error: Mutex::default(),
             closed: Mutex::default(),
@@ -421,6 +426,18 @@ impl Fleet {
         *self.0.down.lock().unwrap() = down;
     }
 
+    /// While they hang, brokers accept connections and never answer. Workers and backups still do.
+    pub fn hang(&self, hangs: bool) {
+        *self.0.hangs.lock().unwrap() = hangs;
+    }
+
+    /// Closes every connection to the client port, as the proxy does when other clients have used up the limit of
+    /// the operator's address.
+    pub fn crowd(&self) {
+        *self.0.is_crowded.lock().unwrap() = true;
+        self.report("proxy", json!({ "limitedAddress": "127.0.0.6" }));
+    }
+
     /// Disables the dashboard. A broker then lists only the names of topics.
     pub fn close_dashboard(&self) {
         *self.0.closed.lock().unwrap() = true;
@@ -465,7 +482,16 @@ impl Fleet {
 }
 
 impl Inner {
-    fn nonsense(&self, question: impl FnOnce() -> String) -> Option<Nonsense> {
+    fn nonsense(
+        &self,
+        address: &BrokerAddress,
+        question: impl FnOnce() -> String,
+    ) -> Option<Nonsense> {
+        let is_broker =
+            |pod: Arc<Value>| pod["metadata"]["labels"]["app.kubernetes.io/component"] == "broker";
+        if *self.hangs.lock().unwrap() && self.pod(address).is_some_and(is_broker) {
+            return Some(Nonsense::Silence);
+        }
         let mut garbled = self.garbled.lock().unwrap();
         let (_, nonsense, count) = garbled.as_mut().filter(|it| question().starts_with(it.0))?;
         *count += 1;
@@ -882,7 +908,9 @@ async fn http(fleet: std::sync::Weak<Inner>, mut stream: DuplexStream, address: 
         }
     }
     let path = || String::from_utf8_lossy(&head).replacen("GET ", "", 1);
-    let nonsense = fleet.upgrade().and_then(|fleet| fleet.nonsense(path));
+    let nonsense = fleet
+        .upgrade()
+        .and_then(|fleet| fleet.nonsense(address, path));
     if let Some(nonsense) = nonsense {
         let _ = stream.write_all(nonsense.http().await.as_bytes()).await;
         return;
@@ -987,13 +1015,16 @@ async fn binary(
             tokio::time::sleep(answer).await;
         }
         let name = || format!("{request:?}");
-        let nonsense = fleet.upgrade().and_then(|fleet| fleet.nonsense(name));
+        let nonsense = fleet
+            .upgrade()
+            .and_then(|fleet| fleet.nonsense(address, name));
         let answer = if let Some(nonsense) = nonsense {
             nonsense.frame(correlation).await
         } else {
             let Some(fleet) = fleet.upgrade() else { return };
             // The container that accepted this connection has ended.
-            if fleet.running(address).as_ref() != Some(&container) {
+            let has_ended = fleet.running(address).as_ref() != Some(&container);
+            if has_ended || *fleet.is_crowded.lock().unwrap() {
                 return;
             }
             let own = login

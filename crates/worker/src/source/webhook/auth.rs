@@ -71,6 +71,11 @@ impl Auth {
         claim.map(|it| it.ok_or(Outcome::Unauthorized)).transpose()
     }
 
+    /// Whether an admitted request has shown a valid token.
+    pub(super) const fn needs_token(&self) -> bool {
+        !self.tokens.is_empty()
+    }
+
     fn token_in<'a>(&self, headers: &'a HeaderMap) -> Option<&'a str> {
         if let Some(name) = &self.token_header {
             return headers.get(name)?.to_str().ok();

@@ -4,18 +4,70 @@ use std::io::Read;
 use std::sync::Arc;
 
 use anyhow::{Result, ensure};
+use bytes::Bytes;
 use flate2::bufread::MultiGzDecoder;
 use http_body_util::BodyExt;
 use hyper::body::{Body as _, Incoming};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::outcome::Outcome;
+use super::signature::Claim;
 use crate::source::publisher::MAX_RECORD_BYTES;
 
 /// The memory limit for all request bodies of a source that the broker has not yet stored.
 const MEMORY_BYTES: usize = 32 << 20;
 /// The memory charged per request in addition to its body. It limits the number of small requests.
 const OVERHEAD_BYTES: usize = 32 << 10;
+/// The largest body whose signature is checked although it is refused. GitHub sends none that is larger.
+const MAX_SKIPPED_BYTES: u64 = 25 << 20;
+
+/// A body that is arriving, and the signature that it must have.
+pub(super) struct Arriving<'a> {
+    incoming: Incoming,
+    pub(super) claim: Option<Claim<'a>>,
+    received: u64,
+}
+
+impl<'a> Arriving<'a> {
+    pub(super) const fn new(incoming: Incoming, claim: Option<Claim<'a>>) -> Self {
+        Self {
+            incoming,
+            claim,
+            received: 0,
+        }
+    }
+
+    /// Returns the next part, after hashing it.
+    async fn next(&mut self) -> Result<Option<Bytes>, Outcome> {
+        while let Some(frame) = self.incoming.frame().await {
+            if let Ok(part) = frame.map_err(|_| Outcome::Invalid)?.into_data() {
+                self.received += part.len() as u64;
+                if let Some(claim) = &mut self.claim {
+                    claim.hash(&part);
+                }
+                return Ok(Some(part));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Reads the rest of an oversized body without keeping it, and returns whether it has a valid signature.
+    pub(super) async fn is_signed(&mut self) -> bool {
+        while self.claim.is_some()
+            && self
+                .received
+                .saturating_add(self.incoming.size_hint().lower())
+                <= MAX_SKIPPED_BYTES
+        {
+            match self.next().await {
+                Ok(Some(_)) => {}
+                Ok(None) => return self.claim.as_ref().is_some_and(|it| it.check().is_ok()),
+                Err(_) => break,
+            }
+        }
+        false
+    }
+}
 
 pub(super) struct Bodies {
     max_bytes: usize,
@@ -38,17 +90,15 @@ impl Bodies {
     }
 
     /// Takes memory as the bytes arrive, so that a client cannot reserve it by announcing a length.
-    pub(super) async fn read(&self, mut incoming: Incoming) -> Result<Body, Outcome> {
-        let most = match incoming.size_hint().exact().map(usize::try_from) {
+    pub(super) async fn read(&self, arriving: &mut Arriving<'_>) -> Result<Body, Outcome> {
+        let most = match arriving.incoming.size_hint().exact().map(usize::try_from) {
             None => self.max_bytes,
             Some(Ok(length)) if length <= self.max_bytes => length,
             Some(_) => return Err(Outcome::TooLarge),
         };
         let mut body = self.hold(Vec::new())?;
-        while let Some(frame) = incoming.frame().await {
-            if let Ok(data) = frame.map_err(|_| Outcome::Invalid)?.into_data() {
-                self.append(&mut body, &data, most)?;
-            }
+        while let Some(part) = arriving.next().await? {
+            self.append(&mut body, &part, most)?;
         }
         Ok(body)
     }

@@ -8,6 +8,7 @@ mod envelope;
 mod outcome;
 mod queue;
 mod refusals;
+mod refused_bodies;
 mod request;
 mod server;
 mod signature;
@@ -80,6 +81,7 @@ impl Connector for Webhook {
         tokio::join!(
             server::serve(&self.server, listener, context),
             self.server.queue.run(context, &self.target),
+            self.server.checks.refused_bodies.expire(context),
         );
         Ok(())
     }

@@ -12,11 +12,12 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout_at};
 
 use super::auth::Auth;
-use super::body::{Bodies, Body};
+use super::body::{Arriving, Bodies, Body};
 use super::challenge::Challenges;
 use super::config::{Config, header_name};
 use super::envelope::Envelope;
 use super::outcome::Outcome;
+use super::refused_bodies::RefusedBodies;
 use crate::lock::Lock;
 use crate::status::Status;
 
@@ -34,6 +35,7 @@ pub(super) struct Checks {
     pub(super) challenges: Challenges,
     key_header: Option<HeaderName>,
     bodies: Bodies,
+    pub(super) refused_bodies: RefusedBodies,
     decompress: Option<bool>,
     envelope: Option<Envelope>,
     /// The time between requests at the configured rate. `None` if there is no rate limit.
@@ -51,6 +53,7 @@ impl Checks {
             challenges: Challenges::new(config)?,
             key_header: key_header.transpose()?,
             bodies: Bodies::new(config.max_body_bytes)?,
+            refused_bodies: RefusedBodies::default(),
             decompress: config.decompress,
             envelope: Envelope::new(config)?,
             interval: Duration::from_secs(1).checked_div(config.requests_per_second),
@@ -75,11 +78,10 @@ impl Checks {
             _ => return Err(Outcome::WrongMethod),
         }
         let claim = self.auth.admit(&head.headers)?;
-        let read = timeout_at(deadline, self.bodies.read(body)).await;
-        let body = read.map_err(|_| Outcome::TooSlow)??;
-        if let Some(claim) = claim {
-            claim.check(&body.bytes)?;
-        }
+        let has_login = self.auth.needs_token() || claim.is_some();
+        let body = self
+            .read(Arriving::new(body, claim), deadline, status)
+            .await?;
         if let Some(challenge) = self.challenges.in_body(&body.bytes) {
             return Ok(Admitted::Challenge(challenge));
         }
@@ -93,9 +95,33 @@ impl Checks {
         if !self.is_within_rate() {
             return Err(Outcome::RateLimited);
         }
-        let Body { bytes, memory } = self.value(head.headers, body, status)?;
+        let value = self.value(head.headers, body, status);
+        if has_login && let Err(outcome) = value {
+            self.refused_bodies.note(outcome, status);
+        }
+        let Body { bytes, memory } = value?;
         let value = bytes.into();
         Ok(Admitted::Record(BatchRecord { key, value }, memory))
+    }
+
+    /// Reads a body, and checks its signature.
+    async fn read(
+        &self,
+        mut arriving: Arriving<'_>,
+        deadline: Instant,
+        status: &Status,
+    ) -> Result<Body, Outcome> {
+        let read = timeout_at(deadline, self.bodies.read(&mut arriving)).await;
+        let read = read.map_err(|_| Outcome::TooSlow)?;
+        if matches!(read, Err(Outcome::TooLarge))
+            && (self.auth.needs_token()
+                || timeout_at(deadline, arriving.is_signed()).await == Ok(true))
+        {
+            self.refused_bodies.note(Outcome::TooLarge, status);
+        }
+        let body = read?;
+        arriving.claim.map_or(Ok(()), |claim| claim.check())?;
+        Ok(body)
     }
 
     fn value(

@@ -28,8 +28,8 @@ pub(super) struct Verifier {
 /// What the headers of a request say about its body.
 pub(super) struct Claim<'a> {
     verifier: &'a Verifier,
-    /// The text that is signed before the body.
-    preamble: String,
+    /// For each key, the hash of what is signed, as far as it has arrived.
+    hashes: Vec<Key>,
     time: Option<i64>,
     /// A sender that rotates its secret signs with each.
     digests: Vec<[u8; 32]>,
@@ -99,9 +99,10 @@ impl Verifier {
                 )
             }
         };
+        let begin = |key: &Key| key.clone().chain_update(&preamble);
         let claim = Claim {
             verifier: self,
-            preamble,
+            hashes: self.keys.iter().map(begin).collect(),
             time: time.map(str::parse).transpose().ok()?,
             digests: parts.iter().filter_map(|part| self.digest(part)).collect(),
         };
@@ -119,15 +120,21 @@ impl Verifier {
 }
 
 impl Claim<'_> {
-    pub(super) fn check(&self, body: &[u8]) -> Result<(), Outcome> {
-        // The body is hashed once for each key, however many signatures a request lists.
-        let has_signed = |key: &Key| {
-            let mac = key.clone().chain_update(&self.preamble).chain_update(body);
+    /// Takes the next part of the body. It is hashed once for each key, however many signatures a request lists.
+    pub(super) fn hash(&mut self, part: &[u8]) {
+        for hash in &mut self.hashes {
+            hash.update(part);
+        }
+    }
+
+    /// Checks the signature, after the whole body was hashed.
+    pub(super) fn check(&self) -> Result<(), Outcome> {
+        let is_signed = |hash: &Key| {
             self.digests
                 .iter()
-                .any(|digest| mac.clone().verify_slice(digest).is_ok())
+                .any(|digest| hash.clone().verify_slice(digest).is_ok())
         };
-        if !self.verifier.keys.iter().any(has_signed) {
+        if !self.hashes.iter().any(is_signed) {
             return Err(Outcome::Unauthorized);
         }
         // Checked second, so that this outcome means a wrong clock or a replay, and never a wrong secret.

@@ -4,8 +4,9 @@ use chrono::Utc;
 use hmac::{Hmac, Mac};
 use serde_json::{Value, json};
 use sha2::Sha256;
+use tokio::io::AsyncReadExt;
 
-use super::{BODY, TOKEN, counted, post, start, values};
+use super::{BODY, TOKEN, answer, counted, head, post, start, values};
 use crate::support::broker::Broker;
 use crate::support::process::client;
 
@@ -158,5 +159,59 @@ async fn a_source_warns_once_while_it_refuses_every_request() {
         assert_eq!(warnings().await, first);
         assert_eq!(worker.process.log().matches("is refused").count(), round);
         assert_eq!(post(at, TOKEN, BODY).await.0, 200);
+    }
+}
+
+#[tokio::test]
+async fn one_refused_body_of_the_sender_warns_and_none_of_a_stranger() {
+    let broker = Broker::start().await;
+    let signed = json!({ "token": null, "secret": "right", "max_body_bytes": 20 });
+    let open = json!({ "token": null, "allow_unauthenticated": true, "max_body_bytes": 20 });
+    let sources = [
+        ("length", signed.clone()),
+        ("chunks", signed),
+        ("token", json!({ "max_body_bytes": 20 })),
+        ("encoding", json!({ "decompress": true })),
+        ("open", open),
+    ];
+    let (worker, [length, chunks, token, encoding, open]) = start(&broker, sources).await;
+    let warning = async |source| {
+        let report = worker.reports(source, |_| true).await;
+        report["warnings"][0]["reason"].clone()
+    };
+    let large = "x".repeat(200_000);
+    let by = |secret, body| format!("X-Hub-Signature-256: sha256={}\r\n", sign(secret, body));
+    let in_chunks = async |headers: &str| {
+        let (first, rest) = large.split_at(15);
+        let request = format!(
+            "POST / HTTP/1.1\r\n{headers}Transfer-Encoding: chunked\r\n\r\n\
+             f\r\n{first}\r\n{:x}\r\n{rest}\r\n0\r\n\r\n",
+            rest.len()
+        );
+        answer(super::open(chunks, &request).await).await.0
+    };
+
+    assert_eq!(post(length, &by("wrong", &large), &large).await.0, 413);
+    // Above 25 MiB, the answer does not wait for the body.
+    let huge = head(&by("right", ""), (25 << 20) + 1);
+    let mut stream = super::open(length, &huge).await;
+    let mut status = [0; 12];
+    stream.read_exact(&mut status).await.unwrap();
+    assert_eq!(&status, b"HTTP/1.1 413");
+    assert_eq!(in_chunks(&by("wrong", &large)).await, 413);
+    assert_eq!(post(token, "", &large).await.0, 401);
+    assert_eq!(post(open, "", &large).await.0, 413);
+    for source in ["length", "chunks", "token", "open"] {
+        assert_eq!(warning(source).await, Value::Null, "{source}");
+    }
+
+    assert_eq!(post(length, &by("right", &large), &large).await.0, 413);
+    assert_eq!(post(length, &by("right", BODY), BODY).await.0, 200);
+    assert_eq!(in_chunks(&by("right", &large)).await, 413);
+    assert_eq!(post(token, TOKEN, &large).await.0, 413);
+    let brotli = format!("{TOKEN}Content-Encoding: br\r\n");
+    assert_eq!(post(encoding, &brotli, BODY).await.0, 415);
+    for source in ["length", "chunks", "token", "encoding"] {
+        assert_eq!(warning(source).await, "BodiesRefused", "{source}");
     }
 }

@@ -62,6 +62,19 @@ fn warnings(sim: &Sim) -> Vec<String> {
 }
 
 #[tokio::test(start_paused = true)]
+async fn records_expire_after_the_clock_was_ahead_for_a_moment() {
+    let world = world(Some("ManagedTopics")).await;
+    let right = world.sim.now();
+    pass(&world, 30 * 24 * 60).await;
+    world.sim.set_time(right);
+    world.fleet.publish("orders", 0, 5, None);
+    pass(&world, 30).await;
+    assert_eq!(world.fleet.read("orders", 0).0, offsets(0..5));
+    pass(&world, 40).await;
+    assert_eq!(world.fleet.read("orders", 0).0, offsets(0..0));
+}
+
+#[tokio::test(start_paused = true)]
 async fn only_expired_records_are_deleted_also_after_a_broker_restart() {
     let world = world(Some("ManagedTopics")).await;
     world.fleet.create("others", 1);

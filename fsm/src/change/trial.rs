@@ -33,7 +33,8 @@ impl Trial {
             _ => {}
         }
         match self.own_node_full_at {
-            Some(at) if now - at < RETRY_OWN_NODE => Room::AnyNode,
+            // A time in the future is from a clock that was ahead, and must not delay the retry.
+            Some(at) if (at..at + RETRY_OWN_NODE).contains(&now) => Room::AnyNode,
             _ => Room::OwnNode,
         }
     }

@@ -168,6 +168,15 @@ impl Holds {
         released
     }
 
+    /// Forgets the waits, which the next queries find again. A deletion of unsaved records stays reported, but
+    /// not until a time that only a wrong clock has shown.
+    pub(super) fn start_again(&mut self, now: Millis) {
+        self.waiting.clear();
+        for (_, at) in self.overrun.values_mut() {
+            *at = now.min(*at);
+        }
+    }
+
     /// Forgets the topics that were deleted.
     pub(super) fn retain(&mut self, exists: impl Fn(&str) -> bool) {
         self.waiting.retain(|topic, _| exists(topic));

@@ -138,6 +138,14 @@ impl Memory {
         }
     }
 
+    /// Forgets every remembered time. The limits stay known, and count as first seen `now`.
+    pub(super) fn start_again(&mut self, now: Millis) {
+        for topic in self.topics.values_mut() {
+            (topic.time.since, topic.bytes.since) = (now, now);
+            topic.partitions.fill(None);
+        }
+    }
+
     /// Forgets the partitions of a topic, because records that were to be deleted may still exist.
     pub(super) fn forget(&mut self, topic: &str) {
         if let Some(topic) = self.topics.get_mut(topic) {

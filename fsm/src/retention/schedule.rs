@@ -18,6 +18,8 @@ use super::undelivered::Risk;
 const LEAST_WAIT: Duration = Duration::from_mins(1);
 /// The interval while more records have to be read. The pause gives other clusters a turn.
 const BREATH: Duration = Duration::from_secs(1);
+/// A clock that goes back by no more than this delays a check only as much as the interval between two does.
+const SMALL_STEP: Millis = 60_000;
 
 /// A topic as the broker lists it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -49,6 +51,10 @@ pub struct Schedule {
     /// The time of the check, by the earlier of the operator's and the broker's clocks.
     at: Millis,
     ahead: Millis,
+    /// The operator's clock when it was last read.
+    now: Millis,
+    /// The time of the last check before the clock was set back, until the clock has reached it again.
+    set_back_from: Option<Millis>,
     expired: Expired,
     /// No record can expire before this time.
     next: Millis,
@@ -63,6 +69,9 @@ impl Schedule {
     /// Whether a check is due. It stays due until [`over`](Self::over) is called. `incarnation` changes
     /// whenever the broker restarts.
     pub fn is_due(&mut self, incarnation: &str, rules: &Rules, now: Millis) -> bool {
+        if is_set_back(std::mem::replace(&mut self.now, now), now) {
+            self.next = now;
+        }
         if self.incarnation != incarnation {
             self.memory.restarted();
             // A broker that was started on a damaged disk may reuse offsets.
@@ -86,7 +95,8 @@ impl Schedule {
     ) -> Vec<Shortened> {
         // Timestamps come from the broker's clock. If the clocks differ, use the earlier one, which
         // deletes less.
-        (self.at, self.ahead) = (now.min(reported), now.saturating_sub(reported).max(0));
+        self.follow_clock(now.min(reported));
+        (self.now, self.ahead) = (now, now.saturating_sub(reported).max(0));
         self.began.get_or_insert(self.at);
         self.expired = Expired::default();
         self.rules = Some(rules.clone());
@@ -101,6 +111,24 @@ impl Schedule {
         self.sizes.heed(self.memory.limited());
         self.holds.retain(|topic| self.memory.kept(topic).is_some());
         shortened
+    }
+
+    /// Sets the time of the check. If a clock was set back, the remembered times are in the future, and
+    /// nothing would expire until then. So they are forgotten, and every grace period begins again.
+    fn follow_clock(&mut self, at: Millis) {
+        let before = std::mem::replace(&mut self.at, at);
+        // The clock may have been set back wrongly. Its correction must not cut the grace periods short.
+        let has_returned = self.set_back_from.take_if(|from| at >= *from).is_some();
+        if is_set_back(before, at) {
+            self.set_back_from = Some(before);
+        } else if !has_returned {
+            return;
+        }
+        self.memory.start_again(at);
+        self.holds.start_again(at);
+        self.sizes = Sizes::default();
+        self.checkpoints = CheckpointReads::default();
+        (self.began, self.has_enforced) = (None, false);
     }
 
     /// The topics whose size limit is in effect. A new or smaller limit takes effect after `grace`.
@@ -307,6 +335,10 @@ impl Schedule {
     }
 }
 
+const fn is_set_back(before: Millis, now: Millis) -> bool {
+    now < before.saturating_sub(SMALL_STEP)
+}
+
 #[cfg(test)]
 mod tests {
     use super::super::memory::LOOKS;
@@ -364,6 +396,62 @@ mod tests {
         let mut restarted = Schedule::default();
         assert_eq!(restarted.begin(&rules(false), listed(), NOW, NOW), vec![]);
         assert_eq!(asked(&restarted), ["managed"]);
+    }
+
+    /// Runs a check if one is due, with the clocks of operator and broker. Returns whether it queries a topic
+    /// of records, and whether it reads a checkpoint topic.
+    fn check(schedule: &mut Schedule, now: Millis, reported: Millis) -> [bool; 2] {
+        const GRACE: Duration = Duration::from_mins(10);
+        let rules = Rules {
+            scope: Scope::All,
+            default: kept(HOUR),
+            named: BTreeMap::new(),
+            all_read: true,
+        };
+        if !schedule.is_due("first", &rules, now) {
+            return [false; 2];
+        }
+        let topics = listed(["a", "rivven-connect-state.source.0"], 1);
+        schedule.begin(&rules, topics, now, reported);
+        let questions = schedule.questions(GRACE);
+        for question in &questions {
+            schedule.learn(question, &aged());
+        }
+        let checkpoints = schedule.take_checkpoint_topics(Duration::from_hours(1), GRACE);
+        schedule.over(GRACE);
+        [!questions.is_empty(), !checkpoints.is_empty()]
+    }
+
+    #[test]
+    fn a_clock_that_was_wrong_for_a_moment_stops_nothing_and_shortens_no_grace_period() {
+        const MINUTE: Millis = HOUR / 60;
+        const MONTH: Millis = 720 * HOUR;
+        for (of_operator, of_broker) in [(MONTH, 0), (MONTH, MONTH), (-MONTH, 0), (-MONTH, -MONTH)]
+        {
+            let mut schedule = Schedule::default();
+            check(&mut schedule, NOW, NOW);
+            let wrong = NOW + MINUTE;
+            check(&mut schedule, wrong + of_operator, wrong + of_broker);
+            let mut at = |minutes| {
+                let now = NOW + minutes * MINUTE;
+                check(&mut schedule, now, now)
+            };
+            let errors = format!("errors of {of_operator} and {of_broker}");
+            for minute in 2..10 {
+                assert_eq!(at(minute), [false; 2], "{errors}, minute {minute}");
+            }
+            assert_eq!(at(12), [true; 2], "{errors}");
+        }
+    }
+
+    #[test]
+    fn a_small_step_of_the_clock_starts_no_grace_period() {
+        let mut schedule = Schedule::default();
+        let (began, ends) = (NOW, NOW + HOUR / 6);
+        for now in [began, began - 5000] {
+            assert_eq!(check(&mut schedule, now, now), [false; 2]);
+        }
+        assert_eq!(check(&mut schedule, ends, ends), [true; 2]);
     }
 
     #[test]

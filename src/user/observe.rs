@@ -118,6 +118,7 @@ pub(super) async fn observe(ctx: &Context, user: &RivvenUser) -> Result<UserView
         if let Some(access) = access {
             add_proxy(ctx, user, (cluster, &access), &mut view);
         }
+        report_waiting_revocation(user, &mut view);
     }
     Ok(view)
 }
@@ -294,15 +295,32 @@ async fn add_revocation(observer: &Observer, user: &RivvenUser, view: &mut UserV
     if user.spec.password_secret_ref.is_some() {
         // The user has just changed this Secret, and the cached password may be the leaked one.
         add_followed(observer, user, Duration::ZERO, view).await;
-        if view.followed.as_ref() == Some(&passwords.current.text) && passwords.previous.is_none() {
-            let needs = "a new password in the Secret of passwordSecretRef";
-            view.observation
-                .ignored
-                .extend(Ignored::protection([annotations::REVOKE.key], needs));
+        let is_unchanged = view.observation.password_problem.is_none()
+            && view.followed.as_ref() == Some(&passwords.current.text);
+        if is_unchanged && passwords.previous.is_none() {
+            view.observation.ignored.extend(waiting_revocation());
             return;
         }
     }
     view.observation.rotation = Rotation::Revocation;
+}
+
+fn waiting_revocation() -> Option<Ignored> {
+    let needs = "a new password in the Secret of passwordSecretRef, and until then the old password is still valid";
+    Ignored::protection([annotations::REVOKE.key], needs)
+}
+
+/// A revocation needs a new password. Whoever has deleted the Secret of a leaked one may believe that it has ended.
+fn report_waiting_revocation(user: &RivvenUser, view: &mut UserView) {
+    // Without the user's own Secret, the policy keeps the password, and nothing records a finished revocation.
+    let is_only_in_policy = view.passwords.is_none() && view.in_use.is_some();
+    let is_requested = user.annotations().load(annotations::REVOKE).is_some();
+    let seen = &mut view.observation;
+    let waits = seen.rotation == Rotation::Revocation || is_requested && is_only_in_policy;
+    if let Some(problem) = seen.password_problem.as_mut().filter(|_| waits) {
+        problem.push_str("; the revocation waits for it, so the old password is still valid");
+        seen.ignored.extend(waiting_revocation());
+    }
 }
 
 /// Without rules, every login may do everything.

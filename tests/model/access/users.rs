@@ -5,7 +5,9 @@ use serde_json::json;
 
 use super::{USERS, accepts, freeze, secret, secured, topic, user};
 use crate::support::proxy::decoded;
-use crate::support::{CLUSTERS, World, assert_message, assert_phase, pods};
+use crate::support::{
+    CLUSTERS, World, assert_message, assert_phase, assert_reason, condition, pods,
+};
 
 const SECRET: &str = "rivven-app-user";
 
@@ -235,4 +237,31 @@ async fn a_user_says_why_it_cannot_have_a_login() {
     is(&world, "Pending", "NameCollision");
     assert_eq!(password(&world), "not ours");
     assert!(!accepts(&world, "app", "not ours"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_revocation_that_waits_for_a_missing_secret_says_that_the_old_password_works() {
+    for deleted in [&["own"][..], &["own", SECRET]] {
+        let world = secured(&json!({})).await;
+        world.secret("own", &[("password", "leaked")]);
+        let spec = json!({ "passwordSecretRef": { "name": "own" } });
+        world.apply_and_settle(user("app", &spec)).await;
+        for name in deleted {
+            world.delete("secrets", name);
+        }
+        world.pass(130).await;
+        let status = || world.status(USERS, "app");
+        assert!(!status().to_string().contains("revo"), "{:#}", status());
+
+        world.annotate(USERS, "app", "rivven.io/revoke", Some("1"));
+        world.pass(15).await;
+        assert!(accepts(&world, "app", "leaked"));
+        assert_message(&status(), "the old password is still valid");
+        assert_reason(&condition(&status(), "SettingsApplied"), "ProtectionOff");
+
+        world.secret("own", &[("password", "new")]);
+        world.pass(130).await;
+        assert!(!accepts(&world, "app", "leaked") && accepts(&world, "app", "new"));
+        is(&world, "Ready", "AsWanted");
+    }
 }

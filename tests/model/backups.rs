@@ -648,7 +648,7 @@ mod long {
         is(&world, "Degraded", "BackupOverdue");
         change(&world, &json!({ "suspend": true }));
         world.settle().await.unwrap();
-        is(&world, "Ready", "AsWanted");
+        is(&world, "Ready", "BackupSuspended");
         assert_eq!(
             there(&world, "cronjobs.batch").unwrap()["spec"]["suspend"],
             true

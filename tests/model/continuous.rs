@@ -136,6 +136,30 @@ async fn the_status_message_shows_the_recoverable_time_even_while_suspended() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_suspended_backup_warns_and_stays_ready_unless_the_operator_has_suspended_it() {
+    let world = followed().await;
+    let warns = || {
+        let series = r#"reason="BackupSuspended",severity="warning""#;
+        world.scrape().contains(series)
+    };
+    world.change("RivvenBackup", "b", &json!({ "suspend": true }));
+    world.settle().await.unwrap();
+    let status = world.status(BACKUPS, "b");
+    assert_phase(&status, "Ready", "BackupSuspended");
+    assert_eq!(condition(&status, "Ready")["status"], "True");
+    for unfinished in ["Stalled", "Reconciling"] {
+        assert_eq!(condition(&status, unfinished), Value::Null);
+    }
+    assert!(warns());
+
+    world.change("RivvenBackup", "b", &json!({ "suspend": false }));
+    world.change("RivvenCluster", "x", &json!({ "stopped": true }));
+    world.settle().await.unwrap();
+    assert_eq!(world.list("cronjobs.batch")[0]["spec"]["suspend"], true);
+    assert!(!warns());
+}
+
+#[tokio::test(start_paused = true)]
 async fn new_store_credentials_replace_the_backup_pod_within_two_minutes() {
     let world = followed().await;
     let keys = |key: &str| json!({ "apiVersion": "v1", "kind": "Secret", "metadata": { "name": "store" }, "stringData": { "AWS_ACCESS_KEY_ID": key } });
@@ -282,7 +306,7 @@ async fn vouching_and_suspending_need_no_secret() {
 
     world.restart();
     world.settle().await.unwrap();
-    assert_phase(&world.status(BACKUPS, "b"), "Ready", "AsWanted");
+    assert_phase(&world.status(BACKUPS, "b"), "Ready", "BackupSuspended");
 }
 
 #[tokio::test(start_paused = true)]

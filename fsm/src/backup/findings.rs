@@ -109,6 +109,7 @@ impl Input<'_> {
         );
         if is_healthy {
             findings.extend(found.faults(now));
+            findings.extend(self.observed.requested.suspended.then(suspension));
         }
         if let Some(deadline) = &found.deadline
             && (is_healthy || reason == Reason::BackupRunning)
@@ -117,6 +118,14 @@ impl Input<'_> {
         }
         findings
     }
+}
+
+/// The backup stays Ready, because it is as its spec asks, and deployment tools must not fail for that.
+fn suspension() -> Finding {
+    let seen = "no more backups run, because spec.suspend is set";
+    Finding::new(Reason::BackupSuspended, seen)
+        .with_action("to save newer records, set it to false")
+        .risk()
 }
 
 impl Findings {
@@ -158,9 +167,7 @@ impl Findings {
     pub(crate) fn saved(&self, observed: &Observation, until: DateTime<Utc>) -> String {
         let until = self.recoverable_until.map_or(until, |it| it.max(until));
         let later = match &self.follower {
-            _ if observed.requested.suspended => {
-                "; no more backups run, because spec.suspend is set"
-            }
+            _ if observed.requested.suspended => "",
             Some(follower) if follower.is_saving => "; newer ones are saved continuously",
             Some(_) => "; the continuous backup has yet to show that it saves newer ones",
             None => "",

@@ -379,7 +379,7 @@ reasons! {
     Warning: BackupOverdue [Risk] => "If a run hangs, read its log and delete its pod. Otherwise see `kubectl describe cronjob` for the CronJob `rivven-backup-{name}`, and whether the Kubernetes controller manager runs.",
     /// The last backup has gaps: the broker assigned offsets to records and then lost them.
     Critical: RecordsMissing => "See docs/on-call.md#records-are-lost. The next backup without new gaps is Ready again.",
-    /// The backup was suspended before its first run.
+    /// The backup is suspended by `spec.suspend`, so it saves no new records.
     Warning: BackupSuspended needs person => "Set `spec.suspend` to false.",
     /// Workers are starting.
     NoAlert: WorkersStarting => "Wait; `kubectl get pods` shows their progress. The condition changes when one fails.",
@@ -550,7 +550,7 @@ reasons! {
     Warning: LoginsEnded [Risk, LoginsKept] => "If that was a mistake, put `auth` back as it was. Otherwise confirm it with the annotation `rivven.io/confirm-open`, as the message shows.",
     /// Clients use transactions, which have limits on the released broker.
     NoAlert: TransactionsInUse [Advice, TransactionsAtomic] => "If you rely on them, set `sidecars.proxyEnabled`. To refuse them, set `sidecars.proxyRefusesTransactions`. See docs/run/applications.md#transactions.",
-    /// A connector runs, but waits for its database, falls behind, or refuses every request.
+    /// A connector runs, but waits for its database, falls behind, or refuses requests.
     Warning: ConnectorWarning [Risk, ConnectorsHealthy] => "Follow the advice in the message. See docs/on-call.md#a-connector-reports-a-warning.",
     /// The broker may need more than half of the files that it may open.
     Warning: FileLimitLow [Advice, FilesAvailable] => "Raise the limit, or `config.logSegmentBytes`. See docs/run/storage.md#open-files.",

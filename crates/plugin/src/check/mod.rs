@@ -1,5 +1,6 @@
 //! `kubectl rivven check`: a checklist of what a cluster needs for production.
 
+mod recovery;
 mod volumes;
 mod workers;
 
@@ -8,7 +9,6 @@ use std::fmt::Write;
 use std::process::ExitCode;
 
 use anstyle::Style;
-use chrono::Utc;
 use k8s_openapi::api::core::v1::{Container, Pod};
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use kube::ResourceExt;
@@ -21,9 +21,8 @@ use serde_json::Value;
 
 use self::workers::Workers;
 use crate::args::ClusterArgs;
-use crate::rehearsal::last_rehearsal;
-use crate::server::{Error, Server, Target, name_of, typed};
-use crate::text::{age, plain, print, width, wrapped};
+use crate::server::{Error, Server, Target, typed};
+use crate::text::{plain, print, width, wrapped};
 use crate::{backup, brokers};
 
 /// A volume fails the check when its usage reaches this percentage.
@@ -147,7 +146,7 @@ pub async fn run(args: &ClusterArgs, target: &Target) -> Result<ExitCode, Error>
         disabled_protections,
         operation,
         pipelines,
-        recovery,
+        recovery::points,
     ];
     let points: Vec<Point> = groups.iter().flat_map(|group| group(&seen)).collect();
     let count = |mark| points.iter().filter(|point| point.mark == mark).count();
@@ -505,59 +504,4 @@ fn pipelines(seen: &Seen) -> Vec<Point> {
     let advice =
         format!("Set resources.requests and resources.limits of the RivvenConnect {lacking}.");
     vec![Point::new(WHAT, lacking.is_empty(), advice)]
-}
-
-fn recovery(seen: &Seen) -> Vec<Point> {
-    let name = seen.cluster.name_any();
-    let is_saved = seen
-        .backups
-        .iter()
-        .any(|backup| backup["status"]["phase"] == "Ready");
-    let rehearsed = seen.backups.iter().filter_map(last_rehearsal).max();
-    let mut points = vec![
-        if seen.backups.is_empty() {
-            Point::unseen(
-                "Backups succeed",
-                "Create a RivvenBackup, or take snapshots of the volumes.",
-            )
-        } else {
-            Point::new(
-                "Backups succeed",
-                is_saved,
-                format!("See why not: kubectl rivven status {name}"),
-            )
-        },
-        if rehearsed.is_some() {
-            Point::new(
-                format!(
-                    "Recovery was tested: rehearsed {} ago",
-                    age(rehearsed, Utc::now())
-                ),
-                true,
-                "",
-            )
-        } else {
-            Point::unseen(
-                "Recovery was tested",
-                format!("With a RivvenBackup, run: kubectl rivven rehearse {name}"),
-            )
-        },
-    ];
-    points.extend(seen.backups.iter().filter_map(unbounded_archive));
-    points
-}
-
-/// It fails no check, because only the user knows whether the archive is meant to keep everything.
-fn unbounded_archive(backup: &Value) -> Option<Point> {
-    let spec = &backup["spec"];
-    let keeps_all = ["keepDays", "keepLast"]
-        .iter()
-        .all(|limit| spec["retention"][limit].is_null());
-    (keeps_all && spec["schedule"].is_string()).then(|| {
-        let advice = format!(
-            "RivvenBackup {} keeps all of them, so its archive grows without a bound. Set retention.keepDays or retention.keepLast.",
-            name_of(backup)
-        );
-        Point::unseen("Old restore points are deleted", advice)
-    })
 }

@@ -244,3 +244,22 @@ async fn a_schedule_that_keeps_every_restore_point_is_named() {
         );
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_suspended_backup_fails_the_check_and_a_missing_rebuild_is_left_to_the_owner() {
+    let (world, terminal) = crate::rehearse::backed_up().await;
+    world.change("RivvenBackup", "b", &json!({ "schedule": "0 3 * * *" }));
+    let shows = async |points: &[&str]| {
+        world.settle().await.unwrap();
+        terminal.run("check x").assert(1, points);
+    };
+    let rebuild = json!({ "backupRef": { "name": "b" } });
+    change(&world, &json!({ "storage": { "rebuild": rebuild } }));
+    shows(&["[x] Backups succeed", "[x] A lost volume can be rebuilt"]).await;
+
+    change(&world, &json!({ "storage": { "rebuild": null } }));
+    shows(&["[?] A lost volume can be rebuilt", "storage.rebuild"]).await;
+
+    world.change("RivvenBackup", "b", &json!({ "suspend": true }));
+    shows(&["[ ] Backups succeed", "RivvenBackup b is suspended"]).await;
+}

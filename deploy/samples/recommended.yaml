@@ -56,6 +56,8 @@ spec:
   groups: [billing]
 ---
 # The login of `kubectl rivven`: docs/run/records.md. Whoever may read the Secret rivven-on-call-user has all rights.
+# For a second cluster in this namespace, rename it too. Otherwise both files manage one user, and deleting either
+# deletes it.
 apiVersion: rivven.io/v1alpha1
 kind: RivvenUser
 metadata:

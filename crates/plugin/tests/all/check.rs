@@ -248,7 +248,8 @@ async fn a_schedule_that_keeps_every_restore_point_is_named() {
 #[tokio::test(start_paused = true)]
 async fn a_suspended_backup_fails_the_check_and_a_missing_rebuild_is_left_to_the_owner() {
     let (world, terminal) = crate::rehearse::backed_up().await;
-    world.change("RivvenBackup", "b", &json!({ "schedule": "0 3 * * *" }));
+    let of_everything = json!({ "schedule": "0 3 * * *", "topics": null });
+    world.change("RivvenBackup", "b", &of_everything);
     let shows = async |points: &[&str]| {
         world.settle().await.unwrap();
         terminal.run("check x").assert(1, points);

@@ -10,7 +10,7 @@ use rivven_test_support::wire::{consume, publish};
 use rustls::version::TLS13;
 use serde_json::json;
 
-use crate::support::access::{PASSWORD, assert_contains, log_in, policy};
+use crate::support::access::{PASSWORD, log_in, policy};
 use crate::support::client::{Client, tcp, tls};
 use crate::support::pod::{HOST, Pod};
 

@@ -79,9 +79,18 @@ async fn a_gzip_body_is_unpacked_within_the_limit_or_marked_or_reported() {
     let record = json!({ "headers": { "content-encoding": "gzip" }, "body_base64": BASE64_STANDARD.encode(&body) });
     assert_eq!(broker.events("marked", 1).await, [record]);
     assert_eq!(broker.records("default").await[0].value, body);
-    for name in ["unpacked", "marked", "expected", "default"] {
+    for (name, warning) in [
+        ("unpacked", Some("BodiesRefused")),
+        ("marked", None),
+        ("expected", None),
+        ("default", Some("BodiesCompressed")),
+    ] {
         let report = worker.reports(name, |_| true).await;
-        assert_eq!(report["warnings"].is_array(), name == "default", "{report}");
+        assert_eq!(
+            report["warnings"][0]["reason"].as_str(),
+            warning,
+            "{report}"
+        );
     }
 }
 

@@ -2,7 +2,7 @@
 rule_files: [rules.yaml]
 evaluation_interval: 1m
 tests:
-  - name: a planned restart
+  - name: a restart takes two minutes
     interval: 1m
     input_series:
       - series: 'rivven_operator_object_cluster{kind="RivvenCluster",namespace="a",name="x",cluster_namespace="a",cluster_name="x"}'
@@ -36,92 +36,6 @@ tests:
     promql_expr_test:
       - expr: 'count by (alertname) (max_over_time(ALERTS{alertstate="firing"}[2h]))'
         eval_time: 30m
-        exp_samples: []
-  - name: the broker is down
-    interval: 1m
-    input_series:
-      - series: 'rivven_operator_object_cluster{kind="RivvenCluster",namespace="a",name="x",cluster_namespace="a",cluster_name="x"}'
-        values: 1x90
-      - series: 'rivven_operator_object_cluster{kind="RivvenTopic",namespace="a",name="orders",cluster_namespace="a",cluster_name="x"}'
-        values: 1x90
-      - series: 'rivven_operator_object_cluster{kind="RivvenConnect",namespace="team",name="flow",cluster_namespace="a",cluster_name="x"}'
-        values: 1x90
-      - series: 'rivven_operator_object_cluster{kind="RivvenBackup",namespace="a",name="orders",cluster_namespace="a",cluster_name="x"}'
-        values: 1x90
-      - series: 'rivven_operator_leader'
-        values: 1x90
-      - series: 'rivven_operator_object_phase{kind="RivvenCluster",namespace="a",name="x",phase="Degraded"}'
-        values: _x5 1x70 stale
-      - series: 'rivven_operator_condition{kind="RivvenCluster",namespace="a",name="x",type="Ready",status="False",reason="PodRefused"}'
-        values: _x5 1x70 stale
-      - series: 'rivven_operator_reason{kind="RivvenCluster",namespace="a",name="x",reason="PodRefused",severity="warning"}'
-        values: _x5 1x70 stale
-      - series: 'rivven_operator_blocked{kind="RivvenCluster",namespace="a",name="x",reason="PodRefused"}'
-        values: _x5 1x70 stale
-      - series: 'rivven_operator_object_phase{kind="RivvenTopic",namespace="a",name="orders",phase="Degraded"}'
-        values: _x5 1x70 stale
-      - series: 'rivven_operator_condition{kind="RivvenTopic",namespace="a",name="orders",type="Ready",status="False",reason="ClusterNotReady"}'
-        values: _x5 1x70 stale
-      - series: 'rivven_operator_object_phase{kind="RivvenConnect",namespace="team",name="flow",phase="Degraded"}'
-        values: _x5 1x70 stale
-      - series: 'rivven_operator_condition{kind="RivvenConnect",namespace="team",name="flow",type="Ready",status="False",reason="ClusterNotReady"}'
-        values: _x5 1x70 stale
-      - series: 'rivven_broker_ready{namespace="a",name="x",broker="0"}'
-        values: 1x4 0x70 1x15
-      - series: 'rivven_operator_condition{kind="RivvenCluster",namespace="a",name="x",type="VolumesFilling",status="True",reason="VolumeFiguresMissing"}'
-        values: _x5 1x70 stale
-      - series: 'rivven_operator_reason{kind="RivvenCluster",namespace="a",name="x",reason="VolumeFiguresMissing",severity="warning"}'
-        values: _x5 1x70 stale
-    promql_expr_test:
-      - expr: 'count by (alertname) (max_over_time(ALERTS{alertstate="firing"}[2h]))'
-        eval_time: 85m
-        exp_samples: [{ labels: '{alertname="RivvenNodeDown"}', value: 1 }]
-      - expr: 'ALERTS'
-        eval_time: 85m
-        exp_samples: []
-  - name: the broker hangs
-    interval: 1m
-    input_series:
-      - series: 'rivven_operator_object_cluster{kind="RivvenCluster",namespace="a",name="x",cluster_namespace="a",cluster_name="x"}'
-        values: 1x90
-      - series: 'rivven_operator_object_cluster{kind="RivvenTopic",namespace="a",name="orders",cluster_namespace="a",cluster_name="x"}'
-        values: 1x90
-      - series: 'rivven_operator_object_cluster{kind="RivvenConnect",namespace="team",name="flow",cluster_namespace="a",cluster_name="x"}'
-        values: 1x90
-      - series: 'rivven_operator_object_cluster{kind="RivvenBackup",namespace="a",name="orders",cluster_namespace="a",cluster_name="x"}'
-        values: 1x90
-      - series: 'rivven_operator_leader'
-        values: 1x90
-      - series: 'rivven_operator_object_phase{kind="RivvenCluster",namespace="a",name="x",phase="Degraded"}'
-        values: _x5 1x70 stale
-      - series: 'rivven_operator_condition{kind="RivvenCluster",namespace="a",name="x",type="Ready",status="False",reason="BrokerSilent"}'
-        values: _x5 1x70 stale
-      - series: 'rivven_operator_reason{kind="RivvenCluster",namespace="a",name="x",reason="BrokerSilent",severity="warning"}'
-        values: _x5 1x70 stale
-      - series: 'rivven_operator_blocked{kind="RivvenCluster",namespace="a",name="x",reason="BrokerSilent"}'
-        values: _x5 1x70 stale
-      - series: 'rivven_operator_object_phase{kind="RivvenTopic",namespace="a",name="orders",phase="Degraded"}'
-        values: _x5 1x70 stale
-      - series: 'rivven_operator_condition{kind="RivvenTopic",namespace="a",name="orders",type="Ready",status="False",reason="ClusterNotReady"}'
-        values: _x5 1x70 stale
-      - series: 'rivven_operator_object_phase{kind="RivvenConnect",namespace="team",name="flow",phase="Degraded"}'
-        values: _x5 1x70 stale
-      - series: 'rivven_operator_condition{kind="RivvenConnect",namespace="team",name="flow",type="Ready",status="False",reason="ClusterNotReady"}'
-        values: _x5 1x70 stale
-      - series: 'rivven_broker_ready{namespace="a",name="x",broker="0"}'
-        values: 1x4 0x70 1x15
-      - series: 'rivven_operator_condition{kind="RivvenCluster",namespace="a",name="x",type="VolumesFilling",status="True",reason="VolumeFiguresMissing"}'
-        values: _x5 1x70 stale
-      - series: 'rivven_operator_reason{kind="RivvenCluster",namespace="a",name="x",reason="VolumeFiguresMissing",severity="warning"}'
-        values: _x5 1x70 stale
-      - series: 'rivven_proxy_broker_up{namespace="a",name="x",pod="rivven-x-0"}'
-        values: 1x3 0x70 1x16
-    promql_expr_test:
-      - expr: 'count by (alertname) (max_over_time(ALERTS{alertstate="firing"}[2h]))'
-        eval_time: 85m
-        exp_samples: [{ labels: '{alertname="RivvenNodeDown"}', value: 1 }]
-      - expr: 'ALERTS'
-        eval_time: 85m
         exp_samples: []
   - name: the broker hangs, and only its proxy reports that
     interval: 1m
@@ -186,30 +100,6 @@ tests:
       - expr: 'ALERTS'
         eval_time: 85m
         exp_samples: []
-  - name: the certificate ends soon
-    interval: 1m
-    input_series:
-      - series: 'rivven_operator_object_cluster{kind="RivvenCluster",namespace="a",name="x",cluster_namespace="a",cluster_name="x"}'
-        values: 1x90
-      - series: 'rivven_operator_object_cluster{kind="RivvenTopic",namespace="a",name="orders",cluster_namespace="a",cluster_name="x"}'
-        values: 1x90
-      - series: 'rivven_operator_object_cluster{kind="RivvenConnect",namespace="team",name="flow",cluster_namespace="a",cluster_name="x"}'
-        values: 1x90
-      - series: 'rivven_operator_object_cluster{kind="RivvenBackup",namespace="a",name="orders",cluster_namespace="a",cluster_name="x"}'
-        values: 1x90
-      - series: 'rivven_operator_leader'
-        values: 1x90
-      - series: 'rivven_operator_condition{kind="RivvenCluster",namespace="a",name="x",type="CertificateValid",status="False",reason="CertificateEnding"}'
-        values: _x5 1x70 stale
-      - series: 'rivven_operator_reason{kind="RivvenCluster",namespace="a",name="x",reason="CertificateEnding",severity="warning"}'
-        values: _x5 1x70 stale
-    promql_expr_test:
-      - expr: 'count by (alertname) (max_over_time(ALERTS{alertstate="firing"}[2h]))'
-        eval_time: 85m
-        exp_samples: [{ labels: '{alertname="RivvenCertificateInvalid"}', value: 1 }]
-      - expr: 'ALERTS'
-        eval_time: 85m
-        exp_samples: []
   - name: the certificate has expired
     interval: 1m
     input_series:
@@ -255,28 +145,6 @@ tests:
       - expr: 'count by (alertname) (max_over_time(ALERTS{alertstate="firing"}[2h]))'
         eval_time: 85m
         exp_samples: [{ labels: '{alertname="RivvenCertificateInvalid"}', value: 1 }, { labels: '{alertname="RivvenNodeDown"}', value: 1 }]
-      - expr: 'ALERTS'
-        eval_time: 85m
-        exp_samples: []
-  - name: the cluster is paused
-    interval: 1m
-    input_series:
-      - series: 'rivven_operator_object_cluster{kind="RivvenCluster",namespace="a",name="x",cluster_namespace="a",cluster_name="x"}'
-        values: 1x90
-      - series: 'rivven_operator_object_cluster{kind="RivvenTopic",namespace="a",name="orders",cluster_namespace="a",cluster_name="x"}'
-        values: 1x90
-      - series: 'rivven_operator_object_cluster{kind="RivvenConnect",namespace="team",name="flow",cluster_namespace="a",cluster_name="x"}'
-        values: 1x90
-      - series: 'rivven_operator_object_cluster{kind="RivvenBackup",namespace="a",name="orders",cluster_namespace="a",cluster_name="x"}'
-        values: 1x90
-      - series: 'rivven_operator_leader'
-        values: 1x90
-      - series: 'rivven_operator_reason{kind="RivvenCluster",namespace="a",name="x",reason="Paused",severity="warning"}'
-        values: _x5 1x70 stale
-    promql_expr_test:
-      - expr: 'count by (alertname) (max_over_time(ALERTS{alertstate="firing"}[2h]))'
-        eval_time: 85m
-        exp_samples: [{ labels: '{alertname="RivvenPaused"}', value: 1 }]
       - expr: 'ALERTS'
         eval_time: 85m
         exp_samples: []
@@ -357,15 +225,15 @@ tests:
       - series: 'rivven_broker_volume_capacity_bytes{namespace="a",name="x",broker="0"}'
         values: 100x75 200x15
       - series: 'rivven_broker_volume_writable_bytes{namespace="a",name="x",broker="0"}'
-        values: 0x75 100x15
+        values: 17x4 0x70 100x15
     promql_expr_test:
       - expr: 'count by (alertname) (max_over_time(ALERTS{alertstate="firing"}[2h]))'
         eval_time: 85m
-        exp_samples: [{ labels: '{alertname="RivvenWritesRefused"}', value: 1 }, { labels: '{alertname="RivvenDiskAlmostFull"}', value: 1 }, { labels: '{alertname="RivvenDiskUsageHigh"}', value: 1 }]
+        exp_samples: [{ labels: '{alertname="RivvenWritesRefused"}', value: 1 }]
       - expr: 'ALERTS'
         eval_time: 85m
         exp_samples: []
-  - name: a volume fills within an hour
+  - name: the disk of one broker is almost full, and that of another is 86 % full
     interval: 1m
     input_series:
       - series: 'rivven_operator_object_cluster{kind="RivvenCluster",namespace="a",name="x",cluster_namespace="a",cluster_name="x"}'
@@ -379,66 +247,17 @@ tests:
       - series: 'rivven_operator_leader'
         values: 1x90
       - series: 'rivven_broker_volume_used_bytes{namespace="a",name="x",broker="0"}'
-        values: 0+1x60
-      - series: 'rivven_broker_volume_writable_bytes{namespace="a",name="x",broker="0"}'
-        values: 60-1x60
+        values: 96x20
+      - series: 'rivven_broker_volume_capacity_bytes{namespace="a",name="x",broker="0"}'
+        values: 100x20
+      - series: 'rivven_broker_volume_used_bytes{namespace="a",name="x",broker="1"}'
+        values: 86x20
+      - series: 'rivven_broker_volume_capacity_bytes{namespace="a",name="x",broker="1"}'
+        values: 100x20
     promql_expr_test:
       - expr: 'count by (alertname) (max_over_time(ALERTS{alertstate="firing"}[2h]))'
-        eval_time: 35m
-        exp_samples: [{ labels: '{alertname="RivvenDiskFillingUp"}', value: 1 }]
-      - expr: 'count by (alertname) (max_over_time(ALERTS{alertstate="firing"}[2h]))'
-        eval_time: 45m
-        exp_samples: [{ labels: '{alertname="RivvenDiskFillingUp"}', value: 1 }, { labels: '{alertname="RivvenDiskFullSoon"}', value: 1 }]
-  - name: a sink gets 404
-    interval: 1m
-    input_series:
-      - series: 'rivven_operator_object_cluster{kind="RivvenCluster",namespace="a",name="x",cluster_namespace="a",cluster_name="x"}'
-        values: 1x90
-      - series: 'rivven_operator_object_cluster{kind="RivvenTopic",namespace="a",name="orders",cluster_namespace="a",cluster_name="x"}'
-        values: 1x90
-      - series: 'rivven_operator_object_cluster{kind="RivvenConnect",namespace="team",name="flow",cluster_namespace="a",cluster_name="x"}'
-        values: 1x90
-      - series: 'rivven_operator_object_cluster{kind="RivvenBackup",namespace="a",name="orders",cluster_namespace="a",cluster_name="x"}'
-        values: 1x90
-      - series: 'rivven_operator_leader'
-        values: 1x90
-      - series: 'rivven_operator_object_phase{kind="RivvenConnect",namespace="team",name="flow",phase="Degraded"}'
-        values: _x5 1x70 stale
-      - series: 'rivven_operator_condition{kind="RivvenConnect",namespace="team",name="flow",type="Ready",status="False",reason="ConnectorFailing"}'
-        values: _x5 1x70 stale
-      - series: 'rivven_operator_reason{kind="RivvenConnect",namespace="team",name="flow",reason="ConnectorFailing",severity="warning"}'
-        values: _x5 1x70 stale
-    promql_expr_test:
-      - expr: 'count by (alertname) (max_over_time(ALERTS{alertstate="firing"}[2h]))'
-        eval_time: 85m
-        exp_samples: [{ labels: '{alertname="RivvenConnectorFailing"}', value: 1 }]
-      - expr: 'ALERTS'
-        eval_time: 85m
-        exp_samples: []
-  - name: a destination rejects every second record
-    interval: 1m
-    input_series:
-      - series: 'rivven_operator_object_cluster{kind="RivvenCluster",namespace="a",name="x",cluster_namespace="a",cluster_name="x"}'
-        values: 1x90
-      - series: 'rivven_operator_object_cluster{kind="RivvenTopic",namespace="a",name="orders",cluster_namespace="a",cluster_name="x"}'
-        values: 1x90
-      - series: 'rivven_operator_object_cluster{kind="RivvenConnect",namespace="team",name="flow",cluster_namespace="a",cluster_name="x"}'
-        values: 1x90
-      - series: 'rivven_operator_object_cluster{kind="RivvenBackup",namespace="a",name="orders",cluster_namespace="a",cluster_name="x"}'
-        values: 1x90
-      - series: 'rivven_operator_leader'
-        values: 1x90
-      - series: 'rivven_operator_condition{kind="RivvenConnect",namespace="team",name="flow",type="ConnectorsHealthy",status="False",reason="ConnectorWarning"}'
-        values: _x5 1x70 stale
-      - series: 'rivven_operator_reason{kind="RivvenConnect",namespace="team",name="flow",reason="ConnectorWarning",severity="warning"}'
-        values: _x5 1x70 stale
-    promql_expr_test:
-      - expr: 'count by (alertname) (max_over_time(ALERTS{alertstate="firing"}[2h]))'
-        eval_time: 85m
-        exp_samples: [{ labels: '{alertname="RivvenConnectorWarning"}', value: 1 }]
-      - expr: 'ALERTS'
-        eval_time: 85m
-        exp_samples: []
+        eval_time: 20m
+        exp_samples: [{ labels: '{alertname="RivvenDiskAlmostFull"}', value: 1 }, { labels: '{alertname="RivvenDiskUsageHigh"}', value: 1 }]
   - name: a backup fails for 16 minutes, and its reason changes
     interval: 1m
     input_series:
@@ -469,32 +288,6 @@ tests:
       - expr: 'count by (alertname) (max_over_time(ALERTS{alertstate="firing"}[2h]))'
         eval_time: 30m
         exp_samples: [{ labels: '{alertname="RivvenBackupFailed"}', value: 1 }]
-  - name: a consumer is 11000 records behind
-    interval: 1m
-    input_series:
-      - series: 'rivven_operator_object_cluster{kind="RivvenCluster",namespace="a",name="x",cluster_namespace="a",cluster_name="x"}'
-        values: 1x90
-      - series: 'rivven_operator_object_cluster{kind="RivvenTopic",namespace="a",name="orders",cluster_namespace="a",cluster_name="x"}'
-        values: 1x90
-      - series: 'rivven_operator_object_cluster{kind="RivvenConnect",namespace="team",name="flow",cluster_namespace="a",cluster_name="x"}'
-        values: 1x90
-      - series: 'rivven_operator_object_cluster{kind="RivvenBackup",namespace="a",name="orders",cluster_namespace="a",cluster_name="x"}'
-        values: 1x90
-      - series: 'rivven_operator_leader'
-        values: 1x90
-      - series: 'rivven_consumer_lag_records{namespace="a",name="x",group="billing"}'
-        values: 11000x75 0x15
-      - series: 'rivven_consumer_topic_lag_records{namespace="a",name="x",group="billing",topic="orders"}'
-        values: 11000x75 0x15
-      - series: 'rivven_consumer_topic_committed_offsets{namespace="a",name="x",group="billing",topic="orders"}'
-        values: 0+5x90
-    promql_expr_test:
-      - expr: 'count by (alertname) (max_over_time(ALERTS{alertstate="firing"}[2h]))'
-        eval_time: 85m
-        exp_samples: [{ labels: '{alertname="RivvenHighLag"}', value: 1 }]
-      - expr: 'ALERTS'
-        eval_time: 85m
-        exp_samples: []
   - name: a consumer is stuck on a quiet topic, and a scrape is missed
     interval: 1m
     input_series:
@@ -539,9 +332,7 @@ tests:
         values: 1x90
       - series: 'rivven_operator_object_phase{kind="RivvenConnect",namespace="team",name="flow",phase="Degraded"}'
         values: _x50 1x30
-      - series: 'rivven_operator_condition{kind="RivvenConnect",namespace="team",name="flow",type="Ready",status="False",reason="ImagePullFailed"}'
-        values: _x50 1x30
-      - series: 'rivven_operator_reason{kind="RivvenConnect",namespace="team",name="flow",reason="ImagePullFailed",severity="warning"}'
+      - series: 'rivven_operator_condition{kind="RivvenConnect",namespace="team",name="flow",type="Ready",status="False",reason="ClusterNotReady"}'
         values: _x50 1x30
       - series: 'rivven_operator_condition{kind="RivvenCluster",namespace="a",name="x",type="RestartAdvised",status="True",reason="PodsOutdated"}'
         values: 1x80
@@ -555,7 +346,7 @@ tests:
       - expr: 'count by (alertname) (max_over_time(ALERTS{alertstate="firing"}[2h]))'
         eval_time: 66m
         exp_samples: [{ labels: '{alertname="RivvenNotReady"}', value: 1 }, { labels: '{alertname="RivvenNodeDown"}', value: 1 }, { labels: '{alertname="RivvenRestartAdvised"}', value: 1 }]
-  - name: a general warning follows when the specific alert has ended
+  - name: a general warning follows when its cause has ended
     interval: 1m
     input_series:
       - series: 'rivven_operator_object_cluster{kind="RivvenCluster",namespace="a",name="x",cluster_namespace="a",cluster_name="x"}'
@@ -570,9 +361,7 @@ tests:
         values: 1x90
       - series: 'rivven_operator_object_phase{kind="RivvenConnect",namespace="team",name="flow",phase="Degraded"}'
         values: 1x40
-      - series: 'rivven_operator_condition{kind="RivvenConnect",namespace="team",name="flow",type="Ready",status="False",reason="ImagePullFailed"}'
-        values: 1x40
-      - series: 'rivven_operator_reason{kind="RivvenConnect",namespace="team",name="flow",reason="ImagePullFailed",severity="warning"}'
+      - series: 'rivven_operator_condition{kind="RivvenConnect",namespace="team",name="flow",type="Ready",status="False",reason="ClusterNotReady"}'
         values: 1x40
       - series: 'rivven_broker_ready{namespace="a",name="x",broker="0"}'
         values: 0x20 1x20
@@ -581,8 +370,53 @@ tests:
         eval_time: 25m
         exp_samples: [{ labels: '{alertname="RivvenNodeDown"}', value: 1 }]
       - expr: 'count by (alertname) (max_over_time(ALERTS{alertstate="firing"}[2h]))'
-        eval_time: 30m
+        eval_time: 31m
         exp_samples: [{ labels: '{alertname="RivvenNodeDown"}', value: 1 }, { labels: '{alertname="RivvenNotReady"}', value: 1 }]
+  - name: a backup that was behind a minute before the outage is not silenced
+    interval: 1m
+    input_series:
+      - series: 'rivven_operator_object_cluster{kind="RivvenCluster",namespace="a",name="x",cluster_namespace="a",cluster_name="x"}'
+        values: 1x90
+      - series: 'rivven_operator_object_cluster{kind="RivvenTopic",namespace="a",name="orders",cluster_namespace="a",cluster_name="x"}'
+        values: 1x90
+      - series: 'rivven_operator_object_cluster{kind="RivvenConnect",namespace="team",name="flow",cluster_namespace="a",cluster_name="x"}'
+        values: 1x90
+      - series: 'rivven_operator_object_cluster{kind="RivvenBackup",namespace="a",name="orders",cluster_namespace="a",cluster_name="x"}'
+        values: 1x90
+      - series: 'rivven_operator_leader'
+        values: 1x90
+      - series: 'rivven_backup_behind_seconds{namespace="a",name="orders"}'
+        values: 5x3 125+60x20
+      - series: 'rivven_broker_ready{namespace="a",name="x",broker="0"}'
+        values: 1x4 0x20
+    promql_expr_test:
+      - expr: 'count by (alertname) (max_over_time(ALERTS{alertstate="firing"}[2h]))'
+        eval_time: 20m
+        exp_samples: [{ labels: '{alertname="RivvenBackupBehind"}', value: 1 }, { labels: '{alertname="RivvenNodeDown"}', value: 1 }]
+  - name: a warning about retention has no advice below it
+    interval: 1m
+    input_series:
+      - series: 'rivven_operator_object_cluster{kind="RivvenCluster",namespace="a",name="x",cluster_namespace="a",cluster_name="x"}'
+        values: 1x90
+      - series: 'rivven_operator_object_cluster{kind="RivvenTopic",namespace="a",name="orders",cluster_namespace="a",cluster_name="x"}'
+        values: 1x90
+      - series: 'rivven_operator_object_cluster{kind="RivvenConnect",namespace="team",name="flow",cluster_namespace="a",cluster_name="x"}'
+        values: 1x90
+      - series: 'rivven_operator_object_cluster{kind="RivvenBackup",namespace="a",name="orders",cluster_namespace="a",cluster_name="x"}'
+        values: 1x90
+      - series: 'rivven_operator_leader'
+        values: 1x90
+      - series: 'rivven_operator_condition{kind="RivvenCluster",namespace="a",name="x",type="RetentionEnforced",status="False",reason="ExpiryFailed"}'
+        values: _x5 1x70 stale
+      - series: 'rivven_operator_reason{kind="RivvenCluster",namespace="a",name="x",reason="ExpiryFailed",severity="warning"}'
+        values: _x5 1x70 stale
+    promql_expr_test:
+      - expr: 'count by (alertname) (max_over_time(ALERTS{alertstate="firing"}[2h]))'
+        eval_time: 85m
+        exp_samples: [{ labels: '{alertname="RivvenNeedsAttention"}', value: 1 }]
+      - expr: 'ALERTS'
+        eval_time: 85m
+        exp_samples: []
   - name: losses are not silenced
     interval: 1m
     input_series:
@@ -647,3 +481,134 @@ tests:
       - expr: 'count by (alertname) (max_over_time(ALERTS{alertstate="firing"}[2h]))'
         eval_time: 16m
         exp_samples: [{ labels: '{alertname="RivvenNeedsAttention"}', value: 1 }]
+  - name: the operator is down
+    interval: 1m
+    input_series:
+      - series: 'rivven_operator_object_cluster{kind="RivvenCluster",namespace="a",name="x",cluster_namespace="a",cluster_name="x"}'
+        values: 1x90
+      - series: 'rivven_operator_object_cluster{kind="RivvenTopic",namespace="a",name="orders",cluster_namespace="a",cluster_name="x"}'
+        values: 1x90
+      - series: 'rivven_operator_object_cluster{kind="RivvenConnect",namespace="team",name="flow",cluster_namespace="a",cluster_name="x"}'
+        values: 1x90
+      - series: 'rivven_operator_object_cluster{kind="RivvenBackup",namespace="a",name="orders",cluster_namespace="a",cluster_name="x"}'
+        values: 1x90
+      - series: 'rivven_operator_leader'
+        values: 1x4 stale _x69 1x15
+    promql_expr_test:
+      - expr: 'count by (alertname) (max_over_time(ALERTS{alertstate="firing"}[2h]))'
+        eval_time: 14m
+        exp_samples: []
+      - expr: 'count by (alertname) (max_over_time(ALERTS{alertstate="firing"}[2h]))'
+        eval_time: 15m
+        exp_samples: [{ labels: '{alertname="RivvenOperatorDown"}', value: 1 }]
+      - expr: 'count by (alertname) (max_over_time(ALERTS{alertstate="firing"}[2h]))'
+        eval_time: 85m
+        exp_samples: [{ labels: '{alertname="RivvenOperatorDown"}', value: 1 }]
+      - expr: 'ALERTS'
+        eval_time: 85m
+        exp_samples: []
+  - name: Prometheus starts before the operator
+    interval: 1m
+    input_series:
+      - series: 'rivven_operator_object_cluster{kind="RivvenCluster",namespace="a",name="x",cluster_namespace="a",cluster_name="x"}'
+        values: 1x90
+      - series: 'rivven_operator_object_cluster{kind="RivvenTopic",namespace="a",name="orders",cluster_namespace="a",cluster_name="x"}'
+        values: 1x90
+      - series: 'rivven_operator_object_cluster{kind="RivvenConnect",namespace="team",name="flow",cluster_namespace="a",cluster_name="x"}'
+        values: 1x90
+      - series: 'rivven_operator_object_cluster{kind="RivvenBackup",namespace="a",name="orders",cluster_namespace="a",cluster_name="x"}'
+        values: 1x90
+      - series: 'rivven_operator_leader'
+        values: _x5 1x30
+    promql_expr_test:
+      - expr: 'count by (alertname) (max_over_time(ALERTS{alertstate="firing"}[2h]))'
+        eval_time: 30m
+        exp_samples: []
+  - name: the operator leads for a minute between its crashes
+    interval: 1m
+    input_series:
+      - series: 'rivven_operator_object_cluster{kind="RivvenCluster",namespace="a",name="x",cluster_namespace="a",cluster_name="x"}'
+        values: 1x90
+      - series: 'rivven_operator_object_cluster{kind="RivvenTopic",namespace="a",name="orders",cluster_namespace="a",cluster_name="x"}'
+        values: 1x90
+      - series: 'rivven_operator_object_cluster{kind="RivvenConnect",namespace="team",name="flow",cluster_namespace="a",cluster_name="x"}'
+        values: 1x90
+      - series: 'rivven_operator_object_cluster{kind="RivvenBackup",namespace="a",name="orders",cluster_namespace="a",cluster_name="x"}'
+        values: 1x90
+      - series: 'rivven_operator_leader'
+        values: 1x4 0x3 1 0x3 1 0x3
+    promql_expr_test:
+      - expr: 'count by (alertname) (max_over_time(ALERTS{alertstate="firing"}[2h]))'
+        eval_time: 15m
+        exp_samples: [{ labels: '{alertname="RivvenOperatorDown"}', value: 1 }]
+  - name: the operator restarts while the broker is down
+    interval: 1m
+    input_series:
+      - series: 'rivven_operator_object_cluster{kind="RivvenCluster",namespace="a",name="x",cluster_namespace="a",cluster_name="x"}'
+        values: 1x90
+      - series: 'rivven_operator_object_cluster{kind="RivvenTopic",namespace="a",name="orders",cluster_namespace="a",cluster_name="x"}'
+        values: 1x90
+      - series: 'rivven_operator_object_cluster{kind="RivvenConnect",namespace="team",name="flow",cluster_namespace="a",cluster_name="x"}'
+        values: 1x90
+      - series: 'rivven_operator_object_cluster{kind="RivvenBackup",namespace="a",name="orders",cluster_namespace="a",cluster_name="x"}'
+        values: 1x90
+      - series: 'rivven_operator_leader'
+        values: 1x19 stale 1x20
+      - series: 'rivven_broker_ready{namespace="a",name="x",broker="0"}'
+        values: 0x19 stale 0x20
+    promql_expr_test:
+      - expr: 'count by (alertname) (max_over_time(ALERTS{alertstate="firing"}[2h]))'
+        eval_time: 40m
+        exp_samples: [{ labels: '{alertname="RivvenNodeDown"}', value: 1 }]
+  - name: the operator is down for a while, and the broker all the time
+    interval: 1m
+    input_series:
+      - series: 'rivven_operator_object_cluster{kind="RivvenCluster",namespace="a",name="x",cluster_namespace="a",cluster_name="x"}'
+        values: 1x90
+      - series: 'rivven_operator_object_cluster{kind="RivvenTopic",namespace="a",name="orders",cluster_namespace="a",cluster_name="x"}'
+        values: 1x90
+      - series: 'rivven_operator_object_cluster{kind="RivvenConnect",namespace="team",name="flow",cluster_namespace="a",cluster_name="x"}'
+        values: 1x90
+      - series: 'rivven_operator_object_cluster{kind="RivvenBackup",namespace="a",name="orders",cluster_namespace="a",cluster_name="x"}'
+        values: 1x90
+      - series: 'rivven_operator_leader'
+        values: 1x19 stale _x19 1x50
+      - series: 'rivven_broker_ready{namespace="a",name="x",broker="0"}'
+        values: 0x19 stale _x19 0x35 1x15
+    promql_expr_test:
+      - expr: 'count by (alertname) (max_over_time(ALERTS{alertstate="firing"}[2h]))'
+        eval_time: 85m
+        exp_samples: [{ labels: '{alertname="RivvenNodeDown"}', value: 1 }, { labels: '{alertname="RivvenOperatorDown"}', value: 1 }]
+      - expr: 'max_over_time(absent(ALERTS{alertstate="firing",severity="critical",namespace!=""})[69m:1m])'
+        eval_time: 75m
+        exp_samples: []
+      - expr: 'count by (alertname) (ALERTS)'
+        eval_time: 47m
+        exp_samples: [{ labels: '{alertname="RivvenNodeDown"}', value: 1 }]
+      - expr: 'ALERTS'
+        eval_time: 85m
+        exp_samples: []
+  - name: the operator is down for a while, and a disk is almost full
+    interval: 1m
+    input_series:
+      - series: 'rivven_operator_object_cluster{kind="RivvenCluster",namespace="a",name="x",cluster_namespace="a",cluster_name="x"}'
+        values: 1x90
+      - series: 'rivven_operator_object_cluster{kind="RivvenTopic",namespace="a",name="orders",cluster_namespace="a",cluster_name="x"}'
+        values: 1x90
+      - series: 'rivven_operator_object_cluster{kind="RivvenConnect",namespace="team",name="flow",cluster_namespace="a",cluster_name="x"}'
+        values: 1x90
+      - series: 'rivven_operator_object_cluster{kind="RivvenBackup",namespace="a",name="orders",cluster_namespace="a",cluster_name="x"}'
+        values: 1x90
+      - series: 'rivven_operator_leader'
+        values: 1x9 stale _x9 1x20
+      - series: 'rivven_broker_volume_used_bytes{namespace="a",name="x",broker="0"}'
+        values: 96x9 stale _x9 96x20
+      - series: 'rivven_broker_volume_capacity_bytes{namespace="a",name="x",broker="0"}'
+        values: 100x9 stale _x9 100x20
+    promql_expr_test:
+      - expr: 'max_over_time(absent(ALERTS{alertstate="firing",severity="critical",namespace!=""})[24m:1m])'
+        eval_time: 30m
+        exp_samples: []
+      - expr: 'count by (alertname) (ALERTS)'
+        eval_time: 30m
+        exp_samples: [{ labels: '{alertname="RivvenDiskAlmostFull"}', value: 1 }]

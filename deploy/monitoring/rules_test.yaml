@@ -283,9 +283,9 @@ tests:
     interval: 1m
     input_series:
       - series: 'rivven_broker_volume_used_bytes{namespace="a",name="x",broker="0"}'
-        values: 1000+1x120
+        values: 100+1x120
       - series: 'rivven_broker_volume_writable_bytes{namespace="a",name="x",broker="0"}'
-        values: 65-1x60 64-1x120
+        values: 140-1x120
     alert_rule_test:
       - alertname: RivvenDiskFullSoon
         eval_time: 120m
@@ -1110,7 +1110,7 @@ tests:
               severity: 'warning'
             exp_annotations:
               summary: 'Cluster a/x has been paused for an hour'
-              description: 'No record expires, and nothing is repaired. Set spec.paused to false.'
+              description: 'No record expires, and nothing is repaired. An unfinished recovery may have paused it, so do what `kubectl rivven status x --namespace a` says.'
               runbook_url: 'docs/on-call.md#something-is-not-ready'
   - name: RivvenRecordsAtRisk is silent
     interval: 1m
@@ -1218,12 +1218,15 @@ tests:
     input_series:
       - series: 'rivven_operator_leader'
         values: 0x120
+      - series: 'rivven_broker_ready{namespace="a",name="x",broker="0"}'
+        values: 0x120
     alert_rule_test:
       - alertname: RivvenOperatorDown
         eval_time: 120m
         exp_alerts:
           - exp_labels:
               severity: 'critical'
+              namespace: 'rivven-system'
             exp_annotations:
               summary: 'No Rivven operator is active, or Prometheus cannot scrape it'
               description: 'Brokers keep running, but nothing is repaired and no other Rivven alert can fire. Check the operator pods.'
@@ -1274,6 +1277,7 @@ tests:
               kind: 'RivvenCluster'
               category: 'kubernetes'
               severity: 'warning'
+              namespace: 'rivven-system'
             exp_annotations:
               summary: 'The Rivven operator keeps failing to reconcile RivvenCluster objects: kubernetes'
               description: 'It retries automatically. Its log names the objects and the errors.'
@@ -1300,6 +1304,7 @@ tests:
               from: 'Ready'
               to: 'Pending'
               severity: 'info'
+              namespace: 'rivven-system'
             exp_annotations:
               summary: 'The Rivven operator refused a phase transition of a RivvenTopic from Ready to Pending'
               description: 'This is a bug. Report it, with the log of the operator.'
@@ -1638,10 +1643,10 @@ tests:
       - expr: 'max by (namespace, name, phase) (rivven_operator_object_phase{kind="RivvenBackup"}) and on (namespace, name) rivven_operator_object_cluster{kind="RivvenBackup",cluster_namespace=~".*",cluster_name=~"another"}'
         eval_time: 120m
         exp_samples: []
-      - expr: 'group(time() - max by (namespace, name) (rivven_backup_recoverable_until_seconds) and on (namespace, name) rivven_operator_object_cluster{kind="RivvenBackup",cluster_namespace=~".*",cluster_name=~"a"})'
+      - expr: 'group((max by (namespace, name) (rivven_backup_behind_seconds) or time() - max by (namespace, name) (rivven_backup_recoverable_until_seconds)) and on (namespace, name) rivven_operator_object_cluster{kind="RivvenBackup",cluster_namespace=~".*",cluster_name=~"a"})'
         eval_time: 120m
         exp_samples: [{ labels: '{}', value: 1 }]
-      - expr: 'time() - max by (namespace, name) (rivven_backup_recoverable_until_seconds) and on (namespace, name) rivven_operator_object_cluster{kind="RivvenBackup",cluster_namespace=~".*",cluster_name=~"another"}'
+      - expr: '(max by (namespace, name) (rivven_backup_behind_seconds) or time() - max by (namespace, name) (rivven_backup_recoverable_until_seconds)) and on (namespace, name) rivven_operator_object_cluster{kind="RivvenBackup",cluster_namespace=~".*",cluster_name=~"another"}'
         eval_time: 120m
         exp_samples: []
       - expr: 'group(max by (namespace, name) (rivven_cluster_partitions_offline{namespace=~".*",name=~"a"}))'
@@ -1857,3 +1862,20 @@ tests:
       - expr: 'clamp((min by (namespace, name, broker) (rivven_broker_volume_writable_bytes or rivven_broker_volume_capacity_bytes - rivven_broker_volume_used_bytes)) / clamp_min(-deriv((min by (namespace, name, broker) (rivven_broker_volume_writable_bytes or rivven_broker_volume_capacity_bytes - rivven_broker_volume_used_bytes))[30m:30s]), 0.001), 60, 30 * 86400) and on (namespace, name) rivven_operator_object_phase{kind="RivvenCluster",namespace=~".*",name=~".*"}'
         eval_time: 60m
         exp_samples: [{ labels: '{broker="0"}', value: 60 }, { labels: '{broker="1"}', value: 2592000 }]
+  - name: an idle continuous backup shows its delay, and a scheduled one its age
+    interval: 1m
+    input_series:
+      - series: 'rivven_operator_object_cluster{kind="RivvenBackup",name="idle"}'
+        values: 1x60
+      - series: 'rivven_backup_recoverable_until_seconds{name="idle"}'
+        values: 600x60
+      - series: 'rivven_backup_behind_seconds{name="idle"}'
+        values: 4x60
+      - series: 'rivven_operator_object_cluster{kind="RivvenBackup",name="scheduled"}'
+        values: 1x60
+      - series: 'rivven_backup_recoverable_until_seconds{name="scheduled"}'
+        values: 600x60
+    promql_expr_test:
+      - expr: '(max by (namespace, name) (rivven_backup_behind_seconds) or time() - max by (namespace, name) (rivven_backup_recoverable_until_seconds)) and on (namespace, name) rivven_operator_object_cluster{kind="RivvenBackup",cluster_namespace=~".*",cluster_name=~".*"}'
+        eval_time: 60m
+        exp_samples: [{ labels: '{name="idle"}', value: 4 }, { labels: '{name="scheduled"}', value: 3000 }]

@@ -103,10 +103,10 @@ fn alerts_and_dashboards_query_only_existing_metrics() {
         checks::unknown("rate(rivven_gone[5m]) / rivven_operator_leader_bucket"),
         ["rivven_gone", "rivven_operator_leader_bucket"]
     );
-    let alerts = alerts::rules::all();
+    let alerts = alerts::all();
     for query in alerts
         .clone()
-        .map(alerts::rules::fault)
+        .map(alerts::fault)
         .chain(checks::queries(".*"))
     {
         assert!(
@@ -145,7 +145,7 @@ fn every_alert_links_to_a_manual_section_that_names_it() -> Result<(), Box<dyn E
     let sections: BTreeMap<String, &str> = sections
         .map(|(title, text)| (title.to_lowercase().replace(' ', "-"), text))
         .collect();
-    for alert in alerts::rules::all() {
+    for alert in alerts::all() {
         let section = sections.get(alert.section).ok_or(alert.section)?;
         assert!(
             section.contains(&format!("`{}`", alert.name)),

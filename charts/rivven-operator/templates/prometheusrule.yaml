@@ -22,6 +22,9 @@ spec:
         {{- if and $base .annotations }}
         {{- $_ := set .annotations "runbook_url" (printf "%s/%s" $base .annotations.runbook_url) }}
         {{- end }}
+        {{- if and .labels .labels.namespace }}
+        {{- $_ := set .labels "namespace" $.Release.Namespace }}
+        {{- end }}
         - {{ toYaml . | nindent 10 | trim }}
         {{- end }}
         {{- end }}

@@ -109,7 +109,8 @@ impl Proxy {
         count.map_or(0, |count| count.parse().unwrap())
     }
 
-    async fn get(&self, path: &str) -> String {
+    /// The body of its answer to a request for this HTTP path.
+    pub async fn get(&self, path: &str) -> String {
         let mut stream = TcpStream::connect(self.http).await.unwrap();
         let request = format!("GET {path} HTTP/1.0\r\n\r\n");
         stream.write_all(request.as_bytes()).await.unwrap();

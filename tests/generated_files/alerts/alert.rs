@@ -5,6 +5,8 @@ use rivven_fsm::status::{ConditionType, Reason, Severity};
 
 /// The page that alerts link to.
 pub const MANUAL: &str = "docs/on-call.md";
+/// The namespace of the plain manifests. The chart replaces it by that of its release.
+const OPERATOR_NAMESPACE: &str = "rivven-system";
 
 pub struct Alert {
     pub name: &'static str,
@@ -24,14 +26,16 @@ pub struct Alert {
 
 #[derive(Clone, Copy, PartialEq)]
 pub enum Scope {
-    /// It names a fault of an object of this kind, and silences the general alerts of that object's cluster.
+    /// It names a fault of an object of this kind, and replaces the general alerts about that fault.
     Specific(Kind),
     /// The same, for an alert that has the label `kind`.
     AnyKind,
-    /// It says only that something is wrong.
+    /// It says only that something is wrong, or reports what is often the effect of another fault.
     General,
     /// Its labels name no object, so it neither silences nor is silenced.
     Unrelated,
+    /// It takes over from the other alerts, which cannot fire without the operator.
+    Successor,
 }
 
 pub enum Trigger {
@@ -54,6 +58,15 @@ pub enum Trigger {
 impl Alert {
     pub fn severity_label(&self) -> &'static str {
         self.severity.label().unwrap_or_default()
+    }
+
+    /// The labels that its rule sets. Every alert needs a namespace, because Alertmanager's routes often match only one.
+    pub fn fixed_labels(&self) -> Vec<(&'static str, &'static str)> {
+        let mut labels = vec![("severity", self.severity_label())];
+        if !self.by.contains("namespace") {
+            labels.push(("namespace", OPERATOR_NAMESPACE));
+        }
+        labels
     }
 
     /// The kind whose reasons it selects.

@@ -6,7 +6,7 @@ use rivven_fsm::status::{ConditionStatus, ConditionType};
 
 use super::alert::{Alert, Trigger};
 use super::promtool::{self, expect, expect_values, header, labels, quoted};
-use super::rules;
+use super::table;
 use crate::dashboards::checks;
 use crate::dashboards::readings::{READ_AT, READINGS};
 
@@ -51,7 +51,7 @@ pub fn series(alert: &Alert) -> [Vec<String>; 2] {
 pub fn file() -> String {
     // Only the state at `SEEN_AT` is checked, and each evaluation runs every rule for every case.
     let mut text = header("1h");
-    for alert in rules::all() {
+    for alert in table::all() {
         let [fires, silent] = series(alert);
         for (outcome, series) in [("is silent", &silent), ("fires", &fires)] {
             case(&mut text, &format!("{} {outcome}", alert.name), series);
@@ -98,7 +98,7 @@ fn case(text: &mut String, name: &str, series: &[String]) {
 fn expect_alert(text: &mut String, alert: &Alert, series: &str) {
     let mut labels = labels(series);
     labels.retain(|(name, _)| alert.by.split(", ").any(|it| it == *name));
-    labels.push(("severity", alert.severity_label()));
+    labels.extend(alert.fixed_labels());
     text.push_str("        exp_alerts:\n          - exp_labels:\n");
     for (name, value) in &labels {
         let _ = writeln!(text, "              {name}: {}", quoted(value));

@@ -2,10 +2,14 @@
 
 mod alert;
 pub mod cases;
+mod faults;
 pub mod incidents;
 mod promtool;
 pub mod rules;
+mod silences;
 mod table;
 
 pub use alert::MANUAL;
+pub use faults::fault;
 pub use promtool::labels;
+pub use table::all;

@@ -1,57 +1,86 @@
-//! Turns the table of alerts into Prometheus' rules.
+//! Turns the tables of alerts and of silences into Prometheus' rules.
 
-use std::collections::BTreeSet;
 use std::fmt::Write;
 
 use rivven_fsm::Kind;
-use rivven_fsm::status::Severity;
+use rivven_fsm::status::{Reason, Severity};
 
 use super::alert::{Alert, Scope, Trigger};
+use super::faults::{OBJECT, any_of, fault};
 use super::promtool::{NOTE, quoted};
-use super::table::{OF_CLUSTERS, OF_OPERATOR};
-use crate::queries::expand;
+use super::silences::{CAUSES, Cause, Report, SAME_FAULT, causes_of, disk_alerts_above};
+use super::table::{OF_CLUSTERS, OF_OPERATOR, all};
 
-const OBJECT: &str = "kind, namespace, name";
-/// The recorded series of the objects in whose cluster a specific alert fires.
-const EXPLAINED: &str = "object:rivven_cluster_alerting:max";
+/// The recorded series of the objects in whose cluster there is a [`Cause`].
+const AFFECTED: &str = "object:rivven_cluster_alerting:max";
+/// The recorded series of the reasons that a specific alert reports or causes.
+const EXPLAINED: &str = "reason:rivven_explained:max";
+/// The recorded series that exists while no operator is active.
+const NO_OPERATOR: &str = ":rivven_operator_absent:max";
+/// The series that say what is wrong with an object.
+const REPORTS: &str = r#"__name__=~"rivven_operator_(blocked|condition|reason)""#;
 /// The minutes of a recovery, or without a scrape, that start no timer again.
 const SHORT_GAP: u32 = 2;
 /// The same for alerts that wait at least three times as long.
 const LONG_GAP: u32 = 5;
+/// The minutes for which a silence outlasts its cause, because a timer in an expression remembers a fault for
+/// `LONG_GAP`, and an object needs a moment to recover.
+const AFTER_CAUSE: u32 = LONG_GAP + SHORT_GAP;
 
-pub fn all() -> impl Iterator<Item = &'static Alert> + Clone {
-    OF_CLUSTERS.iter().chain(OF_OPERATOR)
-}
-
+/// A group's rules run in order, so each rule sees those that can silence it in the same evaluation.
 pub fn file() -> String {
-    let (general, specific): (Vec<_>, Vec<_>) = OF_CLUSTERS
+    let (general, mut specific): (Vec<_>, Vec<_>) = OF_CLUSTERS
         .iter()
         .partition(|it| it.scope == Scope::General);
-    // A group's rules run in order, so a general alert sees a specific one in the evaluation in which that fires.
-    format!(
-        "{NOTE}groups:\n  - name: rivven-clusters\n    rules:\n{}      - record: {EXPLAINED}\n        expr: {}\n{}  - name: rivven-operator\n    rules:\n{}",
-        rules(specific),
-        quoted(&explained()),
+    specific.sort_by_key(|it| disk_alerts_above(it.name).len());
+    let (effects, others): (Vec<_>, Vec<_>) = specific
+        .into_iter()
+        .partition(|it| causes_of(it.name).next().is_some());
+    let (successor, of_operator): (Vec<_>, Vec<_>) = OF_OPERATOR
+        .iter()
+        .partition(|it| it.scope == Scope::Successor);
+    let no_operator = recently(&fault(successor[0]), SHORT_GAP);
+    [
+        format!("{NOTE}groups:\n  - name: rivven-clusters\n    rules:\n"),
+        rules(others),
+        CAUSES.iter().map(affected).collect(),
+        rules(effects),
+        record(EXPLAINED, &explained()),
         rules(general),
-        rules(OF_OPERATOR),
+        record(NO_OPERATOR, &no_operator),
+        rules(successor),
+        "  - name: rivven-operator\n    rules:\n".to_owned(),
+        rules(of_operator),
+    ]
+    .concat()
+}
+
+fn record(name: &str, query: &str) -> String {
+    format!(
+        "      - record: {}\n        expr: {}\n",
+        quoted(name),
+        quoted(query)
     )
 }
 
-fn rules<'a>(alerts: impl IntoIterator<Item = &'a Alert>) -> String {
+fn rules(alerts: Vec<&Alert>) -> String {
     let mut text = String::new();
     for alert in alerts {
-        let minutes = if has_own_timer(alert) {
-            0
-        } else {
-            alert.minutes
+        let (query, minutes) = match alert.scope {
+            Scope::Successor => (succession(alert), 0),
+            _ if has_own_timer(alert) => (expression(alert), 0),
+            _ => (expression(alert), alert.minutes),
         };
         let _ = writeln!(
             text,
-            "      - alert: {}\n        expr: {}\n        for: {minutes}m\n        labels:\n          severity: {}\n        annotations:",
+            "      - alert: {}\n        expr: {}\n        for: {minutes}m\n        labels:",
             alert.name,
-            quoted(&expression(alert)),
-            alert.severity_label(),
+            quoted(&query),
         );
+        for (name, value) in alert.fixed_labels() {
+            let _ = writeln!(text, "          {name}: {value}");
+        }
+        text.push_str("        annotations:\n");
         for (name, value) in alert.annotations() {
             let _ = writeln!(text, "          {name}: {}", quoted(&value));
         }
@@ -62,7 +91,12 @@ fn rules<'a>(alerts: impl IntoIterator<Item = &'a Alert>) -> String {
 /// Whether the expression measures the time itself. `for` would start again when the label `reason` changes, or
 /// when a silence ends.
 fn has_own_timer(alert: &Alert) -> bool {
-    alert.minutes > 0 && (alert.scope == Scope::General || alert.by.contains("reason"))
+    let is_silenced = alert.scope == Scope::General || !disk_alerts_above(alert.name).is_empty();
+    alert.minutes > 0 && (is_silenced || alert.by.contains("reason"))
+}
+
+fn recently(query: &str, minutes: u32) -> String {
+    format!("max_over_time(({query})[{minutes}m:15s])")
 }
 
 fn expression(alert: &Alert) -> String {
@@ -72,18 +106,17 @@ fn expression(alert: &Alert) -> String {
     } else {
         SHORT_GAP
     };
-    let recently = |query: &str| format!("max_over_time(({query})[{gap}m:15s])");
     let mut query = fault(alert);
     if has_own_timer(alert) {
-        let of_object = recently(&format!("max by ({OBJECT}) ({query})"));
+        let subject = if by.contains("broker") { by } else { OBJECT };
+        let of_subject = recently(&format!("max by ({subject}) ({query})"), gap);
         query = format!(
-            "({query}) and on ({OBJECT}) count_over_time({of_object}[{minutes}m:1m]) >= {minutes}"
+            "({query}) and on ({subject}) count_over_time({of_subject}[{minutes}m:1m]) >= {minutes}"
         );
     }
-    query = recently(&query);
-    if alert.scope == Scope::General {
-        // After a repair, the silence must last as long as this alert remembers the fault.
-        query = format!("{query} unless on ({OBJECT}) max_over_time({EXPLAINED}[{LONG_GAP}m])");
+    query = recently(&query, gap);
+    for silence in silences(alert) {
+        let _ = write!(query, " unless {silence}");
     }
     if matches!(alert.when, Trigger::OtherReasons) {
         // Thousands of topics can have one fault. `object` keeps their series distinct until they are merged.
@@ -98,91 +131,151 @@ fn expression(alert: &Alert) -> String {
     format!("max by ({by}) ({query})")
 }
 
-/// The query that returns a series at each moment at which the fault is seen.
-pub fn fault(alert: &Alert) -> String {
-    let (kind, reasons) = (alert.kind(), reasons_of(&[alert]));
-    match alert.when {
-        Trigger::Reasons(_) => {
-            format!(r#"rivven_operator_condition{{kind="{kind}",reason=~"{reasons}"}}"#)
-        }
-        Trigger::StatusReason(_) => {
-            format!(r#"rivven_operator_reason{{kind="{kind}",reason="{reasons}"}}"#)
-        }
-        Trigger::Conditions(_) => conditions_of(&[alert]),
-        Trigger::OtherReasons => other_reasons(alert),
-        Trigger::Query { expr, .. } => expand(expr),
-    }
+fn firing<'a>(alerts: impl IntoIterator<Item = &'a str>) -> String {
+    let names = any_of(alerts);
+    format!(r#"ALERTS{{alertstate="firing",alertname=~"{names}"}}"#)
 }
 
-/// Selects by the label that the operator takes from the table of reasons, so a new reason needs no new rule.
-fn other_reasons(alert: &Alert) -> String {
-    let others: Vec<_> = all().filter(|it| it.severity >= alert.severity).collect();
-    let mut query = format!(
-        r#"rivven_operator_reason{{severity="{}",reason!~"{}"}} unless on ({OBJECT}, reason) {}"#,
-        alert.severity_label(),
-        reasons_of(&others),
-        conditions_of(&others),
-    );
+/// Returns the right side of an `unless` for each silence of an alert.
+fn silences(alert: &Alert) -> Vec<String> {
+    let Alert { name, by, .. } = *alert;
+    let lasting = |series: &str| format!("max_over_time({series}[{AFTER_CAUSE}m])");
+    let mut silences = Vec::new();
+    if let [of_cluster, of_broker @ ..] = disk_alerts_above(name) {
+        silences.push(format!("on (namespace, name) {}", firing([*of_cluster])));
+        if !of_broker.is_empty() {
+            silences.push(format!("on ({by}) {}", firing(of_broker.iter().copied())));
+        }
+    }
+    let causes = any_of(causes_of(name).map(|it| it.name));
+    if !causes.is_empty() {
+        let kind = alert.kind();
+        let mut affected = format!(r#"{AFFECTED}{{kind="{kind}",cause=~"{causes}"}}"#);
+        if has_own_timer(alert) {
+            affected = lasting(&affected);
+        }
+        silences.push(format!(
+            r#"on (namespace, name) ({affected} unless on (namespace, name) ALERTS{{alertname="{name}"}})"#
+        ));
+    }
     if alert.scope == Scope::General {
-        // These phases have their own warnings.
-        let unready = r#"rivven_operator_object_phase{kind!="RivvenRestore",phase=~"Pending|Provisioning|Degraded"}"#;
-        let _ = write!(query, " unless on ({OBJECT}) {unready}");
+        silences.push(if by.contains("reason") {
+            format!("on ({OBJECT}, reason) {}", lasting(EXPLAINED))
+        } else {
+            let why_not_ready = lasting(&format!(r#"{EXPLAINED}{{type="Ready"}}"#));
+            format!("on ({OBJECT}) {why_not_ready}")
+        });
     }
-    query
+    // A condition can have reasons of several severities.
+    if alert.severity == Severity::Info && !alert.conditions().is_empty() && by.contains("reason") {
+        let warning = firing(["RivvenNeedsAttention"]);
+        silences.push(format!("on ({OBJECT}, reason) {warning}"));
+    }
+    silences
 }
 
-fn reasons_of(alerts: &[&Alert]) -> String {
-    any_of(
-        alerts
-            .iter()
-            .flat_map(|it| it.reasons())
-            .map(|it| it.as_str()),
-    )
-}
-
-fn conditions_of(alerts: &[&Alert]) -> String {
-    let types = any_of(
-        alerts
-            .iter()
-            .flat_map(|it| it.conditions())
-            .map(|it| it.as_str()),
-    );
-    format!(r#"rivven_operator_condition{{type=~"{types}"}}"#)
-}
-
-/// Reads `ALERTS`, so that an alert which the user has excluded silences nothing.
-fn explained() -> String {
+/// The rule that records the objects of each cluster in which there is this cause.
+fn affected(cause: &Cause) -> String {
+    let Cause { name, kind, .. } = cause;
     let members = |selector: &str| {
         format!("max_over_time(rivven_operator_object_cluster{selector}[{LONG_GAP}m])")
     };
-    let scopes = Kind::ALL
-        .map(Scope::Specific)
-        .into_iter()
-        .chain([Scope::AnyKind]);
-    let alerting = scopes.filter_map(|scope| {
-        let alerts = all().filter(|it| it.scope == scope && it.severity >= Severity::Warning);
-        let names = Some(any_of(alerts.map(|it| it.name))).filter(|it| !it.is_empty())?;
-        let (objects, labels) = match scope {
-            Scope::Specific(kind) => (members(&format!(r#"{{kind="{kind}"}}"#)), "namespace, name"),
-            _ => (members(""), OBJECT),
-        };
-        Some(format!(
-            r#"{objects} and on ({labels}) ALERTS{{alertstate="firing",alertname=~"{names}"}}"#
-        ))
-    });
-    format!(
-        "max by ({OBJECT}) ({} and on (cluster_namespace, cluster_name) ({}))",
+    // An alert that is about one kind has no label `kind`.
+    let mut alerts = format!(
+        r#"ALERTS{{alertname=~"{}",kind=~"|{kind}"}}"#,
+        any_of(cause.alerts.iter().copied())
+    );
+    if let Some(reason) = cause.needs_attention {
+        let _ = write!(
+            alerts,
+            r#" or ALERTS{{alertname="RivvenNeedsAttention",reason="{reason}"}}"#
+        );
+    }
+    let query = format!(
+        "max by ({OBJECT}) ({} and on (cluster_namespace, cluster_name) ({} and on (namespace, name) ({alerts})))",
         members(""),
-        alerting.collect::<Vec<_>>().join(" or ")
+        members(&format!(r#"{{kind="{kind}"}}"#)),
+    );
+    let rule = record(AFFECTED, &query);
+    format!("{rule}        labels:\n          cause: {name}\n")
+}
+
+fn explained() -> String {
+    let with_reason = |reasons: &[Reason]| {
+        let reasons = any_of(reasons.iter().map(|it| it.as_str()));
+        format!(r#"reason=~"{reasons}""#)
+    };
+    let mut parts = Vec::new();
+    for Cause { name, reasons, .. } in CAUSES {
+        let reasons = with_reason(&reasons.concat());
+        parts.push(format!(
+            r#"{{{REPORTS},{reasons}}} and on ({OBJECT}) {AFFECTED}{{cause="{name}"}}"#
+        ));
+    }
+    for (alerts, report) in SAME_FAULT {
+        let first = all().find(|it| it.name == alerts[0]);
+        let kind = first.map_or(Kind::Cluster, Alert::kind);
+        let report = match report {
+            Report::NotReady => r#"type="Ready""#.to_owned(),
+            Report::Reasons(reasons) => with_reason(reasons),
+        };
+        let alerts = firing(alerts.iter().copied());
+        parts.push(format!(
+            r#"{{{REPORTS},kind="{kind}",{report}}} and on (namespace, name) {alerts}"#
+        ));
+    }
+    for alert in OF_CLUSTERS.iter().filter(|it| replaces_general_alerts(it)) {
+        let (fault, alert) = (fault(alert), firing([alert.name]));
+        parts.push(format!("({fault}) and on (namespace, name) {alert}"));
+    }
+    format!(
+        "max by ({OBJECT}, type, reason) ({{{REPORTS}}} and on ({OBJECT}, reason) ({}))",
+        parts.join(" or ")
     )
 }
 
-fn any_of<'a>(names: impl Iterator<Item = &'a str>) -> String {
-    Vec::from_iter(names.collect::<BTreeSet<_>>()).join("|")
+/// Whether reasons raise this alert, and it is at least as severe as any general one.
+fn replaces_general_alerts(alert: &Alert) -> bool {
+    let is_specific = matches!(alert.scope, Scope::Specific(_) | Scope::AnyKind);
+    let has_reasons = !matches!(alert.when, Trigger::Query { .. });
+    is_specific && has_reasons && alert.severity >= Severity::Warning
+}
+
+/// The expression of the alert about a missing operator. Without the operator's series, the other alerts end after
+/// `SHORT_GAP`, and wait again when they are back. It fills both gaps if one of those alerts is critical.
+fn succession(alert: &Alert) -> String {
+    let Alert { name, minutes, .. } = *alert;
+    let of_clusters = OF_CLUSTERS
+        .iter()
+        .filter(|it| it.severity == Severity::Critical);
+    let names = any_of(of_clusters.clone().map(|it| it.name));
+    let critical = |state: &str| format!(r#"ALERTS{{alertstate="{state}",alertname=~"{names}"}}"#);
+    // A new Prometheus has no series of the operator either, so only the time that it has recorded counts.
+    let has_waited = format!(
+        "{NO_OPERATOR} offset {minutes}m and count_over_time({NO_OPERATOR}[{minutes}m:1m]) >= {minutes}"
+    );
+    let takes_over = format!(
+        "absent({}) and on () max_over_time({}[{}m])",
+        recently("rivven_operator_leader == 1", SHORT_GAP),
+        critical("firing"),
+        SHORT_GAP + 1,
+    );
+    // An alert with its own timer is never pending.
+    let timed = of_clusters.filter(|it| has_own_timer(it));
+    let timed = Vec::from_iter(timed.map(|it| format!("({})", fault(it)))).join(" or ");
+    let hands_back = format!(
+        "max_over_time({NO_OPERATOR}[{minutes}m]) and on () ({} or ({timed}) unless on () {})",
+        critical("pending"),
+        critical("firing"),
+    );
+    format!(
+        "max({NO_OPERATOR} and ({has_waited} or {takes_over}) or ({NO_OPERATOR} or {hands_back}) and on () {})",
+        firing([name])
+    )
 }
 
 #[test]
-fn an_alert_has_the_severity_of_its_reasons_and_no_critical_one_is_silenced() {
+fn an_alert_has_the_severity_of_its_reasons() {
     for alert in all() {
         for reason in alert.reasons() {
             assert_eq!(
@@ -192,11 +285,26 @@ fn an_alert_has_the_severity_of_its_reasons_and_no_critical_one_is_silenced() {
                 alert.name
             );
         }
-        let is_general = alert.scope == Scope::General;
+    }
+}
+
+#[test]
+fn no_loss_is_silenced_and_a_critical_alert_only_by_one_about_the_same_disk() {
+    for alert in all().filter(|it| !silences(it).is_empty()) {
+        let is_of_disk = !disk_alerts_above(alert.name).is_empty();
+        let is_loss = alert.name == "RivvenRecordsLost";
         assert!(
-            !is_general || alert.severity < Severity::Critical,
+            is_of_disk || alert.severity < Severity::Critical && !is_loss,
             "{}",
             alert.name
         );
+    }
+}
+
+#[test]
+fn silences_name_only_existing_alerts() {
+    let of_causes = CAUSES.iter().flat_map(|it| [it.alerts, it.effects]);
+    for name in of_causes.chain(SAME_FAULT.iter().map(|it| it.0)).flatten() {
+        assert!(all().any(|it| it.name == *name), "{name}");
     }
 }

@@ -5,8 +5,12 @@ use rivven_fsm::status::Severity::{Critical, Info, Warning};
 use rivven_fsm::status::{ConditionType, Reason};
 
 use super::alert::Alert;
-use super::alert::Scope::{AnyKind, General, Specific, Unrelated};
+use super::alert::Scope::{AnyKind, General, Specific, Successor, Unrelated};
 use super::alert::Trigger::{Conditions, OtherReasons, Query, Reasons, StatusReason};
+
+pub fn all() -> impl Iterator<Item = &'static Alert> + Clone {
+    OF_CLUSTERS.iter().chain(OF_OPERATOR)
+}
 
 pub const OF_CLUSTERS: &[Alert] = &[
     Alert {
@@ -176,8 +180,8 @@ pub const OF_CLUSTERS: &[Alert] = &[
         when: Query {
             expr: "predict_linear($disk_free[10m:1m], 1800) < 0 and $disk_usage > 0.6 < 1",
             fires: &[
-                r#"rivven_broker_volume_used_bytes{namespace="a",name="x",broker="0"} 1000+1"#,
-                r#"rivven_broker_volume_writable_bytes{namespace="a",name="x",broker="0"} 65-1x60 64-1"#,
+                r#"rivven_broker_volume_used_bytes{namespace="a",name="x",broker="0"} 100+1"#,
+                r#"rivven_broker_volume_writable_bytes{namespace="a",name="x",broker="0"} 140-1"#,
             ],
             silent: &[
                 r#"rivven_broker_volume_used_bytes{namespace="a",name="x",broker="0"} 1000+1"#,
@@ -386,7 +390,8 @@ pub const OF_CLUSTERS: &[Alert] = &[
         scope: General,
         by: "namespace, name, reason",
         when: Query {
-            expr: r#"rivven_operator_blocked{kind="RivvenCluster",reason!="OutsideMaintenanceWindow"}"#,
+            // A cluster that is not Ready, and a refused spec, have warnings of their own.
+            expr: r#"rivven_operator_blocked{kind="RivvenCluster",reason!="OutsideMaintenanceWindow"} unless on (kind, namespace, name, reason) rivven_operator_condition{type="SpecAccepted"} unless on (kind, namespace, name) rivven_operator_object_phase{phase=~"Pending|Provisioning|Degraded"}"#,
             fires: &[
                 r#"rivven_operator_blocked{kind="RivvenCluster",namespace="a",name="x",reason="ReplicaOutOfSync"} 1"#,
             ],
@@ -413,7 +418,7 @@ pub const OF_CLUSTERS: &[Alert] = &[
     Alert {
         name: "RivvenRetentionOff",
         severity: Info,
-        scope: Specific(Kind::Cluster),
+        scope: General,
         by: "namespace, name, reason",
         when: Conditions(&[ConditionType::RetentionEnforced]),
         minutes: 60,
@@ -613,7 +618,7 @@ pub const OF_CLUSTERS: &[Alert] = &[
         when: StatusReason(Reason::Paused),
         minutes: 60,
         summary: "Cluster {{ $labels.namespace }}/{{ $labels.name }} has been paused for an hour",
-        description: "No record expires, and nothing is repaired. Set spec.paused to false.",
+        description: "No record expires, and nothing is repaired. An unfinished recovery may have paused it, so do what `kubectl rivven status {{ $labels.name }} --namespace {{ $labels.namespace }}` says.",
         section: "something-is-not-ready",
     },
     Alert {
@@ -655,11 +660,15 @@ pub const OF_OPERATOR: &[Alert] = &[
     Alert {
         name: "RivvenOperatorDown",
         severity: Critical,
-        scope: Unrelated,
+        scope: Successor,
         by: "",
         when: Query {
             expr: "absent(rivven_operator_leader == 1)",
-            fires: &["rivven_operator_leader 0"],
+            // These cases are evaluated only once an hour, so `incidents.rs` checks how long it waits.
+            fires: &[
+                "rivven_operator_leader 0",
+                r#"rivven_broker_ready{namespace="a",name="x",broker="0"} 0"#,
+            ],
             silent: &["rivven_operator_leader 1"],
         },
         minutes: 10,

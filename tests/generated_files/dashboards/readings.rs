@@ -97,4 +97,16 @@ pub const READINGS: &[Reading] = &[
         ],
         lines: &[(r#"broker="0""#, 60.0), (r#"broker="1""#, 30.0 * 86400.0)],
     },
+    Reading {
+        name: "an idle continuous backup shows its delay, and a scheduled one its age",
+        panel: "Time for which records may be unsaved",
+        series: &[
+            r#"rivven_operator_object_cluster{kind="RivvenBackup",name="idle"} 1x60"#,
+            r#"rivven_backup_recoverable_until_seconds{name="idle"} 600x60"#,
+            r#"rivven_backup_behind_seconds{name="idle"} 4x60"#,
+            r#"rivven_operator_object_cluster{kind="RivvenBackup",name="scheduled"} 1x60"#,
+            r#"rivven_backup_recoverable_until_seconds{name="scheduled"} 600x60"#,
+        ],
+        lines: &[(r#"name="idle""#, 4.0), (r#"name="scheduled""#, 3000.0)],
+    },
 ];

@@ -156,9 +156,10 @@ pub const DASHBOARDS: &[Dashboard] = &[
                         query: r#"max by (namespace, name, phase) (rivven_operator_object_phase{kind="RivvenBackup"}) and on (namespace, name) rivven_operator_object_cluster{kind="RivvenBackup",$member}"#,
                     },
                     Panel {
-                        title: "Age of the newest record that is saved",
+                        title: "Time for which records may be unsaved",
                         shows: Lines("s", "{{namespace}}/{{name}}"),
-                        query: r#"time() - max by (namespace, name) (rivven_backup_recoverable_until_seconds) and on (namespace, name) rivven_operator_object_cluster{kind="RivvenBackup",$member}"#,
+                        // The newest saved record of an idle cluster is old, although a continuous backup lacks nothing.
+                        query: r#"(max by (namespace, name) (rivven_backup_behind_seconds) or time() - max by (namespace, name) (rivven_backup_recoverable_until_seconds)) and on (namespace, name) rivven_operator_object_cluster{kind="RivvenBackup",$member}"#,
                     },
                 ],
             },

@@ -96,7 +96,7 @@ fn monitoring() -> Result<Tally> {
     ]);
     let rendered = rendered
         .arg(file)
-        .args(["--kube-version", "1.28.0"])
+        .args(["--kube-version", "1.28.0", "--namespace", "elsewhere"])
         .dir(&root)
         .read()?;
     for kind in [
@@ -108,6 +108,9 @@ fn monitoring() -> Result<Tally> {
         if !rendered.contains(kind) {
             bail!("the values of docs/run/monitoring.md make no {kind}");
         }
+    }
+    if rendered.contains("namespace: rivven-system") {
+        bail!("an alert of the chart lacks the namespace of its release");
     }
     let path = format!("{}:{}", prometheus.display(), std::env::var("PATH")?);
     for command in &commands {

@@ -107,6 +107,9 @@ pub(super) fn install_servers(program: &Program) -> Result<()> {
     if program.is_in("xtask") {
         return tools::for_cluster();
     }
+    if program.is_in("tests/model") {
+        return tools::prometheus().map(drop);
+    }
     if program.is_in("crates/worker") {
         tools::haproxy()?;
         tools::mariadb()?;

@@ -202,9 +202,6 @@ async fn crashes_raise_an_alert_and_top_outlives_them(
     }
     let alert = r#"ALERTS{alertname="RivvenBrokerCrashing",alertstate="firing",name="shop"}"#;
     println!("{}", prometheus.has(alert).await?);
-    prometheus
-        .has(r#"object:rivven_cluster_alerting:max{name="sales"}"#)
-        .await?;
     wait::until("a whole screen after one with a problem", || async {
         let printed = String::from_utf8_lossy(&fs::read(screen.path())?).into_owned();
         Ok(printed

@@ -117,6 +117,13 @@ fn a_job_without_room_tries_the_node_of_the_broker_again_every_five_minutes() {
 }
 
 #[test]
+fn a_clock_that_was_ahead_does_not_delay_the_next_try_of_the_node_of_the_broker() {
+    let mut trial = Trial::default();
+    trial.own_node_full_at = Some(now() + TimeDelta::days(30));
+    assert_eq!(trial.next(now()), Room::OwnNode);
+}
+
+#[test]
 fn a_pod_without_room_is_tried_without_its_proxy_at_once_and_then_after_six_minutes() {
     for minutes in 1..9 {
         for has_tried in [false, true] {

@@ -22,7 +22,7 @@ pub fn fault(alert: &Alert) -> String {
         Trigger::OtherReasons => other_reasons(alert),
         Trigger::Query { expr, .. } => return expand(expr),
     };
-    if alert.scope == Scope::General {
+    if alert.scope == Scope::General && alert.by.contains("kind") {
         unless_unready(&query)
     } else {
         query

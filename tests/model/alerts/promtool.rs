@@ -16,8 +16,7 @@ const FILE: &str = concat!(
 );
 pub static RULES: LazyLock<String> = LazyLock::new(|| std::fs::read_to_string(FILE).unwrap());
 
-/// How many recordings one evaluation takes, each in a namespace of its own. That is much faster than one by one,
-/// but promtool lets a query load only 10,000 samples.
+/// How many recordings one evaluation takes, each in a namespace of its own. That is much faster than one by one.
 const BATCH: usize = 8;
 const LEADER: &str = "rivven_operator_leader";
 
@@ -57,7 +56,8 @@ pub fn label<'a>(series: &'a str, name: &str) -> Option<&'a str> {
 /// Returns the alerts of one recording, in the order in which they have begun.
 pub fn evaluate(recording: &Series<'_>) -> Vec<Fired> {
     let series = recording.iter().map(|(name, values)| input(name, values));
-    let fired = run(&Vec::from_iter(series), recording[LEADER].len()).into_iter();
+    let fired = run(&Vec::from_iter(series), recording[LEADER].len());
+    let fired = fired.expect("too many samples").into_iter();
     fired.map(|(_, alert)| alert).collect()
 }
 
@@ -80,8 +80,13 @@ fn evaluate_together(batch: &[Series<'_>]) -> Vec<Vec<Fired>> {
             }
         }
     }
+    let Some(alerts) = run(&series, leader.len()) else {
+        assert!(batch.len() > 1, "too many samples");
+        let halves = batch.chunks(batch.len().div_ceil(2));
+        return halves.flat_map(evaluate_together).collect();
+    };
     let mut fired = Vec::from_iter(batch.iter().map(|_| Vec::new()));
-    for (namespace, alert) in run(&series, leader.len()) {
+    for (namespace, alert) in alerts {
         fired[namespace.parse::<usize>().unwrap()].push(alert);
     }
     fired
@@ -98,14 +103,14 @@ fn input(series: &str, values: &[Option<&str>]) -> Value {
     json!({ "series": series, "values": Vec::from_iter(values).join(" ") })
 }
 
-/// Returns each alert with its namespace. promtool prints a result only if it differs from the expected one, so
-/// the test expects none.
-fn run(series: &[Value], minutes: usize) -> Vec<(String, Fired)> {
+/// Returns each alert with its namespace, or `None` if a query needs more than the 10,000 samples that promtool allows.
+fn run(series: &[Value], minutes: usize) -> Option<Vec<(String, Fired)>> {
     let firing = r#"timestamp(max without (reason) (ALERTS{alertstate="firing"}) or vector(0))"#;
     let figures = [("min", 60), ("max", 60), ("count", 1)].map(|(figure, unit)| {
         let query = format!("{figure}_over_time({firing}[{minutes}m:1m]) / {unit}");
         format!(r#"label_replace({query}, "figure", "{figure}", "", "")"#)
     });
+    // promtool prints a result only if it differs from the expected one, so this expects none.
     let query = json!({ "expr": figures.join(" or "), "eval_time": format!("{}m", minutes - 1) });
     let test = json!({ "interval": "1m", "input_series": series, "promql_expr_test": [query] });
     let tests = json!({ "rule_files": [FILE], "evaluation_interval": "1m", "tests": [test] });
@@ -116,10 +121,13 @@ fn run(series: &[Value], minutes: usize) -> Vec<(String, Fired)> {
     let output = promtool.args(["test", "rules"]).arg(file.path()).output();
     let output = output.unwrap();
     let printed = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    if printed.contains("too many samples") {
+        return None;
+    }
     let Some((_, samples)) = printed.split_once("got:") else {
         panic!("{printed}");
     };
-    parse(samples.lines().next().unwrap())
+    Some(parse(samples.lines().next().unwrap()))
 }
 
 fn parse(samples: &str) -> Vec<(String, Fired)> {

@@ -46,7 +46,10 @@ pub fn status_holds(
 ) -> Result<(), String> {
     hold!(
         status.phase() != Phase::Ready
-            || matches!(status.reason(), Reason::AsWanted | Reason::Paused)
+            || matches!(
+                status.reason(),
+                Reason::AsWanted | Reason::Paused | Reason::BackupSuspended
+            )
             || is_refused(status)
             || lacks_rules(status),
         "phase Ready with {}",

@@ -192,66 +192,6 @@ spec:
           for: 0m
           labels:
             severity: critical
-        - alert: RivvenDiskUsageHigh
-          annotations:
-            description: Make room before the disk is full. `kubectl rivven topics` shows what
-              fills it.
-            runbook_url: docs/on-call.md#a-disk-is-full
-            summary: The volume of broker {{ $labels.broker }} of cluster {{ $labels.namespace
-              }}/{{ $labels.name }} is more than 85 % full
-          expr: max by (namespace, name, broker) (max_over_time(((max by (namespace, name, broker)
-            (rivven_broker_volume_used_bytes) / (max by (namespace, name, broker) (rivven_broker_volume_used_bytes)
-            + (min by (namespace, name, broker) (rivven_broker_volume_writable_bytes or rivven_broker_volume_capacity_bytes
-            - rivven_broker_volume_used_bytes)))) > 0.85)[2m:15s]))
-          for: 10m
-          labels:
-            severity: warning
-        - alert: RivvenDiskAlmostFull
-          annotations:
-            description: Make room now. A broker with a full disk refuses writes.
-            runbook_url: docs/on-call.md#a-disk-is-full
-            summary: The volume of broker {{ $labels.broker }} of cluster {{ $labels.namespace
-              }}/{{ $labels.name }} is more than 95 % full
-          expr: max by (namespace, name, broker) (max_over_time(((max by (namespace, name, broker)
-            (rivven_broker_volume_used_bytes) / (max by (namespace, name, broker) (rivven_broker_volume_used_bytes)
-            + (min by (namespace, name, broker) (rivven_broker_volume_writable_bytes or rivven_broker_volume_capacity_bytes
-            - rivven_broker_volume_used_bytes)))) > 0.95)[2m:15s]))
-          for: 5m
-          labels:
-            severity: critical
-        - alert: RivvenDiskFillingUp
-          annotations:
-            description: Make room, as the runbook says. `kubectl rivven top` shows which topic
-              grows.
-            runbook_url: docs/on-call.md#a-disk-is-full
-            summary: The volume of broker {{ $labels.broker }} of cluster {{ $labels.namespace
-              }}/{{ $labels.name }} will be full within four hours
-          expr: max by (namespace, name, broker) (max_over_time((predict_linear((min by (namespace,
-            name, broker) (rivven_broker_volume_writable_bytes or rivven_broker_volume_capacity_bytes
-            - rivven_broker_volume_used_bytes))[30m:1m], 4 * 3600) < 0 and (max by (namespace,
-            name, broker) (rivven_broker_volume_used_bytes) / (max by (namespace, name, broker)
-            (rivven_broker_volume_used_bytes) + (min by (namespace, name, broker) (rivven_broker_volume_writable_bytes
-            or rivven_broker_volume_capacity_bytes - rivven_broker_volume_used_bytes)))) > 0.4
-            < 1)[2m:15s]))
-          for: 10m
-          labels:
-            severity: warning
-        - alert: RivvenDiskFullSoon
-          annotations:
-            description: Make room now, or stop the producer. `kubectl rivven top` shows which
-              topic grows.
-            runbook_url: docs/on-call.md#a-disk-is-full
-            summary: The volume of broker {{ $labels.broker }} of cluster {{ $labels.namespace
-              }}/{{ $labels.name }} will be full within 30 minutes
-          expr: max by (namespace, name, broker) (max_over_time((predict_linear((min by (namespace,
-            name, broker) (rivven_broker_volume_writable_bytes or rivven_broker_volume_capacity_bytes
-            - rivven_broker_volume_used_bytes))[10m:1m], 1800) < 0 and (max by (namespace, name,
-            broker) (rivven_broker_volume_used_bytes) / (max by (namespace, name, broker) (rivven_broker_volume_used_bytes)
-            + (min by (namespace, name, broker) (rivven_broker_volume_writable_bytes or rivven_broker_volume_capacity_bytes
-            - rivven_broker_volume_used_bytes)))) > 0.6 < 1)[2m:15s]))
-          for: 5m
-          labels:
-            severity: critical
         - alert: RivvenHighLag
           annotations:
             description: Check that its consumers are running. If they are, add more, up to
@@ -282,29 +222,6 @@ spec:
           for: 0m
           labels:
             severity: warning
-        - alert: RivvenBackupFailed
-          annotations:
-            description: The newest records are not saved. Its status says why.
-            runbook_url: docs/on-call.md#a-backup-is-missing
-            summary: 'Backup {{ $labels.namespace }}/{{ $labels.name }} has failed or cannot
-              start: {{ $labels.reason }}'
-          expr: max by (namespace, name, reason) (max_over_time(((rivven_operator_condition{kind="RivvenBackup",type="Ready",reason!~"BackupBehind|ClusterStopped|BackupRunning|BackupOverdue|RecordsMissing|RecordsGone"})
-            and on (kind, namespace, name) count_over_time(max_over_time((max by (kind, namespace,
-            name) (rivven_operator_condition{kind="RivvenBackup",type="Ready",reason!~"BackupBehind|ClusterStopped|BackupRunning|BackupOverdue|RecordsMissing|RecordsGone"}))[5m:15s])[15m:1m])
-            >= 15)[5m:15s]))
-          for: 0m
-          labels:
-            severity: warning
-        - alert: RivvenBackupMissing
-          annotations:
-            description: The newest records are not saved. Its status says whether a run hangs
-              or none has started.
-            runbook_url: docs/on-call.md#a-backup-is-missing
-            summary: Backup {{ $labels.namespace }}/{{ $labels.name }} is overdue
-          expr: max by (namespace, name) (max_over_time((rivven_operator_condition{kind="RivvenBackup",reason=~"BackupOverdue"})[2m:15s]))
-          for: 5m
-          labels:
-            severity: warning
         - alert: RivvenBackupGaps
           annotations:
             description: All other records are saved. Check whether the broker crashed or lost
@@ -327,17 +244,6 @@ spec:
           for: 0m
           labels:
             severity: critical
-        - alert: RivvenBackupBehind
-          annotations:
-            description: A disk failure would lose the unsaved records. The status of the backup
-              has the cause.
-            runbook_url: docs/on-call.md#a-backup-is-missing
-            summary: Continuous backup {{ $labels.namespace }}/{{ $labels.name }} is more than
-              two minutes behind
-          expr: max by (namespace, name) (max_over_time((rivven_backup_behind_seconds > 120)[2m:15s]))
-          for: 4m
-          labels:
-            severity: warning
         - alert: RivvenRecordsLost
           annotations:
             description: The condition RecordsLost names what may be missing. No record expires
@@ -362,20 +268,6 @@ spec:
           for: 0m
           labels:
             severity: warning
-        - alert: RivvenRetentionOff
-          annotations:
-            description: Its volumes will fill up. The condition RetentionEnforced says what
-              to do.
-            runbook_url: docs/on-call.md#a-disk-is-full
-            summary: 'Retention frees no disk space in cluster {{ $labels.namespace }}/{{ $labels.name
-              }}: {{ $labels.reason }}'
-          expr: max by (namespace, name, reason) (max_over_time(((rivven_operator_condition{type=~"RetentionEnforced"})
-            and on (kind, namespace, name) count_over_time(max_over_time((max by (kind, namespace,
-            name) (rivven_operator_condition{type=~"RetentionEnforced"}))[5m:15s])[60m:1m])
-            >= 60)[5m:15s]))
-          for: 0m
-          labels:
-            severity: info
         - alert: RivvenSinkBehind
           annotations:
             description: Fix or start the sink, or raise the retention. The condition SinksKeepUp
@@ -432,17 +324,6 @@ spec:
           for: 0m
           labels:
             severity: warning
-        - alert: RivvenConnectorFailing
-          annotations:
-            description: Its records do not flow. The status names the connector, and quotes
-              its error.
-            runbook_url: docs/on-call.md#a-connector-fails
-            summary: A connector of RivvenConnect {{ $labels.namespace }}/{{ $labels.name }}
-              fails
-          expr: max by (namespace, name) (max_over_time((rivven_operator_condition{kind="RivvenConnect",reason=~"ChangesMissing|ConnectorFailing"})[2m:15s]))
-          for: 10m
-          labels:
-            severity: warning
         - alert: RivvenWorkerCrashing
           annotations:
             description: Read its previous log, and check whether it was out of memory.
@@ -463,17 +344,6 @@ spec:
               reports a warning
           expr: max by (namespace, name) (max_over_time((rivven_operator_condition{type=~"ConnectorsHealthy"})[2m:15s]))
           for: 5m
-          labels:
-            severity: warning
-        - alert: RivvenRetentionWaits
-          annotations:
-            description: The volume fills until the backup works again. The condition ExpiredRecordsSaved
-              names it.
-            runbook_url: docs/on-call.md#a-backup-is-missing
-            summary: Retention in cluster {{ $labels.namespace }}/{{ $labels.name }} waits for
-              a continuous backup
-          expr: max by (namespace, name) (max_over_time((rivven_operator_condition{kind="RivvenCluster",reason=~"WaitingForBackup"})[5m:15s]))
-          for: 15m
           labels:
             severity: warning
         - alert: RivvenUnsavedRecordsDeleted
@@ -547,7 +417,9 @@ spec:
             severity: info
         - alert: RivvenPaused
           annotations:
-            description: No record expires, and nothing is repaired. Set spec.paused to false.
+            description: No record expires, and nothing is repaired. An unfinished recovery
+              may have paused it, so do what `kubectl rivven status {{ $labels.name }} --namespace
+              {{ $labels.namespace }}` says.
             runbook_url: docs/on-call.md#something-is-not-ready
             summary: Cluster {{ $labels.namespace }}/{{ $labels.name }} has been paused for
               an hour
@@ -568,16 +440,242 @@ spec:
           for: 0m
           labels:
             severity: critical
+        - alert: RivvenDiskAlmostFull
+          annotations:
+            description: Make room now. A broker with a full disk refuses writes.
+            runbook_url: docs/on-call.md#a-disk-is-full
+            summary: The volume of broker {{ $labels.broker }} of cluster {{ $labels.namespace
+              }}/{{ $labels.name }} is more than 95 % full
+          expr: max by (namespace, name, broker) (max_over_time((((max by (namespace, name,
+            broker) (rivven_broker_volume_used_bytes) / (max by (namespace, name, broker) (rivven_broker_volume_used_bytes)
+            + (min by (namespace, name, broker) (rivven_broker_volume_writable_bytes or rivven_broker_volume_capacity_bytes
+            - rivven_broker_volume_used_bytes)))) > 0.95) and on (namespace, name, broker) count_over_time(max_over_time((max
+            by (namespace, name, broker) ((max by (namespace, name, broker) (rivven_broker_volume_used_bytes)
+            / (max by (namespace, name, broker) (rivven_broker_volume_used_bytes) + (min by
+            (namespace, name, broker) (rivven_broker_volume_writable_bytes or rivven_broker_volume_capacity_bytes
+            - rivven_broker_volume_used_bytes)))) > 0.95))[2m:15s])[5m:1m]) >= 5)[2m:15s]) unless
+            on (namespace, name) ALERTS{alertstate="firing",alertname=~"RivvenWritesRefused"})
+          for: 0m
+          labels:
+            severity: critical
+        - alert: RivvenDiskFullSoon
+          annotations:
+            description: Make room now, or stop the producer. `kubectl rivven top` shows which
+              topic grows.
+            runbook_url: docs/on-call.md#a-disk-is-full
+            summary: The volume of broker {{ $labels.broker }} of cluster {{ $labels.namespace
+              }}/{{ $labels.name }} will be full within 30 minutes
+          expr: max by (namespace, name, broker) (max_over_time(((predict_linear((min by (namespace,
+            name, broker) (rivven_broker_volume_writable_bytes or rivven_broker_volume_capacity_bytes
+            - rivven_broker_volume_used_bytes))[10m:1m], 1800) < 0 and (max by (namespace, name,
+            broker) (rivven_broker_volume_used_bytes) / (max by (namespace, name, broker) (rivven_broker_volume_used_bytes)
+            + (min by (namespace, name, broker) (rivven_broker_volume_writable_bytes or rivven_broker_volume_capacity_bytes
+            - rivven_broker_volume_used_bytes)))) > 0.6 < 1) and on (namespace, name, broker)
+            count_over_time(max_over_time((max by (namespace, name, broker) (predict_linear((min
+            by (namespace, name, broker) (rivven_broker_volume_writable_bytes or rivven_broker_volume_capacity_bytes
+            - rivven_broker_volume_used_bytes))[10m:1m], 1800) < 0 and (max by (namespace, name,
+            broker) (rivven_broker_volume_used_bytes) / (max by (namespace, name, broker) (rivven_broker_volume_used_bytes)
+            + (min by (namespace, name, broker) (rivven_broker_volume_writable_bytes or rivven_broker_volume_capacity_bytes
+            - rivven_broker_volume_used_bytes)))) > 0.6 < 1))[2m:15s])[5m:1m]) >= 5)[2m:15s])
+            unless on (namespace, name) ALERTS{alertstate="firing",alertname=~"RivvenWritesRefused"}
+            unless on (namespace, name, broker) ALERTS{alertstate="firing",alertname=~"RivvenDiskAlmostFull"})
+          for: 0m
+          labels:
+            severity: critical
+        - alert: RivvenDiskFillingUp
+          annotations:
+            description: Make room, as the runbook says. `kubectl rivven top` shows which topic
+              grows.
+            runbook_url: docs/on-call.md#a-disk-is-full
+            summary: The volume of broker {{ $labels.broker }} of cluster {{ $labels.namespace
+              }}/{{ $labels.name }} will be full within four hours
+          expr: max by (namespace, name, broker) (max_over_time(((predict_linear((min by (namespace,
+            name, broker) (rivven_broker_volume_writable_bytes or rivven_broker_volume_capacity_bytes
+            - rivven_broker_volume_used_bytes))[30m:1m], 4 * 3600) < 0 and (max by (namespace,
+            name, broker) (rivven_broker_volume_used_bytes) / (max by (namespace, name, broker)
+            (rivven_broker_volume_used_bytes) + (min by (namespace, name, broker) (rivven_broker_volume_writable_bytes
+            or rivven_broker_volume_capacity_bytes - rivven_broker_volume_used_bytes)))) > 0.4
+            < 1) and on (namespace, name, broker) count_over_time(max_over_time((max by (namespace,
+            name, broker) (predict_linear((min by (namespace, name, broker) (rivven_broker_volume_writable_bytes
+            or rivven_broker_volume_capacity_bytes - rivven_broker_volume_used_bytes))[30m:1m],
+            4 * 3600) < 0 and (max by (namespace, name, broker) (rivven_broker_volume_used_bytes)
+            / (max by (namespace, name, broker) (rivven_broker_volume_used_bytes) + (min by
+            (namespace, name, broker) (rivven_broker_volume_writable_bytes or rivven_broker_volume_capacity_bytes
+            - rivven_broker_volume_used_bytes)))) > 0.4 < 1))[2m:15s])[10m:1m]) >= 10)[2m:15s])
+            unless on (namespace, name) ALERTS{alertstate="firing",alertname=~"RivvenWritesRefused"}
+            unless on (namespace, name, broker) ALERTS{alertstate="firing",alertname=~"RivvenDiskAlmostFull|RivvenDiskFullSoon"})
+          for: 0m
+          labels:
+            severity: warning
+        - alert: RivvenDiskUsageHigh
+          annotations:
+            description: Make room before the disk is full. `kubectl rivven topics` shows what
+              fills it.
+            runbook_url: docs/on-call.md#a-disk-is-full
+            summary: The volume of broker {{ $labels.broker }} of cluster {{ $labels.namespace
+              }}/{{ $labels.name }} is more than 85 % full
+          expr: max by (namespace, name, broker) (max_over_time((((max by (namespace, name,
+            broker) (rivven_broker_volume_used_bytes) / (max by (namespace, name, broker) (rivven_broker_volume_used_bytes)
+            + (min by (namespace, name, broker) (rivven_broker_volume_writable_bytes or rivven_broker_volume_capacity_bytes
+            - rivven_broker_volume_used_bytes)))) > 0.85) and on (namespace, name, broker) count_over_time(max_over_time((max
+            by (namespace, name, broker) ((max by (namespace, name, broker) (rivven_broker_volume_used_bytes)
+            / (max by (namespace, name, broker) (rivven_broker_volume_used_bytes) + (min by
+            (namespace, name, broker) (rivven_broker_volume_writable_bytes or rivven_broker_volume_capacity_bytes
+            - rivven_broker_volume_used_bytes)))) > 0.85))[2m:15s])[10m:1m]) >= 10)[2m:15s])
+            unless on (namespace, name) ALERTS{alertstate="firing",alertname=~"RivvenWritesRefused"}
+            unless on (namespace, name, broker) ALERTS{alertstate="firing",alertname=~"RivvenDiskAlmostFull|RivvenDiskFillingUp|RivvenDiskFullSoon"})
+          for: 0m
+          labels:
+            severity: warning
+        - expr: max by (kind, namespace, name) (max_over_time(rivven_operator_object_cluster[5m])
+            and on (cluster_namespace, cluster_name) (max_over_time(rivven_operator_object_cluster{kind="RivvenCluster"}[5m])
+            and on (namespace, name) (ALERTS{alertname=~"RivvenNodeDown|RivvenPartitionOffline|RivvenRecordsAtRisk",kind=~"|RivvenCluster"})))
+          labels:
+            cause: BrokerDown
+          record: object:rivven_cluster_alerting:max
+        - expr: max by (kind, namespace, name) (max_over_time(rivven_operator_object_cluster[5m])
+            and on (cluster_namespace, cluster_name) (max_over_time(rivven_operator_object_cluster{kind="RivvenCluster"}[5m])
+            and on (namespace, name) (ALERTS{alertname=~"RivvenWritesRefused",kind=~"|RivvenCluster"})))
+          labels:
+            cause: WritesRefused
+          record: object:rivven_cluster_alerting:max
+        - expr: max by (kind, namespace, name) (max_over_time(rivven_operator_object_cluster[5m])
+            and on (cluster_namespace, cluster_name) (max_over_time(rivven_operator_object_cluster{kind="RivvenCluster"}[5m])
+            and on (namespace, name) (ALERTS{alertname=~"RivvenPaused|RivvenRecordsGone|RivvenVolumeClaimDeleted",kind=~"|RivvenCluster"})))
+          labels:
+            cause: ClusterWaits
+          record: object:rivven_cluster_alerting:max
         - expr: max by (kind, namespace, name) (max_over_time(rivven_operator_object_cluster[5m])
             and on (cluster_namespace, cluster_name) (max_over_time(rivven_operator_object_cluster{kind="RivvenBackup"}[5m])
-            and on (namespace, name) ALERTS{alertstate="firing",alertname=~"RivvenBackupBehind|RivvenBackupFailed|RivvenBackupGaps|RivvenBackupMissing|RivvenRecordsNotSaved"}
-            or max_over_time(rivven_operator_object_cluster{kind="RivvenCluster"}[5m]) and on
-            (namespace, name) ALERTS{alertstate="firing",alertname=~"RivvenBrokerCrashing|RivvenBrokerNearLimit|RivvenBrokerUnprotected|RivvenCertificateInvalid|RivvenConsumerStalled|RivvenDiskAlmostFull|RivvenDiskFillingUp|RivvenDiskFullSoon|RivvenDiskUsageHigh|RivvenHighLag|RivvenNodeDown|RivvenPartitionOffline|RivvenPartitionUnderReplicated|RivvenPaused|RivvenRecordsGone|RivvenRecordsLost|RivvenRetentionWaits|RivvenUnsavedRecordsDeleted|RivvenVolumeClaimDeleted|RivvenVolumeDamaged|RivvenWalNotTrimmed|RivvenWritesRefused"}
-            or max_over_time(rivven_operator_object_cluster{kind="RivvenConnect"}[5m]) and on
-            (namespace, name) ALERTS{alertstate="firing",alertname=~"RivvenConnectorFailing|RivvenConnectorWarning|RivvenSinkBehind|RivvenSinkLostRecords|RivvenSinksShareGroup|RivvenTablesStale|RivvenWorkerCrashing"}
-            or max_over_time(rivven_operator_object_cluster[5m]) and on (kind, namespace, name)
-            ALERTS{alertstate="firing",alertname=~"RivvenRecordsAtRisk"}))
+            and on (namespace, name) (ALERTS{alertname=~"RivvenBackupBehind|RivvenBackupFailed|RivvenBackupGaps|RivvenBackupMissing|RivvenRecordsNotSaved",kind=~"|RivvenBackup"}
+            or ALERTS{alertname="RivvenNeedsAttention",reason="BackupSuspended"})))
+          labels:
+            cause: BackupFault
           record: object:rivven_cluster_alerting:max
+        - alert: RivvenBackupFailed
+          annotations:
+            description: The newest records are not saved. Its status says why.
+            runbook_url: docs/on-call.md#a-backup-is-missing
+            summary: 'Backup {{ $labels.namespace }}/{{ $labels.name }} has failed or cannot
+              start: {{ $labels.reason }}'
+          expr: max by (namespace, name, reason) (max_over_time(((rivven_operator_condition{kind="RivvenBackup",type="Ready",reason!~"BackupBehind|ClusterStopped|BackupRunning|BackupOverdue|RecordsMissing|RecordsGone"})
+            and on (kind, namespace, name) count_over_time(max_over_time((max by (kind, namespace,
+            name) (rivven_operator_condition{kind="RivvenBackup",type="Ready",reason!~"BackupBehind|ClusterStopped|BackupRunning|BackupOverdue|RecordsMissing|RecordsGone"}))[5m:15s])[15m:1m])
+            >= 15)[5m:15s]) unless on (namespace, name) (max_over_time(object:rivven_cluster_alerting:max{kind="RivvenBackup",cause=~"BrokerDown"}[7m])
+            unless on (namespace, name) ALERTS{alertname="RivvenBackupFailed"}))
+          for: 0m
+          labels:
+            severity: warning
+        - alert: RivvenBackupMissing
+          annotations:
+            description: The newest records are not saved. Its status says whether a run hangs
+              or none has started.
+            runbook_url: docs/on-call.md#a-backup-is-missing
+            summary: Backup {{ $labels.namespace }}/{{ $labels.name }} is overdue
+          expr: max by (namespace, name) (max_over_time((rivven_operator_condition{kind="RivvenBackup",reason=~"BackupOverdue"})[2m:15s])
+            unless on (namespace, name) (object:rivven_cluster_alerting:max{kind="RivvenBackup",cause=~"BrokerDown"}
+            unless on (namespace, name) ALERTS{alertname="RivvenBackupMissing"}))
+          for: 5m
+          labels:
+            severity: warning
+        - alert: RivvenBackupBehind
+          annotations:
+            description: A disk failure would lose the unsaved records. The status of the backup
+              has the cause.
+            runbook_url: docs/on-call.md#a-backup-is-missing
+            summary: Continuous backup {{ $labels.namespace }}/{{ $labels.name }} is more than
+              two minutes behind
+          expr: max by (namespace, name) (max_over_time((rivven_backup_behind_seconds > 120)[2m:15s])
+            unless on (namespace, name) (object:rivven_cluster_alerting:max{kind="RivvenBackup",cause=~"BrokerDown"}
+            unless on (namespace, name) ALERTS{alertname="RivvenBackupBehind"}))
+          for: 4m
+          labels:
+            severity: warning
+        - alert: RivvenConnectorFailing
+          annotations:
+            description: Its records do not flow. The status names the connector, and quotes
+              its error.
+            runbook_url: docs/on-call.md#a-connector-fails
+            summary: A connector of RivvenConnect {{ $labels.namespace }}/{{ $labels.name }}
+              fails
+          expr: max by (namespace, name) (max_over_time((rivven_operator_condition{kind="RivvenConnect",reason=~"ChangesMissing|ConnectorFailing"})[2m:15s])
+            unless on (namespace, name) (object:rivven_cluster_alerting:max{kind="RivvenConnect",cause=~"BrokerDown|WritesRefused"}
+            unless on (namespace, name) ALERTS{alertname="RivvenConnectorFailing"}))
+          for: 10m
+          labels:
+            severity: warning
+        - alert: RivvenRetentionWaits
+          annotations:
+            description: The volume fills until the backup works again. The condition ExpiredRecordsSaved
+              names it.
+            runbook_url: docs/on-call.md#a-backup-is-missing
+            summary: Retention in cluster {{ $labels.namespace }}/{{ $labels.name }} waits for
+              a continuous backup
+          expr: max by (namespace, name) (max_over_time((rivven_operator_condition{kind="RivvenCluster",reason=~"WaitingForBackup"})[5m:15s])
+            unless on (namespace, name) (object:rivven_cluster_alerting:max{kind="RivvenCluster",cause=~"BrokerDown"}
+            unless on (namespace, name) ALERTS{alertname="RivvenRetentionWaits"}))
+          for: 15m
+          labels:
+            severity: warning
+        - expr: max by (kind, namespace, name, type, reason) ({__name__=~"rivven_operator_(blocked|condition|reason)"}
+            and on (kind, namespace, name, reason) ({__name__=~"rivven_operator_(blocked|condition|reason)",reason=~"AccessNotApplied|AclsNotWritten|BrokerUnreachable|ClusterNotReady|ConnectorFailing|ExpiryFailed|RebuildIncomplete|RetentionWaits|VolumeFiguresMissing|WaitingForProxy"}
+            and on (kind, namespace, name) object:rivven_cluster_alerting:max{cause="BrokerDown"}
+            or {__name__=~"rivven_operator_(blocked|condition|reason)",reason=~"AclsNotWritten|BrokerRefused|ClusterNotReady|ConnectorFailing|RetentionWaits|WaitingForProxy"}
+            and on (kind, namespace, name) object:rivven_cluster_alerting:max{cause="WritesRefused"}
+            or {__name__=~"rivven_operator_(blocked|condition|reason)",reason=~"AclsNotWritten|ClusterNotReady|Paused|RetentionWaits|WaitingForProxy"}
+            and on (kind, namespace, name) object:rivven_cluster_alerting:max{cause="ClusterWaits"}
+            or {__name__=~"rivven_operator_(blocked|condition|reason)",reason=~"RebuildIncomplete"}
+            and on (kind, namespace, name) object:rivven_cluster_alerting:max{cause="BackupFault"}
+            or {__name__=~"rivven_operator_(blocked|condition|reason)",kind="RivvenCluster",type="Ready"}
+            and on (namespace, name) ALERTS{alertstate="firing",alertname=~"RivvenNodeDown|RivvenPartitionOffline"}
+            or {__name__=~"rivven_operator_(blocked|condition|reason)",kind="RivvenCluster",reason=~"ReplicaOutOfSync"}
+            and on (namespace, name) ALERTS{alertstate="firing",alertname=~"RivvenPartitionUnderReplicated"}
+            or {__name__=~"rivven_operator_(blocked|condition|reason)",kind="RivvenCluster",reason=~"BrokerExited|BrokerNotReady|CrashLoop|OutOfMemory"}
+            and on (namespace, name) ALERTS{alertstate="firing",alertname=~"RivvenBrokerCrashing"}
+            or {__name__=~"rivven_operator_(blocked|condition|reason)",kind="RivvenConnect",reason=~"CrashLoop|OutOfMemory|WorkerExited|WorkerNotReady"}
+            and on (namespace, name) ALERTS{alertstate="firing",alertname=~"RivvenWorkerCrashing"}
+            or {__name__=~"rivven_operator_(blocked|condition|reason)",kind="RivvenCluster",reason=~"VolumesAtMaximum|VolumesFilling"}
+            and on (namespace, name) ALERTS{alertstate="firing",alertname=~"RivvenDiskAlmostFull|RivvenDiskFillingUp|RivvenDiskFullSoon|RivvenDiskUsageHigh|RivvenWritesRefused"}
+            or {__name__=~"rivven_operator_(blocked|condition|reason)",kind="RivvenCluster",reason=~"RestoredRecordsKept|RetentionWaits"}
+            and on (namespace, name) ALERTS{alertstate="firing",alertname=~"RivvenRecordsLost"}
+            or (rivven_operator_condition{kind="RivvenCluster",reason=~"MembershipLost|RecordsGone"})
+            and on (namespace, name) ALERTS{alertstate="firing",alertname=~"RivvenRecordsGone"}
+            or (rivven_operator_condition{kind="RivvenCluster",reason=~"VolumeClaimDeleted"})
+            and on (namespace, name) ALERTS{alertstate="firing",alertname=~"RivvenVolumeClaimDeleted"}
+            or (rivven_operator_condition{kind="RivvenCluster",reason=~"DiskFull|WriteFailed|WritesRefused"})
+            and on (namespace, name) ALERTS{alertstate="firing",alertname=~"RivvenWritesRefused"}
+            or (rivven_operator_condition{kind="RivvenBackup",reason=~"BackupOverdue"}) and
+            on (namespace, name) ALERTS{alertstate="firing",alertname=~"RivvenBackupMissing"}
+            or (rivven_operator_condition{kind="RivvenBackup",reason=~"RecordsGone|RecordsMissing"})
+            and on (namespace, name) ALERTS{alertstate="firing",alertname=~"RivvenBackupGaps"}
+            or (rivven_operator_condition{type=~"ArchiveComplete"}) and on (namespace, name)
+            ALERTS{alertstate="firing",alertname=~"RivvenRecordsNotSaved"} or (rivven_operator_condition{type=~"RecordsLost"})
+            and on (namespace, name) ALERTS{alertstate="firing",alertname=~"RivvenRecordsLost"}
+            or (rivven_operator_condition{type=~"CertificateValid"}) and on (namespace, name)
+            ALERTS{alertstate="firing",alertname=~"RivvenCertificateInvalid"} or (rivven_operator_condition{type=~"SinksKeepUp"})
+            and on (namespace, name) ALERTS{alertstate="firing",alertname=~"RivvenSinkBehind"}
+            or (rivven_operator_condition{type=~"RecordsDelivered"}) and on (namespace, name)
+            ALERTS{alertstate="firing",alertname=~"RivvenSinkLostRecords"} or (rivven_operator_condition{type=~"ConsumerGroupsDistinct"})
+            and on (namespace, name) ALERTS{alertstate="firing",alertname=~"RivvenSinksShareGroup"}
+            or (rivven_operator_condition{type=~"TablesInSync"}) and on (namespace, name) ALERTS{alertstate="firing",alertname=~"RivvenTablesStale"}
+            or (rivven_operator_condition{kind="RivvenConnect",reason=~"ChangesMissing|ConnectorFailing"})
+            and on (namespace, name) ALERTS{alertstate="firing",alertname=~"RivvenConnectorFailing"}
+            or (rivven_operator_condition{type=~"ConnectorsHealthy"}) and on (namespace, name)
+            ALERTS{alertstate="firing",alertname=~"RivvenConnectorWarning"} or (rivven_operator_condition{kind="RivvenCluster",reason=~"WaitingForBackup"})
+            and on (namespace, name) ALERTS{alertstate="firing",alertname=~"RivvenRetentionWaits"}
+            or (rivven_operator_condition{kind="RivvenCluster",reason=~"UnsavedRecordsDeleted"})
+            and on (namespace, name) ALERTS{alertstate="firing",alertname=~"RivvenUnsavedRecordsDeleted"}
+            or (rivven_operator_condition{type=~"WalTrimmed"}) and on (namespace, name) ALERTS{alertstate="firing",alertname=~"RivvenWalNotTrimmed"}
+            or (rivven_operator_condition{type=~"VolumeIntact"}) and on (namespace, name) ALERTS{alertstate="firing",alertname=~"RivvenVolumeDamaged"}
+            or (rivven_operator_condition{kind="RivvenCluster",reason=~"ClientsUnprotected|VolumeUnchecked"})
+            and on (namespace, name) ALERTS{alertstate="firing",alertname=~"RivvenBrokerUnprotected"}
+            or (rivven_operator_condition{type=~"FilesAvailable|TransactionsAvailable"}) and
+            on (namespace, name) ALERTS{alertstate="firing",alertname=~"RivvenBrokerNearLimit"}
+            or (rivven_operator_reason{kind="RivvenCluster",reason="Paused"}) and on (namespace,
+            name) ALERTS{alertstate="firing",alertname=~"RivvenPaused"} or (rivven_operator_reason{severity="critical",reason!~"DiskFull|MembershipLost|RecordsGone|RecordsMissing|UnsavedRecordsDeleted|VolumeClaimDeleted|WriteFailed|WritesRefused"}
+            unless on (kind, namespace, name, reason) rivven_operator_condition{type=~"ArchiveComplete|RecordsDelivered|VolumeIntact"})
+            and on (namespace, name) ALERTS{alertstate="firing",alertname=~"RivvenRecordsAtRisk"}))
+          record: reason:rivven_explained:max
         - alert: RivvenDiskUsageUnknown
           annotations:
             description: A disk may fill without an alert. The condition VolumesFilling of the
@@ -588,7 +686,7 @@ spec:
           expr: max by (namespace, name, reason) (max_over_time(((rivven_operator_condition{kind="RivvenCluster",reason=~"VolumeFiguresMissing"})
             and on (kind, namespace, name) count_over_time(max_over_time((max by (kind, namespace,
             name) (rivven_operator_condition{kind="RivvenCluster",reason=~"VolumeFiguresMissing"}))[5m:15s])[30m:1m])
-            >= 30)[5m:15s]) unless on (kind, namespace, name) max_over_time(object:rivven_cluster_alerting:max[5m]))
+            >= 30)[5m:15s]) unless on (kind, namespace, name, reason) max_over_time(reason:rivven_explained:max[7m]))
           for: 0m
           labels:
             severity: warning
@@ -603,7 +701,7 @@ spec:
             and on (kind, namespace, name) count_over_time(max_over_time((max by (kind, namespace,
             name) (rivven_operator_object_phase{kind!~"RivvenTopic|RivvenBackup|RivvenRestore",phase=~"Pending|Provisioning|Degraded"}
             unless on (kind, namespace, name) rivven_operator_condition{type="Ready",reason=~"Stopped|ClusterStopped"}))[5m:15s])[15m:1m])
-            >= 15)[5m:15s]) unless on (kind, namespace, name) max_over_time(object:rivven_cluster_alerting:max[5m]))
+            >= 15)[5m:15s]) unless on (kind, namespace, name) max_over_time(reason:rivven_explained:max{type="Ready"}[7m]))
           for: 0m
           labels:
             severity: warning
@@ -618,7 +716,7 @@ spec:
             and on (kind, namespace, name) count_over_time(max_over_time((max by (kind, namespace,
             name) (rivven_operator_object_phase{kind="RivvenTopic",phase=~"Pending|Provisioning|Degraded"}
             unless on (kind, namespace, name) rivven_operator_condition{type="Ready",reason=~"Stopped|ClusterStopped"}))[5m:15s])[15m:1m])
-            >= 15)[5m:15s]) unless on (kind, namespace, name) max_over_time(object:rivven_cluster_alerting:max[5m])))
+            >= 15)[5m:15s]) unless on (kind, namespace, name) max_over_time(reason:rivven_explained:max{type="Ready"}[7m])))
           for: 0m
           labels:
             severity: warning
@@ -629,10 +727,16 @@ spec:
             runbook_url: docs/on-call.md#a-rollout-has-stopped
             summary: 'A change of {{ $labels.kind }} {{ $labels.namespace }}/{{ $labels.name
               }} is refused: {{ $labels.reason }}'
-          expr: max by (kind, namespace, name, reason) (max_over_time(((rivven_operator_condition{type=~"SpecAccepted"})
+          expr: max by (kind, namespace, name, reason) (max_over_time(((rivven_operator_condition{type=~"SpecAccepted"}
+            unless on (kind, namespace, name) rivven_operator_object_phase{kind!="RivvenRestore",phase=~"Pending|Provisioning"}
+            unless on (kind, namespace, name, reason) (rivven_operator_condition{type="Ready"}
+            and on (kind, namespace, name) rivven_operator_object_phase{kind!="RivvenRestore",phase=~"Degraded"}))
             and on (kind, namespace, name) count_over_time(max_over_time((max by (kind, namespace,
-            name) (rivven_operator_condition{type=~"SpecAccepted"}))[5m:15s])[15m:1m]) >= 15)[5m:15s])
-            unless on (kind, namespace, name) max_over_time(object:rivven_cluster_alerting:max[5m]))
+            name) (rivven_operator_condition{type=~"SpecAccepted"} unless on (kind, namespace,
+            name) rivven_operator_object_phase{kind!="RivvenRestore",phase=~"Pending|Provisioning"}
+            unless on (kind, namespace, name, reason) (rivven_operator_condition{type="Ready"}
+            and on (kind, namespace, name) rivven_operator_object_phase{kind!="RivvenRestore",phase=~"Degraded"})))[5m:15s])[15m:1m])
+            >= 15)[5m:15s]) unless on (kind, namespace, name, reason) max_over_time(reason:rivven_explained:max[7m]))
           for: 0m
           labels:
             severity: warning
@@ -642,13 +746,32 @@ spec:
             runbook_url: docs/on-call.md#a-rollout-has-stopped
             summary: 'A change of cluster {{ $labels.namespace }}/{{ $labels.name }} has waited
               for an hour: {{ $labels.reason }}'
-          expr: max by (namespace, name, reason) (max_over_time(((rivven_operator_blocked{kind="RivvenCluster",reason!="OutsideMaintenanceWindow"})
+          expr: max by (namespace, name, reason) (max_over_time(((rivven_operator_blocked{kind="RivvenCluster",reason!="OutsideMaintenanceWindow"}
+            unless on (kind, namespace, name, reason) rivven_operator_condition{type="SpecAccepted"}
+            unless on (kind, namespace, name) rivven_operator_object_phase{phase=~"Pending|Provisioning|Degraded"})
             and on (kind, namespace, name) count_over_time(max_over_time((max by (kind, namespace,
-            name) (rivven_operator_blocked{kind="RivvenCluster",reason!="OutsideMaintenanceWindow"}))[5m:15s])[60m:1m])
-            >= 60)[5m:15s]) unless on (kind, namespace, name) max_over_time(object:rivven_cluster_alerting:max[5m]))
+            name) (rivven_operator_blocked{kind="RivvenCluster",reason!="OutsideMaintenanceWindow"}
+            unless on (kind, namespace, name, reason) rivven_operator_condition{type="SpecAccepted"}
+            unless on (kind, namespace, name) rivven_operator_object_phase{phase=~"Pending|Provisioning|Degraded"}))[5m:15s])[60m:1m])
+            >= 60)[5m:15s]) unless on (kind, namespace, name, reason) max_over_time(reason:rivven_explained:max[7m]))
           for: 0m
           labels:
             severity: warning
+        - alert: RivvenRetentionOff
+          annotations:
+            description: Its volumes will fill up. The condition RetentionEnforced says what
+              to do.
+            runbook_url: docs/on-call.md#a-disk-is-full
+            summary: 'Retention frees no disk space in cluster {{ $labels.namespace }}/{{ $labels.name
+              }}: {{ $labels.reason }}'
+          expr: max by (namespace, name, reason) (max_over_time(((rivven_operator_condition{type=~"RetentionEnforced"})
+            and on (kind, namespace, name) count_over_time(max_over_time((max by (kind, namespace,
+            name) (rivven_operator_condition{type=~"RetentionEnforced"}))[5m:15s])[60m:1m])
+            >= 60)[5m:15s]) unless on (kind, namespace, name, reason) max_over_time(reason:rivven_explained:max[7m])
+            unless on (kind, namespace, name, reason) ALERTS{alertstate="firing",alertname=~"RivvenNeedsAttention"})
+          for: 0m
+          labels:
+            severity: info
         - alert: RivvenNeedsAttention
           annotations:
             description: Run `kubectl rivven status --namespace {{ $labels.namespace }}` for
@@ -658,12 +781,16 @@ spec:
               {{ $labels.reason }}'
           expr: max by (kind, namespace, name, reason) (label_replace(label_join(max_over_time(((rivven_operator_reason{severity="warning",reason!~"BackupOverdue|ChangesMissing|ClientsUnprotected|ConnectorFailing|DiskFull|MembershipLost|Paused|RecordsGone|RecordsMissing|UnsavedRecordsDeleted|VolumeClaimDeleted|VolumeFiguresMissing|VolumeUnchecked|WaitingForBackup|WriteFailed|WritesRefused"}
             unless on (kind, namespace, name, reason) rivven_operator_condition{type=~"ArchiveComplete|CertificateValid|ConnectorsHealthy|ConsumerGroupsDistinct|FilesAvailable|RecordsDelivered|RecordsLost|SinksKeepUp|SpecAccepted|TablesInSync|TransactionsAvailable|VolumeIntact|WalTrimmed"}
-            unless on (kind, namespace, name) rivven_operator_object_phase{kind!="RivvenRestore",phase=~"Pending|Provisioning|Degraded"})
+            unless on (kind, namespace, name) rivven_operator_object_phase{kind!="RivvenRestore",phase=~"Pending|Provisioning"}
+            unless on (kind, namespace, name, reason) (rivven_operator_condition{type="Ready"}
+            and on (kind, namespace, name) rivven_operator_object_phase{kind!="RivvenRestore",phase=~"Degraded"}))
             and on (kind, namespace, name) count_over_time(max_over_time((max by (kind, namespace,
             name) (rivven_operator_reason{severity="warning",reason!~"BackupOverdue|ChangesMissing|ClientsUnprotected|ConnectorFailing|DiskFull|MembershipLost|Paused|RecordsGone|RecordsMissing|UnsavedRecordsDeleted|VolumeClaimDeleted|VolumeFiguresMissing|VolumeUnchecked|WaitingForBackup|WriteFailed|WritesRefused"}
             unless on (kind, namespace, name, reason) rivven_operator_condition{type=~"ArchiveComplete|CertificateValid|ConnectorsHealthy|ConsumerGroupsDistinct|FilesAvailable|RecordsDelivered|RecordsLost|SinksKeepUp|SpecAccepted|TablesInSync|TransactionsAvailable|VolumeIntact|WalTrimmed"}
-            unless on (kind, namespace, name) rivven_operator_object_phase{kind!="RivvenRestore",phase=~"Pending|Provisioning|Degraded"}))[5m:15s])[15m:1m])
-            >= 15)[5m:15s]) unless on (kind, namespace, name) max_over_time(object:rivven_cluster_alerting:max[5m]),
+            unless on (kind, namespace, name) rivven_operator_object_phase{kind!="RivvenRestore",phase=~"Pending|Provisioning"}
+            unless on (kind, namespace, name, reason) (rivven_operator_condition{type="Ready"}
+            and on (kind, namespace, name) rivven_operator_object_phase{kind!="RivvenRestore",phase=~"Degraded"})))[5m:15s])[15m:1m])
+            >= 15)[5m:15s]) unless on (kind, namespace, name, reason) max_over_time(reason:rivven_explained:max[7m]),
             "object", "", "name"), "name", "*", "kind", "RivvenTopic"))
           for: 0m
           labels:
@@ -677,28 +804,49 @@ spec:
               {{ $labels.reason }}'
           expr: max by (kind, namespace, name, reason) (label_replace(label_join(max_over_time(((rivven_operator_reason{severity="info",reason!~"BackupOverdue|ChangesMissing|ClientsUnprotected|ConnectorFailing|DiskFull|MembershipLost|Paused|RecordsGone|RecordsMissing|UnsavedRecordsDeleted|VolumeClaimDeleted|VolumeFiguresMissing|VolumeUnchecked|WaitingForBackup|WriteFailed|WritesRefused"}
             unless on (kind, namespace, name, reason) rivven_operator_condition{type=~"ArchiveComplete|CertificateValid|ConnectorsHealthy|ConsumerGroupsDistinct|FilesAvailable|RecordsDelivered|RecordsLost|RestartAdvised|RetentionEnforced|SinksKeepUp|SpecAccepted|TablesInSync|TransactionsAvailable|VolumeIntact|WalTrimmed"}
-            unless on (kind, namespace, name) rivven_operator_object_phase{kind!="RivvenRestore",phase=~"Pending|Provisioning|Degraded"})
+            unless on (kind, namespace, name) rivven_operator_object_phase{kind!="RivvenRestore",phase=~"Pending|Provisioning"}
+            unless on (kind, namespace, name, reason) (rivven_operator_condition{type="Ready"}
+            and on (kind, namespace, name) rivven_operator_object_phase{kind!="RivvenRestore",phase=~"Degraded"}))
             and on (kind, namespace, name) count_over_time(max_over_time((max by (kind, namespace,
             name) (rivven_operator_reason{severity="info",reason!~"BackupOverdue|ChangesMissing|ClientsUnprotected|ConnectorFailing|DiskFull|MembershipLost|Paused|RecordsGone|RecordsMissing|UnsavedRecordsDeleted|VolumeClaimDeleted|VolumeFiguresMissing|VolumeUnchecked|WaitingForBackup|WriteFailed|WritesRefused"}
             unless on (kind, namespace, name, reason) rivven_operator_condition{type=~"ArchiveComplete|CertificateValid|ConnectorsHealthy|ConsumerGroupsDistinct|FilesAvailable|RecordsDelivered|RecordsLost|RestartAdvised|RetentionEnforced|SinksKeepUp|SpecAccepted|TablesInSync|TransactionsAvailable|VolumeIntact|WalTrimmed"}
-            unless on (kind, namespace, name) rivven_operator_object_phase{kind!="RivvenRestore",phase=~"Pending|Provisioning|Degraded"}))[5m:15s])[60m:1m])
-            >= 60)[5m:15s]) unless on (kind, namespace, name) max_over_time(object:rivven_cluster_alerting:max[5m]),
+            unless on (kind, namespace, name) rivven_operator_object_phase{kind!="RivvenRestore",phase=~"Pending|Provisioning"}
+            unless on (kind, namespace, name, reason) (rivven_operator_condition{type="Ready"}
+            and on (kind, namespace, name) rivven_operator_object_phase{kind!="RivvenRestore",phase=~"Degraded"})))[5m:15s])[60m:1m])
+            >= 60)[5m:15s]) unless on (kind, namespace, name, reason) max_over_time(reason:rivven_explained:max[7m]),
             "object", "", "name"), "name", "*", "kind", "RivvenTopic"))
           for: 0m
           labels:
             severity: info
-    - name: rivven-operator
-      rules:
+        - expr: max_over_time((absent(rivven_operator_leader == 1))[2m:15s])
+          record: :rivven_operator_absent:max
         - alert: RivvenOperatorDown
           annotations:
             description: Brokers keep running, but nothing is repaired and no other Rivven alert
               can fire. Check the operator pods.
             runbook_url: docs/on-call.md#the-operator-is-down
             summary: No Rivven operator is active, or Prometheus cannot scrape it
-          expr: max by () (max_over_time((absent(rivven_operator_leader == 1))[2m:15s]))
-          for: 10m
+          expr: max(:rivven_operator_absent:max and (:rivven_operator_absent:max offset 10m
+            and count_over_time(:rivven_operator_absent:max[10m:1m]) >= 10 or absent(max_over_time((rivven_operator_leader
+            == 1)[2m:15s])) and on () max_over_time(ALERTS{alertstate="firing",alertname=~"RivvenBackupGaps|RivvenDiskAlmostFull|RivvenDiskFullSoon|RivvenNodeDown|RivvenPartitionOffline|RivvenRecordsAtRisk|RivvenRecordsGone|RivvenRecordsNotSaved|RivvenSinkLostRecords|RivvenUnsavedRecordsDeleted|RivvenVolumeClaimDeleted|RivvenVolumeDamaged|RivvenWritesRefused"}[3m]))
+            or (:rivven_operator_absent:max or max_over_time(:rivven_operator_absent:max[10m])
+            and on () (ALERTS{alertstate="pending",alertname=~"RivvenBackupGaps|RivvenDiskAlmostFull|RivvenDiskFullSoon|RivvenNodeDown|RivvenPartitionOffline|RivvenRecordsAtRisk|RivvenRecordsGone|RivvenRecordsNotSaved|RivvenSinkLostRecords|RivvenUnsavedRecordsDeleted|RivvenVolumeClaimDeleted|RivvenVolumeDamaged|RivvenWritesRefused"}
+            or (((max by (namespace, name, broker) (rivven_broker_volume_used_bytes) / (max
+            by (namespace, name, broker) (rivven_broker_volume_used_bytes) + (min by (namespace,
+            name, broker) (rivven_broker_volume_writable_bytes or rivven_broker_volume_capacity_bytes
+            - rivven_broker_volume_used_bytes)))) > 0.95) or (predict_linear((min by (namespace,
+            name, broker) (rivven_broker_volume_writable_bytes or rivven_broker_volume_capacity_bytes
+            - rivven_broker_volume_used_bytes))[10m:1m], 1800) < 0 and (max by (namespace, name,
+            broker) (rivven_broker_volume_used_bytes) / (max by (namespace, name, broker) (rivven_broker_volume_used_bytes)
+            + (min by (namespace, name, broker) (rivven_broker_volume_writable_bytes or rivven_broker_volume_capacity_bytes
+            - rivven_broker_volume_used_bytes)))) > 0.6 < 1)) unless on () ALERTS{alertstate="firing",alertname=~"RivvenBackupGaps|RivvenDiskAlmostFull|RivvenDiskFullSoon|RivvenNodeDown|RivvenPartitionOffline|RivvenRecordsAtRisk|RivvenRecordsGone|RivvenRecordsNotSaved|RivvenSinkLostRecords|RivvenUnsavedRecordsDeleted|RivvenVolumeClaimDeleted|RivvenVolumeDamaged|RivvenWritesRefused"}))
+            and on () ALERTS{alertstate="firing",alertname=~"RivvenOperatorDown"})
+          for: 0m
           labels:
+            namespace: rivven-system
             severity: critical
+    - name: rivven-operator
+      rules:
         - alert: RivvenOperatorBlind
           annotations:
             description: Work that depends on them is on hold. A permission is missing, or the
@@ -720,6 +868,7 @@ spec:
             > 10)[5m:15s]))
           for: 15m
           labels:
+            namespace: rivven-system
             severity: warning
         - alert: RivvenOperatorBug
           annotations:
@@ -731,4 +880,5 @@ spec:
             > 0)[2m:15s]))
           for: 0m
           labels:
+            namespace: rivven-system
             severity: info

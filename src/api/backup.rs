@@ -271,6 +271,10 @@ pub struct ArchiveOwner {
     /// and the broker has returned to the volume from before that rebuild.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster: Option<String>,
+    /// The time (RFC 3339) of the archive's newest state. If the owner still saves, it can be five minutes or one run
+    /// of this backup behind.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub until: Option<String>,
 }
 
 /// Saved records that the broker has lost.
@@ -281,6 +285,9 @@ pub struct Loss {
     pub point: String,
     /// A restore up to this time (RFC 3339) has all that was saved before the loss.
     pub until: String,
+    /// When the backup noticed the loss (RFC 3339). A volume that was released later is from after the loss.
+    #[serde(default, rename = "noticedAt", skip_serializing_if = "Option::is_none")]
+    pub noticed_at: Option<String>,
 }
 
 /// The observed state of backups.

@@ -82,6 +82,7 @@ pub(super) async fn observe(
                 follower.held_back = status.held_back.map(|what| sanitize(&what, &[]));
                 follower.diverged = status.diverged.map(|what| sanitize(&what, &[]));
                 follower.loss_times = status.loss_times;
+                follower.noticed_times = status.noticed_times.unwrap_or_default();
                 follower.owner = status.owner;
                 follower.saving_since = status
                     .saving_since

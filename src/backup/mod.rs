@@ -64,6 +64,11 @@ fn update(last: &mut LastBackup, follower: &Follower) -> bool {
         loss_times.retain(|point, _| last.protected.contains(point));
         loss_times.extend(reported.clone());
     }
+    // The time of a loss never changes, so it is news only together with the loss.
+    known.noticed_times.extend(follower.noticed_times.clone());
+    known
+        .noticed_times
+        .retain(|point, _| loss_times.contains_key(point));
     let missed = Missed::latest(known.missed.clone(), follower.missed.clone());
     let left_out = follower.left_out.clone().or(known.left_out.clone());
     let left_out = left_out.filter(|names| !names.is_empty());
@@ -130,8 +135,15 @@ impl Reconciler for RivvenBackup {
             findings.superseded = follower.superseded.clone().or(findings.superseded);
         }
         let losses = archive::losses(self, last.as_ref(), refusal.as_ref());
+        let owner = archive::owner(findings.follower.as_ref(), refusal.as_ref());
+        findings.taken_by =
+            archive::taken_by(&observer.caches, self, owner.as_ref(), last.as_ref());
         if let Some(last) = &last {
             findings.protected = losses.iter().map(|it| it.point.clone()).collect();
+            if findings.taken_by.is_some() {
+                // The others are losses of the new owner's broker.
+                findings.protected.retain(|it| last.protected.contains(it));
+            }
             if spec.continuous.is_some() {
                 findings.loss_times.clone_from(&last.shortfalls.loss_times);
             }
@@ -167,7 +179,7 @@ impl Reconciler for RivvenBackup {
         Ok(Observed {
             view,
             last,
-            owner: archive::owner(findings.follower.as_ref(), refusal.as_ref()),
+            owner,
             losses,
             findings,
             suspension,

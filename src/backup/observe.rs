@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use chrono::{DateTime, SecondsFormat, Utc};
+use chrono::{DateTime, SecondsFormat, SubsecRound, Utc};
 use k8s_openapi::api::batch::v1::{CronJob, Job};
 use k8s_openapi::api::core::v1::{ContainerStateTerminated, Pod};
 use kube::{Resource, ResourceExt};
@@ -35,6 +35,7 @@ use crate::observer::Observer;
 use crate::shared::archive::archive_unsupported;
 use crate::shared::archive_job::archive_id;
 use crate::shared::last_backup::{CLOCK_SKEW, LastBackup, Shortfalls, point_time};
+use crate::shared::rebuild;
 use crate::shared::summary::resolve_cluster_despite;
 
 /// The observed state of a backup, and the objects that its steps write.
@@ -144,6 +145,7 @@ pub(crate) async fn observe_backup(
         running: explain_attempt(&observer.reader, &observer.memory, runs.running.as_deref()).await,
         due: None,
     };
+    excuse_gaps_of_rebuild(&observer.caches, backup, &mut observation);
     let last = observation.last();
 
     // The first backup to an archive runs immediately, so that the user sees whether it works.
@@ -205,6 +207,23 @@ pub(crate) async fn observe_backup(
         live,
     };
     Ok((view, newest, runs.failed.as_deref().and_then(Refusal::of)))
+}
+
+/// Lets the first run after a rebuild only count its gaps, as a backup's very first run does. The rebuild has skipped
+/// offsets, and has noted them only in the archive that it was written from.
+fn excuse_gaps_of_rebuild(caches: &Caches, backup: &RivvenBackup, seen: &mut fsm::Observation) {
+    let (Some(before), Some(new)) = (&mut seen.noted, &seen.unnoted) else {
+        return;
+    };
+    let [namespace, ..] = identity(&backup.metadata);
+    let was_rebuilt = caches.is_cluster(namespace, &backup.spec.cluster_ref.name, |cluster| {
+        let rebuilt_at = rebuild::recorded(cluster).rebuilt_at;
+        // Kubernetes cuts the end of a run to whole seconds.
+        rebuilt_at.is_some_and(|at| (before.at..=new.at).contains(&at.trunc_subsecs(0)))
+    });
+    if was_rebuilt {
+        before.gaps = new.gaps;
+    }
 }
 
 /// Returns the uid of a cluster that was recreated since the `last` run. A scheduled backup then runs at once,
@@ -360,6 +379,7 @@ fn success(backup: &RivvenBackup, end: &ContainerStateTerminated) -> LastBackup 
             left_out: clean(shortfalls.left_out),
             missed: shortfalls.missed,
             loss_times: shortfalls.loss_times,
+            noticed_times: shortfalls.noticed_times,
             read_back: shortfalls.read_back.map(|mut report| {
                 report.repaired = clean(report.repaired);
                 report.error = clean(report.error);

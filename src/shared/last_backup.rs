@@ -55,7 +55,9 @@ pub(crate) struct Shortfalls {
     pub(crate) superseded: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) read_back: Option<ReadBack>,
-    /// A follower updates these three between runs.
+    /// A follower updates the remaining fields between runs.
+    #[serde(skip_serializing_if = "LossTimes::is_empty")]
+    pub(crate) noticed_times: LossTimes,
     #[serde(skip_serializing_if = "LossTimes::is_empty")]
     pub(crate) loss_times: LossTimes,
     #[serde(skip_serializing_if = "Option::is_none")]

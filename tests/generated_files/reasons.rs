@@ -76,7 +76,7 @@ const SUBJECTS: &[(&str, &str)] = &[
     ),
     (
         "Backups and restores",
-        "ArchiveOnBrokerVolume ArchiveOwnedByAnotherCluster BackupBehind BackupFailed \
+        "ArchiveOnBrokerVolume ArchiveOwnedByAnotherCluster ArchiveTakenOver BackupBehind BackupFailed \
          BackupIncomplete BackupOverdue BackupRunning BackupSuspended PruningFailed \
          RebuildIncomplete RecordsNotSaved RestoreAbandoned RestoreFailed RestoreIncomplete \
          Restoring SinkWouldDeliver",

@@ -432,6 +432,29 @@ async fn the_archive_of_another_cluster_is_refused_until_ownership_is_transferre
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_first_run_after_a_rebuild_from_another_archive_only_counts_its_gaps() {
+    let world = begun(&json!({ "schedule": "0 3 * * *" }), saved(30, 0)).await;
+    world.pass(10).await;
+    let rebuilt = json!({ "cluster": world.uid(CLUSTERS, "x"), "stage": "Off", "rebuiltAt": world.sim.now() });
+    world.annotate(
+        CLUSTERS,
+        "x",
+        "rivven.io/rebuild-state",
+        Some(&rebuilt.to_string()),
+    );
+    world.pass(10).await;
+    for (job, gaps, phase, reason) in [
+        ("rivven-backup-b-1", 6_900_000, "Ready", "AsWanted"),
+        ("rivven-backup-b-2", 6_900_003, "Degraded", "RecordsMissing"),
+    ] {
+        backups_end(&world, saved(35, gaps));
+        run(&world, job).await;
+        is(&world, phase, reason);
+        assert_eq!(status(&world)["gaps"], gaps);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_successful_backup_reports_failed_pruning_and_incomplete_data() {
     for (field, phase, reason) in [
         ("notPruned", "Ready", "PruningFailed"),

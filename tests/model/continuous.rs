@@ -355,3 +355,38 @@ async fn a_cluster_has_started_empty_only_if_its_archive_belongs_to_its_own_name
         assert_eq!(crate::support::status(&world)["reason"], reason);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_cluster_whose_archive_a_drill_has_taken_has_lost_only_that() {
+    const UNTIL: &str = "2020-01-03T09:00:00Z";
+    let world = crate::rebuild::protected("OnRequest").await;
+    let owner = json!({ "uid": "drill", "cluster": "default/x", "until": UNTIL });
+    let loss =
+        json!({ "point": "20200101T020000Z", "until": "2020-01-01T09:00:00Z", "noticedAt": UNTIL });
+    world.fleet.report(
+        "follower",
+        json!({
+            "behindSeconds": 1, "error": "if this cluster has started empty, recover it", "owner": owner,
+            "lossTimes": { "20200101T020000Z": loss["until"] }, "noticedTimes": { "20200101T020000Z": UNTIL },
+        }),
+    );
+    reports(&world, "ArchiveTakenOver").await;
+    let volume = text(&world.get(CLAIMS, "data-rivven-x-0")["spec"]["volumeName"]);
+    let take_back =
+        format!("kubectl rivven recover x -n default --volume {volume} --take-over drill");
+    assert!(message(&world).ends_with(&take_back), "{}", message(&world));
+    let status = world.status(BACKUPS, "b");
+    assert_phase(&status, "Degraded", "ArchiveTakenOver");
+    assert_message(&status, "rivven.io/take-over-archive=drill");
+    assert_eq!(
+        (&status["archiveOwner"], &status["losses"]),
+        (&owner, &json!([loss]))
+    );
+    for status in [status, crate::support::status(&world)] {
+        let all = status.to_string();
+        assert!(
+            !all.contains("started empty") && !all.contains("RecordsGone"),
+            "{all}"
+        );
+    }
+}

@@ -33,13 +33,24 @@ impl fmt::Display for Blocked {
 
 impl std::error::Error for Blocked {}
 
+/// The times of an archive's unconfirmed losses, by their protected restore points.
+#[derive(Clone, Debug, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Times {
+    /// That of the last state before each loss.
+    pub loss_times: LossTimes,
+    /// When each was noticed.
+    pub noticed_times: LossTimes,
+}
+
 /// The archive refuses the broker until a person takes it over. The operator reads these fields.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct NotOwner {
     pub owner: Owner,
-    /// The owner's unconfirmed losses. Only `create` reads them.
-    pub loss_times: Option<LossTimes>,
+    /// The owner's unconfirmed losses, once they were read.
+    #[serde(flatten)]
+    pub times: Option<Times>,
     #[serde(skip)]
     message: String,
 }
@@ -48,7 +59,7 @@ impl NotOwner {
     pub fn error(owner: Owner, message: String) -> anyhow::Error {
         anyhow::Error::msg(Self {
             owner,
-            loss_times: None,
+            times: None,
             message,
         })
     }
@@ -63,7 +74,7 @@ impl fmt::Display for NotOwner {
 /// The content of the result file: the error, after a line of JSON if the archive has refused a backup.
 pub(crate) fn result(error: &anyhow::Error) -> String {
     match error.downcast_ref::<NotOwner>() {
-        Some(fields) if fields.loss_times.is_some() => {
+        Some(fields) if fields.times.is_some() => {
             format!("{}\n{}", serde_json::json!(fields), describe(error))
         }
         _ => describe(error),

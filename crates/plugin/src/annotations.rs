@@ -21,6 +21,11 @@ pub fn recovery(cluster: &Value) -> Option<Record> {
     })
 }
 
+/// The same while its claim is not replaced yet. The cluster must not simply be resumed then.
+pub fn unswitched_recovery(cluster: &Value) -> Option<Record> {
+    recovery(cluster).filter(|it| !it.switched)
+}
+
 pub fn canary(cluster: &Value) -> canary::State {
     state(cluster, Confirmation::CANARY).unwrap_or_default()
 }
@@ -28,6 +33,14 @@ pub fn canary(cluster: &Value) -> canary::State {
 pub fn is_protected(cluster: &Value) -> bool {
     cluster["spec"]["storage"]["rebuild"].is_object()
         && state(cluster, REBUILD_STATE).is_some_and(|it: Stage| it != Stage::Off)
+}
+
+/// Since when the cluster has waited for a rebuild, or has been rebuilt.
+pub fn volume_lost_at(cluster: &Value) -> Option<DateTime<Utc>> {
+    match state(cluster, REBUILD_STATE)? {
+        Stage::Lost { since } | Stage::Rebuilding { since, .. } => Some(since),
+        Stage::Off | Stage::Protected => None,
+    }
 }
 
 pub fn rebuilt_at(cluster: &Value) -> Option<DateTime<Utc>> {

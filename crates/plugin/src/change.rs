@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use crate::args::NameArgs;
 use crate::server::{Error, Server, Target, name_of};
 use crate::text::say;
-use crate::{annotations, brokers};
+use crate::{brokers, recover};
 
 /// What to restart.
 #[derive(Clone, Debug, Args)]
@@ -47,16 +47,11 @@ async fn switch(name: &str, target: &Target, field: &str, on: bool) -> Result<Va
 /// Pauses or resumes the reconciliation of a cluster.
 pub async fn pause(args: &NameArgs, target: &Target, paused: bool) -> Result<ExitCode, Error> {
     let name = &args.name;
-    if !paused {
-        let cluster = Server::connect(target).await?.cluster(name).await?;
-        if let Some(recovery) = annotations::recovery(&cluster).filter(|it| !it.switched) {
-            return Err(Error::Usage(format!(
-                "{name} is being recovered, and resuming it now could start an empty broker; to continue: {}",
-                recovery.request.command(name)
-            )));
-        }
+    if paused {
+        switch(name, target, "paused", true).await?;
+    } else if recover::resume(&Server::connect(target).await?, name).await? {
+        say("The recovery is abandoned, and the broker keeps its volume.")?;
     }
-    switch(name, target, "paused", paused).await?;
     if paused {
         say(&format!(
             "{name} is paused: the operator only updates its status.\nTo resume: kubectl rivven resume {name}"

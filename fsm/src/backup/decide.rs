@@ -125,7 +125,7 @@ impl Input<'_> {
         if let Some(trouble) = attempts::trouble(task, failed, observed.running.as_ref(), now) {
             let is_scheduled = self.findings.deadline.is_some();
             let cause = job.jobs.with_next_attempt(trouble.into(), is_scheduled);
-            return Intent::because(Phase::Degraded, cause);
+            return Intent::because(Phase::Degraded, self.explain_refusal(cause));
         }
         let Some(Success {
             until, new_gaps, ..

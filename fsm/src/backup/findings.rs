@@ -50,6 +50,8 @@ pub struct Findings {
     pub outdated: Vec<(String, String)>,
     /// `spec.suspend` is set or a rebuild has begun, but the schedule or the continuous backup is still active.
     pub awaits_suspension: bool,
+    /// Another cluster has taken the archive from this backup's, which reports no loss of its own.
+    pub taken_by: Option<Owner>,
     /// Why the Secret or the claim of the destination cannot be read.
     pub unreadable_store: Option<String>,
 }
@@ -73,6 +75,8 @@ pub struct Follower {
     pub diverged: Option<String>,
     /// `None` until the pod has read them from the archive.
     pub loss_times: Option<LossTimes>,
+    /// When those losses were noticed.
+    pub noticed_times: LossTimes,
     /// Set while the archive refuses the broker.
     pub owner: Option<Owner>,
     /// When the pod opened the connection on which it saves.
@@ -87,6 +91,16 @@ pub struct Follower {
 pub type Input<'a> = crate::input::Input<'a, Observation, Findings>;
 
 impl Input<'_> {
+    /// `rivven-backup` cannot know whether its broker still has the records, so it advises to recover them first.
+    pub(super) fn explain_refusal(&self, finding: Finding) -> Finding {
+        match &self.findings.taken_by {
+            Some(owner) if finding.reason() == Reason::ArchiveOwnedByAnotherCluster => {
+                owner.has_taken(self.subject.key)
+            }
+            _ => finding,
+        }
+    }
+
     /// Each of these makes a healthy backup Degraded. One that fails keeps its own `reason`, for its alert,
     /// and still reports its losses.
     pub(super) fn archive_findings(&self, reason: Reason) -> Vec<Finding> {
@@ -108,7 +122,7 @@ impl Input<'_> {
                 .map(|it| if degrades { it.fault() } else { it }),
         );
         if is_healthy {
-            findings.extend(found.faults(now));
+            findings.extend(found.faults(now).map(|it| self.explain_refusal(it).fault()));
         }
         if let Some(deadline) = &found.deadline
             && (is_healthy || reason == Reason::BackupRunning)

@@ -9,6 +9,7 @@ mod execution;
 pub mod guards;
 pub mod kinds;
 pub mod later;
+pub mod losses;
 mod paths;
 pub mod placement;
 pub mod reports;

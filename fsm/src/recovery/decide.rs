@@ -1,6 +1,6 @@
 //! Chooses the next step of a recovery.
 
-use super::observation::{Claim, Holder, Observation, Presence, Volume};
+use super::observation::{Backup, Claim, Holder, Observation, Presence, Volume};
 use super::request::{Record, Request};
 use super::step::{Next, Object, Obstacle, Step, Wait};
 
@@ -16,6 +16,10 @@ pub fn next(request: &Request, seen: &Observation) -> Next {
     } else {
         recovery.switch()
     }
+}
+
+pub(super) fn is_switched(request: &Request, seen: &Observation) -> bool {
+    Recovery { request, seen }.is_switched()
 }
 
 struct Recovery<'a> {
@@ -44,7 +48,7 @@ impl Recovery<'_> {
     fn wanted_claim(&self) -> Option<&Claim> {
         let claim = self.seen.claim.as_ref().filter(|it| !it.is_deleting)?;
         let is_wanted = match &self.request.volume {
-            Some(_) => claim.volume.iter().any(|it| self.is_target(it)),
+            Some(_) => !claim.is_restoring && claim.volume.iter().any(|it| self.is_target(it)),
             None => claim.is_restoring,
         };
         is_wanted.then_some(claim)
@@ -71,8 +75,10 @@ impl Recovery<'_> {
 
     fn obstacle(&self) -> Option<Obstacle> {
         let seen = self.seen;
-        let is_incomplete =
-            |it: &Claim| it.is_restoring && it.volume.iter().any(|it| self.is_target(it));
+        // A rebuild writes nothing to a volume that has records.
+        let is_written =
+            |it: &Volume| self.is_target(it) && seen.last_volume.as_ref() != Some(&it.name);
+        let is_incomplete = |it: &Claim| it.is_restoring && it.volume.iter().any(is_written);
         let refusals = [
             (seen.is_deleted, Obstacle::ClusterDeleted),
             (seen.has_several_brokers, Obstacle::SeveralBrokers),
@@ -108,7 +114,15 @@ impl Recovery<'_> {
             return Some(Obstacle::NoBackup);
         };
         let other = backup.owner.clone().filter(|it| it != named);
-        other.map(Obstacle::NeedsTakeOver)
+        self.running_owner(backup)
+            .or(other.map(Obstacle::NeedsTakeOver))
+    }
+
+    /// A cluster may always take its own archive back. It loses its volume during that recovery, and must still finish.
+    fn running_owner(&self, backup: &Backup) -> Option<Obstacle> {
+        let is_refused =
+            backup.does_owner_run && !backup.is_only_archive_lost && self.own_record().is_none();
+        is_refused.then_some(Obstacle::OwnerRuns)
     }
 
     fn obstacle_of_target(&self) -> Option<Obstacle> {
@@ -127,12 +141,20 @@ impl Recovery<'_> {
         let Some(backup) = &seen.backup else {
             return Some(Obstacle::NoBackup);
         };
+        if let Some(volume) = seen
+            .last_volume
+            .clone()
+            .filter(|_| seen.is_last_volume_available)
+        {
+            return Some(Obstacle::LastVolumeAvailable(volume));
+        }
         // The backup's status changes when its broker stops, and the rebuild's Job repeats these checks.
         if self.own_record().is_some_and(|it| !it.switched) {
             return None;
         }
         if backup.is_foreign && request.take_over.is_none() {
-            return backup.owner.clone().map(Obstacle::NeedsTakeOver);
+            let needed = backup.owner.clone().map(Obstacle::NeedsTakeOver);
+            return self.running_owner(backup).or(needed);
         }
         // A backup that its archive refuses has never succeeded, which holds no rebuild once the volume is gone.
         if seen.is_rebuild_impossible && !backup.is_foreign {

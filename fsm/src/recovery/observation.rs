@@ -29,6 +29,10 @@ pub struct Observation {
     pub claim: Option<Claim>,
     /// The volume that the request names, if it exists.
     pub target: Option<Volume>,
+    /// The volume that last had the records, unless another one has got its name since the loss.
+    pub last_volume: Option<String>,
+    /// Its phase is Available, because somebody has cleared its `claimRef`, or the uid in it.
+    pub is_last_volume_available: bool,
     /// `storage.rebuild` is in force, so the operator starts no broker on a new, empty volume.
     pub is_protected: bool,
     /// The cluster reports that its backup cannot be used.
@@ -88,6 +92,10 @@ pub struct Backup {
     pub owner: Option<String>,
     /// That owner is another cluster, and not this one on a rebuilt volume.
     pub is_foreign: bool,
+    /// That cluster exists in this Kubernetes, and still has a backup to the archive.
+    pub does_owner_run: bool,
+    /// That cluster has taken the archive from this one, which still has its records.
+    pub is_only_archive_lost: bool,
     /// The value of its annotation `rivven.io/take-over-archive`.
     pub take_over: Option<String>,
     /// Its newest state may lack records that an earlier one has.

@@ -1,6 +1,6 @@
 //! What a recovery does next.
 
-use super::request::Record;
+use super::request::{Record, Request};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -75,4 +75,14 @@ pub enum Obstacle {
     NeedsTakeOver(String),
     /// All is prepared, but the cluster's owner has paused it.
     Paused,
+    /// The volume that last had the records is Available, so the claim of a rebuild could get it.
+    LastVolumeAvailable(String),
+    /// The owner of the archive exists in this Kubernetes, and still has a backup to it.
+    OwnerRuns,
+    /// Somebody else has finished or abandoned the recovery of a running command.
+    Ended,
+    /// Somebody else has replaced it by this request.
+    Replaced(Request),
+    /// The broker's volume is no longer the one for which the plan was approved.
+    Changed,
 }

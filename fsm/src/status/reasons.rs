@@ -165,7 +165,7 @@ reasons! {
     /// A broker's pod is ready but the broker does not answer the operator.
     Warning: BrokerSilent => "Check that the operator can reach the broker's API port 9090 and client port 9292. If a mesh gives all clients one address, raise `config.maxConnectionsPerIp`: see docs/run/meshes.md. `kubectl rivven restart --now` restarts a single broker with its pending edits, unless they change its version.",
     /// Reconciliation is paused by `spec.paused`.
-    Warning: Paused needs person [Risk] => "Set `spec.paused` to false.",
+    Warning: Paused needs person [Risk] => "Remove `spec.paused`, unless the message reports a recovery that has not finished. In that case, run the command that the message names.",
     /// A step failed. The operator retries with back-off.
     Warning: StepFailed => "The operator retries. If it persists, fix what the message names: often a permission that the operator lacks, or a policy of the namespace.",
     /// An object that must be replaced is still being deleted.
@@ -601,4 +601,6 @@ reasons! {
     NoAlert: SettingIgnored [Notice, SettingsApplied] => "Provide what the message names, or remove the setting.",
     /// A sink's pattern matches the new name of a restored topic, so the sink would deliver the old records again.
     Warning: SinkWouldDeliver needs person => "Choose another name in `rename`, such as `restored.TOPIC`. If the sink should deliver these records, add the exact topic to its `topics`.",
+    /// Another cluster has taken over the archive to which this cluster has saved. No record is lost, but none is saved.
+    Warning: ArchiveTakenOver needs person => "If that was not intended, stop the other cluster's backup, and take the archive back: see docs/repair/recover.md#another-cluster-took-the-archive. Otherwise use another path in the backup's `destination.url`.",
 }

@@ -52,6 +52,7 @@ pub(crate) struct FollowerStatus {
     pub error: Option<String>,
     pub diverged: Option<String>,
     pub loss_times: Option<rivven_fsm::backup::LossTimes>,
+    pub noticed_times: Option<rivven_fsm::backup::LossTimes>,
     pub owner: Option<rivven_fsm::backup::Owner>,
     pub saving_since: Option<DateTime<Utc>>,
     pub missed: Option<rivven_fsm::backup::Missed>,

@@ -1,10 +1,14 @@
 //! Observes the copies of a cluster's records, which its status offers after a loss.
 
 use chrono::{DateTime, Utc};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::{Resource, ResourceExt};
-use rivven_fsm::cluster::Observation;
-use rivven_fsm::cluster::canary::Canary;
-use rivven_fsm::recovery::{Losses, Record};
+use rivven_fsm::cluster::canary::{Canary, TakenArchive};
+use rivven_fsm::cluster::{Observation, Pod};
+use rivven_fsm::recovery::{
+    Abandonment, Evidence, KnownArchive, KnownVolume, Loss, Ownership, Record, Source, abandon,
+    rank,
+};
 
 use crate::annotations::{self, Annotation, Annotations, Json};
 use crate::api::{RivvenBackup, RivvenCluster};
@@ -14,6 +18,7 @@ use crate::k8s::pod;
 use crate::names;
 use crate::shared::last_backup::LastBackup;
 use crate::shared::rebuild;
+use crate::shared::summary::{ownership, reports_loss};
 
 const RECOVERY: Annotation<Json<Record>> = annotations::RECOVERY.holding();
 
@@ -26,12 +31,7 @@ pub(super) fn observe(
     let key = ObjectKey::of(cluster);
     let claim = seen.claim(0).filter(|it| it.bound);
     canary.volume = claim.and_then(|it| it.volume.clone());
-    let recovery = cluster.annotations().load(RECOVERY);
-    let is_rebuild_requested = cluster.annotations().has(annotations::REBUILD);
-    canary.recovery = recovery
-        .filter(|it| it.is_valid_for(key.uid))
-        .filter(|it| !it.is_outdated(seen.claim(0).is_some(), is_rebuild_requested))
-        .map(|it| it.request);
+    observe_recovery(cluster, seen, canary);
 
     let found = caches.backups.select(key.namespace, |backup| {
         let is_of_cluster = |it: &RivvenBackup| it.spec.cluster_ref.name == key.name;
@@ -48,39 +48,101 @@ pub(super) fn observe(
     };
     let newest = backups().filter_map(point).max();
     canary.restore_point = newest.map(|(point, backup)| (backup, point));
-    let journal = |it: &RivvenBackup| Some((saved_until(it, lost_at?)?, it.name_any()));
+    let journal = |backup: &RivvenBackup| {
+        let status = backup
+            .spec
+            .continuous
+            .as_ref()
+            .and(backup.status.as_ref())?;
+        status.recoverable_until.as_ref()?;
+        let until = archive(cluster, backup).before_empty_start(lost_at?)?;
+        Some((until, backup.name_any()))
+    };
     let newest = backups().filter_map(journal).max();
     canary.saved_until = newest.map(|(until, backup)| (backup, until));
 
-    let has_predecessor = |backup: &&RivvenBackup| {
-        let owner = backup
-            .status
-            .as_ref()
-            .and_then(|it| it.archive_owner.as_ref());
-        let name = owner.and_then(|it| it.cluster.as_ref()?.split_once('/'));
-        name == Some((key.namespace, key.name))
+    let owned = |wanted: Ownership| {
+        let others = backups().filter(move |it| archive(cluster, it).ownership == wanted);
+        others.filter_map(|it| Some((it.name_any(), it.status.as_ref()?.archive_owner.clone()?)))
     };
-    let refused = backups()
-        .filter(has_predecessor)
-        .map(ResourceExt::name_any)
-        .min();
+    let own_name = format!("{}/{}", key.namespace, key.name);
+    let refused =
+        owned(Ownership::Foreign).filter(|(_, owner)| owner.cluster.as_ref() == Some(&own_name));
+    let refused = refused.map(|(backup, _)| backup).min();
     canary.predecessors_backup = refused.filter(|_| began_empty(caches, cluster));
+    let taken = owned(Ownership::Taken).min_by(|a, b| a.0.cmp(&b.0));
+    let taken = taken.filter(|_| lost_at.is_none() && !reports_loss(cluster));
+    canary.taken_archive = taken.map(|(backup, owner)| {
+        let mut taken = TakenArchive::default();
+        (taken.backup, taken.owner_uid) = (backup, owner.uid);
+        taken.owner = owner.cluster.unwrap_or_default();
+        taken
+    });
+
+    let mut evidence = evidence(cluster, canary);
+    evidence.archives = backups().map(|it| archive(cluster, it)).collect();
+    let ranking = rank(&evidence);
+    canary.is_best_copy_unknown =
+        !ranking.is_decided || ranking.copies.first() != Some(&Source::Volume(0));
 }
 
-/// Returns the time up to which a journal has the records from before the loss.
-fn saved_until(backup: &RivvenBackup, lost_at: DateTime<Utc>) -> Option<DateTime<Utc>> {
-    let status = backup
-        .spec
-        .continuous
+fn observe_recovery(cluster: &RivvenCluster, seen: &Observation, canary: &mut Canary) {
+    let is_rebuild_requested = cluster.annotations().has(annotations::REBUILD);
+    let record = cluster
+        .annotations()
+        .load(RECOVERY)
+        .filter(|it| it.is_valid_for(ObjectKey::of(cluster).uid))
+        .filter(|it| !it.is_outdated(seen.claim(0).is_some(), is_rebuild_requested));
+    let pod = seen.brokers.first().and_then(|it| it.pod.as_ref());
+    let runs = pod.is_some_and(Pod::is_up) && seen.claim(0).is_some_and(|it| !it.deleting);
+    let running_on = canary.volume.as_deref().filter(|_| runs);
+    canary.can_abandon_recovery = record
+        .iter()
+        .any(|it| abandon(it, running_on) != Abandonment::Refuse);
+    canary.recovery = record.map(|it| it.request);
+}
+
+/// The operator may not list volumes, so it knows only the one that last had the records.
+fn evidence(cluster: &RivvenCluster, canary: &Canary) -> Evidence {
+    let (state, mut evidence, mut last) =
+        (canary.state(), Evidence::default(), KnownVolume::default());
+    last.is_last = true;
+    evidence.volumes = vec![last];
+    evidence.began_empty = canary.predecessors_backup.is_some() && state.accepted_at.is_none();
+    evidence.lost_at = state.lost_at;
+    evidence.is_on_foreign_volume = state.found_instead.is_some();
+    evidence.rebuilt_at = rebuild::recorded(cluster).rebuilt_at;
+    evidence
+}
+
+fn archive(cluster: &RivvenCluster, backup: &RivvenBackup) -> KnownArchive {
+    let mut archive = KnownArchive::default();
+    let Some(status) = &backup.status else {
+        return archive;
+    };
+    let time = |time: &Option<Time>| time.as_ref().map(pod::time);
+    let parsed = |time: &String| time.parse::<DateTime<Utc>>().ok();
+    archive.ownership = ownership(
+        cluster,
+        status.archive_owner.as_ref(),
+        time(&status.last_success),
+    );
+    let of_owner = status
+        .archive_owner
         .as_ref()
-        .and(backup.status.as_ref())?;
-    let saved = pod::time(status.recoverable_until.as_ref()?);
-    let reported = status.losses.iter().filter_map(|it| it.until.parse().ok());
-    let mut losses = Losses::default();
-    losses.lost_at = Some(lost_at);
-    losses.reported = reported.collect();
-    losses.reached_at = status.saving_since.as_ref().map(pod::time).max(Some(saved));
-    losses.before_open_loss()
+        .and_then(|it| parsed(it.until.as_ref()?));
+    archive.until = of_owner.or(time(&status.recoverable_until));
+    archive.refuses_old_volume =
+        status.archive_owner.is_some() && archive.ownership == Ownership::Own;
+    archive.reached_at = time(&status.saving_since).max(time(&status.recoverable_until));
+    let losses = status.losses.iter().filter_map(|it| {
+        Some(Loss::new(
+            parsed(&it.until)?,
+            it.noticed_at.as_ref().and_then(parsed),
+        ))
+    });
+    archive.losses = losses.collect();
+    archive
 }
 
 /// Returns false if the cluster got its records from a backup, or from a claim that existed before it.

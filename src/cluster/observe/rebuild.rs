@@ -8,7 +8,7 @@ use kube::ResourceExt;
 use rivven_fsm::Phase;
 use rivven_fsm::cluster::rebuild::{Mode, Rebuild};
 use rivven_fsm::cluster::{Broker, Pod};
-use rivven_fsm::status::ConditionType;
+use rivven_fsm::status::{ConditionType, Reason};
 
 use super::cluster::LiveCluster;
 use crate::annotations::{self, Annotations};
@@ -100,10 +100,21 @@ fn fault(live: &LiveCluster<'_>, backup: &RivvenBackup, now: DateTime<Utc>) -> O
         condition(backup, ConditionType::Degraded).filter(|it| it.status == "True")
         && !is_explained
     {
-        return Some(format!(
-            "a rebuild may fail or lose records, because RivvenBackup {name} reports {}: {:.1024}",
-            degraded.reason, degraded.message
-        ));
+        let reason = &degraded.reason;
+        let report = format!(
+            "a rebuild may fail or lose records, because RivvenBackup {name} reports {reason}"
+        );
+        // These messages end with a take-over or a confirmation, which does harm before a recovery.
+        let has_own_command = [
+            Reason::ArchiveOwnedByAnotherCluster,
+            Reason::ArchiveTakenOver,
+            Reason::RecordsGone,
+        ];
+        return Some(if has_own_command.iter().any(|it| it.as_str() == reason) {
+            report
+        } else {
+            format!("{report}: {:.1024}", degraded.message)
+        });
     }
     LastBackup::of(backup, now)?.predates(live.cluster).then(|| {
         format!("RivvenBackup {name} has not succeeded since this cluster was created, so its archive may belong to an earlier one")

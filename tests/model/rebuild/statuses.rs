@@ -124,3 +124,29 @@ async fn a_rebuild_that_gets_no_volume_accepts_another_storage_class() {
     rebuilt(&world).await;
     assert_eq!(condition(&status(&world), "SpecAccepted")["status"], "True");
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_failed_rebuild_of_a_recovery_names_one_command_and_not_the_failed_one() {
+    let world = protected("OnRequest").await;
+    restores_end(
+        &world.sim,
+        Behaviour::EndsWith(4, "choose a state".to_owned()),
+    );
+    lose_volume(&world, 0);
+    until_reason(&world, "VolumeLost").await;
+    world.annotate(CLUSTERS, "x", "rivven.io/rebuild", Some("latest"));
+    let record = json!({ "cluster": world.uid(CLUSTERS, "x"), "switched": true });
+    world.annotate(
+        CLUSTERS,
+        "x",
+        "rivven.io/recovery",
+        Some(&record.to_string()),
+    );
+    until_reason(&world, "RestoreFailed").await;
+    let message = status(&world)["message"].to_string();
+    assert_eq!(message.matches("kubectl rivven").count(), 1, "{message}");
+    assert!(
+        message.contains("kubectl rivven recover x -n default")
+            && !message.contains("--from-backup")
+    );
+}

@@ -3,9 +3,10 @@
 //! A store may refuse to delete or overwrite a damaged file. So a mark `damage/PATH.found` keeps later
 //! runs from choosing it, and a second mark says that its repair has ended.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use anyhow::Result;
+use chrono::{DateTime, Utc};
 use futures::TryStreamExt;
 
 use super::files::{Archive, if_allowed, path};
@@ -17,7 +18,8 @@ const DAMAGE: &str = "damage";
 pub(crate) enum Mark {
     /// The next run repairs the file, unless it has a further mark.
     Found,
-    /// Another file has the same records, or no restore point needs them.
+    /// Another file has the same records, no restore point needs them, or the file is intact and its first mark could
+    /// not be deleted.
     Replaced,
     /// It could not be repaired, and a finding reports that.
     Reported,
@@ -39,17 +41,18 @@ impl Mark {
     }
 }
 
-/// By the path of the damaged file.
+/// By the path of the damaged file, each with the time at which it was written.
 #[derive(Default)]
-pub(crate) struct Marks(BTreeMap<String, BTreeSet<Mark>>);
+pub(crate) struct Marks(BTreeMap<String, BTreeMap<Mark, DateTime<Utc>>>);
 
 impl Marks {
     pub async fn list(archive: &Archive) -> Result<Self> {
         let (mut marks, mut files) = (Self::default(), archive.list(DAMAGE));
-        while let Some((name, _)) = files.try_next().await? {
+        while let Some((name, meta)) = files.try_next().await? {
             for mark in Mark::ALL {
                 if let Some(path) = name.strip_suffix(mark.extension()) {
-                    marks.0.entry(path.to_owned()).or_default().insert(mark);
+                    let of_file = marks.0.entry(path.to_owned()).or_default();
+                    of_file.insert(mark, meta.last_modified);
                 }
             }
         }
@@ -58,10 +61,15 @@ impl Marks {
 
     /// The last mark of a file.
     pub fn get(&self, path: &str) -> Option<Mark> {
-        self.0.get(path)?.last().copied()
+        self.0.get(path)?.keys().next_back().copied()
     }
 
-    /// The same for a file of records.
+    /// When a file was first found to fail.
+    pub fn found_at(&self, path: &str) -> Option<DateTime<Utc>> {
+        self.0.get(path)?.get(&Mark::Found).copied()
+    }
+
+    /// The last mark of a file of records.
     pub fn of_file(&self, of: (&str, u32), epoch: u32, file: &File) -> Option<Mark> {
         // Most archives have no mark, and very many files.
         if self.0.is_empty() {
@@ -78,16 +86,18 @@ impl Marks {
     pub async fn add(&mut self, archive: &Archive, path: &str, mark: Mark) -> Result<()> {
         if self.get(path) < Some(mark) {
             archive.put(&mark.path(path), "\n".into()).await?;
-            self.0.entry(path.to_owned()).or_default().insert(mark);
+            let of_file = self.0.entry(path.to_owned()).or_default();
+            of_file.insert(mark, Utc::now());
         }
         Ok(())
     }
 
-    /// Deletes the marks of a file that was pruned, as far as they are not locked.
-    pub async fn delete(&self, archive: &Archive, path: &str) -> Result<()> {
-        for mark in self.0.get(path).into_iter().flatten() {
-            if_allowed(archive.delete(&mark.path(path)).await)?;
+    /// Deletes the marks of a file that was pruned, or is intact. Returns false if one is locked.
+    pub async fn delete(&self, archive: &Archive, path: &str) -> Result<bool> {
+        let mut are_gone = true;
+        for mark in self.0.get(path).into_iter().flat_map(BTreeMap::keys) {
+            are_gone &= if_allowed(archive.delete(&mark.path(path)).await)?;
         }
-        Ok(())
+        Ok(are_gone)
     }
 }

@@ -71,13 +71,17 @@ pub(crate) struct Version {
 /// By the name of the restore point.
 pub(crate) type Versions = HashMap<String, Version>;
 
-/// The files of records whose last read has failed.
+/// The files of records that a command has failed to read.
 #[derive(Default)]
 pub(super) struct Failing {
-    /// Those that no earlier run has marked.
+    /// Those whose last read has failed, and that no earlier run has marked.
     pub new: BTreeSet<String>,
-    /// Those that have failed again after another file was read.
-    pub unreadable: BTreeSet<String>,
+    /// Those that have failed again after another file was read, with the part that was asked for.
+    pub unreadable: BTreeMap<String, Part>,
+    /// Those of the unreadable ones that the command does not wait for, or has waited for in vain.
+    pub given_up: BTreeSet<String>,
+    /// Those that could be read again while the command waited for them.
+    pub returned: BTreeSet<String>,
 }
 
 /// How much of a file is read.
@@ -414,7 +418,9 @@ impl Archive {
     pub async fn read(&self, of: (&str, u32), epoch: u32, file: &File) -> Result<Blocks> {
         match self.read_exactly(of, epoch, file).await {
             Err(error) if error.is::<Damaged>() => {
-                self.read_replacement(of, epoch, file).await?.ok_or(error)
+                let blocks = self.read_replacement(of, epoch, file).await?.ok_or(error)?;
+                self.do_without(&path(of, epoch, file)).await;
+                Ok(blocks)
             }
             read => read,
         }

@@ -40,3 +40,4 @@ pub(crate) use files::{
 };
 pub(crate) use points::BARRIER;
 pub(crate) use records::{BYTES_AHEAD, largest_file};
+pub(crate) use unreadable::LONGEST_OUTAGE;

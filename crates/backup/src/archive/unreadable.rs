@@ -1,15 +1,26 @@
 //! Tells a file of records that the store cannot read from an outage of the store.
 //!
-//! A store with checksums never serves wrong bytes. It fails the request, as it does when it is overloaded.
+//! A store with checksums never serves wrong bytes. It fails the request, as it does when it is overloaded, and an
+//! overload can affect a single file. So only time tells them apart. A read reports a file as unreadable within
+//! seconds, so that a command can find all such files. Before the command gives up any records, it must
+//! [wait](Archive::wait_for_unreadable) for them, or find [a mark](super::damage) that is old enough.
 
-use anyhow::{Context, Error, Result};
+use std::time::Duration;
+
+use anyhow::{Context, Error, Result, ensure};
 use bytes::Bytes;
 use futures::TryStreamExt;
+use futures::future::join_all;
+use tokio::time::{Instant, sleep};
 
 use super::damage::Marks;
 use super::files::{Archive, DATA, Damaged, Harm, POINTS, Part};
 use crate::store::Fault;
 
+/// A file that has failed for so long is damaged.
+pub(crate) const LONGEST_OUTAGE: Duration = Duration::from_mins(5);
+/// The pause between two reads of a file that is waited for. Each read has its own retries.
+const PAUSE: Duration = Duration::from_secs(1);
 /// So many failing files are an outage, even if others can be read.
 const OUTAGE: usize = 8;
 /// So many other files are tried.
@@ -21,30 +32,40 @@ fn is_undelivered(read: &Result<Bytes>) -> bool {
         .is_err_and(|error| Fault::of(error) == Some(Fault::Undelivered))
 }
 
+fn longest_wait() -> Duration {
+    let seconds = std::env::var("RIVVEN_TEST_OUTAGE_SECONDS").ok();
+    let seconds = seconds.and_then(|it| it.parse::<u16>().ok());
+    seconds.map_or(LONGEST_OUTAGE, |it| Duration::from_secs(it.into()))
+}
+
 impl Archive {
     /// Reads a file of records or of the journal. Only these count as damaged while they are unreadable or in
     /// cold storage. Other damaged files are ignored or pruned, which must not happen to intact ones.
     pub(super) async fn get_records(&self, path: &str, part: Part) -> Result<Bytes> {
         let impatient = self.impatient();
+        let (has_failed, has_returned) = {
+            let failing = self.failing.lock().await;
+            (
+                failing.unreadable.contains_key(path),
+                failing.returned.contains(path),
+            )
+        };
         // A restore meets a file several times, while its broker is down. Other parts of it may be readable.
-        if impatient.is_some()
-            && !matches!(part, Part::Range(_))
-            && self.failing.lock().await.unreadable.contains(path)
-        {
+        if impatient.is_some() && has_failed && !matches!(part, Part::Range(_)) {
             return Err(self.harmed(path, Harm::Unreadable, UNREADABLE));
         }
-        let mut read = impatient
-            .as_ref()
-            .unwrap_or(self)
-            .get_part(path, &part)
-            .await;
-        if let Err(error) = read {
-            read = Box::pin(self.retry(impatient.as_ref(), (path, &part), error)).await;
-        }
+        // A file that comes and goes would otherwise make the command begin again without end.
+        let read = if impatient.is_some() && has_returned {
+            self.get_part(path, &part).await
+        } else {
+            let quick = impatient.as_ref().unwrap_or(self);
+            match quick.get_part(path, &part).await {
+                Err(error) => Box::pin(self.retry(impatient.as_ref(), (path, &part), error)).await,
+                read => read,
+            }
+        };
         if read.is_ok() {
-            let mut failing = self.failing.lock().await;
-            failing.new.remove(path);
-            failing.unreadable.remove(path);
+            self.failing.lock().await.new.remove(path);
         }
         read.map_err(|error| match Fault::of(&error) {
             Some(Fault::Cold) => self.harmed(
@@ -59,11 +80,78 @@ impl Archive {
     /// The files that this command has found unreadable. There are none in an outage.
     pub(crate) async fn unreadable_files(&self) -> Vec<String> {
         let failing = self.failing.lock().await;
-        let damaged = failing.new.intersection(&failing.unreadable);
+        let damaged = failing.new.iter();
         damaged
-            .filter(|_| failing.new.len() < OUTAGE)
+            .filter(|path| failing.unreadable.contains_key(*path) && failing.new.len() < OUTAGE)
             .cloned()
             .collect()
+    }
+
+    /// Notes that the command has another copy of a file's records, and need not wait for it.
+    pub(super) async fn do_without(&self, path: &str) {
+        self.failing.lock().await.given_up.insert(path.to_owned());
+    }
+
+    /// The same for all files that are unreadable now, because a person has given up their records.
+    pub(crate) async fn give_up_unreadable(&self) {
+        let failing = &mut *self.failing.lock().await;
+        failing.given_up.extend(failing.unreadable.keys().cloned());
+    }
+
+    /// The unreadable files that may still be intact.
+    pub(crate) async fn doubtful_files(&self) -> Vec<String> {
+        let failing = self.failing.lock().await;
+        let paths = failing.unreadable.keys();
+        paths
+            .filter(|path| !failing.given_up.contains(*path))
+            .cloned()
+            .collect()
+    }
+
+    /// Retries all doubtful files at the same time, each for up to five minutes. Returns true if one can be read again:
+    /// what the command has concluded from its failure is then wrong.
+    pub(crate) async fn wait_for_unreadable(&self) -> Result<bool> {
+        let quick = &self.impatient().unwrap_or_else(|| self.clone());
+        let paths = self.doubtful_files().await;
+        let waits = paths.iter().map(|path| quick.wait_for(path));
+        let mut has_any_returned = false;
+        for has_returned in Box::pin(join_all(waits)).await {
+            has_any_returned |= has_returned?;
+        }
+        Ok(has_any_returned)
+    }
+
+    async fn wait_for(&self, path: &str) -> Result<bool> {
+        let Some(part) = self.failing.lock().await.unreadable.get(path).cloned() else {
+            return Ok(true);
+        };
+        let (began, longest) = (Instant::now(), longest_wait());
+        eprintln!(
+            "warning: {path} {UNREADABLE}; it is retried for {} seconds",
+            longest.as_secs()
+        );
+        loop {
+            let is_last = began.elapsed() >= longest;
+            // Any other error is for the next read to report.
+            if !is_undelivered(&self.get_part(path, &part).await) {
+                let mut failing = self.failing.lock().await;
+                failing.new.remove(path);
+                failing.unreadable.remove(path);
+                failing.returned.insert(path.to_owned());
+                return Ok(true);
+            }
+            if is_last {
+                break;
+            }
+            sleep(PAUSE).await;
+        }
+        ensure!(
+            self.fails_alone(path).await?,
+            "{}/{path} cannot be read, and other files fail too: try again when the store works",
+            self.url
+        );
+        self.failing.lock().await.given_up.insert(path.to_owned());
+        Ok(false)
     }
 
     async fn get_part(&self, path: &str, part: &Part) -> Result<Bytes> {
@@ -82,7 +170,7 @@ impl Archive {
         error: Error,
     ) -> Result<Bytes> {
         let (quick, mut read) = (impatient.unwrap_or(self), Err(error));
-        // Such a command ends at damage, so it gives the file more time.
+        // Such a command begins again after a failure, so it gives the file more time.
         if impatient.is_some() && is_undelivered(&read) {
             read = quick.get_part(path, part).await;
         }
@@ -90,7 +178,7 @@ impl Archive {
             read = quick.get_part(path, part).await;
             let mut failing = self.failing.lock().await;
             if is_undelivered(&read) && failing.new.len() < OUTAGE {
-                failing.unreadable.insert(path.to_owned());
+                failing.unreadable.insert(path.to_owned(), part.clone());
                 return Err(self.harmed(path, Harm::Unreadable, UNREADABLE));
             }
         }

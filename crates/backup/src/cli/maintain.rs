@@ -103,7 +103,10 @@ async fn describe_journal(archive: &Archive) -> Result<Option<(Value, String)>> 
 
 pub(super) async fn verify(args: &VerifyArgs, printer: &Printer) -> Result<()> {
     let archive = Archive::for_command(&args.source.url, Patience::Minutes)?;
-    let found = verify::verify(&archive, args.point.as_deref()).await?;
+    let mut found = verify::verify(&archive, args.point.as_deref()).await?;
+    while archive.wait_for_unreadable().await? {
+        found = verify::verify(&archive, args.point.as_deref()).await?;
+    }
     let mut text = format!(
         "{} restore points, {} files, {} records",
         found.whole.len() + found.broken.len(),

@@ -23,7 +23,7 @@ use crate::format::point::rfc3339;
 use crate::format::selection::Selection;
 use crate::format::topics::{Chosen, choose};
 use crate::restore::compare;
-use crate::restore::damage::Attempt;
+use crate::restore::damage::{Attempt, Restart};
 use crate::restore::deleted;
 use crate::restore::missed;
 use crate::restore::publish::{self, Occupied, Published};
@@ -46,14 +46,29 @@ pub(super) async fn restore(cli: &Cli, args: &RestoreArgs, printer: &Printer) ->
         archive: Archive::for_command(&args.source.url, Patience::Minutes)?.caching_journal(),
         attempt: Attempt::First,
     };
-    match run.restore().await {
-        Err(error) if error.is::<Damaged>() => {
-            eprintln!("warning: {}; all files are now checked", error.root_cause());
-            let confirmed = args.confirm_damage.as_deref();
-            run.attempt = Attempt::AfterDamage { confirmed };
-            run.restore().await
-        }
-        outcome => outcome,
+    loop {
+        let Err(error) = run.restore().await else {
+            return Ok(());
+        };
+        let is_first = matches!(run.attempt, Attempt::First);
+        let restart = match error.downcast_ref() {
+            Some(restart) => restart,
+            None if is_first && error.is::<Damaged>() => &Restart::CheckAll,
+            // An unreadable file of the journal can keep the state from being loaded at all.
+            None if run.archive.wait_for_unreadable().await? => &Restart::AfterOutage,
+            None => return Err(error),
+        };
+        run.attempt = match restart {
+            Restart::CheckAll => {
+                eprintln!("warning: {}; all files are now checked", error.root_cause());
+                let confirmed = args.confirm_damage.as_deref();
+                Attempt::AfterDamage { confirmed }
+            }
+            Restart::AfterOutage => {
+                eprintln!("{restart}, so the restore begins again");
+                Attempt::First
+            }
+        };
     }
 }
 
@@ -142,7 +157,9 @@ impl Run<'_> {
             );
         }
         self.attempt
-            .pass_damage(&mut source, |topic| self.args.choice.has(topic))
+            .pass_damage(&self.archive, &mut source, |topic| {
+                self.args.choice.has(topic)
+            })
             .await?;
         if let Some(names) = self.args.choice.unmatched(&source.state.topics.keys())
             && let Some(advice) = self.deletions(&source).await?
@@ -294,7 +311,8 @@ impl Run<'_> {
             // A state that cannot be restored is not the one to continue.
             let (source, chosen) = match self.load_to_publish(before).await {
                 Err(error)
-                    if matches!(error.downcast_ref(), Some(Blocked::UnconfirmedDamage(_))) =>
+                    if error.is::<Restart>()
+                        || matches!(error.downcast_ref(), Some(Blocked::UnconfirmedDamage(_))) =>
                 {
                     return Err(error);
                 }

@@ -62,8 +62,7 @@ pub(super) async fn create(cli: &Cli, args: &CreateArgs, printer: &Printer) -> R
         }
         Err(mut error) => {
             if let Some(refusal) = error.downcast_mut::<NotOwner>() {
-                let protected = loss::protected(archive).await?;
-                refusal.loss_times = Some(loss::times(archive, &protected).await?);
+                Box::pin(loss::describe_archive(archive, refusal)).await?;
             }
             return Err(error);
         }
@@ -235,8 +234,13 @@ async fn finish(
     if !protected.is_empty() {
         result["protected"] = json!(protected);
         brief["protected"] = json!(protected[protected.len().saturating_sub(MOST_REPORTED)..]);
-        result["lossTimes"] = json!(loss::times(archive, &protected).await?);
-        brief["lossTimes"] = result["lossTimes"].clone();
+        let times = loss::times(archive, &protected).await?;
+        for (field, times) in [
+            ("lossTimes", times.loss_times),
+            ("noticedTimes", times.noticed_times),
+        ] {
+            (result[field], brief[field]) = (json!(times), json!(times));
+        }
     }
     printer.result(&result, &(text + &losses(archive, &protected).await?))?;
     printer.brief(&fit(brief))

@@ -365,7 +365,11 @@ impl Share {
                 .map(|((_, path), bytes)| (path, bytes)),
         );
         files.extend(period.files);
-        files.retain(|(path, _)| marks.get(path).is_none());
+        // Only files of records have replacements. On any other file, that mark is a leftover, and must not hide damage.
+        files.retain(|(path, _)| match marks.get(path) {
+            Some(Mark::Replaced) => parse_full_path(path).is_none(),
+            mark => mark.is_none(),
+        });
         Ok(Self {
             files,
             known,

@@ -109,12 +109,12 @@ pub(crate) async fn rebuild(
     }
     volume.ensure_empty()?;
     if moment == Moment::Newest
-        && let Some(loss) = loss::unconfirmed(archive).await?
+        && let Some(loss) = loss::describe(archive, &loss::protected(archive).await?).await?
     {
         let newest = State::newest(archive).await?;
         let began = newest.bases.first().map(|base| base.notes.began);
         let message = format!(
-            "choose one of two states by its time. The newest has the records until {}, and a rebuild until {} chooses it. But {loss}",
+            "choose a state by its time. The newest has the records until {}, and a rebuild until {} chooses it. But {loss}",
             rfc3339(newest.until.unwrap_or_default()),
             rfc3339(Utc::now().max(began.max(newest.until).unwrap_or_default())),
         );
@@ -126,7 +126,7 @@ pub(crate) async fn rebuild(
     let mut source = Restorable::load(archive, moment).await?;
     // An earlier state is copied to a new restore point with all its topics.
     let is_read = |topic: &str| choice.has(topic) || moment != Moment::Newest;
-    attempt.pass_damage(&mut source, is_read).await?;
+    attempt.pass_damage(archive, &mut source, is_read).await?;
     let (point, until) = (source.name.clone(), source.state.complete_until(choice));
     let lacks = missed::of_restore(archive, &source, |topic| choice.has(topic)).await?;
     let backup = identity

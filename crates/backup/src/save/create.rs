@@ -175,7 +175,7 @@ async fn attempt(
     } = *options;
     let choice = &Selection::with_checkpoints(choice);
     let points = archive.points().await?;
-    let saved = State::newest(archive).await?;
+    let mut saved = State::newest(archive).await?;
     // The records of a later generation would look lost.
     if !archive.is_current().await? {
         return Ok(None);
@@ -199,6 +199,8 @@ async fn attempt(
     // Before the ends of partitions: what groups have committed is then never beyond what is saved.
     manifest.point.groups = live::groups(broker, choice, &saved.groups, &mut incomplete).await?;
     let live = Live::read(broker, choice, saved.topics.keys().collect()).await?;
+    let reused = saved.reused_on(broker, &live).await?;
+    saved.deletions.forget_offsets_of(&reused);
     note_absent_topics(&mut manifest.notes, &saved, &live);
     let held = held::oldest(&mut broker.unfiltered().await?, &live, manifest.notes.began).await?;
     manifest.notes.held_since = held.map(|held| held.since);
@@ -245,7 +247,14 @@ async fn attempt(
         return Ok(None);
     }
     // Before the restore point, which would hide them from the next run.
-    note_missed(archive, options, (&saved, &losses), &live, &run.expired).await?;
+    note_missed(
+        archive,
+        options,
+        (&saved, &losses),
+        (&live, &reused),
+        &run.expired,
+    )
+    .await?;
     manifest.notes.expired = run.expired;
     if !manifest.commit(archive).await?
         || !manifest.is_in_order(archive, &points).await?
@@ -481,7 +490,7 @@ async fn note_missed(
     archive: &Archive,
     options: &Options<'_>,
     (saved, losses): (&State, &[Loss]),
-    live: &Live,
+    (live, reused): (&Live, &[(String, u32)]),
     expired: &[Missed],
 ) -> Result<()> {
     let find = |saved: &State| -> Vec<Missed> {
@@ -503,7 +512,15 @@ async fn note_missed(
         return Ok(());
     }
     // A follower may have saved them since the run began.
-    let missed = find(&State::newest(archive).await?);
+    let missed = loop {
+        let mut newest = State::newest(archive).await?;
+        newest.deletions.forget_offsets_of(reused);
+        let missed = find(&newest);
+        // They may be in a file of the journal that fails only for a moment.
+        if missed.is_empty() || newest.broken.is_none() || !archive.wait_for_unreadable().await? {
+            break missed;
+        }
+    };
     if !missed.is_empty() {
         options
             .voucher()

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 use bytes::Bytes;
 use chrono::DateTime;
 use futures::StreamExt;
@@ -19,7 +19,9 @@ use crate::archive::manifest::Manifest;
 use crate::archive::missed::{Findings, Missed};
 use crate::archive::skipped::Skipped;
 use crate::archive::upload::{Draft, Encoding};
-use crate::archive::{Archive, Damaged, Fingerprint, Harm, intact, parse_full_path, path};
+use crate::archive::{
+    Archive, Damaged, Fingerprint, Harm, LONGEST_OUTAGE, intact, parse_full_path, path,
+};
 use crate::broker::Broker;
 use crate::broker::reader::Reader;
 use crate::failure::{describe, short_list};
@@ -28,6 +30,15 @@ use crate::maintain::read_back;
 
 /// No file of records is this large, so the broker has other records at these offsets.
 const LARGEST_REPLACEMENT: usize = 32 << 20;
+
+/// What has become of the files that were found damaged, besides those that were reported.
+#[derive(Default)]
+struct Repairs {
+    /// Describes those that were replaced.
+    replaced: Vec<String>,
+    /// Those that cannot be read or replaced, and have not failed for long enough to count as lost.
+    doubtful: Vec<String>,
+}
 
 /// Reads back the share of a run, and repairs what is damaged. The run has saved its records, so this
 /// never fails. If its restore point names a damaged file, `outcome` becomes that of a second one.
@@ -49,8 +60,14 @@ pub(crate) async fn check(
         .damaged
         .extend(outcome.archive.unreadable_files().await);
     match repair(connect, options, outcome, checked.damaged).await {
-        Ok(repaired) => {
-            report.repaired = (!repaired.is_empty()).then(|| short_list(repaired.iter()));
+        Ok(Repairs { replaced, doubtful }) => {
+            report.repaired = (!replaced.is_empty()).then(|| short_list(replaced.iter()));
+            if !doubtful.is_empty() {
+                checked.failures.push(anyhow!(
+                    "the store cannot read {}; a later run reports the loss of its records if that lasts for five minutes",
+                    short_list(doubtful.iter())
+                ));
+            }
         }
         Err(error) => checked.failures.insert(0, error),
     }
@@ -58,13 +75,13 @@ pub(crate) async fn check(
     report
 }
 
-/// Repairs the `damaged` files, and those that were marked earlier. Describes the ones that it has replaced.
+/// Repairs the `damaged` files, and those that were marked earlier.
 async fn repair(
     connect: impl AsyncFnOnce() -> Result<Broker>,
     options: &Options<'_>,
     outcome: &mut Outcome,
     damaged: BTreeSet<String>,
-) -> Result<Vec<String>> {
+) -> Result<Repairs> {
     let archive = &outcome.archive.clone();
     let mut marks = Marks::list(archive).await?;
     let found = marks
@@ -72,15 +89,15 @@ async fn repair(
         .filter(|path| marks.get(path) == Some(Mark::Found));
     let pending: BTreeSet<_> = found.cloned().chain(damaged).collect();
     if pending.is_empty() {
-        return Ok(Vec::new());
+        return Ok(Repairs::default());
     }
     let repaired = async {
         for path in &pending {
             marks.add(archive, path, Mark::Found).await?;
         }
         let broker = &mut connect().await?;
-        let repaired =
-            replace_or_report(broker, archive, options.level, &mut marks, &pending).await?;
+        let run = (options.level, outcome.created.point.as_str());
+        let repaired = replace_or_report(broker, archive, run, &mut marks, &pending).await?;
         // Earlier releases do not look for replacements, and a file may have none.
         if outcome.manifest.paths().any(|path| pending.contains(&path)) {
             let options = Options {
@@ -108,34 +125,45 @@ async fn repair(
     repaired
 }
 
+/// `point` is the restore point that this run has written.
 async fn replace_or_report(
     broker: &mut Broker,
     archive: &Archive,
-    level: u32,
+    (level, point): (u32, &str),
     marks: &mut Marks,
     paths: &BTreeSet<String>,
-) -> Result<Vec<String>> {
-    let (mut repaired, mut lost) = (Vec::new(), BTreeMap::new());
+) -> Result<Repairs> {
+    let (mut repairs, mut lost) = (Repairs::default(), BTreeMap::new());
+    let skipped = Skipped::read(archive).await?;
     for path in paths {
-        if let Err(error) = read_back::read(archive, path).await {
-            let harm = Harm::of(&error).ok_or(error)?;
-            let is_replaced = match parse_full_path(path) {
-                Some((of, epoch, file)) => replace(broker, archive, level, (of, epoch, &file))
-                    .await
-                    .with_context(|| format!("{path} {harm}, and could not be saved again"))?,
-                None => false,
-            };
-            if !is_replaced {
-                lost.insert(path.as_str(), harm);
-                continue;
+        let Err(error) = read_back::read(archive, path).await else {
+            // A rebuilt broker lacks the records of a passed file, so no run may build on that one.
+            if skipped.is_given_up(path) || !marks.delete(archive, path).await? {
+                marks.add(archive, path, Mark::Replaced).await?;
             }
+            continue;
+        };
+        let harm = Harm::of(&error).ok_or(error)?;
+        let is_replaced = match parse_full_path(path) {
+            Some((of, epoch, file)) => replace(broker, archive, level, (of, epoch, &file))
+                .await
+                .with_context(|| format!("{path} {harm}, and could not be saved again"))?,
+            None => false,
+        };
+        if is_replaced {
             eprintln!("{path} {harm}, and its records were saved again");
-            repaired.push(format!("{path} {harm}"));
+            repairs.replaced.push(format!("{path} {harm}"));
+            marks.add(archive, path, Mark::Replaced).await?;
+        } else if harm != Harm::Unreadable
+            || skipped.is_given_up(path)
+            || has_failed_for_long(archive, marks, path, point).await?
+        {
+            lost.insert(path.as_str(), harm);
+        } else if marks.get(path) == Some(Mark::Found) {
+            repairs.doubtful.push(path.clone());
         }
-        marks.add(archive, path, Mark::Replaced).await?;
     }
     let losses = describe_losses(archive, &lost).await?;
-    let skipped = Skipped::read(archive).await?;
     let unknown = losses.iter().filter(|(path, _)| !skipped.is_given_up(path));
     let missed: Vec<_> = unknown.flat_map(|(_, missed)| missed).cloned().collect();
     for missed in &missed {
@@ -151,7 +179,28 @@ async fn replace_or_report(
         };
         marks.add(archive, path, mark).await?;
     }
-    Ok(repaired)
+    Ok(repairs)
+}
+
+/// Whether an unreadable file has failed for longer than an outage lasts.
+async fn has_failed_for_long(
+    archive: &Archive,
+    marks: &Marks,
+    path: &str,
+    point: &str,
+) -> Result<bool> {
+    match (marks.get(path), marks.found_at(path)) {
+        (Some(Mark::Reported), _) => Ok(true),
+        // Each run has read the file since then. The store has dated both files, so the clock of this machine does not matter.
+        (Some(Mark::Found), Some(found_at)) => {
+            Ok(archive.written(point).await? >= found_at + LONGEST_OUTAGE)
+        }
+        // These marks are from an earlier failure, and a locked store does not let a run date this one.
+        _ => {
+            archive.wait_for_unreadable().await?;
+            Ok(intact(read_back::read(archive, path).await)?.is_none())
+        }
+    }
 }
 
 /// Writes a file with the same records and another name, and reads it back. Returns false if the broker

@@ -70,6 +70,16 @@ impl Deletions {
         }
     }
 
+    /// The same for the partitions that are known to have begun at 0 again.
+    pub fn forget_offsets_of(&mut self, partitions: &[(String, u32)]) {
+        for (topic, number) in partitions {
+            let deletion = self.by_topic.get_mut(topic);
+            if let Some(end) = deletion.and_then(|it| it.ends.get_mut(*number as usize)) {
+                *end = 0;
+            }
+        }
+    }
+
     pub(super) fn saved_end(&self, (topic, number): (&str, u32)) -> Option<u64> {
         self.by_topic.get(topic)?.ends.get(number as usize).copied()
     }

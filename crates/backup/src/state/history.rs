@@ -20,6 +20,15 @@ pub(super) struct Piece {
     pub next: u64,
 }
 
+/// Whether a chunk of the journal has continued a history.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Appended {
+    Yes,
+    /// The journal no longer has its records, or some of those before it.
+    Absent,
+    Contradicts,
+}
+
 /// The saved records of a partition.
 ///
 /// It is built in this order: [`Self::new`] from a restore point, [`Self::cut`] at the wanted time,
@@ -33,7 +42,7 @@ pub(super) struct Piece {
 /// 2. Records from before and after a loss never mix. [`Self::reset`] discards the earlier ones, and a
 ///    source that contradicts `last` is not added.
 /// 3. No saved record before `end` is left out silently. A chunk that does not follow `end` only raises
-///    `expected`, and an open history with `expected > end` cannot be restored.
+///    `expected`. An open history with `expected > end` cannot be restored, unless the restore names those offsets.
 /// 4. Once it is `closed`, no record is added.
 /// 5. `last` is the last record of `base` and `pieces` as they were added. Cutting and trimming do not
 ///    change it, so it identifies the partition even after that record has expired.
@@ -60,6 +69,8 @@ pub(crate) struct History {
     pub(super) closed: bool,
     /// The journal shows records up to here. If that is beyond `end`, some are missing.
     pub(super) expected: u64,
+    /// The missing records are not simply absent: the journal has other ones there, or a damaged file has them.
+    pub(super) is_in_conflict: bool,
 }
 
 impl History {
@@ -150,45 +161,49 @@ impl History {
         self.end = to;
     }
 
-    /// Adds what is new in a chunk, up to the first record after `until`. Returns false if the chunk
-    /// does not continue this history.
+    /// Adds what is new in a chunk, up to the first record after `until`.
     pub(super) async fn append(
         &mut self,
         archive: &Archive,
         (entry, position): (&Entry, Option<u32>),
         chunk: &Chunk,
         until: i64,
-    ) -> Result<bool> {
+    ) -> Result<Appended> {
         let (next, known) = (self.next(), self.last);
         if chunk.last.offset < next {
-            return Ok(true);
+            return Ok(Appended::Yes);
         }
         let contradicts = |other: RecordId| known.is_some_and(|known| known.contradicts(other));
-        let follows = chunk.from <= self.end && !chunk.previous.is_some_and(contradicts);
+        let is_contradicted = chunk.previous.is_some_and(contradicts);
+        let follows = chunk.from <= self.end && !is_contradicted;
         let Some(extent) = chunk.extent.filter(|_| follows) else {
-            return Ok(false);
+            return Ok(if is_contradicted {
+                Appended::Contradicts
+            } else {
+                Appended::Absent
+            });
         };
         let (mut first, mut last, mut records) = (chunk.first, chunk.last, chunk.records);
         if first.offset >= next && first.timestamp > until {
             self.closed = true;
-            return Ok(true);
+            return Ok(Appended::Yes);
         }
         if first.offset < next || chunk.newest > until {
             let all = entry.records(archive, extent).await?;
             let all = all.iter().map(RecordId::from);
             if all.clone().any(contradicts) {
-                return Ok(false);
+                return Ok(Appended::Contradicts);
             }
             let new = all.filter(|record| record.offset >= next);
             let new: Vec<_> = new.take_while(|record| record.timestamp <= until).collect();
             self.closed = new.last() != Some(&chunk.last);
             let Some(ends) = new.first().zip(new.last()) else {
-                return Ok(true);
+                return Ok(Appended::Yes);
             };
             (first, last, records) = (*ends.0, *ends.1, new.len().try_into()?);
         }
         self.push(position.zip(chunk.extent), (first, last), records);
-        Ok(true)
+        Ok(Appended::Yes)
     }
 
     /// Adds a whole chunk for which [`Self::append`] has failed, because its file is damaged.
@@ -245,7 +260,9 @@ impl History {
             return Ok(None);
         }
         let is_seamless = later.start <= self.end;
-        if self.expected > self.end && !is_seamless {
+        // The last record is not there to compare, so only the epoch shows that no loss lies in between.
+        let may_skip = !self.is_in_conflict && later.epoch == self.base.epoch;
+        if self.expected > self.end && !is_seamless && !may_skip {
             return Ok(None);
         }
         let from = self.next().max(later.start);

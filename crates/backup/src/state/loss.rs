@@ -9,7 +9,6 @@ use std::collections::BTreeSet;
 use anyhow::{Result, ensure};
 use chrono::{DateTime, Utc};
 use futures::TryStreamExt;
-use rivven_fsm::backup::LossTimes;
 use rivven_fsm::cluster::canary;
 use rivven_fsm::connect::topics::is_checkpoint;
 
@@ -19,7 +18,7 @@ use crate::archive::owner::Identity;
 use crate::archive::{Archive, BARRIER, if_allowed, point_path};
 use crate::broker::Broker;
 use crate::broker::live::{self, Live, is_compacted};
-use crate::failure::one_line;
+use crate::failure::{NotOwner, Times, one_line};
 use crate::format::point::{Partition, Point, RecordId, rfc3339};
 
 const ALL_GONE: &str = "none of the saved topics exists any more";
@@ -28,6 +27,8 @@ const LOST: &str = "lost";
 const CONFIRMED: &str = "confirmed";
 /// In the marker of a loss, these words precede its time. They are part of the format.
 const UNTIL: &str = "a restore until ";
+/// These words precede the time at which it was noticed, which ends the marker. Up to 0.1.5, markers lack them.
+const NOTICED: &str = "; it was noticed at ";
 /// How many losses go into a termination message, which takes 4 KiB.
 pub(crate) const MOST_REPORTED: usize = 20;
 
@@ -130,46 +131,71 @@ pub(crate) async fn confirm_all(archive: &Archive, points: &[String]) -> Result<
     Ok(())
 }
 
-/// Describes the losses that nobody has confirmed, the newest first.
+/// Describes the losses that nobody has confirmed, the newest first, and how to accept them.
 pub(crate) async fn unconfirmed(archive: &Archive) -> Result<Option<String>> {
     let points = protected(archive).await?;
-    let mut causes = Vec::new();
-    for point in points.iter().rev().take(MOST_REPORTED) {
-        causes.push(format!(
-            "after restore point {point}: {}",
-            cause(archive, point).await?
-        ));
-    }
-    Ok((!points.is_empty()).then(|| {
+    let losses = describe(archive, &points).await?;
+    Ok(losses.map(|losses| {
         format!(
-            "the broker lost records {}. To accept the loss, annotate the RivvenBackup rivven.io/confirm-loss={} (without the operator: `rivven-backup confirm-loss`)",
-            causes.join(". It also lost records "),
+            "{losses}. To accept the loss, annotate the RivvenBackup rivven.io/confirm-loss={} (without the operator: `rivven-backup confirm-loss`)",
             points.join(",")
         )
     }))
 }
 
-/// The times of the newest of these protected restore points.
-pub(crate) async fn times(archive: &Archive, protected: &[String]) -> Result<LossTimes> {
-    let mut times = LossTimes::new();
+/// Describes the losses of these protected restore points, the newest first.
+pub(crate) async fn describe(archive: &Archive, protected: &[String]) -> Result<Option<String>> {
+    let mut causes = Vec::new();
     for point in protected.iter().rev().take(MOST_REPORTED) {
-        times.extend(until(archive, point).await?.map(|it| (point.clone(), it)));
+        causes.push(format!(
+            "after restore point {point}: {}",
+            cause(archive, point).await?
+        ));
+    }
+    let losses = causes.join(". It also lost records ");
+    Ok((!causes.is_empty()).then(|| format!("the broker lost records {losses}")))
+}
+
+/// The times of the newest of these protected restore points.
+pub(crate) async fn times(archive: &Archive, protected: &[String]) -> Result<Times> {
+    let mut times = Times::default();
+    for point in protected.iter().rev().take(MOST_REPORTED) {
+        let (cause, noticed) = read_marker(archive, point).await?;
+        let of_point = |time| (point.clone(), time);
+        times.loss_times.extend(time_in(&cause).map(of_point));
+        times.noticed_times.extend(noticed.map(of_point));
     }
     Ok(times)
 }
 
+/// Completes the refusal by another owner with the times that the operator needs to rank this archive among the copies.
+pub(crate) async fn describe_archive(archive: &Archive, refusal: &mut NotOwner) -> Result<()> {
+    refusal.times = Some(times(archive, &protected(archive).await?).await?);
+    // Damage must not hide the refusal.
+    refusal.owner.until = State::newest(archive).await.ok().and_then(|it| it.until);
+    Ok(())
+}
+
 /// The time up to which a restore has all that was saved before a loss. A loss from before the journal has none.
 async fn until(archive: &Archive, point: &str) -> Result<Option<DateTime<Utc>>> {
-    let cause = cause(archive, point).await?;
-    Ok(cause
-        .rsplit_once(UNTIL)
-        .and_then(|(_, rest)| rest.split(' ').next()?.parse().ok()))
+    Ok(time_in(&cause(archive, point).await?))
+}
+
+fn time_in(cause: &str) -> Option<DateTime<Utc>> {
+    cause.rsplit_once(UNTIL)?.1.split(' ').next()?.parse().ok()
 }
 
 /// Why a restore point is protected.
 pub(crate) async fn cause(archive: &Archive, point: &str) -> Result<String> {
-    let text = archive.get(&path(point, LOST)).await?;
-    Ok(one_line(&[String::from_utf8_lossy(&text).into_owned()]))
+    Ok(read_marker(archive, point).await?.0)
+}
+
+/// The cause of a loss, and when it was noticed.
+async fn read_marker(archive: &Archive, point: &str) -> Result<(String, Option<DateTime<Utc>>)> {
+    let content = archive.get(&path(point, LOST)).await?;
+    let text = String::from_utf8_lossy(&content);
+    let (cause, noticed) = text.rsplit_once(NOTICED).unwrap_or((&text, ""));
+    Ok((one_line(&[cause.to_owned()]), noticed.trim().parse().ok()))
 }
 
 /// A partition whose saved records the broker does not have.
@@ -312,7 +338,8 @@ pub(crate) async fn protect_topics(
             point = copy.point.name();
         }
         if !markers.has(&point, LOST) {
-            let text = format!("{what}; {UNTIL}{until} has all that was saved");
+            let now = rfc3339(Utc::now());
+            let text = format!("{what}; {UNTIL}{until} has all that was saved{NOTICED}{now}");
             mark(archive, &point, LOST, &text).await?;
         }
     }

@@ -11,6 +11,7 @@ pub mod loss;
 mod next;
 mod read;
 mod replay;
+mod reused;
 mod unpack;
 
 pub(crate) use history::History;

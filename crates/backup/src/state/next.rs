@@ -25,6 +25,8 @@ impl State {
                 .add_point(base.notes.began, &base.notes.choice);
         }
         let held_since = next.bases.iter().filter_map(|it| it.notes.held_since).min();
+        let reused = self.reused_in(archive, &next).await?;
+        self.deletions.forget_offsets_of(&reused);
         let mut known = HashMap::new();
         for (name, later) in &next.topics {
             let topic = self.topics.entry(name.clone()).or_default();
@@ -38,6 +40,9 @@ impl State {
             known.insert(name, count);
         }
         self.add_records(archive, &next, wanted).await?;
+        if !next.bases.is_empty() {
+            self.note_dropped();
+        }
         self.note_deleted(&next, wanted);
         for (name, topic) in &mut self.topics {
             // Only a record shows that a partition existed at the wanted time.
@@ -122,6 +127,22 @@ impl State {
             self.coverage.add_lacks(of, holes);
         }
         Ok(())
+    }
+
+    /// Notes the records that the journal shows, and that neither it nor the next restore points have. A merge has
+    /// dropped them in favour of a restore point that is gone.
+    fn note_dropped(&mut self) {
+        let mut dropped = Vec::new();
+        for ((topic, number), history) in self.partitions_mut() {
+            if !history.closed && !history.is_in_conflict && history.expected > history.end {
+                dropped.push((topic.to_owned(), number, history.end..history.expected));
+                history.expected = history.end;
+            }
+        }
+        for (topic, number, offsets) in dropped {
+            self.coverage.distrust_rounds();
+            self.coverage.add_lacks((&topic, number), Some(offsets));
+        }
     }
 
     /// Notes what was saved of topics that were deleted after the wanted time, and has left the archive.

@@ -9,7 +9,7 @@ use rivven_fsm::connect::topics::is_checkpoint;
 
 use super::coverage::{Coverage, holes_in_chunk};
 use super::deletions::Deletions;
-use super::history::History;
+use super::history::{Appended, History};
 use crate::archive::journal::{Change, Chunk, Entry, Stamp, Step};
 use crate::archive::manifest::{Manifest, Notes, Schedules};
 use crate::archive::missed::Missed;
@@ -108,17 +108,20 @@ impl State {
 
     /// The offset up to which a partition is saved that has this `end` on the broker.
     pub(super) fn saved_to(&self, of: (&str, u32), end: u64) -> u64 {
+        self.partition(of)
+            .map(|history| history.end.max(history.start))
+            .max(self.inherited_end(of, end))
+            .unwrap_or(0)
+    }
+
+    /// The offset up to which a deleted topic was saved, if a partition with this `end` may continue it.
+    pub(super) fn inherited_end(&self, of: (&str, u32), end: u64) -> Option<u64> {
         let history = self.partition(of);
         let is_new = history.is_none_or(|history| history.last.is_none());
         // A partition that ends earlier does not continue the offsets of the deleted topic.
-        let deleted = self
-            .deletions
+        self.deletions
             .saved_end(of)
-            .filter(|saved| is_new && *saved <= end);
-        history
-            .map(|history| history.end.max(history.start))
-            .max(deleted)
-            .unwrap_or(0)
+            .filter(|saved| is_new && *saved <= end)
     }
 
     /// Those of the deleted offsets that a backup should have saved and has not. What was deleted
@@ -425,7 +428,8 @@ impl State {
         let appended = intact(history.append(archive, file, chunk, limit).await)?;
         if appended.is_none() && keeps_damaged && is_needed {
             history.append_unread(file.1, chunk, limit);
-        } else if appended != Some(true) && is_needed {
+        } else if appended != Some(Appended::Yes) && is_needed {
+            history.is_in_conflict |= appended != Some(Appended::Absent);
             let expected = if chunk.first.timestamp > limit {
                 chunk.from
             } else {

@@ -19,6 +19,8 @@ use crate::bucket::{self, Bucket, SECRET};
 use crate::made::{Topics, add, files, records};
 
 pub const PROGRAM: &str = env!("CARGO_BIN_EXE_rivven-backup");
+/// The variable that shortens the wait for an unreadable file.
+pub const OUTAGE_SECONDS: &str = "RIVVEN_TEST_OUTAGE_SECONDS";
 
 /// An archive, and the environment of the pods that use it.
 pub struct Site {

@@ -8,7 +8,7 @@ use tempfile::tempdir;
 
 use crate::broker::Released;
 use crate::bucket::{self, Bucket};
-use crate::cli::{Follower, Site, publish, shop, until_now};
+use crate::cli::{Follower, Site, publish, shop, time, until_now};
 use crate::made::noise;
 
 pub async fn followed_shop() -> (Site, Released, Follower) {
@@ -289,11 +289,32 @@ async fn each_unconfirmed_loss_has_its_own_time_which_a_refused_cluster_learns_t
     assert_eq!(restored, lost);
     assert_eq!(site.create(&broker, "").await["lossTimes"], times);
 
+    follower.stop().await;
     let refused = site.try_create(&broker, "--cluster-uid uid-2").await;
     let result = refused.fails(3, "uid-1");
     let fields: Value = result.lines().next().unwrap().parse().unwrap();
-    let owner = serde_json::json!({"uid": "uid-1", "cluster": "shop/orders"});
-    assert_eq!((&fields["owner"], &fields["lossTimes"]), (&owner, &times));
+    let until = site.restore("").await["until"].take();
+    let owner = &fields["owner"];
+    assert!(owner["uid"] == "uid-1" && owner["cluster"] == "shop/orders");
+    assert_eq!(
+        (time(&owner["until"]), &fields["lossTimes"]),
+        (time(&until), &times)
+    );
+    for (point, until) in times.as_object().unwrap() {
+        assert!(
+            time(&fields["noticedTimes"][point]) > time(until),
+            "{fields}"
+        );
+    }
+
+    // A follower that is refused reports the same.
+    let mut other = Site::new().in_bucket(&site.url, Vec::new());
+    other.set("RIVVEN_BACKUP_CLUSTER_UID", "uid-2");
+    let follower = other.follow(&broker.address, 1).await;
+    let status = follower.wait(|it| it["owner"].is_object()).await;
+    for field in ["owner", "lossTimes", "noticedTimes"] {
+        assert_eq!(status[field], fields[field]);
+    }
 }
 
 #[tokio::test]

@@ -1,7 +1,7 @@
 //! Topics that are deleted, and created again.
 
 use crate::broker::Released;
-use crate::cli::{Site, publish, shop};
+use crate::cli::{Site, lacks, publish, shop, until_now};
 
 async fn save(site: &Site, broker: &Released, follows: bool) {
     if follows {
@@ -68,4 +68,27 @@ async fn the_unsaved_offsets_of_a_deleted_topic_are_missed() {
     broker.expire("orders", 5).await;
     let result = site.create(&broker, "").await;
     assert_eq!(result["missed"]["offsets"], "orders/0 from offset 3 to 4");
+}
+
+#[tokio::test]
+async fn a_deleted_topic_hides_no_missed_records_of_a_successor_on_another_volume() {
+    for follows in [false, true] {
+        let (site, broker) = (Site::new(), shop().await);
+        site.create(&broker, "").await;
+        broker.client().await.delete_topic("orders").await.unwrap();
+        site.create(&broker, "").await;
+        let broker = site.restored("").await;
+        broker.create_topic("orders", 1).await;
+        publish(&broker, "orders", 4).await;
+        let until = until_now().await;
+        broker.expire("orders", 2).await;
+        save(&site, &broker, follows).await;
+        let missed = site.create(&broker, "").await["missed"].take();
+        assert_eq!(missed["offsets"], "orders/0 from offset 0 to 1");
+        if !follows {
+            let confirm = format!("--confirm-loss {}", missed["id"].as_str().unwrap());
+            site.create(&broker, &confirm).await;
+        }
+        assert_eq!(lacks(&site, &until).await, Some(2));
+    }
 }

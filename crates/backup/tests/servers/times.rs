@@ -128,3 +128,27 @@ async fn a_journal_that_outlives_its_restore_point_does_not_vouch_for_its_record
     fs::remove_file(&site.files(".json")[1]).unwrap();
     assert_eq!(assert_lacks(&site, &broker, &until, "3 to 4").await, [3, 0]);
 }
+
+#[tokio::test]
+async fn records_that_a_merge_has_left_to_a_restore_point_that_is_gone_are_named() {
+    for is_deleted in [false, true] {
+        let (site, broker) = (Site::new(), shop().await);
+        site.create(&broker, "").await;
+        publish(&broker, "orders", 3).await;
+        site.follow(&broker.address, 1).await.has_saved().await;
+        let until = until_now().await;
+        site.create(&broker, "").await;
+        broker.expire("orders", 5).await;
+        if is_deleted {
+            broker.client().await.delete_topic("orders").await.unwrap();
+        }
+        site.create(&broker, "").await;
+        fs::remove_file(&site.files(".json")[1]).unwrap();
+        let expected = if is_deleted { 3 } else { 2 };
+        assert_eq!(lacks(&site, &until).await, Some(expected));
+        assert_eq!(
+            lacks(&site, &format!("--topics payments {until}")).await,
+            None
+        );
+    }
+}

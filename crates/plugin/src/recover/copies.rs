@@ -8,34 +8,22 @@ use chrono::{DateTime, SubsecRound, Utc};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use kube::api::ListParams;
 use rivven_fsm::Reason;
-use rivven_fsm::cluster::canary::State;
-use rivven_fsm::recovery::{self, Request};
+use rivven_fsm::recovery::{self, Evidence, KnownVolume, Ownership, Request, Source, rank};
 use rivven_operator::names;
 use serde_json::Value;
 
-use super::messages::{how_to_prepare, several_brokers};
+use super::evidence::{self, created, is_only_archive_lost};
+use super::messages::{OTHER_PATH, how_to_prepare, several_brokers};
 use super::observe::{
-    backups, has_several_brokers, is_continuous, is_deleting, is_of_claim, is_retained, losses,
-    main_backup, text, time,
+    backups, has_several_brokers, is_continuous, is_deleting, is_of_claim, is_retained,
+    main_backup, text,
 };
-use crate::annotations::{self, REBUILD, annotation, canary, is_protected};
+use super::owner;
+use crate::annotations::{self, REBUILD, annotation, canary, is_protected, unswitched_recovery};
 use crate::server::{Error, Server, name_of};
 use crate::text::{UNKNOWN, age, plain, say};
 
-/// How complete a copy is likely to be, the best first.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Rank {
-    /// The volume that last had the records.
-    LastVolume,
-    /// The archive up to a loss that no recovery has ended.
-    BeforeLoss,
-    Archive,
-    /// An emptied or replaced volume, or the archive up to another loss.
-    Other,
-}
-
-struct Candidate {
-    rank: Rank,
+struct Description {
     title: String,
     age: String,
     loses: String,
@@ -44,9 +32,14 @@ struct Candidate {
 
 struct Copies<'a> {
     cluster: &'a Value,
-    canary: State,
-    /// The archive belongs to a cluster of this namespace and name, and this one did not begin with its records.
-    has_started_empty: bool,
+    claim: &'a Value,
+    /// Empty if they cannot be listed.
+    volumes: &'a [Value],
+    /// In the order of the archives in `evidence`.
+    backups: &'a [Value],
+    /// For each of them, whether the owner of its archive runs in this Kubernetes.
+    running_owners: Vec<bool>,
+    evidence: Evidence,
     now: DateTime<Utc>,
 }
 
@@ -60,58 +53,48 @@ pub async fn list(server: &Server, name: &str) -> Result<ExitCode> {
         .list::<PersistentVolume>(None, &ListParams::default())
         .await;
     let mut unknown = Vec::new();
-    let claim = known("The present volume is", claim, &mut unknown)
+    let claim = &known("The present volume is", claim, &mut unknown)
         .flatten()
         .unwrap_or_default();
     let volumes = known("The released volumes are", volumes, &mut unknown);
-    let backups = known(
+    let backups = &known(
         "The archives are",
         backups(server, cluster).await,
         &mut unknown,
     )
     .unwrap_or_default();
-
-    let canary = canary(cluster);
-    let own_name = format!("{}/{name}", server.namespace);
-    // The cluster's own reason also tells a person who may not read its backups.
-    let has_predecessor = cluster["status"]["reason"]
-        == Reason::ArchiveOwnedByAnotherCluster.as_str()
-        || backups
-            .iter()
-            .any(|it| it["status"]["archiveOwner"]["cluster"] == own_name);
+    let mut running_owners = Vec::new();
+    for backup in backups {
+        let runs = owner::runs_here(server, backup).await;
+        running_owners.push(known("The owner of an archive is", runs, &mut unknown) == Some(true));
+    }
+    let mut evidence = evidence::of_cluster(cluster, claim, backups);
+    add_volumes(&mut evidence, cluster, volumes.as_deref());
     let copies = Copies {
         cluster,
-        has_started_empty: has_predecessor
-            && canary.accepted_at.is_none()
-            && canary.found_instead.is_none()
-            && cluster["spec"]["restoreFrom"].is_null()
-            && created(&claim).is_none_or(|it| Some(it) >= created(cluster)),
-        canary,
+        claim,
+        volumes: volumes.as_deref().unwrap_or_default(),
+        backups,
+        running_owners,
+        evidence,
         now: Utc::now(),
     };
-    let mut all = Vec::from_iter(copies.present(&claim));
-    all.extend(copies.released(&claim, volumes));
-    for backup in &backups {
-        all.extend(copies.archive(backup, main_backup(cluster, &backups) == Some(backup)));
-    }
-    all.sort_by_key(|it| it.rank);
 
-    let is_rebuild_requested = annotation(cluster, REBUILD).is_some();
-    if let Some(record) = annotations::recovery(cluster)
-        && !record.is_outdated(!claim.is_null(), is_rebuild_requested)
-    {
-        say(&format!(
-            "A recovery has not finished. To continue it: {}\n\n",
-            record.request.command(name)
-        ))?;
+    if let Some(notice) = copies.notice() {
+        say(&format!("{}\n\n", plain(&notice)))?;
     }
-    say(&match all.len() {
-        0 => format!("No copy of the records of {name} was found."),
-        _ => format!(
-            "These are the copies of the records of {name}. As far as is known, the most complete one comes first."
-        ),
+    let ranking = rank(&copies.evidence);
+    let these = format!("These are the copies of the records of {name}.");
+    say(&if ranking.copies.is_empty() {
+        format!("No copy of the records of {name} was found.")
+    } else if ranking.is_decided && unknown.is_empty() {
+        format!("{these} By their times, the most complete one comes first.")
+    } else {
+        format!(
+            "{these} Each may have records that the others lack, so compare their times before you choose."
+        )
     })?;
-    for copy in all {
+    for copy in ranking.copies.iter().filter_map(|it| copies.describe(*it)) {
         let [title, age, loses, command] =
             [copy.title, copy.age, copy.loses, copy.command].map(|it| plain(&it));
         say(&format!(
@@ -124,18 +107,39 @@ pub async fn list(server: &Server, name: &str) -> Result<ExitCode> {
     Ok(ExitCode::from(if unknown.is_empty() { 0 } else { 2 }))
 }
 
+/// Adds the volumes that the broker has had. `objects` is `None` if they cannot be listed.
+fn add_volumes(evidence: &mut Evidence, cluster: &Value, objects: Option<&[Value]>) {
+    let present = evidence.volumes.first().map(|it| it.name.clone());
+    let Some(objects) = objects else {
+        let last = canary(cluster)
+            .volume
+            .filter(|it| Some(it) != present.as_ref());
+        evidence
+            .volumes
+            .extend(last.map(|name| evidence::volume_named(cluster, &name)));
+        return;
+    };
+    let mut others = Vec::new();
+    for object in objects {
+        let volume = evidence::other_volume(cluster, object);
+        // A volume that is bound, and neither present nor the last, is being written from a backup.
+        let is_free = object["status"]["phase"] != "Bound";
+        if present.as_ref() == Some(&volume.name) {
+            evidence.volumes[0].created_at = volume.created_at;
+        } else if volume.is_last
+            || is_free && (volume.has_unsaved_records || is_of_claim(object, cluster))
+        {
+            others.push(volume);
+        }
+    }
+    // Of two volumes without a time of release, the newer one comes first.
+    others.sort_by_key(|it| Reverse(it.created_at));
+    evidence.volumes.extend(others);
+}
+
 fn known<T>(what: &str, read: Result<T, kube::Error>, unknown: &mut Vec<String>) -> Option<T> {
     read.map_err(|error| unknown.push(plain(&format!("{what} {UNKNOWN}: {}", Error::from(error)))))
         .ok()
-}
-
-fn created(object: &Value) -> Option<DateTime<Utc>> {
-    time(&object["metadata"]["creationTimestamp"])
-}
-
-/// Kubernetes records this from version 1.29 on.
-fn released_at(volume: &Value) -> Option<DateTime<Utc>> {
-    time(&volume["status"]["lastPhaseTransitionTime"])
 }
 
 impl Copies<'_> {
@@ -150,153 +154,203 @@ impl Copies<'_> {
         Request::of_volume(volume.to_owned()).command(name_of(self.cluster))
     }
 
-    fn present(&self, claim: &Value) -> Option<Candidate> {
-        let is_usable =
-            claim["status"]["phase"] == "Bound" && annotation(claim, names::RESTORING).is_none();
-        let volume = claim["spec"]["volumeName"].as_str().filter(|_| is_usable)?;
-        let empty_at = self
-            .canary
-            .lost_at
-            .or(created(self.cluster).filter(|_| self.has_started_empty));
-        let (rank, loses) = match empty_at {
-            _ if self.canary.found_instead.is_some() => (
-                Rank::LastVolume,
-                format!("{UNKNOWN}, because another cluster has written it"),
-            ),
-            Some(_) => (
-                Rank::Other,
+    /// What a person must know before they choose.
+    fn notice(&self) -> Option<String> {
+        let (cluster, name) = (self.cluster, name_of(self.cluster));
+        let is_rebuild_requested = annotation(cluster, REBUILD).is_some();
+        if let Some(record) = annotations::recovery(cluster)
+            && !record.is_outdated(!self.claim.is_null(), is_rebuild_requested)
+        {
+            let has_failed = cluster["status"]["reason"] == Reason::RestoreFailed.as_str();
+            return Some(if has_failed {
+                "The rebuild of a recovery has failed. Correct what the cluster's status names, or choose another copy.".to_owned()
+            } else {
                 format!(
-                    "all records from before the broker started empty at {}",
-                    self.when(empty_at)
-                ),
-            ),
-            None => (
-                Rank::LastVolume,
-                "nothing that the broker has now".to_owned(),
-            ),
-        };
-        let (state, command) = if is_deleting(claim) {
-            (", whose claim is being deleted", self.use_volume(volume))
-        } else {
-            ("", "none, because the cluster uses it".to_owned())
-        };
-        Some(Candidate {
-            rank,
-            title: format!("The present volume {volume}{state}"),
-            age: format!("the broker has had it since {}", self.when(created(claim))),
-            loses,
-            command,
+                    "A recovery has not finished. To continue it: {}",
+                    record.request.command(name)
+                )
+            });
+        }
+        let backup =
+            main_backup(cluster, self.backups).filter(|it| is_only_archive_lost(cluster, it))?;
+        let present = self.evidence.volumes.iter().find(|it| it.is_present)?;
+        let uid = text(&backup["status"]["archiveOwner"]["uid"]).to_owned();
+        Some(format!(
+            "{name} has all its records, and has lost only its archive, which another cluster has taken over. Stop that cluster's backup, and take the archive back: {}",
+            Request::of_volume(present.name.clone())
+                .taking_over(Some(uid))
+                .command(name)
+        ))
+    }
+
+    fn describe(&self, source: Source) -> Option<Description> {
+        Some(match source {
+            Source::Volume(index) => match &self.evidence.volumes[index] {
+                present if present.is_present => self.present(present),
+                other => self.other_volume(other),
+            },
+            Source::Newest(index) => self.newest(index),
+            Source::BeforeLoss(index, until) => self.before_loss(index, until),
+            _ => return None,
         })
     }
 
-    /// `volumes` is `None` if they cannot be listed.
-    fn released(&self, claim: &Value, volumes: Option<Vec<Value>>) -> Vec<Candidate> {
-        let is_present =
-            |name: &str| claim["spec"]["volumeName"] == name && claim["status"]["phase"] == "Bound";
-        let Some(mut volumes) = volumes else {
-            let last = self.canary.volume.iter().filter(|it| !is_present(it));
-            let unread = |name: &String| Candidate {
-                rank: Rank::LastVolume,
-                title: format!("Volume {name}, which last had the records, if it still exists"),
-                age: UNKNOWN.to_owned(),
-                loses: "the records that were published after the broker left it".to_owned(),
-                command: self.use_volume(name),
-            };
-            return last.map(unread).collect();
-        };
-        volumes.retain(|it| is_of_claim(it, self.cluster) && !is_present(name_of(it)));
-        volumes.sort_by_key(|it| Reverse(released_at(it).or(created(it))));
-        volumes.iter().map(|it| self.volume(it, &volumes)).collect()
-    }
-
-    fn volume(&self, volume: &Value, all: &[Value]) -> Candidate {
-        let name = name_of(volume);
-        let of_predecessor = all.iter().find(|it| created(it) < created(self.cluster));
-        let (rank, history) = if self.has_started_empty && of_predecessor == Some(volume) {
-            // The cluster may have had a later volume, which left no trace.
-            (
-                Rank::LastVolume,
-                "the newest of an earlier cluster; use it only if it was released when that cluster was deleted",
-            )
-        } else if !self.has_started_empty && self.canary.volume.as_deref() == Some(name) {
-            (Rank::LastVolume, "which last had the records")
-        } else {
-            (Rank::Other, "which may have been emptied or replaced")
-        };
-        let risk = if is_retained(volume) {
-            ""
-        } else {
-            "; Kubernetes is about to delete it"
-        };
-        Candidate {
-            rank,
-            title: format!("Released volume {name}, {history}{risk}"),
-            age: format!(
-                "it was created at {}, and released at {}",
-                self.when(created(volume)),
-                self.when(released_at(volume))
+    fn present(&self, volume: &KnownVolume) -> Description {
+        let evidence = &self.evidence;
+        let empty_at = evidence
+            .lost_at
+            .or(evidence.created_at.filter(|_| evidence.began_empty));
+        let mut own = evidence
+            .archives
+            .iter()
+            .filter(|it| it.ownership == Ownership::Own);
+        let loses = match empty_at {
+            _ if evidence.is_on_foreign_volume => {
+                format!("{UNKNOWN}, because another cluster has written it")
+            }
+            Some(_) => format!(
+                "all records from before the broker started empty at {}",
+                self.when(empty_at)
             ),
-            loses: "the records that were published after its release".to_owned(),
-            command: self.use_volume(name),
+            None if own.any(|it| !it.losses.is_empty() || it.refuses_old_volume) => {
+                "nothing that the broker has now, but it may lack some records that were saved"
+                    .to_owned()
+            }
+            None => "nothing that the broker has now".to_owned(),
+        };
+        let name = &volume.name;
+        let (state, command) = if is_deleting(self.claim) {
+            (", whose claim is being deleted", self.use_volume(name))
+        } else if unswitched_recovery(self.cluster).is_some() {
+            ("", self.use_volume(name))
+        } else {
+            ("", "none, because the cluster uses it".to_owned())
+        };
+        Description {
+            title: format!("The present volume {name}{state}"),
+            age: format!(
+                "the broker has had it since {}",
+                self.when(created(self.claim))
+            ),
+            loses,
+            command,
         }
     }
 
-    /// Returns the state before each unconfirmed loss, and the newest one.
-    fn archive(&self, backup: &Value, is_main: bool) -> Vec<Candidate> {
-        let (status, name) = (&backup["status"], name_of(backup));
-        let owner = &status["archiveOwner"];
-        let (whose, take_over) = match owner["cluster"].as_str() {
-            Some(other) => (
-                format!(
-                    ", which belongs to {other} (an earlier cluster, or one that runs elsewhere)"
-                ),
-                Some(text(&owner["uid"]).to_owned()),
+    fn other_volume(&self, volume: &KnownVolume) -> Description {
+        let (name, command) = (&volume.name, self.use_volume(&volume.name));
+        let Some(object) = self.volumes.iter().find(|it| name_of(it) == name) else {
+            return Description {
+                title: format!("Volume {name}, which last had the records, if it still exists"),
+                age: UNKNOWN.to_owned(),
+                loses: "the records that were published after the broker left it".to_owned(),
+                command,
+            };
+        };
+        let history = if volume.is_last && !self.evidence.began_empty {
+            ", which last had the records"
+        } else if volume.has_unsaved_records {
+            ", which a rebuild has replaced, and which may have records that were not saved"
+        } else if volume.released_at.is_some() && volume.released_at < self.evidence.created_at {
+            ", of an earlier cluster"
+        } else {
+            ", which the broker has had before"
+        };
+        let phase = text(&object["status"]["phase"]);
+        let risk = if phase == "Released" && !is_retained(object) {
+            "; Kubernetes is about to delete it"
+        } else {
+            ""
+        };
+        let release = match phase {
+            "Released" => format!("released at {}", self.when(volume.released_at)),
+            _ => format!("the time at which the broker left it is {UNKNOWN}"),
+        };
+        Description {
+            title: format!("{phase} volume {name}{history}{risk}"),
+            age: format!(
+                "it was created at {}, and {release}",
+                self.when(volume.created_at)
             ),
-            None => (String::new(), None),
-        };
-        let command = |until: Option<DateTime<Utc>>| {
-            let request =
-                Request::of_backup(until.map(recovery::time)).taking_over(take_over.clone());
-            let command = request.command(name_of(self.cluster));
-            if is_main && is_protected(self.cluster) {
-                return command;
-            }
-            format!(
-                "{}; then: {command}",
-                how_to_prepare(self.cluster, Some(backup))
-            )
-        };
-        let losses = losses(self.cluster, backup);
-        let (open, losses) = (losses.before_open_loss(), losses.times());
-        let before_loss = |until: &DateTime<Utc>| Candidate {
-            rank: if Some(*until) == open {
-                Rank::BeforeLoss
-            } else {
-                Rank::Other
-            },
-            title: format!("The archive of backup {name}{whose}, before a loss"),
-            age: format!("it has what was saved until {}", self.when(Some(*until))),
+            loses: "the records that were published after the broker left it".to_owned(),
+            command,
+        }
+    }
+
+    fn before_loss(&self, index: usize, until: DateTime<Utc>) -> Description {
+        let mut losses = self.evidence.archives[index].losses.iter();
+        let noticed_at = losses
+            .find(|it| it.until == until)
+            .and_then(|it| it.noticed_at);
+        let noticed =
+            noticed_at.map(|at| format!(", and the loss was noticed at {}", recovery::time(at)));
+        Description {
+            title: format!("{}, before a loss", self.archive_title(index)),
+            age: format!(
+                "it has what was saved until {}{}",
+                self.when(Some(until)),
+                noticed.unwrap_or_default()
+            ),
             loses: "the records that were not saved by then, and all later ones".to_owned(),
-            command: command(Some(*until)),
+            command: self.use_archive(index, Some(until)),
+        }
+    }
+
+    fn newest(&self, index: usize) -> Description {
+        let archive = &self.evidence.archives[index];
+        let has_loss = !archive.all_losses(self.evidence.lost_at).is_empty();
+        let is_growing = is_continuous(&self.backups[index]) && archive.until.is_some();
+        let bound = if is_growing { "at least " } else { "" };
+        let loses = match archive.ownership {
+            Ownership::Taken => {
+                "all records that the other cluster lacks, because that cluster has saved this state"
+            }
+            _ if has_loss => {
+                "the records that were not saved yet, and may lack those from before a loss"
+            }
+            _ => "the records that were not saved yet",
         };
-        let saved = time(&status["recoverableUntil"]);
-        let bound = if is_continuous(backup) && saved.is_some() {
-            "at least "
-        } else {
-            ""
+        Description {
+            title: format!("{}, in its newest state", self.archive_title(index)),
+            age: format!(
+                "it has the records {bound}until {}",
+                self.when(archive.until)
+            ),
+            loses: loses.to_owned(),
+            command: self.use_archive(index, has_loss.then(|| self.now.trunc_subsecs(3))),
+        }
+    }
+
+    fn archive_title(&self, index: usize) -> String {
+        let backup = &self.backups[index];
+        let owner = text(&backup["status"]["archiveOwner"]["cluster"]);
+        let whose = match self.evidence.archives[index].ownership {
+            Ownership::Own => String::new(),
+            Ownership::Taken => format!(", which another cluster, {owner}, has taken over"),
+            _ if self.running_owners[index] => {
+                format!(", which belongs to {owner} in this Kubernetes")
+            }
+            _ => format!(
+                ", which belongs to {owner} (an earlier cluster, or one that runs elsewhere)"
+            ),
         };
-        let lost = if losses.is_empty() {
-            ""
-        } else {
-            ", and may lack those from before a loss"
-        };
-        let newest = Candidate {
-            rank: Rank::Archive,
-            title: format!("The archive of backup {name}{whose}, in its newest state"),
-            age: format!("it has the records {bound}until {}", self.when(saved)),
-            loses: format!("the records that were not saved yet{lost}"),
-            command: command(losses.first().map(|_| self.now.trunc_subsecs(3))),
-        };
-        losses.iter().map(before_loss).chain([newest]).collect()
+        format!("The archive of backup {}{whose}", name_of(backup))
+    }
+
+    fn use_archive(&self, index: usize, until: Option<DateTime<Utc>>) -> String {
+        let (cluster, backup) = (self.cluster, &self.backups[index]);
+        if self.running_owners[index] && !is_only_archive_lost(cluster, backup) {
+            return format!("none, because that cluster still has a backup to it; {OTHER_PATH}");
+        }
+        let owner = &backup["status"]["archiveOwner"];
+        let take_over = owner["cluster"]
+            .is_string()
+            .then(|| text(&owner["uid"]).to_owned());
+        let request = Request::of_backup(until.map(recovery::time)).taking_over(take_over);
+        let command = request.command(name_of(cluster));
+        if main_backup(cluster, self.backups) == Some(backup) && is_protected(cluster) {
+            return command;
+        }
+        format!("{}; then: {command}", how_to_prepare(cluster, Some(backup)))
     }
 }

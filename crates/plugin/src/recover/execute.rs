@@ -16,6 +16,9 @@ use crate::server::{MANAGER, Server, name_of};
 
 const LOSSES_SEEN: &str = "rivven.io/losses-seen";
 
+/// A step that is due again after so many attempts is undone by somebody else, or always conflicts.
+pub const ATTEMPTS: usize = 10;
+
 type Written = Result<(), kube::Error>;
 
 pub struct Writer<'a> {
@@ -41,26 +44,30 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// An object that has changed or is gone is no error, because the next observation decides anew.
-    pub async fn run(&self, step: &Step) -> Written {
+    /// Returns whether the write has taken place. An object that has changed or is gone is no error, because the next
+    /// observation decides anew.
+    pub async fn run(&self, step: &Step) -> Result<bool, kube::Error> {
         // The claim that is deleted first still counts against the quota.
         let has_old_claim = self.is_dry_run && !self.view.claim.is_null();
         match self.write(step).await {
-            Err(kube::Error::Api(status)) if matches!(status.code, 404 | 409) => Ok(()),
             Err(kube::Error::Api(status))
                 if has_old_claim && status.message.contains("exceeded quota") =>
             {
-                Ok(())
+                Ok(false)
             }
-            written => written,
+            written => unless_outdated(written),
         }
     }
 
-    /// Deletes the record, which ends the recovery.
-    pub async fn finish(&self) -> Written {
-        let patch = json!({ "metadata": { "annotations": { RECOVERY: null } } });
-        self.patch(&self.path::<RivvenCluster>(), self.view.name, &patch)
-            .await
+    /// Deletes the record, which ends the recovery. Returns false if the cluster has changed, because it may have the
+    /// record of another request by now.
+    pub async fn finish(&self) -> Result<bool, kube::Error> {
+        let mut patch = json!({ "metadata": version(&self.view.cluster) });
+        patch["metadata"]["annotations"] = json!({ RECOVERY: null });
+        unless_outdated(
+            self.patch(&self.path::<RivvenCluster>(), self.view.name, &patch)
+                .await,
+        )
     }
 
     async fn write(&self, step: &Step) -> Written {
@@ -211,6 +218,13 @@ impl<'a> Writer<'a> {
     }
 }
 
-fn version(object: &Value) -> Value {
+fn unless_outdated(written: Written) -> Result<bool, kube::Error> {
+    match written {
+        Err(kube::Error::Api(status)) if matches!(status.code, 404 | 409) => Ok(false),
+        written => written.map(|()| true),
+    }
+}
+
+pub fn version(object: &Value) -> Value {
     json!({ "resourceVersion": object["metadata"]["resourceVersion"] })
 }

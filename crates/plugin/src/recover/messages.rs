@@ -1,38 +1,43 @@
 //! Describes the plan of a recovery, its steps, and what keeps it from going on.
 
-use chrono::{SubsecRound, Utc};
-use rivven_fsm::recovery::{Object, Obstacle, Record, Request, Step, time};
+use rivven_fsm::recovery::{Object, Obstacle, Presence, Record, Request, Source, Step, rank, time};
 use rivven_operator::names;
-use serde_json::Value;
+use serde_json::{Value, json};
 
-use super::observe::{View, is_of_claim, losses, text};
+use super::evidence;
+use super::observe::{View, is_of_claim, text};
 use crate::server::{condition, name_of};
 use crate::text::plain;
 
 pub const PAGE: &str = "docs/repair/recover.md";
+/// The remedy for a backup whose archive belongs to a cluster that runs.
+pub const OTHER_PATH: &str = "give this backup another destination.url, or delete the other backup first if this cluster replaces that one";
 
 pub fn plan(view: &View<'_>, steps: &[Step]) -> String {
     let (name, request) = (view.name, view.request);
     let mut lines = vec![format!("To recover {name}, this command will:")];
     lines.extend(steps.iter().map(|it| format!("  - {}", step(view, it))));
-    if request.volume.is_some() && !is_of_claim(&view.target, &view.cluster) {
+    let is_known =
+        is_of_claim(&view.target, &view.cluster) || request.volume == view.seen.last_volume;
+    if request.volume.is_some() && !is_known {
         lines.push("Warning: this volume did not belong to a claim of this name, so it may be empty or hold other data.".to_owned());
     }
-    if request.take_over.is_some() {
+    let takes_back = view.seen.backup.iter().any(|it| it.is_only_archive_lost);
+    if request.take_over.is_some() && !takes_back {
         lines.push("Warning: the owner can then no longer save to the archive, whose newest state becomes that of this copy. Do not take it from a cluster that runs elsewhere.".to_owned());
     }
     if let Some(shortfall) = condition(&view.cluster, "RebuildComplete", "False")
         && request.volume.is_none()
     {
         lines.push(format!("Warning: {}", plain(text(&shortfall["message"]))));
-        let mut backups = view.seen.backup.iter();
-        if backups.any(|it| it.has_unconfirmed_loss || it.is_foreign) {
-            lines.push("This recovery expects that report of the backup, so do not annotate the backup before it has finished.".to_owned());
-        }
     }
     for step in steps {
         if let Step::Start(record) = step {
-            lines.push("The broker is down meanwhile. Suspend Argo CD or Flux for this cluster if they would undo the pause.".to_owned());
+            let keeps_claim =
+                record.request.volume.is_some() && !steps.contains(&Step::CreateClaim);
+            if !(keeps_claim && view.seen.pod == Presence::Present) {
+                lines.push("The broker is down meanwhile. Suspend Argo CD or Flux for this cluster if they would undo the pause.".to_owned());
+            }
             lines.push(way_back(name, Some(record)));
         }
     }
@@ -139,17 +144,10 @@ pub fn obstacle(view: &View<'_>, obstacle: &Obstacle) -> String {
                 condition(&view.cluster, "RebuildPossible", "False").map(|it| text(&it["message"]));
             format!("the backup cannot be used: {}", why.unwrap_or_default())
         }
-        Obstacle::NeedsUntil => {
-            let until = view
-                .backup()
-                .and_then(|it| losses(&view.cluster, it).before_open_loss());
-            let mut best = request.clone();
-            best.until = Some(time(until.unwrap_or(Utc::now().trunc_subsecs(3))));
-            format!(
-                "the archive's newest state may lack the records of an unconfirmed loss, so --until is required; for the most complete state: {}; {list}",
-                best.command(name)
-            )
-        }
+        Obstacle::NeedsUntil => format!(
+            "the archive's newest state may lack the records of an unconfirmed loss, so --until is required; {}",
+            most_complete_state(view).unwrap_or(list)
+        ),
         Obstacle::NeedsTakeOver(owner) => format!(
             "the archive belongs to {owner}; unless that cluster still runs elsewhere: {}",
             request
@@ -160,8 +158,60 @@ pub fn obstacle(view: &View<'_>, obstacle: &Obstacle) -> String {
         Obstacle::Paused => format!(
             "{name} was paused by somebody else; to start its broker: kubectl rivven resume {name}"
         ),
+        Obstacle::LastVolumeAvailable(volume) => last_volume_available(view, volume),
+        Obstacle::OwnerRuns => {
+            let owner = view
+                .backup()
+                .map(|it| text(&it["status"]["archiveOwner"]["cluster"]));
+            format!(
+                "the archive belongs to {}, which exists in this Kubernetes and still has a backup to it; {OTHER_PATH}",
+                owner.unwrap_or_default()
+            )
+        }
+        Obstacle::Ended => "somebody else has finished or abandoned its recovery".to_owned(),
+        Obstacle::Replaced(other) => {
+            let copy = other.volume.as_ref().map_or_else(
+                || {
+                    format!(
+                        "the backup, up to {}",
+                        other.until.as_deref().unwrap_or("the newest saved record")
+                    )
+                },
+                |volume| format!("volume {volume}"),
+            );
+            format!("somebody else has replaced its recovery by one from {copy}")
+        }
+        Obstacle::Changed => "the cluster has changed since its plan was made".to_owned(),
         other => format!("{other:?}"),
     })
+}
+
+/// Advises the command for the state before a loss, if the evidence shows that no other state is better.
+fn most_complete_state(view: &View<'_>) -> Option<String> {
+    let backups = std::slice::from_ref(view.backup()?);
+    let ranking = rank(&evidence::of_cluster(&view.cluster, &view.claim, backups));
+    let Source::BeforeLoss(_, until) = ranking.copies.first().filter(|_| ranking.is_decided)?
+    else {
+        return None;
+    };
+    let mut best = view.request.clone();
+    best.until = Some(time(*until));
+    Some(format!(
+        "for its most complete state: {}",
+        best.command(view.name)
+    ))
+}
+
+/// A claim reference with the uid of no claim makes a volume Released again.
+fn last_volume_available(view: &View<'_>, volume: &str) -> String {
+    let reference = json!({
+        "namespace": view.cluster["metadata"]["namespace"], "name": names::claim(view.name, 0), "uid": "released",
+    });
+    let patch =
+        json!({ "spec": { "claimRef": reference, "persistentVolumeReclaimPolicy": "Retain" } });
+    format!(
+        "volume {volume} last had the records, and is Available, so the new claim could get it; choose it with --volume {volume} instead, or give it up, which keeps its records: kubectl patch pv {volume} -p '{patch}'"
+    )
 }
 
 pub fn several_brokers(name: &str) -> String {

@@ -3,10 +3,13 @@
 //! [`rivven_fsm::recovery`] chooses each step. This module observes, asks, executes and reports.
 
 mod copies;
+mod evidence;
 mod execute;
 mod messages;
 mod observe;
 mod outcome;
+mod owner;
+mod resume;
 mod waiting;
 
 use std::process::ExitCode;
@@ -14,17 +17,16 @@ use std::process::ExitCode;
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use chrono::{DateTime, TimeDelta, Utc};
 use clap::{ArgGroup, Args};
-use rivven_fsm::recovery::{self, Next, Request, Step};
+use rivven_fsm::recovery::{self, Command, Next, Request, Step};
 
-use self::execute::Writer;
+use self::execute::{ATTEMPTS, Writer};
 use self::observe::View;
+pub use self::resume::resume;
 use self::waiting::Waiting;
 use crate::server::{Error, Server, Target};
 use crate::text::{self, say};
-use crate::{args, name};
+use crate::{annotations, args, name};
 
-/// A step that is due again after so many attempts is undone by somebody else, or always conflicts.
-const ATTEMPTS: usize = 10;
 /// The most that the cluster's clocks may be ahead of this machine's.
 const CLOCK_SKEW: TimeDelta = TimeDelta::minutes(10);
 
@@ -91,7 +93,7 @@ pub async fn run(args: &RecoverArgs, target: &Target) -> Result<ExitCode> {
             "the cluster has changed meanwhile; run the command again to see the new plan"
         );
     }
-    recover(server, name, request, &view.seen.uid)
+    recover(server, &view)
         .await
         .map_err(|error| anyhow!("{error:#}; to continue: {}", request.command(name)))
 }
@@ -116,40 +118,57 @@ async fn check<'a>(
     Ok((view, steps))
 }
 
-async fn recover(server: &Server, name: &str, request: &Request, uid: &str) -> Result<ExitCode> {
+/// `approved` is the view from which the plan was made.
+async fn recover(server: &Server, approved: &View<'_>) -> Result<ExitCode> {
+    let (name, request) = (approved.name, approved.request);
+    let mut command = Command::new(request.clone(), &approved.seen);
     let (mut attempted, mut waiting) = (Vec::new(), Waiting::new());
     loop {
         let view = View::read(server, name, request).await?;
-        ensure!(view.seen.uid == uid, "another cluster has this name now");
-        let problem = match recovery::next(request, &view.seen) {
+        ensure!(
+            view.seen.uid == approved.seen.uid,
+            "another cluster has this name now"
+        );
+        if let Some(interruption) = command.interruption(&view.seen) {
+            return outcome::interrupted(&view, &interruption);
+        }
+        let problem = match command.next(&view.seen) {
             Next::Run(step) => {
-                let what = messages::step(&view, &step);
-                match attempted.iter().filter(|it| **it == step).count() {
-                    0 => say(&format!("Next: {what}."))?,
-                    ATTEMPTS => bail!(
-                        "the command has tried {ATTEMPTS} times to {what}; check whether an admission policy or a deployment tool undoes that"
-                    ),
-                    _ => waiting::pause().await,
+                announce(&view, &step, &attempted).await?;
+                if run_step(server, &view, &step).await? && matches!(step, Step::Record(_)) {
+                    command.has_recorded();
                 }
-                Writer::new(server, &view)
-                    .run(&step)
-                    .await
-                    .map_err(Error::from)?;
                 attempted.push(step);
                 None
             }
             Next::Wait(wait) => waiting.until_next_look(&view, wait).await?,
             Next::Stop(obstacle) => Some(messages::obstacle(&view, &obstacle)),
-            Next::End => return outcome::report(server, view).await,
+            Next::End => return outcome::report(server, view, command).await,
             other => bail!("{other:?} is not supported"),
         };
         if let Some(problem) = problem {
-            say(&format!(
-                "The recovery has not finished: {problem}\nTo continue afterwards: {}",
-                request.command(name)
-            ))?;
-            say(&messages::way_back(name, view.seen.record.as_ref()))?;
-            return Ok(ExitCode::FAILURE);
+            return outcome::unfinished(&view, &problem);
         }
     }
+}
+
+/// Prints a step, or pauses before it is repeated at once.
+async fn announce(view: &View<'_>, step: &Step, attempted: &[Step]) -> Result<()> {
+    let what = messages::step(view, step);
+    ensure!(
+        attempted.iter().filter(|it| *it == step).count() < ATTEMPTS,
+        "the command has tried {ATTEMPTS} times to {what}; check whether an admission policy or a deployment tool undoes that"
+    );
+    if attempted.last() == Some(step) {
+        waiting::pause().await;
+        return Ok(());
+    }
+    Ok(say(&format!("Next: {what}."))?)
+}
+
+/// Returns whether the step has taken place.
+async fn run_step(server: &Server, view: &View<'_>, step: &Step) -> Result<bool, Error> {
+    // The view has read the record first. A command that was suspended after that has seen the objects of a later time.
+    let is_current = annotations::recovery(&server.cluster(view.name).await?) == view.seen.record;
+    Ok(is_current && Writer::new(server, view).run(step).await?)
 }

@@ -1,6 +1,5 @@
 //! Reads what a recovery depends on. Every read is live.
 
-use chrono::{DateTime, Utc};
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
@@ -8,15 +7,14 @@ use kube::Resource;
 use kube::api::ListParams;
 use rivven_fsm::Reason;
 use rivven_fsm::cluster::rebuild::NO_VOLUME;
-use rivven_fsm::recovery::{Backup, Claim, Holder, Losses, Observation, Presence, Request, Volume};
-use rivven_fsm::status::Confirmation;
+use rivven_fsm::recovery::{Backup, Claim, Holder, Observation, Presence, Request, Volume};
 use rivven_operator::api::RivvenBackup;
 use rivven_operator::names;
 use serde_json::Value;
 
-use crate::annotations::{
-    REBUILD, TAKE_OVER, annotation, canary, is_protected, rebuilt_at, recovery,
-};
+use super::evidence::{self, is_only_archive_lost, time};
+use super::owner;
+use crate::annotations::{REBUILD, TAKE_OVER, annotation, canary, is_protected, recovery};
 use crate::server::{Error, Server, condition, name_of};
 
 /// The observation, and the objects that it was made from. An absent object is null.
@@ -68,6 +66,15 @@ impl<'a> View<'a> {
         };
         view.seen = view.observation();
         view.seen.claim = view.read_claim(server).await?;
+        let last = read_volume(server, canary(&view.cluster).volume.as_deref()).await?;
+        if evidence::is_last(&view.cluster, &last) {
+            view.seen.last_volume = Some(name_of(&last).to_owned());
+            view.seen.is_last_volume_available = last["status"]["phase"] == "Available";
+        }
+        if let Some(backup) = view.backup().filter(|_| needs_backups) {
+            let runs = owner::runs_here(server, backup).await?;
+            view.seen.backup.get_or_insert_default().does_owner_run = runs;
+        }
         Ok(view)
     }
 
@@ -123,7 +130,9 @@ impl<'a> View<'a> {
             backup.owner = status["archiveOwner"]["uid"].as_str().map(str::to_owned);
             backup.is_foreign = status["archiveOwner"]["cluster"].is_string();
             backup.take_over = annotation(object, TAKE_OVER).map(str::to_owned);
-            backup.has_unconfirmed_loss = !losses(cluster, object).times().is_empty();
+            backup.is_only_archive_lost = is_only_archive_lost(cluster, object);
+            let losses = evidence::archive(cluster, object).all_losses(canary(cluster).lost_at);
+            backup.has_unconfirmed_loss = !losses.is_empty();
             backup.saves = self.saves(object);
             backup
         });
@@ -185,7 +194,8 @@ impl<'a> View<'a> {
 }
 
 async fn read_volume(server: &Server, name: Option<&str>) -> Result<Value, kube::Error> {
-    let Some(name) = name else {
+    // Users can write the annotation that names the last volume.
+    let Some(name) = name.filter(|it| crate::name::is_valid(it)) else {
         return Ok(Value::Null);
     };
     match server
@@ -212,17 +222,6 @@ pub fn main_backup<'a>(cluster: &Value, backups: &'a [Value]) -> Option<&'a Valu
     backups
         .iter()
         .find(|it| named.is_none_or(|name| name == name_of(it)))
-}
-
-pub fn losses(cluster: &Value, backup: &Value) -> Losses {
-    let (status, mut losses) = (&backup["status"], Losses::default());
-    let reported = items(&status["losses"]).iter();
-    losses.reported = reported.filter_map(|it| time(&it["until"])).collect();
-    losses.reached_at = time(&status["savingSince"]).max(time(&status["recoverableUntil"]));
-    losses.lost_at = canary(cluster).lost_at;
-    losses.rebuilt_at = rebuilt_at(cluster);
-    losses.is_on_recovered_volume = annotation(cluster, Confirmation::RESTORED).is_some();
-    losses
 }
 
 /// Whether a volume has, or last had, a claim with the name of the broker's.
@@ -259,10 +258,6 @@ fn presence(object: &Value) -> Presence {
         _ if is_deleting(object) => Presence::Deleting,
         _ => Presence::Present,
     }
-}
-
-pub fn time(value: &Value) -> Option<DateTime<Utc>> {
-    value.as_str()?.parse().ok()
 }
 
 pub fn text(value: &Value) -> &str {

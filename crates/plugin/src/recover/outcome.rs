@@ -2,31 +2,35 @@
 
 use std::process::ExitCode;
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 use chrono::{DateTime, SecondsFormat};
 use kube::api::ListParams;
-use rivven_fsm::recovery::Request;
+use rivven_fsm::Reason;
+use rivven_fsm::recovery::{Command, Obstacle, Request};
 use rivven_operator::api::RivvenTopic;
 use rivven_operator::names::TOPIC_MADE_AT;
 use serde_json::Value;
 use tokio::time::Instant;
 
-use super::execute::Writer;
-use super::messages::{status, way_back};
+use super::execute::{ATTEMPTS, Writer};
+use super::messages::{obstacle, status, way_back};
 use super::observe::{View, is_continuous, is_deleting, text};
 use super::waiting::{PATIENCE, pause};
-use crate::annotations::{TAKE_OVER, annotation, canary};
+use crate::annotations::{TAKE_OVER, annotation, canary, recovery};
 use crate::server::{Error, Server, condition, name_of};
 use crate::text::{plain, say};
 
 /// The record is deleted last, because the same command would begin a second rebuild without it.
-pub async fn report(server: &Server, mut view: View<'_>) -> Result<ExitCode> {
+pub async fn report(server: &Server, mut view: View<'_>, mut command: Command) -> Result<ExitCode> {
     let (name, began) = (view.name, Instant::now());
     say("Waiting for the topics and the backups.")?;
     let mut topics = topics_of(server, name).await;
     while !is_settled(&view, topics.as_deref().unwrap_or_default()) && began.elapsed() < PATIENCE {
         pause().await;
         view = View::read(server, name, view.request).await?;
+        if let Some(interruption) = command.interruption(&view.seen) {
+            return interrupted(&view, &interruption);
+        }
         topics = topics_of(server, name).await;
     }
     let known = topics.as_deref().unwrap_or_default();
@@ -51,17 +55,66 @@ pub async fn report(server: &Server, mut view: View<'_>) -> Result<ExitCode> {
         ))?;
     }
     say(&way_back(name, view.seen.record.as_ref()))?;
-    if view.seen.record.as_ref().is_some_and(|it| it.switched) {
-        Writer::new(server, &view)
-            .finish()
-            .await
-            .map_err(Error::from)?;
-    }
+    delete_record(server, view).await?;
     Ok(if is_done {
         ExitCode::SUCCESS
     } else {
         ExitCode::FAILURE
     })
+}
+
+/// Leaves a record that somebody else has written meanwhile.
+async fn delete_record(server: &Server, mut view: View<'_>) -> Result<()> {
+    let Some(record) = view.seen.record.clone().filter(|it| it.switched) else {
+        return Ok(());
+    };
+    for _ in 0..ATTEMPTS {
+        if Writer::new(server, &view)
+            .finish()
+            .await
+            .map_err(Error::from)?
+        {
+            return Ok(());
+        }
+        view.cluster = server.cluster(view.name).await?;
+        if recovery(&view.cluster).as_ref() != Some(&record) {
+            return Ok(());
+        }
+    }
+    bail!(
+        "the cluster has changed during each of {ATTEMPTS} attempts to delete the record of this recovery"
+    )
+}
+
+/// Ends a command whose request is no longer the cluster's. To run it again would undo what has happened since.
+pub fn interrupted(view: &View<'_>, interruption: &Obstacle) -> Result<ExitCode> {
+    let name = view.name;
+    let state = match view.claim["spec"]["volumeName"].as_str() {
+        Some(volume) if view.seen.serves => {
+            format!(" {name} serves from volume {}.", plain(volume))
+        }
+        _ => String::new(),
+    };
+    say(&format!(
+        "This command ends without a further change, because {}.{state}\nTo see the cluster's state: kubectl rivven status {name}",
+        obstacle(view, interruption)
+    ))?;
+    Ok(ExitCode::FAILURE)
+}
+
+/// Ends a command that cannot go on until a person has solved the `problem`.
+pub fn unfinished(view: &View<'_>, problem: &str) -> Result<ExitCode> {
+    let name = view.name;
+    say(&format!("The recovery has not finished: {problem}"))?;
+    // The status of a failed rebuild has its own advice, and the same command would only fail again.
+    if view.cluster["status"]["reason"] != Reason::RestoreFailed.as_str() {
+        say(&format!(
+            "To continue afterwards: {}",
+            view.request.command(name)
+        ))?;
+        say(&way_back(name, view.seen.record.as_ref()))?;
+    }
+    Ok(ExitCode::FAILURE)
 }
 
 /// Whether waiting longer would show nothing new.

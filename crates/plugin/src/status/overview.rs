@@ -341,7 +341,7 @@ fn cluster(object: &Value, dependents: [Dependents; 5]) -> Cluster {
         }
     };
     let phase = field(object, "/status/phase").map(text::plain);
-    let attention = attention(object, &why);
+    let mut attention = attention(object, &why);
     let is_settled = is_seen(object) && dependents.iter().all(Dependents::are_well);
     let severity = Severity::of(object, is_settled);
     let urgent = [severity::loss(object), severity::refusal(object)];
@@ -364,9 +364,12 @@ fn cluster(object: &Value, dependents: [Dependents; 5]) -> Cluster {
         .filter(|blocked| !is_of_a_broker(&blocked.on));
     let waits = waits.map(|blocked| Why::new(&blocked.reason, &blocked.message));
     // The status message usually repeats the first blocker.
-    let waits_for = waits
+    let mut waits_for: Vec<_> = waits
         .filter(|blocked| !why.message.contains(&blocked.message))
         .collect();
+    for why in attention.iter_mut().chain(&mut waits_for).chain([&mut why]) {
+        why.heed_recovery(object);
+    }
     if why.reason.is_empty() {
         why = Why::unseen();
     }

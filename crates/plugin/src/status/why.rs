@@ -4,6 +4,8 @@ use rivven_fsm::status::Reason;
 use serde::Serialize;
 use serde_json::Value;
 
+use crate::annotations::unswitched_recovery;
+use crate::server::name_of;
 use crate::text;
 
 /// The cause of a state, and what to do.
@@ -35,6 +37,21 @@ impl Why {
     pub(super) fn of_condition(condition: &Value) -> Self {
         let of = |name| condition[name].as_str().unwrap_or_default();
         Self::new(of("reason"), of("message"))
+    }
+
+    /// Replaces the remedy of a pause during a recovery, because to end that pause could start an empty broker.
+    pub(super) fn heed_recovery(&mut self, cluster: &Value) {
+        if let Some(record) = unswitched_recovery(cluster)
+            && self.reason == Reason::Paused.as_str()
+        {
+            let namespace = cluster["metadata"]["namespace"]
+                .as_str()
+                .unwrap_or_default();
+            let command = record
+                .request
+                .command(&format!("{} -n {namespace}", name_of(cluster)));
+            self.remedy = Some(text::plain(&format!("Finish the recovery: {command}")));
+        }
     }
 
     /// Returns the remedy, unless there is nothing to do or the message already has it.

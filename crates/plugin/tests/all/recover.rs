@@ -8,6 +8,7 @@ use crate::support::{
 use crate::terminal::{Terminal, USER};
 
 const CLAIM: &str = "data-rivven-x-0";
+const RECOVERY: &str = "rivven.io/recovery";
 const VOLUMES: &str = "persistentvolumes";
 
 fn volume(world: &World, name: &str, claim: (&str, &str), phase: &str) {
@@ -24,16 +25,43 @@ fn volume(world: &World, name: &str, claim: (&str, &str), phase: &str) {
         .edit(VOLUMES, "", name, |it| it["status"]["phase"] = json!(phase));
 }
 
+fn present(world: &World) -> String {
+    text(&world.get(CLAIMS, CLAIM)["spec"]["volumeName"])
+}
+
+fn first_command(list: &str) -> &str {
+    let mut commands = list.lines().filter_map(|it| it.strip_prefix("  Command: "));
+    commands.next().unwrap_or_default()
+}
+
+/// Does what a stopped operator would do for `storage.rebuild`, with this status of the backup.
+fn prepare_rebuild(world: &World, status: &Value) {
+    world.apply(backup(&json!({})));
+    world
+        .sim
+        .edit(BACKUPS, "default", "b", |it| it["status"] = status.clone());
+    change(
+        world,
+        &json!({ "storage": { "rebuild": { "backupRef": { "name": "b" } } } }),
+    );
+    let state = json!({ "cluster": world.uid(CLUSTERS, "x"), "stage": "Protected" });
+    world.annotate(
+        CLUSTERS,
+        "x",
+        "rivven.io/rebuild-state",
+        Some(&state.to_string()),
+    );
+}
+
 /// A broker that has started on a new volume. Returns the names of the old and the new one.
 async fn started_empty() -> (World, String, String) {
     let world: World = World::with_ready(released()).await;
-    let bound = || text(&world.get(CLAIMS, CLAIM)["spec"]["volumeName"]);
-    let old = bound();
+    let old = present(&world);
     world.delete(CLAIMS, CLAIM);
     world.delete("pods", "rivven-x-0");
     until_reason(&world, "RecordsGone").await;
     world.settle().await.unwrap();
-    let new = bound();
+    let new = present(&world);
     volume(&world, "earlier", (CLAIM, "gone"), "Released");
     volume(&world, &old, (CLAIM, "gone"), "Released");
     volume(&world, &new, (CLAIM, &world.uid(CLAIMS, CLAIM)), "Bound");
@@ -73,8 +101,8 @@ async fn the_list_begins_before_a_loss_only_until_a_recovery_has_ended_it() {
     });
     let uid = world.uid(CLUSTERS, "x");
     for (lost_at, rebuilt_at, expected) in [
-        (None, None, Some(SECOND)),
-        // The second loss has cost only what the empty broker had received.
+        // The second loss has cost only what the broker had received since the first.
+        (None, None, Some(FIRST)),
         (Some("2020-01-01T01:00:30Z"), None, Some(FIRST)),
         (None, Some("2020-01-01T03:00:00Z"), None),
         (None, Some("2020-01-01T01:30:00Z"), Some(SECOND)),
@@ -165,22 +193,163 @@ async fn a_refused_or_declined_recovery_changes_nothing() {
     assert_eq!(world.sim.history().len(), changes);
 }
 
-#[tokio::test(start_paused = true)]
-async fn resume_refuses_in_the_middle_of_a_recovery() {
-    let world: World = World::with_ready(released()).await;
-    let record = json!({ "cluster": world.uid(CLUSTERS, "x"), "request": { "volume": "old" }, "paused": true });
-    world.annotate(
-        CLUSTERS,
-        "x",
-        "rivven.io/recovery",
-        Some(&record.to_string()),
-    );
+/// A cluster that is paused for a recovery onto the volume `old`, whose broker still runs. The operator has stopped.
+async fn interrupted() -> World {
+    let mut world: World = World::with_ready(released()).await;
+    let record = json!({
+        "cluster": world.uid(CLUSTERS, "x"), "request": { "volume": "old" }, "replaced": present(&world), "paused": true,
+    });
+    world.annotate(CLUSTERS, "x", RECOVERY, Some(&record.to_string()));
     change(&world, &json!({ "paused": true }));
-    Terminal::at(&world.sim)
-        .run("resume x")
-        .assert_error("kubectl rivven recover x --volume old");
-    assert_eq!(
-        world.get(CLUSTERS, "x")["spec"]["paused"],
-        Value::Bool(true)
+    until_reason(&world, "Paused").await;
+    world.stop();
+    world
+}
+
+#[tokio::test(start_paused = true)]
+async fn resume_abandons_a_recovery_only_while_the_broker_runs_on_its_old_claim() {
+    for deleted in [None, Some((CLAIMS, CLAIM)), Some(("pods", "rivven-x-0"))] {
+        let world = interrupted().await;
+        let terminal = Terminal::at(&world.sim);
+        let shown = terminal.run("status x").out;
+        assert!(
+            shown.contains("Finish the recovery") && !shown.contains("spec.paused"),
+            "{shown}"
+        );
+        if let Some((resource, name)) = deleted {
+            world.delete(resource, name);
+            terminal
+                .run("resume x")
+                .assert_error("kubectl rivven recover x --volume old");
+        } else {
+            terminal
+                .run("resume x")
+                .assert_printed(0, "The recovery is abandoned");
+        }
+        let cluster = world.get(CLUSTERS, "x");
+        let left = [
+            &cluster["spec"]["paused"],
+            &cluster["metadata"]["annotations"][RECOVERY],
+        ];
+        assert_eq!(left.map(Value::is_null), [deleted.is_none(); 2]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_waiting_command_ends_when_somebody_else_abandons_its_recovery() {
+    let (mut world, old, _) = started_empty().await;
+    // The command then waits for the operator to notice its pause.
+    world.stop();
+    let terminal = Terminal::at(&world.sim);
+    let mut first = terminal.start(&format!("recover x --yes --volume {old}"));
+    let has_paused = || world.get(CLUSTERS, "x")["spec"]["paused"] == true;
+    let began = std::time::Instant::now();
+    while !has_paused() {
+        assert!(
+            began.elapsed().as_secs() < 120,
+            "the command does not pause"
+        );
+        std::thread::yield_now();
+    }
+    terminal.run("resume x").assert_printed(0, "abandoned");
+    let ended = first.finish();
+    ended.assert_printed(
+        1,
+        "ends without a further change, because somebody else has",
     );
+    assert!(
+        !has_paused() && !ended.out.contains("To continue"),
+        "{ended:?}"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_last_volume_is_listed_and_stops_a_rebuild_after_its_claim_reference_was_cleared() {
+    let (mut world, old, _) = started_empty().await;
+    world.stop();
+    prepare_rebuild(&world, &json!({}));
+    let terminal = Terminal::at(&world.sim);
+    let set_loss = |at: Value| {
+        world.sim.edit(VOLUMES, "", &old, |it| {
+            (it["spec"]["claimRef"], it["status"]["phase"]) = (Value::Null, json!("Available"));
+        });
+        let canary = json!({ "cluster": world.uid(CLUSTERS, "x"), "created": true, "volume": old, "lostAt": at });
+        world.annotate(CLUSTERS, "x", "rivven.io/canary", Some(&canary.to_string()));
+    };
+    let rebuild = "recover x --from-backup --until 2020-01-01T00:00:00Z";
+    set_loss(json!(world.sim.now()));
+    let listed = terminal.run("recover x");
+    assert_eq!(
+        first_command(&listed.out),
+        format!("kubectl rivven recover x --volume {old}")
+    );
+    terminal
+        .run(rebuild)
+        .assert_error(&format!("kubectl patch pv {old}"));
+    let planned = terminal.run(&format!("recover x --volume {old}"));
+    planned.assert_printed(1, &format!("bind volume {old}"));
+    assert!(!planned.out.contains("did not belong"), "{planned:?}");
+
+    // A volume that is newer than the loss is a wiped disk with the same name.
+    set_loss(json!("2000-01-01T00:00:00Z"));
+    terminal.run(rebuild).assert_printed(1, "request a rebuild");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_archive_is_taken_from_a_cluster_that_runs_here_only_by_the_one_that_has_lost_it() {
+    let mut world: World = World::with_ready(released()).await;
+    world.stop();
+    let (mut other, mut its_backup) = (released(), backup(&json!({})));
+    other["metadata"]["name"] = json!("y");
+    (
+        its_backup["metadata"]["name"],
+        its_backup["spec"]["clusterRef"]["name"],
+    ) = (json!("c"), json!("y"));
+    world.apply(other);
+    world.apply(its_backup);
+    let uid = world.uid(CLUSTERS, "y");
+    let owner = json!({ "uid": uid, "cluster": "default/y", "until": "2020-01-01T04:00:00Z" });
+    volume(
+        &world,
+        &present(&world),
+        (CLAIM, &world.uid(CLAIMS, CLAIM)),
+        "Bound",
+    );
+    let (terminal, take_over) = (
+        Terminal::at(&world.sim),
+        format!("recover x --from-backup --take-over {uid}"),
+    );
+
+    prepare_rebuild(&world, &json!({ "archiveOwner": owner }));
+    terminal
+        .run(&take_over)
+        .assert_error("still has a backup to it");
+    let listed = terminal.run("recover x");
+    listed.assert_printed(0, "until 2020-01-01T04:00:00Z");
+    assert!(!listed.out.contains("--take-over"), "{listed:?}");
+
+    prepare_rebuild(
+        &world,
+        &json!({ "archiveOwner": owner, "lastSuccess": world.sim.now() }),
+    );
+    let take_back = format!("recover x --volume {} --take-over {uid}", present(&world));
+    let listed = terminal.run("recover x");
+    listed.assert(0, &["has lost only its archive", &take_back]);
+    assert!(first_command(&listed.out).starts_with("none"), "{listed:?}");
+    terminal
+        .run(&take_back)
+        .assert_printed(1, "take its archive over");
+
+    prepare_rebuild(&world, &json!({ "archiveOwner": owner }));
+    terminal.forbid(&["/apis/rivven.io/v1alpha1/namespaces/default/rivvenclusters/y"]);
+    terminal
+        .run(&take_over)
+        .assert_printed(1, "Do not take it from a cluster that runs");
+    let terminal = Terminal::at(&world.sim);
+    world.sim.edit(BACKUPS, "default", "c", |it| {
+        it["spec"]["destination"]["url"] = json!("s3://other")
+    });
+    terminal
+        .run(&take_over)
+        .assert_printed(1, "take its archive over");
 }

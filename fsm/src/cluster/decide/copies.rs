@@ -23,6 +23,12 @@ pub fn after_empty_start(canary: &Canary, rebuild: &Rebuild) -> String {
 
 /// For a cluster that has lost its claim, and waits for its rebuild.
 pub fn after_lost_claim(canary: &Canary) -> String {
+    if canary.is_best_copy_unknown && canary.state().lost_at.is_none() {
+        return format!(
+            "the archive may have records that the lost volume lacked, so compare the copies: {}",
+            list(canary)
+        );
+    }
     // The archive's newest state is empty if the broker had lost its records before it lost its claim.
     let until = canary.saved_until.as_ref().map(|(_, until)| time(*until));
     let rebuild = command(canary, &Request::of_backup(until));
@@ -63,8 +69,13 @@ fn volume_first(canary: &Canary, otherwise: String) -> String {
         return otherwise;
     };
     let bind = command(canary, &Request::of_volume(volume.clone()));
+    let standing = if canary.is_best_copy_unknown {
+        "last had the records"
+    } else {
+        "is the most complete copy"
+    };
     format!(
-        "PersistentVolume {volume} is the most complete copy, so if it still exists, run: {bind}; otherwise, {otherwise}"
+        "PersistentVolume {volume} {standing}, so if it still exists, run: {bind}; otherwise, {otherwise}"
     )
 }
 
@@ -79,26 +90,70 @@ pub fn started_empty(canary: &Canary) -> Option<Finding> {
         "this cluster has started empty, and the archive of RivvenBackup {backup} belongs to an earlier cluster, or one that runs elsewhere, with the same namespace and name"
     );
     let action = format!(
-        "recover its records before any take-over, which would save the empty state as the newest; to list their copies: kubectl rivven recover {} -n {}",
-        canary.name, canary.namespace
+        "recover its records before any take-over, which would save the empty state as the newest; to list their copies: {}",
+        list(canary)
     );
     let finding = Finding::new(Reason::ArchiveOwnedByAnotherCluster, seen);
     Some(finding.risk().with_action(action))
 }
 
+/// Reports a cluster that has lost only its archive, as to a drill with the same manifests.
+pub fn archive_taken(canary: &Canary) -> Option<Finding> {
+    let taken = canary
+        .taken_archive
+        .as_ref()
+        .filter(|_| canary.recovery.is_none())?;
+    let seen = format!(
+        "this cluster has all its records, but none is saved, because another cluster, {}, has taken over the archive of RivvenBackup {}",
+        taken.owner, taken.backup
+    );
+    let request =
+        Request::of_volume(canary.volume.clone()?).taking_over(Some(taken.owner_uid.clone()));
+    let action = format!(
+        "unless that was intended, stop the other cluster's backup, and take the archive back: {}",
+        command(canary, &request)
+    );
+    Some(
+        Finding::new(Reason::ArchiveTakenOver, seen)
+            .risk()
+            .with_action(action),
+    )
+}
+
 /// This replaces other advice, because resuming the cluster halfway through a recovery could start an empty broker.
 pub fn continue_recovery(canary: &Canary) -> Option<String> {
     let again = command(canary, canary.recovery.as_ref()?);
-    Some(format!(
-        "if the command that recovers this cluster has ended, run it again: {again}"
-    ))
+    let again =
+        format!("if the command that recovers this cluster has ended, run it again: {again}");
+    Some(if canary.can_abandon_recovery {
+        format!(
+            "{again}; to give it up and keep the present volume: kubectl rivven resume {}",
+            arguments(canary)
+        )
+    } else {
+        again
+    })
 }
 
-pub fn unfinished_recovery(canary: &Canary) -> Option<Finding> {
+/// `reason` is that of the planners. A rebuild that has failed has its own advice, and would only fail again.
+pub fn unfinished_recovery(canary: &Canary, reason: Reason) -> Option<Finding> {
+    let again = continue_recovery(canary)?;
     let note = Finding::note(Reason::Restoring, "a recovery has not finished");
-    Some(note.with_action(continue_recovery(canary)?))
+    Some(match reason {
+        Reason::RestoreFailed => note,
+        _ => note.with_action(again),
+    })
+}
+
+/// The command that lists the copies, each with the command that chooses it.
+pub fn list(canary: &Canary) -> String {
+    format!("kubectl rivven recover {}", arguments(canary))
+}
+
+fn arguments(canary: &Canary) -> String {
+    format!("{} -n {}", canary.name, canary.namespace)
 }
 
 fn command(canary: &Canary, request: &Request) -> String {
-    request.command(&format!("{} -n {}", canary.name, canary.namespace))
+    request.command(&arguments(canary))
 }

@@ -194,7 +194,8 @@ impl<'a> Input<'a> {
             now,
         };
         findings.extend(copies::started_empty(canary));
-        findings.extend(copies::unfinished_recovery(canary));
+        findings.extend(copies::archive_taken(canary));
+        findings.extend(copies::unfinished_recovery(canary, reason));
         findings.extend(losses::lost_membership(observed, canary));
         findings.extend(outages.findings(intent.phase, &intent.cause));
         findings.extend(sidecars.findings(intent.phase, reason));

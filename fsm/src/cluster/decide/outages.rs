@@ -131,7 +131,11 @@ impl Outages<'_> {
         let is_full =
             exit.is_some_and(|it| it.code == VOLUME_FULL || it.log.contains(VOLUME_FULL_TEXT));
         let backup = format!("RivvenBackup {}", rebuild.backup);
-        let until = format!("kubectl rivven rebuild {} --until TIME", self.arguments());
+        // During a recovery, `rebuild` would leave a record that advises the failed request.
+        let until = match self.canary.recovery {
+            Some(_) => copies::list(self.canary),
+            None => format!("kubectl rivven rebuild {} --until TIME", self.arguments()),
+        };
         Some(match (reason, exit.map(|it| it.code)) {
             (Reason::OutOfMemory, _) => "raise resources.limits.memory of the cluster".to_owned(),
             (Reason::Unschedulable, _) => "make room on a node, or correct resources, nodeSelector, affinity or tolerations of the cluster".to_owned(),
@@ -169,9 +173,9 @@ impl Outages<'_> {
         };
         let make_room = full.map(|it| room::remedies(self.observed, it, self.found));
         let action = match (has_failed, make_room) {
-            _ if self.observed.paused => {
+            _ if self.observed.paused => copies::continue_recovery(self.canary).unwrap_or_else(|| {
                 format!("reconciliation is paused, so first run: kubectl rivven resume {cluster}")
-            }
+            }),
             // The other actions need a new pod, or a volume that can grow.
             _ if !self.policy.held_brokers.is_empty() => {
                 "writes resume once the file system has grown or has space again; see docs/run/storage.md#when-the-node-fails".to_owned()

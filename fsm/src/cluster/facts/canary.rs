@@ -83,6 +83,17 @@ pub struct Probe {
     pub refusal: Option<String>,
 }
 
+/// An archive that another cluster has taken over.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct TakenArchive {
+    /// The name of the RivvenBackup.
+    pub backup: String,
+    /// The namespace and name of the new owner.
+    pub owner: String,
+    pub owner_uid: String,
+}
+
 /// The results of the canary probes, and the names needed for commands in status messages.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -105,10 +116,16 @@ pub struct Canary {
     /// A backup with a journal, and the time up to which it has the records from before the data loss.
     pub saved_until: Option<(String, DateTime<Utc>)>,
     /// A backup whose archive belongs to another cluster of this namespace and name. It is set only if this cluster
-    /// began without a backup and without an existing claim.
+    /// began without a backup and without an existing claim, and has never saved to that archive.
     pub predecessors_backup: Option<String>,
     /// What `kubectl rivven recover` has begun and not finished.
     pub recovery: Option<Request>,
+    /// The broker still runs on its old claim, so `kubectl rivven resume` can give that recovery up.
+    pub can_abandon_recovery: bool,
+    /// The evidence does not show that the volume which last had the records is the most complete copy.
+    pub is_best_copy_unknown: bool,
+    /// It is set only while the cluster reports no loss of its own.
+    pub taken_archive: Option<TakenArchive>,
 }
 
 impl Canary {

@@ -44,7 +44,7 @@ fn status(seen: &Observation, stage: Stage, canary: &Canary) -> Status {
 fn flags(status: &Status) -> Vec<&str> {
     status
         .message()
-        .split(' ')
+        .split([' ', ';'])
         .filter(|it| it.starts_with("--") && *it != "--rename")
         .collect()
 }
@@ -143,5 +143,44 @@ fn only_a_cluster_without_the_volume_of_its_predecessor_has_started_empty() {
         );
         assert_eq!(status.message().contains("before any take-over"), is_empty);
         assert_eq!(status.message().contains("has not finished"), is_recovering);
+    }
+}
+
+#[test]
+fn no_volume_is_called_the_most_complete_copy_without_evidence() {
+    let mut canary = after(&[("old", Topic::Found), ("new", Topic::Missing)]);
+    canary.is_best_copy_unknown = true;
+    let message = status(&single(), Stage::Off, &canary).message().to_owned();
+    assert_contains(&message, "PersistentVolume old last had the records");
+
+    let mut canary = after(&[("old", Topic::Found)]);
+    (canary.recorded, canary.probe, canary.volume) = (canary.state(), None, None);
+    canary.is_best_copy_unknown = true;
+    let mut seen = single();
+    (
+        seen.brokers[0].pod,
+        seen.brokers[0].claim,
+        seen.stateful_set,
+    ) = (None, None, None);
+    let status = status(&seen, Stage::Lost { since: now() }, &canary);
+    assert_contains(
+        status.message(),
+        "compare the copies: kubectl rivven recover",
+    );
+    assert!(flags(&status).is_empty(), "{}", status.message());
+}
+
+#[test]
+fn the_pause_of_a_recovery_is_ended_only_by_a_command_that_checks_the_claim() {
+    for can_abandon in [false, true] {
+        let (mut canary, mut seen) = (after(&[("old", Topic::Found)]), single());
+        (canary.recovery, canary.can_abandon_recovery) = (Some(Request::default()), can_abandon);
+        seen.paused = true;
+        let status = status(&seen, Stage::Protected, &canary);
+        assert_eq!(flags(&status), ["--from-backup"], "{}", status.message());
+        assert_eq!(
+            status.message().contains("kubectl rivven resume"),
+            can_abandon
+        );
     }
 }

@@ -2,14 +2,16 @@
 //! be run again for another copy.
 
 mod advice;
-mod losses;
+mod commands;
+mod history;
+mod ranking;
 mod world;
 
 use std::collections::HashSet;
 
 use rivven_fsm::recovery::Presence::{Absent, Present};
 use rivven_fsm::recovery::{
-    Holder, Next, Observation, Obstacle, Record, Request, Step, next, plan,
+    Holder, Next, Object, Observation, Obstacle, Record, Request, Step, next, plan,
 };
 
 use self::world::{ACTORS, Claim, OWNER, REBUILT, Rebuild, VOLUMES, World};
@@ -182,15 +184,43 @@ fn a_recovery_does_what_its_plan_says_and_records_the_way_back() {
     }
 }
 
+fn with_running_owner(seen: &mut Observation) {
+    let backup = seen.backup.get_or_insert_default();
+    (backup.owner, backup.is_foreign, backup.does_owner_run) = (Some(OWNER.to_owned()), true, true);
+}
+
+#[test]
+fn a_cluster_that_has_lost_only_its_archive_takes_it_back_from_an_owner_that_runs() {
+    let request = volume(0).taking_over(Some(OWNER.to_owned()));
+    let mut seen = serving().observe(&request);
+    with_running_owner(&mut seen);
+    seen.backup.get_or_insert_default().is_only_archive_lost = true;
+    let steps = plan(&request, &seen).unwrap();
+    assert_eq!(steps[1..], [Step::TakeOver, Step::EndTakeOver]);
+}
+
+#[test]
+fn the_last_volume_gets_a_new_claim_if_that_of_a_rebuild_has_taken_it() {
+    let mut seen = serving().observe(&volume(0));
+    seen.claim.get_or_insert_default().is_restoring = true;
+    seen.last_volume = Some(VOLUMES[0].to_owned());
+    let steps = plan(&volume(0), &seen).unwrap();
+    let expected = [Step::Delete(Object::Claim), Step::CreateClaim, Step::Bind];
+    assert!(steps.windows(3).any(|it| it == expected), "{steps:?}");
+    assert_eq!(steps[0], Step::Retain(VOLUMES[0].to_owned()));
+}
+
 #[test]
 fn a_recovery_that_cannot_work_is_refused_before_its_first_change() {
     use Obstacle as O;
     type Edit = fn(&mut Observation);
     let (backup, released) = (Request::of_backup(None), volume(1));
     let wrong_owner = volume(1).taking_over(Some("typo".to_owned()));
+    let [backup_taking_over, volume_taking_over] =
+        [backup.clone(), volume(0)].map(|it| it.taking_over(Some(OWNER.to_owned())));
     let it = || "it".to_owned();
     #[rustfmt::skip]
-    let cases: [(&Request, Edit, O); 17] = [
+    let cases: [(&Request, Edit, O); 21] = [
         (&released, |it| it.is_deleted = true, O::ClusterDeleted),
         (&released, |it| it.is_stopped = true, O::Stopped),
         (&backup, |it| it.has_several_brokers = true, O::SeveralBrokers),
@@ -206,6 +236,10 @@ fn a_recovery_that_cannot_work_is_refused_before_its_first_change() {
         (&backup, |it| it.backup = None, O::NoBackup),
         (&wrong_owner, |it| it.backup = None, O::NoBackup),
         (&wrong_owner, |it| it.backup.get_or_insert_default().owner = Some("it".into()), O::NeedsTakeOver(it())),
+        (&backup, |it| (it.last_volume, it.is_last_volume_available) = (Some("it".into()), true), O::LastVolumeAvailable(it())),
+        (&backup, with_running_owner, O::OwnerRuns),
+        (&backup_taking_over, with_running_owner, O::OwnerRuns),
+        (&volume_taking_over, with_running_owner, O::OwnerRuns),
         (&backup, |it| it.is_rebuild_impossible = true, O::RebuildImpossible),
         (&backup, |it| it.backup.get_or_insert_default().has_unconfirmed_loss = true, O::NeedsUntil),
     ];

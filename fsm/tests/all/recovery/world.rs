@@ -163,7 +163,7 @@ impl World {
         self.saves = !self.is_archive_foreign && self.pod == Present;
     }
 
-    fn set_paused(&mut self, is_paused: bool) {
+    pub fn set_paused(&mut self, is_paused: bool) {
         assert!(
             is_paused || !self.is_paused_by_owner,
             "the owner's pause has ended: {self:?}"

@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use chrono::{DateTime, TimeDelta, Utc};
 use rivven_broker_client::Denied;
+use rivven_fsm::backup::Owner;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -19,7 +20,7 @@ use crate::broker::access::Access;
 use crate::broker::live::{self, Live, LiveTopic, keeps_newest};
 use crate::broker::reader::Reader;
 use crate::broker::{Broker, Refused};
-use crate::failure;
+use crate::failure::{self, NotOwner};
 use crate::format::point::RecordId;
 use crate::format::selection::Selection;
 use crate::save::create::{self, Options};
@@ -36,6 +37,8 @@ const GROUPS_PER_SECOND: u64 = 100;
 const READING: Duration = Duration::from_secs(3);
 /// An older record after a partition's end was not merely being written.
 const WRITING: TimeDelta = TimeDelta::seconds(2);
+/// How often a refused follower reads what the owner has saved.
+const OWNER_INTERVAL: Duration = Duration::from_mins(5);
 const SUPERSEDED: &str = "a rebuild has replaced this broker, so restores leave out its new records: stop the broker, or restart this follower if the rebuild was abandoned";
 
 pub(crate) struct Settings {
@@ -109,6 +112,7 @@ pub(crate) struct Follower {
     last_round: Round,
     rounds: u32,
     groups_due: Instant,
+    owner_due: Instant,
     /// What the current round could not save.
     problems: Vec<String>,
 }
@@ -137,6 +141,7 @@ impl Follower {
             last_round: Round::Failed,
             rounds: 0,
             groups_due: Instant::now(),
+            owner_due: Instant::now(),
             problems: Vec::new(),
         }
     }
@@ -145,15 +150,15 @@ impl Follower {
     pub(super) async fn round(&mut self) -> Round {
         let began = Instant::now();
         self.problems.clear();
-        let outcome = self.try_round().await;
+        let mut outcome = self.try_round().await;
         if let Err(error) = &outcome {
             self.problems.insert(0, failure::describe(error));
         }
-        let refusal = outcome
-            .as_ref()
-            .err()
-            .and_then(|it| it.downcast_ref::<failure::NotOwner>());
-        let owner = refusal.map(|it| it.owner.clone());
+        let refusal = outcome.as_mut().err().and_then(|it| it.downcast_mut());
+        let owner = match refusal {
+            Some(refusal) => Some(Box::pin(self.describe_owner(refusal)).await),
+            None => None,
+        };
         let reach = outcome.ok();
         let error = (!self.problems.is_empty()).then(|| failure::one_line(&self.problems));
         self.status.send_modify(|status| {
@@ -178,6 +183,25 @@ impl Follower {
             _ => Round::Failed,
         };
         self.last_round
+    }
+
+    /// Returns the owner with the time of its newest state, and reports its losses. That takes many requests, so it is
+    /// repeated only now and then.
+    async fn describe_owner(&mut self, refusal: &mut NotOwner) -> Owner {
+        let known = self.status.borrow().owner.clone();
+        if let Some(known) = known.filter(|it| it.uid == refusal.owner.uid)
+            && Instant::now() < self.owner_due
+        {
+            return known;
+        }
+        if let Ok(archive) = self.archive()
+            && loss::describe_archive(&archive, refusal).await.is_ok()
+        {
+            self.owner_due = Instant::now() + OWNER_INTERVAL;
+            self.status
+                .send_modify(|status| status.times = refusal.times.take());
+        }
+        refusal.owner.clone()
     }
 
     async fn try_round(&mut self) -> Result<Reach> {
@@ -267,6 +291,13 @@ impl Follower {
         Ok(!newer.is_empty())
     }
 
+    /// Whether the archive has more than `saved`: another run has written, or a file had failed only for a moment.
+    async fn is_outdated(&self, archive: &Archive) -> Result<bool> {
+        Ok(archive.points().await? != self.points
+            || self.has_journal_grown(archive).await?
+            || self.saved.broken.is_some() && archive.wait_for_unreadable().await?)
+    }
+
     async fn load(&mut self, archive: &Archive) -> Result<()> {
         let points = archive.points().await?;
         let saved = State::newest(archive).await?;
@@ -321,13 +352,13 @@ impl Follower {
         let began = Utc::now();
         let mut live = self.compare(archive, broker).await?;
         // Another run may have saved them.
-        if !self.deleted_unsaved(&live).is_empty()
-            && (archive.points().await? != self.points || self.has_journal_grown(archive).await?)
+        if !self.deleted_unsaved(broker, &live).await?.is_empty()
+            && self.is_outdated(archive).await?
         {
             self.load(archive).await?;
             live = self.compare(archive, broker).await?;
         }
-        self.missed = self.deleted_unsaved(&live);
+        self.missed = self.deleted_unsaved(broker, &live).await?;
         // The offsets of a topic that is created again may begin at 0.
         self.read_to.retain(|(topic, number), to| {
             live.bounds((topic, *number))
@@ -365,11 +396,14 @@ impl Follower {
         Ok(reach)
     }
 
-    fn deleted_unsaved(&self, live: &Live) -> Vec<Missed> {
-        live.partitions()
+    async fn deleted_unsaved(&mut self, broker: &mut Broker, live: &Live) -> Result<Vec<Missed>> {
+        let reused = self.saved.reused_on(broker, live).await?;
+        self.saved.deletions.forget_offsets_of(&reused);
+        Ok(live
+            .partitions()
             .filter(|(of, (start, _))| *start > 0 && !keeps_newest(&live.topics[of.0].config))
             .filter_map(|(of, (start, end))| self.saved.missed(of, self.read_to(of)..start, end))
-            .collect()
+            .collect())
     }
 
     fn read_to(&self, (topic, number): (&str, u32)) -> u64 {

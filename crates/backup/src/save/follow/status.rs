@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use chrono::{DateTime, Utc};
-use rivven_fsm::backup::{LossTimes, Owner};
+use rivven_fsm::backup::Owner;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -12,6 +12,7 @@ use tokio::time::Instant;
 use crate::archive::Archive;
 use crate::archive::missed::{Findings, Summary};
 use crate::archive::superseded::Superseded;
+use crate::failure::Times;
 use crate::format::point::rfc3339;
 use crate::state::loss;
 
@@ -24,7 +25,7 @@ pub(crate) struct Status {
     pub(super) held_back: Option<String>,
     pub(super) error: Option<String>,
     pub(super) diverged: Option<String>,
-    loss_times: Option<LossTimes>,
+    pub(super) times: Option<Times>,
     /// Set while the archive refuses the broker.
     pub(super) owner: Option<Owner>,
     /// When the connection of the last successful round was opened.
@@ -44,7 +45,7 @@ impl Status {
             held_back: None,
             error: None,
             diverged: None,
-            loss_times: None,
+            times: None,
             owner: None,
             saving_since: None,
             superseded: None,
@@ -67,7 +68,8 @@ impl Status {
             "heldBack": self.held_back,
             "error": self.error,
             "diverged": self.diverged,
-            "lossTimes": self.loss_times,
+            "lossTimes": self.times.as_ref().map(|it| &it.loss_times),
+            "noticedTimes": self.times.as_ref().map(|it| &it.noticed_times),
             "owner": self.owner,
             "savingSince": self.saving_since.map(rfc3339),
             "superseded": self.superseded,
@@ -90,12 +92,12 @@ impl Reporter<'_> {
         let loss = loss::unconfirmed(self.archive).await?;
         let times = match loss {
             Some(_) => loss::times(self.archive, &loss::protected(self.archive).await?).await?,
-            None => LossTimes::new(),
+            None => Times::default(),
         };
         let late = Superseded::report(self.archive).await?;
         self.status.send_modify(|status| {
             report("diverged", &mut status.diverged, loss);
-            status.loss_times = Some(times);
+            status.times = Some(times);
             report("superseded", &mut status.superseded, late);
         });
         self.missed().await

@@ -25,6 +25,7 @@ enum Event {
     Run,
     KilledRun,
     Outage,
+    OutageOfFile,
     Prune,
     Confirm,
     RestoreToTime,
@@ -47,7 +48,7 @@ enum Harm {
 }
 
 /// Each with its weight.
-const EVENTS: [(Event, usize); 20] = [
+const EVENTS: [(Event, usize); 21] = [
     (Event::Write, 6),
     (Event::WriteLarge, 1),
     (Event::DeleteKeys, 2),
@@ -57,6 +58,7 @@ const EVENTS: [(Event, usize); 20] = [
     (Event::Run, 6),
     (Event::KilledRun, 2),
     (Event::Outage, 1),
+    (Event::OutageOfFile, 2),
     (Event::Prune, 1),
     (Event::Confirm, 2),
     (Event::RestoreToTime, 2),
@@ -193,6 +195,7 @@ impl History {
             Event::Run => drop(self.run_and_check(keep).await?),
             Event::KilledRun => self.interrupt_run(keep, (400, "Killed")).await,
             Event::Outage => self.interrupt_run(keep, (503, "SlowDown")).await,
+            Event::OutageOfFile => self.throttle_file(keep).await?,
             Event::Prune => drop(self.site.read("prune --keep-last 1").await),
             Event::Confirm => self.confirm(),
             Event::RestoreToTime => {
@@ -249,6 +252,23 @@ impl History {
         self.store().fails_after = Some((requests, answer));
         self.run(keep).await;
         self.store().fails_after = None;
+    }
+
+    /// One intact file fails for as long as a run or a restore needs to find it unreadable. Neither may give it up.
+    async fn throttle_file(&mut self, keep: u8) -> Verdict {
+        /// The requests of four reads, each with its retries.
+        const REQUESTS: u32 = 44;
+        let files = [self.bucket.below("data/"), self.bucket.below("journal/")].concat();
+        let file = self.random.choice(files);
+        self.store().throttled = file.map(|it| (it, REQUESTS));
+        if self.random.bool() {
+            self.run_and_check(keep).await?;
+        } else {
+            self.restore("").await?;
+        }
+        self.store().throttled = None;
+        self.count("outages of a file");
+        Ok(())
     }
 
     /// Deletes all but the newest orders, and returns the deleted ones.

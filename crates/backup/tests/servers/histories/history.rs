@@ -10,10 +10,10 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use super::store::Store;
-use super::truth::{Ids, Truth, Verdict, open_losses, require};
+use super::truth::{Ids, Truth, Verdict, key, open_losses, require};
 use crate::broker::Released;
 use crate::bucket::Bucket;
-use crate::cli::{Outcome, Site, confirmation, time, until_now};
+use crate::cli::{OUTAGE_SECONDS, Outcome, Site, confirmation, time, until_now};
 
 pub const TOPICS: [&str; 2] = ["orders", "customers"];
 
@@ -50,7 +50,8 @@ pub fn until(time: DateTime<Utc>) -> String {
 
 impl History {
     pub async fn new(kind: Kind, seed: u64) -> Self {
-        let (site, bucket) = Site::with_bucket().await;
+        let (mut site, bucket) = Site::with_bucket().await;
+        site.set(OUTAGE_SECONDS, "1");
         let store = Arc::new(Mutex::new(Store {
             is_locked: kind == Kind::Locked,
             ..Store::default()
@@ -180,6 +181,15 @@ impl History {
         let (mut volume, mut outcome) = self.site.volume(options).await;
         if outcome.code == Some(6) {
             self.count("restores that pass files");
+            let passed = outcome
+                .stderr
+                .lines()
+                .filter(|it| it.starts_with("DAMAGED"));
+            let intact = passed.map(key).find(|it| !self.truth.harmed.contains(it));
+            require!(
+                intact.is_none(),
+                "rule 2, an intact file is given up: {intact:?}"
+            );
             (volume, outcome) = self
                 .site
                 .volume(&format!("{options} {}", confirmation(outcome)))
@@ -192,8 +202,6 @@ impl History {
             Some(4) => self.truth.lost_volumes > 0,
             Some(5) => true,
             _ if said.contains("choose another restore point") => has_harmed("points/"),
-            // The records of a merged journal also go with a restore point that expires.
-            _ if said.contains("missing in the journal") => options.contains("--until"),
             _ => said.contains("journal") && has_harmed("journal/"),
         };
         require!(is_true, "a restore fails: {options} {said}");
@@ -254,6 +262,12 @@ impl History {
     pub async fn end_faults(&mut self) -> Verdict {
         self.store().quota = None;
         self.store().is_locked = false;
+        self.run_and_check(99).await?;
+        // An unreadable file is reported once it has failed for five minutes.
+        self.bucket.edit(|files| {
+            let marks = files.iter_mut().filter(|it| it.0.contains("/damage/"));
+            marks.for_each(|(_, file)| file.1 -= TimeDelta::minutes(6));
+        });
         self.run_and_check(99).await?;
         let verified: Value = self
             .site

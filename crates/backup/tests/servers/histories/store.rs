@@ -18,6 +18,8 @@ pub struct Store {
     pub cold: BTreeSet<String>,
     /// A file whose checksum the store finds wrong.
     pub rotten: Option<String>,
+    /// An intact file, and how many more requests for it fail.
+    pub throttled: Option<(String, u32)>,
     /// After so many requests, all others get this answer.
     pub fails_after: Option<(u32, (u16, &'static str))>,
     /// The next write takes effect, but its response is lost.
@@ -38,6 +40,12 @@ impl Store {
             None => {}
         }
         let (name, exists) = (&asked.name, files.contains_key(&asked.name));
+        if let Some((file, left @ 1..)) = &mut self.throttled
+            && (asked.kind.as_str(), &*file) == ("GET", name)
+        {
+            *left -= 1;
+            return Some((503, "SlowDown"));
+        }
         let is_locked = self.is_locked && exists && self.runs < self.written[name] + 2;
         let is_full = self
             .quota

@@ -17,17 +17,19 @@ pub enum Fault {
     ReleasedVolumeWithoutPlugin,
     EmptiedVolume,
     EarlierTimeAndBack,
+    WrongVolumeFirst,
     DeletedNamespace { keeps_volume: bool },
 }
 
 impl Fault {
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 9] = [
         Self::DeletedTopic,
         Self::DeletedClaim,
         Self::LostVolume,
         Self::ReleasedVolumeWithoutPlugin,
         Self::EmptiedVolume,
         Self::EarlierTimeAndBack,
+        Self::WrongVolumeFirst,
         Self::DeletedNamespace { keeps_volume: true },
         Self::DeletedNamespace {
             keeps_volume: false,
@@ -47,6 +49,7 @@ impl Fault {
             Self::ReleasedVolumeWithoutPlugin => released_volume(it, person).await,
             Self::EmptiedVolume => emptied_volume(it, person).await.map(|()| saved),
             Self::EarlierTimeAndBack => earlier_time_and_back(it, person, &saved).await,
+            Self::WrongVolumeFirst => wrong_volume_first(it, person, &saved).await,
             Self::DeletedNamespace { keeps_volume: true } => {
                 namespace_with_volume(it, person).await
             }
@@ -213,6 +216,39 @@ async fn earlier_time_and_back(
         .await?;
     finish(person, &command(&printed, RECOVER, "--take-over")?, RECOVER).await?;
     Ok(all)
+}
+
+/// After a lost claim, the person takes the volume that an earlier recovery has left. The list must lead to the right one.
+async fn wrong_volume_first(
+    it: &Installation<'_>,
+    person: &Person<'_>,
+    saved: &Records,
+) -> Result<Records> {
+    let stale = it.volume().await?;
+    person
+        .look(&format!("{RECOVER} main --from-backup --yes"))
+        .await?;
+    it.has_records(saved).await?;
+    it.saved().await?;
+    let right = it.volume().await?;
+    it.place.lose_claim("main").await?;
+    person.status("VolumeLost").await?;
+    let before = it.acknowledged();
+
+    // The wrong choice is the fault of this row, so it does not count.
+    person
+        .look(&format!("{RECOVER} main --volume {stale} --yes"))
+        .await?;
+    it.place
+        .shell("kubectl wait rivvenbackup/main --for=jsonpath={.status.archiveOwner.until} --timeout=3m")
+        .await?;
+    let best = person.best_copy().await?;
+    ensure!(
+        best.contains(&format!("--volume {right}")),
+        "{best} comes first"
+    );
+    person.recover(&best, 0).await?;
+    Ok(before)
 }
 
 /// Returns what was acknowledged before the deletion. The producer and the pipeline then write to the empty cluster.

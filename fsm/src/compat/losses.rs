@@ -1,5 +1,5 @@
-//! Chooses the state of an archive from before a loss. The cluster's status and `kubectl rivven recover` must offer the
-//! same one.
+//! Chooses the state of an archive from before a loss, by the rules of 0.1.5.
+#![cfg_attr(any(clippy, doc), deprecated = "use recovery::rank")]
 
 use chrono::{DateTime, Utc};
 

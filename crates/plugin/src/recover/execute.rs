@@ -218,7 +218,7 @@ impl<'a> Writer<'a> {
     }
 }
 
-fn unless_outdated(written: Written) -> Result<bool, kube::Error> {
+pub fn unless_outdated(written: Result<(), kube::Error>) -> Result<bool, kube::Error> {
     match written {
         Err(kube::Error::Api(status)) if matches!(status.code, 404 | 409) => Ok(false),
         written => written.map(|()| true),

@@ -1,48 +1,86 @@
 //! Ends the pause of a cluster, and gives up its unfinished recovery if that is still safe.
 
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
-use rivven_fsm::recovery::{Abandonment, abandon};
+use rivven_fsm::recovery::{Abandonment, Record, abandon};
 use rivven_operator::api::RivvenCluster;
 use rivven_operator::names;
 use serde_json::{Value, json};
 
-use super::execute::{ATTEMPTS, version};
+use super::execute::{ATTEMPTS, unless_outdated, version};
 use super::observe::is_deleting;
 use crate::annotations::{RECOVERY, annotation, unswitched_recovery};
-use crate::server::{Error, Server};
+use crate::server::{Error, Server, name_of};
 
 /// Returns true if it has abandoned a recovery.
 pub async fn resume(server: &Server, name: &str) -> Result<bool, Error> {
+    // The record that this command has replaced, and its replacement.
+    let mut replaced = None;
     for _ in 0..ATTEMPTS {
-        let cluster = server.cluster(name).await?;
-        // The version keeps it from ending the pause of a recovery that has begun or gone on since this read.
-        let mut patch = json!({ "metadata": version(&cluster), "spec": { "paused": null } });
-        let (record, mut is_last_write) = (unswitched_recovery(&cluster), true);
-        if let Some(record) = &record {
-            let annotation = match abandon(record, running_on(server, name).await?.as_deref()) {
-                Abandonment::Resume => Value::Null,
-                Abandonment::Replace(record) => {
-                    (patch["spec"], is_last_write) = (json!({}), false);
-                    json!(json!(record).to_string())
+        let cluster = &server.cluster(name).await?;
+        let Some(record) = unswitched_recovery(cluster) else {
+            if write(server, cluster, json!({}), true).await? {
+                return Ok(false);
+            }
+            continue;
+        };
+        match abandon(&record, running_on(server, name).await?.as_deref()) {
+            Abandonment::Resume => {
+                if write(server, cluster, json!({ RECOVERY: null }), true).await? {
+                    return Ok(true);
                 }
-                _ => {
-                    return Err(Error::Usage(format!(
-                        "{name} is being recovered, and resuming it now could start an empty broker; to continue: {}; the same command without its flags lists the other copies",
-                        record.request.command(name)
-                    )));
+            }
+            Abandonment::Replace(new) => {
+                if write_record(server, cluster, &new).await? {
+                    replaced = Some((record, new));
                 }
-            };
-            patch["metadata"]["annotations"] = json!({ RECOVERY: annotation });
-        }
-        match server.merge::<RivvenCluster>(name, &patch).await {
-            Ok(()) if is_last_write => return Ok(record.is_some()),
-            Err(kube::Error::Api(status)) if status.code == 409 => {}
-            written => written?,
+            }
+            // The running command was faster. It may have begun a take-over, which only its own record shows.
+            _ => match replaced.as_ref().filter(|(_, new)| *new == record) {
+                Some((original, _)) => {
+                    write_record(server, cluster, original).await?;
+                }
+                None => return Err(refusal(name, &record)),
+            },
         }
     }
     Err(Error::Usage(format!(
         "{name} has changed during each of {ATTEMPTS} attempts to resume it; run the command again"
     )))
+}
+
+fn refusal(name: &str, record: &Record) -> Error {
+    Error::Usage(format!(
+        "{name} is being recovered, and resuming it now could start an empty broker; to continue: {}; the same command without its flags lists the other copies",
+        record.request.command(name)
+    ))
+}
+
+async fn write_record(
+    server: &Server,
+    cluster: &Value,
+    record: &Record,
+) -> Result<bool, kube::Error> {
+    let annotations = json!({ RECOVERY: json!(record).to_string() });
+    write(server, cluster, annotations, false).await
+}
+
+/// Returns false if the cluster has changed since it was read, because a recovery may have begun or gone on meanwhile.
+async fn write(
+    server: &Server,
+    cluster: &Value,
+    annotations: Value,
+    ends_pause: bool,
+) -> Result<bool, kube::Error> {
+    let mut patch = json!({ "metadata": version(cluster) });
+    patch["metadata"]["annotations"] = annotations;
+    if ends_pause {
+        patch["spec"] = json!({ "paused": null });
+    }
+    unless_outdated(
+        server
+            .merge::<RivvenCluster>(name_of(cluster), &patch)
+            .await,
+    )
 }
 
 /// The volume of the broker, if its claim is bound, its pod runs, and neither is being deleted.

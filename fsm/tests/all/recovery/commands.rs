@@ -161,6 +161,8 @@ struct Race {
     read_by_command: Option<Box<World>>,
     /// The record that `resume` has read, and the volume on which the broker ran then.
     read_by_resume: Option<(Record, Option<usize>)>,
+    /// The record that it has replaced, and puts back if it must refuse after all.
+    replaced: Option<Record>,
     is_abandoned: bool,
 }
 
@@ -198,12 +200,12 @@ impl Race {
         };
         match abandon(&record, volume.map(|it| VOLUMES[it])) {
             _ if world.record != Some(record) => {}
-            Abandonment::Replace(record) => after.world.record = Some(record),
+            Abandonment::Replace(record) => after.replaced = after.world.record.replace(record),
             Abandonment::Resume => {
                 (after.world.record, after.is_abandoned) = (None, true);
                 after.world.set_paused(false);
             }
-            _ => {}
+            _ => after.world.record = after.replaced.take().or(after.world.record),
         }
         after
     }
@@ -215,6 +217,7 @@ fn an_abandoned_recovery_leaves_the_broker_on_its_volume_whatever_its_command_wa
         command: Command::new(request.clone(), &world.observe(&request)),
         read_by_command: None,
         read_by_resume: None,
+        replaced: None,
         is_abandoned: false,
         world,
         request,
@@ -230,8 +233,9 @@ fn an_abandoned_recovery_leaves_the_broker_on_its_volume_whatever_its_command_wa
                 "{race:?}"
             );
         }
-        // If `resume` refuses, or is interrupted, the status names this request.
-        if let Some(record) = &world.record {
+        // If `resume` refuses, or is interrupted, the status names this request. Only the original one ends a take-over.
+        let hides_take_over = race.replaced.is_some() && world.take_over.is_some();
+        if let Some(record) = world.record.as_ref().filter(|_| !hides_take_over) {
             assert_ends_well(world, &record.request);
         }
         let others = after_each_actor(world).map(|world| Race {

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Result, ensure};
-use chrono::{DateTime, Utc};
+use chrono::{DateTime, SubsecRound, Utc};
 use futures::TryStreamExt;
 use rivven_fsm::cluster::canary;
 use rivven_fsm::connect::topics::is_checkpoint;
@@ -172,7 +172,8 @@ pub(crate) async fn times(archive: &Archive, protected: &[String]) -> Result<Tim
 pub(crate) async fn describe_archive(archive: &Archive, refusal: &mut NotOwner) -> Result<()> {
     refusal.times = Some(times(archive, &protected(archive).await?).await?);
     // Damage must not hide the refusal.
-    refusal.owner.until = State::newest(archive).await.ok().and_then(|it| it.until);
+    let until = State::newest(archive).await.ok().and_then(|it| it.until);
+    refusal.owner.until = until.map(|it| it.trunc_subsecs(3));
     Ok(())
 }
 

@@ -10,6 +10,7 @@ pub mod expansion;
 pub mod guards;
 pub mod kinds;
 pub mod later;
+pub mod losses;
 mod paths;
 pub mod placement;
 pub mod reports;

@@ -195,7 +195,8 @@ fn with_canary(facts: &Facts<'_>, intent: Intent<Step>) -> Intent<Step> {
         return intent.with_findings(findings);
     }
     findings.extend(copies::started_empty(canary));
-    findings.extend(copies::unfinished_recovery(facts));
+    findings.extend(copies::archive_taken(canary));
+    findings.extend(copies::unfinished_recovery(facts, reason));
     findings.extend(losses::lost_membership(observed, canary));
     findings.extend(outages::findings(facts, intent.phase, &intent.cause));
     findings.extend(sidecars::findings(facts, intent.phase, reason));

@@ -120,7 +120,11 @@ fn after_failed_rebuild(facts: &Facts<'_>, reason: Reason) -> Option<String> {
         exit.is_some_and(|it| it.code == VOLUME_FULL || it.log.contains(VOLUME_FULL_TEXT));
     let (namespace, _) = facts.key;
     let backup = format!("RivvenBackup {}", rebuild.backup);
-    let until = format!("kubectl rivven rebuild {} --until TIME", facts.arguments());
+    // During a recovery, `rebuild` would leave a record that advises the failed request.
+    let until = match facts.recovery {
+        Some(_) => copies::list(facts.canary),
+        None => format!("kubectl rivven rebuild {} --until TIME", facts.arguments()),
+    };
     Some(match (reason, exit.map(|it| it.code)) {
         (Reason::OutOfMemory, _) => "raise resources.limits.memory of the cluster".to_owned(),
         (Reason::Unschedulable, _) => "make room on a node, or correct resources, nodeSelector, affinity or tolerations of the cluster".to_owned(),
@@ -153,9 +157,9 @@ fn refused_writes(facts: &Facts<'_>) -> Option<Finding> {
     };
     let make_room = full.map(|it| room::remedies(facts, it));
     let action = match (has_failed, make_room) {
-        _ if facts.observed.paused => {
+        _ if facts.observed.paused => copies::continue_recovery(facts).unwrap_or_else(|| {
             format!("reconciliation is paused, so first run: kubectl rivven resume {cluster}")
-        }
+        }),
         // The other actions need a new pod, or a volume that can grow.
         _ if !facts.faults.held_mounts.is_empty() => {
             "writes resume once the file system has grown or has space again; see docs/run/storage.md#when-the-node-fails".to_owned()

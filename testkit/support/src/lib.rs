@@ -13,6 +13,7 @@ pub mod depth;
 #[cfg(target_os = "linux")]
 pub mod disk;
 pub mod manual;
+pub mod mutation;
 pub mod process;
 pub mod proxy;
 pub mod seed;

@@ -9,6 +9,8 @@ mod postgres {
     pub(super) mod pgoutput;
 }
 
+use rivven_test_support::mutation::mutate;
+
 use self::postgres::pgoutput::{Message, decode, decode_head};
 
 fn samples() -> Vec<Vec<u8>> {
@@ -49,18 +51,7 @@ fn random_bytes_decode_to_an_error_or_a_message_of_bounded_size() {
     let seed = rivven_test_support::seed::seed(cases);
     let (mut random, samples) = (fastrand::Rng::with_seed(seed), samples());
     for _ in 0..cases {
-        let mut bytes = random.choice(&samples).unwrap().clone();
-        for _ in 0..random.usize(1..4) {
-            let at = random.usize(..=bytes.len());
-            let end = (at + random.usize(..5)).min(bytes.len());
-            let new = match random.u8(..4) {
-                0 => vec![0xFF; end - at],
-                1 => random.choice(&samples).unwrap().clone(),
-                2 => (at..end).map(|_| random.u8(..)).collect(),
-                _ => (0..random.usize(..40)).map(|_| random.u8(..)).collect(),
-            };
-            bytes.splice(at..end, new);
-        }
+        let bytes = mutate(random.choice(&samples).unwrap(), &mut random);
         // A count in a message must not decide how much memory is used.
         let items = match decode(&bytes) {
             Ok(Message::Changes(changes)) => changes.capacity(),

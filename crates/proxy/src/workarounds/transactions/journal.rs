@@ -120,16 +120,17 @@ fn read(path: &Path) -> io::Result<(Ledger, Option<Loss>)> {
             break;
         }
         let parsed = if number > 1 {
-            serde_json::from_slice(&line).map(|event| _ = ledger.apply(event))
+            let event = serde_json::from_slice(&line).ok();
+            event.map(|event| _ = ledger.apply(event))
         } else if let Ok(Versioned { version }) = serde_json::from_slice(&line)
             && version > VERSION
         {
             ledger.version = version;
             break;
         } else {
-            serde_json::from_slice(&line).map(|snapshot| ledger = snapshot)
+            Ledger::from_snapshot(&line).map(|snapshot| ledger = snapshot)
         };
-        if parsed.is_err() {
+        if parsed.is_none() {
             // The line may have been a commit, whose records must not be hidden.
             ledger.open.clear();
             let _ = fs::copy(path, path.with_extension("damaged"));
@@ -247,7 +248,81 @@ impl Writer {
 
 #[cfg(test)]
 mod tests {
+    use rivven_test_support::depth;
+    use rivven_test_support::mutation::mutate;
+    use rivven_test_support::seed::seed;
+    use serde_json::{Value, json};
+
     use super::*;
+
+    /// A journal with an aborted range, an open one that ends at `last`, and an event of each kind.
+    fn sample(last: u64) -> String {
+        let runs =
+            |first, last| json!({ "0": [{ "first": first, "last": last, "from": 0, "to": 1 }] });
+        let snapshot = json!({
+            "version": 1,
+            "open": { "7": { "stored": { "t": runs(50, last) }, "sent": null } },
+            "interrupted": [],
+            "aborted": { "t": { "runs": runs(20, 31), "unanswered": [] } },
+        });
+        let step = |step| json!({ "Step": [8, step] });
+        let send = step(json!({ "Send": { "topic": "t", "content": vec![0; 32], "at": 5 } }));
+        let stored =
+            |offset| step(json!({ "Stored": { "partition": 0, "offset": offset, "at": 6 } }));
+        let lines = [
+            snapshot,
+            step(json!({ "Begin": { "epoch": 1 } })),
+            send.clone(),
+            stored(60),
+            send.clone(),
+            stored(61),
+            step(json!("Abort")),
+            json!({ "Deleted": ["t", [10], 0] }),
+            step(json!({ "Begin": {} })),
+            send,
+        ];
+        lines.map(|line| line.to_string() + "\n").concat()
+    }
+
+    #[test]
+    fn a_range_that_ends_before_it_begins_makes_its_line_damaged() {
+        for (last, damage) in [(55, None), (15, Some("journal:1"))] {
+            let folder = tempfile::tempdir().unwrap();
+            fs::write(folder.path().join(FILE), sample(last)).unwrap();
+            let journal = Journal::load(folder.path(), false, 9).unwrap();
+            assert_eq!(journal.damage.as_ref().map(|it| &*it.id), damage);
+        }
+    }
+
+    #[test]
+    fn any_damaged_journal_gives_a_ledger_that_can_be_saved_and_read_again() {
+        let cases = depth::size(2000, 20_000, 100_000);
+        let (mut random, sample) = (fastrand::Rng::with_seed(seed(cases)), sample(55));
+        let folder = rivven_test_support::process::data_directory();
+        let path = folder.path().join(FILE);
+        let mut reported = 0;
+        for _ in 0..cases {
+            let bytes = mutate(sample.as_bytes(), &mut random);
+            let text = String::from_utf8_lossy(&bytes);
+            fs::write(&path, &bytes).unwrap();
+            let (mut ledger, damage) = read(&path).unwrap();
+            if damage.is_some() {
+                assert_eq!(fs::read(path.with_extension("damaged")).unwrap(), bytes);
+                reported += 1;
+            }
+            for producer in ledger.open.keys().copied().collect::<Vec<_>>() {
+                ledger.apply(Event::Step(producer, Step::Interrupt { until: 9 }));
+            }
+            let saved = serde_json::to_vec(&ledger).unwrap();
+            let again = Ledger::from_snapshot(&saved).expect(&text);
+            assert_eq!(json!(again), json!(ledger), "{text}");
+            if let Some(runs) = json!(ledger)["aborted"]["t"]["runs"]["0"].as_array() {
+                let is_forward = |run: &Value| run["first"].as_u64() <= run["last"].as_u64();
+                assert!(runs.iter().all(is_forward), "{text}");
+            }
+        }
+        assert!(reported > cases / 2 && reported < cases, "{reported}");
+    }
 
     #[test]
     fn a_nearly_full_volume_gets_events_but_no_snapshot() {

@@ -128,6 +128,15 @@ fn count(runs: &Runs) -> usize {
 }
 
 impl Ledger {
+    /// Returns `None` if the snapshot is damaged. The file has no checksum, so damage can leave valid JSON.
+    pub(super) fn from_snapshot(json: &[u8]) -> Option<Self> {
+        let ledger: Self = serde_json::from_slice(json).ok()?;
+        let open = ledger.open.values().flat_map(|it| it.stored.values());
+        let aborted = ledger.aborted.values().map(|it| &it.runs);
+        let mut runs = open.chain(aborted).flat_map(Runs::values).flatten();
+        runs.all(|run| run.first <= run.last).then_some(ledger)
+    }
+
     /// Returns `None` if the event needs an open transaction, and there is none.
     pub(super) fn apply(&mut self, event: Event) -> Option<()> {
         match event {
@@ -180,9 +189,9 @@ impl Ledger {
                     .entry(partition)
                     .or_default();
                 // The clock may have been set back meanwhile.
-                let (from, to) = (at.min(sent.at) - MAX_DELAY, at.max(sent.at));
+                let (from, to) = (at.min(sent.at).saturating_sub(MAX_DELAY), at.max(sent.at));
                 match runs.last_mut() {
-                    Some(run) if run.last + 1 == offset => {
+                    Some(run) if run.last.checked_add(1) == Some(offset) => {
                         (run.last, run.from, run.to) = (offset, run.from.min(from), run.to.max(to));
                     }
                     _ => runs.push(Run {
@@ -228,7 +237,7 @@ impl Ledger {
             }
         }
         if let Some(Sent { topic, content, at }) = open.sent {
-            let times = at..=until.min(at + MAX_DELAY);
+            let times = at..=until.min(at.saturating_add(MAX_DELAY));
             self.aborted
                 .entry(topic)
                 .or_default()

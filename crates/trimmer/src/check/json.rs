@@ -3,29 +3,47 @@
 //! It replaces them by a rename, but concurrent requests write to the same temporary file. It starts
 //! without a list that it cannot parse, and then overwrites it.
 
+use std::fmt::{self, Formatter};
 use std::fs::File;
-use std::io::BufReader;
+use std::io::{BufReader, Read};
+use std::marker::PhantomData;
 use std::path::Path;
 
 use anyhow::Result;
-use serde::de::IgnoredAny;
-use serde_json::Deserializer;
+use serde::de::{DeserializeOwned, MapAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize};
 
 use super::removed::{Removed, remark};
 use super::report::Report;
 use super::write;
 
 pub(super) const TOPICS: &str = "topic_metadata.json";
-/// Each file, and the effect of its loss.
-pub(super) const FILES: [(&str, &str); 2] = [
-    (TOPICS, "deleted topics come back"),
-    (
-        "offsets/offsets.json",
-        "consumer groups have lost their offsets",
-    ),
-];
+const OFFSETS: &str = "offsets/offsets.json";
 
-pub(super) fn check(
+/// An entry in the broker's list of topics.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Topic {
+    pub name: String,
+    pub num_partitions: u32,
+    created_at: i64,
+}
+
+/// By group, topic and partition.
+type Offsets = CheckedMap<String, CheckedMap<String, CheckedMap<u32, u64>>>;
+
+pub(super) fn check(data: &Path, removed: &Removed, report: &mut Report) {
+    report.about(TOPICS, |report| {
+        let effect = "deleted topics come back";
+        check_file::<Vec<Topic>>(&data.join(TOPICS), effect, removed, report)
+    });
+    report.about(OFFSETS, |report| {
+        let effect = "consumer groups have lost their offsets";
+        check_file::<Offsets>(&data.join(OFFSETS), effect, removed, report)
+    });
+}
+
+/// `T` is the type into which the broker parses the file, and `effect` what follows if that fails.
+fn check_file<T: DeserializeOwned>(
     path: &Path,
     effect: &str,
     removed: &Removed,
@@ -36,11 +54,12 @@ pub(super) fn check(
     }
     let file = File::open(path)?;
     let length = file.metadata()?.len();
-    let mut values = Deserializer::from_reader(BufReader::new(file)).into_iter::<IgnoredAny>();
-    match values.next() {
-        Some(Ok(_)) => {
+    let mut values = serde_json::Deserializer::from_reader(BufReader::new(file)).into_iter::<T>();
+    let first = values.next();
+    let end = values.byte_offset() as u64;
+    match first {
+        Some(Ok(_)) if is_utf8(path, end)? => {
             // A shorter list was written over a longer one.
-            let end = values.byte_offset() as u64;
             if values.next().is_some() {
                 let remark = remark(removed.keep(path, end..length)?);
                 write::truncate(path, end)?;
@@ -52,9 +71,38 @@ pub(super) fn check(
         }
         Some(Err(error)) if error.is_io() => return Err(error.into()),
         _ => {
-            report.damaged(format!("it is not valid JSON, so {effect}"));
+            report.damaged(format!("the broker cannot parse it, so {effect}"));
             removed.keep(path, 0..length)?;
         }
     }
     Ok(())
+}
+
+/// The broker reads its file as text, while the parser here skips an unknown field without decoding it.
+fn is_utf8(path: &Path, length: u64) -> Result<bool> {
+    let mut bytes = Vec::new();
+    File::open(path)?.take(length).read_to_end(&mut bytes)?;
+    Ok(str::from_utf8(&bytes).is_ok())
+}
+
+/// Parses like a map, but keeps no entry, because the check has little memory.
+struct CheckedMap<K, V>(PhantomData<(K, V)>);
+
+impl<'de, K: Deserialize<'de>, V: Deserialize<'de>> Deserialize<'de> for CheckedMap<K, V> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_map(Self(PhantomData))
+    }
+}
+
+impl<'de, K: Deserialize<'de>, V: Deserialize<'de>> Visitor<'de> for CheckedMap<K, V> {
+    type Value = Self;
+
+    fn expecting(&self, formatter: &mut Formatter<'_>) -> fmt::Result {
+        formatter.write_str("a map")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Self, A::Error> {
+        while entries.next_entry::<K, V>()?.is_some() {}
+        Ok(self)
+    }
 }

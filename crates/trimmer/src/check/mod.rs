@@ -76,11 +76,7 @@ fn check(data: &Path, file_limit: Option<u64>, report: &mut Report) -> Result<()
             partition.check(&mut budget, &removed, report)
         });
     }
-    for (file, effect) in json::FILES {
-        report.about(file, |report| {
-            json::check(&data.join(file), effect, &removed, report)
-        });
-    }
+    json::check(data, &removed, report);
     // After the repair of the broker's list.
     for (topic, folder) in &topics {
         report.about(topic, |_| open_files::reopen(data, folder));

@@ -10,9 +10,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
-use serde::{Deserialize, Serialize};
 
-use super::json::TOPICS;
+use super::json::{TOPICS, Topic};
 use super::partition::bases;
 use super::report::{Files, Report};
 use super::write;
@@ -22,14 +21,6 @@ const MARK: &str = "partition-0/18446744073709551615.log";
 const ENTRY: &str = "topic.json";
 /// An idle broker holds about half of these besides its segments. Without the rest it serves nobody.
 const RESERVE: u64 = 32;
-
-/// An entry in the broker's list of topics.
-#[derive(Serialize, Deserialize)]
-struct Topic {
-    name: String,
-    num_partitions: u32,
-    created_at: i64,
-}
 
 /// Without a valid list, the broker takes every folder for a topic.
 fn read_list(data: &Path) -> Option<Vec<Topic>> {

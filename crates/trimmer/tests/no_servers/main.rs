@@ -6,4 +6,5 @@
 mod support;
 
 mod healthy;
+mod lists;
 mod repairs;

@@ -158,24 +158,6 @@ async fn reused_offsets_in_an_older_segment_are_reported_until_it_expires() {
     assert_eq!(check(volume.path()), Summary::default());
 }
 
-#[test]
-fn broken_lists_of_topics_and_offsets_are_repaired_or_reported() {
-    let volume = Volume::new(ONE_SEGMENT);
-    fs::write(volume.file("topic_metadata.json"), "[{}]{}]").unwrap();
-    fs::create_dir(volume.file("offsets")).unwrap();
-    fs::write(volume.file("offsets/offsets.json"), "{").unwrap();
-    assert!(
-        check(volume.path())
-            .damaged
-            .starts_with("offsets/offsets.json")
-    );
-    assert_eq!(
-        fs::read(volume.file("topic_metadata.json")).unwrap(),
-        b"[{}]"
-    );
-    assert_eq!(snapshot(&volume.file(".removed")).len(), 2);
-}
-
 #[tokio::test]
 async fn what_cannot_be_checked_is_reported_and_stays_as_it_is() {
     let (volume, positions) = written().await;

@@ -5,6 +5,7 @@ use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Row, from_row};
 
 use super::binlog::charset::Charset;
+use super::binlog::definition::Definition;
 use super::binlog::effect::Name;
 use super::connection::quote;
 use super::server::Server;
@@ -75,6 +76,7 @@ pub(crate) struct CapturedTable {
     pub(super) estimated_rows: Option<u64>,
     /// The table's engine is `InnoDB`, which has consistent snapshots.
     pub(super) has_snapshots: bool,
+    pub(super) definition: Definition,
 }
 
 pub(super) fn sql_name(name: &Name) -> String {
@@ -104,6 +106,7 @@ impl CapturedTable {
             problem: None,
             estimated_rows: None,
             has_snapshots: true,
+            definition: Definition::default(),
             columns,
             rule,
         };

@@ -6,6 +6,7 @@ use anyhow::{Context, Result};
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Row};
 
+use super::binlog::definition::Definition;
 use super::binlog::effect::Name;
 use super::binlog::foreign_keys::{self, ForeignKey};
 use super::binlog::rows::Action;
@@ -123,40 +124,46 @@ impl Catalog {
             };
             // MySQL logs DDL before it commits it. This waits for the table's lock, so it must come first:
             // `information_schema` does not wait, and would return the old columns and key.
-            self.read_foreign_keys(connection, name).await?;
+            let definition = definition(connection, name).await?;
+            self.note_foreign_keys(connection, name, &definition)
+                .await?;
             let Some(mut table) = CapturedTable::load(connection, server, rule, table_type).await?
             else {
                 return Ok(());
             };
             table.estimated_rows = rows;
             table.has_snapshots = engine == "InnoDB";
+            table.definition = Definition::parse(&definition, server.is_mariadb);
             if let Err(error) = schema_history.check(&table.rule, &without_ids(&table.names())) {
                 table.problem = Some(error.to_string());
             }
             self.tables.insert(table.rule.name(), table);
         } else if self.foreign_keys.contains_key(name) {
-            self.read_foreign_keys(connection, name).await?;
+            let definition = definition(connection, name).await?;
+            self.note_foreign_keys(connection, name, &definition)
+                .await?;
         }
         Ok(())
     }
 
-    /// Reads the foreign keys of a table, and of the parents that are not known yet.
-    async fn read_foreign_keys(&mut self, connection: &mut Conn, name: &Name) -> Result<()> {
-        let mut names = vec![name.clone()];
-        while let Some(name) = names.pop() {
-            let row = show_create(connection, &name).await?.ok();
-            let definition: Vec<u8> = row.and_then(|row| row.get(1)).unwrap_or_default();
-            let found = foreign_keys::parse(&String::from_utf8_lossy(&definition), &name.schema);
-            let parents: Vec<_> = found
-                .iter()
-                .map(|foreign_key| foreign_key.parent.clone())
-                .collect();
+    /// Notes the foreign keys in a table's definition, and reads those of the parents that are not known yet.
+    async fn note_foreign_keys(
+        &mut self,
+        connection: &mut Conn,
+        name: &Name,
+        own_definition: &str,
+    ) -> Result<()> {
+        let mut tables = vec![(name.clone(), own_definition.to_owned())];
+        while let Some((name, text)) = tables.pop() {
+            let found = foreign_keys::parse(&text, &name.schema);
+            let parents: BTreeSet<_> = found.iter().map(|it| it.parent.clone()).collect();
             self.foreign_keys.insert(name, found);
-            names.extend(
-                parents
-                    .into_iter()
-                    .filter(|parent| !self.foreign_keys.contains_key(parent)),
-            );
+            for parent in parents {
+                if !self.foreign_keys.contains_key(&parent) {
+                    let text = definition(connection, &parent).await?;
+                    tables.push((parent, text));
+                }
+            }
         }
         Ok(())
     }
@@ -222,6 +229,13 @@ impl Catalog {
         }
         found.into_iter().map(|(name, _)| name.clone()).collect()
     }
+}
+
+/// The output of `SHOW CREATE TABLE`. It is empty if the table is missing or may not be read.
+async fn definition(connection: &mut Conn, name: &Name) -> Result<String> {
+    let row = show_create(connection, name).await?.ok();
+    let bytes: Vec<u8> = row.and_then(|row| row.get(1)).unwrap_or_default();
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
 /// The name and the definition of a table, or the code of the error if it is missing or may not be read.

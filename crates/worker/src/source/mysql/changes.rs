@@ -117,7 +117,11 @@ impl Dispatcher<'_> {
         origin.timestamp = DateTime::from_timestamp(time.into(), 0).unwrap_or_default();
         origin.awaits_copy = false;
         match rows::action(code) {
-            None => self.apply_statement(&entry.effects, origin).await,
+            None => {
+                let definitions = &mut self.transient.definitions;
+                let effects = definitions.apply(&entry.effects, &binlog_range.start);
+                self.apply_statement(&effects, origin).await
+            }
             Some(_) if binlog_range.is_rolled_back(entry.index) => Ok(()),
             Some(action) => self.publish_rows(code, action, data, origin).await,
         }

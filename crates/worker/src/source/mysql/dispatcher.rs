@@ -13,6 +13,7 @@ use super::captured::CapturedTable;
 use super::catalog::Catalog;
 use super::config::{Config, Filter};
 use super::connection::with_timeout;
+use super::definitions::Definitions;
 use super::layout::Layout;
 use super::progress::{Invalidation, Save};
 use super::progress::{Progress, UNLOGGED};
@@ -59,6 +60,7 @@ pub(super) struct Transient {
     repeated_copies: HashMap<String, u32>,
     /// The end of the log when the catalog was last read, until the stream gets there.
     catalog_position: Option<Position>,
+    pub(super) definitions: Definitions,
     pub(super) recopy_backoffs: HashMap<String, RecopyBackoff>,
 }
 
@@ -238,6 +240,7 @@ impl Dispatcher<'_> {
     /// Reads the definition of a table again, which can change without an entry in the log.
     pub(super) async fn reload(&mut self, table: &str) -> Result<()> {
         for name in possible_names(table) {
+            self.transient.definitions.forget(&name);
             self.read_definition(&name).await?;
         }
         self.transient.maps.clear();
@@ -254,15 +257,20 @@ impl Dispatcher<'_> {
             name,
         ))
         .await?;
-        self.note_catalog_position().await
-    }
-
-    async fn note_catalog_position(&mut self) -> Result<()> {
-        if !self.registry.schema_history.is_empty() {
-            self.transient.catalog_position =
-                Some(with_timeout(server::log_end(&mut self.connection)).await?);
+        let log_end = self.note_catalog_position().await?;
+        if let Some(table) = self.catalog.tables.get(&name.to_string()) {
+            self.transient.definitions.note(table, &log_end);
         }
         Ok(())
+    }
+
+    /// Returns the end of the log. The catalog shows no DDL from after it.
+    async fn note_catalog_position(&mut self) -> Result<Position> {
+        let log_end = with_timeout(server::log_end(&mut self.connection)).await?;
+        if !self.registry.schema_history.is_empty() {
+            self.transient.catalog_position = Some(log_end.clone());
+        }
+        Ok(log_end)
     }
 
     /// Drops replaced column rules once the stream has passed the position at which the catalog was read.
@@ -336,7 +344,10 @@ impl Dispatcher<'_> {
             let known = self.known_tables();
             checkpoints.plan_repairs(&mut self.registry, |table| known.contains(table));
         }
-        self.note_catalog_position().await?;
+        let log_end = self.note_catalog_position().await?;
+        for table in self.catalog.tables.values() {
+            self.transient.definitions.note(table, &log_end);
+        }
         self.take_requests().await?;
         self.save().await
     }

@@ -100,7 +100,7 @@ impl Dispatcher<'_> {
                         )));
                     }
                 }
-                Effect::Rewritten(name) => {
+                Effect::ColumnsChanged { name, .. } | Effect::Rewritten(name) => {
                     self.invalidate_if_captured(name, "DDL has changed its rows");
                 }
                 Effect::Written(name) => {

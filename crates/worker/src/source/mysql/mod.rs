@@ -13,6 +13,7 @@ mod config;
 mod connection;
 mod copier;
 mod copy_steps;
+mod definitions;
 mod dispatcher;
 mod effects;
 mod keyless;
@@ -207,13 +208,13 @@ impl Mysql {
             let is_new = registry.is_first_attempt();
             (Progress::unsaved(database, is_new).await?, registry)
         };
-        if progress.skips_log {
-            if config.snapshot.mode != SnapshotMode::Never {
-                // A new table is in the log before its commit, but in the catalog only after it.
-                visibility::wait(&mut connection, server, &context.status).await?;
-            }
-            // The stream misses the DDL between the first load and its start, so a copy would lack the
-            // new columns and tables.
+        if progress.skips_log && config.snapshot.mode != SnapshotMode::Never {
+            // A new table is in the log before its commit, but in the catalog only after it.
+            visibility::wait(&mut connection, server, &context.status).await?;
+        }
+        // The stream misses the DDL between the first load and its start, so a copy would lack the new columns
+        // and tables. After a failover, it misses the DDL that it has already read from the old server.
+        if progress.skips_log || progress.state.gtid_only_until.is_some() {
             catalog = Catalog::load(&mut connection, server, filter, &schema_history).await?;
         }
         let mut dispatcher = Dispatcher {

@@ -49,6 +49,14 @@ impl Position {
     pub(crate) fn is_before(&self, other: &Self) -> bool {
         (self.file.len(), &self.file, self.offset) < (other.file.len(), &other.file, other.offset)
     }
+
+    /// Whether it is known to be at or after `other`. After `log_bin` was renamed, the names of the files do not
+    /// tell their order.
+    pub(super) fn has_reached(&self, other: &Self) -> bool {
+        let [own_stem, other_stem] =
+            [self, other].map(|it| it.file.rsplit_once('.').map(|(stem, _)| stem));
+        own_stem == other_stem && !self.is_before(other)
+    }
 }
 
 /// Padded, so that the texts sort like the positions.

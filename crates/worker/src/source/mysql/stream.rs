@@ -117,6 +117,7 @@ impl<'a> Stream<'a> {
         let header = event.header();
         let position = &self.log.position;
         if header.event_type_raw() == INCIDENT {
+            self.dispatcher.transient.definitions.clear();
             self.dispatcher
                 .mark_all_stale("the server reports that its log lacks changes");
         }

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::binlog::effect::{Effect, Name};
 use super::binlog::event;
-use super::binlog::gtid::Gtid;
+use super::binlog::gtid::{Group, Gtid};
 use super::binlog::statement::Statement;
 use super::binlog::{map, rows};
 use super::server::{Position, Server};
@@ -64,6 +64,8 @@ pub(super) struct Transaction {
     savepoints: HashMap<String, u64>,
     /// If false, the transaction ends with its first statement.
     needs_commit: bool,
+    /// Its statement has had no effect.
+    is_uncommitted_alter: bool,
 }
 
 impl BinlogRange {
@@ -87,20 +89,20 @@ impl Transaction {
     /// Starts a transaction if this event, which ends at `position`, can be its first.
     pub(super) fn begin(event: &Event, position: &Position) -> Result<Option<Self>> {
         let header = event.header();
-        let (gtid, needs_commit) = match header.event_type_raw() {
+        let (gtid, group) = match header.event_type_raw() {
             event::GTID | event::TAGGED_GTID => {
                 let id: GtidEvent = event.read_event()?;
                 let tag = id.tag().map(ToString::to_string);
                 (
                     Some(Gtid::of_mysql(id.sid(), tag.as_deref(), id.gno())),
-                    false,
+                    Group::Statement,
                 )
             }
             event::MARIADB_GTID => {
-                let (gtid, is_alone) = Gtid::of_mariadb(header.server_id(), event.data())?;
-                (Some(gtid), !is_alone)
+                let (gtid, group) = Gtid::of_mariadb(header.server_id(), event.data())?;
+                (Some(gtid), group)
             }
-            event::ANONYMOUS_GTID => (None, false),
+            event::ANONYMOUS_GTID => (None, Group::Statement),
             _ => return Ok(None),
         };
         let mut start = position.clone();
@@ -113,7 +115,8 @@ impl Transaction {
             },
             gtid,
             entries: Some(Vec::new()),
-            needs_commit,
+            needs_commit: group == Group::Transaction,
+            is_uncommitted_alter: group == Group::UncommittedAlter,
             ..Self::default()
         }))
     }
@@ -193,6 +196,7 @@ impl Transaction {
                 .binlog_range
                 .roll_back_from(self.savepoints.get(&name).copied().unwrap_or(0)),
             Statement::XaEnd { xid, is_commit } => end = Some(End::XaOutcome { xid, is_commit }),
+            Statement::Other { .. } if self.is_uncommitted_alter => end = Some(End::Commit),
             Statement::Other { effects, begins } => {
                 self.needs_commit |= begins;
                 return (effects, (!self.needs_commit).then_some(End::Commit));

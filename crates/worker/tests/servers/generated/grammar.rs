@@ -2,7 +2,8 @@
 //!
 //! Each line leaves the table with the columns that it had. The server refuses some for some tables.
 //! `@` stands for the table, `~` for `ALTER TABLE @`, `^` for its first partition or itself, and `!`
-//! for a change of rows.
+//! for a change of rows. `=` is like `~`, but marks a statement after which a MySQL source that is caught up
+//! must not copy the table. `STOP` and `START` are for the source.
 
 use fastrand::Rng;
 
@@ -38,35 +39,41 @@ CALL create_type_like('@'); ~ OF typed; ALTER TYPE typed ADD ATTRIBUTE z int CAS
 
 const MYSQL_AND_MARIADB: &str = "
 ~ PARTITION BY LIST (id % 2) (PARTITION l VALUES IN (0, 1)); ~ REORGANIZE PARTITION l INTO (PARTITION m VALUES IN (0)); ~ REMOVE PARTITIONING
-~ PARTITION BY HASH (id) PARTITIONS 3; ~ COALESCE PARTITION 1; !; ~ ADD PARTITION PARTITIONS 1; ~ REMOVE PARTITIONING
-~ REORGANIZE PARTITION ^ INTO (PARTITION ^ VALUES LESS THAN (150))
-~ ANALYZE PARTITION ALL; ~ CHECK PARTITION ALL; ~ OPTIMIZE PARTITION ALL; ~ REBUILD PARTITION ALL; ~ REPAIR PARTITION ALL
-~ ADD z int FIRST; !; ~ CHANGE z y bigint AFTER id; ~ DROP y
+= PARTITION BY HASH (id) PARTITIONS 3; = COALESCE PARTITION 1; !; = ADD PARTITION PARTITIONS 1; = REMOVE PARTITIONING
+= REORGANIZE PARTITION ^ INTO (PARTITION ^ VALUES LESS THAN (150))
+= ANALYZE PARTITION ALL; = CHECK PARTITION ALL; = OPTIMIZE PARTITION ALL; = REBUILD PARTITION ALL; ~ REPAIR PARTITION ALL
+= ADD z int FIRST; !; ~ CHANGE z y bigint AFTER id; ~ DROP y
 ~ ADD (y int AS (id + 1) VIRTUAL, z int AS (id + 2) STORED); !; ~ DROP y, DROP z
 ~ ADD z int AUTO_INCREMENT UNIQUE; !; ~ DROP z
-~ ALTER id SET DEFAULT 1; !; ~ ALTER COLUMN id DROP DEFAULT
-~ ADD INDEX i (id), ALGORITHM = INPLACE, LOCK = NONE; ~ RENAME INDEX i TO j; ~ DROP KEY j
+= ALTER id SET DEFAULT 1; !; = ALTER COLUMN id DROP DEFAULT
+= ADD INDEX i (id), ALGORITHM = INPLACE, LOCK = NONE; = RENAME INDEX i TO j; ~ DROP KEY j
 ~ ADD CONSTRAINT u UNIQUE (id); !; ~ DROP INDEX u
-~ ADD FULLTEXT f (big); !; ~ DROP INDEX f
+= ADD FULLTEXT f (big); !; ~ DROP INDEX f
 ~ DROP PRIMARY KEY, ADD PRIMARY KEY (k, id); !
-~ ADD CONSTRAINT c CHECK (id >= 0); ~ DROP CONSTRAINT c
-~ ADD CONSTRAINT f FOREIGN KEY (id) REFERENCES @ (id); ~ DROP FOREIGN KEY f
-~ DISABLE KEYS; !; ~ ENABLE KEYS
-~ FORCE, ALGORITHM = COPY; ~ ORDER BY k, id
-~ CONVERT TO CHARACTER SET utf8mb4 COLLATE utf8mb4_bin; ~ DEFAULT CHARACTER SET utf8mb4
-~ COMMENT 'c' AUTO_INCREMENT 5 ROW_FORMAT = COMPACT STATS_PERSISTENT = 0 CHECKSUM = 1 MAX_ROWS = 9000
-~ COMMENT 'c' ENGINE = MyISAM; !; ~ ENGINE InnoDB";
+= ADD CONSTRAINT c CHECK (id >= 0); ~ DROP CONSTRAINT c
+= ADD CONSTRAINT f FOREIGN KEY (id) REFERENCES @ (id); = DROP FOREIGN KEY f
+= DISABLE KEYS; !; = ENABLE KEYS
+= FORCE, ALGORITHM = COPY; = ORDER BY k, id
+~ CONVERT TO CHARACTER SET utf8mb4 COLLATE utf8mb4_bin; = DEFAULT CHARACTER SET utf8mb4
+= COMMENT 'c' AUTO_INCREMENT 5 ROW_FORMAT = COMPACT STATS_PERSISTENT = 0 CHECKSUM = 1 MAX_ROWS = 9000
+= COMMENT 'c' ENGINE = MyISAM; !; = ENGINE InnoDB
+~ MODIFY big varchar(2600); = MODIFY big varchar(2700) DEFAULT 'd'; !; = CHANGE COLUMN big big CHARACTER VARYING(2800) NULL COMMENT 'c'; ~ MODIFY big text
+~ ADD z varbinary(9) NOT NULL DEFAULT 'z'; = MODIFY z varbinary(300) NOT NULL DEFAULT 'y'; !; = MODIFY z varbinary(300); ~ DROP z
+= MODIFY id integer NOT NULL COMMENT 'c'; = ADD COLUMN period int CHECK (period NOT IN (1)), ADD (serial text, z int); !; ~ DROP `period`, DROP serial, DROP z
+~ MODIFY big varchar(2600); STOP; SET sql_mode = ''; ~ MODIFY big varchar(2700); ~ MODIFY big varchar(3); START; ~ MODIFY big text
+~ MODIFY big varchar(2600); STOP; SET sql_mode = ''; ~ MODIFY big varchar(3); ~ MODIFY big varchar(2700); START; ~ MODIFY big text";
 
 const MYSQL: &str = "
-~ ALTER big SET INVISIBLE; !; ~ ALTER big SET VISIBLE
-~ ADD INDEX i (id); ~ ALTER INDEX i INVISIBLE; ~ DROP INDEX i
-~ ADD CONSTRAINT c CHECK (id >= 0); ~ ALTER CHECK c NOT ENFORCED; ~ DROP CHECK c
+= ALTER big SET INVISIBLE; !; = ALTER big SET VISIBLE
+= ADD INDEX i (id); = ALTER INDEX i INVISIBLE; ~ DROP INDEX i
+= ADD CONSTRAINT c CHECK (id >= 0); = ALTER CHECK c NOT ENFORCED; = DROP CHECK c
 ~ ADD z int AS (id), WITH VALIDATION; ~ DROP z
 ~ COMMENT 'c' ENGINE = BLACKHOLE; ~ ENGINE = InnoDB";
 
 const MARIADB: &str = "
 ALTER IGNORE TABLE @ ADD UNIQUE u (id); !; ~ DROP INDEX IF EXISTS u
 ALTER ONLINE TABLE IF EXISTS @ WAIT 9 ADD INDEX IF NOT EXISTS i (id); ~ ALTER INDEX i IGNORED; ~ DROP INDEX IF EXISTS i
+= ADD COLUMN IF NOT EXISTS z int NULL; !; = ADD COLUMN IF NOT EXISTS z int NULL; = ADD IF NOT EXISTS z int NOT NULL; ~ DROP z
 ~ ADD SYSTEM VERSIONING; !; ~ DROP SYSTEM VERSIONING
 ~ ADD y date DEFAULT '2026-01-01', ADD z date DEFAULT '2026-01-02', ADD PERIOD FOR p (y, z); !; ~ DROP PERIOD FOR p, DROP y, DROP z
 ~ CONVERT PARTITION ^ TO TABLE away; DROP TABLE away; ~ REMOVE PARTITIONING";
@@ -97,7 +104,15 @@ pub(crate) fn needs_partitions(form: &str) -> bool {
     form.contains("PARTITION ^") || form.contains("PARTITION ALL")
 }
 
-pub(crate) fn statements(rng: &mut Rng, form: &str, table: &mut Table) -> Vec<String> {
+pub(crate) enum Step {
+    /// Statements for one session.
+    Run(Vec<String>),
+    RunHarmless(String),
+    Stop,
+    Start,
+}
+
+pub(crate) fn steps(rng: &mut Rng, form: &str, table: &mut Table) -> Vec<Step> {
     let part = table
         .partitions
         .as_ref()
@@ -115,5 +130,18 @@ pub(crate) fn statements(rng: &mut Rng, form: &str, table: &mut Table) -> Vec<St
         .replace('~', "ALTER TABLE @")
         .replace('@', &table.name)
         .replace('^', &part);
-    text.split("; ").map(str::to_owned).collect()
+    let mut steps = Vec::new();
+    for statement in text.split("; ") {
+        match (statement, statement.strip_prefix('='), steps.last_mut()) {
+            ("STOP", ..) => steps.push(Step::Stop),
+            ("START", ..) => steps.push(Step::Start),
+            (_, Some(clauses), _) => {
+                let statement = format!("ALTER TABLE {}{clauses}", table.name);
+                steps.push(Step::RunHarmless(statement));
+            }
+            (_, None, Some(Step::Run(statements))) => statements.push(statement.to_owned()),
+            (_, None, _) => steps.push(Step::Run(vec![statement.to_owned()])),
+        }
+    }
+    steps
 }

@@ -13,6 +13,7 @@ mod marks;
 mod new_broker;
 mod replay;
 mod settings;
+mod steps;
 mod table;
 
 use std::collections::BTreeMap;
@@ -280,10 +281,8 @@ impl Run {
         if grammar::needs_partitions(form) && self.tables[index].partitions.is_none() {
             self.recreate(index, true).await;
         }
-        let statements = grammar::statements(&mut self.rng, form, &mut self.tables[index]);
-        log(&statements);
-        for error in self.database.run(&statements).await {
-            println!("refused: {error}");
+        for step in grammar::steps(&mut self.rng, form, &mut self.tables[index]) {
+            self.run_step(index, step).await;
         }
     }
 

@@ -120,13 +120,7 @@ impl<'a> Case<'a> {
     }
 
     pub(super) async fn log_end(&self) -> (String, u64) {
-        let show = if self.is_mysql() {
-            "SHOW BINARY LOG STATUS"
-        } else {
-            "SHOW MASTER STATUS"
-        };
-        let mut row = self.server.rows(show).await.remove(0).into_iter().flatten();
-        (row.next().unwrap(), row.next().unwrap().parse().unwrap())
+        self.server.log_end().await
     }
 
     /// Waits until the broker has all changes so far, and returns the source's status.

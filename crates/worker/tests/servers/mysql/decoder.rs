@@ -9,6 +9,7 @@ use mysql_async::BinlogStreamRequest;
 use mysql_async::prelude::Queryable;
 
 use self::binlog::charset::{Charset, Charsets};
+use self::binlog::definition::Definition;
 use self::binlog::effect::Session;
 use self::binlog::event;
 use self::binlog::gtid::{Gtid, Gtids};
@@ -20,6 +21,7 @@ use super::case::{flavors, random};
 use crate::support::broker::Broker;
 use crate::support::mysql::{Flavor, Mysql};
 use rivven_test_support::depth;
+use rivven_test_support::mutation::mutate;
 
 /// Each statement, and its effects in the schema `s`.
 const STATEMENTS: &str = include_str!("../../statements.txt");
@@ -29,6 +31,7 @@ const SESSION: Session<'_> = Session {
     sql_mode: 0,
     lowers_names: false,
     uses_temporary_table: false,
+    has_plain_timestamps: false,
 };
 
 /// Decodes an event in every way that applies, and returns how many values it has.
@@ -45,6 +48,7 @@ fn decode(code: u8, data: &[u8], table: &[u8], is_mariadb: bool) -> anyhow::Resu
     let _ = (
         statement::parse(&text, SESSION),
         foreign_keys::parse(&text, "s"),
+        Definition::parse(&text, is_mariadb),
         Gtids::parse(&text),
     );
     if rows::action(code).is_none() {
@@ -66,25 +70,6 @@ fn decode(code: u8, data: &[u8], table: &[u8], is_mariadb: bool) -> anyhow::Resu
         }
     }
     Ok(count)
-}
-
-fn mutate(bytes: &[u8], random: &mut fastrand::Rng) -> Vec<u8> {
-    let mut bytes = bytes.to_vec();
-    for _ in 0..random.u32(..4) {
-        let at = random.usize(..=bytes.len());
-        let byte = random
-            .choice([0, 1, 0x7F, 0x80, 0xFE, 0xFF, b'`', b'(', b','])
-            .unwrap();
-        match (random.u32(..12), bytes.get_mut(at)) {
-            (0..=3, Some(old)) => *old = byte,
-            (4..=7, Some(old)) => *old ^= 1 << random.u32(..8),
-            (8, Some(_)) => drop(bytes.remove(at)),
-            (9, _) => bytes.truncate(at),
-            (10, _) => bytes[at..].fill_with(|| random.u8(..)),
-            _ => bytes.insert(at, byte),
-        }
-    }
-    bytes
 }
 
 /// The type and the data of each event in the log, with the table map before it.
@@ -153,13 +138,12 @@ async fn the_decoder_does_not_panic_on_corrupt_events() {
             } else {
                 *code
             };
-            let table = if random.bool() {
-                mutate(table, &mut random)
-            } else {
-                table.clone()
+            let (data, table) = match random.u8(..4) {
+                0 => (data.clone(), mutate(table, &mut random)),
+                1 => (mutate(data, &mut random), mutate(table, &mut random)),
+                _ => (mutate(data, &mut random), table.clone()),
             };
-            refused +=
-                u32::from(decode(code, &mutate(data, &mut random), &table, is_mariadb).is_err());
+            refused += u32::from(decode(code, &data, &table, is_mariadb).is_err());
         }
         assert!(refused > 1000, "{refused}");
     }

@@ -1,5 +1,6 @@
 //! Rows that are added or removed without row events in the binary log.
 
+use mysql_async::prelude::Queryable;
 use rivven_test_support::depth;
 use serde_json::{Value, json};
 
@@ -21,6 +22,115 @@ async fn a_table_with_unlogged_changes_is_copied_again_or_reported_as_stale() {
             cases!(&broker, &server; cascades_do_not_flood);
         }
     }
+}
+
+#[tokio::test]
+async fn a_statement_causes_a_copy_only_if_it_may_have_changed_rows() {
+    for flavor in flavors(Flavor::Mariadb) {
+        let (broker, server) = (Broker::start().await, Mysql::start(flavor, &[]).await);
+        cases!(&broker, &server; changed_columns, catalog_ahead, gbk_client);
+        if flavor == Flavor::Mariadb {
+            cases!(&broker, &server; two_phases);
+        }
+    }
+}
+
+async fn changed_columns(case: Case<'_>) {
+    let worker = case
+        .capture(
+            "CREATE TABLE t (id int NOT NULL, v varchar(9) NOT NULL, UNIQUE (id));
+            INSERT INTO t VALUES (1, '日本語のテキスト')",
+        )
+        .await;
+    let mut steps = vec![
+        (false, "MODIFY v varchar(300) NOT NULL"),
+        (false, "CHANGE v v varchar(300) DEFAULT 'a' COMMENT 'b'"),
+        (false, "MODIFY id integer NOT NULL COMMENT 'the key'"),
+        (false, "ADD COLUMN period int CHECK (period NOT IN (1))"),
+        (false, "ADD at timestamp"),
+        (true, "MODIFY v varchar(3)"),
+        (true, "MODIFY v varchar(9), DEFAULT CHARACTER SET latin1"),
+        (true, "MODIFY `period` int NOT NULL"),
+        (true, "MODIFY id int NULL"),
+    ];
+    if !case.is_mysql() {
+        let with_values = "ADD COLUMN IF NOT EXISTS filled int NOT NULL DEFAULT 1";
+        let with_nulls = "ADD COLUMN IF NOT EXISTS blank int NULL";
+        steps.extend([(true, with_values), (false, with_values)]);
+        steps.extend([(false, with_nulls), (false, with_nulls)]);
+    }
+    for (is_copied, clauses) in steps {
+        let before = case.history("t").await;
+        case.sql(&format!("SET sql_mode = ''; ALTER TABLE t {clauses}"))
+            .await;
+        case.assert_equal(&worker, "t").await;
+        assert_eq!(case.history("t").await != before, is_copied, "{clauses}");
+    }
+
+    // The server then replaces the column's NULLs.
+    let before = case.history("t").await;
+    case.sql("SET sql_mode = '', explicit_defaults_for_timestamp = OFF; ALTER TABLE t MODIFY at timestamp").await;
+    case.idle(&worker).await;
+    assert_ne!(case.history("t").await, before);
+}
+
+/// Compared with the catalog, both statements would keep the column's length or increase it.
+async fn catalog_ahead(case: Case<'_>) {
+    let mut worker = case.capture(TABLE).await;
+    case.sql("UPDATE t SET v = 'abcdef'").await;
+    case.idle(&worker).await;
+    worker.process.kill();
+    case.sql(
+        "SET sql_mode = ''; ALTER TABLE t MODIFY v varchar(60); ALTER TABLE t MODIFY v varchar(3)",
+    )
+    .await;
+    worker.process.restart();
+    case.assert_equal(&worker, "t").await;
+
+    // The source has caught up, so it knows the definition again.
+    let before = case.history("t").await;
+    case.sql("ALTER TABLE t MODIFY v varchar(4)").await;
+    case.idle(&worker).await;
+    assert_eq!(case.history("t").await, before);
+}
+
+/// The GBK bytes of the name are valid UTF-8 too. The server itself writes the `CREATE` in UTF-8.
+async fn gbk_client(case: Case<'_>) {
+    let mut worker = case.capture(TABLE).await;
+    let mut session = case.session("SET NAMES gbk").await;
+    for statement in [
+        "CREATE TABLE 学校 SELECT * FROM t",
+        "TRUNCATE 学校",
+        "INSERT INTO 学校 SELECT * FROM t",
+        "DROP TABLE 学校",
+    ] {
+        let bytes = encoding_rs::GBK.encode(statement).0.into_owned();
+        session.query_drop(bytes).await.unwrap();
+    }
+    let report = case.idle(&worker).await;
+    assert_eq!(report["stale_tables"], Value::Null, "{report}");
+    assert_eq!(case.history("学校").await, "itit");
+    // A misread `CREATE` would leave a table that does not exist in the checkpoints.
+    assert_eq!(worker.process.terminate().await, Some(0));
+    let misread = encoding_rs::GBK.decode("学校".as_bytes()).0;
+    assert!(!case.checkpoints("").await.contains(&*misread));
+}
+
+async fn two_phases(case: Case<'_>) {
+    let worker = case
+        .capture(&format!("{TABLE} INSERT INTO t VALUES (2, 'a')"))
+        .await;
+    let mut session = case.session("SET binlog_alter_two_phase = ON").await;
+    let failing = session.query_drop("ALTER TABLE t ADD UNIQUE (v), RENAME TO u");
+    failing.await.unwrap_err();
+    let harmless = session.query_drop("ALTER TABLE t MODIFY v varchar(300)");
+    harmless.await.unwrap();
+    case.assert_equal(&worker, "t").await;
+    assert_eq!(case.history("t").await + &case.history("u").await, "II");
+
+    let filling = session.query_drop("ALTER TABLE t ADD w int DEFAULT 1");
+    filling.await.unwrap();
+    case.assert_equal(&worker, "t").await;
 }
 
 async fn ddl(mut case: Case<'_>) {

@@ -208,6 +208,16 @@ impl Mysql {
         connection.disconnect().await.unwrap();
     }
 
+    /// The file and the offset at which the binary log ends.
+    pub(crate) async fn log_end(&self) -> (String, u64) {
+        let show = match self.flavor {
+            Flavor::Mysql => "SHOW BINARY LOG STATUS",
+            Flavor::Mariadb => "SHOW MASTER STATUS",
+        };
+        let mut row = self.rows(show).await.remove(0).into_iter().flatten();
+        (row.next().unwrap(), row.next().unwrap().parse().unwrap())
+    }
+
     /// The result of a query, as text.
     pub(crate) async fn rows(&self, query: &str) -> Vec<Vec<Option<String>>> {
         let mut connection = self.connect().await;

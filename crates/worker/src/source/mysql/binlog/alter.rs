@@ -1,16 +1,17 @@
 //! Determines whether an `ALTER TABLE` changes rows, which the binary log does not record. A clause
 //! counts as changing rows unless it is known to be harmless.
 
-use super::effect::{Effect, Session};
+use super::effect::{ColumnChange, Effect, Session};
 use super::tokens::{Token, Tokens};
 
 /// The beginnings of the clauses that change no row, as patterns for [`Tokens::eat`].
-const HARMLESS: [&str; 10] = [
+const HARMLESS: [&str; 11] = [
     "ALGORITHM|LOCK|FORCE",
     "WITH|WITHOUT VALIDATION",
     "ENABLE|DISABLE KEYS",
     "ALTER INDEX|KEY|CHECK|CONSTRAINT",
     "ADD INDEX|KEY|UNIQUE|FULLTEXT|SPATIAL|FOREIGN|CHECK|PARTITION",
+    "ADD VECTOR INDEX|KEY",
     "DROP INDEX|KEY|FOREIGN|CHECK|CONSTRAINT",
     "RENAME INDEX|KEY",
     "COALESCE|ANALYZE|OPTIMIZE|REBUILD|CHECK PARTITION",
@@ -29,6 +30,8 @@ const HARMLESS_OPTIONS: [&str; 5] = [
 /// The engines to which a table can move safely. Others may drop the rows, change their values, or show those
 /// of other tables.
 const ENGINES: [&str; 3] = ["InnoDB", "MyISAM", "Aria"];
+/// MariaDB's modes `ORACLE` and `MAXDB`, in which some names of types mean other types.
+const OTHER_TYPE_NAMES: u64 = 1 << 9 | 1 << 12;
 
 /// What an `ALTER TABLE` does to each table that it names. `tokens` are those after `ALTER`. Returns `None`
 /// for another statement.
@@ -56,11 +59,14 @@ pub(super) fn effects(mut tokens: Tokens<'_>, session: Session<'_>) -> Option<Ve
     }
     changes_rows |= fills_new_column(tokens);
     let mut others = Vec::new();
+    let mut changes = Vec::new();
     let mut in_list = false;
     for mut clause in tokens.list() {
-        if in_list || is_harmless(clause) {
+        if in_list || is_harmless(clause, session) {
             // After these keywords, commas separate partitions or columns instead of clauses.
             in_list |= clause.starts_with("ANALYZE|OPTIMIZE|REBUILD|CHECK|ORDER");
+        } else if let Some(more) = column_changes(clause, session) {
+            changes.extend(more);
         } else if !clause.starts_with("RENAME COLUMN") && clause.eat("RENAME") {
             clause.eat("TO|AS|=");
             let to = session.name(&mut clause)?;
@@ -92,6 +98,13 @@ pub(super) fn effects(mut tokens: Tokens<'_>, session: Session<'_>) -> Option<Ve
             }
         }
     }
+    if !changes.is_empty() {
+        changes_rows |= sets_default_collation(tokens) || session.sql_mode & OTHER_TYPE_NAMES != 0;
+        if !changes_rows {
+            let name = name.clone();
+            others.insert(0, Effect::ColumnsChanged { name, changes });
+        }
+    }
     let own = if changes_rows {
         Effect::Rewritten(name)
     } else if tokens.has("UNIQUE") || tokens.contains("DROP INDEX|KEY|CONSTRAINT") {
@@ -106,12 +119,71 @@ pub(super) fn effects(mut tokens: Tokens<'_>, session: Session<'_>) -> Option<Ve
 /// for an old column, such as `SET DEFAULT`, can give values to a column that the statement adds.
 fn fills_new_column(clauses: Tokens<'_>) -> bool {
     let is_added = |column: &str| {
-        let is_same = |token: &Token| matches!(token, Token::Word(name) | Token::Quoted(name) if name.to_lowercase() == column.to_lowercase());
-        let mut additions = clauses.list().filter(|it| it.starts_with("ADD"));
-        additions.any(|clause| clause.0.iter().any(is_same))
+        let additions = clauses.list().filter_map(Addition::parse);
+        let mut names = additions.flat_map(|it| it.entries.list());
+        names.any(|mut it| it.identifier().map(str::to_lowercase) == Some(column.to_lowercase()))
     };
     let mut altered = clauses.list().filter_map(|mut it| altered_column(&mut it));
     altered.any(is_added)
+}
+
+/// Likewise, a column that the statement redefines gets the table's new character set.
+fn sets_default_collation(clauses: Tokens<'_>) -> bool {
+    let mut options = clauses
+        .list()
+        .filter(|it| after_harmless_option(*it).is_some());
+    options.any(|it| it.has("CHARSET|CHARACTER|COLLATE"))
+}
+
+/// An `ADD` clause.
+struct Addition<'a> {
+    if_not_exists: bool,
+    /// One definition, or those between the parentheses of `ADD (a int, b int)`.
+    entries: Tokens<'a>,
+}
+
+impl<'a> Addition<'a> {
+    fn parse(mut clause: Tokens<'a>) -> Option<Self> {
+        if !clause.eat("ADD") {
+            return None;
+        }
+        clause.eat("COLUMN");
+        Some(Self {
+            if_not_exists: clause.eat("IF NOT EXISTS"),
+            entries: clause.parentheses().unwrap_or(clause),
+        })
+    }
+
+    /// The entries that may give values to the existing rows. A missing column in a record is equivalent to NULL.
+    fn with_values(&self, session: Session<'_>) -> impl Iterator<Item = Tokens<'a>> {
+        self.entries.list().filter(move |entry| {
+            let is_null = session.column(*entry).is_some_and(|it| it.begins_as_null());
+            !is_null && !entry.starts_with("INDEX|KEY|UNIQUE|FULLTEXT|SPATIAL|FOREIGN|CHECK")
+        })
+    }
+}
+
+/// Reads a clause that keeps all rows if the table's earlier definition fits. Returns `None` for any other.
+fn column_changes(mut clause: Tokens<'_>, session: Session<'_>) -> Option<Vec<ColumnChange>> {
+    if let Some(addition) = Addition::parse(clause) {
+        // The server may add the key of a column even if it skips the column.
+        if !addition.if_not_exists || clause.has("PRIMARY|KEY|SERIAL") {
+            return None;
+        }
+        let change =
+            |mut it: Tokens<'_>| Some(ColumnChange::AddedIfMissing(it.identifier()?.into()));
+        return addition.with_values(session).map(change).collect();
+    }
+    let has_old_name = clause.starts_with("CHANGE");
+    if !clause.eat("MODIFY|CHANGE") {
+        return None;
+    }
+    clause.eat("COLUMN");
+    clause.eat("IF EXISTS");
+    let old_name = has_old_name.then(|| clause.identifier());
+    let column = session.column(clause)?;
+    let keeps_name = old_name.is_none_or(|it| it == Some(&column.name));
+    keeps_name.then(|| vec![ColumnChange::Redefined(column)])
 }
 
 /// Reads the beginning of an `ALTER COLUMN` clause.
@@ -124,7 +196,7 @@ fn altered_column<'a>(clause: &mut Tokens<'a>) -> Option<&'a str> {
     clause.identifier()
 }
 
-fn is_harmless(mut clause: Tokens<'_>) -> bool {
+fn is_harmless(mut clause: Tokens<'_>, session: Session<'_>) -> bool {
     // Options need no commas between them.
     while let Some(rest) = after_harmless_option(clause) {
         clause = rest;
@@ -138,15 +210,7 @@ fn is_harmless(mut clause: Tokens<'_>) -> bool {
     if clause.eat("ADD CONSTRAINT") {
         return !clause.has("PRIMARY");
     }
-    if !clause.eat("ADD") {
-        return false;
-    }
-    // A missing column in a record is equivalent to NULL.
-    let is_null = |index: usize| Tokens(&clause.0[index..]).starts_with("DEFAULT NULL");
-    let mut defaults = (0..clause.0.len()).filter(|index| clause.0[*index].is("DEFAULT"));
-    let is_nullable = !clause.has("NOT|PRIMARY|KEY|AS|AUTO_INCREMENT|SERIAL|VERSIONING|PERIOD");
-    // Without `explicit_defaults_for_timestamp`, a `TIMESTAMP` has a default.
-    is_nullable && defaults.all(is_null) && (!clause.has("TIMESTAMP") || clause.has("NULL"))
+    Addition::parse(clause).is_some_and(|it| it.with_values(session).next().is_none())
 }
 
 fn after_harmless_option(mut clause: Tokens<'_>) -> Option<Tokens<'_>> {

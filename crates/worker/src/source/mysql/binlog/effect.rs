@@ -2,6 +2,7 @@
 
 use std::fmt::{Display, Formatter};
 
+use super::column::Column;
 use super::tokens::Tokens;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -39,6 +40,11 @@ pub(crate) enum Effect {
         from: String,
         to: String,
     },
+    /// Whether these have changed the table's rows depends on the definition that it had before.
+    ColumnsChanged {
+        name: Name,
+        changes: Vec<ColumnChange>,
+    },
     /// DDL has changed the table's rows.
     Rewritten(Name),
     /// A session with statement-based logging may have changed the table's rows.
@@ -49,6 +55,14 @@ pub(crate) enum Effect {
     Unknown,
 }
 
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) enum ColumnChange {
+    /// `MODIFY`, or a `CHANGE` that keeps the name.
+    Redefined(Column),
+    /// `ADD COLUMN IF NOT EXISTS`, for a column that would have values.
+    AddedIfMissing(String),
+}
+
 #[derive(Clone, Copy)]
 pub(crate) struct Session<'a> {
     pub(crate) schema: &'a str,
@@ -56,6 +70,8 @@ pub(crate) struct Session<'a> {
     /// The server has `lower_case_table_names = 1`.
     pub(crate) lowers_names: bool,
     pub(crate) uses_temporary_table: bool,
+    /// The session is known to have `explicit_defaults_for_timestamp`.
+    pub(crate) has_plain_timestamps: bool,
 }
 
 impl Session<'_> {
@@ -68,6 +84,10 @@ impl Session<'_> {
         }
         let [schema, table] = names.map(|name| self.fold(name));
         Some(Name { schema, table })
+    }
+
+    pub(super) fn column(self, tokens: Tokens<'_>) -> Option<Column> {
+        Column::parse(tokens, self.sql_mode, self.has_plain_timestamps)
     }
 
     pub(super) fn fold(self, name: &str) -> String {

@@ -24,6 +24,7 @@ pub(crate) fn parse(definition: &str, schema: &str) -> Vec<ForeignKey> {
         sql_mode: 0,
         lowers_names: false,
         uses_temporary_table: false,
+        has_plain_timestamps: false,
     };
     let foreign_key = |mut entry: Tokens<'_>| {
         entry.until("REFERENCES");

@@ -9,6 +9,27 @@ use serde::{Deserialize, Serialize};
 use super::bytes::Reader;
 use super::charset::hexadecimal;
 
+// The flags of MariaDB's GTID event, under its names.
+const FL_STANDALONE: u8 = 1;
+const FL_GROUP_COMMIT_ID: u8 = 2;
+const FL_PREPARED_XA: u8 = 64;
+const FL_COMPLETED_XA: u8 = 128;
+// Those in its second byte of flags.
+const FL_START_ALTER_E1: u8 = 2;
+const FL_ROLLBACK_ALTER_E1: u8 = 8;
+
+/// What MariaDB's GTID event says about the events that follow it.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Group {
+    /// They end with a commit.
+    Transaction,
+    /// They are one statement without a commit.
+    Statement,
+    /// With `binlog_alter_two_phase`, the log has an `ALTER TABLE` when it begins, and again when it is committed
+    /// or rolled back. This is such a statement, but not its commit.
+    UncommittedAlter,
+}
+
 pub(crate) enum Gtid {
     /// `source` is a server's UUID, perhaps with `:` and a tag.
     Mysql { source: String, number: u64 },
@@ -53,21 +74,40 @@ impl Gtid {
         }
     }
 
-    /// Parses a MariaDB GTID event. Also returns whether the transaction is one statement without a
-    /// commit.
-    pub(crate) fn of_mariadb(server: u32, data: &[u8]) -> Result<(Self, bool)> {
+    /// Parses a MariaDB GTID event.
+    pub(crate) fn of_mariadb(server: u32, data: &[u8]) -> Result<(Self, Group)> {
         let mut reader = Reader(data);
         let number = reader.number(8)?;
         let domain = u32::from_le_bytes(reader.array()?);
-        Ok((
-            Self::Mariadb {
-                domain,
-                server,
-                number,
-            },
-            reader.byte()? & 1 == 1,
-        ))
+        let flags = reader.byte()?;
+        let group = if flags & FL_STANDALONE == 0 {
+            Group::Transaction
+        } else if is_uncommitted_alter(flags, reader.0) {
+            Group::UncommittedAlter
+        } else {
+            Group::Statement
+        };
+        let gtid = Self::Mariadb {
+            domain,
+            server,
+            number,
+        };
+        Ok((gtid, group))
     }
+}
+
+/// `rest` follows the first flags. Older servers end the event before the second flags, or fill it with zeros.
+fn is_uncommitted_alter(flags: u8, rest: &[u8]) -> bool {
+    let commit_id_bytes = if flags & FL_GROUP_COMMIT_ID == 0 {
+        0
+    } else {
+        8
+    };
+    // The ID of an XA transaction would come before the second flags.
+    flags & (FL_PREPARED_XA | FL_COMPLETED_XA) == 0
+        && rest
+            .get(commit_id_bytes)
+            .is_some_and(|it| it & (FL_START_ALTER_E1 | FL_ROLLBACK_ALTER_E1) != 0)
 }
 
 impl Gtids {

@@ -7,6 +7,8 @@
 mod alter;
 mod bytes;
 pub(crate) mod charset;
+mod column;
+pub(crate) mod definition;
 pub(crate) mod effect;
 pub(crate) mod event;
 mod field_type;

@@ -1,5 +1,7 @@
 //! Splits SQL into words, names, strings and punctuation.
 
+use std::fmt::{self, Display, Formatter};
+
 /// Far more than any DDL statement has. For other statements, only the beginning matters.
 const MAX_TOKENS: usize = 100_000;
 const ANSI_QUOTES: u64 = 1 << 2;
@@ -87,6 +89,16 @@ impl Token {
             Self::Sign(sign) => choice.strip_prefix(*sign) == Some(""),
             Self::Quoted(_) | Self::Text(_) => false,
         })
+    }
+}
+
+/// Without quotes.
+impl Display for Token {
+    fn fmt(&self, formatter: &mut Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Word(text) | Self::Quoted(text) | Self::Text(text) => text.fmt(formatter),
+            Self::Sign(sign) => sign.fmt(formatter),
+        }
     }
 }
 

@@ -64,10 +64,11 @@ pub(super) fn tokens(mut json: &str) -> impl Iterator<Item = &str> {
                 }
                 end + 1
             }
-            _ => bytes
+            // The first byte always belongs to the token, or a control character would be an empty one for ever.
+            _ => bytes[1..]
                 .iter()
                 .position(|byte| matches!(byte, b',' | b']' | b'}' | ..=b' '))
-                .unwrap_or(bytes.len()),
+                .map_or(bytes.len(), |rest| 1 + rest),
         };
         let (token, rest) = json.split_at_checked(length)?;
         json = rest;

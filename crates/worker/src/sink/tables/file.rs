@@ -2,19 +2,18 @@
 
 use std::sync::Arc;
 
-use anyhow::{Context, Result, bail};
+use anyhow::Result;
 use parquet::basic::{LogicalType, Repetition, TimeUnit, Type as Physical};
-use parquet::column::writer::ColumnWriter;
-use parquet::data_type::ByteArray;
 use parquet::file::properties::{EnabledStatistics, WriterProperties};
 use parquet::file::writer::{SerializedFileWriter, SerializedRowGroupWriter};
 use parquet::schema::parser::parse_message_type;
-use parquet::schema::types::{Type as Field, TypePtr};
+use parquet::schema::types::{SchemaDescriptor, Type as Field, TypePtr};
 
+use super::leaf::{ELEMENT_LEVEL, Leaf, MAP_KEY_LEVEL};
 use super::row::{Cell, Row};
 use super::schema::Column;
 use super::schema::Schema;
-use super::values::{self, Datum, MAX_INT64_PRECISION};
+use super::values::{Datum, MAX_INT64_PRECISION};
 use crate::column_type::ColumnType;
 use crate::sink::formats::Compression;
 
@@ -39,16 +38,9 @@ const META_COLUMNS: &str = "message change {
     }
 }";
 
-// Parquet's definition levels, which say how much of a list or map is present at a value.
-const EMPTY_LIST_LEVEL: i16 = 1;
-const NULL_ELEMENT_LEVEL: i16 = 2;
-pub(super) const ELEMENT_LEVEL: i16 = 3;
-/// The key of a map cannot be null, so it needs one level less than an element.
-pub(super) const MAP_KEY_LEVEL: i16 = 2;
-
-// Parquet's repetition levels.
-pub(super) const NEW_ROW: i16 = 0;
-const SAME_LIST: i16 = 1;
+/// Until a page is full, Parquet's writer keeps eight bytes for each value, although it may encode one in two
+/// bits. It limits a page's rows too, but a row can have any number of elements.
+const LIST_PAGE_BYTES: usize = 128 << 10;
 
 /// Which of the sink's own columns a file has.
 #[derive(Clone, Copy, PartialEq)]
@@ -71,12 +63,17 @@ impl<'a> Writer<'a> {
         meta: MetaColumns,
         compression: Compression,
     ) -> Result<Self> {
-        let properties = WriterProperties::builder()
+        let mut properties = WriterProperties::builder()
             .set_compression(compression.codec())
-            .set_statistics_enabled(EnabledStatistics::Chunk)
-            .build();
-        let file =
-            SerializedFileWriter::new(Vec::new(), message(schema, meta)?, Arc::new(properties))?;
+            .set_statistics_enabled(EnabledStatistics::Chunk);
+        let message = message(schema, meta)?;
+        for column in SchemaDescriptor::new(message.clone()).columns() {
+            if column.max_rep_level() > 0 {
+                let path = column.path().clone();
+                properties = properties.set_column_data_page_size_limit(path, LIST_PAGE_BYTES);
+            }
+        }
+        let file = SerializedFileWriter::new(Vec::new(), message, Arc::new(properties.build()))?;
         Ok(Self { schema, meta, file })
     }
 
@@ -86,32 +83,29 @@ impl<'a> Writer<'a> {
         let mut unfit_by_row = vec![Vec::new(); rows.len()];
         let mut unfit_columns = Vec::new();
         for (index, Column { name, kind }) in self.schema.columns.iter().enumerate() {
-            let mut leaf = Leaf::default();
+            let mut leaf = Leaf::next(&mut group)?;
             for (row, unfit) in rows.iter().zip(&mut unfit_by_row) {
-                if let Some(text) = leaf.push_cell(kind, &row.cells[index]) {
+                if let Some(text) = leaf.push_cell(kind, &row.cells[index])? {
                     unfit.push((name.as_str(), text));
                     unfit_columns.push(name.as_str());
                     unfit_columns.dedup();
                 }
             }
-            leaf.write(&mut group)?;
+            leaf.close()?;
         }
         if self.meta == MetaColumns::All {
             write_meta_columns(self.schema, rows, &mut group)?;
         }
-        let [mut names, mut texts]: [Leaf; 2] = Default::default();
+        let mut names = Leaf::next(&mut group)?;
         for unfit in &unfit_by_row {
-            names.push_list(
-                unfit.iter().map(|(name, _)| Some((*name).into())),
-                MAP_KEY_LEVEL,
-            );
-            texts.push_list(
-                unfit.iter().map(|(_, text)| Some((*text).into())),
-                ELEMENT_LEVEL,
-            );
+            names.push_texts(unfit.iter().map(|(name, _)| *name), MAP_KEY_LEVEL)?;
         }
-        names.write(&mut group)?;
-        texts.write(&mut group)?;
+        names.close()?;
+        let mut texts = Leaf::next(&mut group)?;
+        for unfit in &unfit_by_row {
+            texts.push_texts(unfit.iter().map(|(_, text)| *text), ELEMENT_LEVEL)?;
+        }
+        texts.close()?;
         group.close()?;
         Ok(unfit_columns)
     }
@@ -135,11 +129,11 @@ fn write_meta_columns(
     group: &mut SerializedRowGroupWriter<'_, Vec<u8>>,
 ) -> Result<()> {
     let mut column = |value: fn(&Row) -> Option<Datum>| {
-        let mut leaf = Leaf::default();
+        let mut leaf = Leaf::next(group)?;
         for row in rows {
-            leaf.push(value(row));
+            leaf.push(value(row))?;
         }
-        leaf.write(group)
+        leaf.close()
     };
     column(|row| Some(row.operation.name().into()))?;
     column(|row| Some(row.sort_key.position.as_str().into()))?;
@@ -151,16 +145,14 @@ fn write_meta_columns(
     column(|row| row.partition.map(Datum::Int64))?;
     column(|row| row.offset.map(Datum::Int64))?;
     column(|row| Some(Datum::Int64(row.published_at)))?;
-    let mut absent = Leaf::default();
+    let mut absent = Leaf::next(group)?;
     for row in rows {
         let columns = schema.columns.iter().zip(&row.cells);
         let columns = columns.filter(|(_, cell)| matches!(cell, Cell::Absent));
-        absent.push_list(
-            columns.map(|(column, _)| Some(column.name.as_str().into())),
-            ELEMENT_LEVEL,
-        );
+        let names = columns.map(|(column, _)| column.name.as_str());
+        absent.push_texts(names, ELEMENT_LEVEL)?;
     }
-    absent.write(group)
+    absent.close()
 }
 
 fn message(schema: &Schema, meta: MetaColumns) -> Result<TypePtr> {
@@ -233,89 +225,4 @@ fn primitive(name: &str, scalar: &ColumnType) -> Result<TypePtr> {
         }
     };
     Ok(field.with_repetition(Repetition::OPTIONAL).build()?.into())
-}
-
-/// The values of one column, with Parquet's levels, which say where nulls and lists are.
-#[derive(Default)]
-pub(super) struct Leaf {
-    pub(super) values: Vec<Datum>,
-    pub(super) definitions: Vec<i16>,
-    pub(super) repetitions: Vec<i16>,
-}
-
-impl Leaf {
-    /// Appends a cell. Returns its text if the column does not hold exactly that value.
-    fn push_cell<'a>(&mut self, kind: &ColumnType, cell: &'a Cell) -> Option<&'a str> {
-        if let (Cell::Text(text), ColumnType::List(scalar)) = (cell, kind) {
-            let Some(list) = values::list(scalar, text) else {
-                self.push(None);
-                return Some(text);
-            };
-            self.push_list(list, ELEMENT_LEVEL);
-            return None;
-        }
-        let value = match cell {
-            Cell::Text(text) | Cell::Rounded(text) => values::single(kind, text),
-            Cell::Absent | Cell::Null | Cell::Unfit(_) => None,
-        };
-        let is_exact = value.is_some() && !matches!(cell, Cell::Rounded(_));
-        self.push(value);
-        if is_exact { None } else { cell.text() }
-    }
-
-    /// Appends a value. `None` stands for a null value or a null list.
-    fn push(&mut self, value: Option<Datum>) {
-        self.definitions.push(value.is_some().into());
-        self.repetitions.push(NEW_ROW);
-        self.values.extend(value);
-    }
-
-    fn push_list(&mut self, list: impl IntoIterator<Item = Option<Datum>>, level: i16) {
-        let start = self.definitions.len();
-        for value in list {
-            let is_first = self.definitions.len() == start;
-            self.repetitions
-                .push(if is_first { NEW_ROW } else { SAME_LIST });
-            self.definitions.push(if value.is_some() {
-                level
-            } else {
-                NULL_ELEMENT_LEVEL
-            });
-            self.values.extend(value);
-        }
-        if self.definitions.len() == start {
-            self.definitions.push(EMPTY_LIST_LEVEL);
-            self.repetitions.push(NEW_ROW);
-        }
-    }
-
-    fn write(self, group: &mut SerializedRowGroupWriter<'_, Vec<u8>>) -> Result<()> {
-        const MISMATCH: &str = "a value does not match the Parquet schema: report this bug";
-        let mut column = group.next_column()?.context(MISMATCH)?;
-        macro_rules! write_as {
-            ($writer:ident, $variant:ident, $convert:expr) => {{
-                let values = self.values.into_iter().map(|value| match value {
-                    Datum::$variant(value) => Some($convert(value)),
-                    _ => None,
-                });
-                let values: Vec<_> = values.collect::<Option<_>>().context(MISMATCH)?;
-                $writer.write_batch(&values, Some(&self.definitions), Some(&self.repetitions))?
-            }};
-        }
-        match column.untyped() {
-            ColumnWriter::BoolColumnWriter(writer) => write_as!(writer, Boolean, bool::from),
-            ColumnWriter::Int32ColumnWriter(writer) => write_as!(writer, Int32, i32::from),
-            ColumnWriter::Int64ColumnWriter(writer) => write_as!(writer, Int64, i64::from),
-            ColumnWriter::FloatColumnWriter(writer) => write_as!(writer, Float, f32::from),
-            ColumnWriter::DoubleColumnWriter(writer) => write_as!(writer, Double, f64::from),
-            ColumnWriter::ByteArrayColumnWriter(writer) => {
-                write_as!(writer, Bytes, ByteArray::from)
-            }
-            ColumnWriter::FixedLenByteArrayColumnWriter(writer) => {
-                write_as!(writer, Bytes, Into::into)
-            }
-            ColumnWriter::Int96ColumnWriter(_) => bail!(MISMATCH),
-        };
-        Ok(column.close()?)
-    }
 }

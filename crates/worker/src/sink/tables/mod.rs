@@ -12,6 +12,7 @@ mod file;
 mod folder;
 mod group;
 mod index;
+mod leaf;
 mod merge;
 mod new_object;
 mod numeric;

@@ -71,23 +71,29 @@ pub(super) fn single(scalar: &ColumnType, text: &str) -> Option<Datum> {
 }
 
 /// Reads PostgreSQL's notation. A list has one dimension, and its first index is 1.
-pub(super) fn list(scalar: &ColumnType, text: &str) -> Option<Vec<Option<Datum>>> {
+///
+/// `visit` gets one element at a time, because all together would take many times the memory of their text. It
+/// gets `None` for a null.
+pub(super) fn list(
+    scalar: &ColumnType,
+    text: &str,
+    mut visit: impl FnMut(Option<Datum>) -> Option<()>,
+) -> Option<()> {
     let mut rest = text.strip_prefix('{')?.strip_suffix('}')?;
-    let mut elements = Vec::new();
+    let mut separator = "";
     while !rest.is_empty() {
-        if !elements.is_empty() {
-            rest = rest.strip_prefix(',')?;
-        }
+        rest = rest.strip_prefix(separator)?;
+        separator = ",";
         let is_quoted = rest.starts_with('"');
         let text;
         (text, rest) = element(rest)?;
-        elements.push(if !is_quoted && text == "NULL" {
+        visit(if !is_quoted && text == "NULL" {
             None
         } else {
             Some(single(scalar, &text)?)
-        });
+        })?;
     }
-    Some(elements)
+    Some(())
 }
 
 /// Returns the first element, and what follows it.

@@ -39,23 +39,56 @@ pub(super) fn single(scalar: &ColumnType, value: Datum) -> Option<String> {
     })
 }
 
-pub(super) fn list(scalar: &ColumnType, elements: Vec<Option<Datum>>) -> Option<String> {
-    let element = |value: Option<Datum>| {
-        let Some(value) = value else {
-            return Some("NULL".to_owned());
+pub(super) fn list(
+    scalar: &ColumnType,
+    elements: impl Iterator<Item = Option<Datum>>,
+) -> Option<String> {
+    let mut list = ListText::new(scalar);
+    for element in elements {
+        list.push(element)?;
+    }
+    Some(list.finish())
+}
+
+/// Builds PostgreSQL's notation of a list, one element at a time.
+struct ListText<'a> {
+    scalar: &'a ColumnType,
+    /// The elements so far, with commas between them.
+    elements: String,
+}
+
+impl<'a> ListText<'a> {
+    fn new(scalar: &'a ColumnType) -> Self {
+        let elements = String::new();
+        Self { scalar, elements }
+    }
+
+    fn push(&mut self, element: Option<Datum>) -> Option<()> {
+        if !self.elements.is_empty() {
+            self.elements.push(',');
+        }
+        self.elements += &match element {
+            Some(value) => quote_if_needed(single(self.scalar, value)?),
+            None => "NULL".to_owned(),
         };
-        let text = single(scalar, value)?;
-        let is_plain = !text.is_empty()
-            && !text.eq_ignore_ascii_case("NULL")
-            && !text.contains(['{', '}', '"', '\\', ',', ' ']);
-        Some(if is_plain {
-            text
-        } else {
-            format!("\"{}\"", text.replace('\\', r"\\").replace('"', "\\\""))
-        })
-    };
-    let texts: Vec<_> = elements.into_iter().map(element).collect::<Option<_>>()?;
-    Some(format!("{{{}}}", texts.join(",")))
+        Some(())
+    }
+
+    /// The result has no spare capacity, which the budgets of a merge would not count.
+    fn finish(self) -> String {
+        ["{", &self.elements, "}"].concat()
+    }
+}
+
+fn quote_if_needed(text: String) -> String {
+    let is_plain = !text.is_empty()
+        && !text.eq_ignore_ascii_case("NULL")
+        && !text.contains(['{', '}', '"', '\\', ',', ' ']);
+    if is_plain {
+        text
+    } else {
+        format!("\"{}\"", text.replace('\\', r"\\").replace('"', "\\\""))
+    }
 }
 
 /// Gives a value the type that its column has now, by the same rules as the view.
@@ -75,13 +108,12 @@ pub(super) fn convert(cell: Cell, from: &ColumnType, to: &ColumnType) -> Cell {
 }
 
 fn convert_list(text: &str, from: &ColumnType, to: &ColumnType) -> Option<String> {
-    let mut elements = values::list(from, text)?;
-    for element in &mut elements {
-        if let Some(value) = element.take() {
-            *element = Some(cast(&single(from, value)?, from, to)?);
-        }
-    }
-    list(to, elements)
+    let mut list = ListText::new(to);
+    values::list(from, text, |element| match element {
+        Some(value) => list.push(Some(cast(&single(from, value)?, from, to)?)),
+        None => list.push(None),
+    })?;
+    Some(list.finish())
 }
 
 fn cast(text: &str, from: &ColumnType, to: &ColumnType) -> Option<Datum> {

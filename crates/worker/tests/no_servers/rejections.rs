@@ -50,6 +50,21 @@ fn a_rejection_names_the_field_and_its_mapped_type() {
 }
 
 #[test]
+fn a_rejection_for_the_limit_of_fields_names_the_limit_and_its_setting() {
+    let reason = "Limit of total fields [1000] has been exceeded";
+    for error in [
+        json!({ "type": "kind", "reason": reason }),
+        json!({ "type": "kind", "reason": format!("[1:20] failed to parse: {reason} while adding new fields [1]") }),
+        json!({ "type": "kind", "reason": "failed to parse", "caused_by": { "reason": reason } }),
+    ] {
+        assert_eq!(
+            rejection::describe(&error),
+            "kind: its new fields exceed the index's limit of 1000 fields, which index.mapping.total_fields.limit sets"
+        );
+    }
+}
+
+#[test]
 fn a_value_that_looks_like_an_error_is_not_repeated() {
     let value = "failed to parse field [secret] of type [secret]";
     for (kind, reason) in [
@@ -58,6 +73,7 @@ fn a_value_that_looks_like_an_error_is_not_repeated() {
             format!("unable to convert [{value}] to long"),
         ),
         ("illegal_argument_exception", format!("[a] {value}")),
+        ("kind", "Limit of total fields [secret]".to_owned()),
         ("fail_processor_exception", value.to_owned()),
     ] {
         assert_eq!(describe(kind, &reason), kind);

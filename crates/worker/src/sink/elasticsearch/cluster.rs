@@ -1,5 +1,7 @@
 //! Requests to the nodes of a cluster.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
+
 use anyhow::{Context, Result, anyhow, bail};
 use bytes::Bytes;
 use reqwest::{Client, Method, StatusCode, Url};
@@ -12,8 +14,10 @@ use crate::http;
 const MAX_RESPONSE_BYTES: usize = 40 << 20;
 
 pub(super) struct Cluster {
-    pub(super) client: Client,
-    pub(super) urls: Vec<Url>,
+    client: Client,
+    urls: Vec<Url>,
+    /// The index in `urls` of the node that answered last.
+    last_answered: AtomicUsize,
 }
 
 pub(super) struct Request<'a> {
@@ -49,22 +53,36 @@ impl<'a> Request<'a> {
 }
 
 impl Cluster {
+    pub(super) fn new(client: Client, urls: Vec<Url>) -> Self {
+        Self {
+            client,
+            urls,
+            last_answered: AtomicUsize::new(0),
+        }
+    }
+
     pub(super) async fn send<T: DeserializeOwned>(&self, request: &Request<'_>) -> Result<T> {
         let response = self.send_expecting(request, &[]).await?;
         response.map_err(|status| anyhow!("Elasticsearch answered {status}"))
     }
 
-    /// Tries the nodes in order. A status listed in `expected` is not treated as an error.
+    /// Tries each node once. It begins at the one that answered last, so that a node that hangs costs one
+    /// timeout, and not one for each request. A status listed in `expected` is not treated as an error.
     pub(super) async fn send_expecting<T: DeserializeOwned>(
         &self,
         request: &Request<'_>,
         expected: &[u16],
     ) -> Result<Result<T, StatusCode>> {
         let mut errors = Vec::new();
-        for url in &self.urls {
-            match self.send_to(url.clone(), request, expected).await {
+        let first = self.last_answered.load(Ordering::Relaxed);
+        for node in (first..self.urls.len()).chain(0..first) {
+            let url = self.urls[node].clone();
+            match self.send_to(url, request, expected).await {
+                Ok(answer) => {
+                    self.last_answered.store(node, Ordering::Relaxed);
+                    return Ok(answer);
+                }
                 Err(error) => errors.push(error),
-                answer => return answer,
             }
         }
         // Prefer the error of a node that responded: it has more detail, and perhaps a `Retry-After`.

@@ -111,7 +111,7 @@ impl Elasticsearch {
             config.timeout_secs,
         )?;
         Ok(Self {
-            cluster: Cluster { client, urls },
+            cluster: Cluster::new(client, urls),
             warnings: unused_tls.into_iter().chain(index.warning()).collect(),
             index,
             writer,

@@ -12,7 +12,14 @@ pub(super) fn describe(error: &Value) -> String {
     let reason = error["reason"]
         .as_str()
         .filter(|_| kind != "fail_processor_exception");
-    match reason.map(without_location).and_then(explain) {
+    let explanation = reason
+        .map(without_location)
+        .and_then(|reason| match reason {
+            // Elasticsearch 7 names the limit of fields only in the cause.
+            "failed to parse" => field_limit(error["caused_by"]["reason"].as_str()?),
+            _ => field_limit(reason).or_else(|| explain(reason)),
+        });
+    match explanation {
         Some(explanation) => format!("{kind}: {explanation}"),
         None => kind.to_owned(),
     }
@@ -24,6 +31,15 @@ fn without_location(reason: &str) -> &str {
         Some((location, rest)) if location.chars().all(|c| c.is_ascii_digit() || c == ':') => rest,
         _ => reason,
     }
+}
+
+fn field_limit(reason: &str) -> Option<String> {
+    let reason = reason.strip_prefix("failed to parse: ").unwrap_or(reason);
+    let (limit, _) = take(reason, "Limit of total fields [", "]")?;
+    let limit: u64 = limit.parse().ok()?;
+    Some(format!(
+        "its new fields exceed the index's limit of {limit} fields, which index.mapping.total_fields.limit sets"
+    ))
 }
 
 fn explain(reason: &str) -> Option<String> {

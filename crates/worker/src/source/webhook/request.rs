@@ -118,11 +118,11 @@ impl Checks {
                 self.envelope.is_none().then_some(UNMARKED),
             ),
         }
-        // Readers take a record without a value for a deletion.
-        if body.bytes.is_empty() {
-            return Err(Outcome::Invalid);
-        }
         let Some(envelope) = &self.envelope else {
+            // Readers take a record without a value for a deletion.
+            if body.bytes.is_empty() {
+                return Err(Outcome::Invalid);
+            }
             return Ok(body);
         };
         let wrapped = envelope.wrap(&headers, &body.bytes);

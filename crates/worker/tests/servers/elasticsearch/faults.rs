@@ -1,5 +1,8 @@
 //! Faults of records and of indices, with one document for each record.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
 use rivven_protocol::{BatchRecord, Request};
 use serde_json::{Value, json};
 
@@ -17,6 +20,7 @@ pub(super) async fn all(servers: &Servers) {
     a_pipeline_rejects_only_what_it_fails_on(servers).await;
     status_500_rejects_a_record_only_if_the_index_works(servers).await;
     placeholders_name_the_index(servers).await;
+    a_request_begins_at_the_node_that_answered_last(servers).await;
 }
 
 fn numbered(count: usize) -> impl Iterator<Item = String> {
@@ -200,4 +204,23 @@ async fn placeholders_name_the_index(servers: &Servers) {
         let index = format!("shop-{table}-named-{}", time.format("%Y.%m.%d"));
         assert_eq!(servers.documents(&index).await.len(), 1);
     }
+}
+
+async fn a_request_begins_at_the_node_that_answered_last(servers: &Servers) {
+    let requests = Arc::new(AtomicUsize::new(0));
+    let counter = requests.clone();
+    let failing = serve(move |_| {
+        counter.fetch_add(1, Ordering::Relaxed);
+        status(503)
+    });
+    // The index rejects the third record, which is no fault of the node.
+    let values = numbered(2).chain([r#"{"n":{"a":1}}"#.into()]);
+    let values = values.chain(numbered(2));
+    servers.broker.publish("nodes", 0, values).await;
+    let mut sink = servers.sink("nodes", "nodes");
+    sink["config"]["urls"] = json!([failing.await, servers.url]);
+    sink["config"]["batch_size"] = json!(1);
+    servers.deliver(&sink).await;
+    assert_eq!(servers.documents("nodes").await.len(), 4);
+    assert_eq!(requests.load(Ordering::Relaxed), 1);
 }

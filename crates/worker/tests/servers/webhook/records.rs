@@ -32,7 +32,7 @@ async fn chosen_headers_are_kept_beside_the_body() {
     let settings = json!({ "keep_headers": ["X-Event", "X-Absent"], "max_body_bytes": 8 << 20 });
     let (_worker, [at]) = start(&broker, [("t", settings)]).await;
     let headers = format!("{TOKEN}X-Event: a\r\nX-Other: c\r\nX-Event: b\r\n");
-    for body in ["[12345678901234567890.10]", "a=\"b\"", "\0"] {
+    for body in ["[12345678901234567890.10]", "a=\"b\"", "\0", ""] {
         assert_eq!(post(at, &headers, body).await.0, 200);
     }
     // In base64, the record would be too large for the broker.
@@ -41,6 +41,8 @@ async fn chosen_headers_are_kept_beside_the_body() {
         r#""body":[12345678901234567890.10]"#,
         r#""body_text":"a=\"b\"""#,
         r#""body_base64":"AA==""#,
+        // A CloudEvent without data has only headers.
+        r#""body_text":"""#,
     ];
     let expected = expected.map(|body| format!(r#"{{"headers":{{"x-event":"a, b"}},{body}}}"#));
     assert_eq!(values(&broker, "t").await, expected);
@@ -54,18 +56,19 @@ async fn a_gzip_body_is_unpacked_within_the_limit_or_marked_or_reported() {
             "unpacked",
             json!({ "decompress": true, "max_body_bytes": 100, "keep_headers": ["X"] }),
         ),
+        ("bare", json!({ "decompress": true })),
         ("marked", json!({ "keep_headers": ["X"] })),
         ("expected", json!({ "decompress": false })),
         ("default", json!({})),
     ];
-    let (worker, [unpacked, marked, expected, default]) = start(&broker, sources).await;
+    let (worker, [unpacked, bare, marked, expected, default]) = start(&broker, sources).await;
     let text = "x".repeat(100);
     let body = gzip(&text);
     for (at, encoding, body, status) in [
         (unpacked, "gzip", &body[..], 200),
         (unpacked, "gzip", &[body.clone(), gzip("x")].concat(), 413),
         (unpacked, "gzip", &body[..body.len() - 1], 415),
-        (unpacked, "gzip", &gzip(""), 400),
+        (bare, "gzip", &gzip(""), 400),
         (unpacked, "br", &body, 415),
         (marked, "gzip", &body, 200),
         (expected, "gzip", &body, 200),

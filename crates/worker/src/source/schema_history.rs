@@ -14,6 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::{Result, bail};
 use serde::{Deserialize, Serialize};
 
+use super::hidden_by_table::{HiddenByTable, TableHash};
 use super::rule::{Rule, Visibility};
 
 /// Identifies a column across renames. Only PostgreSQL's catalog has one.
@@ -25,9 +26,6 @@ pub(crate) struct ColumnId {
 
 /// The columns of a table at one moment, by name.
 pub(crate) type Columns = BTreeMap<String, Option<ColumnId>>;
-
-/// The masked and excluded columns that each table has.
-pub(crate) type HiddenByTable = BTreeMap<String, BTreeSet<String>>;
 
 pub(crate) fn without_ids(names: &[String]) -> Columns {
     names.iter().map(|name| (name.clone(), None)).collect()
@@ -43,7 +41,7 @@ pub(crate) struct EffectiveRule {
 }
 
 /// A masked or excluded column that is not known to be dropped.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 struct HiddenColumn {
     id: Option<ColumnId>,
     /// The columns that the table had at the same time.
@@ -52,7 +50,7 @@ struct HiddenColumn {
 }
 
 /// What the source remembers of one table.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 struct TableHistory {
     /// The rules under which the waiting changes were written, including the present one.
@@ -172,6 +170,7 @@ impl LostHistory {
 /// What a source remembers of the tables whose rules name columns, by `stream` name.
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct SchemaHistory {
+    /// After [`Self::add_hidden`], a table that the source has not seen since is listed under its [`TableHash`].
     #[serde(flatten)]
     tables: BTreeMap<String, TableHistory>,
     /// No table has this name, and earlier worker versions read the entry as an empty history.
@@ -201,25 +200,53 @@ impl SchemaHistory {
     }
 
     pub(crate) fn hidden_by_table(&self) -> HiddenByTable {
-        let tables = self.tables.iter().filter(|(_, it)| !it.hidden.is_empty());
-        tables
-            .map(|(table, it)| (table.clone(), it.hidden.keys().cloned().collect()))
-            .collect()
+        let mut hidden = HiddenByTable::default();
+        for (table, history) in self.tables.iter().filter(|(_, it)| !it.hidden.is_empty()) {
+            hidden.add(TableHash::of(table), history.hidden.keys().cloned());
+        }
+        hidden
     }
 
     /// Stands in for a lost history. If a table lacks one of these columns, any other may have its values.
     pub(crate) fn add_hidden(&mut self, hidden: &HiddenByTable) {
-        for (table, names) in hidden {
-            let history = self.tables.entry(table.clone()).or_default();
-            for name in names {
+        for hash in hidden.tables() {
+            self.tables.entry(hash.to_string()).or_default();
+        }
+        for (table, history) in &mut self.tables {
+            for name in hidden.columns(TableHash::of(table)) {
                 history.matched.insert(name.clone());
                 history.hidden.entry(name.clone()).or_default();
             }
         }
     }
 
+    fn table(&self, table: &str) -> Option<&TableHistory> {
+        let by_hash = || self.tables.get(&TableHash::of(table).to_string());
+        self.tables.get(table).or_else(by_hash)
+    }
+
+    /// Lists a table under its name if it is listed only under its hash. That entry stays for now, because
+    /// another table may have the same hash.
+    fn identify(&mut self, table: &str) {
+        if !self.tables.contains_key(table)
+            && let Some(history) = self.table(table)
+        {
+            self.tables.insert(table.to_owned(), history.clone());
+        }
+    }
+
+    fn forget_identified_hashes(&mut self) {
+        let names = self.tables.keys();
+        let names = names.filter(|it| TableHash::parse(it).is_none());
+        let hashes: Vec<_> = names.map(|it| TableHash::of(it)).collect();
+        for hash in hashes {
+            self.tables.remove(&hash.to_string());
+        }
+    }
+
     /// Completes [`Self::from_legacy_rules`] with the columns that such a worker has published.
     pub(crate) fn add_legacy_columns(&mut self, table: &str, columns: &Columns) {
+        self.identify(table);
         let all = self
             .tables
             .get_mut(table)
@@ -250,7 +277,9 @@ impl SchemaHistory {
         let lost_history = self.active_lost_history()?;
         lost_history.is_passed = true;
         lost_history.present.clear();
-        Some(lost_history.incomplete.iter().cloned().collect())
+        let incomplete = lost_history.incomplete.iter().cloned().collect();
+        self.forget_identified_hashes();
+        Some(incomplete)
     }
 
     /// Returns true once for a table of which values were withheld. Call it after [`Self::end_lost_history`].
@@ -262,6 +291,7 @@ impl SchemaHistory {
 
     /// Notes that a rule applies from now on, whether or not it fits.
     pub(crate) fn note_rule(&mut self, rule: &Rule) {
+        self.identify(&rule.name());
         if rule.names_columns() {
             let rules = &mut self.tables.entry(rule.name()).or_default().rules;
             if !rules.iter().any(|it| it.treats_columns_like(rule)) {
@@ -280,7 +310,7 @@ impl SchemaHistory {
     /// Fails if `rule` could publish a hidden value of a table with these columns.
     pub(crate) fn check(&self, rule: &Rule, columns: &Columns) -> Result<()> {
         let empty = TableHistory::default();
-        let history = self.tables.get(&rule.name()).unwrap_or(&empty);
+        let history = self.table(&rule.name()).unwrap_or(&empty);
         history.check(rule, columns, |it| rule.shows(it))
     }
 
@@ -300,8 +330,7 @@ impl SchemaHistory {
     /// Whether a hidden column that is not known to be dropped is missing from `columns`.
     pub(crate) fn lacks_hidden(&self, table: &str, columns: &Columns) -> bool {
         let mut hidden = self
-            .tables
-            .get(table)
+            .table(table)
             .into_iter()
             .flat_map(|it| it.hidden.keys());
         hidden.any(|name| !columns.contains_key(name))

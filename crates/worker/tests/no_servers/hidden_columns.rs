@@ -2,8 +2,12 @@
 
 use serde_json::{Value, json};
 
+use self::hidden_by_table::{HiddenByTable, TableHash};
 use self::rule::Rule;
 use self::schema_history::{ColumnId, Columns, SchemaHistory};
+#[path = "../../src/source/hidden_by_table.rs"]
+#[expect(dead_code, reason = "the worker uses the rest")]
+mod hidden_by_table;
 #[path = "../../src/source/rule.rs"]
 #[expect(dead_code, reason = "the worker uses the rest")]
 mod rule;
@@ -167,5 +171,52 @@ fn without_a_history_waiting_changes_show_only_the_present_columns() {
         assert_eq!(source.shows("id v new").unwrap(), "id new v");
         assert!(!source.schema_history.take_incomplete("s.t"));
         source.schema_history.rewind();
+    }
+}
+
+/// Without masks, a PostgreSQL checkpoint takes six bytes for a table, and one of MySQL its whole name.
+#[test]
+fn the_hidden_columns_of_many_tables_take_less_than_six_bytes_for_each() {
+    let tables = (0..200).map(|it| (format!("public.orders_{it}"), json!(["email", "phone"])));
+    let of_0_1_5: HiddenByTable = serde_json::from_value(tables.collect()).unwrap();
+    let stored = json!(of_0_1_5).to_string();
+    assert!(stored.len() < 6 * 200, "{stored}");
+
+    let hidden: HiddenByTable = serde_json::from_str(&stored).unwrap();
+    assert!(hidden == of_0_1_5);
+    let of = |table| hidden.columns(TableHash::of(table)).collect::<Vec<_>>();
+    assert_eq!(of("public.orders_199"), ["email", "phone"]);
+    assert!(of("public.orders_200").is_empty());
+}
+
+#[test]
+fn without_a_history_the_hash_of_a_table_tells_that_it_had_a_hidden_column() {
+    // The second name has the same hash.
+    let (tables, other) = (["s.plumless", "s.buckeroo"], "s.other");
+    assert!(TableHash::of(tables[0]) == TableHash::of(tables[1]));
+    let rule = |table: &str| {
+        let mut rule = hiding(&["email"]).for_table("s", &table[2..]);
+        rule.is_implicit = true;
+        rule
+    };
+    let hidden = serde_json::from_value(json!({ tables[0]: ["email"], "s.absent": ["email"] }));
+    let mut history = SchemaHistory::default();
+    history.note_lost_history();
+    history.add_hidden(&hidden.unwrap());
+    let is_refused =
+        |history: &SchemaHistory, table| history.check(&rule(table), &columns("id mail")).is_err();
+    for table in tables {
+        assert!(is_refused(&history, table), "{table}");
+        history.note_catalog(&rule(table), &columns("id email"));
+    }
+    assert!(!is_refused(&history, other));
+
+    // A table that returns later is still known, also if the history is lost again.
+    history.end_lost_history();
+    let restarted: SchemaHistory = serde_json::from_value(json!(history)).unwrap();
+    let mut lost_again = SchemaHistory::default();
+    lost_again.add_hidden(&restarted.hidden_by_table());
+    for history in [restarted, lost_again] {
+        assert!(is_refused(&history, "s.absent") && is_refused(&history, tables[0]));
     }
 }

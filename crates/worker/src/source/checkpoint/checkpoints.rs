@@ -19,11 +19,12 @@ use crate::context::Context;
 use crate::source::after_checkpoint::{AfterCheckpoint, OwnTables};
 use crate::source::capture_settings::SettingsByTable;
 use crate::source::cdc::Cdc;
+use crate::source::hidden_by_table::HiddenByTable;
 use crate::source::last_records::Check;
 use crate::source::overlap;
 use crate::source::publisher::Publisher;
 use crate::source::registry::TableRegistry;
-use crate::source::schema_history::{HiddenByTable, SchemaHistory};
+use crate::source::schema_history::SchemaHistory;
 use crate::source::selection::Selection;
 use crate::source::table_state::Repair;
 
@@ -61,7 +62,7 @@ impl<'a, T: Clone + Default + PartialEq + Serialize + DeserializeOwned> Checkpoi
             attachments: Attachments::default(),
             startup: Startup::default(),
             own: OwnTables::default(),
-            hidden_columns: HiddenByTable::new(),
+            hidden_columns: HiddenByTable::default(),
             intervals: Intervals::new(),
             due: Instant::now() + FIRST_INTERVAL,
         })

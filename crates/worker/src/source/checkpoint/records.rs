@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::json_array::serialize_as_array;
 use crate::source::event::Generation;
+use crate::source::hidden_by_table::HiddenByTable;
 use crate::source::last_records::LastRecords;
-use crate::source::schema_history::HiddenByTable;
 
 /// The key of a checkpoint.
 pub(super) const CHECKPOINT: &str = "checkpoint";
@@ -49,6 +49,10 @@ pub(crate) struct Checkpoint<T> {
     #[serde(rename = "histories", default, skip_serializing_if = "Option::is_none")]
     schema_history: Option<u64>,
     /// For a source that has lost that history. The rule for all tables does not tell which of them had a column.
+    ///
+    /// Worker version 0.1.5 wrote `hidden_columns`, and could not read a checkpoint with the present form under
+    /// that name.
+    #[serde(rename = "hidden_sets", alias = "hidden_columns")]
     #[serde(default, skip_serializing_if = "HiddenByTable::is_empty")]
     pub(super) hidden_columns: HiddenByTable,
     /// The CRC-32 of the three attachments. Older worker versions wrote none.

@@ -60,7 +60,8 @@ pub(crate) enum EarlierRuns {
 pub(super) struct Startup {
     /// The column rules with which workers have started after the checkpoint at which the source resumes.
     later_rules: Vec<Rule>,
-    /// The source will repeat changes without knowing which masks applied to them, as after it was renamed.
+    /// The source will repeat changes without knowing which masks applied to them, as after it was renamed or
+    /// the broker was rebuilt.
     has_unknown_rules: bool,
     own: OwnTables,
     /// The tables whose repeated changes may get other numbers than they had, so that readers would
@@ -260,6 +261,9 @@ impl<'a, T: Clone + Default + DeserializeOwned> Search<'a, T> {
             };
             // A rebuild of the broker's volume leaves a gap in the offsets.
             is_rebuilt |= record.offset + 1 < offsets.end;
+            // The lost records may have had rules, even if the rebuild was to a later time than their removal:
+            // checkpoints can expire between two backups.
+            self.startup.has_unknown_rules |= is_rebuilt;
             offsets.end = record.offset;
             if record.key.as_deref() == Some(START_OVER.as_bytes()) {
                 is_start_over_allowed |= self.saved.is_none();

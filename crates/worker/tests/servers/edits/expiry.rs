@@ -170,6 +170,8 @@ async fn a_mariadb_source_resumes_after_its_trimmed_topic_is_restored_into_a_run
 }
 
 mod long {
+    use rivven_test_support::seed::seed;
+
     use super::*;
     use crate::generated::replay;
     use crate::support::lake::Lake;
@@ -308,14 +310,30 @@ mod long {
         operator.restart();
         load.run_periods(&site, 2).await;
 
-        // The source must publish again what the backup lacks, and needs no copy for that.
+        // The source must publish again what the backup lacks. It needs a copy only if that has a column
+        // which is gone, because the backup also lacks the column's rule.
+        let loses_rule = fastrand::Rng::with_seed(seed(1)).u8(..4) > 0;
+        println!("the rebuild loses a rule: {loses_rule}");
         let copies = site.case().truncates("t").await;
         archive.create(&site.broker);
         drop(follower);
+        let is_postgres = site.case().is_postgres();
+        let with_window = |window: Duration| {
+            let mut settings = masked.clone();
+            if is_postgres {
+                settings["replay_window_secs"] = json!(window.as_secs());
+            }
+            settings
+        };
+        if loses_rule {
+            // On a busy machine this takes longer than a period, and the slot must keep its changes.
+            let settings = with_window(100 * PERIOD);
+            site.case().mask_for_a_while(&mut worker, &settings).await;
+        }
         load.run(&site, PERIOD / 6).await;
         worker.process.kill();
         operator.rebuild(&archive, &mut site.broker).await;
-        worker.process.restart();
+        worker.edit(&site.case().settings(&with_window(PERIOD)));
         let first = site.checkpoints().await.start;
         assert!(first > 0, "the backup has only a trimmed topic");
         load.run_periods(&site, 1).await;
@@ -330,7 +348,7 @@ mod long {
             load.run_periods(&site, 1).await;
         }
         site.case().verify(&worker, 0).await;
-        assert_eq!(site.case().truncates("t").await, copies);
+        assert_eq!(site.case().truncates("t").await > copies, loses_rule);
         load.assert_bounded();
 
         // PostgreSQL does not log this migration, so only an attachment shows it.

@@ -1,10 +1,11 @@
 //! Migrations and edits that could expose a hidden column, or leave a table behind unnoticed.
 
 use rivven_protocol::Request;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
 use super::Case;
 use crate::generated::{Database, Engine};
+use crate::support::backup::Archive;
 use crate::support::broker::Broker;
 use crate::support::cdc::{is_stale, warns};
 use crate::support::worker::Worker;
@@ -25,8 +26,23 @@ async fn a_postgres_source_counts_history_that_it_cannot_read_as_lost() {
 }
 
 #[tokio::test]
+async fn a_source_reads_the_hidden_columns_in_a_checkpoint_of_version_0_1_5() {
+    cases!(Engine::Postgres; named_tables);
+}
+
+#[tokio::test]
 async fn a_mariadb_source_counts_history_that_it_cannot_read_as_lost() {
     cases!(Engine::Mariadb; deleted_settings, deleted_wildcard, later_checkpoint, later_rules);
+}
+
+#[tokio::test]
+async fn a_postgres_source_keeps_the_values_hidden_whose_rule_a_rebuild_has_lost() {
+    Box::pin(survives_a_rebuild(Engine::Postgres)).await;
+}
+
+#[tokio::test]
+async fn a_mariadb_source_keeps_the_values_hidden_whose_rule_a_rebuild_has_lost() {
+    Box::pin(survives_a_rebuild(Engine::Mariadb)).await;
 }
 
 #[tokio::test]
@@ -45,6 +61,21 @@ impl Case<'_> {
         let worker = self.start(&masking("@t", &["email"]));
         self.verify(&worker, 0).await;
         worker
+    }
+
+    /// Adds a masked column to `t`, fills and drops it, and then removes its rule. `settings` have the other rules.
+    pub(super) async fn mask_for_a_while(&self, worker: &mut Worker, settings: &Value) {
+        self.while_stopped(worker, "ALTER TABLE @t ADD ssn text")
+            .await;
+        let mut with_mask = settings.clone();
+        with_mask["tables"][0]["column_masks"]["ssn"] = json!("*");
+        worker.edit(&self.settings(&with_mask));
+        self.verify(worker, 0).await;
+        self.sql("UPDATE @t SET v = 'b', ssn = 'classified' WHERE id = 1; ALTER TABLE @t DROP ssn")
+            .await;
+        self.verify(worker, 0).await;
+        self.edit(worker, settings).await;
+        self.verify(worker, 0).await;
     }
 
     async fn while_stopped(&self, worker: &mut Worker, statements: &str) {
@@ -87,6 +118,41 @@ impl Case<'_> {
             json!(self.broker.events(self.name, 1).await).to_string() + &worker.process.log();
         assert!(!text.contains("classified"), "{text}");
     }
+}
+
+async fn survives_a_rebuild(engine: Engine) {
+    let (mut broker, database) = (Broker::start().await, &Database::start(engine).await);
+    let (archive, name) = (Archive::new(), "rebuilt");
+    let case = Case {
+        broker: &broker,
+        database,
+        name,
+    };
+    case.create("t").await;
+    let mut worker = case.start(&masking("@t", &[]));
+    case.verify(&worker, 0).await;
+    archive.create(&broker);
+    case.mask_for_a_while(&mut worker, &masking("@t", &[]))
+        .await;
+    worker.process.kill();
+
+    archive.rebuild(&mut broker).await;
+    let case = Case {
+        broker: &broker,
+        database,
+        name,
+    };
+    worker.process.restart();
+    case.assert_withheld(&worker).await;
+    case.verify(&worker, 0).await;
+
+    // The source has caught up, so after a restart it publishes a dropped column that no rule has hidden.
+    case.while_stopped(&mut worker, "ALTER TABLE @t ADD note text; UPDATE @t SET v = 'c', note = 'harmless'; ALTER TABLE @t DROP note").await;
+    worker.process.restart();
+    case.has("t", &["c"]).await;
+    let events = broker.events(name, 1).await;
+    let is_published = |it: &Value| it["data"]["after"]["note"] == "harmless";
+    assert!(events.iter().any(is_published));
 }
 
 async fn backlog(case: Case<'_>) {
@@ -197,8 +263,22 @@ async fn deleted_settings(case: Case<'_>) {
     case.assert_withheld(&worker).await;
 }
 
-/// The rule for all tables still matches the other table, so it does not show the rename.
 async fn deleted_wildcard(case: Case<'_>) {
+    loses_history_of_wildcard(&case, |_| {}).await;
+}
+
+/// Worker version 0.1.5 has listed the hidden columns under the name of each table.
+async fn named_tables(case: Case<'_>) {
+    let hidden = json!({ case.stream("t"): ["email"], case.stream("u"): ["email"] });
+    loses_history_of_wildcard(&case, |checkpoint| {
+        checkpoint.remove("hidden_sets").unwrap();
+        checkpoint.insert("hidden_columns".to_owned(), hidden);
+    })
+    .await;
+}
+
+/// The rule for all tables still matches the other table, so it does not show the rename.
+async fn loses_history_of_wildcard(case: &Case<'_>, edit: impl FnOnce(&mut Map<String, Value>)) {
     case.sql("CREATE TABLE @t (id int PRIMARY KEY, v text, email text); INSERT INTO @t VALUES (1, 'a', 'classified'); CREATE TABLE @u (id int PRIMARY KEY, email text)").await;
     let mut worker = case.start(&masking("*", &["email"]));
     case.verify(&worker, 0).await;
@@ -207,6 +287,10 @@ async fn deleted_wildcard(case: Case<'_>) {
         "ALTER TABLE @t RENAME COLUMN email TO mail; UPDATE @t SET v = 'b'",
     )
     .await;
+    let checkpoints = case.broker.events(&case.state_topic(), 1).await;
+    let mut checkpoint = checkpoints.last().unwrap().clone();
+    edit(checkpoint.as_object_mut().unwrap());
+    case.store("checkpoint", &checkpoint).await;
     case.delete_attachments().await;
     worker.process.restart();
     worker.assert_error("in", "unhealthy", "\"mail\"").await;

@@ -1,7 +1,6 @@
 //! Property tests on arbitrary observations, with any text, unusual times and surplus brokers.
 
 use crate::common::decide::OwnSteps;
-use crate::common::decide::plan_rollout;
 use crate::common::invariants::failures_hold;
 use crate::common::values::{exit, text};
 use crate::common::{self, now, refusal};
@@ -10,6 +9,8 @@ use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;
 use rivven_fsm::cluster::partitions::{ELSEWHERE, Partition};
+use rivven_fsm::cluster::plan::Facts;
+use rivven_fsm::cluster::plan::rollout::Restart;
 use rivven_fsm::cluster::{
     self, Admission, Answer, AutoExpand, Broker, Certificate, Claim, Container, Deletion, Exposure,
     External, Figures, Membership, MissingPod, Move, Object, Observation, Partitions, Pod,
@@ -416,12 +417,18 @@ fn any_observed_cluster_state_leads_to_a_safe_decision() {
 }
 
 #[test]
-fn surplus_brokers_do_not_affect_the_rollout_plan() {
+fn surplus_brokers_affect_neither_the_order_nor_the_guards_of_the_rollout() {
+    let next_restart = |o: &Observation| {
+        let facts = Facts::of(o);
+        let next = Restart::next(&facts)?;
+        let refusals = next.cause()?.guards().filter_map(|it| it.check(&next));
+        Some((next.broker.ordinal, refusals.collect::<Vec<_>>()))
+    };
     check(observation(), |mut o| {
         let wanted = o.replicas as usize;
-        let with = plan_rollout(&o);
+        let with = next_restart(&o);
         o.brokers.truncate(wanted);
-        prop_assert_eq!(with, plan_rollout(&o));
+        prop_assert_eq!(with, next_restart(&o));
         Ok(())
     });
 }

@@ -56,12 +56,12 @@ pub fn decide_input(input: &cluster::Input<'_>) -> Decision<cluster::Step> {
         .decision()
 }
 
-/// Plans the next repair, or else the next upgrade, if only the observation is known.
+/// Plans the upgrade of the next desired broker, or else the next repair, if only the observation is known.
 pub fn plan_rollout(observed: &cluster::Observation) -> Plan {
     let facts = Facts::of(observed);
-    match plan_restart(&facts, Priority::Repair) {
-        Plan::Done => plan_restart(&facts, Priority::Upgrade),
-        repair => repair,
+    match plan_restart(&facts, Priority::Upgrade) {
+        Plan::Done => plan_restart(&facts, Priority::Repair),
+        upgrade => upgrade,
     }
 }
 

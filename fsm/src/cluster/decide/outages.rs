@@ -57,7 +57,7 @@ pub fn look_again(facts: &Facts<'_>) -> Option<Duration> {
     is_unknown.then_some(retry::PREREQUISITE)
 }
 
-/// Returns what a person can do about a planner's `reason`. The planners do not know the cluster's name.
+/// Returns what a person can do about a planner's `reason`.
 pub fn action(facts: &Facts<'_>, reason: Reason) -> Option<String> {
     let (cluster, canary) = (facts.arguments(), facts.canary);
     let (namespace, name) = facts.key;

@@ -71,9 +71,9 @@ fn restart_causes() -> Result<String, Box<dyn Error>> {
 
 /// Names the guards that apply, or those that do not if they are fewer.
 fn guards_of(cause: &RestartCause) -> String {
-    let applies = |reason: &Reason| cause.guards().any(|it| it.reason == *reason);
+    let is_checked = |reason: &Reason| cause.guards().any(|it| it.reason == *reason);
     let all = ROLLOUT_GUARDS.iter().map(|it| it.reason);
-    let (applied, skipped): (Vec<Reason>, Vec<Reason>) = all.partition(applies);
+    let (applied, skipped): (Vec<Reason>, Vec<Reason>) = all.partition(is_checked);
     let names = |reasons: Vec<Reason>| {
         let names: Vec<String> = reasons.iter().map(|it| format!("`{it}`")).collect();
         names.join(", ")

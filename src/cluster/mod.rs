@@ -207,6 +207,7 @@ impl Reconciler for RivvenCluster {
         }
         let [namespace, name, _] = identity(&self.metadata);
         ctx.metrics.cluster(namespace, name, facts);
+        ctx.metrics.paused(namespace, name, view.observation.paused);
         let restarts = |it: &Broker| Some((it.ordinal, it.pod.as_ref()?.restarts));
         let restarts = view.observation.brokers.iter().filter_map(restarts);
         let writable = || {

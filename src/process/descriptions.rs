@@ -87,7 +87,7 @@ pub(super) const REASON: Description = describe(
     "rivven_operator_reason",
     "gauge",
     &["kind", "namespace", "name", "reason", "severity"],
-    "1 for each reason in an object's status or unhealthy conditions that has a severity: info, warning or critical",
+    "1 for each reason in an object's status or unhealthy conditions that has a severity: info, warning or critical. A paused cluster always has the reason Paused",
 );
 pub(super) const OBJECT_CLUSTER: Description = describe(
     "rivven_operator_object_cluster",

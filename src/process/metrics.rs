@@ -234,6 +234,11 @@ impl Metrics {
             .set_cluster(kind, namespace, name, cluster);
     }
 
+    /// Records whether a cluster is paused, after its status.
+    pub(crate) fn paused(&self, namespace: &str, name: &str, is_paused: bool) {
+        self.series.objects.set_paused(namespace, name, is_paused);
+    }
+
     /// Removes the series of a deleted object.
     pub fn forget(&self, kind: Kind, namespace: &str, name: &str) {
         self.series.objects.remove(kind, namespace, name);

@@ -29,6 +29,7 @@ struct State {
     conditions: Box<[(ConditionType, ConditionStatus, Reason)]>,
     /// The namespace and name of its cluster.
     cluster: Option<Box<(String, String)>>,
+    is_paused: bool,
 }
 
 /// Returns the values of the labels after `kind`, `namespace` and `name`, for each series of an object.
@@ -54,10 +55,12 @@ impl State {
             .collect()
     }
 
-    /// The reasons that have a severity. That of the status may be in no condition, as `Paused` is.
+    /// The reasons that have a severity. That of the status may be in no condition. Neither is `Paused`, which a
+    /// more urgent reason would therefore hide from its alert.
     fn reasons(&self) -> Vec<Vec<&str>> {
         let of_conditions = self.conditions.iter().map(|(.., reason)| *reason);
-        let reasons: BTreeSet<_> = of_conditions.chain([self.reason]).collect();
+        let pause = self.is_paused.then_some(Reason::Paused);
+        let reasons: BTreeSet<_> = of_conditions.chain([self.reason]).chain(pause).collect();
         reasons
             .into_iter()
             .filter_map(|reason| Some(vec![reason.as_str(), reason.severity().label()?]))
@@ -77,6 +80,7 @@ impl Objects {
             blocked: blocked.into_iter().collect(),
             conditions: abnormal.map(|it| (it.kind, it.status, it.reason)).collect(),
             cluster: objects.get_mut(&key).and_then(|it| it.cluster.take()),
+            is_paused: objects.get(&key).is_some_and(|it| it.is_paused),
         };
         objects.insert(key, state);
     }
@@ -94,6 +98,13 @@ impl Objects {
             let is_needed = kind != Kind::Topic || !state.conditions.is_empty();
             state.cluster =
                 is_needed.then(|| Box::new((cluster.0.to_owned(), cluster.1.to_owned())));
+        }
+    }
+
+    pub(super) fn set_paused(&self, namespace: &str, name: &str, is_paused: bool) {
+        let key = (Kind::Cluster, namespace.to_owned(), name.to_owned());
+        if let Some(state) = self.0.lock().get_mut(&key) {
+            state.is_paused = is_paused;
         }
     }
 

@@ -1283,6 +1283,12 @@ spec:
                   uid:
                     description: The value that a take-over must name.
                     type: string
+                  until:
+                    description: >-
+                      The time (RFC 3339) of the archive's newest state. If the owner still saves, it
+                      can be five minutes or one run of this backup behind.
+                    nullable: true
+                    type: string
                 required:
                 - uid
                 type: object
@@ -1416,6 +1422,12 @@ spec:
                 items:
                   description: Saved records that the broker has lost.
                   properties:
+                    noticedAt:
+                      description: >-
+                        When the backup noticed the loss (RFC 3339). A volume that was released later
+                        is from after the loss.
+                      nullable: true
+                      type: string
                     point:
                       description: >-
                         The last restore point before the loss. It does not expire until the loss is

@@ -179,9 +179,9 @@ impl Reconciler for RivvenBackup {
         Ok(Observed {
             view,
             last,
+            findings,
             owner,
             losses,
-            findings,
             suspension,
         })
     }

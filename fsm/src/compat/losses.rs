@@ -1,11 +1,11 @@
-//! Chooses the state of an archive from before a loss, by the rules of 0.1.5.
-#![cfg_attr(any(clippy, doc), deprecated = "use recovery::rank")]
+//! Chooses the state of an archive from before a loss, as the plugin did before it ranked all copies.
 
 use chrono::{DateTime, Utc};
 
 /// What a cluster and one of its backups know about unconfirmed losses.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
+#[cfg_attr(any(clippy, doc), deprecated = "use recovery::rank")]
 pub struct Losses {
     /// When the cluster lost its records, unless they are back.
     pub lost_at: Option<DateTime<Utc>>,

@@ -87,6 +87,7 @@ pub enum Holder {
 /// The backup from which the cluster is rebuilt.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
+#[allow(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct Backup {
     /// The owner of its archive, while that refuses the broker.
     pub owner: Option<String>,

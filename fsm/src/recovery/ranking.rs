@@ -175,8 +175,8 @@ impl Ranker<'_> {
         let of_archive = |it: &Timeline<'_>| released_at.map_or(0, |at| it.lacks_of_released(at));
         let began_empty = evidence.created_at.filter(|_| evidence.began_empty);
         let mut empty_starts = evidence.lost_at.into_iter().chain(began_empty);
-        let may_be_empty =
-            empty_starts.any(|at| released_at > Some(at)) || self.is_of_unknown_origin(volume);
+        let may_be_empty = empty_starts.any(|start| released_at.is_none_or(|at| at > start))
+            || self.is_of_unknown_origin(volume);
         let of_archives = self.witnesses().map(of_archive).max().unwrap_or(0);
         of_archives.max(may_be_empty.into())
     }

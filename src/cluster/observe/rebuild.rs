@@ -14,11 +14,12 @@ use super::cluster::LiveCluster;
 use crate::annotations::{self, Annotations};
 use crate::api::backup::{RebuildMode, RestoreFrom, TopicChoice};
 use crate::api::security::named_ca;
-use crate::api::{PodTemplate, RivvenBackup, RivvenClusterSpec};
+use crate::api::{PodTemplate, RivvenBackup, RivvenCluster, RivvenClusterSpec};
 use crate::k8s::pod;
 use crate::k8s::redact::sanitize;
 use crate::k8s::status::CommonStatus;
 use crate::observer::Known;
+use crate::shared::canary;
 use crate::shared::last_backup::{LastBackup, follower_pods};
 use crate::shared::rebuild::recorded;
 
@@ -104,13 +105,7 @@ fn fault(live: &LiveCluster<'_>, backup: &RivvenBackup, now: DateTime<Utc>) -> O
         let report = format!(
             "a rebuild may fail or lose records, because RivvenBackup {name} reports {reason}"
         );
-        // These messages end with a take-over or a confirmation, which does harm before a recovery.
-        let has_own_command = [
-            Reason::ArchiveOwnedByAnotherCluster,
-            Reason::ArchiveTakenOver,
-            Reason::RecordsGone,
-        ];
-        return Some(if has_own_command.iter().any(|it| it.as_str() == reason) {
+        return Some(if competes_with_recovery(live.cluster, reason) {
             report
         } else {
             format!("{report}: {:.1024}", degraded.message)
@@ -119,6 +114,19 @@ fn fault(live: &LiveCluster<'_>, backup: &RivvenBackup, now: DateTime<Utc>) -> O
     LastBackup::of(backup, now)?.predates(live.cluster).then(|| {
         format!("RivvenBackup {name} has not succeeded since this cluster was created, so its archive may belong to an earlier one")
     })
+}
+
+/// Whether a backup's message for this `reason` advises a take-over or a confirmation, which does harm before a recovery.
+/// A cluster that has adopted the volume of its predecessor has its records, and needs only the take-over.
+fn competes_with_recovery(cluster: &RivvenCluster, reason: &str) -> bool {
+    match Reason::from_code(reason) {
+        Some(Reason::ArchiveOwnedByAnotherCluster) => {
+            canary::recorded(cluster).accepted_at.is_none()
+                && !cluster.annotations().has(annotations::ADOPT_VOLUMES)
+        }
+        Some(Reason::ArchiveTakenOver | Reason::RecordsGone) => true,
+        _ => false,
+    }
 }
 
 fn condition(object: &impl CommonStatus, kind: ConditionType) -> Option<&Condition> {

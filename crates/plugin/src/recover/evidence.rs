@@ -88,10 +88,12 @@ fn lost_at(cluster: &Value) -> Option<DateTime<Utc>> {
     times.min()
 }
 
-/// Whether this is the volume that last had the records. A provisioner of local disks gives a wiped disk its old name.
+/// Whether this is the volume that last had the records. A provisioner of local disks offers a wiped disk under its old
+/// name, so one that is newer than the loss is another volume.
 pub fn is_last(cluster: &Value, volume: &Value) -> bool {
     canary(cluster).volume.as_deref() == Some(name_of(volume))
-        && lost_at(cluster).is_none_or(|at| created(volume) <= Some(at))
+        && (volume["status"]["phase"] == "Released"
+            || lost_at(cluster).is_none_or(|at| created(volume) <= Some(at)))
 }
 
 /// What the cluster has recorded about the volume of this name.

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use crate::support::{
     BACKUPS, CLAIMS, CLUSTERS, World, backup, change, released, text, until_reason,
 };
-use crate::terminal::{Terminal, USER};
+use crate::terminal::{Output, Terminal, USER, execute};
 
 const CLAIM: &str = "data-rivven-x-0";
 const RECOVERY: &str = "rivven.io/recovery";
@@ -27,6 +27,11 @@ fn volume(world: &World, name: &str, claim: (&str, &str), phase: &str) {
 
 fn present(world: &World) -> String {
     text(&world.get(CLAIMS, CLAIM)["spec"]["volumeName"])
+}
+
+/// Runs a command whose lines are not wrapped.
+fn piped(terminal: &Terminal, arguments: &str) -> Output {
+    execute(terminal.command(arguments).env_remove("COLUMNS"))
 }
 
 fn first_command(list: &str) -> &str {
@@ -278,21 +283,19 @@ async fn the_last_volume_is_listed_and_stops_a_rebuild_after_its_claim_reference
     };
     let rebuild = "recover x --from-backup --until 2020-01-01T00:00:00Z";
     set_loss(json!(world.sim.now()));
-    let listed = terminal.run("recover x");
+    let listed = piped(&terminal, "recover x");
     assert_eq!(
         first_command(&listed.out),
         format!("kubectl rivven recover x --volume {old}")
     );
-    terminal
-        .run(rebuild)
-        .assert_error(&format!("kubectl patch pv {old}"));
-    let planned = terminal.run(&format!("recover x --volume {old}"));
+    piped(&terminal, rebuild).assert_error(&format!("kubectl patch pv {old}"));
+    let planned = piped(&terminal, &format!("recover x --volume {old}"));
     planned.assert_printed(1, &format!("bind volume {old}"));
     assert!(!planned.out.contains("did not belong"), "{planned:?}");
 
     // A volume that is newer than the loss is a wiped disk with the same name.
     set_loss(json!("2000-01-01T00:00:00Z"));
-    terminal.run(rebuild).assert_printed(1, "request a rebuild");
+    piped(&terminal, rebuild).assert_printed(1, "request a rebuild");
 }
 
 #[tokio::test(start_paused = true)]
@@ -321,10 +324,8 @@ async fn an_archive_is_taken_from_a_cluster_that_runs_here_only_by_the_one_that_
     );
 
     prepare_rebuild(&world, &json!({ "archiveOwner": owner }));
-    terminal
-        .run(&take_over)
-        .assert_error("still has a backup to it");
-    let listed = terminal.run("recover x");
+    piped(&terminal, &take_over).assert_error("still has a backup to it");
+    let listed = piped(&terminal, "recover x");
     listed.assert_printed(0, "until 2020-01-01T04:00:00Z");
     assert!(!listed.out.contains("--take-over"), "{listed:?}");
 
@@ -333,23 +334,18 @@ async fn an_archive_is_taken_from_a_cluster_that_runs_here_only_by_the_one_that_
         &json!({ "archiveOwner": owner, "lastSuccess": world.sim.now() }),
     );
     let take_back = format!("recover x --volume {} --take-over {uid}", present(&world));
-    let listed = terminal.run("recover x");
-    listed.assert(0, &["has lost only its archive", &take_back]);
+    let listed = piped(&terminal, "recover x");
+    listed.assert_printed(0, "has lost only its archive");
+    listed.assert_printed(0, &take_back);
     assert!(first_command(&listed.out).starts_with("none"), "{listed:?}");
-    terminal
-        .run(&take_back)
-        .assert_printed(1, "take its archive over");
+    piped(&terminal, &take_back).assert_printed(1, "take its archive over");
 
     prepare_rebuild(&world, &json!({ "archiveOwner": owner }));
     terminal.forbid(&["/apis/rivven.io/v1alpha1/namespaces/default/rivvenclusters/y"]);
-    terminal
-        .run(&take_over)
-        .assert_printed(1, "Do not take it from a cluster that runs");
+    piped(&terminal, &take_over).assert_printed(1, "Do not take it from a cluster that runs");
     let terminal = Terminal::at(&world.sim);
     world.sim.edit(BACKUPS, "default", "c", |it| {
-        it["spec"]["destination"]["url"] = json!("s3://other")
+        it["spec"]["destination"]["url"] = json!("s3://other");
     });
-    terminal
-        .run(&take_over)
-        .assert_printed(1, "take its archive over");
+    piped(&terminal, &take_over).assert_printed(1, "take its archive over");
 }

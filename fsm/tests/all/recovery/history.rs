@@ -167,7 +167,7 @@ impl History {
                 self.claim_new_volume(0, false);
             }
             Event::RebuiltAutomatically { keeps_volume } => {
-                self.rebuild(self.saved.0, keeps_volume)
+                self.rebuild(self.saved.0, keeps_volume);
             }
             Event::Rebuilt(loss) => {
                 self.rebuild(

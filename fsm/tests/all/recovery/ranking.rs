@@ -39,7 +39,7 @@ impl<'a> Ranked<'a> {
         let mut records = self.copies[place..]
             .iter()
             .map(|it| self.history.records(*it));
-        let own = records.next().unwrap();
+        let own = records.next().unwrap_or_default();
         records.any(|other| own & !other == 0 && own != other)
     }
 

@@ -1,52 +1,55 @@
 //! Advises how to get lost records back. The most complete copy comes first: the volume that had them, then the
 //! archive up to the time of the loss, and a restore point only if no backup has a journal.
 
-use crate::cluster::facts::canary::Canary;
-use crate::cluster::facts::rebuild::{Rebuild, Stage};
+use crate::cluster::facts::rebuild::Stage;
 use crate::cluster::plan::Facts;
 use crate::recovery::{Request, time};
 use crate::status::{Finding, Reason};
 
 /// For a broker that has started without its records.
-pub fn after_empty_start(canary: &Canary, rebuild: &Rebuild) -> String {
-    let from_archive = match &canary.saved_until {
-        Some((_, until)) if rebuild.stage != Stage::Off => {
+pub fn after_empty_start(facts: &Facts<'_>) -> String {
+    let from_archive = match &facts.canary.saved_until {
+        Some((_, until)) if facts.operations.rebuild.stage != Stage::Off => {
             let request = Request::of_backup(Some(time(*until)));
             format!(
                 "to rebuild the volume with all that was saved before the loss: {}",
-                command(canary, &request)
+                command(facts, &request)
             )
         }
-        _ => restore(canary),
+        _ => restore(facts),
     };
-    volume_first(canary, from_archive)
+    volume_first(facts, from_archive)
 }
 
 /// For a cluster that has lost its claim, and waits for its rebuild.
-pub fn after_lost_claim(canary: &Canary) -> String {
-    if canary.is_best_copy_unknown && canary.state().lost_at.is_none() {
+pub fn after_lost_claim(facts: &Facts<'_>) -> String {
+    if facts.canary.is_best_copy_unknown && facts.canary.state().lost_at.is_none() {
         return format!(
             "the archive may have records that the lost volume lacked, so compare the copies: {}",
-            list(canary)
+            list(facts)
         );
     }
     // The archive's newest state is empty if the broker had lost its records before it lost its claim.
-    let until = canary.saved_until.as_ref().map(|(_, until)| time(*until));
-    let rebuild = command(canary, &Request::of_backup(until));
-    volume_first(canary, format!("to rebuild it from the backup: {rebuild}"))
+    let until = facts
+        .canary
+        .saved_until
+        .as_ref()
+        .map(|(_, until)| time(*until));
+    let rebuild = command(facts, &Request::of_backup(until));
+    volume_first(facts, format!("to rebuild it from the backup: {rebuild}"))
 }
 
 /// For a broker that still runs on its deleted claim.
-pub fn after_deleted_claim(canary: &Canary) -> Option<String> {
-    let keep = command(canary, &Request::of_volume(canary.volume.clone()?));
+pub fn after_deleted_claim(facts: &Facts<'_>) -> Option<String> {
+    let keep = command(facts, &Request::of_volume(facts.canary.volume.clone()?));
     Some(format!(
         "to do that and give the volume a new claim: {keep}"
     ))
 }
 
 /// Advises a restore into the running brokers.
-pub fn restore(canary: &Canary) -> String {
-    let (what, backup, option) = match (&canary.saved_until, &canary.restore_point) {
+pub fn restore(facts: &Facts<'_>) -> String {
+    let (what, backup, option) = match (&facts.canary.saved_until, &facts.canary.restore_point) {
         (Some((backup, until)), _) => {
             let option = format!("--until {}", time(*until));
             ("all that was saved", backup, option)
@@ -59,18 +62,18 @@ pub fn restore(canary: &Canary) -> String {
             return "no RivvenBackup reports a restore point from before the loss".to_owned();
         }
     };
+    let (namespace, _) = facts.key;
     format!(
-        "to restore {what} before the loss: kubectl rivven restore {backup} -n {} {option} (with --rename OLD=NEW for topics that have new records)",
-        canary.namespace
+        "to restore {what} before the loss: kubectl rivven restore {backup} -n {namespace} {option} (with --rename OLD=NEW for topics that have new records)"
     )
 }
 
-fn volume_first(canary: &Canary, otherwise: String) -> String {
-    let Some(volume) = canary.state().volume else {
+fn volume_first(facts: &Facts<'_>, otherwise: String) -> String {
+    let Some(volume) = facts.canary.state().volume else {
         return otherwise;
     };
-    let bind = command(canary, &Request::of_volume(volume.clone()));
-    let standing = if canary.is_best_copy_unknown {
+    let bind = command(facts, &Request::of_volume(volume.clone()));
+    let standing = if facts.canary.is_best_copy_unknown {
         "last had the records"
     } else {
         "is the most complete copy"
@@ -81,10 +84,10 @@ fn volume_first(canary: &Canary, otherwise: String) -> String {
 }
 
 /// Reports a cluster that was applied again, as after the deletion of its namespace.
-pub fn started_empty(canary: &Canary) -> Option<Finding> {
-    let backup = canary.predecessors_backup.as_ref()?;
-    let state = canary.state();
-    if state.accepted_at.is_some() || state.found_instead.is_some() || canary.recovery.is_some() {
+pub fn started_empty(facts: &Facts<'_>) -> Option<Finding> {
+    let backup = facts.canary.predecessors_backup.as_ref()?;
+    let state = facts.canary.state();
+    if state.accepted_at.is_some() || state.found_instead.is_some() || facts.recovery.is_some() {
         return None;
     }
     let seen = format!(
@@ -92,27 +95,28 @@ pub fn started_empty(canary: &Canary) -> Option<Finding> {
     );
     let action = format!(
         "recover its records before any take-over, which would save the empty state as the newest; to list their copies: {}",
-        list(canary)
+        list(facts)
     );
     let finding = Finding::new(Reason::ArchiveOwnedByAnotherCluster, seen);
     Some(finding.risk().with_action(action))
 }
 
 /// Reports a cluster that has lost only its archive, as to a drill with the same manifests.
-pub fn archive_taken(canary: &Canary) -> Option<Finding> {
-    let taken = canary
+pub fn archive_taken(facts: &Facts<'_>) -> Option<Finding> {
+    let taken = facts
+        .canary
         .taken_archive
         .as_ref()
-        .filter(|_| canary.recovery.is_none())?;
+        .filter(|_| facts.recovery.is_none())?;
     let seen = format!(
         "this cluster has all its records, but none is saved, because another cluster, {}, has taken over the archive of RivvenBackup {}",
         taken.owner, taken.backup
     );
     let request =
-        Request::of_volume(canary.volume.clone()?).taking_over(Some(taken.owner_uid.clone()));
+        Request::of_volume(facts.canary.volume.clone()?).taking_over(Some(taken.owner_uid.clone()));
     let action = format!(
         "unless that was intended, stop the other cluster's backup, and take the archive back: {}",
-        command(canary, &request)
+        command(facts, &request)
     );
     Some(
         Finding::new(Reason::ArchiveTakenOver, seen)
@@ -147,14 +151,10 @@ pub fn unfinished_recovery(facts: &Facts<'_>, reason: Reason) -> Option<Finding>
 }
 
 /// The command that lists the copies, each with the command that chooses it.
-pub fn list(canary: &Canary) -> String {
-    format!("kubectl rivven recover {}", arguments(canary))
+pub fn list(facts: &Facts<'_>) -> String {
+    format!("kubectl rivven recover {}", facts.arguments())
 }
 
-fn arguments(canary: &Canary) -> String {
-    format!("{} -n {}", canary.name, canary.namespace)
-}
-
-fn command(canary: &Canary, request: &Request) -> String {
-    request.command(&arguments(canary))
+fn command(facts: &Facts<'_>, request: &Request) -> String {
+    request.command(&facts.arguments())
 }

@@ -1,8 +1,6 @@
 //! Reports brokers that have started without their records, in every phase, until a person confirms it.
 
 use super::copies;
-use crate::cluster::facts::Observation;
-use crate::cluster::facts::canary::Canary;
 use crate::cluster::plan::{Facts, Plan, formation};
 use crate::phase::Kind;
 use crate::status::{Confirmation, Finding, Reason};
@@ -10,7 +8,7 @@ use crate::status::{Confirmation, Finding, Reason};
 /// The loss is an outage while the broker is up. Otherwise the cluster keeps the planners' `reason`, which
 /// says why it is not. So it does for a deleted claim, whose records can still be saved.
 pub fn records_gone(facts: &Facts<'_>, reason: Reason) -> Option<Finding> {
-    let (canary, rebuild) = (facts.canary, &facts.operations.rebuild);
+    let canary = facts.canary;
     let state = canary.state();
     let lost_at = state.lost_at?.format("%Y-%m-%d %H:%M UTC");
     if canary.probe.is_none() && reason == Reason::AsWanted {
@@ -18,7 +16,7 @@ pub fn records_gone(facts: &Facts<'_>, reason: Reason) -> Option<Finding> {
         return None;
     }
     let confirmation = Confirmation::delete(Confirmation::CANARY);
-    let confirm = command(&confirmation, canary);
+    let confirm = command(&confirmation, facts);
     let (seen, action) = match state.found_instead {
         Some(topic) => (
             format!(
@@ -32,7 +30,7 @@ pub fn records_gone(facts: &Facts<'_>, reason: Reason) -> Option<Finding> {
             format!("the records are gone: broker 0 started without them at {lost_at}"),
             format!(
                 "{}; to confirm the loss and continue: {confirm}",
-                copies::after_empty_start(canary, rebuild)
+                copies::after_empty_start(facts)
             ),
         ),
     };
@@ -44,25 +42,25 @@ pub fn records_gone(facts: &Facts<'_>, reason: Reason) -> Option<Finding> {
     Some(if is_outage { loss.outage() } else { loss })
 }
 
-pub fn lost_membership(observed: &Observation, canary: &Canary) -> Option<Finding> {
-    match formation::plan(observed) {
+pub fn lost_membership(facts: &Facts<'_>) -> Option<Finding> {
+    match formation::plan(facts.observed) {
         Plan::NeedsPerson(cause) if Reason::MembershipLost == cause.reason => Some(
             Finding::from(cause)
-                .with_action(after_lost_membership(canary))
+                .with_action(after_lost_membership(facts))
                 .confirmed_by(Confirmation::delete(Confirmation::FORMED)),
         ),
         _ => None,
     }
 }
 
-pub fn after_lost_membership(canary: &Canary) -> String {
+pub fn after_lost_membership(facts: &Facts<'_>) -> String {
     format!(
         "to confirm the loss and form an empty cluster: {}; {}",
-        command(&Confirmation::delete(Confirmation::FORMED), canary),
-        copies::restore(canary)
+        command(&Confirmation::delete(Confirmation::FORMED), facts),
+        copies::restore(facts)
     )
 }
 
-fn command(confirmation: &Confirmation, canary: &Canary) -> String {
-    confirmation.command(Kind::Cluster, (&canary.namespace, &canary.name))
+fn command(confirmation: &Confirmation, facts: &Facts<'_>) -> String {
+    confirmation.command(Kind::Cluster, facts.key)
 }

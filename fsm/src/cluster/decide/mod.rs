@@ -185,7 +185,7 @@ impl<'a> Input<'a> {
 
 /// Adds what the canary and the sidecars show.
 fn with_canary(facts: &Facts<'_>, intent: Intent<Step>) -> Intent<Step> {
-    let (observed, canary) = (facts.observed, facts.canary);
+    let observed = facts.observed;
     if observed.deletion.is_some() || matches!(observed.admission, Admission::Refused(_)) {
         return intent;
     }
@@ -194,10 +194,10 @@ fn with_canary(facts: &Facts<'_>, intent: Intent<Step>) -> Intent<Step> {
     if reason == Reason::Stopped {
         return intent.with_findings(findings);
     }
-    findings.extend(copies::started_empty(canary));
-    findings.extend(copies::archive_taken(canary));
+    findings.extend(copies::started_empty(facts));
+    findings.extend(copies::archive_taken(facts));
     findings.extend(copies::unfinished_recovery(facts, reason));
-    findings.extend(losses::lost_membership(observed, canary));
+    findings.extend(losses::lost_membership(facts));
     findings.extend(outages::findings(facts, intent.phase, &intent.cause));
     findings.extend(sidecars::findings(facts, intent.phase, reason));
     findings.extend(restore::unconfirmed_damage(observed));

@@ -59,15 +59,15 @@ pub fn look_again(facts: &Facts<'_>) -> Option<Duration> {
 
 /// Returns what a person can do about a planner's `reason`.
 pub fn action(facts: &Facts<'_>, reason: Reason) -> Option<String> {
-    let (cluster, canary) = (facts.arguments(), facts.canary);
+    let cluster = facts.arguments();
     let (namespace, name) = facts.key;
     Some(match reason {
-        Reason::MembershipLost => losses::after_lost_membership(canary),
+        Reason::MembershipLost => losses::after_lost_membership(facts),
         Reason::VolumeLost => {
-            copies::continue_recovery(facts).unwrap_or_else(|| copies::after_lost_claim(canary))
+            copies::continue_recovery(facts).unwrap_or_else(|| copies::after_lost_claim(facts))
         }
         Reason::VolumeClaimDeleted if facts.observed.replicas == 1 => {
-            return copies::after_deleted_claim(canary);
+            return copies::after_deleted_claim(facts);
         }
         Reason::PodCannotStart => {
             format!("see: kubectl describe pods -n {namespace} -l rivven.io/cluster={name}")
@@ -122,7 +122,7 @@ fn after_failed_rebuild(facts: &Facts<'_>, reason: Reason) -> Option<String> {
     let backup = format!("RivvenBackup {}", rebuild.backup);
     // During a recovery, `rebuild` would leave a record that advises the failed request.
     let until = match facts.recovery {
-        Some(_) => copies::list(facts.canary),
+        Some(_) => copies::list(facts),
         None => format!("kubectl rivven rebuild {} --until TIME", facts.arguments()),
     };
     Some(match (reason, exit.map(|it| it.code)) {
@@ -194,7 +194,7 @@ fn stopped_and_paused(facts: &Facts<'_>) -> Option<Finding> {
             Some(again) => again,
             // Resuming could start a rebuild, although the volume may still exist.
             None if facts.operations.rebuild.stage.lacks_volume() => {
-                copies::after_lost_claim(facts.canary)
+                copies::after_lost_claim(facts)
             }
             None => format!("run: kubectl rivven resume {}", facts.arguments()),
         };

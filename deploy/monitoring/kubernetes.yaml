@@ -622,7 +622,7 @@ spec:
             and on (kind, namespace, name) object:rivven_cluster_alerting:max{cause="BrokerDown"}
             or {__name__=~"rivven_operator_(blocked|condition|reason)",reason=~"AclsNotWritten|BrokerRefused|ClusterNotReady|ConnectorFailing|RetentionWaits|WaitingForProxy"}
             and on (kind, namespace, name) object:rivven_cluster_alerting:max{cause="WritesRefused"}
-            or {__name__=~"rivven_operator_(blocked|condition|reason)",reason=~"AclsNotWritten|ClusterNotReady|Paused|RetentionWaits|WaitingForProxy"}
+            or {__name__=~"rivven_operator_(blocked|condition|reason)",reason=~"AclsNotWritten|ClusterNotReady|ConnectorFailing|Paused|RetentionWaits|WaitingForProxy"}
             and on (kind, namespace, name) object:rivven_cluster_alerting:max{cause="ClusterWaits"}
             or {__name__=~"rivven_operator_(blocked|condition|reason)",reason=~"RebuildIncomplete"}
             and on (kind, namespace, name) object:rivven_cluster_alerting:max{cause="BackupFault"}

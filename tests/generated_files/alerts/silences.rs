@@ -76,7 +76,8 @@ pub const CAUSES: &[Cause] = &[
             "RivvenVolumeClaimDeleted",
         ],
         needs_attention: None,
-        reasons: &[WAITING, &[Reason::Paused]],
+        // A waiting connect has used up the timer of `RivvenNotReady`, which would then precede its connector's alert.
+        reasons: &[WAITING, &[Reason::Paused, Reason::ConnectorFailing]],
         effects: &[],
     },
     Cause {

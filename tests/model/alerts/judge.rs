@@ -15,6 +15,8 @@ const OF_DISKS: [&str; 5] = [
 ];
 /// By so many minutes two runs in the model can differ, because the operator polls at other moments.
 const SLACK: usize = 2;
+/// The same for the forecast over 30 minutes. The second incident of a pair has a longer quiet past, which delays it.
+const FORECAST_SLACK: usize = 6;
 
 fn urgency(alert: &Fired) -> [Option<usize>; 2] {
     [
@@ -65,7 +67,9 @@ pub fn pair(alone: [(&Incident, &[Fired]); 2], fired: &[Fired]) -> Vec<String> {
         let minutes = (alert.last + delay + 1).min(REPAIR) - (alert.first + delay);
         let found = fired.iter().find(|it| is_same(it, alert));
         let found = found.map_or(0, |it| it.minutes);
-        if found == 0 || found + SLACK < minutes {
+        let is_forecast = alert.name == "RivvenDiskFillingUp";
+        let slack = if is_forecast { FORECAST_SLACK } else { SLACK };
+        if found == 0 || found + slack < minutes {
             let name = &alert.name;
             faults.push(format!(
                 "{name} fires for {found} minutes instead of {minutes}"

@@ -248,11 +248,11 @@ pub const INCIDENTS: &[Incident] = &[
         alerts: &["RivvenNeedsAttention"],
         begins: |it| {
             it.world
-                .change("RivvenBackup", "x", &json!({ "suspend": true }))
+                .change("RivvenBackup", "x", &json!({ "suspend": true }));
         },
         repair: |it, _| {
             it.world
-                .change("RivvenBackup", "x", &json!({ "suspend": false }))
+                .change("RivvenBackup", "x", &json!({ "suspend": false }));
         },
         ..USUAL
     },
@@ -289,7 +289,7 @@ pub const INCIDENTS: &[Incident] = &[
             report_sink(
                 it,
                 &json!([{ "reason": "DeadLetters", "message": "records were rejected" }]),
-            )
+            );
         },
         repair: |it, _| report_sink(it, &json!([])),
         ..USUAL

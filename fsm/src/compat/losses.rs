@@ -24,6 +24,7 @@ impl Losses {
     /// The backup's time is better than `lost_at`, which is too late if the empty broker restarted before the operator
     /// saw it. But until the backup has reached that broker, it reports only earlier losses.
     #[must_use]
+    #[cfg_attr(any(clippy, doc), deprecated = "use recovery::rank")]
     pub fn times(&self) -> Vec<DateTime<Utc>> {
         let is_unreported =
             |at: &DateTime<Utc>| self.reached_at < Some(*at) || self.reported.is_empty();
@@ -38,6 +39,7 @@ impl Losses {
     /// A recovery ends a loss, although that waits for its confirmation. The last state before such a loss may be that
     /// of the empty broker which the recovery has replaced.
     #[must_use]
+    #[cfg_attr(any(clippy, doc), deprecated = "use recovery::rank")]
     pub fn before_open_loss(&self) -> Option<DateTime<Utc>> {
         let times = self.times();
         if let Some(lost_at) = self.lost_at {

@@ -44,7 +44,9 @@ fn unless_unready(query: &str) -> String {
 
 /// Selects by the label that the operator takes from the table of reasons, so a new reason needs no new rule.
 fn other_reasons(alert: &Alert) -> String {
-    let others = Vec::from_iter(table::all().filter(|it| it.severity >= alert.severity));
+    let others = table::all()
+        .filter(|it| it.severity >= alert.severity)
+        .collect::<Vec<_>>();
     format!(
         r#"rivven_operator_reason{{severity="{}",reason!~"{}"}} unless on ({OBJECT}, reason) {}"#,
         alert.severity_label(),
@@ -73,5 +75,5 @@ fn conditions_of(alerts: &[&Alert]) -> String {
 }
 
 pub fn any_of<'a>(names: impl IntoIterator<Item = &'a str>) -> String {
-    Vec::from_iter(BTreeSet::from_iter(names)).join("|")
+    Vec::from_iter(names.into_iter().collect::<BTreeSet<_>>()).join("|")
 }

@@ -262,7 +262,10 @@ fn succession(alert: &Alert) -> String {
     );
     // An alert with its own timer is never pending.
     let timed = of_clusters.filter(|it| has_own_timer(it));
-    let timed = Vec::from_iter(timed.map(|it| format!("({})", fault(it)))).join(" or ");
+    let timed = timed
+        .map(|it| format!("({})", fault(it)))
+        .collect::<Vec<_>>()
+        .join(" or ");
     let hands_back = format!(
         "max_over_time({NO_OPERATOR}[{minutes}m]) and on () ({} or ({timed}) unless on () {})",
         critical("pending"),

@@ -55,7 +55,7 @@ pub fn alone(incident: &Incident, fired: &[Fired]) -> Vec<String> {
 /// the second raises none if the first is its cause.
 pub fn pair(alone: [(&Incident, &[Fired]); 2], fired: &[Fired]) -> Vec<String> {
     let [(first, of_first), (second, of_second)] = alone;
-    let mut expected = Vec::from_iter(of_first.iter().map(|it| (it, 0)));
+    let mut expected = of_first.iter().map(|it| (it, 0)).collect::<Vec<_>>();
     if !first.causes.contains(&second.symptom) {
         expected.extend(of_second.iter().map(|it| (it, DELAY)));
     }

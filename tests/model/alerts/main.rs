@@ -62,9 +62,9 @@ fn judge_pairs(what: &str, pairs: &[[&Alone; 2]], recordings: &[Recording]) {
         let alone = [first, second].map(|it| (it.incident, &it.fired[..]));
         (name, judge::pair(alone, &fired))
     };
-    let series = Vec::from_iter(recordings.iter().map(Recording::series));
+    let series = recordings.iter().map(Recording::series).collect::<Vec<_>>();
     let cases = pairs.iter().zip(promtool::evaluate_all(&series));
-    conclude(what, &Vec::from_iter(cases.map(judge)));
+    conclude(what, &cases.map(judge).collect::<Vec<_>>());
 }
 
 #[test]
@@ -74,7 +74,7 @@ fn each_incident_raises_its_alerts_and_no_others() {
         let faults = judge::alone(it.incident, &it.fired);
         (it.incident.name.to_owned(), faults)
     };
-    conclude("incidents", &Vec::from_iter(ALONE.iter().map(judge)));
+    conclude("incidents", &ALONE.iter().map(judge).collect::<Vec<_>>());
 }
 
 mod long {
@@ -100,7 +100,7 @@ mod long {
         }
         let overlay =
             |pair: &[&Alone; 2]| Recording::overlay(pair.map(|it| (it.incident.on, &it.recording)));
-        let recordings = Vec::from_iter(pairs.iter().map(overlay));
+        let recordings = pairs.iter().map(overlay).collect::<Vec<_>>();
         judge_pairs("overlaid pairs", &pairs, &recordings);
     }
 }

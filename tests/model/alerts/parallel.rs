@@ -10,7 +10,7 @@ pub fn map<'a, T: Sync, R: Send + Sync>(
     items: &'a [T],
     work: impl Fn(&'a T) -> R + Sync,
 ) -> Vec<R> {
-    let results = Vec::from_iter(items.iter().map(|_| OnceLock::new()));
+    let results = items.iter().map(|_| OnceLock::new()).collect::<Vec<_>>();
     let next = AtomicUsize::new(0);
     let take_items = || {
         loop {

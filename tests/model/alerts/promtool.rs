@@ -56,7 +56,7 @@ pub fn label<'a>(series: &'a str, name: &str) -> Option<&'a str> {
 /// Returns the alerts of one recording, in the order in which they have begun.
 pub fn evaluate(recording: &Series<'_>) -> Vec<Fired> {
     let series = recording.iter().map(|(name, values)| input(name, values));
-    let fired = run(&Vec::from_iter(series), recording[LEADER].len());
+    let fired = run(&series.collect::<Vec<_>>(), recording[LEADER].len());
     let fired = fired.expect("too many samples").into_iter();
     fired.map(|(_, alert)| alert).collect()
 }
@@ -64,7 +64,7 @@ pub fn evaluate(recording: &Series<'_>) -> Vec<Fired> {
 /// Like [`evaluate`], for many recordings of one length. It leaves out the operator's counters of errors, which have
 /// no namespace that could tell the recordings apart.
 pub fn evaluate_all(recordings: &[Series<'_>]) -> Vec<Vec<Fired>> {
-    let batches = Vec::from_iter(recordings.chunks(BATCH));
+    let batches = recordings.chunks(BATCH).collect::<Vec<_>>();
     let fired = parallel::map(&batches, |batch| evaluate_together(batch));
     fired.into_iter().flatten().collect()
 }
@@ -85,7 +85,7 @@ fn evaluate_together(batch: &[Series<'_>]) -> Vec<Vec<Fired>> {
         let halves = batch.chunks(batch.len().div_ceil(2));
         return halves.flat_map(evaluate_together).collect();
     };
-    let mut fired = Vec::from_iter(batch.iter().map(|_| Vec::new()));
+    let mut fired = batch.iter().map(|_| Vec::new()).collect::<Vec<_>>();
     for (namespace, alert) in alerts {
         fired[namespace.parse::<usize>().unwrap()].push(alert);
     }
@@ -100,7 +100,7 @@ fn input(series: &str, values: &[Option<&str>]) -> Value {
         (None, Some(_)) => "stale",
         (None, None) => "_",
     });
-    json!({ "series": series, "values": Vec::from_iter(values).join(" ") })
+    json!({ "series": series, "values": values.collect::<Vec<_>>().join(" ") })
 }
 
 /// Returns each alert with its namespace, or `None` if a query needs more than the 10,000 samples that promtool allows.

@@ -20,9 +20,9 @@ pub static SCRAPES: LazyLock<Scrapes> = LazyLock::new(|| {
 
 async fn scrapes() -> Scrapes {
     // Test programs are in a folder beside the proxy.
-    let test = std::env::current_exe().unwrap();
+    let program = std::env::current_exe().unwrap();
     let broker = Released::empty().await;
-    let proxy = Proxy::start(test.parent().unwrap().to_str().unwrap(), &broker, &[]).await;
+    let proxy = Proxy::start(program.parent().unwrap().to_str().unwrap(), &broker, &[]).await;
     let scrape = async |with_broker: bool| {
         until("the proxy's series", async || {
             let text = proxy.get("/metrics").await;

@@ -110,7 +110,13 @@ fn is_changing(incidents: &[(usize, &Incident)], minute: usize) -> bool {
 
 /// Fails if the model is about to stand still although series have just appeared or disappeared.
 fn assert_steady(scrapes: &[Scrape], incidents: &[(usize, &Incident)]) {
-    let names = |scrape: &Scrape| Vec::from_iter(scrape.values().flat_map(Values::keys).cloned());
+    let names = |scrape: &Scrape| {
+        scrape
+            .values()
+            .flat_map(Values::keys)
+            .cloned()
+            .collect::<Vec<_>>()
+    };
     if let [.., before, last] = scrapes {
         let incident = incidents[0].1.name;
         assert_eq!(names(before), names(last), "{incident}: raise changes_for");
@@ -123,7 +129,9 @@ fn scrape(installation: &Installation) -> Scrape {
     let of_pod = format!(r#"{{namespace="default",name="x",pod="{BROKER}"}} "#);
     let of_proxy = installation.scrape_proxy().lines();
     let of_proxy = of_proxy.filter(|line| !line.contains('{'));
-    let mut lines = Vec::from_iter(of_proxy.map(|line| line.replacen(' ', &of_pod, 1)));
+    let mut lines = of_proxy
+        .map(|line| line.replacen(' ', &of_pod, 1))
+        .collect::<Vec<_>>();
     lines.extend(installation.world.scrape().lines().map(str::to_owned));
 
     let mut scrape = Scrape::new();

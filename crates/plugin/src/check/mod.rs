@@ -1,6 +1,8 @@
 //! `kubectl rivven check`: a checklist of what a cluster needs for production.
 
+mod point;
 mod recovery;
+mod seen;
 mod volumes;
 mod workers;
 
@@ -9,16 +11,15 @@ use std::fmt::Write;
 use std::process::ExitCode;
 
 use anstyle::Style;
-use k8s_openapi::api::core::v1::{Container, Pod};
+use k8s_openapi::api::core::v1::Container;
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use kube::ResourceExt;
-use rivven_fsm::cluster::Capabilities;
 use rivven_fsm::status::Reason;
-use rivven_operator::api::{DeleteExpired, ReclaimPolicy, RivvenCluster, RivvenClusterSpec};
-use rivven_operator::broker::{capabilities, capabilities_of};
+use rivven_operator::api::{DeleteExpired, ReclaimPolicy};
 use rivven_operator::names;
-use serde_json::Value;
 
+use self::point::{Mark, Point};
+use self::seen::Seen;
 use self::workers::Workers;
 use crate::args::ClusterArgs;
 use crate::server::{Error, Server, Target, typed};
@@ -27,112 +28,6 @@ use crate::{backup, brokers};
 
 /// A volume fails the check when its usage reaches this percentage.
 const FULL: u32 = 80;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Mark {
-    Done,
-    Open,
-    /// The API server has no data for this check.
-    Unseen,
-}
-
-struct Point {
-    mark: Mark,
-    what: String,
-    /// What is missing and how to fix it. Not shown for a check that passed.
-    advice: String,
-}
-
-impl Point {
-    fn new(what: impl Into<String>, is_done: bool, advice: impl Into<String>) -> Self {
-        Self {
-            mark: if is_done { Mark::Done } else { Mark::Open },
-            what: what.into(),
-            advice: advice.into(),
-        }
-    }
-
-    /// Marks the check as unknown if the operator has not accepted any spec of the cluster yet.
-    fn of(self, accepted: Option<&RivvenClusterSpec>) -> Self {
-        match accepted {
-            Some(_) => self,
-            None => Self::unseen(
-                self.what,
-                "The operator has accepted no spec of this cluster yet.",
-            ),
-        }
-    }
-
-    /// Marks the check as unknown if no broker runs.
-    fn of_brokers(self, any_runs: bool) -> Self {
-        if any_runs {
-            self
-        } else {
-            Self::unseen(self.what, "No broker runs. See why: kubectl rivven status")
-        }
-    }
-
-    fn unseen(what: impl Into<String>, advice: impl Into<String>) -> Self {
-        Self {
-            mark: Mark::Unseen,
-            what: what.into(),
-            advice: advice.into(),
-        }
-    }
-}
-
-/// What was read about a cluster.
-struct Seen {
-    cluster: RivvenCluster,
-    /// The last spec that the operator accepted. It may have refused a newer one.
-    accepted: Option<RivvenClusterSpec>,
-    pods: Vec<Pod>,
-    /// Whether the brokers' `NetworkPolicy` exists.
-    fenced: bool,
-    backups: Vec<Value>,
-    workers: Workers,
-    /// The brokers' zones. `None` if the user may not read them.
-    zones: Option<BTreeSet<String>>,
-    /// The volumes that are deleted with their claims. `None` if that is unknown.
-    not_retained: Option<Vec<String>>,
-}
-
-impl Seen {
-    fn spec(&self) -> &RivvenClusterSpec {
-        self.accepted.as_ref().unwrap_or(&self.cluster.spec)
-    }
-
-    /// Whether the cluster asks for another spec than the one in force.
-    fn has_newer_spec(&self) -> bool {
-        let mut requested = self.cluster.spec.clone();
-        // The operator replaces the default image, which is not published.
-        let defaults = serde_json::from_str::<RivvenClusterSpec>("{}");
-        if defaults.is_ok_and(|defaults| defaults.image == requested.image) {
-            requested.image.clone_from(&self.spec().image);
-        }
-        requested != *self.spec()
-    }
-
-    fn capabilities(&self) -> Capabilities {
-        let spec = self.spec();
-        let build = self.cluster.annotations().get(capabilities::ANNOTATION);
-        capabilities_of(spec.release(), spec.replicas, build.map(String::as_str))
-            .unwrap_or_else(|_| capabilities(spec.release()))
-    }
-
-    fn nodes(&self) -> Vec<&String> {
-        self.pods.iter().filter_map(brokers::node).collect()
-    }
-
-    /// Whether a condition is true, and its message.
-    fn condition(&self, kind: &str) -> Option<(bool, &str)> {
-        let conditions = &self.cluster.status.as_ref()?.conditions;
-        let found = conditions
-            .iter()
-            .find(|condition| condition.type_ == kind)?;
-        Some((found.status == "True", &found.message))
-    }
-}
 
 /// Runs the command. Exit code 0: no check failed; 1: a check failed; 2: unknown.
 pub async fn run(args: &ClusterArgs, target: &Target) -> Result<ExitCode, Error> {

@@ -4,7 +4,8 @@ use chrono::Utc;
 use kube::ResourceExt;
 use serde_json::Value;
 
-use super::{Point, Seen};
+use super::point::Point;
+use super::seen::Seen;
 use crate::rehearsal::last_rehearsal;
 use crate::server::name_of;
 use crate::text::age;

@@ -76,7 +76,7 @@ async fn failures_slow_down_logins_and_reveal_no_names() {
         .iter()
         .map(|it| (it.user.as_deref(), it.right.as_str(), it.count));
     assert_eq!(
-        Vec::from_iter(rows),
+        rows.collect::<Vec<_>>(),
         [(Some("analytics"), "Login", 1), (None, "Login", 1)]
     );
 

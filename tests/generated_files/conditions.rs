@@ -19,7 +19,7 @@ Each condition has a [reason](reasons.md), which says what to do. `Unknown` mean
 const ABSENT: &str = "
 ## Conditions that are normally absent
 
-These disappear when there is nothing to report, so do not wait for their opposite status. Some stay until you [confirm](../repair/confirm.md) them.
+These conditions disappear when there is nothing to report, so do not wait for their opposite status. Some stay until you [confirm](../repair/confirm.md) them.
 
 | Type | Status | It appears when |
 |---|---|---|

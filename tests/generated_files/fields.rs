@@ -13,7 +13,7 @@ const INTRODUCTION: &str = "# Fields
 
 `kubectl explain` shows the same descriptions. A required field of an optional object is required only if that object is set.
 
-\"Restarts\" says whether a change restarts the brokers, which is a short downtime with a single broker. `kubectl rivven plan -f FILE` shows it for a specific change.
+\"Restarts\" says whether a change restarts the brokers, which means a short downtime if there is only one broker. `kubectl rivven plan -f FILE` shows whether a specific change causes a restart.
 ";
 
 /// The order in which users meet the kinds.
@@ -178,7 +178,7 @@ fn restarts(field: &Field<'_>) -> String {
         "resources" => "only if CPU and memory cannot be resized in place",
         // These fields stop brokers without changing the pod template.
         "storage.size" | "storage.autoExpand" => {
-            "0.0.22 without its proxy stops while its volume grows"
+            "a 0.0.22 broker without its proxy stops while its volume grows"
         }
         "auth" | "config" => "see each field",
         "auth.mode" | "auth.rbac.names" => "",

@@ -118,9 +118,9 @@ const SUBJECTS: &[(&str, &str)] = &[
 /// Every reason with its meaning and remedy.
 pub fn page() -> Result<String, Box<dyn Error>> {
     let mut text = format!(
-        "{NOTE}# Reasons\n\nReasons appear in the status, in [conditions](conditions.md), in Events and in metrics. While an object is blocked by one that needs manual action, its condition `Stalled` is True, and [deployment tools](../run/gitops.md) report a failure. The last column has the least severe [alert](../run/monitoring.md#alerts) that a reason raises if it lasts.\n"
+        "{NOTE}# Reasons\n\nReasons appear in the status, in [conditions](conditions.md), in Events and in metrics. While an object is blocked by a reason that needs manual action, its condition `Stalled` is True, and [deployment tools](../run/gitops.md) report a failure. The column Alert has the least severe [alert](../run/monitoring.md#alerts) that a reason raises if it lasts.\n"
     );
-    text.push_str("\n## Twenty to know\n\nThese are the most likely to need you, the most urgent first. The sections below have all reasons by subject, and [What can be lost](../understand/losses.md) tells those about lost records apart.\n\n| Reason | Meaning | What to do |\n|---|---|---|\n");
+    text.push_str("\n## Twenty to know\n\nThese reasons are the most likely to need action, the most urgent first. The sections below list all reasons by subject. [What can be lost](../understand/losses.md) compares the reasons that report lost records.\n\n| Reason | Meaning | What to do |\n|---|---|---|\n");
     for reason in COMMON {
         let (meaning, remedy) = (reason.meaning().trim(), with_links(reason.remedy()));
         writeln!(text, "| `{reason}` | {meaning} | {remedy} |")?;

@@ -69,16 +69,16 @@ macro_rules! condition_types {
 }
 
 condition_types! {
-    /// The observed state matches the spec in force. After a refused change that is the last accepted one, so check
-    /// `SpecAccepted` too.
+    /// The observed state matches the last spec that the operator accepted. `Ready` can stay True after a refused
+    /// change, so check `SpecAccepted` too.
     /// It appears on every object. If it is False, its reason says what is missing.
     Ready => Some(True),
     /// The spec can be applied.
-    /// It appears once the spec has been checked. If it is False, its reason names the first check that refused the
-    /// spec.
+    /// It appears once the spec has been checked. If the condition is False, its reason names the first check that
+    /// refused the spec.
     SpecAccepted => Some(True),
-    /// The operator has steps to run or waits for one to take effect.
-    /// It appears on clusters and connects. True is no fault.
+    /// The operator has steps to run, or waits for a step to take effect.
+    /// It appears on a RivvenCluster and a RivvenConnect. True does not mean a fault.
     Progressing => None,
     /// Something has failed. The object may still serve.
     /// It appears on every object. If it is True, its reason names the most urgent fault.
@@ -94,22 +94,22 @@ condition_types! {
     /// It appears on a topic with `acls`. If it is False, some rules are not in force.
     AclsApplied => Some(True),
     /// The served certificate is valid, and neither it nor its CA expires within two weeks.
-    /// It appears on a cluster with TLS, and on a connect only while it is False. Then a certificate is missing,
-    /// unusable or about to expire, or a CA was lost or replaced.
+    /// It appears on a cluster with TLS. On a RivvenConnect, it appears only while False. False means that a
+    /// certificate is missing, unusable or about to expire, or that a CA was lost or replaced.
     CertificateValid => Some(True),
     /// Clients must authenticate, or the spec states who may connect without it.
-    /// It appears only as False, when clients without a login can connect from every namespace or from outside, or
-    /// logins are only audited.
+    /// It appears only as False, when clients without a login can connect from every namespace or from outside
+    /// Kubernetes, or when logins are only audited.
     ClientsRestricted => Some(True),
     /// The workers can run every enabled connector.
-    /// It appears on a connect. If it is False, the settings of a connector are refused.
+    /// It appears on a RivvenConnect. If it is False, the settings of a connector are refused.
     ConnectorsAccepted => Some(True),
     /// The requested `ServiceMonitor` exists.
     /// It appears only as False, when a requested `ServiceMonitor` cannot be created.
     Monitored => Some(True),
     /// Expired records are deleted, and their space is freed.
-    /// It appears on a cluster whose broker deletes no records by itself, and on a topic that two objects own. If it is
-    /// False, expired records keep their space, so the volume fills.
+    /// It appears on a cluster whose broker does not enforce retention itself, and on a topic that two RivvenTopics
+    /// own. If it is False, expired records stay on disk, so the volume fills.
     RetentionEnforced => Some(True),
     /// A volume of a broker is nearly full.
     /// It appears on a cluster whose disk usage is measured. If it is True, expand the volume or free space.
@@ -135,12 +135,12 @@ condition_types! {
     /// It appears only as False, when the released worker runs a sink or setting with which it loses records.
     SinksReliable with event => Some(True),
     /// A source reads each PostgreSQL replication slot that the connect has used.
-    /// It appears only as False, when no source reads a PostgreSQL replication slot that the connect has used, so
-    /// the slot can fill the database's disk. It stays until the source returns or you confirm it.
+    /// It appears only as False, when no source reads a PostgreSQL replication slot that the RivvenConnect has used, so
+    /// the slot can fill the database's disk. The condition stays until the source returns or you confirm it.
     SlotsInUse with event => Some(True),
     /// No client address can have reached its connection limit.
-    /// It appears only as False, when the broker has as many connections as one client address may have, so it may
-    /// refuse new ones.
+    /// It appears only as False, when the broker's total number of connections has reached the limit for one client
+    /// address, so the broker may refuse new connections.
     ConnectionsAvailable with event => Some(True),
     /// Old restore points are deleted.
     /// It appears only as False, when a backup has succeeded, but could not delete old restore points.
@@ -151,7 +151,7 @@ condition_types! {
     RebuildPossible with event => Some(True),
     /// The archive has all records that its backups should have saved.
     /// It appears only as False, when the broker has deleted records before the backup saved them, or when a damaged
-    /// file cannot be repaired. It stays until you confirm that.
+    /// file of the archive cannot be repaired. The condition stays until you confirm the loss.
     ArchiveComplete with event => Some(True),
     /// The backup that `storage.rebuild` names saves all topics, and keeps running.
     /// It appears only as False, when the backup that `storage.rebuild` names leaves out topics or does not keep
@@ -162,15 +162,15 @@ condition_types! {
     RestoreComplete with event => Some(True),
     /// A rebuild could not restore the newest records, or the proxy has found a loss.
     /// It appears only as True, when a rebuild may lack the newest records, or the proxy has found records that the
-    /// broker cannot read. It stays until you confirm that.
+    /// broker cannot read. The condition stays until you confirm the loss.
     RecordsLost with event => Some(False),
     /// The backup that `restoreFrom` names had records.
-    /// It appears only as False, when the backup that `restoreFrom` names had no records, so the cluster started
-    /// empty. It stays until you confirm that.
+    /// It appears only as False, when the backup that `restoreFrom` names had no records, so the cluster started empty.
+    /// The condition stays until you confirm it.
     RecordsRestored with event => Some(True),
     /// A sidecar keeps the broker's write-ahead log empty.
-    /// It appears only as False, when the sidecar that empties the broker's write-ahead log does not run, so that
-    /// log grows.
+    /// It appears only as False, when the sidecar that empties the broker's write-ahead log does not run, so the log
+    /// grows.
     WalTrimmed with event => Some(True),
     /// `storage.size` is large enough to be meant.
     /// It appears only as False, when `storage.size` has no unit, and so asks for a few bytes.
@@ -180,15 +180,15 @@ condition_types! {
     /// not delivered.
     SinksKeepUp with event => Some(True),
     /// Retention has deleted no record that a sink had yet to deliver.
-    /// It appears only as False, when retention has deleted records that a sink had not delivered. It stays until
-    /// you confirm that.
+    /// It appears only as False, when retention has deleted records that a sink had not delivered. The condition stays
+    /// until you confirm the loss.
     RecordsDelivered with event => Some(True),
     /// No two sinks read a topic as the same consumer group.
     /// It appears only as False, when two sinks read a topic as the same consumer group, so each can miss records.
     ConsumerGroupsDistinct with event => Some(True),
     /// The continuous backups have saved the expired records.
-    /// It appears only as False, when a continuous backup has not saved expired records. Retention waits for it, or
-    /// deletes them unsaved if the volume is filling.
+    /// It appears only as False, when a continuous backup has not saved expired records. Retention waits for the
+    /// backup. If the volume is filling, retention deletes the records unsaved.
     ExpiredRecordsSaved with event => Some(True),
     /// No connector reports a table that differs from its topic.
     /// It appears only as False, when a table in a database or a bucket differs from its topic.
@@ -198,89 +198,89 @@ condition_types! {
     /// previous ones.
     AccessApplied with event => Some(True),
     /// The volume was checked before the broker started.
-    /// It appears only as False or True, when the volume was not checked, or needed a repair. False means that the
-    /// broker has started unchecked, so a power cut can hide records. True means that the check has repaired the
-    /// volume.
+    /// It appears only as False or True, when the volume check was skipped (False), or has repaired the volume (True).
+    /// Without the check, a power cut can hide records.
     VolumeChecked with event => Some(True),
     /// No power cut has made the broker hide records or reuse offsets.
-    /// It appears only as False, when the broker has hidden records or reused offsets after a power cut. It stays
-    /// until you confirm that.
+    /// It appears only as False, when the broker has hidden records or reused offsets after a power cut. The condition
+    /// stays until you confirm the damage.
     VolumeIntact with event => Some(True),
     /// The proxy works around the broker's faults.
-    /// It appears only as False, when no proxy works around the broker's faults, although you have not turned it
-    /// off. Clients can then lose records or hang.
+    /// It appears only as False, when the broker runs without the proxy that works around its faults, although you have
+    /// not turned the proxy off. Clients can then lose records or hang.
     ClientsProtected with event => Some(True),
     /// Only backups of the current broker have written to the archive.
-    /// It appears only as False, when a backup of the broker from before a rebuild has uploaded records after it.
+    /// It appears only as False, when a backup that was still reading the old broker uploaded records after a rebuild.
     ArchiveHasOneWriter with event => Some(True),
     /// Logins were not turned off.
-    /// It appears only as False, when a change has turned off the logins of a running cluster. It stays until you
-    /// confirm that.
+    /// It appears only as False, when a change has turned off the logins of a running cluster. The condition stays
+    /// until you confirm the change.
     LoginsKept with event => Some(True),
     /// Transactions stay atomic in a restore or rebuild.
-    /// It appears only as False, when clients use transactions, of which a restore or rebuild may bring back only a
-    /// part.
+    /// It appears only as False, when clients use transactions. A restore or rebuild may bring back only part of a
+    /// transaction.
     TransactionsAtomic with event => Some(True),
     /// No running connector reports a warning.
-    /// It appears only as False, when a running connector reports a warning, such as that it waits for its database
-    /// or falls behind.
+    /// It appears only as False, when a running connector reports a warning, for example because it waits for its
+    /// database or falls behind.
     ConnectorsHealthy with event => Some(True),
     /// The broker may open enough files.
-    /// It appears only as False, when the broker may need more than half of the files that it may open, or could
-    /// not open some topics.
+    /// It appears only as False, when the broker may need more than half of its limit of open files, or could not open
+    /// some topics.
     FilesAvailable with event => Some(True),
     /// The proxy has room for more aborted transactions.
-    /// It appears only as False, when the proxy has used more than half of its room for aborted transactions.
+    /// It appears only as False, when the proxy has used more than half of its capacity for tracking aborted
+    /// transactions.
     TransactionsAvailable with event => Some(True),
     /// Kubernetes admits the cluster's disruption budget.
     /// It appears only as False, when Kubernetes refuses to write the cluster's disruption budget.
     BudgetAdmitted with event => Some(True),
     /// A node has time to reboot before its volume is rebuilt.
-    /// It appears only as False, when the delay of `onNodeLoss` is so short that a reboot of the node can cause a
-    /// rebuild.
+    /// It appears only as False, when `storage.rebuild.delaySeconds` is so short that, with `onNodeLoss`, a node reboot
+    /// can cause a rebuild.
     RebootTolerated with event => Some(True),
     /// The broker has the records that it had before.
-    /// It appears only as False, when the broker no longer has records that it had acknowledged. It stays until
-    /// they are back or you confirm the loss.
+    /// It appears only as False, when the broker no longer has records that it had acknowledged. The condition stays
+    /// until the records are back or you confirm the loss.
     RecordsPresent => Some(True),
     /// The brokers remember the cluster that they have formed.
-    /// It appears only as False, when no broker remembers the cluster that they had formed, because all volumes are
-    /// new or empty. It stays until the volumes are back or you confirm the loss.
+    /// It appears only as False, when the brokers had formed a cluster, but none of them remembers it, because all
+    /// volumes are new or empty. The condition stays until the volumes are back or you confirm the loss.
     MembershipKept => Some(True),
     /// The proxy forwards records to the broker.
     /// It appears only as False, when the proxy refuses records, because the disk is full or a write has failed.
     RecordsAccepted with event => Some(True),
     /// The claims that the brokers use are marked as this cluster's.
-    /// It appears only as False, when a broker uses a claim that somebody else has created, which the operator
-    /// therefore does not expand.
+    /// It appears only as False, when a broker uses a volume claim that somebody else has created, so the operator does
+    /// not expand the claim.
     VolumesAdopted with event => Some(True),
     /// Compaction fits into the broker's memory and free space.
-    /// It appears only as False, when the compaction of a topic does not fit into the broker's memory or free
-    /// space, soon will not, or is not checked by a proxy.
+    /// It appears only as False, when compacting a topic needs more memory or disk space than the broker has, or will
+    /// soon need more. The condition is also False when no proxy checks those needs.
     CompactionSafe with event => Some(True),
     /// The topics of sources have the settings of their `topicConfig`.
     /// It appears only as False, when a source's `topicConfig` has no effect, because its topic exists with other
     /// settings.
     TopicConfigApplied with event => Some(True),
     /// With `ManagedTopics`, a RivvenTopic manages each topic that a connector writes to.
-    /// It appears only as False, when records expire only in `ManagedTopics`, and a connector writes to a topic
+    /// It appears only as False, when `storage.deleteExpired` is `ManagedTopics`, and a connector writes to a topic
     /// without a RivvenTopic. That topic grows without a limit.
     TopicsExpire with event => Some(True),
-    /// The brokers take requests.
-    /// It appears on every cluster. While it is False, topics, connects, backups and restores wait.
+    /// The brokers accept requests.
+    /// It appears on every cluster. While it is False, the cluster's topics, connectors, backups and restores wait.
     Serving => None,
     /// Topics may be changed and expired records deleted, while the brokers take requests.
-    /// It appears only as False, when the brokers take requests, but changing topics or deleting expired records
-    /// would be unsafe, as while replicas move.
+    /// It appears only as False, when the brokers accept requests, but changing topics or deleting expired records
+    /// would be unsafe, for example while replicas move.
     SafeToChange => None,
     /// The brokers are stopped on request, so backups are suspended.
     /// It appears only as True, when the brokers are stopped on request. Backups are then suspended.
     Stopped => None,
     /// The operator watches every namespace that may use the cluster.
-    /// It appears only as False, when a namespace may use the cluster, but the operator does not watch it, so
-    /// changes of its objects have no effect.
+    /// It appears only as False, when the operator does not watch a namespace that may use the cluster, so changes to
+    /// objects in that namespace have no effect.
     NamespacesWatched with event => Some(True),
     /// Every setting and request has an effect.
-    /// It appears only as False, when a setting or request has no effect. Its message says what that needs.
+    /// It appears only as False, when a setting or request has no effect. The message says what is missing.
     SettingsApplied => Some(True),
 }

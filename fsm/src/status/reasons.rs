@@ -161,9 +161,9 @@ reasons! {
     /// Brokers are starting.
     NoAlert: BrokersStarting => "Wait; `kubectl get pods` shows their progress. The condition changes when one fails.",
     /// A broker that was serving is not ready.
-    Warning: BrokerNotReady => "Wait; Kubernetes restarts it. If it cannot start, a more specific reason follows.",
+    Warning: BrokerNotReady => "Wait; Kubernetes restarts it. If the broker cannot start, a more specific reason follows.",
     /// A broker's pod is ready but the broker does not answer the operator.
-    Warning: BrokerSilent => "Check that the operator can reach the broker's API port 9090 and client port 9292. If a mesh gives all clients one address, raise `config.maxConnectionsPerIp`: see docs/run/meshes.md. `kubectl rivven restart --now` restarts a single broker with its pending edits, unless they change its version.",
+    Warning: BrokerSilent => "Check that the operator can reach the broker's API port 9090 and client port 9292. If a mesh gives all clients one address, raise `config.maxConnectionsPerIp`: see docs/run/meshes.md. `kubectl rivven restart --now` restarts a single broker and applies pending edits, unless they change the version.",
     /// Reconciliation is paused by `spec.paused`.
     Warning: Paused needs person [Risk] => "Remove `spec.paused`, unless the message reports a recovery that has not finished. In that case, run the command that the message names.",
     /// A step failed. The operator retries with back-off.
@@ -180,13 +180,12 @@ reasons! {
     Warning: MembershipDiffers => "Wait; if it persists, see the log of the broker that the message names.",
     /// The cluster has no leader, so topics cannot be created or changed.
     Warning: NoLeader => "Wait for an election. It needs more than half of the brokers up, and able to reach each other on ports 9393 and 9090.",
-    /// The cluster was formed before, but no broker has its membership: all volumes are new or
-    /// empty.
+    /// The brokers had formed a cluster, but none of them remembers it, because all volumes are new or empty.
     Critical: MembershipLost needs person [Gone, MembershipKept] => "Restore the volumes. To start again without their records, delete the annotation `rivven.io/formed` of the cluster.",
     /// The state of the partitions could not be read from the brokers.
-    Warning: PartitionsUnknown => "Wait; no broker is restarted until it is known. If it persists, check that the operator can reach port 9292 of the brokers (NetworkPolicy, mesh).",
-    /// The brokers reject the operator's login, so it cannot see their partitions.
-    Warning: LoginRefused needs person => "Set `username` and `password` in the Secret that `auth.scramSecretName` names to a user in its `users.yaml` with full permissions. If `users.yaml` was wrong, delete the pod of one broker: it starts with the corrected file, and the others follow in order.",
+    Warning: PartitionsUnknown => "Wait; no broker is restarted until the state is known. If it persists, check that the operator can reach port 9292 of the brokers (NetworkPolicy, mesh).",
+    /// The brokers reject the operator's login, so the operator cannot read the state of their partitions.
+    Warning: LoginRefused needs person => "In the Secret that `auth.scramSecretName` names, set `username` and `password` to a user from `users.yaml` who has full permissions. If `users.yaml` was wrong, correct it and delete one broker pod. That broker starts with the corrected file, and the others follow in order.",
     /// The Secret `rivven-NAME-auth` was deleted and recreated with a new token, while brokers
     /// still run with the old one.
     Warning: TokenRefused needs person => "Restore the old Secret, or restart all brokers at once with the command in the message: brokers with different tokens reject each other. The cluster is unavailable until they are back.",
@@ -200,7 +199,7 @@ reasons! {
     NoAlert: Deleting => "Wait; the message names what is deleted next.",
 
     /// The object could not be parsed.
-    Warning: Malformed needs person => "Correct the object; the message names the field. It happens when the CRD is older or newer than the operator: install the CRDs of this release.",
+    Warning: Malformed needs person => "Correct the object; the message names the field. If the CRD is older or newer than the operator, install the CRDs of this release.",
     /// The spec has conflicting or invalid values.
     Warning: InvalidSpec needs person => "Correct the field that the message names.",
     /// A name would be too long for an object or a label.
@@ -208,17 +207,17 @@ reasons! {
     /// The spec uses a feature that this release of the operator does not support.
     Warning: NotSupportedByOperator needs person => "Remove the field, or use a release of the operator that supports it.",
     /// The spec uses something that this installation of the operator does not allow.
-    Info: NotAllowedByInstallation needs person [Advice, SpecAllowed] => "Remove what the message names, or ask your administrator to allow it in the operator's chart; the message names the value.",
+    Info: NotAllowedByInstallation needs person [Advice, SpecAllowed] => "Remove what the message names, or ask your administrator to allow it; the message names the Helm value of the operator's chart.",
     /// The spec has more than one broker, but this broker version runs standalone only.
     Warning: BrokerCannotCluster needs person => "Set `replicas: 1` and the `version` in the message. No released Rivven can form a cluster: see docs/run/several-brokers.md.",
-    /// TLS is enabled, but this broker version is not known to support it between brokers.
+    /// TLS is enabled, but this broker version is not known to support TLS between brokers.
     Warning: BrokerCannotServeTls needs person => "Set `replicas: 1` and the `version` in the message. A proxy then terminates TLS.",
     /// The brokers do not support the requested authentication mechanism.
     Warning: BrokerCannotAuthenticate needs person => "Use `auth.mechanism: scram` or `mtls`, with a tested `version`. Or set `auth.enabled: false`, and restrict clients with `networkPolicy.clientsFrom`.",
     /// The certificate of the brokers or of the workers cannot be used.
     Warning: CertificateInvalid needs person [Risk, CertificateValid] => "Correct the Secret that the message names. Running brokers keep the last valid certificate.",
     /// Brokers with the new certificate and brokers with the old one would not trust each other.
-    Warning: CertificateNotTrusted needs person => "Rotate the CA in three rollouts: add the new CA to `ca.crt`, then change the certificate, then remove the old CA. Or set `stopped` until all brokers have stopped.",
+    Warning: CertificateNotTrusted needs person => "Rotate the CA in three rollouts: add the new CA to `ca.crt`, then change the certificate, then remove the old CA. Or stop all brokers with `stopped: true`, and start them again.",
     /// The certificate was requested and has not been issued yet.
     Warning: CertificateNotIssued => "See `kubectl describe certificate`: the issuer may be missing, or may have denied the request. A public CA needs `tls.dnsNames` and `tls.onlyDnsNames`.",
     /// A certificate or its CA expires within two weeks.
@@ -228,40 +227,39 @@ reasons! {
     /// Something the spec refers to is missing.
     Warning: PrerequisiteMissing [Risk] => "Create what the message names; the operator retries.",
     /// An object with the required name exists and has another owner.
-    Warning: NameCollision needs person => "Give this object another name; the operator never takes over objects that it does not own. Delete the other one only if its owner no longer needs it or its contents.",
+    Warning: NameCollision needs person => "Give this object another name; the operator never takes over objects that it does not own. Delete the existing object only if its owner no longer needs it or its contents.",
     /// `storage.size` was reduced, but volumes cannot shrink.
     Warning: StorageShrinkRefused needs person => "Set `storage.size` back to at least the size in use.",
-    /// The storage class was changed, which does not move data.
+    /// The storage class was changed, but an existing volume cannot move to another class.
     Warning: StorageClassChangeRefused needs person => "If a volume exists, set `storage.storageClassName` back. To move the records, see docs/run/move-volume.md.",
-    /// The requested number of brokers is too small for the partitions' replicas, or their
-    /// placement is not known.
-    Warning: ScaleRefused needs person => "Set `replicas` to at least the number that the message names, or give the topics that it names fewer replicas.",
+    /// The spec has too few brokers for the partitions' replicas, or the operator does not know where the replicas are.
+    Warning: ScaleRefused needs person => "Set `replicas` to at least the number that the message names, or give the listed topics fewer replicas.",
     /// The version was lowered.
-    Warning: DowngradeRefused needs person => "Set `version` back to the version in force, which the message names. If the release notes allow it, name the version in the annotation `rivven.io/force-version` of the cluster.",
+    Warning: DowngradeRefused needs person => "Set `version` back to the version in force, which the message names. If the release notes allow the downgrade, set the cluster's annotation `rivven.io/force-version` to the lower version.",
     /// The upgrade skips a minor release, which is untested.
-    Warning: VersionSkipRefused needs person => "Upgrade one minor release at a time, or name the version in the annotation `rivven.io/force-version` of the cluster.",
-    /// The rollout was halted because a broker or a worker did not come back. The last spec with
-    /// which all of them ran is in force.
+    Warning: VersionSkipRefused needs person => "Upgrade one minor release at a time, or set the cluster's annotation `rivven.io/force-version` to the new version.",
+    /// The rollout was halted because a broker or a worker did not come back. The operator uses the last spec with
+    /// which all pods ran.
     Warning: RolloutHalted needs person => "Revert or correct the spec; the message says what failed. To retry the same spec, change the annotation `rivven.io/restarted-at`. See docs/on-call.md#a-rollout-has-stopped.",
     /// A broker that was restarted has not been ready for `minReadySeconds` yet.
     NoAlert: BrokerSettling => "Wait; the message says how long.",
     /// No maintenance window is open.
-    NoAlert: OutsideMaintenanceWindow => "Wait for the window, which the message names, or change `maintenanceWindows`; `kubectl rivven restart --now` ignores them.",
+    NoAlert: OutsideMaintenanceWindow => "Wait for the window, which the message names, or change `maintenanceWindows`; `kubectl rivven restart --now` ignores the windows.",
     /// Volumes are being expanded.
     NoAlert: VolumesGrowing => "Wait; `kubectl describe pvc` shows the progress.",
     /// The StatefulSet is being recreated, because its claim template is immutable. The brokers
     /// keep running.
     NoAlert: ReplacingStatefulSet => "Wait.",
-    /// A broker is stopped while its volume is expanded, because no proxy guards its disk, or because
-    /// the volume did not grow while it was in use.
-    NoAlert: StoppedToGrow => "Wait; it starts again when the volume has grown.",
+    /// A broker is stopped while its volume is expanded. Either no proxy protects it from a full disk, or the volume
+    /// did not grow while it was mounted.
+    NoAlert: StoppedToGrow => "Wait; the broker starts again when the volume has grown.",
     /// The API server rejects the volume expansion, or the storage does not carry it out. The
     /// brokers run with the old size.
     Warning: VolumeCannotExpand needs person => "Set `storage.size` back, or remove `storage.autoExpand`. Or set `allowVolumeExpansion: true` on the storage class if its driver supports expansion.",
     /// The larger volume exceeds a quota of the namespace.
     Warning: QuotaExceeded needs person => "Raise the quota, or set `storage.size` back, or lower `storage.autoExpand.max`.",
-    /// The volume claim of a running broker was deleted. Kubernetes removes it, with all its
-    /// records, when the broker stops.
+    /// The volume claim of a running broker was deleted. When the broker stops, Kubernetes removes the claim with all
+    /// its records.
     Critical: VolumeClaimDeleted needs person [Emergency] => "Do not stop the broker. Follow docs/repair/recover.md#a-volume-claim-was-deleted. To give up all its records instead, delete the broker's pod and confirm the loss.",
     /// The storage driver failed to expand the volume.
     Warning: VolumeResizeFailed needs person => "Fix the storage error in the message. Or lower `storage.size` to any size above the current capacity, or remove `storage.autoExpand`. See docs/run/storage.md#expand-the-volume.",
@@ -274,15 +272,15 @@ reasons! {
     Warning: VolumeFiguresMissing => "Fix what the message names: see docs/run/monitoring.md#disk-usage.",
     /// Partition leadership is moving away from a broker that is about to restart.
     NoAlert: HandingOver => "Wait.",
-    /// A broker is not restarted, because a disruption budget blocks it or its next pod could not
+    /// A broker is not restarted, because a disruption budget blocks the eviction, or because the new pod could not
     /// start.
-    NoAlert: EvictionHeld => "Fix what the message names. For a budget, see `kubectl get pdb`: a second one may select the brokers, or a broker is down. The operator retries with back-off.",
+    NoAlert: EvictionHeld => "Fix what the message names. If it is a budget, see `kubectl get pdb`: a second budget may select the brokers, or a broker is down. The operator retries with back-off.",
     /// A broker did not become ready in time.
     Warning: BrokerNotBack needs person => "See the log of the broker that the message names, and `kubectl describe pod`; revert the spec if a change caused it.",
     /// A broker's pod is stuck terminating.
-    Warning: BrokerNotStopped needs person => "If the message names a finalizer, repair its controller, or remove it from the pod. Otherwise see `kubectl get nodes`. If its node is gone for good, delete the node: Kubernetes then starts the broker elsewhere, but some storage deletes a local volume with its node. Do not force-delete the pod while its node may be alive: two brokers could write to one volume. See docs/on-call.md#a-node-is-lost.",
+    Warning: BrokerNotStopped needs person => "If the message names a finalizer, repair its controller, or remove the finalizer from the pod. Otherwise see `kubectl get nodes`. If the pod's node is gone for good, delete the node: Kubernetes then starts the broker elsewhere, but some storage deletes a local volume with its node. Do not force-delete the pod while its node may be alive: two brokers could write to one volume. See docs/on-call.md#a-node-is-lost.",
     /// A volume claim with the required name exists, but is not marked as this cluster's.
-    Warning: StaleVolume needs person => "To keep its records, adopt the claim with the annotation `rivven.io/adopt-volumes: \"true\"` on the cluster. Deleting the claim instead destroys them, and they may be the only copy.",
+    Warning: StaleVolume needs person => "To keep its records, adopt the claim with the annotation `rivven.io/adopt-volumes: \"true\"` on the cluster. Deleting the claim instead destroys the records, which may be the only copy.",
 
     /// A backup is being restored to the volume of a new cluster, or into a running cluster.
     NoAlert: Restoring => "Wait; the log of the Job shows the progress: `rivven-{name}-restore` for a cluster, `rivven-restore-{name}` for a RivvenRestore.",
@@ -302,7 +300,7 @@ reasons! {
     /// The broker exited, and the kubelet restarts it.
     Warning: BrokerExited => "Nothing to do if it stays up. The message has the command that shows its log.",
     /// The container exits repeatedly.
-    Warning: CrashLoop needs person => "Read its log with the command in the message, and correct what it names. If a broker's volume has become read-only, `kubectl rivven restart` mounts it again.",
+    Warning: CrashLoop needs person => "Read its log with the command in the message, and fix the error in the log. If a broker's volume has become read-only, `kubectl rivven restart` mounts it again.",
     /// The broker was killed because it used more memory than its limit.
     Warning: OutOfMemory needs person => "Raise `resources.limits.memory`.",
     /// The pod has failed and is being replaced.
@@ -315,18 +313,17 @@ reasons! {
     NoAlert: ScalingIn => "Wait; the message says which broker leaves.",
     /// Replicas of partitions are moving between brokers.
     NoAlert: ReplicasMoving => "Wait; if it persists, see the log of the broker that the replicas move to.",
-    /// A broker that is being removed does not answer and has the only in-sync replica of a
-    /// partition.
+    /// A broker that is being removed does not answer, and it has the only in-sync replica of a partition.
     Warning: LastReplica needs person => "Bring the broker back, or set `replicas` back; the message names the partition.",
     /// A broker's external Service has no load balancer address yet.
     Warning: ExternalAddressPending => "Wait; if it persists, see `kubectl describe service` for the broker's external Service, such as `rivven-{name}-0-ext`: it needs a controller that provides load balancers. `externalAccess.type: NodePort` needs none.",
     /// A broker runs an outdated revision.
     NoAlert: RevisionOutdated => "Wait; brokers restart one at a time.",
-    /// A broker restarts in a maintenance window that has `freeDisk`.
+    /// A broker restarts to free the disk space of its write-ahead log, in a maintenance window that sets `freeDisk`.
     NoAlert: FreeingDisk => "Wait.",
-    /// The brokers' pods were created by another release of the operator. They lack an important fix,
-    /// or their sidecars have that release's image.
-    Info: PodsOutdated [Advice, RestartAdvised] => "Restart the brokers at a convenient time, with the command in the message. Any change of the spec that restarts them does the same.",
+    /// The broker pods were created by another release of the operator. They lack an important fix, or their sidecars
+    /// still run that release's image.
+    Info: PodsOutdated [Advice, RestartAdvised] => "Restart the brokers at a convenient time, with the command in the message. Any spec change that restarts the brokers also updates their pods.",
     /// A broker is being restarted onto the new revision.
     NoAlert: BrokerRestarting => "Wait; the next broker follows when this one is back.",
 
@@ -338,21 +335,22 @@ reasons! {
     Warning: ClusterTerminating => "Delete this object, or refer to another cluster.",
     /// The cluster does not allow objects from this namespace.
     Warning: NamespaceNotAllowed needs person => "Add the namespace to `spec.allowedNamespaces` of the cluster.",
-    /// Two objects name the same topic, and only one manages it. If both have created or adopted it, no record is deleted.
-    Warning: TopicConflict needs person => "Delete the object that is refused, which leaves the topic as it is. Deleting the other one can delete the topic and its records, if it has `deleteOnRemove`.",
+    /// Two RivvenTopics name the same topic, and only one manages it. If both have created or adopted the topic,
+    /// retention deletes none of its records.
+    Warning: TopicConflict needs person => "Delete the object that is refused, which leaves the topic as it is. Deleting the managing object can delete the topic and its records, if that object sets `deleteOnRemove`.",
     /// A topic with this name exists and was not created by this object.
     Warning: TopicExists needs person => "Set the annotation `rivven.io/adopt: \"true\"` to manage it, or choose another `topicName`.",
-    /// A topic with this name exists, and an object outside the cluster's namespace may not adopt
-    /// it.
+    /// A topic with this name exists. This object is outside the cluster's namespace, so it needs permission to adopt
+    /// the topic.
     Warning: AdoptionNotAllowed needs person => "Name the topic in the annotation `rivven.io/adoptable-topics` of the RivvenCluster, or choose another `topicName`.",
     /// The topic is being created.
     NoAlert: TopicCreating => "Wait.",
-    /// The released broker kept the records of a deleted topic with the same name. They are being
-    /// deleted.
+    /// The released broker kept the records of a deleted topic with the same name. The operator is deleting those
+    /// records.
     NoAlert: OldRecords => "Wait.",
     /// Partitions are being added.
     NoAlert: PartitionsGrowing => "Wait.",
-    /// The broker lacks settings of the topic, because the spec has changed or the broker has restarted.
+    /// The operator is applying the topic's settings, because the spec has changed or the broker has restarted.
     NoAlert: ConfigAltering => "Wait.",
     /// The topic has more partitions than the spec, and partitions cannot be removed.
     Warning: PartitionShrinkRefused needs person => "Set `partitions` to at least the number in the status.",
@@ -364,20 +362,20 @@ reasons! {
     /// More replicas are requested than the cluster has brokers.
     Warning: NotEnoughBrokers needs person => "Set `replicationFactor` to at most the number of brokers, which the message names.",
     /// The broker refused a request.
-    Warning: BrokerRefused => "Correct what the broker names in the message. The operator retries.",
+    Warning: BrokerRefused => "Fix the broker's error, which the message quotes. The operator retries.",
     /// The broker cannot be reached.
     Warning: BrokerUnreachable => "Wait; the operator retries. If it persists, see the status of the RivvenCluster.",
     /// The topic stays on the broker although its object is gone.
     NoAlert: TopicKept => "Nothing to do. With `deleteOnRemove: true`, deleting an object also deletes its topic and all its records.",
     /// The topic was deleted on the broker.
-    NoAlert: TopicDeleted => "Nothing to do. A released broker keeps the last segment of each partition on its disk. A client that publishes again creates the topic anew and sees those records; a new RivvenTopic deletes them.",
+    NoAlert: TopicDeleted => "Nothing to do. A released broker keeps the last segment of each partition on its disk. If a client publishes to the topic again, those old records reappear. A new RivvenTopic deletes them.",
     /// The first backup is running.
     NoAlert: BackupRunning => "Wait; the log of its pod shows the progress.",
     /// The last backup failed.
     Warning: BackupFailed => "Fix what the message names. A scheduled backup runs again at its next time. To retry a one-time backup, change its spec or delete its Job.",
-    /// A scheduled backup did not start, or has completed no run for two intervals.
-    Warning: BackupOverdue [Risk] => "If a run hangs, read its log and delete its pod. Otherwise see `kubectl describe cronjob` for the CronJob `rivven-backup-{name}`, and whether the Kubernetes controller manager runs.",
-    /// The last backup has gaps: the broker assigned offsets to records and then lost them.
+    /// A scheduled backup did not start, or has completed no run for two intervals of its schedule.
+    Warning: BackupOverdue [Risk] => "If a run hangs, read its log and delete its pod. Otherwise see `kubectl describe cronjob` for the CronJob `rivven-backup-{name}`, and check that the Kubernetes controller manager runs.",
+    /// The last backup has gaps: the broker assigned offsets to records and then lost those records.
     Critical: RecordsMissing => "See docs/on-call.md#records-are-lost. The next backup without new gaps is Ready again.",
     /// The backup is suspended by `spec.suspend`, so it saves no new records.
     Warning: BackupSuspended needs person => "Set `spec.suspend` to false.",
@@ -390,7 +388,7 @@ reasons! {
     /// A worker that was running is not ready.
     Warning: WorkerNotReady => "See the pod of the worker that the message names; Kubernetes starts it again.",
     /// The API server refuses the pod of a broker or of a worker.
-    Warning: PodRefused needs person [Emergency] => "Raise the quota, or fit the pod into the limit or policy that the message quotes. Kubernetes retries.",
+    Warning: PodRefused needs person [Emergency] => "Raise the quota, or change the spec so that the pod meets the limit or policy that the message quotes. Kubernetes retries.",
     /// The worker exited, and the kubelet restarts it.
     Warning: WorkerExited => "Nothing to do if it stays up. The message has the command that shows its log.",
     /// A connector failed recently. Its worker restarts it, with a back-off of up to a minute.
@@ -402,8 +400,8 @@ reasons! {
     Warning: ConnectorsUnknown => "Check that the operator can reach the workers' health port. A NetworkPolicy or a mesh can block it: see docs/run/meshes.md.",
     /// A topic that a connector needs does not exist, and is not created automatically.
     Warning: TopicMissing => "Create the topic, or set `settings.topic.autoCreate: true`; for a pattern, create a topic that it matches.",
-    /// A `ServiceMonitor` is requested, but its CRD is not installed, or the operator lacks the
-    /// permission.
+    /// A `ServiceMonitor` is requested, but its CRD is not installed, or the operator lacks the permission to create
+    /// it.
     Info: NoServiceMonitors [Advice, Monitored] => "Install the Prometheus operator, or switch `serviceMonitor` off; the message quotes the API server.",
 
     /// No record is ever deleted, because this broker version does not enforce retention and
@@ -411,9 +409,9 @@ reasons! {
     Info: NothingExpires => "Set `storage.deleteExpired` before the volumes are full. For what it deletes, see docs/run/topics.md#retention.",
     /// Expired records could not be found or deleted.
     Warning: ExpiryFailed => "See the message; the operator retries.",
-    /// Deleting expired records frees little space: only whole segments are freed, and they are
-    /// large compared with the volume or the retention.
-    Info: SegmentsTooLarge => "Set `config.logSegmentBytes` to the size that the message names. It restarts the brokers.",
+    /// Deleting expired records frees little disk space. Only complete segments are freed, and the segments are large
+    /// compared with the volume or the retention.
+    Info: SegmentsTooLarge => "Set `config.logSegmentBytes` to the size that the message names. The change restarts the brokers.",
     /// The retention time or size was reduced.
     NoAlert: RetentionShortened => "Nothing to do if this is intended. Otherwise set the retention back within the time that the message names.",
 
@@ -424,31 +422,31 @@ reasons! {
 
     /// This broker version does not support access rules.
     NoAlert: NotSupportedByBroker => "Use a broker version that enforces access rules. Until then, restrict clients with `networkPolicy.clientsFrom`.",
-    /// No proxy checks logins for the cluster, so passwords of users and access rules protect nothing.
+    /// No proxy checks logins for the cluster, so user passwords and access rules protect nothing.
     NoAlert: AuthenticationOff => "To require logins, set `auth.enabled` of the RivvenCluster, and for access rules also `auth.rbac.enabled`. Brokers that check logins themselves take their users only from `auth.scramSecretName`.",
     /// The access rules are not in the brokers' ConfigMap yet.
-    Warning: AclsNotWritten => "Wait; if it persists, check whether the RivvenCluster is paused or this topic's spec is refused. The previous rules stay meanwhile.",
-    /// The access rules of all topics do not fit into the cluster's ConfigMap or Secret. The largest rule
-    /// sets of the namespace that uses most space are left out.
+    Warning: AclsNotWritten => "Wait; if it persists, check whether the RivvenCluster is paused or this topic's spec is refused. Until then, the previous rules apply.",
+    /// The access rules of all topics together are too large for the cluster's ConfigMap or Secret. The operator leaves
+    /// out the largest rule sets of the namespace that uses the most space.
     Warning: TooManyAcls => "Remove rules from this topic or others in its namespace, or define them as roles in the ConfigMap that `auth.rbac` names.",
-    /// The access rules are in the brokers' ConfigMap. Brokers do not report whether they enforce
-    /// them.
+    /// The access rules are in the brokers' ConfigMap, but the brokers do not report whether they enforce the rules.
     NoAlert: EnforcementUnknown => "Test the rules with a client, and restrict clients with `networkPolicy.clientsFrom`.",
     /// The operator panicked while it reconciled this object. Other objects are not affected.
     Warning: ReconcilePanicked => "Report this bug with the operator's log. The operator retries with back-off; if the panic followed a change of the object, revert that change.",
-    /// A connector has a password or key in its spec, which everybody with the role `view` can read.
+    /// A connector has a password or key in its spec, where everybody with the Kubernetes role `view` can read it.
     Info: CredentialsInSpec [Advice, CredentialsProtected] => "Move the values into the Secret that `configSecretRef` names, and rotate them.",
-    /// The archive is on a broker's volume, so it is lost together with the records.
+    /// The backup archive is on a broker's volume, so losing that volume loses both the records and their backup.
     Info: ArchiveOnBrokerVolume [Advice, ArchiveSeparate] => "Use a bucket, or set `claimName` to a volume claim that no broker uses.",
     /// The broker no longer has records that it had acknowledged.
     Critical: RecordsGone needs person [Gone, RecordsPresent] => "Recover the records before you confirm the loss: see docs/repair/recover.md.",
-    /// The broker accepts no records, because its disk is full or fails. Unless its proxy refuses them, what it
-    /// writes before its next restart can be lost.
+    /// The broker accepts no records, because its disk is full or failing. Unless the proxy refuses writes, records
+    /// that the broker writes before its next restart can be lost.
     Critical: WritesRefused needs person [Outage] => "Do what the message says. Before you delete records, see docs/on-call.md#a-disk-is-full.",
-    /// A Job runs an image before the only broker stops for it, or before several new brokers start with it.
+    /// A Job tests a new image before the only broker is restarted with it, or before several new brokers start with
+    /// it.
     NoAlert: CheckingImage => "Wait; a running broker keeps its current image until the Job has succeeded.",
-    /// The new image did not run, so the broker keeps its current one.
-    Warning: ImageCheckFailed needs person => "Correct `version` or `image`. To repeat the check, delete its Job; to skip it, name the image in the annotation `rivven.io/skip-image-check`.",
+    /// The new image failed its test run, so the broker keeps its current image.
+    Warning: ImageCheckFailed needs person => "Correct `version` or `image`. To repeat the check, delete its Job. To skip the check, name the image in the annotation `rivven.io/skip-image-check`.",
     /// A pod cannot start, for example because of a volume or of an injected container.
     Warning: PodCannotStart => "Fix what the kubelet names in the message; `kubectl describe pod` shows all its Events.",
     /// The released worker loses records with this sink or setting.
@@ -456,40 +454,41 @@ reasons! {
     /// A sink is so far behind that retention may soon delete records that it has not delivered.
     Warning: SinkBehindRetention [Notice, SinksKeepUp] => "Fix or start the sink, or raise the topic's retention. Remove a sink that you no longer need. See docs/on-call.md#a-sink-loses-records.",
     /// Retention deleted records that a sink had not delivered.
-    Critical: UndeliveredRecordsDeleted [Loss, RecordsDelivered] => "Deliver them from a backup or from their source if you can, then run `kubectl rivven confirm`, or delete the annotation `rivven.io/undelivered` of the RivvenConnect. See docs/on-call.md#a-sink-loses-records.",
-    /// A CDC source has stopped, because the database no longer has changes that the topic lacks.
+    Critical: UndeliveredRecordsDeleted [Loss, RecordsDelivered] => "If you can, deliver the records from a backup or from their source. Then run `kubectl rivven confirm`, or delete the annotation `rivven.io/undelivered` of the RivvenConnect. See docs/on-call.md#a-sink-loses-records.",
+    /// A CDC source has stopped, because the database has discarded changes that had not reached the topic.
     Warning: ChangesMissing => "Run the command in the connector's message, or set `snapshotMode: when_needed`. See docs/pipelines/cdc.md#when-changes-are-lost.",
     /// A table in the database or in a bucket differs from its topic.
     Warning: TablesStale [Risk, TablesInSync] => "Readers of the topic have wrong rows until the table is copied again. See docs/on-call.md#a-table-differs-from-its-topic.",
     /// Two sinks read a topic as the same consumer group.
-    Warning: ConsumerGroupShared [Risk, ConsumerGroupsDistinct] => "After a restart, each continues at the offsets of the other and can skip records. Give one of them another `consumerGroup`, with `startOffset: earliest`.",
+    Warning: ConsumerGroupShared [Risk, ConsumerGroupsDistinct] => "After a restart, each sink resumes at the other's offsets and can skip records. Give one of them another `consumerGroup`, with `startOffset: earliest`.",
     /// Expired records are kept, because a continuous backup has not saved them.
-    Warning: WaitingForBackup [Notice, ExpiredRecordsSaved] => "Fix the backup; its status has the cause. Setting `spec.suspend` of the RivvenBackup instead deletes the expired records, and no restore will have them.",
+    Warning: WaitingForBackup [Notice, ExpiredRecordsSaved] => "Fix the backup; its status has the cause. If you set `spec.suspend` of the RivvenBackup instead, retention deletes the expired records, and no restore will have them.",
     /// Expired records were deleted before a continuous backup saved them, because the volume is
     /// filling.
-    Critical: UnsavedRecordsDeleted [Notice, ExpiredRecordsSaved] => "Fix the backup, which may lack these records. Raise `storage.size`, so that retention can wait again.",
+    Critical: UnsavedRecordsDeleted [Notice, ExpiredRecordsSaved] => "Fix the backup, which may lack these records. Raise `storage.size`, so that retention can wait for the backup again.",
     /// A source no longer reads its PostgreSQL replication slot. The operator never drops a slot.
-    Warning: ReplicationSlotKept [Risk, SlotsInUse] => "Bring the source back, because the slot holds back WAL and fills the database's disk. If it will not return, run `SELECT pg_drop_replication_slot('NAME')`, which discards the changes that it has not read. Then run `kubectl rivven confirm`.",
+    Warning: ReplicationSlotKept [Risk, SlotsInUse] => "Bring the source back, because the slot holds back WAL and fills the database's disk. If the source will not return, run `SELECT pg_drop_replication_slot('NAME')`, which discards the unread changes. Then run `kubectl rivven confirm`.",
     /// The brokers are stopped, because `spec.stopped` is set. Their volumes are kept.
     NoAlert: Stopped => "Set `spec.stopped` to false to start them.",
     /// The referenced cluster is stopped.
     NoAlert: ClusterStopped => "Wait; this object continues when `spec.stopped` of its RivvenCluster is false.",
     /// The CPU or memory of a running broker is being changed, without a restart.
     NoAlert: ResizingPod => "Wait; to restart the broker instead, run `kubectl rivven restart`.",
-    /// The node has no room yet for the new CPU or memory of a running broker.
+    /// The node does not yet have enough free CPU or memory to resize a running broker.
     NoAlert: ResizeDeferred => "Wait, free resources on the node, or run `kubectl rivven restart` to schedule the pod again.",
-    /// The broker has as many connections as one client address may have.
+    /// The broker's total number of connections has reached the limit for one client address. If clients share an
+    /// address, new connections may be refused.
     Warning: ConnectionLimitReached [Advice, ConnectionsAvailable] => "Raise `config.maxConnectionsPerIp` if clients share an address, as behind a service mesh, a load balancer or NAT. See docs/run/meshes.md.",
     /// The archive belongs to another cluster.
-    Warning: ArchiveOwnedByAnotherCluster needs person => "If this cluster replaces the owner, recover the owner's records first, and then take the archive over: see docs/repair/recover.md#a-namespace-was-deleted. Otherwise use another path in the backup's `destination.url`.",
+    Warning: ArchiveOwnedByAnotherCluster needs person => "If this cluster replaces the archive's owner, recover the owner's records first, and then take the archive over: see docs/repair/recover.md#a-namespace-was-deleted. Otherwise use another path in the backup's `destination.url`.",
     /// The records are saved, but something else is missing from the backup.
     Warning: BackupIncomplete [Failure] => "Fix what the message names; the next complete backup is Ready again.",
     /// The backup succeeded, but old restore points could not be deleted.
     Warning: PruningFailed [Advice, ArchivePruned] => "Allow the credentials to delete objects, or remove `retention`.",
-    /// The continuous backup does not keep up with the broker, or does not report.
-    Warning: BackupBehind [Outage] => "Fix what the message names, and see the log of the Deployment `rivven-backup-{name}`. It retries by itself. If the operator cannot reach its pod, see docs/run/meshes.md.",
-    /// Restored records are older than their retention, and no record is deleted until you confirm
-    /// it.
+    /// The continuous backup does not keep up with the broker, or does not report its progress.
+    Warning: BackupBehind [Outage] => "Fix what the message names, and see the log of the Deployment `rivven-backup-{name}`. The backup retries by itself. If the operator cannot reach the backup pod, see docs/run/meshes.md.",
+    /// Restored records are older than their topic's retention. To protect them, no record is deleted until you confirm
+    /// that they may expire.
     Info: RestoredRecordsKept [Notice, RetentionEnforced] => "Raise the retention of the topics that you need. Then delete the annotation `rivven.io/restored` of the cluster, after which all expired records are deleted.",
     /// The volume claim of the only broker is gone. No broker starts until the volume is rebuilt.
     Critical: VolumeLost => "Use the old volume if it still exists, and otherwise the backup. `kubectl rivven recover` lists both. See docs/repair/recover.md#the-volume-is-lost.",
@@ -497,110 +496,119 @@ reasons! {
     NoAlert: Rebuilding => "Wait; the log of the Job `rivven-{name}-restore` shows the progress.",
     /// The backup that `storage.rebuild` names cannot be used for a rebuild.
     Warning: RebuildImpossible [Advice, RebuildPossible] => "Set `storage.rebuild.backupRef` to a RivvenBackup of this cluster that has succeeded.",
-    /// The volume was rebuilt from the backup, which may lack the last records. Or the proxy has found
-    /// records that the broker cannot read.
+    /// Either the volume was rebuilt from the backup, which may lack the newest records, or the proxy has found records
+    /// that the broker cannot read.
     Warning: RecordsLost [Loss, RecordsLost] => "Publish the missing records again if you can, then run `kubectl rivven confirm`, or delete the annotation `rivven.io/records-lost` of the cluster. Until then no record expires and no restore point is deleted.",
     /// The broker deleted records before the backup had saved them, or a file of the archive is damaged and cannot
     /// be repaired.
-    Critical: RecordsNotSaved needs person [Loss, ArchiveComplete] => "If records expired unsaved, keep them longer, back up more often, or set `continuous`. If a file is damaged, put an intact copy back if you have one. Then confirm the loss with the annotation `rivven.io/confirm-gaps`, as the message shows.",
+    Critical: RecordsNotSaved needs person [Loss, ArchiveComplete] => "If records expired unsaved, raise the topic's retention, back up more often, or set `continuous`. If a file is damaged, put an intact copy back if you have one. Then confirm the loss with the annotation `rivven.io/confirm-gaps`, as the message shows.",
     /// A rebuild from the backup that `storage.rebuild` names would not bring everything back.
-    Info: RebuildIncomplete [Advice, RebuildComplete] => "Fix the backup, or change the setting that the message names unless it is intended. `storage.rebuild.backupRef` chooses the RivvenBackup.",
+    Info: RebuildIncomplete [Advice, RebuildComplete] => "Fix the backup, or change the setting that the message names, unless that setting is intended. `storage.rebuild.backupRef` chooses the RivvenBackup.",
     /// The restored backup lacks records or topics that were never saved.
-    Warning: RestoreIncomplete [Notice, RestoreComplete] => "Publish the missing records again if you can. Then delete the RivvenRestore, or the annotation `rivven.io/restored` of the cluster. Without that annotation, restored records expire.",
-    /// The cluster started empty, because the state that `restoreFrom` names has no records.
+    Warning: RestoreIncomplete [Notice, RestoreComplete] => "Publish the missing records again if you can. Then delete the RivvenRestore or, after `restoreFrom`, the cluster's annotation `rivven.io/restored`. Without that annotation, restored records expire.",
+    /// The cluster started empty, because the backup had no records at the restore point or time that `restoreFrom`
+    /// selects.
     Warning: NothingRestored [Notice, RecordsRestored] => "If you expected records, restore an earlier state before clients publish: docs/repair/recover.md#a-new-cluster-from-the-backup. Otherwise delete the annotation `rivven.io/restored` of the cluster. Without that annotation, restored records expire.",
-    /// The operator checks that a changed pod can start, before the running one stops for it.
+    /// The operator checks that the changed pod can start, before it stops the running pod.
     NoAlert: CheckingPod => "Wait; the running pod stays until the check has passed.",
-    /// Kubernetes would refuse the changed pod, or could not start it, so the running one stays.
-    Warning: PodCheckFailed needs person => "Correct the field that the message names, or create what it refers to. To apply the change anyway, set the annotation `rivven.io/skip-pod-check: \"true\"`.",
-    /// No node fits the changed pod, so the running one stays.
+    /// Kubernetes would refuse the changed pod, or could not start it, so the running pod stays.
+    Warning: PodCheckFailed needs person => "Correct the field that the message names, or create the object that the field refers to. To apply the change anyway, set the annotation `rivven.io/skip-pod-check: \"true\"`.",
+    /// The changed pod fits on no node, so the running pod stays.
     Warning: NoNodeFits => "Correct the field that the message names, or add a node. To apply the change anyway, set the annotation `rivven.io/skip-pod-check: \"true\"`.",
     /// The sidecar that keeps the broker's write-ahead log empty does not run. The broker serves
     /// without it.
-    Warning: WalNotTrimmed [Risk, WalTrimmed] => "Until the sidecar runs, the log doubles the use of the disk, and a broker that is killed reads all of it and may run out of memory. See docs/understand/broker-pod.md#the-trimmer.",
-    /// `storage.size` has no unit, so it is a few bytes.
+    Warning: WalNotTrimmed [Risk, WalTrimmed] => "Until the sidecar runs, the write-ahead log doubles the disk usage. A broker that is killed reads that entire log when it starts, and may run out of memory. See docs/understand/broker-pod.md#the-trimmer.",
+    /// `storage.size` has no unit, so it asks for a volume of a few bytes.
     Info: SizeWithoutUnit [Notice, SizePlausible] => "Add the unit to `storage.size`.",
-    /// The broker's proxy has not confirmed a login or a rule yet.
+    /// The broker's proxy has not yet confirmed that it has loaded a login or an access rule.
     NoAlert: WaitingForProxy => "Wait some seconds, or for the restart that the message names; if it persists, see the condition `AccessApplied` of the RivvenCluster.",
     /// A user's password is being replaced. Both passwords are valid meanwhile.
     NoAlert: PasswordRotating => "Wait, then let the user's applications read their Secret again before `rotationGraceSeconds` are over.",
     /// Clients log in, but access rules are not enabled.
     NoAlert: RulesOff => "Set `auth.rbac.enabled` of the RivvenCluster, at first with `auth.mode: Audit`.",
-    /// The proxy logs and counts requests without a login or a right, and serves them.
+    /// The proxy serves requests that lack a login or a permission, and only logs and counts them.
     Info: AuditMode [Notice, ClientsRestricted] => "When `kubectl rivven refusals` lists no new requests, set `auth.mode: Enforce`.",
-    /// The cluster does not give this topic or group name to the object's namespace.
+    /// The cluster does not allow the object's namespace to use this topic name or consumer group name.
     Warning: NameNotAllowed needs person => "Use a name that begins with `NAMESPACE.`, or add the name to `auth.rbac.names` of the RivvenCluster.",
     /// Some logins, roles or rules have not reached the proxy, which keeps the previous ones.
     Warning: AccessNotApplied [Risk, AccessApplied] => "Correct what the message names. See docs/run/logins.md#when-something-fails.",
     /// The node of the only broker does not report to Kubernetes. The broker may still run there.
-    Warning: NodeUnreachable [Emergency] => "Bring the node back. Or turn its machine off, and then declare it dead as the message shows. See docs/repair/rebuild.md.",
+    Warning: NodeUnreachable [Emergency] => "Bring the node back. Or turn its machine off, and then declare the node dead as the message shows. See docs/repair/rebuild.md.",
     /// The node of the only broker is deleted, or is unreachable and tainted as out of service.
-    Warning: NodeLost [Emergency] => "A network volume moves to another node. A local one is rebuilt if `storage.rebuild.onNodeLoss` is set. See docs/repair/rebuild.md.",
-    /// The broker's volume was not checked before it started.
+    Warning: NodeLost [Emergency] => "A network volume moves to another node. A local volume is rebuilt from the backup if `storage.rebuild.onNodeLoss` is set. See docs/repair/rebuild.md.",
+    /// The broker started without the volume check, which repairs its files after a power cut.
     Warning: VolumeUnchecked [Risk, VolumeChecked] => "Without the check, a power cut can hide acknowledged records. See docs/repair/power-cuts.md.",
-    /// The check before the broker's start has repaired what a power cut left on its volume.
+    /// The volume check has repaired damage from a power cut, before the broker started.
     NoAlert: VolumeRepaired => "Nothing to do.",
-    /// The broker has started unchecked after a power cut, and has hidden records or reused offsets.
+    /// After a power cut, the broker started without the volume check. Some records are now hidden from consumers, or
+    /// offsets were reused.
     Critical: VolumeDamaged [Loss, VolumeIntact] => "See docs/repair/power-cuts.md. Then confirm the damage with the annotation `rivven.io/confirm-damage`, as the message shows.",
-    /// No proxy works around the broker's faults.
+    /// The broker runs without the proxy that works around its faults.
     Warning: ClientsUnprotected [Risk, ClientsProtected] => "Idempotent producers can lose acknowledged records, and consumers can hang. See docs/run/applications.md.",
-    /// A backup of the broker from before a rebuild has uploaded records after it.
+    /// After a rebuild, a backup that was still reading the old broker uploaded records to the archive.
     Info: UploadsSuperseded [Advice, ArchiveHasOneWriter] => "See docs/repair/rebuild.md#limits.",
     /// A change has turned off the logins of a running cluster.
     Warning: LoginsEnded [Risk, LoginsKept] => "If that was a mistake, put `auth` back as it was. Otherwise confirm it with the annotation `rivven.io/confirm-open`, as the message shows.",
     /// Clients use transactions, which have limits on the released broker.
-    NoAlert: TransactionsInUse [Advice, TransactionsAtomic] => "If you rely on them, set `sidecars.proxyEnabled`. To refuse them, set `sidecars.proxyRefusesTransactions`. See docs/run/applications.md#transactions.",
+    NoAlert: TransactionsInUse [Advice, TransactionsAtomic] => "If you rely on transactions, set `sidecars.proxyEnabled`. To refuse them, set `sidecars.proxyRefusesTransactions`. See docs/run/applications.md#transactions.",
     /// A connector runs, but waits for its database, falls behind, or refuses requests.
     Warning: ConnectorWarning [Risk, ConnectorsHealthy] => "Follow the advice in the message. See docs/on-call.md#a-connector-reports-a-warning.",
-    /// The broker may need more than half of the files that it may open.
-    Warning: FileLimitLow [Advice, FilesAvailable] => "Raise the limit, or `config.logSegmentBytes`. See docs/run/storage.md#open-files.",
-    /// The broker runs without some topics, because it may not open all their files. Their records are
+    /// The broker may need more than half of its limit of open files.
+    Warning: FileLimitLow [Advice, FilesAvailable] => "Raise the limit of open files, or raise `config.logSegmentBytes`. See docs/run/storage.md#open-files.",
+    /// The broker runs without some topics, because its limit of open files is too low. The records of those topics are
     /// kept.
     Warning: TopicsNotOpened needs person [Risk, FilesAvailable] => "Raise the limit of open files, and restart the broker. See docs/run/storage.md#open-files.",
-    /// The proxy remembers more than half of the aborted ranges of records that it can.
-    Warning: ManyAbortedRecords [Advice, TransactionsAvailable] => "Abort fewer transactions, and let old records of the topic in the message expire. Deleting them earlier also deletes the committed records among them. Above the limit, clients that abort much must wait before they begin again.",
-    /// Kubernetes refuses a write of the disruption budget. The brokers run regardless.
+    /// The proxy tracks a limited number of ranges of aborted records, and has reached more than half of that limit.
+    Warning: ManyAbortedRecords [Advice, TransactionsAvailable] => "Abort fewer transactions, and let old records of the topic in the message expire. Deleting old records early also deletes the committed records among them. Above the limit, clients that abort often must wait before they begin a transaction.",
+    /// Kubernetes refuses to create or update the disruption budget. The brokers run regardless.
     Info: BudgetRefused [Notice, BudgetAdmitted] => "Allow the budget, or set `podDisruptionBudget.enabled` to false. The operator tries again when the spec changes.",
-    /// With `onNodeLoss`, a reboot of the node can outlast the delay before its volume is given up.
+    /// `storage.rebuild.delaySeconds` is so short that, with `onNodeLoss`, a node reboot can cause a rebuild of an
+    /// intact volume.
     Info: RebuildDelayShort [Advice, RebootTolerated] => "Set `storage.rebuild.delaySeconds` to 900 or more.",
-    /// The disk has less free space than its reserve, so the proxy refuses records. None is lost.
-    Critical: DiskFull [Normal, RecordsAccepted] => "Make room as `status.message` says. See docs/on-call.md#a-disk-is-full.",
-    /// The broker has met an I/O error, so the proxy refuses records until a new pod has checked the volume.
+    /// Free disk space has fallen below the reserve that the proxy keeps, so the proxy refuses new records. No record
+    /// is lost.
+    Critical: DiskFull [Normal, RecordsAccepted] => "Free disk space as `status.message` says. See docs/on-call.md#a-disk-is-full.",
+    /// The broker had an I/O error, so the proxy refuses records until a new pod has checked the volume.
     Critical: WriteFailed [Normal, RecordsAccepted] => "Expand or fix the disk. The operator replaces the pod once, when the disk has space. See docs/on-call.md#a-disk-is-full.",
     /// A broker uses a volume claim that somebody else has created, so the operator does not expand it.
-    Info: VolumeNotAdopted [Notice, VolumesAdopted] => "Adopt it with the annotation `rivven.io/adopt-volumes: \"true\"` on the cluster. `storage.reclaimPolicy` then applies to it.",
-    /// The new version would take safeguards from the broker, because they are not tested with it.
-    Warning: VersionUntested needs person => "Set `version` back, or upgrade to an operator that is tested with it. To run without the safeguards, name the version in the annotation `rivven.io/force-version` of the cluster.",
-    /// The proxy keeps the broker from compacting a topic, because that would kill the broker or lose
-    /// records. The topic keeps all its records, and grows.
+    Info: VolumeNotAdopted [Notice, VolumesAdopted] => "Adopt the claim with the annotation `rivven.io/adopt-volumes: \"true\"` on the cluster. `storage.reclaimPolicy` then applies to the claim.",
+    /// The operator's safeguards are not tested with the new version, so the broker would run without them.
+    Warning: VersionUntested needs person => "Set `version` back, or upgrade to an operator that is tested with the new version. To run without the safeguards, name the version in the annotation `rivven.io/force-version` of the cluster.",
+    /// The proxy blocks the compaction of a topic, because compacting it would crash the broker or lose records. The
+    /// topic keeps all its records, and grows.
     Warning: CompactionWithheld [Risk, CompactionSafe] => "Do what the message says, and compaction resumes by itself. See docs/run/topics.md#compaction.",
     /// The compaction of a topic will soon need more memory or free space than the broker has.
     Warning: CompactionNearLimit [Notice, CompactionSafe] => "Raise what the message names before compaction stops. See docs/run/topics.md#compaction.",
-    /// The broker compacts a topic, and no proxy checks that this fits into its memory and its disk.
-    Warning: CompactionUnguarded [Notice, CompactionSafe] => "Until the broker has a current proxy, keep each partition well below its memory limit, and a segment's size free on its disk. See docs/run/topics.md#compaction.",
-    /// `clusterRef` has changed. The sources are stopped, and the sinks deliver what the previous cluster still has.
+    /// The broker compacts a topic, and no proxy checks that the broker has enough memory and disk space for the
+    /// compaction.
+    Warning: CompactionUnguarded [Notice, CompactionSafe] => "Until the broker has a current proxy, keep each partition well below the broker's memory limit, and keep disk space free for one segment. See docs/run/topics.md#compaction.",
+    /// `clusterRef` has changed. The sources are stopped, while the sinks deliver the records that remain in the
+    /// previous cluster.
     Warning: SinksDraining => "Wait, or set `clusterRef` back. To leave the records undelivered, run `kubectl rivven confirm`. See docs/pipelines/edits.md#move-to-another-cluster.",
     /// A source's `topicConfig` has no effect, because its topic exists with other settings.
-    Info: TopicConfigIgnored [Advice, TopicConfigApplied] => "`topicConfig` applies only when the topic is created. Remove it, and change the topic with a RivvenTopic.",
+    Info: TopicConfigIgnored [Advice, TopicConfigApplied] => "`topicConfig` applies only when the topic is created. Remove `topicConfig`, and change the topic with a RivvenTopic.",
     /// A connector writes to a topic whose records never expire, because no RivvenTopic manages it.
-    Info: TopicNeverExpires [Advice, TopicsExpire] => "Create a RivvenTopic for it with the annotation `rivven.io/adopt: \"true\"`, or set `storage.deleteExpired` of the cluster to `AllTopics`. Either deletes the records that are older than the retention.",
-    /// A namespace has objects on this cluster, and the operator no longer watches it. Their logins, rules
-    /// and records are kept.
+    Info: TopicNeverExpires [Advice, TopicsExpire] => "Create a RivvenTopic for it with the annotation `rivven.io/adopt: \"true\"`, or set `storage.deleteExpired` of the cluster to `AllTopics`. Either change deletes the records that are older than the retention.",
+    /// The operator no longer watches a namespace whose objects use this cluster. The logins, access rules and records
+    /// of those objects are kept.
     Warning: NamespaceUnwatched [Risk, NamespacesWatched] => "See docs/run/teams.md#a-namespace-that-is-not-watched.",
     /// `allowedNamespaces` allows namespaces that the operator does not watch, so their objects have no effect.
-    Info: AllowedNamespaceUnwatched [Advice, NamespacesWatched] => "Add them to the chart's `watchNamespaces`, or list only watched namespaces in `allowedNamespaces`.",
-    /// Retention is turned on, and may not delete expired records now.
-    NoAlert: RetentionWaits => "It resumes when the cause in the message has ended. See docs/run/topics.md#retention.",
+    Info: AllowedNamespaceUnwatched [Advice, NamespacesWatched] => "Add the namespaces to the chart's `watchNamespaces`, or list only watched namespaces in `allowedNamespaces`.",
+    /// Retention is turned on, but the operator cannot delete expired records at the moment.
+    NoAlert: RetentionWaits => "Deletion resumes when the cause in the message has ended. See docs/run/topics.md#retention.",
     /// The Secret with the CA that the operator created for this cluster is gone or damaged.
     Warning: CaLost [Risk, CertificateValid] => "Restore that Secret. Otherwise remove the annotation `rivven.io/ca` to get a new CA, which all clients must then trust: docs/run/tls.md#a-secret-is-lost.",
-    /// The CA of the brokers or of their clients was replaced in one step.
-    Warning: CaReplaced [Risk, CertificateValid] => "Give clients the new CA or a certificate of it, and then remove the annotation `rivven.io/ca-replaced`. To avoid this, see docs/run/tls.md#change-the-certificate-authority.",
-    /// A protection is configured, but it is not in force, usually because its block is not enabled.
+    /// The CA of the brokers or of their clients was replaced in one step, with no period in which both CAs were
+    /// trusted.
+    Warning: CaReplaced [Risk, CertificateValid] => "Give clients the new CA, or a certificate that it has signed. Then remove the annotation `rivven.io/ca-replaced`. To change a CA without an outage, see docs/run/tls.md#change-the-certificate-authority.",
+    /// A protection is configured but has no effect, usually because its section of the spec lacks `enabled: true`.
     Warning: ProtectionOff [Risk, SettingsApplied] => "Provide what the message names. If you do not want the protection, remove its settings.",
     /// A field or an annotation is accepted, but has no effect.
     NoAlert: SettingIgnored [Notice, SettingsApplied] => "Provide what the message names, or remove the setting.",
-    /// A sink's pattern matches the new name of a restored topic, so the sink would deliver the old records again.
+    /// A sink's topic pattern matches the new name of a restored topic, so the sink would deliver the old records
+    /// again.
     Warning: SinkWouldDeliver needs person => "Choose another name in `rename`, such as `restored.TOPIC`. If the sink should deliver these records, add the exact topic to its `topics`.",
-    /// Another cluster has taken over the archive to which this cluster has saved. No record is lost, but none is saved.
-    Warning: ArchiveTakenOver needs person => "If that was not intended, stop the other cluster's backup, and take the archive back: see docs/repair/recover.md#another-cluster-took-the-archive. Otherwise use another path in the backup's `destination.url`.",
+    /// Another cluster has taken over this cluster's backup archive. No record is lost, but new records are not backed
+    /// up.
+    Warning: ArchiveTakenOver needs person => "If the takeover was not intended, stop the other cluster's backup, and take the archive back: see docs/repair/recover.md#another-cluster-took-the-archive. Otherwise use another path in the backup's `destination.url`.",
 }

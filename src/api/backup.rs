@@ -43,8 +43,7 @@ use super::pods::{Scheduling, SecurityContextSpec};
 pub struct RivvenBackupSpec {
     /// The cluster whose records are saved, in the same namespace. Cannot change.
     pub cluster_ref: LocalClusterRef,
-    /// When backups run, as a cron expression of five fields. The first one runs at once. Default:
-    /// one backup only.
+    /// When backups run, as a cron expression of five fields. The first backup runs at once. Default: one backup only.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 100))]
     pub schedule: Option<String>,
@@ -52,7 +51,8 @@ pub struct RivvenBackupSpec {
     #[serde(default = "time_zone")]
     #[schemars(length(min = 1, max = 64))]
     pub time_zone: String,
-    /// Also save new records every few seconds. Needs a `schedule`, whose runs merge the small files.
+    /// Also save new records every few seconds. Needs a `schedule`, because the scheduled runs merge the small files
+    /// that these uploads create.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub continuous: Option<Continuous>,
     /// Start no more backups. A running backup continues.
@@ -66,8 +66,8 @@ pub struct RivvenBackupSpec {
     /// Which restore points are kept. Default: all.
     #[serde(default)]
     pub retention: Retention,
-    /// The most MiB that the runs of one day read back from the archive, to find and repair damage. `0` turns that
-    /// off. Default: 1024.
+    /// How many MiB per day the backup runs may read back from the archive, to find and repair damaged files. `0` turns
+    /// this check off. Default: 1024.
     #[serde(
         rename = "readBackMiBPerDay",
         default,
@@ -75,8 +75,8 @@ pub struct RivvenBackupSpec {
     )]
     #[schemars(range(min = 0, max = 1_000_000_000))]
     pub read_back_mib_per_day: Option<u32>,
-    /// Service account of the pods, for cloud workload identity. The Kubernetes token is not
-    /// mounted. Cloud identity tokens are, if a webhook injects them.
+    /// Service account of the pods, for cloud workload identity. The Kubernetes token is not mounted. Cloud identity
+    /// tokens are mounted if a webhook injects them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub service_account_name: Option<String>,
@@ -143,15 +143,15 @@ pub struct TopicChoice {
     validation = Rule::new("self.url.startsWith('file:') == has(self.claimName)").message("claimName is required with file:///PATH, a folder on that claim, and not allowed with other URLs")
 )]
 pub struct Destination {
-    /// The archive: `s3://BUCKET/PATH`, `gs://BUCKET/PATH`, `az://CONTAINER/PATH`, or
-    /// `file:///PATH` for a folder of the claim. Each cluster needs its own archive.
+    /// The archive: `s3://BUCKET/PATH`, `gs://BUCKET/PATH`, `az://CONTAINER/PATH`, or `file:///PATH` for a folder on
+    /// the volume that `claimName` names. Each cluster needs its own archive.
     #[schemars(length(min = 1, max = 1024))]
     pub url: String,
     /// Secret whose keys are environment variables, such as `AWS_ACCESS_KEY_ID`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub secret_name: Option<String>,
-    /// Claim of the volume that holds the folder.
+    /// Volume claim that holds the folder of a `file://` archive.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub claim_name: Option<String>,
@@ -166,19 +166,20 @@ pub struct Destination {
 pub struct RestoreFrom {
     /// Where the records are: the `destination` of their RivvenBackup.
     pub source: Destination,
-    /// The restore point with this name, or the newest one at this time. Default: the newest saved records.
+    /// The name of a restore point, or a time, which selects the newest restore point at that time. Default: the newest
+    /// saved records.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 64), regex(pattern = "^[0-9][0-9A-Za-z:.+-]*$"))]
     pub point: Option<String>,
-    /// Restore the records up to this time, such as `2026-12-18T09:41:07Z`. Excludes `point`.
+    /// Restore the records up to this time, such as `2026-12-18T09:41:07Z`. Cannot be combined with `point`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 64))]
     pub until: Option<String>,
     /// Which topics are restored. Default: all.
     #[serde(default)]
     pub topics: TopicChoice,
-    /// Service account of the restore Job, for cloud workload identity. The Kubernetes token is not
-    /// mounted. Cloud identity tokens are, if a webhook injects them.
+    /// Service account of the restore Job, for cloud workload identity. The Kubernetes token is not mounted. Cloud
+    /// identity tokens are mounted if a webhook injects them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub service_account_name: Option<String>,
@@ -195,8 +196,8 @@ pub struct RestoreFrom {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Continuous {
-    /// Seconds between uploads. If the disk is lost, so are the records of up to one interval plus
-    /// the duration of one upload.
+    /// Seconds between uploads. If the broker's disk is lost, you lose the records of at most one interval plus the
+    /// duration of one upload.
     #[serde(default = "interval_seconds")]
     #[schemars(range(min = 1, max = 60))]
     pub interval_seconds: u32,
@@ -215,9 +216,9 @@ pub struct Rebuild {
     #[serde(default = "delay_seconds")]
     #[schemars(range(min = 5, max = 86_400))]
     pub delay_seconds: u32,
-    /// Also rebuild, in either mode, when the only node that reaches the volume has been dead for
-    /// `delaySeconds`: deleted, or unreachable with the taint `node.kubernetes.io/out-of-service`. The
-    /// old volume is retained. Needs `nodeRecovery` in the operator's chart.
+    /// Also rebuild, in either mode, when the only node that can mount the volume has been dead for `delaySeconds`. A
+    /// node is dead if it is deleted, or unreachable with the taint `node.kubernetes.io/out-of-service`. The old volume
+    /// is retained. Needs `nodeRecovery` in the operator's chart.
     #[serde(default, skip_serializing_if = "super::common::is_false")]
     pub on_node_loss: bool,
 }
@@ -230,7 +231,8 @@ pub struct BackupRef {
     pub name: String,
 }
 
-/// `OnRequest`: the rebuild starts with `kubectl rivven rebuild`. `Automatic`: also after `delaySeconds`.
+/// `OnRequest`: the rebuild starts when you run `kubectl rivven rebuild`. `Automatic`: the rebuild also starts by
+/// itself after `delaySeconds`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum RebuildMode {
     /// A person starts it.
@@ -240,8 +242,8 @@ pub enum RebuildMode {
     Automatic,
 }
 
-/// Which restore points are kept: those that either rule keeps. The others are deleted after each
-/// backup, with the records that no other one needs.
+/// Which restore points are kept. A restore point stays if `keepLast` or `keepDays` keeps it. After each backup, the
+/// other restore points are deleted, with the records that no remaining restore point needs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Retention {
@@ -265,14 +267,14 @@ defaults! {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct ArchiveOwner {
-    /// The value that a take-over must name.
+    /// The owner's ID, which you must give to take the archive over.
     pub uid: String,
-    /// Its namespace and name, as `NAMESPACE/NAME`. It is absent if the owner is this cluster on a rebuilt volume,
-    /// and the broker has returned to the volume from before that rebuild.
+    /// The owner, as `NAMESPACE/NAME`. Absent in one case: this cluster was rebuilt, its rebuilt volume owns the
+    /// archive, and the broker has since returned to the old volume.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster: Option<String>,
-    /// The time (RFC 3339) of the archive's newest state. If the owner still saves, it can be five minutes or one run
-    /// of this backup behind.
+    /// The time (RFC 3339) of the archive's newest state. If the owner is still backing up, this value can be out of
+    /// date by five minutes or by one run of this backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub until: Option<String>,
 }
@@ -281,11 +283,12 @@ pub struct ArchiveOwner {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct Loss {
-    /// The last restore point before the loss. It does not expire until the loss is confirmed.
+    /// The last restore point before the loss. It is kept until the loss is confirmed.
     pub point: String,
-    /// A restore up to this time (RFC 3339) has all that was saved before the loss.
+    /// A restore up to this time (RFC 3339) contains everything that was saved before the loss.
     pub until: String,
-    /// When the backup noticed the loss (RFC 3339). A volume that was released later is from after the loss.
+    /// When the backup noticed the loss (RFC 3339). A volume that was released after this time holds the state from
+    /// after the loss.
     #[serde(default, rename = "noticedAt", skip_serializing_if = "Option::is_none")]
     pub noticed_at: Option<String>,
 }
@@ -312,14 +315,15 @@ pub struct RivvenBackupStatus {
     /// When the last successful backup finished.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_success: Option<Time>,
-    /// The archive has the records from before this time, except for `gaps`. A continuous backup
-    /// updates it at most once a minute, and only after new records.
+    /// The archive has the records from before this time, except for `gaps`. A continuous backup updates this field at
+    /// most once a minute, and only after new records.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recoverable_until: Option<Time>,
-    /// Since when the continuous backup has been saving without an interruption. It is absent while that backup fails.
+    /// Since when the continuous backup has been saving without an interruption. Absent while the continuous backup is
+    /// failing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub saving_since: Option<Time>,
-    /// The owner of the archive, while the archive refuses this cluster's broker.
+    /// The cluster that owns the archive. Set only while this cluster's broker may not back up to the archive.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub archive_owner: Option<ArchiveOwner>,
     /// The losses of saved records that nobody has confirmed, the oldest first.
@@ -337,8 +341,9 @@ pub struct RivvenBackupStatus {
     /// Size of the last backup's files, in bytes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bytes: Option<u64>,
-    /// Records that the last backup lacks because the broker lost them. Until you confirm their loss,
-    /// also those that the broker deleted before they were saved, and those of files that cannot be repaired.
+    /// Number of records that the last backup lacks because the broker lost them. Until you confirm the loss, the
+    /// number also includes records that the broker deleted before they were saved, and records in archive files that
+    /// cannot be repaired.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gaps: Option<u64>,
     /// Current conditions: see docs/reference/conditions.md.
@@ -348,7 +353,7 @@ pub struct RivvenBackupStatus {
     /// What the operator waits for.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub blocked_by: Vec<BlockedBy>,
-    /// What waits for `kubectl rivven confirm`. Older operators do not write this list.
+    /// Losses and risks that wait for `kubectl rivven confirm`. Older operators do not write this list.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub confirmations: Option<Vec<Confirmation>>,
     /// A copy of the annotations that the operator needs, in case the object is replaced.

@@ -61,17 +61,17 @@ pub struct RivvenClusterSpec {
     #[serde(default = "replicas")]
     #[schemars(range(min = 1, max = 99))]
     pub replicas: u32,
-    /// Version of Rivven: the tag of the image. Pin it: with `latest`, a restart may start another
-    /// version. For one broker of the published image, that is the newest tested one.
+    /// Version of Rivven, used as the image tag. Pin it, because with `latest` a restart may start another version. For
+    /// a single broker with the published image, `latest` means the newest tested version.
     #[serde(default = "version")]
     #[schemars(
         length(min = 1, max = 128),
         regex(pattern = "^[A-Za-z0-9_][A-Za-z0-9._-]*$")
     )]
     pub version: String,
-    /// Image. A tag or a digest in it wins over `version`. With the default and a released version,
-    /// the operator uses `ghcr.io/hupe1980/rivvend`, unless the cluster has pulled the default
-    /// image before.
+    /// The broker image. A tag or a digest in this field overrides `version`. With the default image and a released
+    /// version, the operator pulls `ghcr.io/hupe1980/rivvend` instead, unless the cluster has pulled the default image
+    /// before.
     #[serde(default = "image")]
     #[schemars(
         length(min = 1, max = 255),
@@ -112,8 +112,8 @@ pub struct RivvenClusterSpec {
     /// Prometheus metrics.
     #[serde(default)]
     pub metrics: MetricsSpec,
-    /// Labels and annotations of every object that the operator creates for the cluster. Pods have
-    /// them too, so a change restarts the brokers. So do volume claims, and the Secrets of users in this namespace.
+    /// Labels and annotations of every object that the operator creates for the cluster, including volume claims and
+    /// the Secrets of users in this namespace. Pods get them too, so a change restarts the brokers.
     #[serde(default, skip_serializing_if = "InheritedMetadata::is_empty")]
     pub inherited_metadata: InheritedMetadata,
     /// Additions to the pods, such as sidecars and volumes: see docs/run/platforms.md. Needs
@@ -127,8 +127,8 @@ pub struct RivvenClusterSpec {
     /// zones.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub affinity: Option<Affinity>,
-    /// How brokers are spread over zones and hosts. Without `labelSelector`, the brokers of this
-    /// cluster are counted.
+    /// How brokers are spread over zones and hosts. A constraint without `labelSelector` selects the brokers of this
+    /// cluster.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16))]
     pub topology_spread_constraints: Vec<TopologySpreadConstraint>,
@@ -178,14 +178,16 @@ pub struct RivvenClusterSpec {
     /// Stop reconciling; only the status is updated.
     #[serde(default, skip_serializing_if = "is_false")]
     pub paused: bool,
-    /// Stop all brokers now, and keep their volumes. Topics, connectors and backups wait until it is false again.
+    /// Stop all brokers now, and keep their volumes. Topics, connectors and backups wait until this field is false
+    /// again.
     #[serde(default, skip_serializing_if = "is_false")]
     pub stopped: bool,
     /// Seconds that a restarted broker must have been ready before the next one is restarted.
     #[serde(default, skip_serializing_if = "is_zero")]
     #[schemars(range(min = 0, max = 3600))]
     pub min_ready_seconds: u32,
-    /// When brokers may be restarted. Empty: always. Recovery of a failed broker never waits.
+    /// When brokers may be restarted. If the list is empty, they may be restarted at any time. Recovery of a failed
+    /// broker never waits for a window.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16))]
     pub maintenance_windows: Vec<MaintenanceWindow>,
@@ -203,23 +205,22 @@ pub struct RivvenClusterSpec {
     /// Who may reach the brokers.
     #[serde(default)]
     pub network_policy: NetworkPolicySpec,
-    /// IP family policy of the Services. With `PreferDualStack`, brokers also listen on IPv6, which
-    /// the nodes' kernel must support; IPv6-only pods need it. Unset acts as `SingleStack`, but to
-    /// return to one family, set that explicitly.
+    /// IP family policy of the Services. With `PreferDualStack`, brokers also listen on IPv6, which the nodes' kernel
+    /// must support. IPv6-only pods need `PreferDualStack`. Unset acts as `SingleStack`, but to return from dual stack
+    /// to one family, set `SingleStack` explicitly.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ip_family_policy: Option<IpFamilyPolicy>,
-    /// Clients from outside the Kubernetes cluster: a Service `rivven-{name}-{ordinal}-ext` for
-    /// each broker, for the client port only. Clients must be given the addresses in
-    /// `status.brokers[].external`.
+    /// Access for clients outside the Kubernetes cluster. Each broker gets a Service `rivven-{name}-{ordinal}-ext`, for
+    /// the client port only. Configure clients with the addresses in `status.brokers[].external`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub external_access: Option<ExternalAccessSpec>,
-    /// Ingress for the HTTP API and the dashboard; its controller's namespace must be in
-    /// `networkPolicy.ingressFrom`. Requests that change state need the token in Secret
-    /// `rivven-{name}-auth`; health, metrics and the dashboard page are open to anyone who can
-    /// reach the host. Clients of the broker need `externalAccess`.
+    /// Ingress for the HTTP API and the dashboard. The Ingress controller's namespace must be in
+    /// `networkPolicy.ingressFrom`. Requests that change state need the token in Secret `rivven-{name}-auth`; health,
+    /// metrics and the dashboard page are open to anyone who can reach the host. Producers and consumers need
+    /// `externalAccess` instead.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ingress: Option<IngressSpec>,
-    /// Move replicas between brokers until their counts differ by at most one. Otherwise new
+    /// Move partition replicas between brokers until the brokers' replica counts differ by at most one. Otherwise new
     /// brokers get only partitions that are created later.
     #[serde(default, skip_serializing_if = "is_false")]
     pub rebalance: bool,
@@ -230,28 +231,28 @@ pub struct RivvenClusterSpec {
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Sidecars {
-    /// Require the proxy. It runs by default, but is then left out where it would keep the pod from
-    /// starting.
+    /// Require the proxy. Without this setting the proxy also runs, but the operator leaves it out if it would keep the
+    /// pod from starting.
     #[serde(default, skip_serializing_if = "is_false")]
     pub proxy_enabled: bool,
-    /// Run no proxy. The published clients can then lose acknowledged records, or hang. Refused if TLS,
-    /// logins or another setting need the proxy.
+    /// Run no proxy. Rivven's published clients can then lose acknowledged records, or hang. Refused if TLS, logins or
+    /// another setting need the proxy.
     #[serde(default, skip_serializing_if = "is_false")]
     pub proxy_disabled: bool,
     /// The proxy refuses transactions.
     #[serde(default, skip_serializing_if = "is_false")]
     pub proxy_refuses_transactions: bool,
-    /// The proxy enforces `config.maxMessageBytes` of each topic where it is not the default.
+    /// The proxy enforces a topic's `config.maxMessageBytes`, if the topic sets a value other than the default.
     #[serde(default, skip_serializing_if = "is_false")]
     pub proxy_enforces_max_message_bytes: bool,
-    /// The proxy, which works around the broker's faults, terminates TLS and checks logins. By default
-    /// it requests 50m CPU and 32Mi of memory, with a limit of 256Mi. If nothing requires it and the
-    /// broker is Guaranteed, it has 250m and 256Mi as requests and limits.
+    /// The proxy, which works around the broker's faults, terminates TLS and checks logins. By default it requests 50m
+    /// CPU and 32Mi of memory, with a memory limit of 256Mi. If no setting requires the proxy and the broker's quality
+    /// of service class is Guaranteed, the proxy's requests and limits are both 250m and 256Mi.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls_proxy: Option<Sidecar>,
-    /// The container that keeps the write-ahead log empty. By default it requests 10m CPU and 32Mi of
-    /// memory, with a limit of 32Mi. The init container that checks the volume gets the same, except
-    /// that by default it gets the CPU of the proxy if broker and proxy have CPU limits.
+    /// The container that keeps the write-ahead log empty. By default it requests 10m CPU and 32Mi of memory, with a
+    /// memory limit of 32Mi. The init container that checks the volume gets the same resources, with one exception: if
+    /// broker and proxy both have CPU limits, its CPU defaults to the proxy's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wal_trimmer: Option<Sidecar>,
 }
@@ -302,12 +303,13 @@ pub struct StorageSpec {
     /// The topics whose expired records the operator deletes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub delete_expired: Option<DeleteExpired>,
-    /// Expand the volumes automatically when one is nearly full. Needs a storage class that allows
-    /// expansion, and the broker's proxy or `volumeFigures` in the operator's chart. `size` is not modified.
+    /// Expand the volumes automatically when one is nearly full. Needs a storage class that allows expansion. To
+    /// measure disk usage, it also needs either the broker's proxy, or `volumeFigures` in the operator's chart. `size`
+    /// is not modified.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub auto_expand: Option<AutoExpand>,
-    /// Write a new volume from a backup when the claim is gone, instead of starting an empty broker.
-    /// Only for Rivven 0.0.22.
+    /// When the volume claim is gone, rebuild the volume from a backup instead of starting an empty broker. Only for
+    /// Rivven 0.0.22.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rebuild: Option<Rebuild>,
 }
@@ -328,13 +330,12 @@ pub struct AutoExpand {
     pub max: String,
 }
 
-/// The topics whose expired records the operator deletes, for brokers that do not enforce retention
-/// (0.0.22). If unset, nothing is deleted and the volume fills. `ManagedTopics`: topics with a
-/// RivvenTopic, by its `config.retentionMs` and `config.retentionBytes`. `AllTopics`: also all
-/// others, by `config.logRetentionHours` and `config.logRetentionBytes`; settings that a client
-/// made for them, such as `cleanup.policy: compact`, are lost when the broker restarts. Only whole
-/// segments free space: see `config.logSegmentBytes`. Both values also delete the old checkpoints
-/// of CDC sources.
+/// The topics whose expired records the operator deletes, for brokers that do not enforce retention (0.0.22). If unset,
+/// nothing is deleted and the volume fills. `ManagedTopics` covers topics with a RivvenTopic, using its
+/// `config.retentionMs` and `config.retentionBytes`. `AllTopics` also covers all other topics, using the cluster's
+/// `config.logRetentionHours` and `config.logRetentionBytes`. Settings that a client made for those other topics, such
+/// as `cleanup.policy: compact`, are lost when the broker restarts. Disk space is freed only in complete segments: see
+/// `config.logSegmentBytes`. Both values also delete the old checkpoints of CDC sources.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum DeleteExpired {
     /// Those that a RivvenTopic manages.
@@ -360,13 +361,13 @@ pub enum ReclaimPolicy {
     validation = Rule::new("!has(self.minInsyncReplicas) || !has(self.defaultReplicationFactor) || self.minInsyncReplicas <= self.defaultReplicationFactor").message("config.minInsyncReplicas must not be greater than config.defaultReplicationFactor: no write could ever succeed")
 )]
 pub struct BrokerConfig {
-    /// Partitions of a topic that a client creates without a number. A RivvenTopic does not inherit
+    /// Number of partitions of a topic that a client creates without specifying one. A RivvenTopic does not inherit
     /// this: set its `partitions`.
     #[serde(default = "default_partitions")]
     #[schemars(range(min = 1, max = 1000))]
     pub default_partitions: u32,
-    /// Replicas of a topic that a client creates without a number. A RivvenTopic does not inherit
-    /// this: set its `replicationFactor`.
+    /// Replication factor of a topic that a client creates without specifying one. A RivvenTopic does not inherit this:
+    /// set its `replicationFactor`.
     #[serde(default = "default_replication_factor")]
     #[schemars(range(min = 1, max = 99))]
     pub default_replication_factor: u32,
@@ -375,15 +376,15 @@ pub struct BrokerConfig {
     #[serde(default = "min_insync_replicas")]
     #[schemars(range(min = 1, max = 99))]
     pub min_insync_replicas: u32,
-    /// How long records are kept, in hours, in topics without a RivvenTopic. A RivvenTopic does not
-    /// inherit this: it keeps records for seven days unless you set its `config.retentionMs`. The
-    /// released broker (0.0.22) deletes none: see `storage.deleteExpired`.
+    /// How long records are kept, in hours, in topics without a RivvenTopic. A RivvenTopic does not inherit this: it
+    /// keeps records for seven days unless you set its `config.retentionMs`. The released broker (0.0.22) does not
+    /// enforce retention itself: see `storage.deleteExpired`.
     #[serde(default = "log_retention_hours")]
     #[schemars(range(min = 1, max = 876_000))]
     pub log_retention_hours: u32,
-    /// How many bytes of a partition are kept, in topics without a RivvenTopic; -1 is no limit. A
-    /// RivvenTopic does not inherit this: set its `config.retentionBytes`. The released broker
-    /// (0.0.22) deletes none: see `storage.deleteExpired`.
+    /// How many bytes of a partition are kept, in topics without a RivvenTopic; -1 is no limit. A RivvenTopic does not
+    /// inherit this: set its `config.retentionBytes`. The released broker (0.0.22) does not enforce retention itself:
+    /// see `storage.deleteExpired`.
     #[serde(default = "log_retention_bytes")]
     #[schemars(range(min = -1, max = 9_007_199_254_740_991_i64))]
     pub log_retention_bytes: i64,
@@ -414,35 +415,34 @@ pub struct BrokerConfig {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct MaintenanceWindow {
-    /// When it opens, as a cron expression of five fields.
+    /// When the window opens, as a cron expression of five fields.
     #[schemars(length(min = 9, max = 128))]
     pub schedule: String,
     /// Time zone of the schedule, by its IANA name.
     #[serde(default = "time_zone")]
     #[schemars(length(min = 1, max = 64))]
     pub time_zone: String,
-    /// How long it stays open, in minutes.
+    /// How long the window stays open, in minutes.
     #[schemars(range(min = 5, max = 10_080))]
     pub duration_minutes: u32,
-    /// Restart a single broker in this window to free disk space, if it has run for 20 hours. Only a
-    /// released broker (0.0.22) without its sidecar `wal-trimmer` needs that.
+    /// Restart a single broker in this window to free disk space, if the broker has run for 20 hours. Only a released
+    /// broker (0.0.22) without its sidecar `wal-trimmer` needs these restarts.
     #[serde(default, skip_serializing_if = "is_false")]
     pub free_disk: bool,
 }
 
-/// Who may reach the brokers. Not every network plugin enforces it.
+/// Who may reach the brokers. Not every network plugin enforces network policies.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct NetworkPolicySpec {
-    /// Restrict who may connect: the client port is open to `clientsFrom`, the cluster port to the
-    /// brokers only, the HTTP API to the brokers, the operator, `monitoringFrom` and `ingressFrom`.
-    /// If false, only your own policies restrict access.
+    /// Restrict who may connect. The client port is open to `clientsFrom`. The cluster port is open to the brokers
+    /// only. The HTTP API is open to the brokers, the operator, `monitoringFrom` and `ingressFrom`. If false, only your
+    /// own policies restrict access.
     #[serde(default = "super::common::yes")]
     pub enabled: bool,
-    /// Namespaces that may reach the client port, in addition to the cluster's own and
-    /// `allowedNamespaces`; `*` allows all. If unset, clusters with `externalAccess` or without the
-    /// annotation `rivven.io/clients` admit all clients. To admit external clients when it is set,
-    /// add your own `NetworkPolicy`.
+    /// Namespaces that may reach the client port, in addition to the cluster's own and `allowedNamespaces`; `*` allows
+    /// all. If this field is unset, a cluster admits all clients when it has `externalAccess` or lacks the annotation
+    /// `rivven.io/clients`. If this field is set, external clients need a `NetworkPolicy` of your own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(
         length(max = 256),
@@ -484,12 +484,12 @@ pub struct NetworkPolicySpec {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ExternalAccessSpec {
-    /// Type of each broker's Service. With `NodePort`, the address is that of the broker's node,
-    /// and changes when the broker moves.
+    /// Type of each broker's Service. With `NodePort`, clients use the address of the broker's node, which changes when
+    /// the broker moves.
     #[serde(rename = "type")]
     pub type_: ExternalAccessType,
-    /// Confirms that access without authentication is intended: anyone who can reach the addresses
-    /// can read and delete every record. If unset, such a cluster has `ClientsRestricted` False.
+    /// Confirms that access without authentication is intended: anyone who can reach the addresses can read and delete
+    /// every record. Without this confirmation or authentication, the condition `ClientsRestricted` is False.
     #[serde(default, skip_serializing_if = "is_false")]
     pub without_login: bool,
     /// The only client addresses that the load balancers admit, as CIDR ranges such as

@@ -127,9 +127,9 @@ pub struct Confirmation {
     pub reason: String,
     /// Human-readable description of what is confirmed.
     pub message: String,
-    /// The annotation of this object that confirms it.
+    /// The annotation on this object with which you confirm the report.
     pub annotation: String,
-    /// The id that the annotation must name. Without an id, delete the annotation.
+    /// The ID to set in the annotation. If there is no ID, confirm by deleting the annotation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<String>,
 }
@@ -216,8 +216,8 @@ pub struct MetricsSpec {
     /// the namespace of Prometheus.
     #[serde(default, skip_serializing_if = "is_false")]
     pub service_monitor: bool,
-    /// Labels of the `ServiceMonitor`, by which Prometheus selects it. For kube-prometheus-stack:
-    /// `release` with the name of its Helm release.
+    /// Labels of the `ServiceMonitor`, by which Prometheus selects it. For kube-prometheus-stack, set the label
+    /// `release` to the name of the stack's Helm release.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 32))]
     pub service_monitor_labels: BTreeMap<String, String>,

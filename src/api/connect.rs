@@ -48,10 +48,9 @@ use super::security::TlsSpec;
 )]
 #[serde(rename_all = "camelCase")]
 pub struct RivvenConnectSpec {
-    /// The cluster to connect to. A change waits until the sinks have delivered the records of the
-    /// previous one.
+    /// The cluster to connect to. A change waits until the sinks have delivered the records of the previous cluster.
     pub cluster_ref: ClusterRef,
-    /// Number of workers, up to the number of connectors. 0 stops them, even if the spec is refused.
+    /// Number of workers, up to the number of connectors. 0 stops all workers, even if the spec is refused.
     #[serde(default = "replicas")]
     #[schemars(range(min = 0, max = 99))]
     pub replicas: u32,
@@ -62,10 +61,10 @@ pub struct RivvenConnectSpec {
         regex(pattern = "^[A-Za-z0-9_][A-Za-z0-9._-]*$")
     )]
     pub version: String,
-    /// Image. A tag or a digest in it wins over `version`. `bundled` is `rivven-worker` from the
-    /// operator's own image. A new connect gets that instead of the default, if the released worker
-    /// would refuse its connectors or lose records. An image named `rivven-worker`, in any registry,
-    /// is configured as that worker too.
+    /// The worker image. A tag or a digest in this field overrides `version`. The value `bundled` runs `rivven-worker`
+    /// from the operator's own image. A new RivvenConnect gets `bundled` instead of the default if the released worker
+    /// would refuse its connectors or lose records. An image named `rivven-worker`, in any registry, is configured like
+    /// the bundled worker.
     #[serde(default = "image")]
     #[schemars(
         length(min = 1, max = 255),
@@ -92,11 +91,10 @@ pub struct RivvenConnectSpec {
     /// Settings of the workers.
     #[serde(default)]
     pub settings: ConnectSettings,
-    /// TLS to the brokers. Unless they require client certificates, `rivven-worker` needs no setting,
-    /// because it follows the cluster. With `enabled`, it never uses plaintext.
-    /// The client certificate is in `certSecretName`, or is issued by
-    /// `issuerRef`; `clientCaSecretName` is refused. The released worker (0.0.22) cannot use TLS:
-    /// use `rivven-worker`.
+    /// TLS to the brokers. `rivven-worker` follows the cluster's TLS settings, so it needs this section only if the
+    /// brokers require client certificates. With `enabled`, the worker never uses plaintext. The client certificate is
+    /// in `certSecretName`, or is issued by `issuerRef`; `clientCaSecretName` is refused. The released worker (0.0.22)
+    /// cannot use TLS: use `rivven-worker`.
     #[serde(default)]
     pub tls: TlsSpec,
     /// CPU and memory of each worker.
@@ -113,8 +111,8 @@ pub struct RivvenConnectSpec {
     /// Where workers run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub affinity: Option<Affinity>,
-    /// How workers are spread over zones and hosts. Without `labelSelector`, the workers of this
-    /// RivvenConnect are counted.
+    /// How workers are spread over zones and hosts. A constraint without `labelSelector` selects the workers of this
+    /// RivvenConnect.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16))]
     pub topology_spread_constraints: Vec<TopologySpreadConstraint>,
@@ -137,13 +135,13 @@ pub struct RivvenConnectSpec {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 64))]
     pub pod_annotations: BTreeMap<String, String>,
-    /// Additional labels of the workers' pods. A sidecar keeps the Job of a finite source from
-    /// completing: disable Istio's with `sidecar.istio.io/inject: "false"`.
+    /// Additional labels of the workers' pods. An injected sidecar keeps the Job of a finite source from completing. To
+    /// disable Istio's sidecar, set `sidecar.istio.io/inject: "false"`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 64))]
     pub pod_labels: BTreeMap<String, String>,
-    /// Service account of the workers. The Kubernetes token is not mounted. Cloud identity tokens
-    /// are, if a webhook injects them.
+    /// Service account of the workers. The Kubernetes token is not mounted. Cloud identity tokens are mounted if a
+    /// webhook injects them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(
         length(min = 1, max = 253),
@@ -161,8 +159,9 @@ pub struct RivvenConnectSpec {
     /// Stop reconciling; only the status is updated.
     #[serde(default, skip_serializing_if = "is_false")]
     pub paused: bool,
-    /// Restricts who may reach the workers: the operator may, and `monitoringFrom` may reach the
-    /// metrics. If unset, every pod can read their health report, which names tables and hosts.
+    /// Restricts who may reach the workers. The operator keeps its access, and the namespaces in `monitoringFrom` may
+    /// reach the metrics. If unset, every pod can read the workers' health report, which contains table names and host
+    /// names.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub network_policy: Option<WorkerNetworkPolicy>,
 }
@@ -183,7 +182,7 @@ impl RivvenConnectSpec {
     }
 }
 
-/// Who may reach the workers. Not every network plugin enforces it.
+/// Who may reach the workers. Not every network plugin enforces network policies.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
@@ -198,8 +197,8 @@ pub struct WorkerNetworkPolicy {
         )
     )]
     pub monitoring_from: Vec<String>,
-    /// Namespaces, by name, that may reach webhook sources, such as that of your Ingress controller.
-    /// Default: everybody may.
+    /// Namespaces, by name, that may reach webhook sources, such as your Ingress controller's namespace. Default: no
+    /// restriction.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(
         length(max = 16),
@@ -294,8 +293,8 @@ pub struct WorkerMetrics {
     /// Create a `ServiceMonitor`, if its CRD is installed.
     #[serde(default, skip_serializing_if = "is_false")]
     pub service_monitor: bool,
-    /// Labels of the `ServiceMonitor`, by which Prometheus selects it. For kube-prometheus-stack:
-    /// `release` with the name of its Helm release.
+    /// Labels of the `ServiceMonitor`, by which Prometheus selects it. For kube-prometheus-stack, set the label
+    /// `release` to the name of the stack's Helm release.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 32))]
     pub service_monitor_labels: BTreeMap<String, String>,
@@ -380,10 +379,10 @@ pub struct RivvenConnectStatus {
     /// Ready and desired workers, such as `2/3`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ready: Option<String>,
-    /// Running and enabled connectors, such as `4/5`. Completed ones are not counted.
+    /// Running and enabled connectors, such as `4/5`. Completed connectors are not counted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub running: Option<String>,
-    /// Records per second that the sinks deliver. Without sinks, those that the sources publish.
+    /// Records per second that the sinks deliver or, if there are no sinks, that the sources publish.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub records_per_second: Option<u64>,
     /// Records that the sinks have yet to read, as far as that is known.
@@ -403,7 +402,7 @@ pub struct RivvenConnectStatus {
     /// What the operator waits for.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub blocked_by: Vec<BlockedBy>,
-    /// What waits for `kubectl rivven confirm`. Older operators do not write this list.
+    /// Losses and risks that wait for `kubectl rivven confirm`. Older operators do not write this list.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub confirmations: Option<Vec<Confirmation>>,
     /// A copy of the annotations that the operator needs, in case the object is replaced.
@@ -420,19 +419,21 @@ pub struct ConnectorStatus {
     /// Source or sink.
     #[serde(rename = "type")]
     pub type_: ConnectorType,
-    /// Its state: `Running`, `Completed`, `Failing`, `Waiting`, `Stopped`, `Refused` or `Unknown`.
+    /// The connector's state: `Running`, `Completed`, `Failing`, `Waiting`, `Stopped`, `Refused` or `Unknown`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub state: Option<String>,
-    /// Machine-readable reason why its settings are refused, or `ChangesMissing` if a CDC source has stopped.
+    /// Machine-readable reason why the connector's settings are refused, or `ChangesMissing` if a CDC source has
+    /// stopped.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
-    /// Why it is refused or not running. While it runs: its warnings, and the result of its scheduled comparison.
+    /// Why the connector is refused or not running. For a running connector: its warnings, and the result of the
+    /// scheduled comparison of its tables with their topics.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
-    /// Pod that runs it.
+    /// Pod that runs the connector.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub worker: Option<String>,
-    /// Errors since its worker started.
+    /// Errors since the connector's worker started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub errors: Option<u64>,
     /// The last error.
@@ -453,17 +454,18 @@ pub struct ConnectorStatus {
     /// The PostgreSQL replication slot of a source.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replication_slot: Option<String>,
-    /// WAL that the slot holds back besides the source's replay window, rounded down to a power of
-    /// two; 0 below 16 MiB. The worker's metrics have the exact value.
+    /// Bytes of WAL that the slot retains beyond the source's replay window: see
+    /// docs/pipelines/postgres.md#the-replay-window. Rounded down to a power of two, and 0 below 16 MiB. The worker's
+    /// metrics have the exact value.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retained_wal_bytes: Option<u64>,
-    /// Where a webhook source takes requests inside of Kubernetes, as `host:port`.
+    /// The address of a webhook source inside Kubernetes, as `host:port`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub address: Option<String>,
-    /// The table that a CDC source is copying.
+    /// Progress of the table copy (snapshot) that a CDC source is running.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub copy: Option<CopyProgress>,
-    /// Up to 20 tables that differ from their topic, and that are not copied without a request.
+    /// Up to 20 tables that differ from their topic, and that are copied again only if you request it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub stale_tables: Vec<StaleTable>,
 }
@@ -475,14 +477,14 @@ pub struct ConnectorStatus {
 pub struct CopyProgress {
     /// The table.
     pub table: String,
-    /// Its rows that are copied.
+    /// Rows of the table that have been copied.
     pub rows: u64,
-    /// The database's estimate of all its rows.
+    /// The database's estimate of the table's row count.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub estimated_rows: Option<u64>,
     /// Tables that are not copied yet, including this one.
     pub tables_left: u64,
-    /// Why the copy does not go on.
+    /// Why the copy is waiting.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub waiting_for: Option<String>,
 }
@@ -493,7 +495,7 @@ pub struct CopyProgress {
 pub struct StaleTable {
     /// The table.
     pub table: String,
-    /// What changed its rows without a change in the database's log.
+    /// What changed the table's rows without writing those changes to the database's log.
     pub cause: String,
 }
 

@@ -30,10 +30,10 @@ pub struct SourceConnector {
     /// Type of the connector, such as `postgres-cdc`, `mysql-cdc`, `webhook`, `http`, `datagen`.
     #[schemars(length(min = 1, max = 63))]
     pub connector: String,
-    /// Topic it writes to.
+    /// Topic that the source writes to.
     #[schemars(length(min = 1, max = 255))]
     pub topic: String,
-    /// Pattern of the topic, with placeholders such as `{schema}` and `{table}`.
+    /// Pattern for topic names, with placeholders such as `{schema}` and `{table}`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 255))]
     pub topic_routing: Option<String>,
@@ -89,10 +89,10 @@ pub struct SinkConnector {
     /// Type of the connector, such as `stdout`, `s3`, `http`.
     #[schemars(length(min = 1, max = 63))]
     pub connector: String,
-    /// Topics it reads; `*` matches any characters.
+    /// Topics that the sink reads; `*` matches any characters.
     #[schemars(length(min = 1, max = 100), inner(length(min = 1, max = 255)))]
     pub topics: Vec<String>,
-    /// Consumer group that stores its offsets.
+    /// Consumer group that stores the sink's offsets.
     #[schemars(length(min = 1, max = 255))]
     pub consumer_group: String,
     /// Whether the connector runs.
@@ -105,8 +105,8 @@ pub struct SinkConnector {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 64))]
     pub start_time: Option<String>,
-    /// Topic for records that the destination rejects. Without it, the sink stops at such a record.
-    /// Needs `rivven-worker`.
+    /// Topic for records that the destination rejects. Without a dead-letter topic, the sink stops at the first
+    /// rejected record. Needs `rivven-worker`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 255))]
     pub dead_letter_topic: Option<String>,
@@ -118,7 +118,7 @@ pub struct SinkConnector {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub config_secret_ref: Option<String>,
-    /// Limit on the rate.
+    /// Rate limit of the sink.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rate_limit: Option<RateLimit>,
     /// Object storage.
@@ -148,10 +148,10 @@ pub struct Table {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 128))]
     pub schema: Option<String>,
-    /// Table. `*` stands for every table that the source captures anyway.
+    /// Table name. `*` applies this entry to every table that the source already captures.
     #[schemars(length(min = 1, max = 128))]
     pub table: String,
-    /// Topic, if not the source's. Needs `rivven-worker`.
+    /// Topic for this table, instead of the source's topic. Needs `rivven-worker`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 255))]
     pub topic: Option<String>,
@@ -191,7 +191,7 @@ pub struct PostgresCdc {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 63))]
     pub publication: Option<String>,
-    /// Whether existing rows are read first.
+    /// Whether the source takes an initial snapshot of the existing rows.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub snapshot_mode: Option<SnapshotMode>,
     /// Logical decoding plugin.
@@ -213,7 +213,7 @@ pub struct MysqlCdc {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 4_294_967_295_i64))]
     pub server_id: Option<u32>,
-    /// Whether existing rows are read first.
+    /// Whether the source takes an initial snapshot of the existing rows.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub snapshot_mode: Option<SnapshotMode>,
     /// Tables to capture.
@@ -222,7 +222,7 @@ pub struct MysqlCdc {
     pub tables: Vec<Table>,
 }
 
-/// Whether existing rows are read first.
+/// Whether the source takes an initial snapshot of the existing rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum SnapshotMode {
@@ -342,7 +342,7 @@ pub struct HttpSink {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 16))]
     pub method: Option<String>,
-    /// Headers. Secrets go through `configSecretRef`.
+    /// HTTP headers. Put secret values into the Secret that `configSecretRef` names.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 64))]
     pub headers: BTreeMap<String, String>,
@@ -365,7 +365,7 @@ pub enum StartOffset {
     Timestamp,
 }
 
-/// Limit on the rate of a sink.
+/// Rate limit of a sink.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RateLimit {

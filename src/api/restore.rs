@@ -42,11 +42,12 @@ pub struct RivvenRestoreSpec {
     pub cluster_ref: LocalClusterRef,
     /// Where the records are: the `destination` of their RivvenBackup.
     pub source: Destination,
-    /// The restore point with this name, or the newest one at this time. Default: the newest saved records.
+    /// The name of a restore point, or a time, which selects the newest restore point at that time. Default: the newest
+    /// saved records.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 64), regex(pattern = "^[0-9][0-9A-Za-z:.+-]*$"))]
     pub point: Option<String>,
-    /// Restore the records up to this time, such as `2026-12-18T09:41:07Z`. Excludes `point`.
+    /// Restore the records up to this time, such as `2026-12-18T09:41:07Z`. Cannot be combined with `point`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 64))]
     pub until: Option<String>,
@@ -60,8 +61,8 @@ pub struct RivvenRestoreSpec {
     /// Only report what would be written. Set it to false afterwards to restore.
     #[serde(default, skip_serializing_if = "is_false")]
     pub dry_run: bool,
-    /// Service account of the pods, for cloud workload identity. The Kubernetes token is not
-    /// mounted. Cloud identity tokens are, if a webhook injects them.
+    /// Service account of the pods, for cloud workload identity. The Kubernetes token is not mounted. Cloud identity
+    /// tokens are mounted if a webhook injects them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub service_account_name: Option<String>,
@@ -105,13 +106,13 @@ pub struct RivvenRestoreStatus {
     /// When the restore or dry run finished.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub finished: Option<Time>,
-    /// Records that were written or, in a dry run, would be.
+    /// Records that were written. In a dry run, records that would be written.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub written: Option<u64>,
     /// Records that an earlier attempt had already written.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub there: Option<u64>,
-    /// Written records that have lost their headers: the broker's protocol cannot carry them.
+    /// Records that were written without their headers, because the broker's protocol cannot carry headers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub headers_lost: Option<u64>,
     /// Current conditions: see docs/reference/conditions.md.
@@ -121,7 +122,7 @@ pub struct RivvenRestoreStatus {
     /// What the operator waits for.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub blocked_by: Vec<BlockedBy>,
-    /// What waits for `kubectl rivven confirm`.
+    /// Losses and risks that wait for `kubectl rivven confirm`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub confirmations: Vec<Confirmation>,
     /// A copy of the annotations that the operator needs, in case the object is replaced.

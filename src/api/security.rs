@@ -34,8 +34,8 @@ pub struct TlsSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub client_ca_secret_name: Option<String>,
-    /// Further names in the certificate that the operator creates or requests, such as that of a load
-    /// balancer. Refused in a RivvenConnect.
+    /// Additional DNS names in the certificate that the operator creates or requests, such as a load balancer's name.
+    /// Refused in a RivvenConnect.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(
         length(max = 100),
@@ -47,8 +47,8 @@ pub struct TlsSpec {
         )
     )]
     pub dns_names: Vec<String>,
-    /// Request only `dnsNames` from `issuerRef`, because a public CA signs no internal name. Only for one
-    /// broker without mutual TLS. Refused in a RivvenConnect.
+    /// Request a certificate from `issuerRef` for `dnsNames` only, because a public CA does not sign cluster-internal
+    /// names. Only for a single broker without mutual TLS. Refused in a RivvenConnect.
     #[serde(default, skip_serializing_if = "is_false")]
     pub only_dns_names: bool,
 }
@@ -171,13 +171,13 @@ pub struct AuthSpec {
     /// `token` is refused: the brokers' protocol cannot carry one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mechanism: Option<AuthMechanism>,
-    /// What the proxy of a released broker (0.0.22) does with a request that lacks a login or a right.
-    /// Default: `Enforce`. It must be set to turn on logins for a running cluster.
+    /// What the proxy of a released broker (0.0.22) does with a request that lacks a login or a permission. Default:
+    /// `Enforce`. To turn on logins for a running cluster, you must set this field explicitly.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mode: Option<AuthMode>,
-    /// Secret with password hashes under `users.yaml`. For a released broker (0.0.22) it is optional,
-    /// and adds users to those of RivvenUser objects. Later versions need it, with the operator's login
-    /// under `username` and `password`, and restart one at a time when `users.yaml` changes.
+    /// Secret with password hashes under `users.yaml`. For a released broker (0.0.22), the Secret is optional, and its
+    /// users are added to the users from RivvenUser objects. Later broker versions require the Secret, with the
+    /// operator's login under `username` and `password`. Those brokers restart one at a time when `users.yaml` changes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub scram_secret_name: Option<String>,
@@ -205,8 +205,8 @@ impl AuthSpec {
     }
 }
 
-/// What the proxy of a released broker (0.0.22) does with a request that lacks a login or a right.
-/// Default: `Enforce`. It must be set to turn on logins for a running cluster.
+/// What the proxy of a released broker (0.0.22) does with a request that lacks a login or a permission. Default:
+/// `Enforce`. To turn on logins for a running cluster, you must set this field explicitly.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub enum AuthMode {
@@ -236,8 +236,8 @@ pub struct RbacSpec {
     /// Allow only what the `acls` of topics and the groups and roles of users grant.
     #[serde(default, skip_serializing_if = "is_false")]
     pub enabled: bool,
-    /// ConfigMap with roles under `rbac.yaml`. For a released broker (0.0.22) it is optional. Later
-    /// versions need it, mount it at `/etc/rivven-rbac`, and restart one at a time when it changes.
+    /// ConfigMap with roles under `rbac.yaml`. For a released broker (0.0.22), the ConfigMap is optional. Later broker
+    /// versions require it, mount it at `/etc/rivven-rbac`, and restart one at a time when it changes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(
         length(min = 1, max = 253),

@@ -24,8 +24,8 @@ pub struct RivvenClusterStatus {
     /// The generation of the spec that this status describes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
-    /// That generation, while it is refused. Unset if an operator before 0.1.1 has refused it: then no part of
-    /// it applies until the next edit.
+    /// The generation of the spec, while that spec is refused. Unset if an operator older than 0.1.1 refused the spec.
+    /// In that case, no part of the spec applies until the next edit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refused_generation: Option<i64>,
     /// Brokers whose pods exist.
@@ -34,8 +34,8 @@ pub struct RivvenClusterStatus {
     /// Brokers that are ready and report that they are healthy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ready_replicas: Option<u32>,
-    /// The members of the cluster while all of them take clients, and otherwise 0. Sidecars and
-    /// brokers that have yet to join do not matter.
+    /// Number of brokers that are members of the cluster, if all members accept clients. Otherwise 0. Sidecars, and
+    /// brokers that have yet to join, do not affect this number.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub serving_members: Option<u32>,
     /// Ready and desired brokers, such as `2/3`.
@@ -44,10 +44,10 @@ pub struct RivvenClusterStatus {
     /// Label selector of the brokers' pods, for autoscalers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub selector: Option<String>,
-    /// Version that the brokers report; several while they differ.
+    /// Version that the brokers report. Lists several versions while the brokers differ.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
-    /// Capacity of a broker's volume: the smallest, while they differ.
+    /// Capacity of a broker's volume. If the volumes differ, the smallest capacity.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub storage: Option<String>,
     /// Current conditions: see docs/reference/conditions.md.
@@ -61,7 +61,7 @@ pub struct RivvenClusterStatus {
     /// What the operator waits for.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub blocked_by: Vec<BlockedBy>,
-    /// What waits for `kubectl rivven confirm`. Older operators do not write this list.
+    /// Losses and risks that wait for `kubectl rivven confirm`. Older operators do not write this list.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub confirmations: Option<Vec<Confirmation>>,
     /// The next steps, in order.
@@ -128,7 +128,7 @@ pub struct BrokerStatus {
     /// clients with it: brokers advertise only internal addresses.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub external: Vec<String>,
-    /// Its volume.
+    /// The broker's volume.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub volume: Option<VolumeStatus>,
 }
@@ -141,10 +141,10 @@ pub struct VolumeStatus {
     pub claim: String,
     /// Whether the claim is bound.
     pub bound: bool,
-    /// Its capacity.
+    /// Capacity of the volume.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub capacity: Option<String>,
-    /// Usage in steps of 5, such as `85%`. Needs `volumeFigures` in the operator's chart.
+    /// Disk usage in steps of 5%, such as `85%`. Needs the broker's proxy, or `volumeFigures` in the operator's chart.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub used: Option<String>,
 }

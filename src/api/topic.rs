@@ -88,9 +88,9 @@ pub struct RivvenTopicSpec {
     #[schemars(length(max = 100))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["principal".into()]))]
     pub acls: Vec<TopicAcl>,
-    /// Delete the topic and its records when this object is deleted. Applies only to a topic that
-    /// this object created or adopted. If another RivvenTopic in the namespace names the same
-    /// topic, it takes the topic over instead.
+    /// Delete the topic and its records when this object is deleted. Applies only to a topic that this object created
+    /// or adopted. If another RivvenTopic in the namespace names the same topic, the topic is kept, and the other
+    /// RivvenTopic takes it over.
     #[serde(default, skip_serializing_if = "is_false")]
     pub delete_on_remove: bool,
     /// Labels of the topic's metrics.
@@ -128,7 +128,7 @@ pub struct TopicConfig {
     #[schemars(range(min = 1, max = 99))]
     pub min_insync_replicas: i32,
     /// Largest record batch in bytes. No effect on Rivven 0.0.22, unless the cluster sets
-    /// `sidecars.proxyEnforcesMaxMessageBytes` and this is not the default.
+    /// `sidecars.proxyEnforcesMaxMessageBytes` and this value differs from the default.
     #[serde(default = "max_message_bytes")]
     #[schemars(range(min = 1, max = 9_007_199_254_740_991_i64))]
     pub max_message_bytes: i64,

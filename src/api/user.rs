@@ -34,18 +34,18 @@ use super::metadata::InheritedMetadata;
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct RivvenUserSpec {
-    /// The cluster. In its namespace the login is the name of this object, and elsewhere
-    /// `NAMESPACE.NAME`.
+    /// The cluster to log in to. If this object is in the cluster's namespace, the login is the object's name.
+    /// Otherwise the login is `NAMESPACE.NAME`.
     pub cluster_ref: ClusterRef,
-    /// A password of your own. A change of it starts a rotation. Default: a generated password.
+    /// A Secret with a password of your own. Changing the password starts a rotation. Default: a generated password.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub password_secret_ref: Option<PasswordRef>,
-    /// How long the previous password stays valid after a rotation. To end a leaked password,
-    /// change the annotation `rivven.io/revoke` instead.
+    /// How long the previous password stays valid after a rotation. To revoke a leaked password, change the annotation
+    /// `rivven.io/revoke` instead.
     #[serde(default = "rotation_grace_seconds")]
     pub rotation_grace_seconds: u32,
-    /// The consumer groups that the user may join. `*` matches any text. Default: the group that is
-    /// named like the login.
+    /// The consumer groups that the user may join. `*` matches any text. Default: the group with the same name as the
+    /// login.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 100), inner(length(min = 1, max = 255)))]
     pub groups: Option<Vec<String>>,
@@ -54,7 +54,8 @@ pub struct RivvenUserSpec {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16), inner(length(min = 1, max = 63)))]
     pub roles: Vec<String>,
-    /// Labels and annotations of the user's Secret. In the cluster's namespace it also has the cluster's.
+    /// Labels and annotations of the user's Secret. In the cluster's namespace, the Secret also gets the cluster's
+    /// `inheritedMetadata`.
     #[serde(default, skip_serializing_if = "InheritedMetadata::is_empty")]
     pub inherited_metadata: InheritedMetadata,
 }
@@ -100,8 +101,9 @@ pub struct RivvenUserStatus {
     /// The login. Access rules name it as `user:LOGIN`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub username: Option<String>,
-    /// The Secret with `username`, `password`, `address` and, with TLS, `ca.crt`, once it exists. If the
-    /// certificate lacks the host of `address`, `server-name` has the name to verify.
+    /// Name of the user's Secret, once it exists. The Secret has `username`, `password`, `address` and, with TLS,
+    /// `ca.crt`. If the broker's certificate does not cover the host in `address`, the key `server-name` has the name
+    /// that clients must verify.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret_name: Option<String>,
     /// Current conditions: see docs/reference/conditions.md.

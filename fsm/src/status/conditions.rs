@@ -108,8 +108,8 @@ condition_types! {
     /// It appears only as False, when a requested `ServiceMonitor` cannot be created.
     Monitored => Some(True),
     /// Expired records are deleted, and their space is freed.
-    /// It appears on a cluster whose broker does not enforce retention itself, and on a topic that two RivvenTopics
-    /// own. If it is False, expired records stay on disk, so the volume fills.
+    /// It appears on a cluster whose broker does not enforce retention itself, and on a topic that two RivvenTopic
+    /// objects own. If it is False, expired records stay on disk, so the volume fills.
     RetentionEnforced => Some(True),
     /// A volume of a broker is nearly full.
     /// It appears on a cluster whose disk usage is measured. If it is True, expand the volume or free space.
@@ -139,8 +139,8 @@ condition_types! {
     /// the slot can fill the database's disk. The condition stays until the source returns or you confirm it.
     SlotsInUse with event => Some(True),
     /// No client address can have reached its connection limit.
-    /// It appears only as False, when the broker's total number of connections has reached the limit for one client
-    /// address, so the broker may refuse new connections.
+    /// It appears only as False, when a client address has reached its connection limit, or may have reached it, so new
+    /// connections can be refused.
     ConnectionsAvailable with event => Some(True),
     /// Old restore points are deleted.
     /// It appears only as False, when a backup has succeeded, but could not delete old restore points.

@@ -335,7 +335,7 @@ reasons! {
     Warning: ClusterTerminating => "Delete this object, or refer to another cluster.",
     /// The cluster does not allow objects from this namespace.
     Warning: NamespaceNotAllowed needs person => "Add the namespace to `spec.allowedNamespaces` of the cluster.",
-    /// Two RivvenTopics name the same topic, and only one manages it. If both have created or adopted the topic,
+    /// Two RivvenTopic objects name the same topic, and only one manages it. If both have created or adopted the topic,
     /// retention deletes none of its records.
     Warning: TopicConflict needs person => "Delete the object that is refused, which leaves the topic as it is. Deleting the managing object can delete the topic and its records, if that object sets `deleteOnRemove`.",
     /// A topic with this name exists and was not created by this object.
@@ -476,8 +476,7 @@ reasons! {
     NoAlert: ResizingPod => "Wait; to restart the broker instead, run `kubectl rivven restart`.",
     /// The node does not yet have enough free CPU or memory to resize a running broker.
     NoAlert: ResizeDeferred => "Wait, free resources on the node, or run `kubectl rivven restart` to schedule the pod again.",
-    /// The broker's total number of connections has reached the limit for one client address. If clients share an
-    /// address, new connections may be refused.
+    /// A client address has reached its connection limit, or may have reached it, so new connections can be refused.
     Warning: ConnectionLimitReached [Advice, ConnectionsAvailable] => "Raise `config.maxConnectionsPerIp` if clients share an address, as behind a service mesh, a load balancer or NAT. See docs/run/meshes.md.",
     /// The archive belongs to another cluster.
     Warning: ArchiveOwnedByAnotherCluster needs person => "If this cluster replaces the archive's owner, recover the owner's records first, and then take the archive over: see docs/repair/recover.md#a-namespace-was-deleted. Otherwise use another path in the backup's `destination.url`.",

@@ -11,6 +11,8 @@ pub const PREFIX: &str = "rivven.io/";
 pub const CLUSTER: &str = "rivven.io/cluster";
 /// Label on claims and on the StatefulSet: the uid of the cluster, which proves ownership.
 pub const CLUSTER_UID: &str = "rivven.io/cluster-uid";
+/// Label on the temporary cluster of a rehearsal: the name of the live cluster.
+pub const REHEARSAL_OF: &str = "rivven.io/rehearsal-of";
 /// Label and value by which watches find the operator's objects.
 pub const MANAGED_BY: (&str, &str) = ("app.kubernetes.io/managed-by", "rivven-operator");
 /// Label and value of the operator's pods, which the brokers' network policy admits.

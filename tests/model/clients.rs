@@ -126,3 +126,21 @@ mod long {
         }
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_mesh_tunnel_of_a_rehearsal_admits_only_its_namespace_and_the_operator() {
+    for is_rehearsal in [false, true] {
+        let network = json!({ "istioAmbient": true, "clientsFrom": [] });
+        let mut file = cluster(&json!({ "replicas": 1, "networkPolicy": network }));
+        if is_rehearsal {
+            file["metadata"]["labels"] = json!({ "rivven.io/rehearsal-of": "orders" });
+        }
+        let world = World::<Fleet>::with(file).await;
+        let tunnel = policy(&world)["ingress"][3].take();
+        assert_eq!(tunnel["ports"][0]["port"], 15008);
+        let own = clients(&world);
+        assert_eq!(own.as_array().unwrap().len(), 2, "{own}");
+        let expected = if is_rehearsal { own } else { Value::Null };
+        assert_eq!(tunnel["from"], expected);
+    }
+}

@@ -9,7 +9,9 @@ pub(crate) mod tls;
 pub(crate) mod trimmer;
 
 pub use input::{Input, Material};
-pub(crate) use objects::{Objects, allow_evictions, allows_no_eviction, cluster_with};
+pub(crate) use objects::{
+    Objects, allow_evictions, allows_no_eviction, cluster_with, restrict_tunnel,
+};
 pub use objects::{admit_operator_of, cluster, cluster_of, operator_of};
 pub(crate) use pod::broker;
 pub(crate) use pod::run_without_clients;

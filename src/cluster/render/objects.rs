@@ -440,6 +440,20 @@ fn client_peers(input: &Input<'_>) -> Vec<NetworkPolicyPeer> {
     peers
 }
 
+/// Opens the tunnel of an ambient mesh only to the cluster's own namespace and the operator.
+pub(crate) fn restrict_tunnel(policy: &mut Value) {
+    let own = [
+        pod_peer(LabelSelector::default()),
+        network::operator_peer(None),
+    ];
+    let is_tunnel = |rule: &&mut Value| rule["ports"][0]["port"] == names::ISTIO_TUNNEL_PORT;
+    if let Some(rules) = policy["spec"]["ingress"].as_array_mut()
+        && let Some(tunnel) = rules.iter_mut().find(is_tunnel)
+    {
+        tunnel["from"] = json!(own);
+    }
+}
+
 /// Restricts the operator's peer entries to its namespace, because anybody can label a pod.
 pub fn admit_operator_of(namespace: &str, policy: &mut Value) {
     let rules = policy["spec"]["ingress"]

@@ -129,10 +129,14 @@ pub(crate) fn render(
     let mut objects = objects.into_json();
     objects.extend(corrected_certificate(pods, choice).map(|it| (Object::Certificate, it)));
     objects.retain(|object, _| known.settings.allowed.has(*object));
-    if let Some(policy) = objects.get_mut(&Object::NetworkPolicy)
-        && let Some(namespace) = operator_namespace(known, live.key)
-    {
-        render::admit_operator_of(&namespace, policy);
+    if let Some(policy) = objects.get_mut(&Object::NetworkPolicy) {
+        // A rehearsal has the live records and no logins, and the live cluster's mesh policy does not select it.
+        if live.cluster.labels().contains_key(names::REHEARSAL_OF) {
+            render::restrict_tunnel(policy);
+        }
+        if let Some(namespace) = operator_namespace(known, live.key) {
+            render::admit_operator_of(&namespace, policy);
+        }
     }
     let risks = revision.risks(&input);
     let own_image = known.settings.backup_image.as_deref();

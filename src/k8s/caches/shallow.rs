@@ -24,7 +24,7 @@ const LEVELS: usize = 120;
 /// A spec that takes more memory than this is malformed. It is enough for about 300 connectors.
 const MAX_BYTES: usize = 512 * 1024;
 
-/// The metadata fields that the operator reads. Labels and owners are not among them.
+/// The metadata fields that the operator reads. It reads no owner, and only the label of a rehearsal.
 const KEPT_METADATA: [&str; 9] = [
     "name",
     "namespace",
@@ -74,7 +74,11 @@ impl Shallow {
     /// them. Fails if the spec is too large.
     pub(crate) fn lean(&mut self) -> Result<(), String> {
         if let Some(metadata) = self.0.get_mut("metadata").and_then(Value::as_object_mut) {
+            let labels = metadata.remove("labels").unwrap_or_default();
             metadata.retain(|field, _| KEPT_METADATA.contains(&field.as_str()));
+            if let Some(cluster) = labels.get(names::REHEARSAL_OF) {
+                metadata.insert("labels".into(), json!({ names::REHEARSAL_OF: cluster }));
+            }
             if let Some(annotations) = metadata
                 .get_mut("annotations")
                 .and_then(Value::as_object_mut)

@@ -15,6 +15,7 @@ use futures::stream::BoxStream;
 use kube::api::ListParams;
 use rivven_operator::api::{RivvenBackup, RivvenCluster};
 use rivven_operator::broker::capabilities::without_restore;
+use rivven_operator::names::REHEARSAL_OF;
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
 
@@ -23,7 +24,6 @@ use crate::rehearsal::LAST_REHEARSAL;
 use crate::server::{Error, Server, Target, name_of, typed};
 use crate::text::count;
 use crate::{args, backup, name};
-use objects::REHEARSAL_OF;
 use temporary::{Compared, Temporary, Verdict, report};
 
 const CREATE_TIMEOUT: Duration = Duration::from_mins(1);

@@ -5,9 +5,6 @@ use serde_json::{Value, json};
 
 use crate::server::pick;
 
-/// The label of a temporary cluster. Its value is the name of the live cluster.
-pub const REHEARSAL_OF: &str = "rivven.io/rehearsal-of";
-
 /// The spec fields that the temporary cluster inherits. Other fields could expose that cluster, route the
 /// live cluster's traffic to it, or delete restored records.
 const COPIED: [&str; 13] = [
@@ -60,7 +57,7 @@ pub fn cluster(name: &str, live: &Value, in_force: &Value, backup: &Value) -> Va
     json!({
         "apiVersion": "rivven.io/v1alpha1",
         "kind": "RivvenCluster",
-        "metadata": { "name": name, "labels": { REHEARSAL_OF: live["metadata"]["name"] } },
+        "metadata": { "name": name, "labels": { names::REHEARSAL_OF: live["metadata"]["name"] } },
         "spec": spec,
     })
 }

@@ -100,3 +100,35 @@ fn an_invalid_name_is_rejected_before_any_request() {
     }
     assert_eq!(sim.log().of(crate::terminal::USER).0.len(), 0);
 }
+
+#[test]
+fn completion_reads_a_flag_in_every_spelling() {
+    let sim = model();
+    sim.apply(json!({ "apiVersion": "v1", "kind": "Namespace", "metadata": { "name": "logs" } }));
+    for (namespace, name) in [("default", "orders"), ("logs", "audit")] {
+        let mut object = released();
+        object["metadata"] = json!({ "namespace": namespace, "name": name });
+        sim.apply(object);
+    }
+    let terminal = Terminal::at(&sim);
+    let complete = |words: &str| {
+        let output = terminal.run(&format!("__complete {words}"));
+        assert_eq!((output.code, output.err.as_str()), (0, ""), "{words}");
+        output.out
+    };
+    for flag in ["--namespace=logs", "--namespace logs", "-nlogs", "-n=logs"] {
+        for words in [
+            format!("status {flag} a"),
+            format!("{flag} status a"),
+            format!("consume topic {flag} --cluster a"),
+            format!("consume topic {flag} --cluster=a"),
+        ] {
+            assert_eq!(complete(&words), "audit\n:4\n", "{words}");
+        }
+    }
+    // The value of a flag is not a command.
+    assert!(complete("-n logs resu").starts_with("resume\t"));
+    assert_eq!(complete("status o"), "orders\n:4\n");
+    assert_eq!(complete("status --context=missing o"), ":4\n");
+    assert_eq!(complete("status --kubeconfig=missing o"), ":4\n");
+}

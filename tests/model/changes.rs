@@ -309,11 +309,11 @@ mod long {
                 "ImagePullFailed",
             ),
         ] {
-            const NEXT: &str = "ghcr.io/hupe1980/rivvend:0.0.24";
+            const NEXT: &str = "ghcr.io/hupe1980/rivvend:0.0.99";
             let world = running().await;
             world.sim.behave_image(NEXT, first);
             world.annotate(CLUSTERS, "x", "rivven.io/skip-image-check", Some(NEXT));
-            crate::one_broker::force_version(&world, "0.0.24");
+            crate::one_broker::force_version(&world, "0.0.99");
             world.pass(60).await;
             world.sim.behave_image(NEXT, Behaviour::ImagePullFails);
             world.delete("pods", "rivven-x-0");

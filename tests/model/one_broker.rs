@@ -16,7 +16,7 @@ use crate::support::{
 };
 
 const FULL: &str = "WAL write failed: No space left on device (os error 28)";
-const TYPO: &str = "ghcr.io/hupe1980/rivvend:0.0.23";
+const TYPO: &str = "ghcr.io/hupe1980/rivvend:0.0.99";
 
 fn manifest() -> Value {
     cluster(
@@ -28,7 +28,6 @@ fn manifest() -> Value {
 fn operator() -> World {
     let mut world: World = World::new(1);
     world.resync = Duration::from_mins(5);
-    world.sim.behave_image(TYPO, Behaviour::ImagePullFails);
     world.start(|_| {});
     world
 }
@@ -112,8 +111,9 @@ pub fn force_version(world: &World, version: &str) {
 }
 
 async fn mistype_unchecked(world: &World) {
+    world.sim.behave_image(TYPO, Behaviour::ImagePullFails);
     world.annotate(CLUSTERS, "x", "rivven.io/skip-image-check", Some(TYPO));
-    force_version(world, "0.0.23");
+    force_version(world, "0.0.99");
     reports(world, "ImagePullFailed").await;
 }
 
@@ -293,9 +293,9 @@ async fn upgrade(crash_after_write: Option<u64>) -> u64 {
             session.on_write(nth, Fault::CutAfter);
         }
     });
-    force_version(&world, "0.0.24");
+    force_version(&world, "0.0.99");
     reports(&world, "ClientsUnprotected").await;
-    assert_eq!(status(&world)["version"], "0.0.24");
+    assert_eq!(status(&world)["version"], "0.0.99");
     assert!(world.list("jobs.batch").is_empty());
     change(&world, &json!({ "version": "0.0.22" }));
     reports(&world, "DowngradeRefused").await;
@@ -311,7 +311,7 @@ async fn a_version_that_crashed_in_an_earlier_pod_cannot_be_downgraded() {
             .behave_image(TYPO, Behaviour::CrashLoop("migrating".to_owned()));
         world.apply(manifest());
         world.annotate(CLUSTERS, "x", "rivven.io/skip-image-check", Some(TYPO));
-        force_version(&world, "0.0.23");
+        force_version(&world, "0.0.99");
         until_reason(&world, "CrashLoop").await;
         world.sim.behave_image(TYPO, Behaviour::ImagePullFails);
         world.delete("pods", "rivven-x-0");
@@ -450,7 +450,7 @@ mod long {
             let world = running().await;
             world.sim.behave_image(TYPO, behaviour);
             let before = pods(&world);
-            force_version(&world, "0.0.23");
+            force_version(&world, "0.0.99");
             world.pass(60).await;
             assert_phase(&status(&world), "Ready", reason);
             assert!(pods(&world).contains(&before[0]));
@@ -483,13 +483,14 @@ mod long {
         );
 
         let new = operator();
+        new.sim.behave_image(TYPO, Behaviour::ImagePullFails);
         new.sim
-            .apply(cluster(&json!({ "replicas": 1, "version": "0.0.23" })));
+            .apply(cluster(&json!({ "replicas": 1, "version": "0.0.99" })));
         reports(&new, "ImagePullFailed").await;
 
         let waiting = running().await;
         close_windows(&waiting).await;
-        force_version(&waiting, "0.0.24");
+        force_version(&waiting, "0.0.99");
         reports(&waiting, "OutsideMaintenanceWindow").await;
         for world in [upgraded, new, waiting] {
             change(&world, &json!({ "version": "0.0.22" }));
@@ -539,7 +540,8 @@ mod long {
         );
 
         let world = running().await;
-        force_version(&world, "0.0.23");
+        world.sim.behave_image(TYPO, Behaviour::ImagePullFails);
+        force_version(&world, "0.0.99");
         world.pass(20).await;
         shows(
             &world,

@@ -502,7 +502,7 @@ fn sources_that_the_released_worker_crashes_on_or_ignores_are_refused() {
     }
     for (image, version) in [
         (RELEASED_IMAGE, "0.1.0"),
-        (&tagged("v0.0.23"), "latest"),
+        (&tagged("v0.0.99"), "latest"),
         ("registry.example/connect", "0.0.22"),
     ] {
         assert!(

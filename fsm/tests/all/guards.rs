@@ -285,7 +285,7 @@ fn admission_guards_accept_valid_specs() {
     let passes = [
         candidate(|c| c.prerequisites = secret(Some(true))),
         candidate(|c| c.accepted = None),
-        version("0.0.23"),
+        version("0.0.99"),
         version("0.0.100"),
         upgrade("latest", "0.0.22"),
         upgrade("latest", "main"),

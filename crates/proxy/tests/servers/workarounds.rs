@@ -39,7 +39,7 @@ async fn an_unknown_version_is_only_relayed() {
     let _proxy = pod.start_proxy().await;
     for (next, words) in [
         ("0.0.22", "INVALID_TOPIC_NAME"),
-        ("0.0.23", "INVALID_PARTITION_COUNT"),
+        ("0.0.99", "INVALID_PARTITION_COUNT"),
         ("0.0.22", "INVALID_TOPIC_NAME"),
     ] {
         version.send_replace(next);

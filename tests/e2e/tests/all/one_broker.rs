@@ -57,7 +57,7 @@ async fn an_upgrade_stops_the_broker_only_after_the_image_check_passes() -> Resu
     println!("the broker may open {soft} files");
     ensure!(soft == hard, "the launcher has left the limit at {soft}");
     let before = place.pods("x").await?;
-    place.change("x", json!({ "version": "0.0.23" })).await?;
+    place.change("x", json!({ "version": "0.0.99" })).await?;
     reported(&place, "VersionUntested").await?;
     place
         .change(

@@ -69,7 +69,7 @@ edits:
   - [least, {}, /cluster/config/logRetentionBytes, 4000000000]
   - [least, {}, /cluster/config/logRetentionHours, 24]
   - [least, {}, /cluster/restoreFrom, { source: { url: "s3://archive/x" } }]
-  - [least, { /cluster/image: "localhost/rivven:0.0.22", /cluster/version: null }, /cluster/version, 0.0.23]
+  - [least, { /cluster/image: "localhost/rivven:0.0.22", /cluster/version: null }, /cluster/version, 0.0.99]
   - [least, { /cluster/storage/rebuild/backupRef/name: b }, /cluster/storage/rebuild/delaySeconds, 900]
   - [least, { /cluster/tls/enabled: true }, /cluster/tls/dnsNames, ["*.internal"]]
   - [least, {}, /backup/timeZone, Asia/Tokyo]

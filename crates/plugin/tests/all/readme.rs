@@ -8,7 +8,7 @@ use rivven_test_support::manual;
 use serde_json::{Value, json};
 
 use crate::status::three_hours_ago;
-use crate::support::{World, backup, cluster, connect, topic};
+use crate::support::{TOPICS, World, backup, connect, topic};
 use crate::terminal::{Terminal, execute, operator};
 
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
@@ -24,26 +24,69 @@ fn block(language: &str) -> String {
     manual::blocks(&readme, language)[0].trim().to_owned()
 }
 
+/// Applies the README's cluster and its topic.
 async fn with_the_manifest() -> World {
-    let manifest: Value = serde_saphyr::from_str(&block("yaml")).unwrap();
-    let mut object = cluster(&manifest["spec"]);
-    object["metadata"]["name"] = manifest["metadata"]["name"].clone();
-    World::with(object).await
+    let world = World::started();
+    for object in serde_saphyr::from_multiple::<Value>(&block("yaml")).unwrap() {
+        world.apply(object);
+    }
+    world.settle().await.unwrap();
+    world
+}
+
+/// Does what a comment between the rows says.
+fn follow(comment: &str, world: &World) {
+    if let Some(size) = comment.strip_prefix("set storage.size to ") {
+        let spec = json!({ "storage": { "size": size } });
+        world.change("RivvenCluster", "orders", &spec);
+    } else {
+        let command = comment.strip_prefix("kubectl rivven ").unwrap();
+        Terminal::at(&world.sim).run(command).assert(0, &[]);
+    }
+}
+
+/// The README may leave out a short step, but neither a phase nor the result.
+fn assert_shortens(shown: &[String], printed: &[String]) {
+    let phases = |rows: &[String]| {
+        let cells = rows.iter().filter_map(|row| row.split_whitespace().nth(1));
+        let mut phases: Vec<_> = cells.map(str::to_owned).collect();
+        phases.dedup();
+        phases
+    };
+    let mut rest = printed.iter();
+    assert!(
+        shown.iter().all(|row| rest.any(|it| it == row))
+            && shown.last() == printed.last()
+            && phases(shown) == phases(printed),
+        "the README shows {shown:#?}, but kubectl prints {printed:#?}"
+    );
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_manifest_causes_the_lines_beside_it() {
+async fn the_manifest_and_the_edits_cause_the_rows_beside_them() {
     let world = with_the_manifest().await;
-    let mut rows = vec!["NAME PHASE READY VERSION STORAGE REASON".to_owned()];
-    let watched = world.rows("RivvenCluster", "orders");
-    rows.extend(
-        watched
-            .iter()
-            .map(|it| format!("orders {it}").trim().to_owned()),
-    );
     let words = |line: &str| line.split_whitespace().collect::<Vec<_>>().join(" ");
-    let shown: Vec<_> = block("console").lines().skip(1).map(words).collect();
-    assert_eq!(shown, rows);
+    let mut seen = 0;
+    for (index, operation) in block("console").split("\n# ").enumerate() {
+        let mut lines = operation.lines().map(words);
+        let comment = lines.next().unwrap();
+        if index == 0 {
+            let header = lines.next().unwrap();
+            assert_eq!(header, "NAME PHASE READY VERSION STORAGE REASON");
+        } else {
+            follow(&comment, &world);
+        }
+        world.pass(60).await;
+        world.settle().await.unwrap();
+        let rows = world.rows("RivvenCluster", "orders");
+        let printed: Vec<_> = rows[seen..]
+            .iter()
+            .map(|it| format!("orders {it}"))
+            .collect();
+        assert_shortens(&lines.collect::<Vec<_>>(), &printed);
+        seen = rows.len();
+    }
+    assert_eq!(world.each(TOPICS, "/status/phase"), ["Ready"]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -56,7 +99,6 @@ async fn the_picture_shows_what_status_prints() {
     });
     let orders = json!({ "name": "orders" });
     let sources = json!([{ "name": "shop", "connector": "datagen", "topic": "invoices" }]);
-    world.apply(topic("invoices", &json!({ "clusterRef": orders })));
     world.apply(topic(
         "payments",
         &json!({ "clusterRef": orders, "replicationFactor": 3 }),

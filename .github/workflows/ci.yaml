@@ -63,13 +63,13 @@ jobs:
       # As root, because it installs packages and starts a Kubernetes.
       - run: sudo env "PATH=$PATH" "HOME=$HOME" .ci/run
 
-  # Without the two suites of benchmarks, because a shared runner is not an idle machine.
+  # The suites of `cargo xtask check-release`. The benchmarks run nowhere here, because a shared runner is not idle.
   long:
     if: github.ref_type == 'tag' || github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     strategy:
       fail-fast: false
       matrix:
-        suite: [proofs, model, broker, worker, statements, databases, cluster, serial, nodes, soak, machines, image, packages]
+        suite: [proofs, model, broker, worker, statements, databases, cluster, serial, nodes, soak, image, packages]
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     steps:
@@ -82,6 +82,22 @@ jobs:
         env:
           DEPTH: ${{ inputs.depth || (github.event_name == 'schedule' && 'search' || 'release') }}
 
+  # A release does not wait for these, because each emulated machine can take 90 minutes.
+  machines:
+    if: github.event_name == 'schedule'
+    strategy:
+      fail-fast: false
+      matrix:
+        part: [stock Debian 12, stock Debian 13]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 150
+    steps:
+      - uses: actions/checkout@d23441a48e516b6c34aea4fa41551a30e30af803 # v6.1.0
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/prepare
+      - run: sudo env "PATH=$PATH" "HOME=$HOME" cargo xtask test --long machines --only "${{ matrix.part }}"
+
   api:
     if: github.ref_type == 'tag' || github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-24.04
@@ -93,9 +109,6 @@ jobs:
           fetch-depth: 0 # the last release is the baseline
       - uses: ./.github/actions/prepare
       - run: cargo xtask api
-      - run: cargo doc --locked --no-deps --lib
-        env:
-          RUSTDOCFLAGS: --deny=warnings
 
   # The README's commands as they are written, with the runner's Docker, kind, kubectl and Helm.
   quick-start:

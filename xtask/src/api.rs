@@ -1,11 +1,20 @@
-//! Compares the public Rust API of every published library with that of the last release.
+//! Checks the public Rust API of every published library: its documentation, and its changes since the last release.
 
 use std::process::Stdio;
 
 use anyhow::{Result, ensure};
 
 use crate::shell::program;
-use crate::{last_release, paths, tools};
+use crate::{checkout, last_release, paths, tools};
+
+/// Builds the documentation, and fails on a warning such as a broken link.
+pub(crate) fn document() -> Result<()> {
+    // With the examples, the dependencies have the features that Clippy has compiled them with.
+    checkout::cargo("doc")
+        .args(["--no-deps", "--lib", "--examples"])
+        .env("RUSTDOCFLAGS", "--deny=warnings")
+        .show()
+}
 
 /// It misses changed types and hidden items, which `tests/unit/released_api.rs` covers.
 pub(crate) fn check() -> Result<()> {

@@ -75,7 +75,7 @@ enum Task {
         #[arg(long)]
         only: Option<String>,
     },
-    /// Checks a release: its API, and every long suite except the benchmarks and `machines`. It takes hours.
+    /// Checks a release: its API, `cargo doc`, and every long suite except the benchmarks and `machines`. It takes hours.
     /// A second call runs only what has not passed.
     CheckRelease {
         /// Forgets the earlier results.
@@ -90,7 +90,8 @@ enum Task {
     LongTools,
     /// Checks the dependencies for security advisories. It needs the internet.
     Advisories,
-    /// Checks that the published libraries still offer the API of the last release. It needs a full clone.
+    /// Checks that the published libraries still offer the API of the last release, and that their documentation
+    /// builds without a warning. It needs a full clone.
     Api,
     /// Installs what the tasks need from Debian. The test of stock machines calls this before a boot.
     #[command(hide = true)]
@@ -246,7 +247,7 @@ fn run(task: Task) -> Result<()> {
     task.announce()?;
     match task {
         Task::Advisories => test::advisories(),
-        Task::Api => api::check(),
+        Task::Api => api::document().and_then(|()| api::check()),
         Task::Packages => tools::from_debian(),
         Task::QuickStart => quick_start::readme(Cluster::Demo),
         Task::Demo(options) => demo::run(&options),

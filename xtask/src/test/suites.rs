@@ -161,6 +161,15 @@ impl Suite {
             .filter(|it| *it != Self::All)
     }
 
+    /// Why a release does not need this suite. It holds for a tag and for the check alike.
+    pub(super) const fn exemption(self) -> Option<&'static str> {
+        match self {
+            Self::Benchmarks | Self::ClusterBenchmarks => Some("it needs an idle machine"),
+            Self::Machines => Some("emulation takes too long"),
+            _ => None,
+        }
+    }
+
     /// What its [`parts`](Self::parts) select. A part that runs a script selects nothing.
     fn selections(self) -> Vec<Selection> {
         match self {
@@ -323,30 +332,31 @@ mod tests {
         assert!(empty.tests(&programs::all().unwrap()).is_err());
     }
 
-    #[test]
-    fn the_workflow_runs_every_suite_that_needs_no_idle_machine() {
-        let suites = Suite::value_variants().iter().filter(|suite| {
-            !matches!(
-                suite,
-                Suite::All | Suite::Benchmarks | Suite::ClusterBenchmarks
-            )
-        });
-        let names: Vec<_> = suites.map(Suite::to_string).collect();
-        let line = format!("suite: [{}]", names.join(", "));
-        assert!(
-            include_str!("../../../.github/workflows/ci.yaml").contains(&line),
-            "{line}"
-        );
+    const WORKFLOW: &str = include_str!("../../../.github/workflows/ci.yaml");
+
+    /// Returns the text of a job of the workflow.
+    fn job(name: &str) -> &'static str {
+        let (_, rest) = WORKFLOW.split_once(&format!("\n  {name}:\n")).unwrap();
+        rest.split("\n\n").next().unwrap()
     }
 
     #[test]
-    fn a_tag_publishes_only_after_the_suites_and_the_api_check() {
-        let workflow = include_str!("../../../.github/workflows/ci.yaml");
-        let needs = |job: &str| {
-            let (_, rest) = workflow.split_once(&format!("\n  {job}:\n")).unwrap();
-            rest.lines().next().unwrap()
-        };
-        assert_eq!(needs("publish"), "    needs: package");
-        assert!(needs("package").contains("long, api"));
+    fn a_tag_needs_the_same_suites_as_the_check() {
+        let suites = Suite::each().filter(|suite| suite.exemption().is_none());
+        let names: Vec<_> = suites.map(|suite| suite.to_string()).collect();
+        let line = format!("suite: [{}]", names.join(", "));
+        assert!(job("long").contains(&line), "{line}");
+        assert!(job("api").ends_with("run: cargo xtask api"));
+        assert!(job("publish").starts_with("    needs: package\n"));
+        let needs = job("package").lines().next().unwrap();
+        assert!(needs.contains("long, api") && !needs.contains("machines"));
+    }
+
+    #[test]
+    fn each_stock_machine_is_tested_at_night() {
+        let parts = Suite::Machines.parts();
+        let names: Vec<_> = parts.iter().map(|(name, _)| *name).collect();
+        assert!(job("machines").contains(&format!("part: [{}]", names.join(", "))));
+        assert!(job("machines").starts_with("    if: github.event_name == 'schedule'\n"));
     }
 }

@@ -15,7 +15,11 @@ use crate::history::git;
 use crate::shell::program;
 use crate::{api, checkout, last_release, paths};
 
-const API: Part = ("Rust API", || api::check().map(|()| ONE));
+/// The parts of `cargo xtask api`.
+const API: [Part; 2] = [
+    ("cargo doc", || api::document().map(|()| ONE)),
+    ("Rust API", || api::check().map(|()| ONE)),
+];
 
 /// A row of the table.
 struct Check {
@@ -31,7 +35,7 @@ impl Check {
             parts.map(move |part| (Some(suite), part))
         });
         // The API comes first, because a fix for it changes the code that the suites test.
-        let all = [(None, API)].into_iter().chain(of_suites);
+        let all = API.map(|part| (None, part)).into_iter().chain(of_suites);
         all.map(|(suite, part)| Self { suite, part }).collect()
     }
 
@@ -43,11 +47,7 @@ impl Check {
 
     /// Why the check of a release leaves it out.
     fn exemption(&self) -> Option<&'static str> {
-        match self.suite? {
-            Suite::Benchmarks | Suite::ClusterBenchmarks => Some("it needs an idle machine"),
-            Suite::Machines => Some("emulation takes too long"),
-            _ => None,
-        }
+        self.suite?.exemption()
     }
 
     fn needs_long_tools(&self) -> bool {
@@ -206,7 +206,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let load = || Results::load(folder.path().join("check.json"), |it| it != "other").unwrap();
         let (all, mut results) = (due(&load()), load());
-        assert!(all.contains(&"Rust API".to_owned()));
+        assert_eq!(all[..2], ["cargo doc", "Rust API"]);
         assert!(
             !all.iter()
                 .any(|it| it.contains("benchmarks") || it.contains("machines"))

@@ -127,7 +127,7 @@ pub(super) async fn verify(args: &VerifyArgs, printer: &Printer) -> Result<()> {
         };
         write!(
             text,
-            "\nrestore points that are whole: {}",
+            "\nrestore points that are intact: {}",
             or_none(&found.whole)
         )?;
         write!(

@@ -92,9 +92,9 @@ pub(crate) async fn of_restore(
             .map(rfc3339)
             .collect();
         let nearest = match &times[..] {
-            [time] => format!("; {time} is the nearest time that is whole"),
+            [time] => format!("; {time} is the nearest time with a complete restore"),
             [before, after] => {
-                format!("; {before} and {after} are the nearest times that are whole")
+                format!("; {before} and {after} are the nearest times with a complete restore")
             }
             _ => String::new(),
         };

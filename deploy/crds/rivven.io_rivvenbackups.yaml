@@ -56,7 +56,7 @@ spec:
             description: Backups of the records of a RivvenCluster.
             properties:
               affinity:
-                description: "Affinity of the pods. Default: the node affinity of the cluster."
+                description: "Affinity of the pods. Default: the RivvenCluster's node affinity."
                 nullable: true
                 properties:
                   nodeAffinity:
@@ -912,15 +912,15 @@ spec:
                 type: object
               continuous:
                 description: >-
-                  Also save new records every few seconds. Needs a `schedule`, whose runs merge
-                  the small files.
+                  Also save new records every few seconds. Needs a `schedule`, because the
+                  scheduled runs merge the small files that these uploads create.
                 nullable: true
                 properties:
                   intervalSeconds:
                     default: 5
                     description: >-
-                      Seconds between uploads. If the disk is lost, so are the records of up to one
-                      interval plus the duration of one upload.
+                      Seconds between uploads. If the broker's disk is lost, you lose the records of
+                      at most one interval plus the duration of one upload.
                     format: uint32
                     maximum: 60.0
                     minimum: 1.0
@@ -930,7 +930,7 @@ spec:
                 description: Where records are saved.
                 properties:
                   claimName:
-                    description: Claim of the volume that holds the folder.
+                    description: Volume claim that holds the folder of a `file://` archive.
                     maxLength: 253
                     minLength: 1
                     nullable: true
@@ -942,7 +942,7 @@ spec:
                     nullable: true
                     type: string
                   url:
-                    description: "The archive: `s3://BUCKET/PATH`, `gs://BUCKET/PATH`, `az://CONTAINER/PATH`, or `file:///PATH` for a folder of the claim. Each cluster needs its own archive."
+                    description: "The archive: `s3://BUCKET/PATH`, `gs://BUCKET/PATH`, `az://CONTAINER/PATH`, or `file:///PATH` for a folder on the volume that `claimName` names. Each cluster needs its own archive."
                     maxLength: 1024
                     minLength: 1
                     type: string
@@ -987,7 +987,7 @@ spec:
               nodeSelector:
                 additionalProperties:
                   type: string
-                description: "Labels of the nodes that the pods run on. Default: those of the cluster; `{}` is any node."
+                description: "Labels of the nodes that the pods run on. Default: the RivvenCluster's `nodeSelector`. `{}` allows any node."
                 maxProperties: 32
                 nullable: true
                 type: object
@@ -997,12 +997,12 @@ spec:
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
               priorityClassName:
-                description: "Priority class of the pods. Default: that of the cluster; an empty name is none."
+                description: "Priority class of the pods. Default: the RivvenCluster's priority class. An empty name means no priority class."
                 maxLength: 253
                 nullable: true
                 type: string
               readBackMiBPerDay:
-                description: "The most MiB that the runs of one day read back from the archive, to find and repair damage. `0` turns that off. Default: 1024."
+                description: "How many MiB per day the backup runs may read back from the archive, to find and repair damaged files. `0` turns this check off. Default: 1024."
                 format: uint32
                 maximum: 1000000000.0
                 minimum: 0.0
@@ -1144,7 +1144,7 @@ spec:
                     type: integer
                 type: object
               schedule:
-                description: "When backups run, as a cron expression of five fields. The first one runs at once. Default: one backup only."
+                description: "When backups run, as a cron expression of five fields. The first backup runs at once. Default: one backup only."
                 maxLength: 100
                 minLength: 1
                 nullable: true
@@ -1176,7 +1176,7 @@ spec:
               serviceAccountName:
                 description: >-
                   Service account of the pods, for cloud workload identity. The Kubernetes token
-                  is not mounted. Cloud identity tokens are, if a webhook injects them.
+                  is not mounted. Cloud identity tokens are mounted if a webhook injects them.
                 maxLength: 253
                 minLength: 1
                 nullable: true
@@ -1191,7 +1191,7 @@ spec:
                 minLength: 1
                 type: string
               tolerations:
-                description: "Taints that the pods tolerate. Default: those of the cluster."
+                description: "Taints that the pods tolerate. Default: the RivvenCluster's `tolerations`."
                 items:
                   description: >-
                     The pod this Toleration is attached to tolerates any taint that matches the
@@ -1270,23 +1270,22 @@ spec:
             nullable: true
             properties:
               archiveOwner:
-                description: The owner of the archive, while the archive refuses this cluster's broker.
+                description: >-
+                  The cluster that owns the archive. Set only while this cluster's broker may not
+                  back up to the archive.
                 nullable: true
                 properties:
                   cluster:
-                    description: >-
-                      Its namespace and name, as `NAMESPACE/NAME`. It is absent if the owner is this
-                      cluster on a rebuilt volume, and the broker has returned to the volume from
-                      before that rebuild.
+                    description: "The owner, as `NAMESPACE/NAME`. Absent in one case: this cluster was rebuilt, its rebuilt volume owns the archive, and the broker has since returned to the old volume."
                     nullable: true
                     type: string
                   uid:
-                    description: The value that a take-over must name.
+                    description: The owner's ID, which you must give to take the archive over.
                     type: string
                   until:
                     description: >-
-                      The time (RFC 3339) of the archive's newest state. If the owner still saves, it
-                      can be five minutes or one run of this backup behind.
+                      The time (RFC 3339) of the archive's newest state. If the owner is still
+                      backing up, this value can be out of date by five minutes or by one run of this backup.
                     nullable: true
                     type: string
                 required:
@@ -1373,15 +1372,19 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               confirmations:
-                description: What waits for `kubectl rivven confirm`. Older operators do not write this list.
+                description: >-
+                  Losses and risks that wait for `kubectl rivven confirm`. Older operators do not
+                  write this list.
                 items:
                   description: A loss or a risk that is reported until a person confirms it.
                   properties:
                     annotation:
-                      description: The annotation of this object that confirms it.
+                      description: The annotation on this object with which you confirm the report.
                       type: string
                     id:
-                      description: The id that the annotation must name. Without an id, delete the annotation.
+                      description: >-
+                        The ID to set in the annotation. If there is no ID, confirm by deleting the
+                        annotation.
                       nullable: true
                       type: string
                     message:
@@ -1399,9 +1402,9 @@ spec:
                 type: array
               gaps:
                 description: >-
-                  Records that the last backup lacks because the broker lost them. Until you
-                  confirm their loss, also those that the broker deleted before they were saved, and
-                  those of files that cannot be repaired.
+                  Number of records that the last backup lacks because the broker lost them.
+                  Until you confirm the loss, the number also includes records that the broker deleted
+                  before they were saved, and records in archive files that cannot be repaired.
                 format: uint64
                 maximum: 9007199254740991.0
                 minimum: 0.0
@@ -1424,17 +1427,17 @@ spec:
                   properties:
                     noticedAt:
                       description: >-
-                        When the backup noticed the loss (RFC 3339). A volume that was released later
-                        is from after the loss.
+                        When the backup noticed the loss (RFC 3339). A volume that was released after
+                        this time holds the state from after the loss.
                       nullable: true
                       type: string
                     point:
-                      description: >-
-                        The last restore point before the loss. It does not expire until the loss is
-                        confirmed.
+                      description: The last restore point before the loss. It is kept until the loss is confirmed.
                       type: string
                     until:
-                      description: A restore up to this time (RFC 3339) has all that was saved before the loss.
+                      description: >-
+                        A restore up to this time (RFC 3339) contains everything that was saved before
+                        the loss.
                       type: string
                   required:
                   - point
@@ -1487,7 +1490,7 @@ spec:
               recoverableUntil:
                 description: >-
                   The archive has the records from before this time, except for `gaps`. A
-                  continuous backup updates it at most once a minute, and only after new records.
+                  continuous backup updates this field at most once a minute, and only after new records.
                 format: date-time
                 nullable: true
                 type: string
@@ -1500,8 +1503,8 @@ spec:
                 type: object
               savingSince:
                 description: >-
-                  Since when the continuous backup has been saving without an interruption. It is
-                  absent while that backup fails.
+                  Since when the continuous backup has been saving without an interruption.
+                  Absent while the continuous backup is failing.
                 format: date-time
                 nullable: true
                 type: string

@@ -909,7 +909,7 @@ spec:
               clusterRef:
                 description: >-
                   The cluster to connect to. A change waits until the sinks have delivered the
-                  records of the previous one.
+                  records of the previous cluster.
                 properties:
                   name:
                     description: Name of the RivvenCluster.
@@ -1013,10 +1013,11 @@ spec:
               image:
                 default: ghcr.io/hupe1980/rivven-connect
                 description: >-
-                  Image. A tag or a digest in it wins over `version`. `bundled` is
-                  `rivven-worker` from the operator's own image. A new connect gets that instead of the default,
-                  if the released worker would refuse its connectors or lose records. An image
-                  named `rivven-worker`, in any registry, is configured as that worker too.
+                  The worker image. A tag or a digest in this field overrides `version`. The
+                  value `bundled` runs `rivven-worker` from the operator's own image. A new
+                  RivvenConnect gets `bundled` instead of the default if the released worker would refuse its
+                  connectors or lose records. An image named `rivven-worker`, in any registry, is
+                  configured like the bundled worker.
                 maxLength: 255
                 minLength: 1
                 pattern: ^[a-zA-Z0-9][a-zA-Z0-9._:@/-]*$
@@ -1069,7 +1070,10 @@ spec:
                 - message: "inheritedMetadata.annotations must not have rivven.io/...: the prefix is reserved for the operator"
                   rule: "!has(self.annotations) || self.annotations.all(key, !key.startsWith('rivven.io/'))"
               networkPolicy:
-                description: "Restricts who may reach the workers: the operator may, and `monitoringFrom` may reach the metrics. If unset, every pod can read their health report, which names tables and hosts."
+                description: >-
+                  Restricts who may reach the workers. The operator keeps its access, and the
+                  namespaces in `monitoringFrom` may reach the metrics. If unset, every pod can read
+                  the workers' health report, which contains table names and host names.
                 nullable: true
                 properties:
                   monitoringFrom:
@@ -1082,7 +1086,7 @@ spec:
                     maxItems: 16
                     type: array
                   webhookFrom:
-                    description: "Namespaces, by name, that may reach webhook sources, such as that of your Ingress controller. Default: everybody may."
+                    description: "Namespaces, by name, that may reach webhook sources, such as your Ingress controller's namespace. Default: no restriction."
                     items:
                       maxLength: 63
                       minLength: 1
@@ -1109,7 +1113,7 @@ spec:
               podLabels:
                 additionalProperties:
                   type: string
-                description: "Additional labels of the workers' pods. A sidecar keeps the Job of a finite source from completing: disable Istio's with `sidecar.istio.io/inject: \"false\"`."
+                description: "Additional labels of the workers' pods. An injected sidecar keeps the Job of a finite source from completing. To disable Istio's sidecar, set `sidecar.istio.io/inject: \"false\"`."
                 maxProperties: 64
                 type: object
               podTemplate:
@@ -1127,8 +1131,8 @@ spec:
               replicas:
                 default: 1
                 description: >-
-                  Number of workers, up to the number of connectors. 0 stops them, even if the
-                  spec is refused.
+                  Number of workers, up to the number of connectors. 0 stops all workers, even if
+                  the spec is refused.
                 format: uint32
                 maximum: 99.0
                 minimum: 0.0
@@ -1276,7 +1280,7 @@ spec:
               serviceAccountName:
                 description: >-
                   Service account of the workers. The Kubernetes token is not mounted. Cloud
-                  identity tokens are, if a webhook injects them.
+                  identity tokens are mounted if a webhook injects them.
                 maxLength: 253
                 minLength: 1
                 nullable: true
@@ -1348,7 +1352,9 @@ spec:
                       serviceMonitorLabels:
                         additionalProperties:
                           type: string
-                        description: "Labels of the `ServiceMonitor`, by which Prometheus selects it. For kube-prometheus-stack: `release` with the name of its Helm release."
+                        description: >-
+                          Labels of the `ServiceMonitor`, by which Prometheus selects it. For
+                          kube-prometheus-stack, set the label `release` to the name of the stack's Helm release.
                         maxProperties: 32
                         type: object
                     type: object
@@ -1433,14 +1439,14 @@ spec:
                       minLength: 1
                       type: string
                     consumerGroup:
-                      description: Consumer group that stores its offsets.
+                      description: Consumer group that stores the sink's offsets.
                       maxLength: 255
                       minLength: 1
                       type: string
                     deadLetterTopic:
                       description: >-
-                        Topic for records that the destination rejects. Without it, the sink stops at
-                        such a record. Needs `rivven-worker`.
+                        Topic for records that the destination rejects. Without a dead-letter topic,
+                        the sink stops at the first rejected record. Needs `rivven-worker`.
                       maxLength: 255
                       minLength: 1
                       nullable: true
@@ -1485,7 +1491,7 @@ spec:
                         headers:
                           additionalProperties:
                             type: string
-                          description: Headers. Secrets go through `configSecretRef`.
+                          description: HTTP headers. Put secret values into the Secret that `configSecretRef` names.
                           maxProperties: 64
                           type: object
                         method:
@@ -1509,7 +1515,7 @@ spec:
                       pattern: ^[a-zA-Z0-9]([a-zA-Z0-9._-]*[a-zA-Z0-9])?$
                       type: string
                     rateLimit:
-                      description: Limit on the rate.
+                      description: Rate limit of the sink.
                       nullable: true
                       properties:
                         burstCapacity:
@@ -1605,7 +1611,7 @@ spec:
                           type: boolean
                       type: object
                     topics:
-                      description: Topics it reads; `*` matches any characters.
+                      description: Topics that the sink reads; `*` matches any characters.
                       items:
                         maxLength: 255
                         minLength: 1
@@ -1725,7 +1731,7 @@ spec:
                           nullable: true
                           type: integer
                         snapshotMode:
-                          description: Whether existing rows are read first.
+                          description: Whether the source takes an initial snapshot of the existing rows.
                           enum:
                           - initial
                           - always
@@ -1762,12 +1768,14 @@ spec:
                                 nullable: true
                                 type: string
                               table:
-                                description: Table. `*` stands for every table that the source captures anyway.
+                                description: >-
+                                  Table name. `*` applies this entry to every table that the source already
+                                  captures.
                                 maxLength: 128
                                 minLength: 1
                                 type: string
                               topic:
-                                description: Topic, if not the source's. Needs `rivven-worker`.
+                                description: Topic for this table, instead of the source's topic. Needs `rivven-worker`.
                                 maxLength: 255
                                 minLength: 1
                                 nullable: true
@@ -1807,7 +1815,7 @@ spec:
                           nullable: true
                           type: string
                         snapshotMode:
-                          description: Whether existing rows are read first.
+                          description: Whether the source takes an initial snapshot of the existing rows.
                           enum:
                           - initial
                           - always
@@ -1844,12 +1852,14 @@ spec:
                                 nullable: true
                                 type: string
                               table:
-                                description: Table. `*` stands for every table that the source captures anyway.
+                                description: >-
+                                  Table name. `*` applies this entry to every table that the source already
+                                  captures.
                                 maxLength: 128
                                 minLength: 1
                                 type: string
                               topic:
-                                description: Topic, if not the source's. Needs `rivven-worker`.
+                                description: Topic for this table, instead of the source's topic. Needs `rivven-worker`.
                                 maxLength: 255
                                 minLength: 1
                                 nullable: true
@@ -1889,12 +1899,14 @@ spec:
                             nullable: true
                             type: string
                           table:
-                            description: Table. `*` stands for every table that the source captures anyway.
+                            description: >-
+                              Table name. `*` applies this entry to every table that the source already
+                              captures.
                             maxLength: 128
                             minLength: 1
                             type: string
                           topic:
-                            description: Topic, if not the source's. Needs `rivven-worker`.
+                            description: Topic for this table, instead of the source's topic. Needs `rivven-worker`.
                             maxLength: 255
                             minLength: 1
                             nullable: true
@@ -1905,7 +1917,7 @@ spec:
                       maxItems: 500
                       type: array
                     topic:
-                      description: Topic it writes to.
+                      description: Topic that the source writes to.
                       maxLength: 255
                       minLength: 1
                       type: string
@@ -1929,7 +1941,7 @@ spec:
                           type: integer
                       type: object
                     topicRouting:
-                      description: Pattern of the topic, with placeholders such as `{schema}` and `{table}`.
+                      description: Pattern for topic names, with placeholders such as `{schema}` and `{table}`.
                       maxLength: 255
                       minLength: 1
                       nullable: true
@@ -1960,7 +1972,7 @@ spec:
               tls:
                 default:
                   enabled: false
-                description: "TLS to the brokers. Unless they require client certificates, `rivven-worker` needs no setting, because it follows the cluster. With `enabled`, it never uses plaintext. The client certificate is in `certSecretName`, or is issued by `issuerRef`; `clientCaSecretName` is refused. The released worker (0.0.22) cannot use TLS: use `rivven-worker`."
+                description: "TLS to the brokers. `rivven-worker` follows the cluster's TLS settings, so it needs this section only if the brokers require client certificates. With `enabled`, the worker never uses plaintext. The client certificate is in `certSecretName`, or is issued by `issuerRef`; `clientCaSecretName` is refused. The released worker (0.0.22) cannot use TLS: use `rivven-worker`."
                 properties:
                   certSecretName:
                     description: >-
@@ -1980,8 +1992,8 @@ spec:
                     type: string
                   dnsNames:
                     description: >-
-                      Further names in the certificate that the operator creates or requests, such as
-                      that of a load balancer. Refused in a RivvenConnect.
+                      Additional DNS names in the certificate that the operator creates or requests,
+                      such as a load balancer's name. Refused in a RivvenConnect.
                     items:
                       maxLength: 253
                       pattern: ^(\*\.)?([a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?\.)*[a-z]([-a-z0-9]{0,61}[a-z0-9])?$
@@ -2020,8 +2032,9 @@ spec:
                     type: object
                   onlyDnsNames:
                     description: >-
-                      Request only `dnsNames` from `issuerRef`, because a public CA signs no internal
-                      name. Only for one broker without mutual TLS. Refused in a RivvenConnect.
+                      Request a certificate from `issuerRef` for `dnsNames` only, because a public CA
+                      does not sign cluster-internal names. Only for a single broker without mutual
+                      TLS. Refused in a RivvenConnect.
                     type: boolean
                 type: object
                 x-kubernetes-validations:
@@ -2071,8 +2084,8 @@ spec:
                 type: array
               topologySpreadConstraints:
                 description: >-
-                  How workers are spread over zones and hosts. Without `labelSelector`, the
-                  workers of this RivvenConnect are counted.
+                  How workers are spread over zones and hosts. A constraint without
+                  `labelSelector` selects the workers of this RivvenConnect.
                 items:
                   description: >-
                     TopologySpreadConstraint specifies how to spread matching pods among the given
@@ -2270,15 +2283,19 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               confirmations:
-                description: What waits for `kubectl rivven confirm`. Older operators do not write this list.
+                description: >-
+                  Losses and risks that wait for `kubectl rivven confirm`. Older operators do not
+                  write this list.
                 items:
                   description: A loss or a risk that is reported until a person confirms it.
                   properties:
                     annotation:
-                      description: The annotation of this object that confirms it.
+                      description: The annotation on this object with which you confirm the report.
                       type: string
                     id:
-                      description: The id that the annotation must name. Without an id, delete the annotation.
+                      description: >-
+                        The ID to set in the annotation. If there is no ID, confirm by deleting the
+                        annotation.
                       nullable: true
                       type: string
                     message:
@@ -2300,22 +2317,22 @@ spec:
                   description: The observed state of a connector.
                   properties:
                     address:
-                      description: Where a webhook source takes requests inside of Kubernetes, as `host:port`.
+                      description: The address of a webhook source inside Kubernetes, as `host:port`.
                       nullable: true
                       type: string
                     copy:
-                      description: The table that a CDC source is copying.
+                      description: Progress of the table copy (snapshot) that a CDC source is running.
                       nullable: true
                       properties:
                         estimatedRows:
-                          description: The database's estimate of all its rows.
+                          description: The database's estimate of the table's row count.
                           format: uint64
                           maximum: 9007199254740991.0
                           minimum: 0.0
                           nullable: true
                           type: integer
                         rows:
-                          description: Its rows that are copied.
+                          description: Rows of the table that have been copied.
                           format: uint64
                           maximum: 9007199254740991.0
                           minimum: 0.0
@@ -2330,7 +2347,7 @@ spec:
                           minimum: 0.0
                           type: integer
                         waitingFor:
-                          description: Why the copy does not go on.
+                          description: Why the copy is waiting.
                           nullable: true
                           type: string
                       required:
@@ -2348,7 +2365,7 @@ spec:
                       nullable: true
                       type: integer
                     errors:
-                      description: Errors since its worker started.
+                      description: Errors since the connector's worker started.
                       format: uint64
                       maximum: 9007199254740991.0
                       minimum: 0.0
@@ -2366,7 +2383,7 @@ spec:
                       nullable: true
                       type: string
                     message:
-                      description: "Why it is refused or not running. While it runs: its warnings, and the result of its scheduled comparison."
+                      description: "Why the connector is refused or not running. For a running connector: its warnings, and the result of the scheduled comparison of its tables with their topics."
                       nullable: true
                       type: string
                     name:
@@ -2374,8 +2391,8 @@ spec:
                       type: string
                     reason:
                       description: >-
-                        Machine-readable reason why its settings are refused, or `ChangesMissing` if a
-                        CDC source has stopped.
+                        Machine-readable reason why the connector's settings are refused, or
+                        `ChangesMissing` if a CDC source has stopped.
                       nullable: true
                       type: string
                     recordsPerSecond:
@@ -2399,9 +2416,7 @@ spec:
                       nullable: true
                       type: integer
                     retainedWalBytes:
-                      description: >-
-                        WAL that the slot holds back besides the source's replay window, rounded down
-                        to a power of two; 0 below 16 MiB. The worker's metrics have the exact value.
+                      description: "Bytes of WAL that the slot retains beyond the source's replay window: see docs/pipelines/postgres.md#the-replay-window. Rounded down to a power of two, and 0 below 16 MiB. The worker's metrics have the exact value."
                       format: uint64
                       maximum: 9007199254740991.0
                       minimum: 0.0
@@ -2409,13 +2424,15 @@ spec:
                       type: integer
                     staleTables:
                       description: >-
-                        Up to 20 tables that differ from their topic, and that are not copied without a
-                        request.
+                        Up to 20 tables that differ from their topic, and that are copied again only if
+                        you request it.
                       items:
                         description: A table that differs from its topic.
                         properties:
                           cause:
-                            description: What changed its rows without a change in the database's log.
+                            description: >-
+                              What changed the table's rows without writing those changes to the database's
+                              log.
                             type: string
                           table:
                             description: The table.
@@ -2426,7 +2443,7 @@ spec:
                         type: object
                       type: array
                     state:
-                      description: "Its state: `Running`, `Completed`, `Failing`, `Waiting`, `Stopped`, `Refused` or `Unknown`."
+                      description: "The connector's state: `Running`, `Completed`, `Failing`, `Waiting`, `Stopped`, `Refused` or `Unknown`."
                       nullable: true
                       type: string
                     type:
@@ -2436,7 +2453,7 @@ spec:
                       - sink
                       type: string
                     worker:
-                      description: Pod that runs it.
+                      description: Pod that runs the connector.
                       nullable: true
                       type: string
                   required:
@@ -2488,7 +2505,7 @@ spec:
                 type: string
               recordsPerSecond:
                 description: >-
-                  Records per second that the sinks deliver. Without sinks, those that the
+                  Records per second that the sinks deliver or, if there are no sinks, that the
                   sources publish.
                 format: uint64
                 maximum: 9007199254740991.0
@@ -2510,7 +2527,9 @@ spec:
                 nullable: true
                 type: integer
               running:
-                description: Running and enabled connectors, such as `4/5`. Completed ones are not counted.
+                description: >-
+                  Running and enabled connectors, such as `4/5`. Completed connectors are not
+                  counted.
                 nullable: true
                 type: string
               selector:

@@ -928,7 +928,7 @@ spec:
                     nullable: true
                     type: string
                   mode:
-                    description: "What the proxy of a released broker (0.0.22) does with a request that lacks a login or a right. Default: `Enforce`. It must be set to turn on logins for a running cluster."
+                    description: "What the proxy of a released broker (0.0.22) does with a request that lacks a login or a permission. Default: `Enforce`. To turn on logins for a running cluster, you must set this field explicitly."
                     enum:
                     - Enforce
                     - Audit
@@ -940,9 +940,9 @@ spec:
                     properties:
                       configMapName:
                         description: >-
-                          ConfigMap with roles under `rbac.yaml`. For a released broker (0.0.22) it is
-                          optional. Later versions need it, mount it at `/etc/rivven-rbac`, and restart one
-                          at a time when it changes.
+                          ConfigMap with roles under `rbac.yaml`. For a released broker (0.0.22), the
+                          ConfigMap is optional. Later broker versions require it, mount it at
+                          `/etc/rivven-rbac`, and restart one at a time when it changes.
                         maxLength: 253
                         minLength: 1
                         nullable: true
@@ -965,10 +965,11 @@ spec:
                     type: object
                   scramSecretName:
                     description: >-
-                      Secret with password hashes under `users.yaml`. For a released broker (0.0.22)
-                      it is optional, and adds users to those of RivvenUser objects. Later versions
-                      need it, with the operator's login under `username` and `password`, and restart one
-                      at a time when `users.yaml` changes.
+                      Secret with password hashes under `users.yaml`. For a released broker (0.0.22),
+                      the Secret is optional, and its users are added to the users from RivvenUser
+                      objects. Later broker versions require the Secret, with the operator's login under
+                      `username` and `password`. Those brokers restart one at a time when `users.yaml`
+                      changes.
                     maxLength: 253
                     minLength: 1
                     nullable: true
@@ -1003,14 +1004,14 @@ spec:
                 properties:
                   defaultPartitions:
                     default: 3
-                    description: "Partitions of a topic that a client creates without a number. A RivvenTopic does not inherit this: set its `partitions`."
+                    description: "Number of partitions of a topic that a client creates without specifying one. A RivvenTopic does not inherit this: set its `partitions`."
                     format: uint32
                     maximum: 1000.0
                     minimum: 1.0
                     type: integer
                   defaultReplicationFactor:
                     default: 1
-                    description: "Replicas of a topic that a client creates without a number. A RivvenTopic does not inherit this: set its `replicationFactor`."
+                    description: "Replication factor of a topic that a client creates without specifying one. A RivvenTopic does not inherit this: set its `replicationFactor`."
                     format: uint32
                     maximum: 99.0
                     minimum: 1.0
@@ -1030,14 +1031,14 @@ spec:
                     type: string
                   logRetentionBytes:
                     default: -1
-                    description: "How many bytes of a partition are kept, in topics without a RivvenTopic; -1 is no limit. A RivvenTopic does not inherit this: set its `config.retentionBytes`. The released broker (0.0.22) deletes none: see `storage.deleteExpired`."
+                    description: "How many bytes of a partition are kept, in topics without a RivvenTopic; -1 is no limit. A RivvenTopic does not inherit this: set its `config.retentionBytes`. The released broker (0.0.22) does not enforce retention itself: see `storage.deleteExpired`."
                     format: int64
                     maximum: 9007199254740991.0
                     minimum: -1.0
                     type: integer
                   logRetentionHours:
                     default: 168
-                    description: "How long records are kept, in hours, in topics without a RivvenTopic. A RivvenTopic does not inherit this: it keeps records for seven days unless you set its `config.retentionMs`. The released broker (0.0.22) deletes none: see `storage.deleteExpired`."
+                    description: "How long records are kept, in hours, in topics without a RivvenTopic. A RivvenTopic does not inherit this: it keeps records for seven days unless you set its `config.retentionMs`. The released broker (0.0.22) does not enforce retention itself: see `storage.deleteExpired`."
                     format: uint32
                     maximum: 876000.0
                     minimum: 1.0
@@ -1162,7 +1163,10 @@ spec:
                 - name
                 x-kubernetes-list-type: map
               externalAccess:
-                description: "Clients from outside the Kubernetes cluster: a Service `rivven-{name}-{ordinal}-ext` for each broker, for the client port only. Clients must be given the addresses in `status.brokers[].external`."
+                description: >-
+                  Access for clients outside the Kubernetes cluster. Each broker gets a Service
+                  `rivven-{name}-{ordinal}-ext`, for the client port only. Configure clients with
+                  the addresses in `status.brokers[].external`.
                 nullable: true
                 properties:
                   annotations:
@@ -1181,14 +1185,14 @@ spec:
                     type: array
                   type:
                     description: >-
-                      Type of each broker's Service. With `NodePort`, the address is that of the
-                      broker's node, and changes when the broker moves.
+                      Type of each broker's Service. With `NodePort`, clients use the address of the
+                      broker's node, which changes when the broker moves.
                     enum:
                     - LoadBalancer
                     - NodePort
                     type: string
                   withoutLogin:
-                    description: "Confirms that access without authentication is intended: anyone who can reach the addresses can read and delete every record. If unset, such a cluster has `ClientsRestricted` False."
+                    description: "Confirms that access without authentication is intended: anyone who can reach the addresses can read and delete every record. Without this confirmation or authentication, the condition `ClientsRestricted` is False."
                     type: boolean
                 required:
                 - type
@@ -1196,9 +1200,9 @@ spec:
               image:
                 default: ghcr.io/hupe1980/rivven
                 description: >-
-                  Image. A tag or a digest in it wins over `version`. With the default and a
-                  released version, the operator uses `ghcr.io/hupe1980/rivvend`, unless the cluster
-                  has pulled the default image before.
+                  The broker image. A tag or a digest in this field overrides `version`. With the
+                  default image and a released version, the operator pulls
+                  `ghcr.io/hupe1980/rivvend` instead, unless the cluster has pulled the default image before.
                 maxLength: 255
                 minLength: 1
                 pattern: ^[a-zA-Z0-9][a-zA-Z0-9._:@/-]*$
@@ -1229,10 +1233,11 @@ spec:
                 type: array
               ingress:
                 description: >-
-                  Ingress for the HTTP API and the dashboard; its controller's namespace must be
-                  in `networkPolicy.ingressFrom`. Requests that change state need the token in
-                  Secret `rivven-{name}-auth`; health, metrics and the dashboard page are open to
-                  anyone who can reach the host. Clients of the broker need `externalAccess`.
+                  Ingress for the HTTP API and the dashboard. The Ingress controller's namespace
+                  must be in `networkPolicy.ingressFrom`. Requests that change state need the token
+                  in Secret `rivven-{name}-auth`; health, metrics and the dashboard page are open
+                  to anyone who can reach the host. Producers and consumers need `externalAccess`
+                  instead.
                 nullable: true
                 properties:
                   annotations:
@@ -1272,8 +1277,8 @@ spec:
               inheritedMetadata:
                 description: >-
                   Labels and annotations of every object that the operator creates for the
-                  cluster. Pods have them too, so a change restarts the brokers. So do volume claims, and
-                  the Secrets of users in this namespace.
+                  cluster, including volume claims and the Secrets of users in this namespace. Pods get
+                  them too, so a change restarts the brokers.
                 properties:
                   annotations:
                     additionalProperties:
@@ -1296,8 +1301,9 @@ spec:
               ipFamilyPolicy:
                 description: >-
                   IP family policy of the Services. With `PreferDualStack`, brokers also listen
-                  on IPv6, which the nodes' kernel must support; IPv6-only pods need it. Unset acts
-                  as `SingleStack`, but to return to one family, set that explicitly.
+                  on IPv6, which the nodes' kernel must support. IPv6-only pods need
+                  `PreferDualStack`. Unset acts as `SingleStack`, but to return from dual stack to one family, set
+                  `SingleStack` explicitly.
                 enum:
                 - SingleStack
                 - PreferDualStack
@@ -1305,24 +1311,26 @@ spec:
                 nullable: true
                 type: string
               maintenanceWindows:
-                description: "When brokers may be restarted. Empty: always. Recovery of a failed broker never waits."
+                description: >-
+                  When brokers may be restarted. If the list is empty, they may be restarted at
+                  any time. Recovery of a failed broker never waits for a window.
                 items:
                   description: A window in which brokers may be restarted.
                   properties:
                     durationMinutes:
-                      description: How long it stays open, in minutes.
+                      description: How long the window stays open, in minutes.
                       format: uint32
                       maximum: 10080.0
                       minimum: 5.0
                       type: integer
                     freeDisk:
                       description: >-
-                        Restart a single broker in this window to free disk space, if it has run for 20
-                        hours. Only a released broker (0.0.22) without its sidecar `wal-trimmer` needs
-                        that.
+                        Restart a single broker in this window to free disk space, if the broker has
+                        run for 20 hours. Only a released broker (0.0.22) without its sidecar `wal-trimmer`
+                        needs these restarts.
                       type: boolean
                     schedule:
-                      description: When it opens, as a cron expression of five fields.
+                      description: When the window opens, as a cron expression of five fields.
                       maxLength: 128
                       minLength: 9
                       type: string
@@ -1372,7 +1380,9 @@ spec:
                   serviceMonitorLabels:
                     additionalProperties:
                       type: string
-                    description: "Labels of the `ServiceMonitor`, by which Prometheus selects it. For kube-prometheus-stack: `release` with the name of its Helm release."
+                    description: >-
+                      Labels of the `ServiceMonitor`, by which Prometheus selects it. For
+                      kube-prometheus-stack, set the label `release` to the name of the stack's Helm release.
                     maxProperties: 32
                     type: object
                 type: object
@@ -1392,9 +1402,9 @@ spec:
                   clientsFrom:
                     description: >-
                       Namespaces that may reach the client port, in addition to the cluster's own and
-                      `allowedNamespaces`; `*` allows all. If unset, clusters with `externalAccess` or
-                      without the annotation `rivven.io/clients` admit all clients. To admit external
-                      clients when it is set, add your own `NetworkPolicy`.
+                      `allowedNamespaces`; `*` allows all. If this field is unset, a cluster admits
+                      all clients when it has `externalAccess` or lacks the annotation
+                      `rivven.io/clients`. If this field is set, external clients need a `NetworkPolicy` of your own.
                     items:
                       maxLength: 63
                       minLength: 1
@@ -1405,7 +1415,11 @@ spec:
                     type: array
                   enabled:
                     default: true
-                    description: "Restrict who may connect: the client port is open to `clientsFrom`, the cluster port to the brokers only, the HTTP API to the brokers, the operator, `monitoringFrom` and `ingressFrom`. If false, only your own policies restrict access."
+                    description: >-
+                      Restrict who may connect. The client port is open to `clientsFrom`. The cluster
+                      port is open to the brokers only. The HTTP API is open to the brokers, the
+                      operator, `monitoringFrom` and `ingressFrom`. If false, only your own policies
+                      restrict access.
                     type: boolean
                   ingressFrom:
                     description: "Namespaces from which an Ingress controller may reach the HTTP API; `ingress` needs this. A controller on the host network matches no namespace: admit its nodes with your own `NetworkPolicy`."
@@ -1486,8 +1500,9 @@ spec:
                 type: string
               rebalance:
                 description: >-
-                  Move replicas between brokers until their counts differ by at most one.
-                  Otherwise new brokers get only partitions that are created later.
+                  Move partition replicas between brokers until the brokers' replica counts
+                  differ by at most one. Otherwise new brokers get only partitions that are created
+                  later.
                 type: boolean
               replicas:
                 default: 3
@@ -1648,7 +1663,7 @@ spec:
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
                   point:
-                    description: "The restore point with this name, or the newest one at this time. Default: the newest saved records."
+                    description: "The name of a restore point, or a time, which selects the newest restore point at that time. Default: the newest saved records."
                     maxLength: 64
                     minLength: 1
                     nullable: true
@@ -1657,7 +1672,8 @@ spec:
                   serviceAccountName:
                     description: >-
                       Service account of the restore Job, for cloud workload identity. The Kubernetes
-                      token is not mounted. Cloud identity tokens are, if a webhook injects them.
+                      token is not mounted. Cloud identity tokens are mounted if a webhook injects
+                      them.
                     maxLength: 253
                     minLength: 1
                     nullable: true
@@ -1666,7 +1682,7 @@ spec:
                     description: "Where the records are: the `destination` of their RivvenBackup."
                     properties:
                       claimName:
-                        description: Claim of the volume that holds the folder.
+                        description: Volume claim that holds the folder of a `file://` archive.
                         maxLength: 253
                         minLength: 1
                         nullable: true
@@ -1678,7 +1694,7 @@ spec:
                         nullable: true
                         type: string
                       url:
-                        description: "The archive: `s3://BUCKET/PATH`, `gs://BUCKET/PATH`, `az://CONTAINER/PATH`, or `file:///PATH` for a folder of the claim. Each cluster needs its own archive."
+                        description: "The archive: `s3://BUCKET/PATH`, `gs://BUCKET/PATH`, `az://CONTAINER/PATH`, or `file:///PATH` for a folder on the volume that `claimName` names. Each cluster needs its own archive."
                         maxLength: 1024
                         minLength: 1
                         type: string
@@ -1724,8 +1740,8 @@ spec:
                     type: object
                   until:
                     description: >-
-                      Restore the records up to this time, such as `2026-12-18T09:41:07Z`. Excludes
-                      `point`.
+                      Restore the records up to this time, such as `2026-12-18T09:41:07Z`. Cannot be
+                      combined with `point`.
                     maxLength: 64
                     minLength: 1
                     nullable: true
@@ -1770,18 +1786,18 @@ spec:
                 properties:
                   proxyDisabled:
                     description: >-
-                      Run no proxy. The published clients can then lose acknowledged records, or
+                      Run no proxy. Rivven's published clients can then lose acknowledged records, or
                       hang. Refused if TLS, logins or another setting need the proxy.
                     type: boolean
                   proxyEnabled:
                     description: >-
-                      Require the proxy. It runs by default, but is then left out where it would keep
-                      the pod from starting.
+                      Require the proxy. Without this setting the proxy also runs, but the operator
+                      leaves it out if it would keep the pod from starting.
                     type: boolean
                   proxyEnforcesMaxMessageBytes:
                     description: >-
-                      The proxy enforces `config.maxMessageBytes` of each topic where it is not the
-                      default.
+                      The proxy enforces a topic's `config.maxMessageBytes`, if the topic sets a
+                      value other than the default.
                     type: boolean
                   proxyRefusesTransactions:
                     description: The proxy refuses transactions.
@@ -1789,9 +1805,9 @@ spec:
                   tlsProxy:
                     description: >-
                       The proxy, which works around the broker's faults, terminates TLS and checks
-                      logins. By default it requests 50m CPU and 32Mi of memory, with a limit of 256Mi.
-                      If nothing requires it and the broker is Guaranteed, it has 250m and 256Mi as
-                      requests and limits.
+                      logins. By default it requests 50m CPU and 32Mi of memory, with a memory limit of
+                      256Mi. If no setting requires the proxy and the broker's quality of service class
+                      is Guaranteed, the proxy's requests and limits are both 250m and 256Mi.
                     nullable: true
                     properties:
                       resources:
@@ -1912,11 +1928,7 @@ spec:
                         type: object
                     type: object
                   walTrimmer:
-                    description: >-
-                      The container that keeps the write-ahead log empty. By default it requests 10m
-                      CPU and 32Mi of memory, with a limit of 32Mi. The init container that checks the
-                      volume gets the same, except that by default it gets the CPU of the proxy if
-                      broker and proxy have CPU limits.
+                    description: "The container that keeps the write-ahead log empty. By default it requests 10m CPU and 32Mi of memory, with a memory limit of 32Mi. The init container that checks the volume gets the same resources, with one exception: if broker and proxy both have CPU limits, its CPU defaults to the proxy's."
                     nullable: true
                     properties:
                       resources:
@@ -2040,7 +2052,7 @@ spec:
               stopped:
                 description: >-
                   Stop all brokers now, and keep their volumes. Topics, connectors and backups
-                  wait until it is false again.
+                  wait until this field is false again.
                 type: boolean
               storage:
                 default:
@@ -2053,8 +2065,8 @@ spec:
                   autoExpand:
                     description: >-
                       Expand the volumes automatically when one is nearly full. Needs a storage class
-                      that allows expansion, and the broker's proxy or `volumeFigures` in the
-                      operator's chart. `size` is not modified.
+                      that allows expansion. To measure disk usage, it also needs either the broker's
+                      proxy, or `volumeFigures` in the operator's chart. `size` is not modified.
                     nullable: true
                     properties:
                       atPercent:
@@ -2074,7 +2086,7 @@ spec:
                     - max
                     type: object
                   deleteExpired:
-                    description: "The topics whose expired records the operator deletes, for brokers that do not enforce retention (0.0.22). If unset, nothing is deleted and the volume fills. `ManagedTopics`: topics with a RivvenTopic, by its `config.retentionMs` and `config.retentionBytes`. `AllTopics`: also all others, by `config.logRetentionHours` and `config.logRetentionBytes`; settings that a client made for them, such as `cleanup.policy: compact`, are lost when the broker restarts. Only whole segments free space: see `config.logSegmentBytes`. Both values also delete the old checkpoints of CDC sources."
+                    description: "The topics whose expired records the operator deletes, for brokers that do not enforce retention (0.0.22). If unset, nothing is deleted and the volume fills. `ManagedTopics` covers topics with a RivvenTopic, using its `config.retentionMs` and `config.retentionBytes`. `AllTopics` also covers all other topics, using the cluster's `config.logRetentionHours` and `config.logRetentionBytes`. Settings that a client made for those other topics, such as `cleanup.policy: compact`, are lost when the broker restarts. Disk space is freed only in complete segments: see `config.logSegmentBytes`. Both values also delete the old checkpoints of CDC sources."
                     enum:
                     - ManagedTopics
                     - AllTopics
@@ -2082,8 +2094,8 @@ spec:
                     type: string
                   rebuild:
                     description: >-
-                      Write a new volume from a backup when the claim is gone, instead of starting an
-                      empty broker. Only for Rivven 0.0.22.
+                      When the volume claim is gone, rebuild the volume from a backup instead of
+                      starting an empty broker. Only for Rivven 0.0.22.
                     nullable: true
                     properties:
                       backupRef:
@@ -2114,7 +2126,11 @@ spec:
                         - Automatic
                         type: string
                       onNodeLoss:
-                        description: "Also rebuild, in either mode, when the only node that reaches the volume has been dead for `delaySeconds`: deleted, or unreachable with the taint `node.kubernetes.io/out-of-service`. The old volume is retained. Needs `nodeRecovery` in the operator's chart."
+                        description: >-
+                          Also rebuild, in either mode, when the only node that can mount the volume has
+                          been dead for `delaySeconds`. A node is dead if it is deleted, or unreachable
+                          with the taint `node.kubernetes.io/out-of-service`. The old volume is retained.
+                          Needs `nodeRecovery` in the operator's chart.
                         type: boolean
                     required:
                     - backupRef
@@ -2183,8 +2199,8 @@ spec:
                     type: string
                   dnsNames:
                     description: >-
-                      Further names in the certificate that the operator creates or requests, such as
-                      that of a load balancer. Refused in a RivvenConnect.
+                      Additional DNS names in the certificate that the operator creates or requests,
+                      such as a load balancer's name. Refused in a RivvenConnect.
                     items:
                       maxLength: 253
                       pattern: ^(\*\.)?([a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?\.)*[a-z]([-a-z0-9]{0,61}[a-z0-9])?$
@@ -2223,8 +2239,9 @@ spec:
                     type: object
                   onlyDnsNames:
                     description: >-
-                      Request only `dnsNames` from `issuerRef`, because a public CA signs no internal
-                      name. Only for one broker without mutual TLS. Refused in a RivvenConnect.
+                      Request a certificate from `issuerRef` for `dnsNames` only, because a public CA
+                      does not sign cluster-internal names. Only for a single broker without mutual
+                      TLS. Refused in a RivvenConnect.
                     type: boolean
                 type: object
                 x-kubernetes-validations:
@@ -2277,8 +2294,8 @@ spec:
                 type: array
               topologySpreadConstraints:
                 description: >-
-                  How brokers are spread over zones and hosts. Without `labelSelector`, the
-                  brokers of this cluster are counted.
+                  How brokers are spread over zones and hosts. A constraint without
+                  `labelSelector` selects the brokers of this cluster.
                 items:
                   description: >-
                     TopologySpreadConstraint specifies how to spread matching pods among the given
@@ -2388,7 +2405,10 @@ spec:
                 type: array
               version:
                 default: latest
-                description: "Version of Rivven: the tag of the image. Pin it: with `latest`, a restart may start another version. For one broker of the published image, that is the newest tested one."
+                description: >-
+                  Version of Rivven, used as the image tag. Pin it, because with `latest` a
+                  restart may start another version. For a single broker with the published image,
+                  `latest` means the newest tested version.
                 maxLength: 128
                 minLength: 1
                 pattern: ^[A-Za-z0-9_][A-Za-z0-9._-]*$
@@ -2499,14 +2519,14 @@ spec:
                       nullable: true
                       type: string
                     volume:
-                      description: Its volume.
+                      description: The broker's volume.
                       nullable: true
                       properties:
                         bound:
                           description: Whether the claim is bound.
                           type: boolean
                         capacity:
-                          description: Its capacity.
+                          description: Capacity of the volume.
                           nullable: true
                           type: string
                         claim:
@@ -2514,8 +2534,8 @@ spec:
                           type: string
                         used:
                           description: >-
-                            Usage in steps of 5, such as `85%`. Needs `volumeFigures` in the operator's
-                            chart.
+                            Disk usage in steps of 5%, such as `85%`. Needs the broker's proxy, or
+                            `volumeFigures` in the operator's chart.
                           nullable: true
                           type: string
                       required:
@@ -2585,15 +2605,19 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               confirmations:
-                description: What waits for `kubectl rivven confirm`. Older operators do not write this list.
+                description: >-
+                  Losses and risks that wait for `kubectl rivven confirm`. Older operators do not
+                  write this list.
                 items:
                   description: A loss or a risk that is reported until a person confirms it.
                   properties:
                     annotation:
-                      description: The annotation of this object that confirms it.
+                      description: The annotation on this object with which you confirm the report.
                       type: string
                     id:
-                      description: The id that the annotation must name. Without an id, delete the annotation.
+                      description: >-
+                        The ID to set in the annotation. If there is no ID, confirm by deleting the
+                        annotation.
                       nullable: true
                       type: string
                     message:
@@ -2664,7 +2688,10 @@ spec:
                 nullable: true
                 type: string
               refusedGeneration:
-                description: "That generation, while it is refused. Unset if an operator before 0.1.1 has refused it: then no part of it applies until the next edit."
+                description: >-
+                  The generation of the spec, while that spec is refused. Unset if an operator
+                  older than 0.1.1 refused the spec. In that case, no part of the spec applies until
+                  the next edit.
                 format: int64
                 maximum: 9007199254740991.0
                 minimum: -9007199254740991.0
@@ -2690,19 +2717,22 @@ spec:
                 type: string
               servingMembers:
                 description: >-
-                  The members of the cluster while all of them take clients, and otherwise 0.
-                  Sidecars and brokers that have yet to join do not matter.
+                  Number of brokers that are members of the cluster, if all members accept
+                  clients. Otherwise 0. Sidecars, and brokers that have yet to join, do not affect this
+                  number.
                 format: uint32
                 maximum: 4294967295.0
                 minimum: 0.0
                 nullable: true
                 type: integer
               storage:
-                description: "Capacity of a broker's volume: the smallest, while they differ."
+                description: Capacity of a broker's volume. If the volumes differ, the smallest capacity.
                 nullable: true
                 type: string
               version:
-                description: Version that the brokers report; several while they differ.
+                description: >-
+                  Version that the brokers report. Lists several versions while the brokers
+                  differ.
                 nullable: true
                 type: string
             type: object

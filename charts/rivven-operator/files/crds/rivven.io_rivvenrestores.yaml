@@ -56,7 +56,7 @@ spec:
             description: A one-time restore of saved records into a running RivvenCluster.
             properties:
               affinity:
-                description: "Affinity of the pods. Default: the node affinity of the cluster."
+                description: "Affinity of the pods. Default: the RivvenCluster's node affinity."
                 nullable: true
                 properties:
                   nodeAffinity:
@@ -937,7 +937,7 @@ spec:
               nodeSelector:
                 additionalProperties:
                   type: string
-                description: "Labels of the nodes that the pods run on. Default: those of the cluster; `{}` is any node."
+                description: "Labels of the nodes that the pods run on. Default: the RivvenCluster's `nodeSelector`. `{}` allows any node."
                 maxProperties: 32
                 nullable: true
                 type: object
@@ -947,14 +947,14 @@ spec:
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
               point:
-                description: "The restore point with this name, or the newest one at this time. Default: the newest saved records."
+                description: "The name of a restore point, or a time, which selects the newest restore point at that time. Default: the newest saved records."
                 maxLength: 64
                 minLength: 1
                 nullable: true
                 pattern: ^[0-9][0-9A-Za-z:.+-]*$
                 type: string
               priorityClassName:
-                description: "Priority class of the pods. Default: that of the cluster; an empty name is none."
+                description: "Priority class of the pods. Default: the RivvenCluster's priority class. An empty name means no priority class."
                 maxLength: 253
                 nullable: true
                 type: string
@@ -1107,7 +1107,7 @@ spec:
               serviceAccountName:
                 description: >-
                   Service account of the pods, for cloud workload identity. The Kubernetes token
-                  is not mounted. Cloud identity tokens are, if a webhook injects them.
+                  is not mounted. Cloud identity tokens are mounted if a webhook injects them.
                 maxLength: 253
                 minLength: 1
                 nullable: true
@@ -1116,7 +1116,7 @@ spec:
                 description: "Where the records are: the `destination` of their RivvenBackup."
                 properties:
                   claimName:
-                    description: Claim of the volume that holds the folder.
+                    description: Volume claim that holds the folder of a `file://` archive.
                     maxLength: 253
                     minLength: 1
                     nullable: true
@@ -1128,7 +1128,7 @@ spec:
                     nullable: true
                     type: string
                   url:
-                    description: "The archive: `s3://BUCKET/PATH`, `gs://BUCKET/PATH`, `az://CONTAINER/PATH`, or `file:///PATH` for a folder of the claim. Each cluster needs its own archive."
+                    description: "The archive: `s3://BUCKET/PATH`, `gs://BUCKET/PATH`, `az://CONTAINER/PATH`, or `file:///PATH` for a folder on the volume that `claimName` names. Each cluster needs its own archive."
                     maxLength: 1024
                     minLength: 1
                     type: string
@@ -1150,7 +1150,7 @@ spec:
                     allowed with other URLs
                   rule: self.url.startsWith('file:') == has(self.claimName)
               tolerations:
-                description: "Taints that the pods tolerate. Default: those of the cluster."
+                description: "Taints that the pods tolerate. Default: the RivvenCluster's `tolerations`."
                 items:
                   description: >-
                     The pod this Toleration is attached to tolerates any taint that matches the
@@ -1217,8 +1217,8 @@ spec:
                 type: object
               until:
                 description: >-
-                  Restore the records up to this time, such as `2026-12-18T09:41:07Z`. Excludes
-                  `point`.
+                  Restore the records up to this time, such as `2026-12-18T09:41:07Z`. Cannot be
+                  combined with `point`.
                 maxLength: 64
                 minLength: 1
                 nullable: true
@@ -1307,15 +1307,17 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               confirmations:
-                description: What waits for `kubectl rivven confirm`.
+                description: Losses and risks that wait for `kubectl rivven confirm`.
                 items:
                   description: A loss or a risk that is reported until a person confirms it.
                   properties:
                     annotation:
-                      description: The annotation of this object that confirms it.
+                      description: The annotation on this object with which you confirm the report.
                       type: string
                     id:
-                      description: The id that the annotation must name. Without an id, delete the annotation.
+                      description: >-
+                        The ID to set in the annotation. If there is no ID, confirm by deleting the
+                        annotation.
                       nullable: true
                       type: string
                     message:
@@ -1336,7 +1338,9 @@ spec:
                 nullable: true
                 type: string
               headersLost:
-                description: "Written records that have lost their headers: the broker's protocol cannot carry them."
+                description: >-
+                  Records that were written without their headers, because the broker's protocol
+                  cannot carry headers.
                 format: uint64
                 maximum: 9007199254740991.0
                 minimum: 0.0
@@ -1388,7 +1392,7 @@ spec:
                 nullable: true
                 type: integer
               written:
-                description: Records that were written or, in a dry run, would be.
+                description: Records that were written. In a dry run, records that would be written.
                 format: uint64
                 maximum: 9007199254740991.0
                 minimum: 0.0

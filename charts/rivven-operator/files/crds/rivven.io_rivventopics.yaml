@@ -141,7 +141,8 @@ spec:
                     default: 1048576
                     description: >-
                       Largest record batch in bytes. No effect on Rivven 0.0.22, unless the cluster
-                      sets `sidecars.proxyEnforcesMaxMessageBytes` and this is not the default.
+                      sets `sidecars.proxyEnforcesMaxMessageBytes` and this value differs from the
+                      default.
                     format: int64
                     maximum: 9007199254740991.0
                     minimum: 1.0
@@ -181,7 +182,8 @@ spec:
                 description: >-
                   Delete the topic and its records when this object is deleted. Applies only to a
                   topic that this object created or adopted. If another RivvenTopic in the
-                  namespace names the same topic, it takes the topic over instead.
+                  namespace names the same topic, the topic is kept, and the other RivvenTopic takes it
+                  over.
                 type: boolean
               partitions:
                 default: 1

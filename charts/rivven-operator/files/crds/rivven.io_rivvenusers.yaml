@@ -57,8 +57,8 @@ spec:
             properties:
               clusterRef:
                 description: >-
-                  The cluster. In its namespace the login is the name of this object, and
-                  elsewhere `NAMESPACE.NAME`.
+                  The cluster to log in to. If this object is in the cluster's namespace, the
+                  login is the object's name. Otherwise the login is `NAMESPACE.NAME`.
                 properties:
                   name:
                     description: Name of the RivvenCluster.
@@ -75,7 +75,7 @@ spec:
                 - name
                 type: object
               groups:
-                description: "The consumer groups that the user may join. `*` matches any text. Default: the group that is named like the login."
+                description: "The consumer groups that the user may join. `*` matches any text. Default: the group with the same name as the login."
                 items:
                   maxLength: 255
                   minLength: 1
@@ -85,8 +85,8 @@ spec:
                 type: array
               inheritedMetadata:
                 description: >-
-                  Labels and annotations of the user's Secret. In the cluster's namespace it also
-                  has the cluster's.
+                  Labels and annotations of the user's Secret. In the cluster's namespace, the
+                  Secret also gets the cluster's `inheritedMetadata`.
                 properties:
                   annotations:
                     additionalProperties:
@@ -107,7 +107,7 @@ spec:
                 - message: "inheritedMetadata.annotations must not have rivven.io/...: the prefix is reserved for the operator"
                   rule: "!has(self.annotations) || self.annotations.all(key, !key.startsWith('rivven.io/'))"
               passwordSecretRef:
-                description: "A password of your own. A change of it starts a rotation. Default: a generated password."
+                description: "A Secret with a password of your own. Changing the password starts a rotation. Default: a generated password."
                 nullable: true
                 properties:
                   key:
@@ -136,7 +136,7 @@ spec:
               rotationGraceSeconds:
                 default: 86400
                 description: >-
-                  How long the previous password stays valid after a rotation. To end a leaked
+                  How long the previous password stays valid after a rotation. To revoke a leaked
                   password, change the annotation `rivven.io/revoke` instead.
                 format: uint32
                 maximum: 4294967295.0
@@ -256,9 +256,10 @@ spec:
                 type: string
               secretName:
                 description: >-
-                  The Secret with `username`, `password`, `address` and, with TLS, `ca.crt`, once
-                  it exists. If the certificate lacks the host of `address`, `server-name` has the
-                  name to verify.
+                  Name of the user's Secret, once it exists. The Secret has `username`,
+                  `password`, `address` and, with TLS, `ca.crt`. If the broker's certificate does not cover
+                  the host in `address`, the key `server-name` has the name that clients must
+                  verify.
                 nullable: true
                 type: string
               username:

@@ -260,8 +260,14 @@ impl History {
         const REQUESTS: u32 = 44;
         let files = [self.bucket.below("data/"), self.bucket.below("journal/")].concat();
         let file = self.random.choice(files);
+        let is_outage_of_store = file.as_ref().is_some_and(|it| self.would_all_fail(it));
         self.store().throttled = file.map(|it| (it, REQUESTS));
         if self.random.bool() {
+            if is_outage_of_store {
+                // The run may fail, but it must not report a loss, and the next run must succeed.
+                self.run(keep).await;
+                self.store().throttled = None;
+            }
             self.run_and_check(keep).await?;
         } else {
             self.restore("").await?;
@@ -269,6 +275,15 @@ impl History {
         self.store().throttled = None;
         self.count("outages of a file");
         Ok(())
+    }
+
+    /// Whether a second file fails beside the `throttled` one, and no file of records is left to show that the store works.
+    fn would_all_fail(&self, throttled: &str) -> bool {
+        let mut others = self.bucket.below("data/");
+        others.retain(|it| it != throttled);
+        let rotten = self.store().rotten.clone();
+        let is_harmed = |file: &String| self.truth.harmed.contains(&key(file));
+        rotten.is_some_and(|it| others.contains(&it)) && others.iter().all(is_harmed)
     }
 
     /// Deletes all but the newest orders, and returns the deleted ones.

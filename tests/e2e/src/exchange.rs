@@ -15,7 +15,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-use crate::Place;
+use crate::{Place, quota};
 
 /// The connect timeout, after which a pod counts as gone.
 const LIMIT: Duration = Duration::from_secs(1);
@@ -83,8 +83,7 @@ impl Place {
     ) -> Result<()> {
         let mut client = self.connect(pod).await?;
         for value in values {
-            let request = client.publish_to_partition(topic, 0, None::<Vec<u8>>, value.into());
-            request.await?;
+            quota::publish(&mut client, topic, None, value.into()).await?;
         }
         Ok(())
     }
@@ -119,7 +118,7 @@ impl Place {
         let mut connection = self.connect(pod).await?;
         let mut all = Vec::new();
         loop {
-            let batch = connection.consume(topic, 0, all.len() as u64, 1000).await?;
+            let batch = quota::consume(&mut connection, topic, all.len() as u64, 1000).await?;
             if batch.is_empty() {
                 return Ok(all);
             }

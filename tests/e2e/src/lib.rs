@@ -12,6 +12,7 @@ pub mod load;
 pub mod objects;
 pub mod operator;
 pub mod postgres;
+pub mod quota;
 pub mod wait;
 
 use std::collections::{BTreeMap, BTreeSet};

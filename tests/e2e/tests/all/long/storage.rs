@@ -12,7 +12,7 @@ use kube::api::{Patch, PatchParams};
 use rivven_client::Client;
 use rivven_e2e::commands::{blocks, script};
 use rivven_e2e::load::Load;
-use rivven_e2e::{Place, wait};
+use rivven_e2e::{Place, quota, wait};
 use rivven_operator::api::{Phase, RivvenCluster};
 use rivven_operator::names;
 use serde_json::json;
@@ -254,10 +254,7 @@ async fn a_full_volume_grows_automatically_and_takes_records_again_in_the_same_p
     let fill = async {
         loop {
             let number = acknowledged.len() as u64;
-            match connection
-                .publish_to_partition("orders", 0, None::<Vec<u8>>, large(number))
-                .await
-            {
+            match quota::publish(&mut connection, "orders", None, large(number)).await {
                 Ok(_) => acknowledged.push(number),
                 Err(error) if error.to_string().contains("disk is full") => {
                     if place.status("x").await?.reason.as_deref() == Some("WritesRefused") {
@@ -289,9 +286,7 @@ async fn a_full_volume_grows_automatically_and_takes_records_again_in_the_same_p
     grown(&place, "640Mi").await?;
     for _ in 0..10 {
         let number = acknowledged.len() as u64;
-        connection
-            .publish_to_partition("orders", 0, None::<Vec<u8>>, large(number))
-            .await?;
+        quota::publish(&mut connection, "orders", None, large(number)).await?;
         acknowledged.push(number);
     }
     ensure!(place.pods("x").await? == before, "the broker was stopped");
@@ -303,7 +298,7 @@ async fn a_full_volume_grows_automatically_and_takes_records_again_in_the_same_p
     let mut connection = place.connect("rivven-x-0").await?;
     let (mut read, mut next) = (Vec::new(), 0);
     loop {
-        let batch = connection.consume("orders", 0, next, 8).await?;
+        let batch = quota::consume(&mut connection, "orders", next, 8).await?;
         if batch.is_empty() {
             break;
         }
@@ -366,9 +361,8 @@ async fn a_filling_disk_is_reported_and_grows_automatically_if_enabled() -> Resu
     let began = Instant::now();
     for number in 0..records {
         // The write-ahead log and preallocated blocks can take the reserve for a while.
-        while let Err(error) = connection
-            .publish_to_partition("orders", 0, None::<Vec<u8>>, sized(number, size))
-            .await
+        while let Err(error) =
+            quota::publish(&mut connection, "orders", None, sized(number, size)).await
         {
             ensure!(
                 error.to_string().contains("DISK_FULL")

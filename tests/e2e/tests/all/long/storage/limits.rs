@@ -5,7 +5,7 @@ use std::process::Stdio;
 
 use anyhow::{Context, Result, ensure};
 use rivven_client::Client;
-use rivven_e2e::{Place, variable, wait};
+use rivven_e2e::{Place, quota, variable, wait};
 use rivven_operator::api::{Phase, RivvenTopic};
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt, BufReader};
@@ -56,10 +56,8 @@ async fn advice(place: &Place, words: &str) -> Result<String> {
 async fn update_keys(place: &Place, topic: &str, records: u64) -> Result<()> {
     let (_kubectl, mut client) = forward(place).await?;
     for number in 0..records {
-        let key = (number % KEYS).to_string();
-        client
-            .publish_to_partition(topic, 0, Some(key), vec![b'x'; RECORD_BYTES])
-            .await?;
+        let key = (number % KEYS).to_string().into_bytes();
+        quota::publish(&mut client, topic, Some(key), vec![b'x'; RECORD_BYTES]).await?;
     }
     Ok(())
 }
@@ -121,7 +119,7 @@ async fn a_compacted_topic_outgrows_the_memory_and_is_compacted_once_the_limit_i
     let mut newest = BTreeMap::new();
     let mut next = 0;
     let mut left = 0;
-    while let Some(record) = client.consume("large", 0, next, 1).await?.pop() {
+    while let Some(record) = quota::consume(&mut client, "large", next, 1).await?.pop() {
         newest.insert(record.key, record.offset);
         next = record.offset + 1;
         left += 1;

@@ -1,37 +1,23 @@
-//! The Rivven operator: observe, decide, execute. Other programs can build on three modules:
+//! The Rivven operator: observe, decide, execute. `docs/dev/architecture.md` explains the modules.
 //!
-//! - [`api`]: the custom resources and their CRDs.
-//! - [`names`]: the names, labels, annotations and ports of the objects that the operator creates.
-//! - [`fsm`]: the state machines that decide phases and steps, without I/O.
-//!
-//! The hidden modules serve the operator's program, its `kubectl` plugin and its tests.
-//! `docs/dev/architecture.md` explains them.
+//! This library is internal: it serves the operator's program, its `kubectl` plugin and its tests.
 
 mod access;
-#[doc(hidden)]
 pub mod annotations;
+// Its doc comments are the text of `kubectl explain`.
+#[warn(missing_docs)]
 pub mod api;
-#[doc(hidden)]
 pub mod backup;
-#[doc(hidden)]
 pub mod broker;
-#[doc(hidden)]
 pub mod cluster;
-#[doc(hidden)]
-mod compat;
-#[doc(hidden)]
 pub mod connect;
-#[doc(hidden)]
 pub mod controllers;
-#[doc(hidden)]
 pub mod errors;
-#[doc(hidden)]
 pub mod k8s;
 mod lag;
 mod memory;
 pub mod names;
 mod observer;
-#[doc(hidden)]
 pub mod process;
 mod reconcile;
 mod restore;
@@ -40,10 +26,6 @@ mod shared;
 mod topic;
 mod user;
 
-#[doc(hidden)]
-pub use compat::{execute, observe, render};
-#[doc(hidden)]
 pub use k8s::write::executor::{Executor, MayWrite};
-#[doc(hidden)]
 pub use observer::Observer;
 pub use rivven_fsm as fsm;

@@ -106,7 +106,7 @@ async fn exchange(args: ExchangeArgs) -> Result<(), Failure> {
         }
         return Ok(());
     }
-    let offset = broker::exchange_with_tls(args.broker, tls, args.topic.zip(args.text)).await?;
+    let offset = broker::exchange(args.broker, tls, args.topic.zip(args.text)).await?;
     println!("a record was written and read back at offset {offset}");
     Ok(())
 }

@@ -98,7 +98,7 @@ jobs:
       - uses: ./.github/actions/prepare
       - run: sudo env "PATH=$PATH" "HOME=$HOME" cargo xtask test --long machines --only "${{ matrix.part }}"
 
-  api:
+  doc:
     if: github.ref_type == 'tag' || github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-24.04
     timeout-minutes: 60
@@ -106,9 +106,8 @@ jobs:
       - uses: actions/checkout@d23441a48e516b6c34aea4fa41551a30e30af803 # v6.1.0
         with:
           persist-credentials: false
-          fetch-depth: 0 # the last release is the baseline
       - uses: ./.github/actions/prepare
-      - run: cargo xtask api
+      - run: cargo xtask doc
 
   # The README's commands as they are written, with the runner's Docker, kind, kubectl and Helm.
   quick-start:
@@ -184,7 +183,7 @@ jobs:
 
   # It runs the build scripts of many crates, so it has no right to write.
   package:
-    needs: [verification, test, long, api, quick-start, programs]
+    needs: [verification, test, long, doc, quick-start, programs]
     runs-on: ubuntu-24.04
     steps:
       - uses: actions/checkout@d23441a48e516b6c34aea4fa41551a30e30af803 # v6.1.0

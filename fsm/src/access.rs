@@ -6,8 +6,6 @@ use crate::guard::is_on;
 use crate::reason::{Cause, Reason};
 use crate::status::{ConditionType, Finding};
 
-pub use crate::compat::reports::access::*;
-
 /// The pause before an object whose steps wait for its login is reconciled again.
 pub(crate) const LOGIN_POLL: Duration = Duration::from_secs(1);
 /// The shortest and the longest pause before the proxy is asked again.
@@ -20,7 +18,6 @@ const OVERDUE: Duration = Duration::from_mins(2);
 
 /// What the proxy reports about the policy in the Secret.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Proxy {
     /// No proxy that checks logins runs. The next one starts with the Secret.
     #[default]
@@ -31,7 +28,6 @@ pub enum Proxy {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Step {
     WriteSecret,
     /// Changes an annotation of the pod, so that the kubelet refreshes its mounted Secrets at once.
@@ -39,7 +35,6 @@ pub enum Step {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Delivery {
     /// The Secret has the desired policy.
     pub is_written: bool,
@@ -77,7 +72,6 @@ impl Delivery {
 
 /// Whether the proxy has a login, or the rules of a topic, as they are desired.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Confirmation {
     #[default]
     Pending,
@@ -114,7 +108,6 @@ impl Confirmation {
 
 /// The state of a topic's access rules on a cluster whose proxy checks logins.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct TopicRules {
     /// The proxy has confirmed a policy without rules.
     pub are_off: bool,

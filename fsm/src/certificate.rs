@@ -11,7 +11,6 @@ const WARNING: TimeDelta = TimeDelta::days(14);
 
 /// The observed state of a certificate.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Validity {
     /// The name of the certificate's Secret.
     pub secret: String,

@@ -5,8 +5,6 @@
 use crate::reason::{Cause, Reason};
 use crate::status::Finding;
 
-pub use crate::compat::decision::*;
-
 /// What blocks a step. Waiting is recorded as a value and never raised as an error.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Blocked {

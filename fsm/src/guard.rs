@@ -5,8 +5,6 @@
 use crate::reason::Cause;
 use crate::status::Reason;
 
-pub use crate::compat::guards::guard::*;
-
 #[cfg(all(feature = "guard-switch", not(debug_assertions)))]
 compile_error!("the feature guard-switch is for tests only");
 

@@ -27,7 +27,6 @@ impl<'a, O, F> Input<'a, O, F> {
 
 /// The object that a decision is about, and the time.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Subject<'a> {
     /// The namespace and the name, for the commands in messages.
     pub key: (&'a str, &'a str),

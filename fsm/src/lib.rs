@@ -64,21 +64,15 @@
 //! | which records may be deleted | [`retention`] |
 //! | the steps of `kubectl rivven recover` | [`recovery`] |
 //!
-//! Deprecated items, such as `Decision` and `Guard` at this root, are the API of earlier releases, and keep
-//! working. The [`Reason`] at this root is the subset of [`status::Reason`] that plans and observations hold.
+//! The [`Reason`] at this root is the subset of [`status::Reason`] that plans and observations hold.
 //!
 //! The crate's README follows one rollout through the code.
-#![allow(
-    missing_docs,
-    reason = "where a name says it all, a comment adds nothing"
-)]
 
 pub mod access;
 pub mod backup;
 pub mod certificate;
 pub mod change;
 pub mod cluster;
-mod compat;
 pub mod connect;
 pub mod decision;
 mod facts;
@@ -105,5 +99,3 @@ pub use input::{Input, Subject};
 pub use phase::{Edge, IllegalTransition, Kind, Phase, TransitionTable};
 pub use reason::{Cause, Reason};
 pub use status::{ConditionStatus, Planned};
-
-pub use compat::root::*;

@@ -1,6 +1,6 @@
 //! For all reasons and their meanings, see [`status::Reason`] in `status/reasons.rs`. Guards and findings use those.
 //!
-//! This file has the reasons that plans and observations can hold. Their types are released, so this enum cannot grow.
+//! This file has the reasons that plans and observations can hold.
 
 use crate::status::subset::{subset, subset_of_reasons};
 use crate::status::{self, Finding};

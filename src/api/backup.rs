@@ -265,7 +265,6 @@ defaults! {
 
 /// The cluster to which an archive belongs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct ArchiveOwner {
     /// The owner's ID, which you must give to take the archive over.
     pub uid: String,
@@ -281,7 +280,6 @@ pub struct ArchiveOwner {
 
 /// Saved records that the broker has lost.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct Loss {
     /// The last restore point before the loss. It is kept until the loss is confirmed.
     pub point: String,
@@ -353,7 +351,7 @@ pub struct RivvenBackupStatus {
     /// What the operator waits for.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub blocked_by: Vec<BlockedBy>,
-    /// Losses and risks that wait for `kubectl rivven confirm`. Older operators do not write this list.
+    /// Losses and risks that wait for `kubectl rivven confirm`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub confirmations: Option<Vec<Confirmation>>,
     /// A copy of the annotations that the operator needs, in case the object is replaced.

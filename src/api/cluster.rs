@@ -19,9 +19,7 @@ use super::pods::DisruptionBudget;
 use super::security::{AuthSpec, TlsSpec};
 use super::status::RivvenClusterStatus;
 
-#[doc(hidden)]
 pub use super::common::PullPolicy;
-#[doc(hidden)]
 pub use super::pods::SecurityContextSpec;
 
 /// A cluster of Rivven brokers.
@@ -229,7 +227,6 @@ pub struct RivvenClusterSpec {
 /// The containers that run beside a released broker (0.0.22).
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Sidecars {
     /// Require the proxy. Without this setting the proxy also runs, but the operator leaves it out if it would keep the
     /// pod from starting.
@@ -259,7 +256,6 @@ pub struct Sidecars {
 
 /// A container that runs beside the broker.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, KubeSchema)]
-#[non_exhaustive]
 pub struct Sidecar {
     /// Its CPU and memory, instead of the defaults.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -121,7 +121,6 @@ impl ClusterRef {
 
 /// A loss or a risk that is reported until a person confirms it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct Confirmation {
     /// Machine-readable reason of the report.
     pub reason: String,

@@ -185,7 +185,6 @@ impl RivvenConnectSpec {
 /// Who may reach the workers. Not every network plugin enforces network policies.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct WorkerNetworkPolicy {
     /// Namespaces, by name, from which Prometheus scrapes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -473,7 +472,6 @@ pub struct ConnectorStatus {
 /// The progress of a CDC source's copy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct CopyProgress {
     /// The table.
     pub table: String,
@@ -491,7 +489,6 @@ pub struct CopyProgress {
 
 /// A table that differs from its topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
-#[non_exhaustive]
 pub struct StaleTable {
     /// The table.
     pub table: String,

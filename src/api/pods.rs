@@ -36,7 +36,6 @@ pub struct SecurityContextSpec {
 /// The disruption budget of the brokers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct DisruptionBudget {
     /// Create a `PodDisruptionBudget`. Without one, a drain can stop several brokers at once.
     pub enabled: bool,

@@ -66,7 +66,7 @@ impl RivvenClusterSpec {
         let by_broker = auth.enabled && broker.auth;
         let is_scram = auth.mechanism == Some(AuthMechanism::Scram);
         let problems: [(bool, &str); _] = [
-            // Earlier releases refused such a spec, so this also keeps an upgrade from applying it.
+            // Such a spec can be stored as refused, so this also keeps an upgrade from applying it.
             (
                 by_proxy && has_open_clients && auth.mode.is_none(),
                 "auth.mode: this cluster is running, and its clients would be locked out; set it to Audit until they log in, or to Enforce to refuse them now",

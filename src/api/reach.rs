@@ -73,13 +73,11 @@ impl Reach {
 
 impl RivvenClusterSpec {
     /// Returns true if the brokers refuse a client that has neither a login nor a certificate.
-    #[doc(hidden)]
     pub fn authenticates_clients(&self) -> bool {
         self.auth.enforces_logins() || self.tls.is_mutual()
     }
 
     /// Describes, for `kubectl rivven plan`, each way in which this spec lets more clients in than `before`.
-    #[doc(hidden)]
     pub fn wider_access(&self, before: &Self, closed: bool) -> Vec<&'static str> {
         let reach = Reach::of(self, closed);
         let common = reach.clone().within(Reach::of(before, closed));

@@ -208,7 +208,6 @@ impl AuthSpec {
 /// What the proxy of a released broker (0.0.22) does with a request that lacks a login or a permission. Default:
 /// `Enforce`. To turn on logins for a running cluster, you must set this field explicitly.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub enum AuthMode {
     /// Refuse it.
     Enforce,

@@ -24,8 +24,8 @@ pub struct RivvenClusterStatus {
     /// The generation of the spec that this status describes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
-    /// The generation of the spec, while that spec is refused. Unset if an operator older than 0.1.1 refused the spec.
-    /// In that case, no part of the spec applies until the next edit.
+    /// The generation of the spec, while that spec is refused. If a status reports a refusal without this
+    /// field, no part of the spec applies until the next edit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refused_generation: Option<i64>,
     /// Brokers whose pods exist.
@@ -61,7 +61,7 @@ pub struct RivvenClusterStatus {
     /// What the operator waits for.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub blocked_by: Vec<BlockedBy>,
-    /// Losses and risks that wait for `kubectl rivven confirm`. Older operators do not write this list.
+    /// Losses and risks that wait for `kubectl rivven confirm`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub confirmations: Option<Vec<Confirmation>>,
     /// The next steps, in order.

@@ -32,7 +32,6 @@ use super::metadata::InheritedMetadata;
     validation = Rule::new("self.clusterRef == oldSelf.clusterRef").message("clusterRef cannot change: create another RivvenUser")
 )]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct RivvenUserSpec {
     /// The cluster to log in to. If this object is in the cluster's namespace, the login is the object's name.
     /// Otherwise the login is `NAMESPACE.NAME`.
@@ -62,7 +61,6 @@ pub struct RivvenUserSpec {
 
 /// A key of a Secret in the same namespace.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
-#[non_exhaustive]
 pub struct PasswordRef {
     /// Name of the Secret.
     #[schemars(
@@ -84,7 +82,6 @@ defaults! {
 /// The observed state of a user.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct RivvenUserStatus {
     /// The lifecycle phase of the user.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -76,7 +76,7 @@ pub(super) fn losses(
         last.into_iter()
             .flat_map(|it| it.shortfalls.loss_times.clone()),
     );
-    // An earlier release has reported no times.
+    // A stored result can lack the times.
     let protected = last.into_iter().flat_map(|it| &it.protected);
     let points: BTreeSet<_> = protected.chain(times.keys()).collect();
     let confirmed = confirmed_losses(backup);

@@ -4,7 +4,7 @@ use k8s_openapi::api::apps::v1::{Deployment, DeploymentSpec, DeploymentStrategy}
 use k8s_openapi::api::batch::v1::{CronJob, CronJobSpec, Job, JobTemplateSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use kube::{Resource, ResourceExt};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::annotations::{self, Annotations};
 use crate::api::RivvenBackupSpec;
@@ -16,7 +16,7 @@ use crate::names;
 use crate::shared::archive_job::{self, RESULT, Run, job_spec};
 
 /// The input for rendering the objects of a backup.
-pub struct Input<'a> {
+pub(super) struct Input<'a> {
     /// Name of the backup.
     pub name: &'a str,
     /// Its namespace.
@@ -46,10 +46,6 @@ impl Input<'_> {
 }
 
 /// Renders the Job of the first backup.
-pub fn job(input: &Input<'_>) -> Value {
-    json!(job_with(&job_pod(input), input))
-}
-
 pub(super) fn job_with(pod: &Template, input: &Input<'_>) -> Job {
     let mut metadata = input.metadata();
     // The hash covers the spec, except for the fields that affect only the CronJob.
@@ -68,13 +64,8 @@ pub(super) fn job_with(pod: &Template, input: &Input<'_>) -> Job {
 }
 
 /// Renders the CronJob for all later backups, which run even while the operator is down.
-pub fn cron_job(input: &Input<'_>) -> Value {
-    json!(cron_job_with(&job_pod(input), input))
-}
-
 pub(super) fn cron_job_with(pod: &Template, input: &Input<'_>) -> CronJob {
     let mut metadata = input.metadata();
-    // The public input has it as text.
     metadata.set_text(annotations::SINCE.key, Some(input.since.to_owned()));
     let spec = CronJobSpec {
         schedule: input.spec.schedule.clone().unwrap_or_default(),

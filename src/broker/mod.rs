@@ -41,7 +41,7 @@ pub use self::error::Error;
 pub use self::http::admin::Member;
 pub(crate) use self::http::worker::{BrokerStart, ConnectorStats, ReportedTable, Verdict};
 pub(crate) use self::operations::canary::CanaryTopic;
-pub use self::operations::exchange::{exchange, exchange_with_tls, first_records};
+pub use self::operations::exchange::{exchange, first_records};
 pub use self::operations::health::Inquiry;
 pub(crate) use self::operations::lag::{SinkTopics, measure_lags};
 pub(crate) use self::operations::lookup::Lookup;

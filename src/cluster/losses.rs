@@ -73,7 +73,7 @@ impl Loss {
         self.id.as_ref().unwrap_or(&self.text)
     }
 
-    /// Returns true if an earlier release has recorded the loss by its text, and its id is still missing.
+    /// Returns true if the loss is recorded by its text alone, and its id is still missing.
     pub(crate) fn lacks_recorded_id(&self, cluster: &RivvenCluster) -> bool {
         is_seen(cluster, &self.text) && !is_seen(cluster, self.key())
     }

@@ -9,14 +9,14 @@ mod history;
 mod ignored;
 mod losses;
 pub(crate) mod moves;
-pub mod observe;
+pub(crate) mod observe;
 mod optional;
 pub(crate) mod rejections;
 pub mod render;
 pub(crate) mod resolve;
 mod revision;
 pub(crate) mod status;
-pub(crate) mod view;
+pub mod view;
 
 use std::time::Duration;
 
@@ -197,7 +197,7 @@ impl Reconciler for RivvenCluster {
         let mut facts = if summary(self).is_stopped() {
             ClusterFacts::default()
         } else {
-            ClusterFacts::of(&view.observation, &status.brokers, [].into())
+            ClusterFacts::of(&view.observation, &status.brokers)
         };
         if facts.volumes.is_empty()
             && let Some(figures) = view.operations.disk.as_ref().and_then(|it| it.figures)

@@ -171,7 +171,7 @@ impl Revision {
                 render::proxy::request_by_default(spec.to_mut());
             }
         } else if spec.requests_proxy() && !spec.proxy_can_inspect(input.capabilities) {
-            // Earlier releases refused this with `latest`, and their upgrade must not restart the broker.
+            // With `latest`, such a spec can be stored as refused, and an upgrade must not restart the broker.
             spec.to_mut().sidecars.get_or_insert_default().proxy_enabled = false;
         }
         let mut pod = render::broker(

@@ -88,7 +88,7 @@ pub async fn observe_cluster(
     Ok(view)
 }
 
-/// Also returns what the steps of the operator's CA need, because [`ClusterView`] is released and cannot grow.
+/// Also returns what the steps of the operator's CA need.
 pub(super) async fn observe_with_ca(
     observer: &Observer,
     cluster: &RivvenCluster,

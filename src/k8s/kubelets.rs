@@ -99,7 +99,6 @@ impl Kubelets {
     }
 
     /// Like [`Self::new`], but maps kubelet addresses, for tests.
-    #[doc(hidden)]
     pub fn mapped(
         client: Client,
         (namespace, account): (&str, &str),

@@ -151,7 +151,7 @@ pub fn carry_over(live: &Value) -> Value {
 }
 
 /// Merges our labels or annotations with those of others. `owned` lists our keys at the last write.
-/// An earlier release recorded none for pod templates; then only kubectl's are preserved.
+/// A stored pod template can lack that record; then only kubectl's are preserved.
 fn merge_map(ours: &Value, live: &Value, owned: Option<&str>) -> Value {
     let was_ours = |key: &str| owned.is_none_or(|owned| owned.split(',').any(|owned| owned == key));
     let is_ours = |key: &str| {
@@ -319,7 +319,7 @@ mod tests {
             (&json!({ "image": "b" }), &json!(5))
         );
 
-        // Written by an earlier release, which did not record the keys.
+        // An object without a record of the keys.
         live["metadata"]["annotations"] = json!({ DESIRED_HASH: "old" });
         let annotations = json!({ "of-the-spec": "1", "kubectl.kubernetes.io/restartedAt": "now" });
         assert_eq!(

@@ -30,7 +30,6 @@ pub struct Cli {
 /// The whole command line. The released [`Cli`] and [`RunArgs`] cannot get more fields.
 #[derive(Clone, Debug, Parser)]
 #[command(name = "rivven-operator", about, long_about = None)]
-#[non_exhaustive]
 pub struct CommandLine {
     /// The command and the other flags.
     #[command(flatten)]

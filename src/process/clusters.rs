@@ -28,18 +28,12 @@ pub struct ClusterFacts {
     pub volumes: BTreeMap<u32, Figures>,
     /// The partition counts, if the brokers support replication.
     pub partitions: Option<PartitionCounts>,
-    /// The lag of each consumer group in records, if the broker reports it.
-    pub lags: Arc<[(String, u64)]>,
 }
 
 impl ClusterFacts {
     /// Collects the metric values. A cluster that is being deleted reports only its volumes,
     /// because its brokers are expected to be missing.
-    pub fn of(
-        observed: &Observation,
-        brokers: &[BrokerStatus],
-        lags: Arc<[(String, u64)]>,
-    ) -> Self {
+    pub fn of(observed: &Observation, brokers: &[BrokerStatus]) -> Self {
         let usage =
             |broker: &Broker| Some((broker.ordinal, *broker.claim.as_ref()?.usage.known()?));
         let volumes = observed.brokers.iter().filter_map(usage).collect();
@@ -58,7 +52,6 @@ impl ClusterFacts {
                 .collect(),
             volumes,
             partitions: PartitionCounts::of(&observed.partitions),
-            lags,
         }
     }
 }
@@ -94,7 +87,7 @@ impl PartitionCounts {
     }
 }
 
-/// All that is exported of a cluster. [`ClusterFacts`] is released, and cannot grow.
+/// All that is exported of a cluster.
 #[derive(Debug, Default)]
 pub(super) struct Cluster {
     facts: ClusterFacts,
@@ -162,12 +155,8 @@ impl Cluster {
     }
 
     fn by_group(&self) -> Vec<Sample> {
-        let groups = self
-            .lags
-            .as_ref()
-            .map_or(&*self.facts.lags, |it| &it.groups);
+        let groups = self.lags.iter().flat_map(|it| &it.groups);
         groups
-            .iter()
             .map(|(group, lag)| (vec![group.clone()], *lag))
             .collect()
     }

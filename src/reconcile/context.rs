@@ -125,7 +125,6 @@ impl Context {
     }
 
     /// For tests: the reconcile of an object with the annotation `rivven.io/test-panic` panics.
-    #[doc(hidden)]
     #[must_use]
     pub fn injecting_panics(self, injects_panics: bool) -> Self {
         Self {
@@ -135,7 +134,6 @@ impl Context {
     }
 
     /// Keeps the checkpoints of sources for another period. For tests.
-    #[doc(hidden)]
     #[must_use]
     pub const fn with_checkpoint_period(mut self, period: Duration) -> Self {
         self.checkpoint_period = period;

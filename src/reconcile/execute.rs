@@ -131,7 +131,6 @@ pub(super) async fn execute<K: Reconciler>(
             (AnyStep::Common(step), None) => {
                 Box::pin(run.object.execute_common(ctx, observed, step)).await
             }
-            _ => Err(StepError::Internal(format!("{} is unknown", rules.name))),
         };
         ctx.record_write(run.object.meta());
         events.step(&run.object, rules, &result).await;

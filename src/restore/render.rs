@@ -1,7 +1,7 @@
 //! The Job that writes saved records into a running cluster.
 
 use k8s_openapi::api::batch::v1::Job;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::annotations::{self, Annotations};
 use crate::api::RivvenRestoreSpec;
@@ -28,11 +28,6 @@ pub fn fingerprint(spec: &RivvenRestoreSpec) -> String {
 }
 
 /// The Job of the restore with this name and uid.
-pub fn job([namespace, name, uid]: [&str; 3], spec: &RivvenRestoreSpec, image: &str) -> Value {
-    let job = job_with(&pod(name, spec, image), [namespace, name, uid], spec);
-    json!(job)
-}
-
 pub(super) fn job_with(
     pod: &Template,
     [namespace, name, uid]: [&str; 3],

@@ -52,17 +52,6 @@ pub(super) fn permission(caches: &Caches, cluster: &RivvenCluster) -> Permission
     circumstances(caches, cluster, scope).permission()
 }
 
-/// Observes a cluster. Returns `None` if expired records may be neither deleted nor counted now.
-pub(crate) async fn retention_target(
-    observer: &Observer,
-    cluster: &RivvenCluster,
-) -> Option<RetentionTarget> {
-    match permission(&observer.caches, cluster) {
-        Permission::Count(_) | Permission::Delete(_) => target(observer, cluster).await,
-        _ => None,
-    }
-}
-
 /// Returns the broker and the limits of a cluster, if a broker runs.
 pub(super) async fn target(
     observer: &Observer,

@@ -44,7 +44,7 @@ fn accepted<T: Serialize + DeserializeOwned>(caches: &Caches, cluster: ObjectKey
     }
 }
 
-/// Returns true if an earlier release of the operator has refused the spec, and nobody has edited it since.
+/// Returns true if a status without `refusedGeneration` reports that the spec was refused, and nobody has edited it since.
 pub(crate) fn was_refused_before_upgrade(cluster: &RivvenCluster) -> bool {
     let generation = cluster.metadata.generation;
     cluster.status.as_ref().is_some_and(|status| {

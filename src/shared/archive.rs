@@ -66,7 +66,7 @@ pub(crate) async fn archive_prerequisites(
     }])
 }
 
-/// Finds the risks of a backup or restore that runs anyway, because earlier releases accepted it.
+/// Finds the risks of a backup or restore that runs anyway, because a stored spec that works today can have them.
 pub(crate) fn find_risks(
     caches: &Caches,
     settings: &Settings,

@@ -2,8 +2,7 @@
 
 use kube::{Resource, ResourceExt};
 use rivven_fsm::cluster::Summary;
-use rivven_fsm::status::ConditionType;
-use rivven_fsm::{Reason, topic as fsm};
+use rivven_fsm::topic as fsm;
 
 use super::access::tenants::is_withheld;
 use crate::annotations::{self, Annotations};
@@ -94,23 +93,10 @@ pub fn serves(status: &RivvenClusterStatus) -> bool {
 
 /// Returns the part of the summary that the status has.
 pub(super) fn status_summary(status: &RivvenClusterStatus) -> Summary {
-    let (mut summary, code) = (Summary::default(), status.reason.as_deref());
-    summary.permissions = permissions(&status.conditions);
-    if summary.permissions.is_some() {
-        return summary;
+    Summary {
+        permissions: permissions(&status.conditions),
+        ..Summary::default()
     }
-    summary.phase = status.phase.map(Into::into);
-    summary.reason = Reason::ALL
-        .iter()
-        .copied()
-        .find(|it| code == Some(it.as_str()));
-    summary.all_ready = status.ready_replicas == status.replicas && status.replicas != Some(0);
-    summary.members_serve = status.serving_members > Some(0);
-    summary.proxy_refuses_records = status
-        .conditions
-        .iter()
-        .any(|it| it.type_ == ConditionType::RecordsAccepted.as_str());
-    summary
 }
 
 /// Returns whether a `RivvenTopic` in `namespace` may manage this topic of a cluster.

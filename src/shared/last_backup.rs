@@ -36,7 +36,7 @@ pub(crate) struct LastBackup {
     pub(crate) protected: Vec<String>,
     #[serde(flatten)]
     pub(crate) shortfalls: Shortfalls,
-    /// The uid of the RivvenBackup, and its archive. Earlier releases recorded neither.
+    /// The uid of the RivvenBackup, and its archive. A stored annotation can lack both.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) backup: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]

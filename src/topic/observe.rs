@@ -50,7 +50,7 @@ struct ReadyCluster<'a> {
 
 /// Observes a topic. `recorded` is the phase in its status, or a later one that was not written.
 ///
-/// Also returns the object's rival, because [`TopicView`] is released and cannot grow.
+/// Also returns the object's rival.
 pub(crate) async fn observe_topic(
     observer: &Observer,
     topic: &RivvenTopic,

@@ -239,7 +239,7 @@ async fn add_secret(
     if !seen.refusals.is_empty() {
         view.inherited = secret::inherited(&live.object);
     }
-    // Earlier releases did not record where a password is from.
+    // A stored Secret can lack the record of its password's origin.
     if let Some(passwords) = &mut view.passwords {
         passwords.is_followed |=
             passwords.next.is_none() && view.followed.as_ref() == Some(&passwords.current.text);

@@ -57,7 +57,6 @@ fn restart_causes() -> Result<String, Box<dyn Error>> {
             Priority::Emergency => "before all parts",
             Priority::Repair => "heal",
             Priority::Upgrade => "upgrade",
-            other => return Err(format!("describe the priority {other:?}").into()),
         };
         let waits = if cause.waits_for_window { "yes" } else { "no" };
         let (when, guards) = (cause.when, guards_of(cause));

@@ -15,6 +15,7 @@ use rivven_test_world as support;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 mod access;
+mod backup_objects;
 mod backups;
 mod bundled_worker;
 mod certificates;

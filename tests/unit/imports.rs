@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 /// The modules of a folder from the bottom up. Modules of one layer do not import each other.
 type Layers = &'static [&'static [&'static str]];
@@ -118,10 +118,6 @@ fn paths(source: &str) -> Vec<String> {
     let code = source.split("mod tests {").next().unwrap();
     // A path in a visibility modifier is not an import.
     let code = code.replace("pub(in crate::broker)", "");
-    // Nor are the released paths, which nothing in the crate uses.
-    let code = code
-        .replace("pub use super::view::", "")
-        .replace("pub use crate::compat::", "");
     let lines = code.lines().map(|line| line.split("//").next().unwrap());
     let (mut paths, mut prefixes, mut word) = (Vec::new(), vec![String::new()], String::new());
     for c in lines.flat_map(|line| line.chars().chain([' '])) {
@@ -167,13 +163,6 @@ fn imports(sources: &BTreeMap<Module, String>) -> Imports {
 fn imports_in(folder: &str) -> Imports {
     let mut sources = BTreeMap::new();
     read_modules(Path::new(folder), &[], &mut sources);
-    // The inner modules of the forwarders have no files, so their paths cannot be resolved.
-    for (_, source) in sources
-        .iter_mut()
-        .filter(|it| it.0.first().is_some_and(|name| name == "compat"))
-    {
-        source.clear();
-    }
     let imports = imports(&sources);
     assert!(
         imports.len() == 1 || imports.values().any(|targets| !targets.is_empty()),
@@ -328,49 +317,4 @@ fn an_import_cycle_through_use_groups_and_re_exports_is_detected() {
     };
     assert_eq!(cycles("fn f() { super::a::B::new() }"), ["a", "a::b", "c"]);
     assert!(cycles("use crate::d::D; // crate::a::B").is_empty());
-}
-
-/// Clippy reports each use of `compat`, unless a file allows what is deprecated.
-#[test]
-fn only_the_tests_of_compat_may_use_it() {
-    let mut allowing = Vec::new();
-    let mut open = [
-        "benches", "crates", "fsm", "src", "testkit", "tests", "xtask",
-    ]
-    .map(PathBuf::from)
-    .to_vec();
-    while let Some(path) = open.pop() {
-        // The proxy does not depend on these libraries, and handles a deprecated request of the protocol.
-        if ["compat", "crates/proxy", "target"]
-            .iter()
-            .any(|it| path.ends_with(it))
-        {
-            continue;
-        }
-        if path.is_dir() {
-            open.extend(fs::read_dir(path).unwrap().map(|it| it.unwrap().path()));
-        } else if path.extension().is_some_and(|it| it == "rs")
-            && allows_deprecated(&fs::read_to_string(&path).unwrap())
-        {
-            allowing.push(path.display().to_string());
-        }
-    }
-    allowing.sort();
-    assert_eq!(
-        allowing,
-        [
-            "fsm/tests/all/compat.rs",
-            "tests/unit/released_api.rs",
-            "tests/unit/released_enums.rs"
-        ]
-    );
-}
-
-fn allows_deprecated(source: &str) -> bool {
-    let attributes = ["allow(", "expect("]
-        .into_iter()
-        .flat_map(|it| source.split(it).skip(1));
-    attributes
-        .filter_map(|it| it.split([')', '"']).next())
-        .any(|lints| lints.split(',').any(|it| it.trim() == "deprecated"))
 }

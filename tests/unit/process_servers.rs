@@ -478,7 +478,6 @@ fn everything_counted() -> Metrics {
         offline: 0,
         under_replicated: 1,
     });
-    let lags = Arc::from([("billing".to_owned(), 7)]);
     metrics.cluster(
         "a",
         "x",
@@ -486,7 +485,6 @@ fn everything_counted() -> Metrics {
             ready: BTreeMap::from([(0, true)]),
             volumes,
             partitions,
-            lags,
         },
     );
     metrics.brokers("a", "x", vec![(0, 2)], Some(1));

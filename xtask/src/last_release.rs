@@ -10,7 +10,7 @@ use crate::progress::{note, step};
 use crate::shell::program;
 use crate::{checkout, images, paths};
 
-const COMMIT: &str = "18c053b4";
+const COMMIT: &str = "f5a8e16f";
 
 /// Returns its commit, and says so if another one stands in for it.
 pub(crate) fn commit() -> Result<String> {

@@ -1,6 +1,5 @@
 //! The development tasks of this repository: `cargo xtask <task>`.
 
-mod api;
 mod background;
 mod certificates;
 mod changes;
@@ -26,6 +25,7 @@ mod progress;
 mod quick_start;
 mod ready_made;
 mod release;
+mod rustdoc;
 mod shell;
 mod site;
 mod test;
@@ -75,7 +75,7 @@ enum Task {
         #[arg(long)]
         only: Option<String>,
     },
-    /// Checks a release: its API, `cargo doc`, and every long suite except the benchmarks and `machines`. It takes hours.
+    /// Checks a release: `cargo doc`, and every long suite except the benchmarks and `machines`. It takes hours.
     /// A second call runs only what has not passed.
     CheckRelease {
         /// Forgets the earlier results.
@@ -90,9 +90,8 @@ enum Task {
     LongTools,
     /// Checks the dependencies for security advisories. It needs the internet.
     Advisories,
-    /// Checks that the published libraries still offer the API of the last release, and that their documentation
-    /// builds without a warning. It needs a full clone.
-    Api,
+    /// Checks that the libraries' documentation builds without a warning.
+    Doc,
     /// Installs what the tasks need from Debian. The test of stock machines calls this before a boot.
     #[command(hide = true)]
     Packages,
@@ -123,15 +122,6 @@ enum Task {
         /// Uses the release build, which takes minutes to compile.
         #[arg(long)]
         release: bool,
-    },
-    /// Measures how fast many topics are created, and checks that they cause no requests when idle.
-    Many {
-        /// The number of topics.
-        #[arg(default_value_t = 10_000)]
-        topics: u32,
-        /// Uses only these brokers: `released` or `test`.
-        #[arg(long)]
-        only: Option<String>,
     },
     /// Puts gigabytes through a broker with a small volume and little memory, and fails if memory, open
     /// files, disk use or the time to start grow with the records that have expired.
@@ -209,9 +199,7 @@ impl Task {
             Self::Test { .. } | Self::E2e { .. } => {
                 changes::announce(Cluster::Test, &for_tests(&[]))
             }
-            Self::Many { .. } | Self::Soak { .. } | Self::Measure { .. } => {
-                changes::announce(Cluster::Test, &[])
-            }
+            Self::Soak { .. } | Self::Measure { .. } => changes::announce(Cluster::Test, &[]),
             _ => Ok(()),
         }
     }
@@ -223,7 +211,7 @@ impl Task {
                 long: Some(suite), ..
             } => suite.is_optimized(),
             Self::E2e { release, .. } => *release,
-            Self::Many { .. } | Self::Soak { .. } => true,
+            Self::Soak { .. } => true,
             _ => false,
         }
     }
@@ -247,7 +235,7 @@ fn run(task: Task) -> Result<()> {
     task.announce()?;
     match task {
         Task::Advisories => test::advisories(),
-        Task::Api => api::document().and_then(|()| api::check()),
+        Task::Doc => rustdoc::check(),
         Task::Packages => tools::from_debian(),
         Task::QuickStart => quick_start::readme(Cluster::Demo),
         Task::Demo(options) => demo::run(&options),
@@ -270,7 +258,6 @@ fn run(task: Task) -> Result<()> {
             }
             test::run_named(&names, Some(test::programs::Needs::Kubernetes))
         }
-        Task::Many { topics, only } => test::end_to_end::many(topics, only.as_deref()),
         Task::Soak { gigabytes } => test::end_to_end::soak(Some(gigabytes), true),
         Task::Benchmark => test::benchmark("source_benchmark::long::a_packing_source"),
         Task::Measure { args } => test::end_to_end::measure(&args),

@@ -26,7 +26,6 @@ pub(crate) const BROKER: &str = "0.0.22";
 /// The licence and dependency checker.
 const CARGO_DENY: &str = "0.20.2";
 const CARGO_MUTANTS: &str = "27.1.0";
-const CARGO_SEMVER_CHECKS: &str = "0.51.0";
 /// The Dockerfile and the workflow install the same version.
 const CARGO_AUDITABLE: &str = "0.7.7";
 
@@ -574,11 +573,6 @@ pub(crate) fn cargo_deny() -> Result<PathBuf> {
 /// `cargo auditable`, which puts the list of its crates into each program.
 pub(crate) fn cargo_auditable() -> Result<PathBuf> {
     cargo_tool("cargo-auditable", CARGO_AUDITABLE)
-}
-
-/// `cargo semver-checks`.
-pub(crate) fn cargo_semver_checks() -> Result<PathBuf> {
-    cargo_tool("cargo-semver-checks", CARGO_SEMVER_CHECKS)
 }
 
 pub(crate) fn cargo_mutants() -> Result<PathBuf> {

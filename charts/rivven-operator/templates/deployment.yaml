@@ -94,7 +94,7 @@ spec:
               value: {{ join "," . | quote }}
             {{- end }}
             {{- end }}
-            {{- if (.Values.volumeFigures).enabled }}
+            {{- if .Values.volumeFigures.enabled }}
             - name: VOLUME_FIGURES_ACCOUNT
               value: {{ include "rivven-operator.fullname" . }}-volume-figures
             {{- end }}

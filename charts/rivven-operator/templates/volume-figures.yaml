@@ -1,4 +1,4 @@
-{{- if (.Values.volumeFigures).enabled }}
+{{- if .Values.volumeFigures.enabled }}
 {{- $name := printf "%s-volume-figures" (include "rivven-operator.fullname" .) }}
 {{- /* Those of other installations are in the way where a name is for the whole cluster. */}}
 {{- $everywhere := printf "%s-%s" .Release.Namespace $name }}

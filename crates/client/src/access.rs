@@ -13,7 +13,6 @@ pub const EVERYBODY: &str = "*";
 
 /// What happens to a request without a login or a right.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Mode {
     /// It is refused.
     #[default]
@@ -24,8 +23,6 @@ pub enum Mode {
 
 /// A right on a topic or a consumer group. Every right includes `Describe`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[allow(missing_docs, reason = "Kafka's names")]
-#[non_exhaustive]
 pub enum Right {
     Read,
     Write,
@@ -60,7 +57,6 @@ pub type Grants = BTreeMap<String, BTreeSet<Right>>;
 /// never take a right away.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Policy {
     /// Whether violations are refused or only reported.
     pub mode: Mode,
@@ -79,7 +75,6 @@ pub struct Policy {
 /// A login, and the rights that it has besides [`Policy::topics`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct User {
     /// The valid passwords. They share salt and rounds, because SCRAM sends those before the proof.
     pub passwords: Vec<Verifier>,
@@ -144,7 +139,6 @@ pub fn hash(file: &[u8]) -> String {
 
 /// The field `access` of `GET /proxy/status`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Status {
     /// The [`hash`] of the policy in force. Without one, the proxy refuses everybody.
     pub policy: Option<String>,
@@ -157,7 +151,6 @@ pub struct Status {
 /// An element of `GET /proxy/refusals`: requests that were refused, or in audit mode would be.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Refusal {
     /// `None` for a client without a login.
     pub user: Option<String>,

@@ -13,7 +13,6 @@ pub const PREALLOCATED: &str = ".preallocated";
 /// What fills the volume: `proxy.disk.contents` in `/health`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct Contents {
     /// The segments and indexes of all topics, including deleted ones.
     pub topic_bytes: u64,
@@ -33,7 +32,6 @@ pub struct Contents {
 /// The files of one topic.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct TopicSize {
     /// The name of the topic.
     pub topic: String,
@@ -52,7 +50,6 @@ pub struct TopicSize {
 /// Where compaction fits: `proxy.disk.compaction` in `/health`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct Compaction {
     /// The broker's memory limit. `None`: the proxy does not know it, and checks only the disk.
     pub memory_limit_bytes: Option<u64>,
@@ -63,7 +60,6 @@ pub struct Compaction {
 /// A topic whose compaction is withheld, or will be if it grows.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct Limited {
     /// The name of the topic.
     pub topic: String,
@@ -79,7 +75,6 @@ pub struct Limited {
 
 /// What limits the compaction of a topic.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Cause {
     /// A failed compaction has left a copy, which only a restart deletes.
     AbandonedCopy,

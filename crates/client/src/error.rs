@@ -4,8 +4,6 @@ use rivven_protocol::Response;
 
 /// Classes of refusal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(missing_docs, reason = "the name says it")]
-#[non_exhaustive]
 pub enum Class {
     NotFound,
     AlreadyExists,
@@ -106,7 +104,6 @@ pub struct RateLimited(pub(crate) String);
 /// because it says nothing about a topic or a record.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-#[non_exhaustive]
 pub struct Denied(pub(crate) String);
 
 impl Denied {

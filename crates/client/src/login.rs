@@ -24,7 +24,6 @@ enum Password {
 
 /// A user and its password. Clones share the derived key.
 #[derive(Clone)]
-#[non_exhaustive]
 pub struct Login {
     username: String,
     password: Password,

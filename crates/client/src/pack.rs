@@ -88,7 +88,6 @@ pub fn unpack(record: MessageData) -> Vec<MessageData> {
 
 /// Tells the changes of a partition apart, and has their order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[non_exhaustive]
 pub struct Id {
     /// The offset of the record, or of its pack.
     pub offset: u64,

@@ -21,7 +21,6 @@ const MAX_TOO_LARGE: usize = 100;
 const END_OF_TIME: i64 = 1 << 43;
 
 /// A position in a partition.
-#[non_exhaustive]
 pub struct Reader {
     /// The partition that is read.
     pub partition: Partition,

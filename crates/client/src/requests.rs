@@ -33,7 +33,6 @@ pub trait Transport {
 }
 
 /// Sends typed requests. An error response becomes [`Denied`] or [`Refused`].
-#[non_exhaustive]
 pub struct Client<T> {
     /// What carries the requests.
     pub transport: T,

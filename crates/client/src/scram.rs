@@ -41,7 +41,6 @@ fn xor(a: &Key, b: &Key) -> Key {
 /// What a server stores of a password. Its text is `$scram-sha-256$ROUNDS$SALT$STORED$SERVER`.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-#[non_exhaustive]
 pub struct Verifier {
     /// The PBKDF2 iteration count.
     pub rounds: u32,
@@ -118,7 +117,6 @@ impl TryFrom<String> for Verifier {
 }
 
 /// A client's first step.
-#[non_exhaustive]
 pub struct ClientFirst {
     bare: String,
     nonce: String,
@@ -170,7 +168,6 @@ impl ClientFirst {
 }
 
 /// A client's second step.
-#[non_exhaustive]
 pub struct Challenge {
     /// The salt for [`salted_password`].
     pub salt: Vec<u8>,

@@ -16,8 +16,6 @@ use crate::reason::{Cause, Reason};
 use crate::reconcile::{CommonStep, Decision, Guard, Intent, refusals};
 use crate::status::Finding;
 
-pub use crate::compat::kinds::backup::*;
-
 /// How long after its scheduled time a backup may start. After that, Kubernetes skips the run.
 pub const LATEST_START: Duration = Duration::from_hours(1);
 /// The requeue delay while a prerequisite is missing.

@@ -20,7 +20,6 @@ const POLL: Duration = Duration::from_secs(15);
 const BEHIND_AFTER: Duration = Duration::from_mins(2);
 
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Findings {
     /// What the last run could not save.
     pub incomplete: Option<String>,
@@ -58,7 +57,6 @@ pub struct Findings {
 
 /// The pod of a continuous backup.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Follower {
     pub pod: Option<Pod>,
     /// The pod has just reported that it has caught up since its start, and no error.

@@ -6,8 +6,6 @@ use crate::guard::list;
 use crate::reconcile::Guard;
 use crate::status::Reason;
 
-pub use crate::compat::guards::backup::*;
-
 pub const GUARD_TABLE: &[Guard<Observation>] = &[
     Guard {
         reason: Reason::InvalidSpec,

@@ -16,7 +16,6 @@ pub const EFFECTS_OF_GAPS: &str =
 /// The report of `rivven-backup` on records that an archive or a restore lacks.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Missed {
     /// The id of the newest gap in the archive. Empty for a restore.
     #[serde(skip_serializing_if = "String::is_empty")]

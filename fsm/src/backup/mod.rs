@@ -21,6 +21,3 @@ pub use overdue::Deadline;
 pub use owner::Owner;
 pub use read_back::ReadBack;
 pub use step::Step;
-
-pub use crate::compat::kinds::backup::*;
-pub use crate::compat::reports::backup::*;

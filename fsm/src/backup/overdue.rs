@@ -13,7 +13,6 @@ const STALLED_AFTER: Duration = Duration::from_mins(15);
 
 /// The time by which a run must have completed.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Deadline {
     since: DateTime<Utc>,
     at: DateTime<Utc>,

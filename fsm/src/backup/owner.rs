@@ -7,7 +7,6 @@ use crate::status::{Finding, Reason};
 
 /// `rivven-backup` reports it beside its error.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Owner {
     /// What a take-over must name.
     pub uid: String,

@@ -5,7 +5,6 @@ use serde::{Deserialize, Serialize};
 /// What a run found when it read back its share of the archive. What it could not repair is [`Missed`](super::Missed).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct ReadBack {
     /// About so many days pass until the runs have read the newest restore point. `None` if reading is turned off.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -7,7 +7,6 @@ const EVERY_NAMESPACE: &str = "*";
 
 /// The network access that a spec gives.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Network {
     /// The other namespaces that may connect. `None`: every address.
     pub clients: Option<BTreeSet<String>>,
@@ -40,7 +39,6 @@ pub fn common_clients(
 
 /// The logins that a spec asks for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Logins {
     /// Clients log in with a certificate, and not with a password.
     pub by_certificate: bool,

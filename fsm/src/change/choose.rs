@@ -20,7 +20,6 @@ const AWAITS_EDIT: &str = "the settings that do not change the pod, such as stor
 
 /// What runs, and why.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Choice<R> {
     /// `None`: no spec was ever accepted.
     pub in_force: Option<R>,
@@ -182,7 +181,7 @@ impl<R: Revision> Choice<R> {
             return kept;
         }
         let applied = parts::beside_pod(workload, &kept, requested, self.halt.is_some(), facts);
-        // Earlier releases refused the whole spec. To expand the volume at their upgrade could stop a broker.
+        // That status says that the whole spec was refused. To expand the volume at the upgrade could stop a broker.
         if facts.was_refused_before_upgrade && applied != kept {
             self.notes
                 .push(Finding::note(Reason::Accepted, AWAITS_EDIT));

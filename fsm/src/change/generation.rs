@@ -8,7 +8,6 @@ use serde::{Deserialize, Serialize};
 
 /// What a generation has that the one before it lacks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Feature {
     /// The broker never replays its write-ahead log.
     SkipsReplay,
@@ -95,10 +94,6 @@ pub struct Generation(u32);
 impl Generation {
     /// The template from before generations existed. Annotations omit it, as they did then.
     pub const FIRST: Self = Self(1);
-    /// The first with [`Feature::SkipsReplay`].
-    pub const KILL_SAFE: Self = Self(2);
-    /// The first with [`Feature::KeepsApart`].
-    pub const APART: Self = Self(3);
     /// The generation of a new cluster.
     #[allow(clippy::cast_possible_truncation, reason = "a handful")]
     pub const NEWEST: Self = Self(1 + LATER.len() as u32);

@@ -34,7 +34,6 @@ impl Halt {
 }
 
 #[derive(Clone, Debug, PartialEq)]
-#[non_exhaustive]
 pub struct History<R> {
     /// The revision that was in force when the pod template was last written.
     pub accepted: Option<R>,

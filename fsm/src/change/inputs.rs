@@ -9,7 +9,6 @@ use crate::facts::{Broker, StatefulSet};
 
 /// What is observed at every reconcile. A connect has no StatefulSet and no brokers.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 #[allow(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct Facts<'a> {
     pub now: DateTime<Utc>,
@@ -30,13 +29,12 @@ pub struct Facts<'a> {
     pub skipped_image: Option<&'a str>,
     /// Only a Job can tell whether the requested image forms a cluster.
     pub is_version_unknown: bool,
-    /// An earlier release of the operator has refused the spec, and nobody has edited it since.
+    /// A status without `refusedGeneration` reports that the spec was refused, and nobody has edited it since.
     pub was_refused_before_upgrade: bool,
 }
 
 /// A check that the caller makes. It adds the result to the [`Answers`], and calls again.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub enum Ask<R> {
     /// Would Kubernetes admit this pod?
     DryRun(R),
@@ -53,7 +51,6 @@ pub enum Ask<R> {
 }
 
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Answers<R> {
     pub dry_runs: Vec<(R, DryRun)>,
     pub lacks_reference: Option<bool>,
@@ -62,7 +59,6 @@ pub struct Answers<R> {
 }
 
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct JobProgress {
     /// `None`: the change needs no Job.
     pub state: Option<ImageCheck>,
@@ -72,7 +68,6 @@ pub struct JobProgress {
 
 /// What the image of a new cluster says about itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ImageVersion {
     /// It gave no answer.
     Unknown,

@@ -4,7 +4,6 @@ use super::access::Logins;
 
 /// What a proxy asks of its clients. Only a new pod changes it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ClientChecks {
     pub has_tls: bool,
     /// The Secret with the CA of the clients' certificates.
@@ -14,7 +13,6 @@ pub struct ClientChecks {
 
 /// The proxy that checks the clients of a single broker.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct CheckingProxy {
     /// What the spec in force asks for.
     pub wanted: ClientChecks,
@@ -30,7 +28,6 @@ pub struct CheckingProxy {
 
 /// What is known of a cluster whose spec in force asks for TLS or logins.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 #[allow(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 pub struct Opening {
     /// The written pod template has these settings of TLS and logins, and so will the next pod.

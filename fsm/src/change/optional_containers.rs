@@ -12,7 +12,6 @@ const RETRY_SMALLER_POD: TimeDelta = TimeDelta::minutes(6);
 
 /// The pod of the current template.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Start {
     /// The pod with the state of each of these containers, if it has that one.
     pub broker: Option<Pod>,
@@ -28,7 +27,6 @@ pub struct Start {
 
 /// A change of the pod template, and why it is made.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Change {
     OmitCheck(String),
     OmitProxy(String),

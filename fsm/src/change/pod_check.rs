@@ -22,7 +22,6 @@ const PLACEMENT: [&str; 7] = [
 
 /// The API server's response to a dry-run creation of the pod.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum DryRun {
     /// The pod is admitted, or a dry run is not possible here.
     #[default]
@@ -34,7 +33,6 @@ pub enum DryRun {
 
 /// The progress of the check. The default lets every change pass.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct PodCheck {
     /// The changed fields of the spec that the pod is rendered from.
     pub fields: Vec<String>,

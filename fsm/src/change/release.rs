@@ -12,7 +12,6 @@ use crate::facts::{Broker, Pod};
 
 /// The part of a spec that a rollback depends on.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct Release<'a> {
     pub image: &'a str,
     pub version: &'a str,

@@ -11,7 +11,6 @@ use super::verdict::Strategy;
 /// What the operator has chosen for a pod. It changes only when the pod is replaced anyway.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct Variant {
     #[serde(rename = "podGeneration", skip_serializing_if = "Generation::is_first")]
     pub generation: Generation,
@@ -65,7 +64,6 @@ impl Variant {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Need {
     #[default]
     No,
@@ -76,7 +74,6 @@ pub enum Need {
 
 /// What the pod of a spec needs besides its first container. The default is nothing.
 #[derive(Clone, Copy, Debug, Default)]
-#[non_exhaustive]
 #[allow(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct Needs {
     pub proxy: Need,
@@ -92,7 +89,6 @@ pub struct Needs {
 
 /// What a pod can start without.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Optional {
     Trimmer,
     Check,

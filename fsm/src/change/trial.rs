@@ -9,14 +9,12 @@ use chrono::{DateTime, TimeDelta, Utc};
 const RETRY_OWN_NODE: TimeDelta = TimeDelta::minutes(5);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Room {
     OwnNode,
     AnyNode,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-#[non_exhaustive]
 pub struct Trial {
     /// What the live Job asks for.
     pub live: Option<Room>,

@@ -10,7 +10,6 @@ pub(super) const MAX_CRASHES: u32 = 3;
 
 /// How pods are replaced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Strategy {
     /// Nothing does the work of a pod until its successor runs. So the new pod is checked first, and is rolled
     /// back if it fails.

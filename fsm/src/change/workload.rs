@@ -7,7 +7,6 @@ use crate::status::Finding;
 
 /// A requested revision, for the guards of its kind.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Proposal<'a, R> {
     pub requested: &'a R,
     /// What stays in force if it is refused.
@@ -20,7 +19,6 @@ pub struct Proposal<'a, R> {
 
 /// Settings that can take effect while the pod stays as it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Part {
     /// Their size, their class and their automatic expansion.
     Volumes,

@@ -11,10 +11,8 @@ use crate::reconcile::{Guard, causes};
 use crate::status::{Finding, Reason};
 use crate::versions::{NEWEST, is_tested};
 
-pub use crate::compat::guards::admission::*;
 pub use crate::facts::version::version_key;
 
-#[doc(hidden)]
 pub use super::facts::Admission;
 
 /// A new spec, and the cluster state that it is validated against.
@@ -112,22 +110,17 @@ impl Candidate {
 
 /// Decides whether the new spec is applied, or the previous spec stays in effect.
 pub fn admit(candidate: &Candidate) -> Admission {
-    admit_by(GUARD_TABLE, candidate)
-}
-
-/// Returns what [`admit`] refuses, each with the guard's own reason.
-pub fn refusals(candidate: &Candidate) -> Vec<Finding> {
-    crate::reconcile::refusals(GUARD_TABLE, candidate)
-}
-
-/// Like [`admit`], with the given guards.
-pub(crate) fn admit_by(guards: &[Guard<Candidate>], candidate: &Candidate) -> Admission {
-    let refusals = causes(guards, candidate);
+    let refusals = causes(GUARD_TABLE, candidate);
     match (refusals.is_empty(), &candidate.accepted) {
         (true, _) => Admission::Accepted,
         (false, Some(_)) => Admission::Kept(refusals),
         (false, None) => Admission::Refused(refusals),
     }
+}
+
+/// Returns what [`admit`] refuses, each with the guard's own reason.
+pub fn refusals(candidate: &Candidate) -> Vec<Finding> {
+    crate::reconcile::refusals(GUARD_TABLE, candidate)
 }
 
 /// The guards on a spec, in the order in which their refusals are reported.

@@ -7,7 +7,6 @@ use super::plan::{Facts, storage};
 
 /// The desired disruption budget of the brokers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Budget {
     pub max_unavailable: u32,
     /// The budget also refuses the eviction of a pod that is not ready.
@@ -64,7 +63,6 @@ impl Budget {
 
 /// The disruption budget that exists. The default stands for none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct LiveBudget {
     /// It allows no eviction now.
     pub is_closed: bool,

@@ -27,8 +27,3 @@ pub use permissions::Permissions;
 pub use plan::{Plan, formation, storage};
 pub use step::{Leadership, Step};
 pub use summary::Summary;
-
-#[doc(hidden)]
-pub use crate::compat::cluster::{Refused, Wish, observation, replicas, rollout, scale, teardown};
-pub use crate::compat::cluster_change::*;
-pub use crate::compat::kinds::cluster::*;

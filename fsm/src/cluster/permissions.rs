@@ -5,7 +5,6 @@ use crate::status::{ConditionStatus, ConditionType};
 /// The facts that topics, connects, backups, restores and retention act on. They follow from what was observed,
 /// so neither a failed step nor a warning changes them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 #[allow(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct Permissions {
     /// The brokers take requests.
@@ -19,7 +18,7 @@ pub struct Permissions {
 }
 
 impl Permissions {
-    /// Reads the conditions of a status. `None`: an earlier release has written it, or the cluster could not be
+    /// Reads the conditions of a status. `None`: the status lacks `Serving`, as when the cluster could not be
     /// observed.
     pub fn from_conditions(
         status: impl Fn(ConditionType) -> Option<ConditionStatus>,

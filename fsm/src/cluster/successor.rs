@@ -9,7 +9,6 @@ use crate::status::{Finding, Reason};
 
 /// What is known about the next pod, just before the step.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Successor {
     /// What is wrong with the certificate in its Secret. The running proxy has the last valid one.
     pub certificate_problem: Option<String>,

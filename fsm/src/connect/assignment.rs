@@ -8,7 +8,6 @@ use super::placement::{Placement, Runs, place_on};
 
 /// What the choice depends on, besides the connectors.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Assignment {
     pub replicas: u32,
     /// Where the connectors are now.

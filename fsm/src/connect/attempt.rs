@@ -52,7 +52,6 @@ pub struct Chosen {
 
 /// What to record and to report.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Outcome {
     /// The requested settings become the proven ones.
     pub is_proven: bool,

@@ -20,11 +20,7 @@ use crate::reason::{Cause, Reason};
 use crate::reconcile::{Guard, Intent, refusals};
 use crate::status::{ConditionStatus, ConditionType, Finding};
 
-#[doc(hidden)]
 pub use super::step::Step;
-#[doc(hidden)]
-pub use crate::compat::connect_decide::*;
-pub use crate::compat::kinds::connect::*;
 
 /// How often to poll workers, because nothing in Kubernetes reports a failing connector.
 pub const ASK_AGAIN: Duration = Duration::from_secs(30);

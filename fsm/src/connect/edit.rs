@@ -22,7 +22,6 @@ const POLL: Duration = Duration::from_secs(10);
 
 /// Why the workers keep the last accepted spec as a whole.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Hold {
     Refused(Finding),
     /// The cluster of a changed `clusterRef` cannot be used.
@@ -36,7 +35,6 @@ pub enum Hold {
 
 /// How far the requested spec is from being in force. The default changes no decision.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Edit {
     /// If set, the observation is that of the last accepted spec.
     pub hold: Option<Hold>,

@@ -28,7 +28,6 @@ const TOPIC_GRACE: Duration = Duration::from_secs(3);
 
 /// What was found besides the [`Observation`].
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Findings {
     pub rollout: Rollout,
     pub edit: Edit,

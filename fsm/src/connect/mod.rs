@@ -48,6 +48,3 @@ pub use step::Step;
 pub use subscription::{SharedGroups, Subscription};
 pub use topics::{Asked, NewTopic, TopicRules};
 pub use validation::Unvalidated;
-
-pub use crate::compat::kinds::connect::*;
-pub use crate::compat::placement::*;

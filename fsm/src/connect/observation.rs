@@ -9,12 +9,8 @@ use crate::facts::{Cluster, Pod, Prerequisite, Presence};
 use crate::phase::Phase;
 use crate::reason::Cause;
 
-#[doc(hidden)]
 pub use super::connector::Connector;
-#[doc(hidden)]
 pub use super::topics::NewTopic;
-#[doc(hidden)]
-pub use crate::compat::connect_observation::*;
 
 /// An enabled connector of the spec.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -5,8 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::connector::Connector;
 
-pub use crate::compat::placement::*;
-
 /// The connectors of each worker, by its index.
 pub type Runs = BTreeMap<u32, BTreeSet<Connector>>;
 

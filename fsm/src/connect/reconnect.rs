@@ -19,7 +19,6 @@ const FIRST_REPORT: TimeDelta = TimeDelta::seconds(30);
 
 /// What is known about the last error of a connector, besides its text.
 #[derive(Clone, Copy, Debug, Default)]
-#[non_exhaustive]
 pub struct LastError {
     /// When the operator noticed it.
     pub at: Option<DateTime<Utc>>,

@@ -17,14 +17,11 @@ use crate::reason::{Cause, Reason};
 use crate::reconcile::{Intent, refusals};
 use crate::status::{ConditionType, Finding};
 
-pub use crate::compat::kinds::connect_rollout::*;
-
 /// The polling interval: no watch reports a quota, a service account, or a Job's pod that is late.
 const CHECK_AGAIN: Duration = Duration::from_secs(10);
 
 /// The rollout state, observed in addition to [`Observation`]. The default changes no decision.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Rollout {
     /// Why the requested pod settings are not in force: their check has not passed, or their rollout
     /// was halted. The observation then has the last settings that ran.

@@ -7,7 +7,6 @@ const MAX_RECORDED: usize = 400;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Slot {
     /// A hash of its server, database and name.
     pub location: String,

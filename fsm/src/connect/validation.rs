@@ -14,7 +14,6 @@ const POD_DELAY: TimeDelta = TimeDelta::seconds(30);
 
 /// What follows while no pod of the Job has a result.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Unvalidated {
     Wait,
     /// The result was deleted with its pod.

@@ -13,9 +13,8 @@ use crate::status::{Finding, Reason};
 /// The exit code of `rivven-backup` for the failures that have none of their own, such as a lost connection.
 const GENERAL_FAILURE: i32 = 1;
 
-/// The login of a backup or restore, and its risky settings, which earlier releases accepted.
+/// The login of a backup or restore, and its risky settings, which stored specs can have.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct ArchiveJob {
     pub login: Confirmation,
     pub not_allowed: Vec<String>,

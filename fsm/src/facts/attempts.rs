@@ -16,8 +16,6 @@ pub(crate) const NO_SUCH_POINT: i32 = 5;
 pub(crate) const UNCONFIRMED_DAMAGE: i32 = 6;
 /// Its exit code when the volume is too small.
 pub(crate) const VOLUME_FULL: i32 = 7;
-/// Before 0.1.4, only these words identified that failure.
-pub(crate) const VOLUME_FULL_TEXT: &str = "use a larger one";
 
 /// Diagnoses the last failed attempt, or else the running one. `what` has the name of the Job's task for
 /// the message, and the reason to report if it failed.

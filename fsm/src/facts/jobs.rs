@@ -8,7 +8,6 @@ use crate::status::{Finding, Reason};
 
 /// What the Jobs of one object have besides their results.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Jobs {
     pub held: Vec<Held>,
     /// Whether the Job of the last failed attempt makes another. `None`: no attempt has failed.
@@ -17,7 +16,6 @@ pub struct Jobs {
 
 /// An attempt whose own container has exited, while another one has not, or has failed.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub enum Held {
     Failed {
         pod: String,

@@ -4,7 +4,6 @@ use chrono::{DateTime, Utc};
 
 /// A RivvenTopic that names a topic of a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 #[allow(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 pub struct Claimant {
     pub namespace: String,

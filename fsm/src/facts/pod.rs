@@ -114,7 +114,7 @@ impl Pod {
 
     /// Whether its own container runs, while another one keeps it from being ready.
     pub(crate) const fn is_held_up(&self) -> bool {
-        // `==` on strings is not const, and the released `has_started` is.
+        // `==` on strings is not const, and `has_started` is.
         matches!(&self.container, Container::Waiting { reason, .. } if reason.as_str().eq_ignore_ascii_case(HELD_UP))
     }
 

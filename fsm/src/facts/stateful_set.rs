@@ -1,6 +1,6 @@
 //! The StatefulSet of the brokers.
 
-/// The brokers' pods were rendered by an earlier release of the operator.
+/// The brokers' pods have the template of an earlier pod generation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Outdated {
     /// What can go wrong until the pods restart.

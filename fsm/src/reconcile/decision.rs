@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::intent::Intent;
 use super::steps::{AnyStep, CommonStep, HasRules};
 use crate::phase::{Kind, Phase};
-use crate::status::{Assessment, Finding, Ignored, Reason, Status};
+use crate::status::{Assessment, Finding, Reason, Status};
 
 /// The status to write, and the steps to run.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -55,17 +55,6 @@ impl<S: HasRules> Decision<S> {
     pub(crate) fn with_harmless(mut self, is_harmless: impl Fn(&S) -> bool) -> Self {
         let harmless = self.own_steps().filter(|it| is_harmless(it));
         self.harmless = harmless.cloned().map(AnyStep::Own).collect();
-        self
-    }
-
-    /// Also reports these settings as having no effect. That changes neither the phase nor the steps. The
-    /// operator passes them in [`Subject::ignored`](crate::Subject::ignored) instead.
-    #[must_use]
-    pub fn with_ignored(mut self, ignored: &[Ignored]) -> Self {
-        if !ignored.is_empty() && self.assessment.phase != Phase::Terminating {
-            self.assessment.ignored.extend_from_slice(ignored);
-            self.status = Status::compose(&self.assessment, None);
-        }
         self
     }
 
@@ -120,7 +109,6 @@ impl<S> Decision<S> {
     }
 
     /// Whether the findings give the same status in another order. The property tests ask this.
-    #[doc(hidden)]
     pub fn has_same_status_after(&self, reorder: impl FnOnce(&mut [Finding])) -> bool {
         let mut assessment = self.assessment.clone();
         reorder(&mut assessment.findings);

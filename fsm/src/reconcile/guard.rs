@@ -6,7 +6,6 @@ use crate::reason::Cause;
 use crate::status::{Finding, Reason};
 
 /// A check of an observation `O`.
-#[non_exhaustive]
 pub struct Guard<O: ?Sized> {
     /// No two guards in a table have the same reason.
     pub reason: Reason,

@@ -9,7 +9,6 @@ mod intent;
 mod steps;
 
 pub use decision::Decision;
-pub(crate) use decision::is_transient;
 pub use guard::Guard;
 pub(crate) use guard::{causes, refusals};
 pub(crate) use intent::Intent;

@@ -11,7 +11,6 @@ use crate::status::Reason;
 /// How a step runs. By default it runs in its turn after the status is written, and its failure ends the
 /// reconcile and begins a back-off.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 #[allow(clippy::struct_excessive_bools, reason = "independent rules")]
 pub struct Rules {
     /// The name in metrics, Events and messages.
@@ -68,7 +67,6 @@ pub trait HasRules: Clone + Debug + PartialEq {
 
 /// An entry in the list of a decision's steps.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum AnyStep<S> {
     /// A step of the kind's own enum.
     Own(S),
@@ -86,7 +84,6 @@ impl<S: HasRules> HasRules for AnyStep<S> {
 
 /// A step that any kind can take. New steps go at its end, because the kinds' own enums cannot grow.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum CommonStep {
     /// Records on a claim whether its volume may have aborted records.
     RecordAborted {

@@ -7,7 +7,6 @@
 use super::request::{Record, Request};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Abandonment {
     /// To resume could start an empty broker, so only `recover` can end the recovery.
     Refuse,

@@ -3,7 +3,6 @@
 use chrono::{DateTime, Utc};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Evidence {
     /// When the cluster was created.
     pub created_at: Option<DateTime<Utc>>,
@@ -20,7 +19,6 @@ pub struct Evidence {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct KnownVolume {
     pub name: String,
     pub created_at: Option<DateTime<Utc>>,
@@ -38,7 +36,6 @@ pub struct KnownVolume {
 
 /// The archive of a backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct KnownArchive {
     pub ownership: Ownership,
     /// It has refused the broker, whose volume a rebuild had replaced. A scheduled backup says so until its next run.
@@ -52,7 +49,6 @@ pub struct KnownArchive {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub struct Loss {
     /// The time of the last state before it.
     pub until: DateTime<Utc>,
@@ -68,7 +64,6 @@ impl Loss {
 
 /// Whose archive a backup writes to.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Ownership {
     #[default]
     Own,

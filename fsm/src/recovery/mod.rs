@@ -25,5 +25,3 @@ pub use plan::plan;
 pub use ranking::{Ranking, Source, rank};
 pub use request::{Record, Request, time};
 pub use step::{Next, Object, Obstacle, Step, Wait};
-
-pub use crate::compat::losses::*;

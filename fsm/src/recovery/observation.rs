@@ -3,7 +3,6 @@
 use super::request::Record;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 #[allow(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct Observation {
     /// The uid of the cluster.
@@ -42,7 +41,6 @@ pub struct Observation {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-#[non_exhaustive]
 pub enum Presence {
     #[default]
     Absent,
@@ -52,7 +50,6 @@ pub enum Presence {
 
 /// The volume claim of the broker.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Claim {
     /// The volume that it names, if that exists.
     pub volume: Option<Volume>,
@@ -65,7 +62,6 @@ pub struct Claim {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Volume {
     pub name: String,
     pub is_retained: bool,
@@ -75,7 +71,6 @@ pub struct Volume {
 
 /// The claim to which a volume is bound, or for which it is reserved.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Holder {
     #[default]
     Nobody,
@@ -86,7 +81,6 @@ pub enum Holder {
 
 /// The backup from which the cluster is rebuilt.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 #[allow(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct Backup {
     /// The owner of its archive, while that refuses the broker.

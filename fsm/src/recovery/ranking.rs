@@ -14,7 +14,6 @@ const LACKS_ALL: usize = usize::MAX;
 
 /// A copy, by its position in the [`Evidence`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum Source {
     Volume(usize),
     /// The newest state of an archive.
@@ -24,7 +23,6 @@ pub enum Source {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Ranking {
     /// The best first.
     pub copies: Vec<Source>,

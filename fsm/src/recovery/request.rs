@@ -6,7 +6,6 @@ use serde::{Deserialize, Serialize};
 /// The flags of the command.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct Request {
     /// The `PersistentVolume` to run on. `None`: a new one is written from the backup.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -53,7 +52,6 @@ impl Request {
 /// The annotation `rivven.io/recovery`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct Record {
     /// The uid of the cluster.
     pub cluster: String,

@@ -3,7 +3,6 @@
 use super::request::{Record, Request};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Next {
     Run(Step),
     Wait(Wait),
@@ -15,7 +14,6 @@ pub enum Next {
 
 /// One write to Kubernetes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Step {
     /// Sets the reclaim policy of this volume to `Retain`.
     Retain(String),
@@ -34,7 +32,6 @@ pub enum Step {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Object {
     /// Its pod stays.
     StatefulSet,
@@ -44,7 +41,6 @@ pub enum Object {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Wait {
     Operator,
     Deletion(Object),
@@ -54,7 +50,6 @@ pub enum Wait {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Obstacle {
     ClusterDeleted,
     SeveralBrokers,

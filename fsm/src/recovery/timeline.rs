@@ -125,7 +125,7 @@ impl<'a> Timeline<'a> {
         if entry.loss.noticed_at.is_some() {
             return entry.known_at() < time;
         }
-        // An earlier release has noted no such time, so only a later state shows it.
+        // A loss marker can lack that time, so only a later state shows it.
         self.states()
             .any(|until| entry.loss.until < until && whole(until) <= time)
     }

@@ -14,8 +14,6 @@ use crate::reason::Reason;
 use crate::reconcile::{CommonStep, Decision, Guard, Intent, refusals};
 use crate::status::{Finding, Ignored};
 
-pub use crate::compat::kinds::restore::*;
-
 /// The requeue delay while a prerequisite is missing.
 const PREREQUISITE_RETRY: Duration = Duration::from_secs(10);
 

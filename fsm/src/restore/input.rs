@@ -5,7 +5,6 @@ use crate::facts::ArchiveJob;
 
 /// What was found besides the [`Observation`].
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Findings {
     /// What the restored backup lacks.
     pub incomplete: Option<String>,

@@ -10,5 +10,3 @@ mod step;
 pub use input::{Findings, Input};
 pub use observation::*;
 pub use step::Step;
-
-pub use crate::compat::kinds::restore::*;

@@ -12,7 +12,6 @@ pub const CHECKPOINT_PERIOD: Duration = Duration::from_hours(48);
 
 /// A checkpoint, and what the broker has where it refers to.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Checkpoint {
     /// The offset of its record.
     pub offset: u64,
@@ -28,7 +27,6 @@ pub struct Checkpoint {
 
 /// A checkpoint's reference to an earlier record.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Attachment {
     /// The offset that the checkpoint names.
     pub offset: u64,

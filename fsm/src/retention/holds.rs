@@ -18,7 +18,6 @@ const MAX_LISTED: usize = 5;
 
 /// A continuous backup that runs or fails, and is not suspended.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ContinuousBackup {
     /// Its name.
     pub name: String,
@@ -57,7 +56,6 @@ impl ContinuousBackup {
 
 /// Whether the broker's volume has room for expired records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Room {
     /// The volume is not filling.
     Enough,
@@ -70,7 +68,6 @@ pub enum Room {
 
 /// The continuous backups of a cluster, and whether the volume has room to wait for them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Backups {
     /// The backups.
     pub continuous: Vec<ContinuousBackup>,

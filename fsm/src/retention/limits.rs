@@ -8,7 +8,6 @@ use crate::facts::ownership::Ownership;
 
 /// What the spec of a cluster says about retention.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ClusterLimits {
     pub scope: Scope,
     /// The limits of topics without a RivvenTopic.

@@ -40,5 +40,3 @@ pub use sizes::Unread;
 pub use tail::{Log, Weighed};
 pub(crate) use undelivered::risk_finding;
 pub use undelivered::{Losses, Risk, Risks};
-
-pub use crate::compat::reports::retention::*;

@@ -5,7 +5,6 @@ use crate::status::{ConditionStatus, ConditionType, Finding, Reason};
 
 /// What was observed of a cluster. The default permits nothing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 #[allow(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 pub struct Circumstances {
     /// The last spec that the operator accepted was found, and no cache is stale and may hide a pause.
@@ -28,7 +27,6 @@ pub struct Circumstances {
 
 /// What retention may do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Permission {
     /// The operator does not enforce retention on this cluster.
     Off,

@@ -106,7 +106,6 @@ impl Loss {
 
 /// Why a sink may lose records soon.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum Risk {
     /// The sink's oldest undelivered record is past half of its retention, and expires at this time.
     Expires(Millis),

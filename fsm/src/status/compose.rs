@@ -122,28 +122,6 @@ impl Status {
         }
     }
 
-    #[cfg_attr(clippy, deprecated = "only for `compat`")]
-    pub(crate) fn of_released_decision(
-        phase: Phase,
-        headline: &Finding,
-        conditions: Vec<Condition>,
-        blocked_by: Vec<Finding>,
-        plan: Vec<Planned>,
-    ) -> Self {
-        Self {
-            phase,
-            target: phase,
-            illegal_transition: None,
-            reason: headline.reason,
-            message: headline.text(),
-            conditions,
-            blocked_by,
-            unconfirmed: Vec::new(),
-            announced: Vec::new(),
-            plan,
-        }
-    }
-
     /// The recorded phase, or one transition further.
     pub const fn phase(&self) -> Phase {
         self.phase

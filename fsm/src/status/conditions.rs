@@ -38,7 +38,6 @@ macro_rules! condition_types {
     ($($(#[doc = $doc:literal])+ $name:ident $(with $event:ident)? => $healthy:expr,)+) => {
         /// The types of condition that the operator writes.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-        #[non_exhaustive]
         pub enum ConditionType { $($(#[doc = $doc])+ $name,)+ }
 
         impl ConditionType {

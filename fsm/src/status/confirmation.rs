@@ -4,7 +4,6 @@ use crate::phase::Kind;
 
 /// The change of an annotation that confirms a finding.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub struct Confirmation {
     pub annotation: &'static str,
     /// The id of the finding, which the annotation must name. `None`: the annotation must be deleted.
@@ -40,7 +39,7 @@ impl Confirmation {
         }
     }
 
-    /// Returns the command that makes this change. Released plugins take the id from it.
+    /// Returns the command that makes this change.
     pub(crate) fn command(&self, kind: Kind, (namespace, name): (&str, &str)) -> String {
         let resource = kind.as_str().to_lowercase();
         let change = match &self.id {

@@ -8,7 +8,6 @@ use super::reasons::{Rank, Reason};
 
 /// One condition, without times. The status writer keeps the transition time until the status changes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Condition {
     pub kind: ConditionType,
     pub status: ConditionStatus,

@@ -5,7 +5,6 @@ use super::reasons::Reason;
 
 /// Some fields of a spec, or an annotation, with what they need to have an effect.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Ignored {
     names: Vec<String>,
     needs: String,

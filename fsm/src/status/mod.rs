@@ -12,11 +12,10 @@ mod message;
 mod reasons;
 pub(crate) mod subset;
 
-pub(crate) use compose::{Assessment, phase_after_failure};
+pub(crate) use compose::Assessment;
 pub use compose::{Planned, Status};
 pub use conditions::{ConditionStatus, ConditionType};
 pub use confirmation::Confirmation;
 pub use finding::{Condition, Finding};
 pub use ignored::Ignored;
-pub(crate) use reasons::Rank;
 pub use reasons::{Reason, Severity};

@@ -34,7 +34,6 @@ pub(crate) enum Rank {
 
 /// The least severe alert that a reason raises if it lasts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum Severity {
     /// It needs no alert of its own, because it is normal, was chosen, or follows from another object's fault.
     /// An object that stays unready or blocked raises an alert whatever its reason is.
@@ -73,7 +72,6 @@ macro_rules! reasons {
     )+) => {
         /// Why an object has its status. The code is also the label in metrics.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-        #[non_exhaustive]
         pub enum Reason { $($(#[doc = $doc])+ $name,)+ }
 
         impl Reason {

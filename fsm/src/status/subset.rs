@@ -1,4 +1,4 @@
-//! Generates the released enums, which cannot grow, from the tables.
+//! Generates an enum that is a subset of a table.
 
 /// Declares an enum with some rows of a table, and the conversions between both.
 macro_rules! subset {

@@ -4,7 +4,6 @@ use chrono::{DateTime, TimeDelta, Utc};
 
 /// What an adoption depends on.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Adoption {
     /// The object has the annotation `rivven.io/adopt`.
     pub is_requested: bool,

@@ -17,11 +17,7 @@ use crate::reconcile::{Decision, Guard, Intent, refusals};
 use crate::retention::hold_finding;
 use crate::status::{ConditionStatus, ConditionType, Finding, Ignored, Reason};
 
-#[doc(hidden)]
 pub use super::step::Step;
-pub use crate::compat::kinds::topic::*;
-#[doc(hidden)]
-pub use crate::compat::topic_decide::*;
 
 const UNWATCHED_RETRY: Duration = Duration::from_secs(10);
 /// The settings with which a broker deletes no record.

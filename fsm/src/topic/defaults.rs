@@ -8,7 +8,6 @@ use crate::status::{Finding, Reason};
 
 /// A field in which the topic has its default, and the cluster a higher value.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Uninherited {
     of_topic: &'static str,
     of_cluster: &'static str,

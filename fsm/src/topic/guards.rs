@@ -5,8 +5,6 @@ use crate::guard::count;
 use crate::reconcile::Guard;
 use crate::status::Reason;
 
-pub use crate::compat::guards::topic::*;
-
 pub const GUARD_TABLE: &[Guard<Observation>] = &[
     Guard {
         reason: Reason::InvalidSpec,

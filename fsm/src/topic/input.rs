@@ -10,7 +10,6 @@ use crate::status::Ignored;
 
 /// What was found besides the [`Observation`].
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Findings {
     /// Why retention waits for a backup, or no longer can.
     pub hold: Option<Cause>,

@@ -18,5 +18,3 @@ pub use deletion::RELEASE_AFTER;
 pub use input::{Findings, Input};
 pub use observation::*;
 pub use step::Step;
-
-pub use crate::compat::kinds::topic::*;

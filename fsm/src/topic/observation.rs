@@ -7,9 +7,6 @@ use chrono::{DateTime, Utc};
 pub use crate::facts::Cluster;
 use crate::phase::Phase;
 
-#[doc(hidden)]
-pub use crate::compat::topic_observation::*;
-
 /// The parts of the spec that decisions depend on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RequestedSpec {

@@ -20,7 +20,6 @@ const RETRY: Duration = Duration::from_secs(10);
 
 /// What the operator may do to a user, one write at a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Step {
     AddFinalizer,
     /// Creates or repairs the Secret.

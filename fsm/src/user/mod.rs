@@ -7,5 +7,3 @@ mod turn;
 pub use decide::{Input, Step};
 pub use observation::{Connection, Observation, Rotation};
 pub use turn::Turn;
-
-pub use crate::compat::kinds::user::*;

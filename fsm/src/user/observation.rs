@@ -12,7 +12,6 @@ use crate::status::Ignored;
 
 /// How far a change of the password is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Rotation {
     None,
     /// The annotation or the followed Secret asks for another password.
@@ -25,7 +24,6 @@ pub enum Rotation {
 
 /// What the cluster has published about how clients connect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Connection {
     /// Its ConfigMap is missing, or lacks the CA that a new Secret needs.
     Unknown,
@@ -36,7 +34,6 @@ pub enum Connection {
 
 /// The input of `decide`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 #[allow(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct Observation {
     /// `status.phase`

@@ -10,7 +10,6 @@ const TOLERANCE: Duration = Duration::from_secs(1);
 
 /// Where a user stands between two of its turns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Turn {
     /// An older copy of a Secret is from before the last turn.
     pub max_age: Duration,

@@ -17,7 +17,6 @@ mod seed;
 mod checkpoints;
 mod checks;
 mod choices;
-mod compat;
 mod connects;
 mod containers;
 mod deleted_claims;

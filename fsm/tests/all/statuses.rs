@@ -62,9 +62,14 @@ fn an_ignored_setting_is_no_warning_unless_it_is_a_protection() {
         ..crate::common::cluster(&[State::Absent])
     };
     let status = |ignored: Option<Ignored>| {
-        let decision =
-            cluster::Input::new(&observed, &Operations::default(), None, now()).decision();
-        decision.with_ignored(ignored.as_slice()).status().clone()
+        let subject = rivven_fsm::Subject {
+            ignored: Vec::from_iter(ignored),
+            ..Default::default()
+        };
+        let (operations, findings) = (Operations::default(), cluster::Findings::default());
+        let input = cluster::Input::new(&observed, &operations, None, now());
+        let decision = input.with_findings(&subject, &findings).decision();
+        decision.status().clone()
     };
     let protection = status(Ignored::protection(["a"], "b"));
     assert!(

@@ -21,7 +21,6 @@ const MOUNT_ROOTS: [&str; 2] = ["/mnt/", "/var/run/secrets/"];
 
 /// Additions to pods.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct PodTemplate(
     #[schemars(schema_with = "super::connectors::free_form")] Map<String, Value>,
 );
@@ -72,7 +71,7 @@ pub(crate) fn containers(spec: &PodSpec) -> impl Iterator<Item = &Container> {
         .chain(&spec.containers)
 }
 
-/// This is no part of parsing, because earlier releases accepted it, and their pods must render as before.
+/// This is no part of parsing, because a stored accepted spec can have it, and its pods must render as before.
 fn root_users(spec: &PodSpec) -> Vec<String> {
     containers_by_list(spec)
         .filter(|(_, it)| it.security_context.as_ref().and_then(|it| it.run_as_user) == Some(0))

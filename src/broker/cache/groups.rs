@@ -14,7 +14,6 @@ const MAX_STORED: usize = 1000;
 
 /// The lag of a group in one topic.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct TopicLag {
     pub(crate) group: String,
     pub(crate) topic: String,
@@ -25,7 +24,6 @@ pub struct TopicLag {
 
 /// One measurement of the largest lags.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Lags {
     pub(crate) groups: Vec<(String, u64)>,
     pub(crate) topics: Vec<TopicLag>,

@@ -70,10 +70,8 @@ pub enum Access {
     /// No connections: assumed responses are used, whatever freshness is requested.
     Nobody,
     /// At the socket address that the function returns. For tests.
-    #[doc(hidden)]
     Mapped(Arc<Map>),
     /// In-process, for tests with a paused clock, which would advance while waiting for a socket.
-    #[doc(hidden)]
     Piped(Arc<Pipes>),
 }
 

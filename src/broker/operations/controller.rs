@@ -72,7 +72,6 @@ impl Brokers {
 
     /// Hands the controller over to the broker `to`, and waits a while for the election to end. Another voter
     /// can win it, so the caller must check who leads.
-    #[doc(hidden)]
     pub async fn hand_over_controller(
         &self,
         leader: &BrokerAddress,

@@ -25,14 +25,6 @@ const TOPIC: &str = "rivven-exchange";
 /// topic must exist, and the record stays in it.
 pub async fn exchange(
     broker: (String, u16),
-    given: Option<(String, String)>,
-) -> Result<u64, Error> {
-    exchange_with_tls(broker, None, given).await
-}
-
-/// Like [`exchange`], over TLS if it is configured.
-pub async fn exchange_with_tls(
-    broker: (String, u16),
     tls: Option<Tls>,
     given: Option<(String, String)>,
 ) -> Result<u64, Error> {

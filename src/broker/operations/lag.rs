@@ -45,11 +45,6 @@ impl Brokers {
         known.groups.lag(container_id, group, topics, ask).await
     }
 
-    /// Returns the lag of each group at the last measurement, largest first, without a request.
-    pub fn cached_lags(&self, address: &BrokerAddress) -> Arc<[(String, u64)]> {
-        self.known(address).groups.lags().groups.as_slice().into()
-    }
-
     /// Replaces the last measurement.
     pub(crate) fn remember_lags(&self, address: &BrokerAddress, lags: Arc<Lags>) {
         self.known(address).groups.set_lags(lags);

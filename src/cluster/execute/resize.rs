@@ -87,8 +87,7 @@ fn needs_restart(refusal: &Status) -> bool {
     match refusal.code {
         // Kubernetes before 1.33, or a change that it cannot make in place, such as of the QoS class.
         404 | 422 => true,
-        // The role of an earlier release lacks the subresource.
-        403 => is_infeasible || refusal.message.contains("pods/resize"),
+        403 => is_infeasible,
         _ => false,
     }
 }

@@ -24,5 +24,3 @@ pub(super) mod restore;
 pub(super) mod topics;
 pub(super) mod trimmer;
 pub(crate) mod volumes;
-
-pub use super::view::{ClusterView, observe_cluster};

@@ -134,7 +134,7 @@ impl LiveCa {
             Some(names) if !input.spec.tls.uses_own_ca() => names.clone(),
             _ => render::tls::dns_names(input).into_iter().collect(),
         };
-        // The certificates of earlier releases lack this name. They stay, because a new one restarts the brokers
+        // A stored certificate can lack this name. It stays, because a new one restarts the brokers
         // that terminate TLS themselves.
         let mut names = required.clone();
         names.insert(format!(

@@ -35,7 +35,6 @@ pub(super) fn copy(target: &mut RivvenClusterSpec, newer: &RivvenClusterSpec, pa
             target.replicas = newer.replicas;
             target.rebalance = newer.rebalance;
         }
-        _ => {}
     }
 }
 

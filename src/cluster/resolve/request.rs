@@ -60,7 +60,7 @@ fn keep_size(live: &LiveCluster<'_>, size: &mut String) -> Option<String> {
     if live.may_correct_storage {
         return None;
     }
-    // Earlier releases refused the whole spec. To apply it at their upgrade could restart a broker.
+    // That status says that the whole spec was refused. To apply it at the upgrade could restart a broker.
     let accepted = live
         .history
         .accepted

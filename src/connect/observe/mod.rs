@@ -48,7 +48,6 @@ use crate::api::RivvenConnect;
 use crate::k8s::key::ObjectKey;
 use crate::observer::Observer;
 pub use view::ConnectView;
-pub use view::WorkerSecret;
 
 pub(crate) async fn observe_connect(
     observer: &Observer,

@@ -23,7 +23,6 @@ use crate::api::{
 
 /// All caches.
 #[derive(Clone, Default)]
-#[allow(missing_docs, reason = "each field is the cache of the kind it names")]
 pub struct Caches {
     pub progress: Progress,
     pub clusters: Cache<DeserializeGuard<RivvenCluster>>,

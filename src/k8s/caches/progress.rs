@@ -21,7 +21,7 @@ const LIST_TIMEOUT: Duration = Duration::from_mins(1);
 /// A cache is stale if its watch was not heard from for this long.
 const WATCH_TIMEOUT: Duration = Duration::from_secs(90);
 
-/// Kinds that the CRDs and RBAC of an earlier release lack. The other kinds work without them.
+/// Kinds that the installed CRDs and RBAC may lack. The other kinds work without them.
 const OPTIONAL: [&str; 4] = ["RivvenBackup", "RivvenRestore", "RivvenUser", "CronJob"];
 
 /// A namespace, or all of them.

@@ -18,7 +18,6 @@ pub enum Mode {
 /// The configuration of a broker. Environment names that are not here are ignored.
 #[derive(Clone, Debug, Parser)]
 #[command(name = "rivvend", about = "A clustered broker for tests")]
-#[allow(missing_docs, reason = "the released broker's names tell it")]
 #[allow(
     clippy::struct_excessive_bools,
     reason = "each is a switch of the environment"

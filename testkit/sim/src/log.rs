@@ -7,7 +7,6 @@ use crate::store::Key;
 
 /// A request's verb, as in RBAC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[allow(missing_docs, reason = "the names are those of Kubernetes")]
 pub enum Verb {
     Get,
     List,

@@ -7,7 +7,6 @@
     clippy::missing_panics_doc,
     reason = "helpers of tests fail as tests do"
 )]
-#![allow(missing_docs, reason = "only the tests of this repository use it")]
 
 pub mod broker;
 pub mod budget;

@@ -91,13 +91,6 @@ pub async fn install_last_release(values: &[&str]) -> Result<()> {
     everywhere(&client().await?).leading().await
 }
 
-/// Returns the cluster-wide operator to its previous revision, and waits until that leads.
-pub async fn roll_back() -> Result<()> {
-    *EVERYWHERE.lock().await = None;
-    helm(&["rollback", RELEASE, "--namespace", NAMESPACE, "--wait"]).await?;
-    everywhere(&client().await?).leading().await
-}
-
 /// The cluster-wide operator.
 pub fn everywhere(client: &Client) -> Operator {
     Operator {

@@ -61,7 +61,7 @@ async fn a_failed_rebuild_names_the_field_whose_change_starts_it_again() {
     let destination = json!({ "destination": { "url": "s3://archive/moved" } });
     let failures = [
         (
-            Behaviour::EndsWith(1, full.to_owned()),
+            Behaviour::EndsWith(7, full.to_owned()),
             "raise storage.size above 1Gi",
             (
                 "RivvenCluster",

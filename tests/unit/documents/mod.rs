@@ -4,5 +4,4 @@ mod facts;
 mod links;
 pub mod manifests;
 mod pages;
-mod pointers;
 mod structure;

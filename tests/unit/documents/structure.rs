@@ -3,7 +3,6 @@
 use rivven_test_support::manual::blocks;
 
 use super::pages::{FILES, manual, spans};
-use super::pointers::is_pointer;
 
 const INDEX: &str = "docs/README.md";
 const TASK_FOLDERS: [&str; 3] = ["docs/run/", "docs/protect/", "docs/pipelines/"];
@@ -14,7 +13,7 @@ const WITHOUT_MANIFEST: [&str; 3] = ["gitops.md", "monitoring.md", "upgrade.md"]
 fn the_index_lists_every_page() {
     let is_listed = |path: &str| FILES[INDEX].contains(&format!("]({})", &path["docs/".len()..]));
     let unlisted: Vec<_> = manual()
-        .filter(|(path, page)| *path != INDEX && !is_pointer(page) && !is_listed(path))
+        .filter(|(path, _)| *path != INDEX && !is_listed(path))
         .map(|(path, _)| path)
         .collect();
     assert!(unlisted.is_empty(), "add to {INDEX}: {unlisted:?}");

@@ -65,10 +65,7 @@ impl Task {
             // What a single test needs is checked when it has been found.
             ["test", first, ..] if *first == "--list" || !first.starts_with('-') => None,
             ["check-release", "--show"] => None,
-            [
-                "test" | "check-release" | "e2e" | "many" | "soak" | "measure",
-                ..,
-            ] => Some(Self::Test),
+            ["test" | "check-release" | "e2e" | "soak" | "measure", ..] => Some(Self::Test),
             _ => None,
         }
     }

@@ -82,7 +82,7 @@ fn prepare(tests: &[String]) -> Result<()> {
     }
     // An upgrade needs none of these, which take many minutes to build.
     if long().any(|test| !is_in_module(test, UPGRADE)) {
-        checkout::build(&["many", "measure"])?;
+        checkout::build(&["measure"])?;
         tools::network_policies()?;
         CLUSTER.load_released_worker()?;
     }
@@ -188,21 +188,6 @@ pub(crate) fn oldest() -> Result<()> {
         .show()
 }
 
-/// Runs only the benchmark with many topics.
-pub(crate) fn many(topics: u32, only: Option<&str>) -> Result<()> {
-    let operator = checkout::released()?.join("rivven-operator");
-    CLUSTER.up_with_test_broker()?;
-    CLUSTER.load_operator(&operator)?;
-    checkout::build(&["many"])?;
-    let many = program(checkout::path("many"))
-        .arg(topics.to_string())
-        .args(only);
-    with_cluster(many)?
-        .env(EXACT_BOUNDS, "1")
-        .env("RIVVEN_E2E_OPERATOR", operator)
-        .show()
-}
-
 /// Runs the soak test, and prints its progress. Without an amount, it has its short form.
 pub(crate) fn soak(gigabytes: Option<u32>, has_exact_bounds: bool) -> Result<()> {
     let test = test_program()?;
@@ -288,7 +273,6 @@ fn with_cluster_variables(run: Run) -> Result<Run> {
     Ok(run
         .env("RIVVEN_E2E_OPERATOR", operator)
         .env("RIVVEN_E2E_LAST_RELEASE", last_release::folder()?)
-        .env("RIVVEN_E2E_MANY", checkout::path("many"))
         .env("RIVVEN_E2E_MEASURE", checkout::path("measure"))
         .env("RIVVEN_E2E_PLUGIN", checkout::path("kubectl-rivven")))
 }

@@ -9,10 +9,7 @@ use anyhow::Result;
 use super::mode::Mode;
 use super::programs::{Program, is_in_module};
 use crate::shell::program;
-use crate::{last_release, tools};
-
-/// The module of the tests that roll an archive back to the last release.
-const WITH_LAST_RELEASE: &str = "with_last_release";
+use crate::tools;
 
 pub(super) struct Optional {
     name: &'static str,
@@ -86,10 +83,6 @@ pub(super) fn provide(mode: &Mode, program: &Program, tests: &mut Vec<String>) -
     // Other tests of the worker prefer MySQL, and can use MariaDB instead.
     if program.is_in("crates/worker") && !MYSQL.install()? {
         mode = mode.with("RIVVEN_WITHOUT_MYSQL", "1");
-    }
-    if tests.iter().any(|it| is_in_module(it, WITH_LAST_RELEASE)) {
-        let earlier = last_release::build()?.with_file_name("rivven-backup");
-        mode = mode.with("RIVVEN_EARLIER_BACKUP", earlier);
     }
     Ok(mode)
 }

@@ -346,10 +346,10 @@ mod tests {
         let names: Vec<_> = suites.map(|suite| suite.to_string()).collect();
         let line = format!("suite: [{}]", names.join(", "));
         assert!(job("long").contains(&line), "{line}");
-        assert!(job("api").ends_with("run: cargo xtask api"));
+        assert!(job("doc").ends_with("run: cargo xtask doc"));
         assert!(job("publish").starts_with("    needs: package\n"));
         let needs = job("package").lines().next().unwrap();
-        assert!(needs.contains("long, api") && !needs.contains("machines"));
+        assert!(needs.contains("long, doc") && !needs.contains("machines"));
     }
 
     #[test]

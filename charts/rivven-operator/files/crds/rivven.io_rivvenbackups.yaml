@@ -1372,9 +1372,7 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               confirmations:
-                description: >-
-                  Losses and risks that wait for `kubectl rivven confirm`. Older operators do not
-                  write this list.
+                description: Losses and risks that wait for `kubectl rivven confirm`.
                 items:
                   description: A loss or a risk that is reported until a person confirms it.
                   properties:

@@ -2605,9 +2605,7 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               confirmations:
-                description: >-
-                  Losses and risks that wait for `kubectl rivven confirm`. Older operators do not
-                  write this list.
+                description: Losses and risks that wait for `kubectl rivven confirm`.
                 items:
                   description: A loss or a risk that is reported until a person confirms it.
                   properties:
@@ -2689,9 +2687,8 @@ spec:
                 type: string
               refusedGeneration:
                 description: >-
-                  The generation of the spec, while that spec is refused. Unset if an operator
-                  older than 0.1.1 refused the spec. In that case, no part of the spec applies until
-                  the next edit.
+                  The generation of the spec, while that spec is refused. If a status reports a
+                  refusal without this field, no part of the spec applies until the next edit.
                 format: int64
                 maximum: 9007199254740991.0
                 minimum: -9007199254740991.0

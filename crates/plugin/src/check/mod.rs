@@ -88,7 +88,7 @@ async fn look(server: &Server, name: &str) -> Result<Seen, Error> {
         .get_opt(&names::network_policy(name))
         .await?
         .is_some();
-    // The RBAC roles of an earlier release do not cover backups.
+    // A narrow role may not cover backups.
     let backups = backup::of_cluster(server, name).await.unwrap_or_default();
     let reported = brokers::zones(server, &pods).await;
     let are_known = pods

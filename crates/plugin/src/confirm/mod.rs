@@ -98,6 +98,7 @@ async fn list(server: &Server, args: &ConfirmArgs) -> Result<ExitCode, Error> {
         for stored in &objects {
             let all = pending::of(kind, stored);
             entries.extend(all.iter().map(|pending| entry(stored, pending)));
+            entries.extend(unlisted(kind, stored));
         }
     }
     if entries.is_empty() {
@@ -132,6 +133,22 @@ fn entry(stored: &Value, pending: &Pending) -> String {
         wrapped("  Effect:  ", rule.effect, width()),
     ]
     .concat()
+}
+
+/// Reports a status that lacks the list of confirmations, which is not the same as an empty list. Only a
+/// restore omits its empty list.
+fn unlisted(kind: Kind, stored: &Value) -> Option<String> {
+    let status = stored["status"].as_object()?;
+    if kind == Kind::Restore || status.get("confirmations").is_some_and(Value::is_array) {
+        return None;
+    }
+    let name = name_of(stored).to_owned();
+    let namespace = plain(stored["metadata"]["namespace"].as_str().unwrap_or_default());
+    let text = format!(
+        "{} in {namespace}: its status does not say whether a confirmation is needed. Check that the operator runs, and that the operator and its CRDs are as new as this plugin.",
+        Object { kind, name }
+    );
+    Some(wrapped("", &text, width()))
 }
 
 async fn confirm(

@@ -213,10 +213,8 @@ impl Rule {
     }
 
     fn report<'a>(&self, status: &'a Value) -> Option<Report<'a>> {
-        let Some(confirmations) = status["confirmations"].as_array() else {
-            return self.report_of_older_operator(status);
-        };
-        let (entry, reason) = confirmations
+        let (entry, reason) = status["confirmations"]
+            .as_array()?
             .iter()
             .filter(|it| it["annotation"] == self.annotation)
             .find_map(|it| Some((it, self.reason_of(it)?)))?;
@@ -229,27 +227,6 @@ impl Rule {
 
     fn reason_of(&self, entry: &Value) -> Option<Reason> {
         Reason::from_code(entry["reason"].as_str()?).filter(|it| self.reasons.contains(it))
-    }
-
-    /// Conditions come first, because the message of a Ready object only refers to them.
-    fn report_of_older_operator<'a>(&self, status: &'a Value) -> Option<Report<'a>> {
-        let conditions = status["conditions"].as_array().into_iter().flatten();
-        conditions.chain([status]).find_map(|entry| {
-            let reason = self.reason_of(entry)?;
-            let message = entry["message"].as_str()?.trim_end_matches(reason.remedy());
-            Some(Report {
-                reason,
-                message: message.to_owned(),
-                id: self.named_in(message),
-            })
-        })
-    }
-
-    /// The id in the command with which a message ends. The text before it can quote a pod.
-    fn named_in<'a>(&self, message: &'a str) -> Option<&'a str> {
-        let (_, rest) = message.rsplit_once(&format!("{}=", self.annotation))?;
-        let mut words = rest.split(|c: char| !c.is_ascii_alphanumeric() && !"-,".contains(c));
-        words.next().filter(|id| !id.is_empty())
     }
 
     /// `None` if the annotation confirms `named` already, and only the status is behind.

@@ -111,7 +111,7 @@ async fn plan(server: &Server, target: &Target, changed: &Value) -> Result<Plan,
     }
     let reported = Observed::of(server, &place, before.as_ref()).await?;
     let look = async |cluster| {
-        rivven_operator::cluster::observe::observe_cluster(&reported.observer, cluster, now)
+        rivven_operator::cluster::view::observe_cluster(&reported.observer, cluster, now)
             .await
             .map_err(|error| Error::Usage(error.to_string()))
     };
@@ -184,7 +184,7 @@ async fn plan(server: &Server, target: &Target, changed: &Value) -> Result<Plan,
     text.push_str(&caveats(&operations));
     operations.same_template = template_before.is_none_or(|before| before == sight.template);
     let is_stopping = is_stopping(&sight.observation);
-    let mut outcome = forecast::simulate(sight.observation, operations, now);
+    let mut outcome = forecast::simulate(&sight.observation, &operations, now);
     if is_stopping && outcome.downtime.is_empty() {
         outcome
             .downtime

@@ -191,7 +191,6 @@ impl Copies<'_> {
             },
             Source::Newest(index) => self.newest(index),
             Source::BeforeLoss(index, until) => self.before_loss(index, until),
-            _ => return None,
         })
     }
 

@@ -122,9 +122,6 @@ impl<'a> Writer<'a> {
                 self.patch(&self.path::<RivvenBackup>(), backup, &patch)
                     .await
             }
-            other => Err(kube::Error::Service(
-                format!("{other:?} is not supported").into(),
-            )),
         }
     }
 

@@ -87,7 +87,6 @@ pub fn step(view: &View<'_>, step: &Step) -> String {
         }
         Step::TakeOver => format!("let backup {backup} take its archive over"),
         Step::EndTakeOver => format!("remove the take-over annotation from backup {backup}"),
-        other => format!("{other:?}"),
     }
 }
 
@@ -97,7 +96,6 @@ pub fn object(view: &View<'_>, object: Object) -> String {
         Object::Job => format!("job/{}", names::restore(view.name)),
         Object::Pod => format!("pod/{}", names::pod(view.name, 0)),
         Object::Claim => format!("pvc/{}", names::claim(view.name, 0)),
-        other => format!("{other:?}"),
     }
 }
 
@@ -182,7 +180,6 @@ pub fn obstacle(view: &View<'_>, obstacle: &Obstacle) -> String {
             format!("somebody else has replaced its recovery by one from {copy}")
         }
         Obstacle::Changed => "the cluster has changed since its plan was made".to_owned(),
-        other => format!("{other:?}"),
     })
 }
 

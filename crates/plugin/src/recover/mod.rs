@@ -14,7 +14,7 @@ mod waiting;
 
 use std::process::ExitCode;
 
-use anyhow::{Context, Result, anyhow, bail, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 use chrono::{DateTime, TimeDelta, Utc};
 use clap::{ArgGroup, Args};
 use rivven_fsm::recovery::{self, Command, Next, Request, Step};
@@ -144,7 +144,6 @@ async fn recover(server: &Server, approved: &View<'_>) -> Result<ExitCode> {
             Next::Wait(wait) => waiting.until_next_look(&view, wait).await?,
             Next::Stop(obstacle) => Some(messages::obstacle(&view, &obstacle)),
             Next::End => return outcome::report(server, view, command).await,
-            other => bail!("{other:?} is not supported"),
         };
         if let Some(problem) = problem {
             return outcome::unfinished(&view, &problem);

@@ -30,7 +30,7 @@ pub struct Compared {
     pub records: usize,
     /// Records that the live cluster got after the backup.
     pub newer: usize,
-    /// Keys of compacted topics that only the restore has. Earlier releases do not count them.
+    /// Keys of compacted topics that only the restore has. A result without this field has none.
     #[serde(default, rename = "extraKeys")]
     pub extra_keys: usize,
 }

@@ -125,7 +125,7 @@ async fn look(
     );
     let mut lists = Vec::new();
     for (kind, list) in found {
-        // An older operator has no CRD for the other kinds, and its RBAC roles do not cover them.
+        // The CRDs of the other kinds may be missing, and a narrow role may not cover them.
         let is_required = matches!(kind, Kind::Topic | Kind::Connect);
         lists.push(match list {
             Err(kube::Error::Api(it)) if !is_required && matches!(it.code, 403 | 404) => Vec::new(),

@@ -293,8 +293,7 @@ fn is_seen(object: &Value) -> bool {
 
 fn why(object: &Value) -> Why {
     let reported = |pointer| field(object, pointer).unwrap_or_default();
-    // Earlier operators report a malformed object without `observedGeneration`.
-    if is_seen(object) || reported("/status/reason") == Reason::Malformed.as_str() {
+    if is_seen(object) {
         Why::new(reported("/status/reason"), reported("/status/message"))
     } else {
         failed_read(object).map_or_else(Why::unseen, Why::of_condition)

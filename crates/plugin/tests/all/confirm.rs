@@ -209,12 +209,12 @@ fn only_the_loss_that_was_named_is_confirmed() {
 }
 
 #[test]
-fn the_id_comes_from_its_field_and_only_for_an_older_operator_from_the_text() {
+fn the_id_comes_from_its_field_and_a_missing_list_is_not_an_empty_one() {
     const GAPS: &str = "rivven.io/confirm-gaps";
     let entry = |annotation| json!([{ "reason": "RecordsNotSaved", "message": "m", "annotation": annotation, "id": "gap-2" }]);
     for (confirmations, written) in [
         (entry(GAPS), json!({ GAPS: "gap-2" })),
-        (Value::Null, json!({ GAPS: "gap-1" })),
+        (Value::Null, Value::Null),
         (json!([]), Value::Null),
         (entry("rivven.io/take-over-archive"), Value::Null),
     ] {
@@ -227,8 +227,13 @@ fn the_id_comes_from_its_field_and_only_for_an_older_operator_from_the_text() {
             "Degraded",
             why,
         );
+        let is_unlisted = confirmations.is_null();
         backup["status"]["confirmations"] = confirmations;
         put(&sim, vec![backup]);
+        if is_unlisted {
+            let listed = Terminal::at(&sim).run("confirm");
+            listed.assert(1, &["its status does not say"]);
+        }
         Terminal::at(&sim).run("confirm backup/b RecordsNotSaved");
         let stored = sim.get(BACKUPS, "default", "b").unwrap();
         assert_eq!(stored["metadata"]["annotations"], written);

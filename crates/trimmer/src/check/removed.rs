@@ -31,7 +31,7 @@ impl<'a> Removed<'a> {
         write::if_room(copied).with_context(|| format!("cannot write {}", to.display()))
     }
 
-    /// Deletes the copies of a partition's unfinished compactions, which earlier releases moved here.
+    /// Deletes the copies of a partition's unfinished compactions, which a volume can still have in this folder.
     pub fn delete_copies(&self, partition: &Path) -> Result<()> {
         let folder = self.path(partition, "")?;
         for entry in fs::read_dir(folder).into_iter().flatten() {

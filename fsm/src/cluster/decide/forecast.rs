@@ -16,8 +16,6 @@ use crate::phase::{Kind, Phase};
 use crate::reconcile::Decision;
 use crate::status::{ConditionType, Finding, Planned, Reason};
 
-pub use crate::compat::kinds::cluster_forecast::*;
-
 const MAX_DECISIONS: usize = 5_000;
 /// The forecast ends after this many consecutive decisions without a step.
 const MAX_WAITS: usize = 4;
@@ -33,7 +31,6 @@ pub enum Event {
     Wait(DateTime<Utc>, String),
 }
 
-#[non_exhaustive]
 pub struct Forecast {
     pub events: Vec<Event>,
     /// The reasons why records are unavailable during the change.
@@ -43,10 +40,9 @@ pub struct Forecast {
 }
 
 /// Simulates reconciles until no more steps follow.
-#[allow(clippy::needless_pass_by_value, reason = "the signature is released")]
-pub fn simulate(seen: Observation, operations: Operations, now: DateTime<Utc>) -> Forecast {
-    let mut assumed = Facts::of(&seen);
-    (assumed.operations, assumed.now) = (&operations, now);
+pub fn simulate(seen: &Observation, operations: &Operations, now: DateTime<Utc>) -> Forecast {
+    let mut assumed = Facts::of(seen);
+    (assumed.operations, assumed.now) = (operations, now);
     assumed.expansion = storage::choose_policy(&assumed).without_faults();
     simulate_from(&assumed)
 }

@@ -49,13 +49,8 @@ pub use crate::cluster::facts::findings::{
 pub use parts::{PARTS, Part, PartRule, Plans};
 pub use phases::{PHASES, PhaseRule, Reasons};
 
-#[doc(hidden)]
-pub use crate::compat::cluster_decide::*;
-pub use crate::compat::kinds::cluster::*;
-
 /// Everything that the decision for a cluster depends on.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct Input<'a> {
     pub observed: &'a Observation,
     pub operations: &'a Operations,

@@ -12,7 +12,6 @@ use crate::cluster::plan::{Facts, lost_node};
 use crate::cluster::retry;
 use crate::facts::attempts::{
     FOREIGN_ARCHIVE, NO_SUCH_POINT, UNCONFIRMED_DAMAGE, UNCONFIRMED_LOSS, VOLUME_FULL,
-    VOLUME_FULL_TEXT,
 };
 use crate::facts::pod::MissingPod;
 use crate::phase::Phase;
@@ -116,8 +115,7 @@ fn after_failed_rebuild(facts: &Facts<'_>, reason: Reason) -> Option<String> {
         return None;
     };
     let exit = failed.as_ref().or(running.as_ref())?.last_exit.as_ref();
-    let is_full =
-        exit.is_some_and(|it| it.code == VOLUME_FULL || it.log.contains(VOLUME_FULL_TEXT));
+    let is_full = exit.is_some_and(|it| it.code == VOLUME_FULL);
     let (namespace, _) = facts.key;
     let backup = format!("RivvenBackup {}", rebuild.backup);
     // During a recovery, `rebuild` would leave a record that advises the failed request.

@@ -25,7 +25,6 @@ pub fn is_reserved(topic: &str) -> bool {
 /// The canary results that are stored on the cluster resource, so that they survive an operator restart.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct State {
     /// The topic has existed on the broker.
     pub created: bool,
@@ -85,7 +84,6 @@ pub struct Probe {
 
 /// An archive that another cluster has taken over.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct TakenArchive {
     /// The name of the RivvenBackup.
     pub backup: String,
@@ -96,7 +94,6 @@ pub struct TakenArchive {
 
 /// The results of the canary probes, and the names needed for commands in status messages.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Canary {
     /// The namespace of the cluster.
     pub namespace: String,

@@ -2,7 +2,6 @@
 
 /// What fills the volume. It is empty if the proxy is too old to report it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Contents {
     /// The largest topics, the largest first.
     pub largest: Vec<TopicFiles>,
@@ -14,7 +13,6 @@ pub struct Contents {
 
 /// The files of one topic.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct TopicFiles {
     pub topic: String,
     pub bytes: u64,
@@ -29,7 +27,6 @@ pub struct TopicFiles {
 
 /// A topic whose compaction does not fit, or soon will not.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct CompactionLimit {
     pub topic: String,
     /// The broker no longer compacts it.
@@ -39,7 +36,6 @@ pub struct CompactionLimit {
 
 /// What the compaction of a topic needs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum CompactionNeed {
     /// A restart, which deletes the copy that a failed compaction has left.
     Restart,

@@ -9,9 +9,6 @@ pub use crate::facts::pod_fault::{SCHEDULING_GRACE, pod_fault};
 use crate::phase::Phase;
 use crate::reason::Reason;
 
-#[doc(hidden)]
-pub use crate::compat::cluster_diagnosis::*;
-
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Health {
     /// The pod is ready, and the broker reported that it is healthy.

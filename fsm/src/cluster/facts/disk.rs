@@ -10,7 +10,6 @@ use crate::facts::volume::{Claim, Figures};
 /// The disk of a single broker whose proxy keeps a reserve of free space, and forwards no record after an
 /// I/O error. No record can follow a torn one there, so the disk may gain space while the broker runs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct GuardedDisk {
     /// The proxy refuses records until the reserve is free again.
     pub is_full: bool,
@@ -28,7 +27,6 @@ pub struct GuardedDisk {
 
 /// An expansion whose claim reports an error, or a file system that has yet to grow.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Stall {
     /// The resizer renews this time at each retry of an error.
     pub since: DateTime<Utc>,
@@ -38,7 +36,6 @@ pub struct Stall {
 
 /// What Kubernetes reports about an unfinished expansion, besides [`Claim::resize`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ResizeReport {
     /// The resizer's newest Warning about this expansion, while the volume has not grown. A full pool or a
     /// timeout sets no condition.
@@ -77,7 +74,6 @@ impl GuardedDisk {
 
 /// How the claim template of the StatefulSet and its claims compare with `spec.storage`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Provisioning {
     /// The template has another storage class than the spec in force.
     pub has_other_class: bool,

@@ -11,7 +11,6 @@ use crate::status::Ignored;
 
 /// What was found besides the [`Observation`](super::Observation).
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 #[allow(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct Findings {
     pub retention: Option<Enforcement>,
@@ -76,7 +75,6 @@ pub struct Findings {
 
 /// The files of a broker that holds two for each segment.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct OpenFiles {
     pub limit: Option<u64>,
     /// The segments at the start of the pod, or those of a full volume if that has more.
@@ -90,20 +88,18 @@ pub struct OpenFiles {
 
 /// What the proxy reports about transactions and losses.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ProxyReport {
     pub has_transactions: bool,
     /// `None`: the proxy is too old to count them.
     pub aborted: Option<AbortedRanges>,
     /// The losses that were never recorded on the cluster.
     pub new_losses: Vec<String>,
-    /// An earlier release has recorded a loss without the id that it has now.
+    /// A loss is recorded by its text alone, without the id that it has now.
     pub has_unrecorded_ids: bool,
     pub disk: Option<GuardedDisk>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, serde::Deserialize)]
-#[non_exhaustive]
 pub struct AbortedRanges {
     pub count: u64,
     pub limit: u64,
@@ -113,7 +109,6 @@ pub struct AbortedRanges {
 
 /// The namespaces that a cluster is shared with.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Namespaces {
     /// Those that had objects on the cluster, as it has recorded.
     pub recorded: BTreeSet<String>,

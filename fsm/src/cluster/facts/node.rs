@@ -2,7 +2,6 @@
 
 /// A node that has the broker's pod or its local volume, and does not report to Kubernetes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct FailedNode {
     pub name: String,
     /// The node is deleted, or tainted as out of service. Silence alone never makes it dead.

@@ -12,7 +12,6 @@ use crate::status::Finding;
 
 /// The state of operations such as a stop, a rebuild or a pod resize. By default none is active.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 #[allow(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 pub struct Operations {
     /// `spec.stopped`
@@ -31,7 +30,7 @@ pub struct Operations {
     pub certificate: Option<Validity>,
     pub tls: Tls,
     /// The sidecar that keeps the write-ahead log empty. `None`: no broker needs one, or its pod is
-    /// of an earlier release, which `RestartAdvised` reports.
+    /// of an earlier generation, which `RestartAdvised` reports.
     pub trimmer: Option<Trimmer>,
     /// Why `storage.size` is not applied with the rest of the spec.
     pub kept_size: Option<String>,
@@ -43,7 +42,7 @@ pub struct Operations {
     pub logins_ended: Option<String>,
     /// The id that this command names.
     pub logins_ended_id: Option<String>,
-    /// What the guards of the spec have refused. The admission has only the nearest released reason of each.
+    /// What the guards of the spec have refused. The admission has only the nearest general reason of each.
     pub refusals: Vec<Finding>,
     /// See [`Choice::notes`](crate::change::Choice::notes).
     pub spec_notes: Vec<Finding>,
@@ -64,7 +63,6 @@ pub struct Operations {
 
 /// The sidecar that keeps the write-ahead log empty.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Trimmer {
     /// The pod template has no such sidecar, for this reason.
     Omitted(String),

@@ -6,9 +6,6 @@ use std::sync::Arc;
 use crate::decision::Blocked;
 use crate::reason::{Cause, Reason};
 
-#[doc(hidden)]
-pub use crate::compat::cluster_partitions::*;
-
 /// The ordinal of a replica on a node outside the StatefulSet. Such a replica affects no restart.
 pub const ELSEWHERE: u32 = u32::MAX;
 

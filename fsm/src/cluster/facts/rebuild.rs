@@ -39,7 +39,6 @@ pub enum Stage {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Rebuild {
     /// `None` without `storage.rebuild`.
     pub mode: Option<Mode>,

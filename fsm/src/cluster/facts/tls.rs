@@ -8,7 +8,6 @@ use super::objects::Presence;
 
 /// The state of TLS, besides the dates of the served certificate.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Tls {
     /// The uids of the ready pods that serve an expired certificate, and so take no new client.
     pub expired_pods: BTreeSet<String>,
@@ -24,7 +23,6 @@ pub struct Tls {
 
 /// The two Secrets of the operator's CA.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct OwnCa {
     pub ca_secret: OwnSecret,
     pub certificate_secret: OwnSecret,
@@ -40,7 +38,6 @@ pub struct OwnCa {
 
 /// One of these Secrets.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct OwnSecret {
     pub name: String,
     /// Only its metadata is compared.
@@ -51,7 +48,6 @@ pub struct OwnSecret {
 
 /// A CA that the operator has created.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Ca {
     pub id: String,
     pub expires: DateTime<Utc>,
@@ -61,7 +57,6 @@ pub struct Ca {
 
 /// The certificate that the operator has issued for the brokers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Issued {
     /// The id of its CA.
     pub issuer: String,

@@ -14,8 +14,6 @@ use crate::phase::Phase;
 use crate::reconcile::Intent;
 use crate::status::{Finding, Reason};
 
-pub use crate::compat::kinds::cluster_deletion::*;
-
 struct Stage {
     message: String,
     steps: Vec<Step>,

@@ -14,7 +14,6 @@ use crate::recovery::Request;
 
 /// Everything that is known about a cluster. [`Input::facts`](crate::cluster::Input::facts) collects it.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Facts<'a> {
     pub now: DateTime<Utc>,
     /// The spec in force, the Kubernetes objects, and the brokers with their partitions.

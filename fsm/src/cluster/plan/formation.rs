@@ -13,9 +13,7 @@ use crate::reason::{Cause, Reason};
 use crate::reconcile::{Guard, causes};
 use crate::status;
 
-#[doc(hidden)]
 pub use crate::cluster::facts::Membership;
-pub use crate::compat::guards::formation::*;
 
 /// The broker that is bootstrapped. Duplicate requests, from two operators or after a lost reply, must
 /// reach the same broker, which then refuses the second.
@@ -42,15 +40,10 @@ pub const GUARD_TABLE: &[Guard<Observation>] = &[
 ];
 
 pub fn plan(observed: &Observation) -> Plan {
-    plan_by(GUARD_TABLE, observed)
-}
-
-/// Like [`plan`], with the given guards.
-pub(crate) fn plan_by(guards: &[Guard<Observation>], observed: &Observation) -> Plan {
     if !observed.capabilities.clustering {
         return Plan::Done;
     }
-    let refusals = causes(guards, observed);
+    let refusals = causes(GUARD_TABLE, observed);
     match voters(observed) {
         Some(voters) if observed.formed => keep_formed(observed, voters, refusals),
         _ => form(observed, refusals),

@@ -13,7 +13,6 @@ use crate::status::Reason;
 
 /// What runs, and why.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Choice {
     pub in_force: Selection,
     /// Why that is not the requested spec.

@@ -7,7 +7,6 @@ use crate::connect::subscription::Subscription;
 
 /// How a connector differs from its accepted settings, which include the values of its Secret.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Change {
     /// It has no accepted settings.
     #[default]
@@ -21,7 +20,6 @@ pub enum Change {
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-#[non_exhaustive]
 pub struct ConnectorFacts<'a> {
     pub change: Change,
     /// It can mask columns, and its worker is deployed with older settings than the accepted ones.
@@ -34,7 +32,6 @@ pub struct ConnectorFacts<'a> {
 
 /// What is known before any check.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Facts<'a> {
     /// The connectors that are requested, accepted or deployed.
     pub connectors: BTreeMap<Connector, ConnectorFacts<'a>>,

@@ -35,7 +35,6 @@ pub type Verdict = Result<Refusals, Unvalidated>;
 
 /// What sinks have yet to deliver from the cluster that a connect leaves.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Backlog {
     Delivered,
     /// The first sink with undelivered records.
@@ -50,7 +49,6 @@ pub enum Backlog {
 
 /// What the choice needs from the observation of one spec.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct SpecState {
     /// Its sources have replication slots.
     pub has_slots: bool,

@@ -15,7 +15,6 @@ use crate::reason::{Cause, Reason};
 pub type Refusals = BTreeMap<Connector, Cause>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum Spec {
     Requested,
     Accepted,
@@ -25,7 +24,6 @@ pub enum Spec {
 
 /// What a connector runs with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Settings {
     Requested,
     Accepted,
@@ -42,7 +40,6 @@ pub(super) enum Progress {
 }
 
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Selection {
     pub spec: Spec,
     pub replicas: u32,

@@ -19,7 +19,6 @@ type Since = Option<DateTime<Utc>>;
 
 /// When each pattern was accepted, by consumer group. The connect's ConfigMap stores it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct PatternTimes(BTreeMap<String, BTreeMap<String, Since>>);
 
 impl PatternTimes {
@@ -45,7 +44,6 @@ impl PatternTimes {
 
 /// Where the selected sinks start.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Starts {
     /// The times to store with the selection.
     pub next: PatternTimes,

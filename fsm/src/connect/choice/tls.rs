@@ -2,7 +2,6 @@
 
 /// What a connect and its cluster say about TLS.
 #[derive(Clone, Copy, Debug, Default)]
-#[non_exhaustive]
 #[allow(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct Transport {
     /// The connect's spec asks for TLS.
@@ -22,7 +21,6 @@ pub struct Transport {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Tls {
     #[default]
     AsSpecified,

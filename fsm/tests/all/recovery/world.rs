@@ -209,7 +209,6 @@ impl World {
             Step::TakeOver => self.take_over.clone_from(&request.take_over),
             // The backup's pod restarts.
             Step::EndTakeOver => (self.take_over, self.saves) = (None, false),
-            other => panic!("{other:?}"),
         }
     }
 

@@ -207,10 +207,10 @@ fn segments_are_too_large_if_the_last_ones_can_take_half_of_the_volume() {
 
 #[test]
 fn a_failed_rebuild_advises_a_larger_volume_only_if_that_was_full() {
-    for (code, log) in (1..=7).map(|it| (it, "")).chain([(1, "use a larger one")]) {
+    for code in 1..=7 {
         let mut case = Case::released(State::Absent);
         let mut failed = pod(0, "", false);
-        failed.last_exit = Some(exit(code, "Error", log));
+        failed.last_exit = Some(exit(code, "Error", ""));
         case.seen.stateful_set = None;
         case.seen.restore = Some(Restore::Writing {
             done: None,
@@ -228,10 +228,7 @@ fn a_failed_rebuild_advises_a_larger_volume_only_if_that_was_full() {
             rivven_fsm::Phase::Degraded,
             Reason::RestoreFailed,
         );
-        assert_eq!(
-            says(&decision, "storage.size above"),
-            code == 7 || !log.is_empty()
-        );
+        assert_eq!(says(&decision, "storage.size above"), code == 7);
     }
 }
 

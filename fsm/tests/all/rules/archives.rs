@@ -35,14 +35,6 @@ fn backups_run_while_a_broker_serves_and_restores_while_it_is_safe_to_change() {
             (!are_gone, is_stopped)
         );
     });
-    for reason in [
-        rivven_fsm::Reason::RecordsGone,
-        rivven_fsm::Reason::WritesRefused,
-    ] {
-        let mut of_earlier_release = Summary::default();
-        of_earlier_release.reason = Some(reason);
-        assert!(of_earlier_release.needs_backups());
-    }
 }
 
 #[test]

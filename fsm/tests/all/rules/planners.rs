@@ -124,7 +124,10 @@ fn the_forecast_names_each_write_of_an_object_once_and_leaves_out_quiet_updates(
         Event::Create(Object::ClientService),
         Event::Step(Step::DeleteObject { object, uid }),
     ];
-    assert_eq!(simulate(case.seen, case.operations, now()).events, expected);
+    assert_eq!(
+        simulate(&case.seen, &case.operations, now()).events,
+        expected
+    );
 }
 
 #[test]
@@ -136,7 +139,7 @@ fn the_forecast_of_a_restored_cluster_ends_with_a_ready_broker() {
         Some(Restore::Wanted),
         vec![(Object::StatefulSet, Presence::Missing)],
     );
-    let forecast = simulate(case.seen, case.operations, now());
+    let forecast = simulate(&case.seen, &case.operations, now());
     assert_eq!(
         forecast.events.last(),
         Some(&Event::Create(Object::StatefulSet))

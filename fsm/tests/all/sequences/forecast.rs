@@ -37,11 +37,7 @@ fn forecast(run: &mut Run<Cluster>) -> Forecast {
     run.world.observe(&mut run.checks);
     let mut seen = run.world.observe(&mut run.checks);
     seen.recorded = run.recorded;
-    simulate(
-        seen,
-        run.world.operations.clone(),
-        run.world.objects.seen_at,
-    )
+    simulate(&seen, &run.world.operations, run.world.objects.seen_at)
 }
 
 /// Describes the steps that brokers or clients notice, without the uids that no forecast knows.

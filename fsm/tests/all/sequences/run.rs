@@ -374,7 +374,6 @@ impl<W: World> Run<W> {
                 match step {
                     AnyStep::Own(step) => self.world.execute(step, &mut self.checks),
                     AnyStep::Common(step) => self.world.execute_common(step, &mut self.checks),
-                    _ => panic!("{step:?} is unknown"),
                 }
             }
             if let Some((_, takes_effect)) = failure.filter(|_| !step.rules().blocks_nothing) {

@@ -47,14 +47,14 @@ pub fn check_findings(findings: &[Finding], status: &Status, checks: &mut Checks
                 LossesStayVisible,
                 status.unconfirmed().contains(finding)
                     && status.message().contains(finding.summary())
-                    && is_readable_by_released_plugins(finding, status),
+                    && has_condition_with_command(finding, status),
             );
         }
     }
 }
 
-/// They take the first condition with the reason, and the id from its message.
-fn is_readable_by_released_plugins(finding: &Finding, status: &Status) -> bool {
+/// Alerts read the condition, and people copy the command from its message.
+fn has_condition_with_command(finding: &Finding, status: &Status) -> bool {
     let with_reason = || {
         status
             .conditions()
@@ -66,10 +66,6 @@ fn is_readable_by_released_plugins(finding: &Finding, status: &Status) -> bool {
     let assignment = finding
         .confirmation()
         .and_then(|it| Some(format!("{}={}", it.annotation, it.id.as_ref()?)));
-    let names_id = assignment.is_none_or(|text| {
-        with_reason()
-            .next()
-            .is_some_and(|it| it.message.contains(&text))
-    });
+    let names_id = assignment.is_none_or(|text| with_reason().any(|it| it.message.contains(&text)));
     has_own_condition && names_id
 }

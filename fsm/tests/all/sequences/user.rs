@@ -176,7 +176,6 @@ impl World for User {
                 );
                 seen.finalizer = false;
             }
-            _ => panic!("{step:?} is not simulated"),
         }
     }
 

@@ -1,86 +1,45 @@
 //! Tests what topics and other dependent resources may do with a cluster, for every recorded state.
 
-use rivven_fsm::cluster::members::serving_members;
+use rivven_fsm::Phase;
 use rivven_fsm::cluster::rebuild::Stage;
-use rivven_fsm::cluster::{Container, Membership, Observation, Partitions, Summary};
-use rivven_fsm::{Phase, Reason};
+use rivven_fsm::cluster::{Container, Membership, Observation, Partitions, Permissions, Summary};
 
 use crate::common::edit::pod_mut;
 use crate::common::invariants::permissions::permissions;
 use crate::common::{
-    State, broker, claim, cluster, health, knows, members, next, now, one_partition, phases,
-    standalone,
+    State, broker, claim, cluster, health, knows, members, next, now, one_partition, standalone,
 };
 
-fn check(it: &Summary) {
-    let holds = |holds: bool, rule: &str| assert!(holds, "{rule}: {it:?}");
-    let is = |reason| it.reason == Some(reason);
-    let is_gone = is(Reason::RecordsGone) || is(Reason::MembershipLost);
-    let has_volume = matches!(it.rebuild, Stage::Off | Stage::Protected);
-    holds(
-        it.allows_pruning() == (has_volume && !is_gone && !it.lost_canary && !it.lost_in_rebuild),
-        "each sign of a loss stops pruning, and nothing else does",
-    );
-    holds(
-        it.suspends_backups()
-            == (is(Reason::Stopped) || matches!(it.rebuild, Stage::Rebuilding { .. })),
-        "only a stop or a rebuild suspends backups",
-    );
-    holds(
-        !it.needs_backups() || !it.allows_pruning() || is(Reason::WritesRefused),
-        "the backup of a broker without records prunes nothing",
-    );
-    holds(
-        it.needs_restores() == is(Reason::RecordsGone),
-        "a failed cluster takes a restore only if its records are gone",
-    );
-    let is_outage = is_gone
-        || [
-            Reason::WritesRefused,
-            Reason::VolumeLost,
-            Reason::Rebuilding,
-            Reason::VolumeClaimDeleted,
-            Reason::Stopped,
-        ]
-        .into_iter()
-        .any(is);
-    let takes_clients = it.all_ready || it.members_serve;
-    match it.phase {
-        Some(Phase::Ready) => holds(it.serves(), "a Ready cluster serves"),
-        Some(Phase::Upgrading | Phase::Scaling) if is(Reason::OutsideMaintenanceWindow) => {
-            holds(
-                it.serves() == takes_clients,
-                "a closed window blocks no other kind",
-            );
-        }
-        Some(Phase::Upgrading | Phase::Scaling | Phase::Degraded)
-            if takes_clients && !is_outage => {}
-        _ => holds(!it.serves(), "a cluster with an outage does not serve"),
-    }
-}
-
 #[test]
-fn no_backup_is_pruned_after_data_loss_and_no_failed_cluster_counts_as_serving() {
-    let (since, bytes, mut it) = (now(), 1, Summary::default());
-    for phase in phases() {
-        for reason in Reason::ALL.iter().copied().map(Some).chain([None]) {
-            for stage in [
-                Stage::Off,
-                Stage::Protected,
-                Stage::Lost { since },
-                Stage::Rebuilding { since, bytes },
-            ] {
-                for bits in 0..16 {
-                    (it.phase, it.reason, it.rebuild) = (phase, reason, stage);
-                    [
-                        it.all_ready,
-                        it.lost_canary,
-                        it.lost_in_rebuild,
-                        it.members_serve,
-                    ] = [1, 2, 4, 8].map(|bit| bits & bit != 0);
-                    check(&it);
-                }
-            }
+fn nothing_is_pruned_after_a_loss_or_while_the_state_of_the_cluster_is_unknown() {
+    let (since, bytes) = (now(), 1);
+    let stages = [
+        (Stage::Off, true),
+        (Stage::Protected, true),
+        (Stage::Lost { since }, false),
+        (Stage::Rebuilding { since, bytes }, false),
+    ];
+    for (rebuild, has_volume) in stages {
+        for bits in 0..16 {
+            let [is_known, are_records_gone, lost_canary, lost_in_rebuild] =
+                [1, 2, 4, 8].map(|bit| bits & bit != 0);
+            let it = Summary {
+                permissions: is_known.then_some(Permissions {
+                    is_serving: true,
+                    is_safe_to_change: true,
+                    are_records_gone,
+                    is_stopped: false,
+                }),
+                lost_canary,
+                rebuild,
+                lost_in_rebuild,
+            };
+            let has_loss = !has_volume || are_records_gone || lost_canary || lost_in_rebuild;
+            assert_eq!(it.allows_pruning(), is_known && !has_loss, "{it:?}");
+            let is_rebuilding = matches!(rebuild, Stage::Rebuilding { .. });
+            assert_eq!(it.suspends_backups(), is_rebuilding, "{it:?}");
+            let is_used = it.serves() || it.needs_backups() || it.needs_restores();
+            assert_eq!(is_used, is_known, "{it:?}");
         }
     }
 }
@@ -95,19 +54,8 @@ fn assert_serves(mut observed: Observation, expected: bool) {
     ] {
         observed.recorded = Some(phase);
         let decision = next(&observed, now());
-        let mut summary = Summary::default();
-        summary.permissions = Some(permissions(decision.status()));
-        assert_eq!(summary.serves(), expected, "{summary:?}: {observed:?}");
-
-        // A status of an earlier release has no permissions.
-        summary.permissions = None;
-        summary.phase = Some(decision.status().phase());
-        summary.reason = Reason::ALL
-            .iter()
-            .copied()
-            .find(|it| decision.status().reason() == *it);
-        summary.members_serve = serving_members(&observed) > 0;
-        assert_eq!(summary.serves(), expected, "{summary:?}: {observed:?}");
+        let permissions = permissions(decision.status());
+        assert_eq!(permissions.allows_changes(), expected, "{observed:?}");
     }
 }
 

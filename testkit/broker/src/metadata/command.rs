@@ -95,7 +95,6 @@ impl NodeInfo {
 
 /// A change of the metadata.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-#[allow(missing_docs, reason = "the fields are the released broker's")]
 pub enum Command {
     /// Creates a topic; the first replica of each partition leads.
     CreateTopic {
@@ -165,7 +164,6 @@ pub enum Command {
 
 /// The result of a command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[allow(missing_docs, reason = "the fields are the released broker's")]
 pub enum Outcome {
     Success,
     TopicCreated {

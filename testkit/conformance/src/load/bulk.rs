@@ -30,7 +30,6 @@ pub struct Bulk {
 
 /// The result of reading back a partition's acknowledged, unexpired records.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Checked {
     /// How many were read back unchanged.
     pub equal: usize,

@@ -32,7 +32,6 @@ pub(crate) struct Nodes {
 
 /// A simulated Kubernetes controller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[allow(missing_docs, reason = "the names are those of Kubernetes")]
 pub enum Controller {
     StatefulSet,
     Deployment,

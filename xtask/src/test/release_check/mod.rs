@@ -1,4 +1,4 @@
-//! Checks a release: its API, and the long suites at the depth `release`. Each result is saved at once, so
+//! Checks a release: the libraries' documentation, and the long suites at the depth `release`. Each result is saved at once, so
 //! a second call runs only what was interrupted or has failed.
 
 mod results;
@@ -13,17 +13,13 @@ use super::{Depth, Suite, command_of, optional, programs, run_part};
 use crate::background::Background;
 use crate::history::git;
 use crate::shell::program;
-use crate::{api, checkout, last_release, paths};
+use crate::{checkout, last_release, paths, rustdoc};
 
-/// The parts of `cargo xtask api`.
-const API: [Part; 2] = [
-    ("cargo doc", || api::document().map(|()| ONE)),
-    ("Rust API", || api::check().map(|()| ONE)),
-];
+const DOC: Part = ("cargo doc", || rustdoc::check().map(|()| ONE));
 
 /// A row of the table.
 struct Check {
-    /// `None` for the API.
+    /// `None` for the documentation.
     suite: Option<Suite>,
     part: Part,
 }
@@ -34,8 +30,8 @@ impl Check {
             let parts = suite.parts().into_iter();
             parts.map(move |part| (Some(suite), part))
         });
-        // The API comes first, because a fix for it changes the code that the suites test.
-        let all = API.map(|part| (None, part)).into_iter().chain(of_suites);
+        // The documentation comes first, because a fix for it changes the code that the suites test.
+        let all = [(None, DOC)].into_iter().chain(of_suites);
         all.map(|(suite, part)| Self { suite, part }).collect()
     }
 
@@ -67,7 +63,7 @@ impl Check {
         let tally = run_part(self.part);
         let command = match self.suite {
             Some(suite) => format!("{} --only '{}'", command_of(suite)?, self.part.0),
-            None => "cargo xtask api".to_owned(),
+            None => "cargo xtask doc".to_owned(),
         };
         Ok(Outcome {
             commit,
@@ -206,7 +202,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let load = || Results::load(folder.path().join("check.json"), |it| it != "other").unwrap();
         let (all, mut results) = (due(&load()), load());
-        assert_eq!(all[..2], ["cargo doc", "Rust API"]);
+        assert_eq!(all[0], "cargo doc");
         assert!(
             !all.iter()
                 .any(|it| it.contains("benchmarks") || it.contains("machines"))

@@ -14,7 +14,6 @@ use crate::window;
 const DISK_FREED_AFTER: TimeDelta = TimeDelta::hours(20);
 
 /// A row of [`RESTART_CAUSES`].
-#[non_exhaustive]
 pub struct RestartCause {
     /// Describes the cause, for the generated documentation.
     pub when: &'static str,
@@ -28,7 +27,6 @@ pub struct RestartCause {
 
 /// Where a restart stands among the other changes of a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Priority {
     /// It outranks every part of a change.
     Emergency,

@@ -29,7 +29,6 @@ impl AppliesTo {
 }
 
 /// A row of [`ROLLOUT_GUARDS`].
-#[non_exhaustive]
 pub struct RolloutGuard {
     pub reason: Reason,
     pub applies_to: AppliesTo,

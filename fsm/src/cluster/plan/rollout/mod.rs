@@ -32,12 +32,8 @@ use crate::window;
 
 pub use causes::{Priority, RESTART_CAUSES, RestartCause};
 pub use guards::{AppliesTo, ROLLOUT_GUARDS, RolloutGuard};
-pub(crate) use halt::{outlook, plan as plan_halt, time_to_deadline};
+pub(crate) use halt::{outlook, time_to_deadline};
 pub use restart::Restart;
-
-#[doc(hidden)]
-pub use crate::compat::cluster_rollout::*;
-pub use crate::compat::rollout::*;
 
 /// Plans the next restart whose cause has this priority.
 pub fn plan_restart(facts: &Facts<'_>, priority: Priority) -> Plan {

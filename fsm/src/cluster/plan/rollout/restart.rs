@@ -5,7 +5,6 @@ use crate::cluster::plan::facts::Facts;
 
 /// The restart of one broker, with all facts of its cluster.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct Restart<'a> {
     pub facts: &'a Facts<'a>,
     pub broker: &'a Broker,

@@ -1,15 +1,14 @@
 //! Changes the cluster's members and voters.
 
+use super::guards::GUARD_TABLE;
 use crate::cluster::facts::members::Members;
 use crate::cluster::facts::{Broker, Observation};
 use crate::cluster::plan::answer::Plan;
 use crate::cluster::step::Step;
 use crate::reason::Reason;
-use crate::reconcile::Guard;
 
 /// Promotes a learner to voter once it has caught up, which it shows by reporting itself as a member.
 pub fn plan_promotion(
-    guards: &[Guard<Observation>],
     observed: &Observation,
     members: &Members<'_>,
     ordinal: u32,
@@ -24,16 +23,11 @@ pub fn plan_promotion(
     }
     let voters = members.voters.iter().copied().chain([ordinal]).collect();
     let message = format!("broker {ordinal} has caught up and becomes a voter");
-    Plan::refused_by(guards, observed)
+    Plan::refused_by(GUARD_TABLE, observed)
         .unwrap_or_else(|| Plan::act(Step::ChangeVoters { voters }, reason, message))
 }
 
-pub fn plan_removal(
-    guards: &[Guard<Observation>],
-    observed: &Observation,
-    members: &Members<'_>,
-    ordinal: u32,
-) -> Plan {
+pub fn plan_removal(observed: &Observation, members: &Members<'_>, ordinal: u32) -> Plan {
     let stays = |voter: &u32| *voter < observed.replicas && observed.is_available(*voter);
     let Some(successor) = members.voters.iter().copied().find(stays) else {
         let message = format!("no other broker could lead without broker {ordinal}");
@@ -50,7 +44,7 @@ pub fn plan_removal(
     }
     if !members.voters.contains(&ordinal) {
         // The brokers' Raft implementation was seen to be unable to remove a learner, so promote it first.
-        return plan_promotion(guards, observed, members, ordinal, Reason::ScalingIn);
+        return plan_promotion(observed, members, ordinal, Reason::ScalingIn);
     }
     let voters = members
         .voters

@@ -18,8 +18,4 @@ mod writes;
 
 pub use guards::GUARD_TABLE;
 pub use scale_in::plan_in;
-pub(crate) use scale_in::plan_in_by;
 pub use scale_out::plan_out;
-pub(crate) use scale_out::plan_out_by;
-
-pub use crate::compat::guards::scaling::*;

@@ -6,13 +6,13 @@
 
 use std::collections::BTreeMap;
 
+use super::guards::GUARD_TABLE;
 use crate::cluster::facts::members::Members;
 use crate::cluster::facts::partitions::named;
 use crate::cluster::facts::{Move, Observation, Partition, Partitions};
 use crate::cluster::plan::answer::Plan;
 use crate::cluster::step::Step;
 use crate::reason::Reason;
-use crate::reconcile::Guard;
 
 /// How many replicas move at once. Each move copies a whole partition, on top of the usual load.
 pub const BATCH: usize = 16;
@@ -28,16 +28,12 @@ enum Next {
 }
 
 /// Continues the recorded moves. A move whose target can no longer take the replica is rolled back.
-pub fn plan_recorded_moves(
-    guards: &[Guard<Observation>],
-    observed: &Observation,
-    members: &Members<'_>,
-) -> Plan {
+pub fn plan_recorded_moves(observed: &Observation, members: &Members<'_>) -> Plan {
     let Some(partitions) = observed.known_partitions() else {
         let message = "replicas are moving, and their placement is not known";
         return Plan::wait_for_brokers(Reason::PartitionsUnknown, message);
     };
-    let blocked = Plan::refused_by(guards, &without_moved_partitions(observed, partitions));
+    let blocked = Plan::refused_by(GUARD_TABLE, &without_moved_partitions(observed, partitions));
     let mut steps = Vec::new();
     let mut moving = Vec::new();
     let mut without_leader = Vec::new();
@@ -169,7 +165,7 @@ fn reassign(partition: &Partition, replicas: Vec<u32>) -> Step {
 }
 
 /// Moves replicas until the brokers' replica counts differ by at most one.
-pub fn plan_rebalancing(guards: &[Guard<Observation>], observed: &Observation) -> Plan {
+pub fn plan_rebalancing(observed: &Observation) -> Plan {
     let Some(partitions) = observed.known_partitions() else {
         return Plan::Done;
     };
@@ -190,7 +186,7 @@ pub fn plan_rebalancing(guards: &[Guard<Observation>], observed: &Observation) -
         "{} replicas will move to brokers that hold fewer",
         moves.len()
     );
-    Plan::refused_by(guards, observed)
+    Plan::refused_by(GUARD_TABLE, observed)
         .unwrap_or_else(|| Plan::act(Step::RecordMoves { moves }, Reason::ReplicasMoving, message))
 }
 

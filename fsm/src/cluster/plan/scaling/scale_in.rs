@@ -14,7 +14,6 @@ use crate::cluster::facts::{Broker, Claim, Membership, Observation, StatefulSet}
 use crate::cluster::plan::answer::Plan;
 use crate::cluster::plan::formation;
 use crate::reason::Reason;
-use crate::reconcile::Guard;
 
 /// How long a broker must be empty before it is removed. A topic that is being created may have replicas
 /// on the broker that are not visible yet.
@@ -22,15 +21,6 @@ pub const EMPTY_FOR: Duration = Duration::from_secs(3);
 
 /// Plans a scale-in. It is done when nothing is left of any surplus broker.
 pub fn plan_in(observed: &Observation, now: DateTime<Utc>) -> Plan {
-    plan_in_by(GUARD_TABLE, observed, now)
-}
-
-/// Like [`plan_in`], with the given guards.
-pub(crate) fn plan_in_by(
-    guards: &[Guard<Observation>],
-    observed: &Observation,
-    now: DateTime<Utc>,
-) -> Plan {
     let Some(set) = &observed.stateful_set else {
         return Plan::Done;
     };
@@ -62,7 +52,7 @@ pub(crate) fn plan_in_by(
     if !observed.moves.is_empty() {
         return Plan::wait_for_brokers(Reason::ReplicasMoving, "replicas are moving");
     }
-    if let Some(blocked) = Plan::refused_by(guards, observed) {
+    if let Some(blocked) = Plan::refused_by(GUARD_TABLE, observed) {
         return blocked;
     }
     let Some(partitions) = observed.known_partitions() else {
@@ -86,7 +76,7 @@ pub(crate) fn plan_in_by(
         return plan;
     }
     if is_member {
-        return plan_removal(guards, observed, &members, ordinal);
+        return plan_removal(observed, &members, ordinal);
     }
     if ordinal < set.replicas {
         return plan_replicas(set, ordinal, Reason::ScalingIn);

@@ -11,16 +11,10 @@ use crate::cluster::plan::answer::Plan;
 use crate::cluster::plan::objects::ADOPT_OR_DELETE;
 use crate::cluster::step::Step;
 use crate::reason::Reason;
-use crate::reconcile::Guard;
 
 /// Plans a scale-out, and also finishes the moves of a scale-in. It is done when all desired brokers are
 /// members and hold their share of the replicas.
 pub fn plan_out(observed: &Observation) -> Plan {
-    plan_out_by(GUARD_TABLE, observed)
-}
-
-/// Like [`plan_out`], with the given guards.
-pub(crate) fn plan_out_by(guards: &[Guard<Observation>], observed: &Observation) -> Plan {
     let Some(set) = &observed.stateful_set else {
         return Plan::Done;
     };
@@ -43,7 +37,7 @@ pub(crate) fn plan_out_by(guards: &[Guard<Observation>], observed: &Observation)
         return plan_empty_record(claim, None, Reason::ScalingOut, message);
     }
     if !observed.moves.is_empty() {
-        return plan_recorded_moves(guards, observed, &members);
+        return plan_recorded_moves(observed, &members);
     }
     // Only the last pod of a StatefulSet can stop, so a broker that has just left does before others start.
     let has_just_left = set.replicas.checked_sub(1).is_some_and(|last| {
@@ -54,12 +48,12 @@ pub(crate) fn plan_out_by(guards: &[Guard<Observation>], observed: &Observation)
     });
     if set.replicas < observed.replicas && !has_just_left {
         return plan_leftovers(observed, set.replicas..observed.replicas)
-            .or_else(|| Plan::refused_by(guards, observed))
+            .or_else(|| Plan::refused_by(GUARD_TABLE, observed))
             .unwrap_or_else(|| plan_replicas(set, observed.replicas, Reason::ScalingOut));
     }
     match (0..observed.replicas).find(|ordinal| !members.voters.contains(ordinal)) {
-        Some(ordinal) => plan_joining(guards, observed, set, &members, ordinal),
-        None if observed.rebalance => plan_rebalancing(guards, observed),
+        Some(ordinal) => plan_joining(observed, set, &members, ordinal),
+        None if observed.rebalance => plan_rebalancing(observed),
         None => Plan::Done,
     }
 }
@@ -112,7 +106,6 @@ fn wrongly_recorded_as_empty<'a>(
 /// No request is sent twice, even if its reply is lost or late: the leader reports the learner as soon
 /// as the request takes effect, and the learner reports itself once it has caught up.
 fn plan_joining(
-    guards: &[Guard<Observation>],
     observed: &Observation,
     set: &StatefulSet,
     members: &Members<'_>,
@@ -123,7 +116,7 @@ fn plan_joining(
         return Plan::wait_for_brokers(Reason::ScalingOut, message);
     };
     if members.learners.contains(&ordinal) {
-        return plan_promotion(guards, observed, members, ordinal, Reason::ScalingOut);
+        return plan_promotion(observed, members, ordinal, Reason::ScalingOut);
     }
     let recorded_as_empty = observed
         .claim(ordinal)
@@ -131,7 +124,7 @@ fn plan_joining(
     let has_left =
         matches!(membership, Membership::Of { .. }) && observed.holds_no_replica(ordinal);
     if has_left && !observed.adopt_volumes {
-        return plan_return(guards, observed, set, ordinal, recorded_as_empty.is_some());
+        return plan_return(observed, set, ordinal, recorded_as_empty.is_some());
     }
     if let Some(claim) = recorded_as_empty {
         return plan_empty_record(
@@ -145,21 +138,20 @@ fn plan_joining(
         "broker {ordinal} answers and is joining the cluster of {}",
         members.voters.len()
     );
-    Plan::refused_by(guards, observed)
+    Plan::refused_by(GUARD_TABLE, observed)
         .unwrap_or_else(|| Plan::act(Step::AddLearner { ordinal }, Reason::ScalingOut, message))
 }
 
 /// Handles a removed broker that is desired again and still has its old membership. If it was only just
 /// removed, it stops as planned, and then starts with a new volume.
 fn plan_return(
-    guards: &[Guard<Observation>],
     observed: &Observation,
     set: &StatefulSet,
     ordinal: u32,
     left_a_moment_ago: bool,
 ) -> Plan {
     if left_a_moment_ago && ordinal + 1 == set.replicas {
-        return Plan::refused_by(guards, observed)
+        return Plan::refused_by(GUARD_TABLE, observed)
             .unwrap_or_else(|| plan_replicas(set, ordinal, Reason::ScalingOut));
     }
     let message = format!("broker {ordinal} has the volume of a removed broker; {ADOPT_OR_DELETE}");

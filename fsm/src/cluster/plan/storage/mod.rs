@@ -30,11 +30,7 @@ use claims::{expansion, is_too_small, names, stuck, usable};
 pub(crate) use mounts::{held_brokers, refresh_pods};
 pub(crate) use policy::Policy;
 
-#[doc(hidden)]
 pub use crate::cluster::facts::quantity;
-#[doc(hidden)]
-pub use crate::compat::cluster_storage::*;
-pub use crate::compat::expansion::*;
 
 /// The state that the stages of an expansion share.
 struct Expansion<'a> {

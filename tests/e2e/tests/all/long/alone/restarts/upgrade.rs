@@ -1,4 +1,4 @@
-//! Follows `docs/run/upgrade.md` from the last release, back, and forward again, while a producer writes.
+//! Follows `docs/run/upgrade.md` from the last release, while a producer writes.
 
 use std::time::Duration;
 
@@ -51,24 +51,16 @@ async fn advises(place: &Place, cluster: &str, image: Option<&str>) -> Result<()
     wait::watched("the advice about a restart", &place.api(), cluster, matches).await
 }
 
-/// Replaces the operator by the one of this image. Only the worker and the backup may restart.
-async fn switch_to(place: &Place, image: &str) -> Result<()> {
+/// Only the worker and the backup may restart.
+async fn upgrade(place: &Place) -> Result<()> {
     let brokers = || async { anyhow::Ok([place.pods("shop").await?, place.pods("other").await?]) };
     let before = brokers().await?;
-    if image == NEW {
-        operator::ensure(&[]).await?;
-    } else {
-        operator::roll_back().await?;
-    }
-    workers_and_backup_run(place, image).await?;
-    // The last release knows no such advice, so either change shows that this operator has reconciled.
-    advises(place, "other", (image == NEW).then_some(OLD)).await?;
+    operator::ensure(&[]).await?;
+    workers_and_backup_run(place, NEW).await?;
+    advises(place, "other", Some(OLD)).await?;
     backup_advances(place, "quickstart").await?;
     place.as_wanted("shop").await?;
-    ensure!(
-        brokers().await? == before,
-        "a broker has restarted with {image}"
-    );
+    ensure!(brokers().await? == before, "a broker has restarted");
     Ok(())
 }
 
@@ -100,9 +92,9 @@ async fn evict_without_old_image(place: &Place) -> Result<()> {
 }
 
 #[tokio::test]
-async fn an_upgrade_and_its_rollback_lose_no_record_and_restart_no_broker_unasked() -> Result<()> {
+async fn an_upgrade_loses_no_record_and_restarts_no_broker_unasked() -> Result<()> {
     operator::install_last_release(&[]).await?;
-    let place = Place::alone("rollback").await?;
+    let place = Place::alone("upgrade-restarts").await?;
     let (url, requests) = http_server::start(&place).await?;
     let logins = json!({ "auth": { "enabled": true, "mechanism": "scram" } });
     place.cluster("other", logins).await?;
@@ -117,10 +109,8 @@ async fn an_upgrade_and_its_rollback_lose_no_record_and_restart_no_broker_unaske
     tokio::spawn(history.clone().watch("the tunnel", tunnel));
     let producer = tokio::spawn(history.clone().watch(PRODUCER, producer));
 
-    switch_to(&place, NEW).await?;
+    upgrade(&place).await?;
     restart_as_advised(&place).await?;
-    switch_to(&place, OLD).await?;
-    switch_to(&place, NEW).await?;
     evict_without_old_image(&place).await?;
 
     history.check()?;

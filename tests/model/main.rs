@@ -63,6 +63,7 @@ mod rows;
 mod scaling;
 mod sources;
 mod storage;
+mod stored;
 mod tenants;
 mod tls;
 mod topic_defaults;

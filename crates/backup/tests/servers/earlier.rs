@@ -1,13 +1,11 @@
-//! An archive that an earlier release wrote stays readable, and is continued.
-//!
-//! `rivven-backup` of commit 7ec88da wrote `tests/data/format-2`, from a broker 0.0.22 with the topics
-//! `orders` and `payments` of one partition each. `rivven-operator exchange` published the values
-//! `orders 0` to `orders 2` and `payments 0` to `payments 1` before the first `create`, and `orders 3`,
-//! `orders 4` and `payments 2` before the second. Never write it again with a later release.
+//! Archives that earlier releases wrote are restored and continued. `tests/data/README.md` describes them.
+
+use serde_json::json;
 
 use crate::broker::Released;
 use crate::cli::publish;
 use crate::cli::site_with;
+use crate::rebuilds::assert_backups_continue;
 
 /// Asserts that a broker has exactly the first so many records of the fixture's topics.
 async fn assert_has(broker: &Released, orders: u64, payments: u64) {
@@ -51,4 +49,97 @@ async fn an_archive_of_format_2_is_verified_restored_and_continued() {
     site.read("verify").await.ok();
     site.assert_restores(&broker).await;
     assert_has(&site.restored(&first).await, 3, 2).await;
+}
+
+/// The values of a topic's records, with their offsets.
+async fn values(broker: &Released, topic: &str) -> Vec<String> {
+    let (_, records) = &broker.everything().await[&(topic.to_owned(), 0)];
+    let with_values = records.iter().filter(|it| !it.value.is_empty());
+    with_values
+        .map(|it| format!("{}: {}", it.offset, String::from_utf8_lossy(&it.value)))
+        .collect()
+}
+
+#[tokio::test]
+async fn a_rebuilt_archive_is_restored_rebuilt_again_and_continued() {
+    let orders = [
+        "0: orders 0",
+        "1: orders 1",
+        "2: orders 2",
+        "3: orders 3",
+        "6250004: rebuilt",
+        "6250005: followed",
+    ];
+    for fixture in ["c2af79fe-rebuilt", "f5a8e16f-rebuilt"] {
+        let site = site_with(fixture);
+        let replaced = site.restored("--superseded 0").await;
+        assert_eq!(values(&replaced, "orders").await, ["4: late"]);
+
+        let broker = site.restored("").await;
+        assert_eq!(values(&broker, "orders").await, orders);
+        assert_eq!(broker.committed("orders").await, Some(2));
+        publish(&broker, "orders", 2).await;
+        assert_backups_continue(&site, &broker).await;
+
+        let (broker, _) = site.rebuild(broker, "").await;
+        publish(&broker, "orders", 2).await;
+        assert_backups_continue(&site, &broker).await;
+    }
+}
+
+#[tokio::test]
+async fn backups_report_a_stored_loss_with_its_times_until_it_is_confirmed() {
+    for (fixture, point, until, noticed) in [
+        (
+            "c2af79fe-loss",
+            "20270105T125304Z",
+            "2027-01-05T12:53:04.169Z",
+            None,
+        ),
+        (
+            "f5a8e16f-loss",
+            "20270105T125327Z",
+            "2027-01-05T12:53:27.436Z",
+            Some("2027-01-05T12:53:32.755Z"),
+        ),
+    ] {
+        let site = site_with(fixture);
+        let newest = site.points().await.pop().unwrap();
+        let broker = site.restored(&format!("--point {newest}")).await;
+        assert_eq!(values(&broker, "orders").await, ["0: emptied"]);
+        publish(&broker, "orders", 9).await;
+        let result = site.create(&broker, "--keep-last 1").await;
+        assert_eq!(result["protected"], json!([point]), "{result}");
+        assert_eq!(result["lossTimes"][point], until);
+        assert_eq!(result["noticedTimes"][point], json!(noticed));
+        assert_has(&site.restored(&format!("--until {until}")).await, 4, 2).await;
+
+        site.create(&broker, &format!("--confirm-loss {point}"))
+            .await;
+        assert_backups_continue(&site, &broker).await;
+    }
+}
+
+#[tokio::test]
+async fn backups_report_stored_gaps_and_damage_under_the_same_id_until_it_is_confirmed() {
+    for (fixture, id, orders) in [
+        ("f5a8e16f-missed", "gap-1799153618607", &["9: orders 9"][..]),
+        (
+            "f5a8e16f-damage",
+            "gap-1799153621633",
+            &["0: orders 0", "1: orders 1", "2: orders 2"],
+        ),
+    ] {
+        let site = site_with(fixture);
+        let broker = site.restored("").await;
+        assert_eq!(values(&broker, "orders").await, orders);
+        publish(&broker, "orders", 2).await;
+        let result = site.create(&broker, "").await;
+        assert_eq!(result["missed"]["id"], id, "{result}");
+        assert!(result["readBack"]["repaired"].is_null(), "{result}");
+
+        let result = site.create(&broker, &format!("--confirm-loss {id}")).await;
+        assert_eq!(result["missed"]["records"], 0, "{result}");
+        assert_backups_continue(&site, &broker).await;
+    }
 }

@@ -1,6 +1,8 @@
 //! The check of volumes whose files the tests write themselves.
 #![cfg(test)]
 
+#[path = "../servers/stored_volume.rs"]
+mod stored_volume;
 #[path = "../servers/support/mod.rs"]
 #[allow(dead_code, reason = "the tests with servers use the rest")]
 mod support;
@@ -8,3 +10,4 @@ mod support;
 mod healthy;
 mod lists;
 mod repairs;
+mod stored;

@@ -14,4 +14,6 @@ mod power_cuts;
 mod repairs;
 mod reserve;
 mod space;
+mod stored;
+mod stored_volume;
 mod support;

@@ -55,6 +55,12 @@ fn parse(bytes: &[u8]) -> Result<Vec<Value>> {
         .into_iter()
         .collect();
     let options = serde_saphyr::options! {
+        // An installation can have thousands of topics in one file. The limits on depth and aliases stay.
+        budget: serde_saphyr::budget! {
+            max_documents: 100_000,
+            max_events: 20_000_000,
+            max_nodes: 10_000_000,
+        },
         legacy_octal_numbers: true,
         duplicate_keys: serde_saphyr::DuplicateKeyPolicy::LastWins,
     };
@@ -156,6 +162,12 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn a_file_can_have_thousands_of_documents() {
+        let file = "name: orders\n---\n".repeat(5_000);
+        assert_eq!(parse(file.as_bytes()).unwrap().len(), 5_000);
+    }
 
     #[test]
     fn every_form_that_kubectl_reads_gives_the_same_objects() {

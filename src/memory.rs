@@ -76,6 +76,8 @@ pub(crate) struct State {
     pub mounted_claims: BTreeMap<(String, Option<i64>), Option<Claim>>,
     /// The Events of its claims and pods that await an expansion, by their uid, and when they were read.
     pub resize_events: BTreeMap<String, (Instant, Events)>,
+    /// The hash of the Job that restores its volume, and the last attempt of such a Job that was replaced.
+    pub restore_failure: Option<(String, Box<rivven_fsm::cluster::Pod>)>,
     /// The usage in its status is the kubelet's, and not the proxy's.
     pub has_kubelet_usage: bool,
     pub acls: Option<Arc<CollectedAcls>>,

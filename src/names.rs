@@ -93,6 +93,8 @@ pub const USERNAME_KEY: &str = "username";
 pub const PASSWORD_KEY: &str = "password";
 /// Key in the ConfigMap: the access rules of all topics.
 pub const ACLS_KEY: &str = "acls.yaml";
+/// Key in the ConfigMap: `true` if no broker may start on a blank volume.
+pub const EXPECTS_RECORDS_KEY: &str = "expects-records";
 /// Key of the admin token in Secret `rivven-{name}-auth`.
 pub const TOKEN_KEY: &str = "token";
 /// Annotation of a broker's pod: the hash of the certificate that it was started with.

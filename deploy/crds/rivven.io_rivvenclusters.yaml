@@ -1791,8 +1791,8 @@ spec:
                     type: boolean
                   proxyEnabled:
                     description: >-
-                      Require the proxy. Without this setting the proxy also runs, but the operator
-                      leaves it out if it would keep the pod from starting.
+                      Require the proxy, and refuse a version that it cannot protect. The proxy also
+                      runs without this setting.
                     type: boolean
                   proxyEnforcesMaxMessageBytes:
                     description: >-
@@ -2110,13 +2110,14 @@ spec:
                         - name
                         type: object
                       delaySeconds:
-                        default: 60
                         description: >-
                           Seconds before an automatic rebuild starts, during which you can pause the
-                          cluster.
+                          cluster. The default is 60 for a claim that is gone, and 900 for `onNodeLoss`, which
+                          is longer than a reboot. The value 60 counts as the default.
                         format: uint32
                         maximum: 86400.0
                         minimum: 5.0
+                        nullable: true
                         type: integer
                       mode:
                         default: OnRequest

@@ -64,8 +64,8 @@ macro_rules! annotations {
 annotations! {
     CONFIRM_GAPS: Text = "rivven.io/confirm-gaps", on "RivvenBackup", Confirmation, copied,
         "the newest gap whose records a person has accepted as lost";
-    CONFIRM_LOSS: Text = "rivven.io/confirm-loss", on "RivvenBackup", Confirmation, copied,
-        "the protected restore points that may expire";
+    CONFIRM_LOSS: Text = "rivven.io/confirm-loss", on "RivvenBackup, RivvenCluster", Confirmation, copied,
+        "the protected restore points that may expire; on a cluster, the id of the lost volume in whose place an empty broker may start";
     LAST_BACKUP: Json = "rivven.io/last-backup", on "RivvenBackup", Record, copied,
         "the last success. It is ignored if it is from the future, or of another object or archive. A backup without `schedule` does not run again while it counts";
     LAST_REHEARSAL: Time = "rivven.io/last-rehearsal", on "RivvenBackup", Record, copied,
@@ -81,7 +81,7 @@ annotations! {
     CA_REPLACED: Time = "rivven.io/ca-replaced", on "RivvenCluster", ConfirmedByDeletion, copied,
         "when a CA of its brokers or clients was replaced without an overlap; its ConfigMap has this until it is recorded here";
     CANARY: Json = "rivven.io/canary", on "RivvenCluster", ConfirmedByDeletion, copied,
-        "that the [canary topic](controllers.md#the-canary-topic) was created or came with an adopted volume, since when it is gone, which container refused a write, and which pod was replaced for that. Also the canary of another cluster that the volume has instead, or since when that volume is accepted, and the PersistentVolume that last had the records";
+        "that the [canary topic](controllers.md#the-canary-topic) was created or came with an adopted volume, since when it is gone, which container refused a write, and which pod was replaced for that. Also the canary of another cluster that the volume has instead, or since when that volume is accepted, and the PersistentVolume that last had the records. Also a lower bound of the canary's `end` offset, the container that was last `compared` with it, and whether a recovery is replacing the volume";
     CAPABILITIES: Text = "rivven.io/capabilities", on "RivvenCluster", Request,
         "what a build of its own can do";
     CLIENTS: Text = "rivven.io/clients", on "RivvenCluster", Record, copied,
@@ -105,15 +105,17 @@ annotations! {
     REBUILD: Text = "rivven.io/rebuild", on "RivvenCluster", Request,
         "requests a rebuild, up to a time or `latest`";
     REBUILD_STATE: Json = "rivven.io/rebuild-state", on "RivvenCluster", Record, copied,
-        "the cluster's uid, the `stage` (`Off`, `Protected`, `Lost`, `Rebuilding`) with its time and volume size, `rebuiltAt`, the last size of the volume (`volumeBytes`), and the `retained` volumes of dead nodes";
+        "the cluster's uid, the `stage` (`Off`, `Protected`, `Lost`, `Rebuilding`) with its time and volume size, `rebuiltAt`, whether the broker `hasStartedEmpty` after a loss, the last size of the volume (`volumeBytes`), and the `retained` volumes of dead nodes";
     RECORDS_LOST: Text = "rivven.io/records-lost", on "RivvenCluster", ConfirmedByDeletion, copied,
-        "the unacknowledged losses of rebuilds and of the proxy, one line each";
+        "the unacknowledged losses of rebuilds, of the proxy and of the canary, one line each";
     RECOVERY: Json = "rivven.io/recovery", on "RivvenCluster", Record, copied,
         "what `kubectl rivven recover` has begun: the cluster's uid, the `request`, the `replaced` volume, whether the command has `paused` the cluster, and whether it has `switched` the claim; the plugin writes it";
     RESTORED: Text = "rivven.io/restored", on "RivvenCluster", ConfirmedByDeletion, copied,
         "the restore point of `restoreFrom`, followed by `(no records)` if it had none, or the volume of a recovery; no record expires while it is there";
     SKIP_IMAGE_CHECK: Text = "rivven.io/skip-image-check", on "RivvenCluster", Request,
         "the image that the broker may get without a check";
+    SKIP_VOLUME_CHECK: Text = "rivven.io/skip-volume-check", on "RivvenCluster", Request,
+        "uid of a pod that does not start, and that is replaced by one without the volume check";
     USED_BY: Text = "rivven.io/used-by", on "RivvenCluster", Record, copied,
         "the other namespaces that have objects on it, separated by commas";
     SKIP_POD_CHECK: Flag = "rivven.io/skip-pod-check", on "RivvenCluster, RivvenConnect", Request,

@@ -1,6 +1,7 @@
 //! `RivvenBackup`.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use k8s_openapi::api::core::v1::ResourceRequirements;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
@@ -212,15 +213,38 @@ pub struct Rebuild {
     /// When the rebuild starts.
     #[serde(default)]
     pub mode: RebuildMode,
-    /// Seconds before an automatic rebuild starts, during which you can pause the cluster.
-    #[serde(default = "delay_seconds")]
+    /// Seconds before an automatic rebuild starts, during which you can pause the cluster. The default is 60 for a claim
+    /// that is gone, and 900 for `onNodeLoss`, which is longer than a reboot. The value 60 counts as the default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 5, max = 86_400))]
-    pub delay_seconds: u32,
+    pub delay_seconds: Option<u32>,
     /// Also rebuild, in either mode, when the only node that can mount the volume has been dead for `delaySeconds`. A
     /// node is dead if it is deleted, or unreachable with the taint `node.kubernetes.io/out-of-service`. The old volume
     /// is retained. Needs `nodeRecovery` in the operator's chart.
     #[serde(default, skip_serializing_if = "super::common::is_false")]
     pub on_node_loss: bool,
+}
+
+impl Rebuild {
+    const DELAY: Duration = Duration::from_mins(1);
+    const NODE_LOSS_DELAY: Duration = Duration::from_mins(15);
+
+    /// Stored objects have 60 from a default of the CRD, which cannot be told from a choice.
+    pub(crate) fn chosen_delay(&self) -> Option<Duration> {
+        let delay = Duration::from_secs(self.delay_seconds?.into());
+        (delay != Self::DELAY).then_some(delay)
+    }
+
+    /// The delay after which a missing claim is rebuilt without a request.
+    pub(crate) fn automatic_delay(&self) -> Option<Duration> {
+        (self.mode == RebuildMode::Automatic).then(|| self.chosen_delay().unwrap_or(Self::DELAY))
+    }
+
+    /// The delay after which the volume of a dead node is rebuilt.
+    pub(crate) fn node_loss_delay(&self) -> Option<Duration> {
+        self.on_node_loss
+            .then(|| self.chosen_delay().unwrap_or(Self::NODE_LOSS_DELAY))
+    }
 }
 
 /// Refers to a `RivvenBackup` of the same namespace.
@@ -260,7 +284,6 @@ pub struct Retention {
 defaults! {
     time_zone: String = "Etc/UTC";
     interval_seconds: u32 = 5_u32;
-    delay_seconds: u32 = 60_u32;
 }
 
 /// The cluster to which an archive belongs.

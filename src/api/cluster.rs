@@ -228,8 +228,7 @@ pub struct RivvenClusterSpec {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Sidecars {
-    /// Require the proxy. Without this setting the proxy also runs, but the operator leaves it out if it would keep the
-    /// pod from starting.
+    /// Require the proxy, and refuse a version that it cannot protect. The proxy also runs without this setting.
     #[serde(default, skip_serializing_if = "is_false")]
     pub proxy_enabled: bool,
     /// Run no proxy. Rivven's published clients can then lose acknowledged records, or hang. Refused if TLS, logins or

@@ -85,9 +85,7 @@ impl IgnoredSettings for RivvenCluster {
         let metrics = &spec.metrics;
         let budget = spec.pod_disruption_budget.unwrap_or_default();
         let has_unused_delay = spec.storage.rebuild.as_ref().is_some_and(|it| {
-            it.delay_seconds != backup::delay_seconds()
-                && it.mode == RebuildMode::OnRequest
-                && !it.on_node_loss
+            it.chosen_delay().is_some() && it.mode == RebuildMode::OnRequest && !it.on_node_loss
         });
         let of_spec = [
             advice_unless("metrics.enabled", metrics.enabled, metrics),
@@ -175,11 +173,6 @@ fn requests(cluster: &RivvenCluster) -> impl Iterator<Item = Ignored> {
     let (spec, all) = (&cluster.spec, cluster.annotations());
     let image = reference(&spec.image, &spec.version);
     [
-        advice_if(
-            all.has(annotations::REBUILD) && spec.storage.rebuild.is_none(),
-            annotations::REBUILD.key,
-            "storage.rebuild",
-        ),
         advice_if(
             all.has(annotations::RESTART_NOW)
                 && all.load(annotations::RESTART_NOW) != all.load(annotations::RESTARTED_AT),

@@ -122,6 +122,8 @@ impl Reconciler for RivvenCluster {
         findings.incomplete_restore = conditions::incomplete_restore(self);
         findings.empty_restore = conditions::empty_restore(self);
         findings.lost_in_rebuilds = losses::recorded(self);
+        // They are reported before they are recorded, which a pause delays.
+        findings.lost_in_rebuilds.splice(..0, canary.losses());
         findings.size_without_unit = self.spec.size_without_unit();
         if let Some(access) = state::remembered(observer, uid) {
             // The pod may wait for the Secret with the logins, which is not watched.
@@ -227,7 +229,10 @@ impl Reconciler for RivvenCluster {
         let (executor, brokers) = (&ctx.executor, &ctx.observer.brokers);
         match step {
             // Later writes, and the next reconcile, need the new `resourceVersion`.
-            Step::RecordCanary(state) => record_canary(executor, self, state).await,
+            Step::RecordCanary(state) => {
+                record_canary(executor, self, state, &observed.canary.losses()).await
+            }
+            Step::StartEmpty => execute::restore::start_empty(executor, self).await,
             Step::RecordRebuild(stage) => {
                 execute::restore::record_rebuild(executor, self, &observed.view, *stage).await
             }

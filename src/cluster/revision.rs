@@ -4,9 +4,7 @@ use std::borrow::Cow;
 use std::ops::Not;
 
 use rivven_fsm::change::release::Release;
-use rivven_fsm::change::{
-    self, Feature, Generation, Need, Needs, Optional, Revision as _, Variant,
-};
+use rivven_fsm::change::{self, Feature, Generation, Need, Needs, Revision as _, Variant};
 use rivven_fsm::cluster::{self as fsm, Capabilities};
 use serde::{Deserialize, Serialize};
 
@@ -101,7 +99,7 @@ impl Revision {
     }
 
     /// Returns the capabilities according to the spec. Ignores an invalid annotation.
-    pub(super) fn capabilities(&self) -> Capabilities {
+    pub(crate) fn capabilities(&self) -> Capabilities {
         self.check()
             .unwrap_or_else(|_| capabilities(self.spec.release()))
     }
@@ -167,7 +165,7 @@ impl Revision {
         let input = self.input(input);
         let mut spec = Cow::Borrowed(input.spec);
         if generation.has(Feature::Workarounds) {
-            if self.optional_image(Optional::Proxy).is_some() {
+            if self.has_default_proxy() {
                 render::proxy::request_by_default(spec.to_mut());
             }
         } else if spec.requests_proxy() && !spec.proxy_can_inspect(input.capabilities) {
@@ -202,6 +200,9 @@ impl Revision {
                 render::trimmer::count_files(&mut pod, launches);
                 if launches && generation.has(Feature::PortableLauncher) {
                     render::trimmer::mark_launcher_as_disposable(&mut pod);
+                }
+                if generation.has(Feature::BlankGuard) {
+                    render::trimmer::guard_against_blank_volume(&mut pod, launches);
                 }
             }
         }

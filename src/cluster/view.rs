@@ -138,9 +138,15 @@ async fn observe_in_stages(
         &desired.objects,
     )
     .await;
-    let (rebuild, backup) = rebuild::observe(known, &live, spec, now);
+    let (mut rebuild, backup) = rebuild::observe(known, &live, revision, now);
     let input = pods.input(revision);
     let set = desired.objects.get(&Object::StatefulSet);
+    rebuild.refused_replacement = Box::pin(checks::replacement::refused_replacement(
+        &observer.reader,
+        &live,
+        set,
+    ))
+    .await;
     let (restoring, restore_job) =
         observe_restore_job(observer, &live, backup.as_ref(), &input, set, storage_bytes).await?;
     objects.add(Object::ServiceMonitor, monitor, &mut desired.objects);

@@ -10,17 +10,18 @@ use sha2::{Digest, Sha256};
 
 use crate::annotations::{self, Annotations};
 use crate::api::quantity::nanos;
-use crate::names::{ACCEPTED_KEY, ACLS_KEY};
+use crate::names::{ACCEPTED_KEY, ACLS_KEY, EXPECTS_RECORDS_KEY};
 
 /// The annotation with the hash of the desired object at its last write.
 pub const DESIRED_HASH: &str = annotations::DESIRED_HASH.key;
 
-/// The parts of a ConfigMap that do not come from the spec: the ACLs of topics, the fields that
-/// others set on a StatefulSet that is being replaced, and the records of a connect.
-const NON_SPEC: [(&str, &str); 5] = [
+/// The parts of a ConfigMap that do not come from the spec: the ACLs of topics, whether the volume must have
+/// records, the fields that others set on a StatefulSet that is being replaced, and the records of a connect.
+const NON_SPEC: [(&str, &str); 6] = [
     ("/data", ACCEPTED_KEY),
     ("/metadata/annotations", annotations::SLOTS.key),
     ("/data", ACLS_KEY),
+    ("/data", EXPECTS_RECORDS_KEY),
     ("/metadata/annotations", annotations::REPLACED.key),
     ("/metadata/annotations", annotations::ROLLOUT.key),
 ];

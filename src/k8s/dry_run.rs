@@ -87,6 +87,21 @@ pub(crate) async fn admit(
     }
 }
 
+/// Returns why this StatefulSet would not be created, once the one of the same name is gone.
+pub(crate) async fn replacement_refusal(reader: &Reader, set: &StatefulSet) -> Option<String> {
+    let namespace = set.namespace().filter(|_| !reader.plan_only)?;
+    let api = reader.api::<StatefulSet>(&namespace);
+    let why = match api.create(&DRY_RUN, set).await.err()? {
+        // The name is checked after admission.
+        kube::Error::Api(status) if status.reason == "AlreadyExists" => return None,
+        error => in_words(&error),
+    };
+    // The present StatefulSet still counts against a quota.
+    let says_nothing =
+        why.contains("exceeded quota") || NOT_POSSIBLE.iter().any(|text| why.contains(text));
+    (!says_nothing).then(|| redact::sanitize(&why, &[]))
+}
+
 async fn create(
     reader: &Reader,
     namespace: &str,

@@ -29,7 +29,6 @@ pub(super) fn find(pod: &Pod) -> Option<Holdup> {
     // These have their own reports.
     let reported = [
         names::CONTAINER,
-        names::CHECK_CONTAINER,
         names::PROXY_CONTAINER,
         names::TRIMMER_CONTAINER,
     ];

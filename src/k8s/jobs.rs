@@ -124,6 +124,9 @@ pub(crate) fn observe_jobs(
                 is_record: is_record(job),
             });
         }
+        if has_ended(job) && !is_complete(job) {
+            found.exhausted = Some((name.to_owned(), uid.to_owned()));
+        }
         let template = job.spec.as_ref().and_then(|it| it.template.spec.as_ref());
         // The kubelet retries such a container in its pod.
         if template.is_some_and(|it| it.restart_policy.as_deref() == Some("OnFailure")) {

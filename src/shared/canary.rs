@@ -52,16 +52,13 @@ pub(crate) async fn topic(observer: &Observer, cluster: &RivvenCluster) -> Optio
     let credentials = running_credentials(observer, key, None).await;
     let pod = broker_pod(&observer.caches, key, 0)
         .filter(|_| credentials.logins.iter().all(Login::is_for_proxy))?;
+    let (recorded, container_id) = (recorded(cluster), pod::container_id(&pod)?);
     Some(CanaryTopic {
         brokers: observer.brokers.clone(),
         address: broker_address(&observer.settings, key, 0, &credentials),
-        container_id: pod::container_id(&pod)?.to_owned(),
-        name: canary::topic(
-            recorded(cluster)
-                .inherited_from
-                .as_deref()
-                .unwrap_or(key.uid),
-        ),
+        container_id: container_id.to_owned(),
+        name: canary::topic(recorded.inherited_from.as_deref().unwrap_or(key.uid)),
+        is_compared: recorded.compared.as_deref() == Some(container_id),
     })
 }
 
@@ -111,6 +108,13 @@ pub(crate) async fn write(ctx: &Context, cluster: &RivvenCluster) -> Result<(), 
     let Some(topic) = Box::pin(topic(&ctx.observer, cluster)).await else {
         return Ok(());
     };
+    let before = topic.find().await;
+    let ends = topic.brokers.canary_ends(&topic.address).await;
+    // A write would raise the end, and retention would delete the records for which a snapshot was restored.
+    if recorded.has_fallen(ends, &topic.container_id) {
+        ctx.findings.send(name_of(&cluster.metadata));
+        return Err(StepError::conflict("the volume has gone back in time"));
+    }
     if proxy_refuses_records(&ctx.observer, cluster, &topic) {
         return Ok(());
     }
@@ -120,7 +124,10 @@ pub(crate) async fn write(ctx: &Context, cluster: &RivvenCluster) -> Result<(), 
     {
         return Err(StepError::conflict(refusal.message));
     }
-    let before = topic.find().await;
+    // The end is not known, so it cannot be compared before the write.
+    if let (Topic::Unknown { why }, None) = (&before.0, ends.current()) {
+        return Err(StepError::conflict(why));
+    }
     let written = write_canary(&ctx.executor, &topic).await;
     if topic.find().await != before {
         // The proxy's cached report would not yet say that it has stopped the writes.

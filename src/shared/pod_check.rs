@@ -155,12 +155,10 @@ fn is_trimmer(container: &Container) -> bool {
 
 /// Returns the containers without which the pod does not serve.
 fn essential(pod: &Template) -> impl Iterator<Item = &Container> {
-    let init = pod
-        .spec
-        .init_containers
-        .iter()
-        .flatten()
-        .filter(|it| is_added(it));
+    // The volume check has the proxy's image, so it needs a trial only in a pod without the proxy.
+    let has_proxy = pod.containers().any(|it| it.name == names::PROXY_CONTAINER);
+    let init = pod.spec.init_containers.iter().flatten();
+    let init = init.filter(move |it| is_added(it) || !has_proxy);
     pod.containers().filter(|it| !is_trimmer(it)).chain(init)
 }
 

@@ -3,6 +3,7 @@
 use chrono::{DateTime, Utc};
 use kube::ResourceExt;
 use rivven_fsm::cluster::rebuild::Stage;
+use rivven_fsm::recovery::Record;
 use serde::{Deserialize, Serialize};
 
 use crate::annotations::{self, Annotation, Annotations, Json};
@@ -18,6 +19,9 @@ pub(crate) struct State {
     pub stage: Stage,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rebuilt_at: Option<DateTime<Utc>>,
+    /// A person has confirmed an empty start, so `restoreFrom` must not run again.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_started_empty: bool,
     /// The `PersistentVolumes` of dead nodes that were retained since the last rebuild.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub retained: Vec<String>,
@@ -36,4 +40,11 @@ pub(crate) fn recorded(cluster: &RivvenCluster) -> State {
             cluster: cluster.uid(),
             ..State::default()
         })
+}
+
+/// Returns what `kubectl rivven recover` has begun on a cluster.
+pub(crate) fn recovery(cluster: &RivvenCluster) -> Option<Record> {
+    const RECOVERY: Annotation<Json<Record>> = annotations::RECOVERY.holding();
+    let record = cluster.annotations().load(RECOVERY);
+    record.filter(|it| it.is_valid_for(&cluster.uid().unwrap_or_default()))
 }

@@ -8,6 +8,9 @@ use crate::k8s::pod;
 use crate::k8s::redact::sanitize;
 use crate::names;
 
+/// The exit code with which the check and the launcher refuse a blank volume.
+const BLANK_VOLUME: i32 = 66;
+
 /// The termination message of `rivven-wal-trimmer check`.
 #[derive(Default, Deserialize)]
 pub(crate) struct CheckResult {
@@ -40,6 +43,18 @@ pub(crate) fn result(broker: &Pod) -> Option<CheckResult> {
     });
     let at = pod::time(end.finished_at.as_ref()?);
     Some(CheckResult { at, ..result })
+}
+
+/// Returns true if a pod starts no broker, because its volume is blank.
+pub(crate) fn refuses_volume(broker: &Pod) -> bool {
+    let has_refused = |name| {
+        let exit = pod::container_facts(broker, name).last_exit;
+        exit.is_some_and(|it| it.code == BLANK_VOLUME)
+    };
+    // The last exit of the launcher stays in the status when a later attempt has started the broker.
+    let status = pod::container_status(broker, names::CONTAINER);
+    let has_started = status.is_some_and(|it| it.ready || it.started == Some(true));
+    !has_started && (has_refused(names::CHECK_CONTAINER) || has_refused(names::CONTAINER))
 }
 
 impl Files {

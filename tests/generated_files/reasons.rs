@@ -78,7 +78,7 @@ const SUBJECTS: &[(&str, &str)] = &[
         "Backups and restores",
         "ArchiveOnBrokerVolume ArchiveOwnedByAnotherCluster ArchiveTakenOver BackupBehind BackupFailed \
          BackupIncomplete BackupOverdue BackupRunning BackupSuspended PruningFailed \
-         RebuildIncomplete RecordsNotSaved RestoreAbandoned RestoreFailed RestoreIncomplete \
+         RebuildIncomplete VolumeUnprotected RecordsNotSaved RestoreAbandoned RestoreFailed RestoreIncomplete \
          Restoring SinkWouldDeliver",
     ),
     (

@@ -107,7 +107,7 @@ async fn a_claim_that_was_created_by_hand_is_reported_and_grows_once_it_is_adopt
     assert_message(&condition(&status(&world), "VolumesAdopted"), CLAIM);
     let requests = world.log().0.len();
     world.pass(130).await;
-    assert_eq!(world.log().0.len(), requests);
+    assert_eq!(world.log().lines()[requests..], [""; 0]);
     let before = pods(&world);
     world.annotate(CLUSTERS, "x", "rivven.io/adopt-volumes", Some("true"));
     grown(&world, "2Gi").await;

@@ -3,9 +3,10 @@
 use rivven_sim::{Behaviour, Fault, Matcher};
 use serde_json::{Value, json};
 
-use crate::one_broker::{lose_volume, message, reports, running};
+use crate::one_broker::{message, reports, running};
 use crate::support::{
-    BACKUPS, CLAIMS, World, assert_message, assert_phase, backup, condition, text,
+    BACKUPS, CLAIMS, World, assert_message, assert_phase, backup, condition, start_with_new_claim,
+    text,
 };
 
 /// Starts a broker with a continuous backup that has caught up.
@@ -114,7 +115,7 @@ async fn a_backup_beside_an_open_transaction_promises_only_the_time_before_it() 
     });
     world.apply_and_settle(backup(&json!({}))).await;
     assert_eq!(world.status(BACKUPS, "b")["recoverableUntil"], until);
-    lose_volume(&world, 0);
+    start_with_new_claim(&world).await;
     reports(&world, "RecordsGone").await;
     assert!(message(&world).contains("20200101T020000Z"));
 }
@@ -322,7 +323,7 @@ async fn after_a_loss_all_advice_names_its_time_and_not_that_of_an_earlier_loss(
     };
     report(json!({ "20200101T020000Z": EARLIER })).await;
     let volume = text(&world.get(CLAIMS, "data-rivven-x-0")["spec"]["volumeName"]);
-    lose_volume(&world, 0);
+    start_with_new_claim(&world).await;
     reports(&world, "RecordsGone").await;
     let advice = message(&world);
     assert!(

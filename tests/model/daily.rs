@@ -269,7 +269,7 @@ async fn each_pass_logs_its_basis_and_its_decision() {
 async fn a_transition_to_degraded_is_logged_as_a_warning() {
     let log = log_of(async |world| {
         lose_volume(world, 0);
-        reports(world, "RecordsGone").await;
+        reports(world, "VolumeLost").await;
     })
     .await;
     assert!(log.contains(" -> Degraded: "), "{log}");

@@ -107,8 +107,17 @@ fn annotate<B: Served>(world: &World<B>, key: &str, value: &str) {
 #[tokio::test(start_paused = true)]
 async fn an_operator_upgrade_changes_no_pod_and_reports_why_a_restart_is_advised() {
     let world = upgraded::<Fleet>(ALONE).await;
-    // The client Service now selects the one pod.
-    assert_eq!(written(&world), ["Update services rivven-x"]);
+    // The client Service now selects the one pod, and the new StatefulSet creates only placeholder claims.
+    let mut written_to_one = written(&world);
+    written_to_one.retain(|it| !it.contains("configmaps"));
+    assert_eq!(
+        written_to_one,
+        [
+            "Update services rivven-x",
+            "Delete statefulsets rivven-x",
+            "Create statefulsets rivven-x"
+        ]
+    );
     let advice = advice(&world).expect("it is said");
     assert!(
         advice.contains("records can be lost")
@@ -126,7 +135,7 @@ async fn an_operator_upgrade_changes_no_pod_and_reports_why_a_restart_is_advised
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_faster_volume_check_comes_with_the_next_restart_and_is_no_reason_for_one() {
+async fn a_faster_volume_check_that_refuses_a_blank_disk_comes_with_the_next_restart() {
     let mut world = World::<Fleet>::new(1);
     world.start(|_| {});
     let guaranteed = json!({ "limits": { "cpu": "1", "memory": "1Gi" } });
@@ -150,7 +159,7 @@ async fn a_faster_volume_check_comes_with_the_next_restart_and_is_no_reason_for_
     world.start(|_| {});
     world.settle().await.unwrap();
     assert_eq!(cpu_of_check(&world), ["50m"; 2]);
-    assert_eq!(advice(&world), None);
+    assert!(advice(&world).is_some_and(|it| it.starts_with("if its disk comes back blank")));
 
     changed(&world, json!({ "config": { "logLevel": "warn" } })).await;
     assert_eq!(cpu_of_check(&world), ["250m"; 2]);

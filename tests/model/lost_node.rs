@@ -4,6 +4,7 @@
 use rivven_sim::{Behaviour, Fault};
 use serde_json::{Value, json};
 
+use crate::full_disk::minutes_later;
 use crate::level::cases;
 use crate::one_broker::{message, prunes, reports, restart_operator, running};
 use crate::rebuild::{CLAIM, protected, rebuilt};
@@ -245,5 +246,23 @@ mod long {
             assert_message(&status(&scene.world), words);
             assert!(scene.has_claim());
         }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_dead_node_gets_fifteen_minutes_by_default() {
+    // Stored objects have 60 from the default of an earlier CRD.
+    for delay in [Value::Null, json!(60)] {
+        let scene = Scene::new(HOSTNAME, true).await;
+        let world = &scene.world;
+        let rebuild = json!({ "rebuild": { "delaySeconds": delay } });
+        changed(world, json!({ "storage": rebuild })).await;
+        assert!(condition(&status(world), "RebootTolerated").is_null());
+        scene.declare_dead(false);
+        world.pass(10).await;
+        minutes_later(world, 12).await;
+        assert!(scene.has_claim());
+        minutes_later(world, 2).await;
+        assert!(!scene.has_claim());
     }
 }

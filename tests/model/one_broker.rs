@@ -7,6 +7,7 @@ use rivven_sim::{Behaviour, Fault};
 use serde_json::{Value, json};
 
 use crate::level::cases;
+use crate::support::broker::Disk;
 use crate::support::cluster::Clustered;
 use crate::support::connects::CONNECTS;
 use crate::support::{
@@ -67,6 +68,14 @@ pub fn message<B: Served>(world: &World<B>) -> String {
 pub fn lose_volume<B: Served>(world: &World<B>, ordinal: u32) {
     world.delete(CLAIMS, &format!("data-rivven-x-{ordinal}"));
     world.delete("pods", &format!("rivven-x-{ordinal}"));
+}
+
+/// Starts the broker on a blank disk, as a pod of an earlier generation would. Returns the real disk.
+pub async fn start_on_blank_disk(world: &World) -> Disk {
+    let real = world.fleet.swap_disk(Disk::default());
+    world.sim.restart_containers("default", "rivven-x-0");
+    reports(world, "RecordsGone").await;
+    real
 }
 
 async fn back_up<B: Served>(world: &World<B>) {
@@ -158,15 +167,18 @@ async fn a_spent_override_is_reported_only_while_its_guard_holds_something() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_recovered_volume_clears_the_reported_loss() {
+async fn the_records_that_a_pod_has_served_from_a_blank_disk_stay_reported_when_the_real_one_returns()
+ {
     let world = running().await;
-    let claim = || world.uid(CLAIMS, "data-rivven-x-0");
-    let before = claim();
-    lose_volume(&world, 0);
-    reports(&world, "RecordsGone").await;
-    world.fleet.carry(&before, &claim());
+    let real = start_on_blank_disk(&world).await;
+    world.fleet.swap_disk(real);
     world.sim.restart_containers("default", "rivven-x-0");
-    reports(&world, "AsWanted").await;
+    reports(&world, "RecordsLost").await;
+    assert_message(
+        &condition(&status(&world), "RecordsLost"),
+        "ran on another volume",
+    );
+    assert_eq!(status(&world)["phase"], "Ready");
 }
 
 #[tokio::test(start_paused = true)]
@@ -355,7 +367,7 @@ mod long {
     #[tokio::test(start_paused = true)]
     async fn data_loss_is_reported_until_confirmed_and_blocks_topic_creation_and_pruning() {
         for case in 0..8 {
-            let [blank, with_topics, unseen] = [1, 2, 4].map(|bit| case & bit != 0);
+            let [keeps_pod, with_topics, unseen] = [1, 2, 4].map(|bit| case & bit != 0);
             let mut world = running().await;
             if with_topics {
                 world.apply(topic_of_x("orders", &json!({})));
@@ -367,11 +379,12 @@ mod long {
             if unseen {
                 world.stop();
             }
-            if blank {
-                world.fleet.wipe();
+            // The model's pods do not check their volume, like those of an earlier generation.
+            world.fleet.wipe();
+            if keeps_pod {
                 world.sim.restart_containers("default", "rivven-x-0");
             } else {
-                lose_volume(&world, 0);
+                world.delete("pods", "rivven-x-0");
             }
             let writes = world.fleet.writes();
             world.pass(100).await;
@@ -504,7 +517,7 @@ mod long {
         const IMAGE: &str = "correct version, image or imagePullSecrets";
         let world = running().await;
         back_up(&world).await;
-        lose_volume(&world, 0);
+        start_on_blank_disk(&world).await;
         world.pass(60).await;
         shows(
             &world,

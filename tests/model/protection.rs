@@ -1,4 +1,4 @@
-//! The volume check and the proxy run by default, and never keep a broker from starting.
+//! The volume check and the proxy run by default, and the broker waits for them.
 
 use std::time::Duration;
 
@@ -6,11 +6,11 @@ use rivven_sim::{Behaviour, Fault, Matcher};
 use serde_json::{Value, json};
 
 use crate::generations::{ALONE, upgraded};
-use crate::one_broker::{reports, restart_operator, running};
+use crate::one_broker::{message, reports, restart_operator, running};
 use crate::support::broker::Fleet;
 use crate::support::{
-    CLUSTERS, TOPICS, World, as_wanted, assert_message, assert_phase, change, cluster, condition,
-    items, pods, released, restarted, status, text, topic_of_x, until,
+    CLUSTERS, SETS, TOPICS, World, as_wanted, assert_message, assert_phase, change, changed,
+    cluster, condition, items, pods, released, restarted, status, text, topic_of_x, until,
 };
 
 const ALL: &str = "check-volume rivven tls-proxy wal-trimmer";
@@ -44,26 +44,85 @@ fn no_room() -> Behaviour {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_proxy_stays_if_it_is_required_or_if_it_is_not_what_the_pod_waits_for() {
-    for (name, is_required) in [("rivven", false), ("tls-proxy", true)] {
-        let world: World = World::started();
-        with_container(&world, name, no_room());
-        world.apply(cluster(&json!({ "replicas": 1, "version": "0.0.22", "sidecars": { "proxyEnabled": is_required } })));
-        world.pass(90).await;
-        assert_eq!(status(&world)["reason"], "Unschedulable");
-        with_container(&world, name, Behaviour::Ok);
-        reports(&world, "AsWanted").await;
-        assert_eq!(names(&world), ALL);
-
-        // Nor does a crash remove it, once clients have used it.
-        with_container(
-            &world,
-            "tls-proxy",
-            Behaviour::Waits("tls-proxy", "CrashLoopBackOff"),
-        );
-        world.pass(20).await;
-        assert_eq!(names(&world), ALL);
+async fn the_broker_waits_for_a_failing_proxy_and_names_the_switch_only_where_it_is_allowed() {
+    let proxy = "tls-proxy";
+    for (behaviour, reason) in [
+        (no_room(), "Unschedulable"),
+        (
+            Behaviour::Forbidden("exceeded quota: exact".to_owned()),
+            "PodRefused",
+        ),
+        (
+            Behaviour::Waits(proxy, "ImagePullBackOff"),
+            "ImagePullFailed",
+        ),
+        (Behaviour::Waits(proxy, "CrashLoopBackOff"), "CrashLoop"),
+    ] {
+        for is_required in [false, true] {
+            let world: World = World::started();
+            with_container(&world, proxy, behaviour.clone());
+            world.apply(cluster(&json!({ "replicas": 1, "version": "0.0.22", "sidecars": { "proxyEnabled": is_required } })));
+            world.pass(40).await;
+            assert_eq!(status(&world)["reason"], reason);
+            let names_switch = message(&world).contains("sidecars.proxyDisabled");
+            assert_eq!(names_switch, !is_required, "{}", message(&world));
+            with_container(&world, proxy, Behaviour::Ok);
+            reports(&world, "AsWanted").await;
+            assert_eq!(names(&world), ALL);
+        }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_broker_waits_for_a_failing_check_until_a_person_skips_it_for_one_start() {
+    let mut world = running().await;
+    with_container(&world, "check-volume", Behaviour::InitExits(137));
+    for _ in 0..2 {
+        world.delete("pods", "rivven-x-0");
+        world.pass(400).await;
+        assert_eq!(names(&world), ALL);
+        assert_phase(&status(&world), "Degraded", "PodCannotStart");
+        assert_message(&status(&world), "check-volume exited with code 137");
+        let uid = world.uid("pods", "rivven-x-0");
+        assert_message(
+            &status(&world),
+            &format!("rivven.io/skip-volume-check={uid}"),
+        );
+
+        world.annotate(CLUSTERS, "x", "rivven.io/skip-volume-check", Some(&uid));
+        reports(&world, "VolumeUnchecked").await;
+        assert_eq!(names(&world), "rivven tls-proxy wal-trimmer");
+        let before = pods(&world);
+        restart_operator(&mut world).await;
+        assert_eq!(pods(&world), before);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_broker_that_runs_without_its_proxy_keeps_running_and_its_next_pod_has_one() {
+    let mut world: World = World::with(cluster(
+        &json!({ "replicas": 1, "version": "0.0.22", "sidecars": { "proxyDisabled": true } }),
+    ))
+    .await;
+    // This is what an operator has stored that left the proxy out.
+    world.stop();
+    change(&world, &json!({ "sidecars": null }));
+    world.edit(SETS, "rivven-x", |set| {
+        let stored = &mut set["metadata"]["annotations"]["rivven.io/accepted-spec"];
+        let mut revision: Value = text(stored).parse().unwrap();
+        revision.as_object_mut().unwrap().remove("sidecars");
+        revision["omittedBecause"] = json!("1 Insufficient cpu");
+        revision["triedSmallerPod"] = json!(true);
+        *stored = json!(revision.to_string());
+    });
+    let before = pods(&world);
+    world.start(|_| {});
+    reports(&world, "ClientsUnprotected").await;
+    assert_eq!((pods(&world), &*names(&world)), (before, WITHOUT_PROXY));
+
+    world.delete("pods", "rivven-x-0");
+    reports(&world, "AsWanted").await;
+    assert_eq!(names(&world), ALL);
 }
 
 #[tokio::test(start_paused = true)]
@@ -360,63 +419,35 @@ mod long {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_container_that_keeps_the_pod_from_starting_is_left_out_until_the_next_restart() {
-        let (check, proxy) = ("check-volume", "tls-proxy");
-        let refused = || Behaviour::Forbidden("exceeded quota: exact".to_owned());
-        for (name, behaviour, why, left) in [
-            (
-                check,
-                Behaviour::Waits(check, "ImagePullBackOff"),
-                "ImagePullBackOff",
-                "rivven wal-trimmer",
-            ),
-            (
-                check,
-                Behaviour::Waits(check, "CrashLoopBackOff"),
-                "exited",
-                "rivven tls-proxy wal-trimmer",
-            ),
-            (check, refused(), "quota", "rivven tls-proxy wal-trimmer"),
-            (
-                proxy,
-                Behaviour::Waits(proxy, "RunContainerError"),
-                "RunContainerError",
-                WITHOUT_PROXY,
-            ),
-            (proxy, refused(), "quota", WITHOUT_PROXY),
-            (proxy, no_room(), "Insufficient", WITHOUT_PROXY),
-        ] {
-            let (reason, kind) = if name == check {
-                ("VolumeUnchecked", "VolumeChecked")
-            } else {
-                ("ClientsUnprotected", "ClientsProtected")
-            };
-            for is_new in [true, false] {
-                println!("{name}: {behaviour:?}, new: {is_new}");
-                let mut world = if is_new {
-                    World::started()
-                } else {
-                    upgraded::<Fleet>(ALONE).await
-                };
-                with_container(&world, name, behaviour.clone());
-                if is_new {
-                    world.apply(released());
-                } else {
-                    world.annotate(CLUSTERS, "x", "rivven.io/restarted-at", Some("now"));
-                }
-                world.pass(50).await;
-                assert_phase(&status(&world), "Ready", reason);
-                assert_message(&condition(&status(&world), kind), why);
-                assert_eq!(names(&world), left);
+    async fn a_working_broker_does_not_stop_for_a_pod_whose_new_sidecar_is_refused() {
+        for name in ["check-volume", "tls-proxy"] {
+            let world = upgraded::<Fleet>(ALONE).await;
+            let before = pods(&world);
+            let refused = Behaviour::Forbidden("exceeded quota: exact".to_owned());
+            with_container(&world, name, refused);
+            world.annotate(CLUSTERS, "x", "rivven.io/restarted-at", Some("now"));
+            world.pass(50).await;
+            assert_phase(&status(&world), "Ready", "PodCheckFailed");
+            assert_eq!(pods(&world), before);
 
-                let before = pods(&world);
-                with_container(&world, name, Behaviour::Ok);
-                restart_operator(&mut world).await;
-                assert_eq!(pods(&world), before);
-                world.annotate(CLUSTERS, "x", "rivven.io/restarted-at", Some("later"));
-                restarted(&world, &before).await;
-                assert_eq!(names(&world), ALL);
-            }
+            with_container(&world, name, Behaviour::Ok);
+            restarted(&world, &before).await;
+            assert_eq!(names(&world), ALL);
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_operator_without_its_image_creates_a_broker_only_if_its_proxy_is_disabled() {
+    let mut world: World = World::new(1);
+    world.image = "";
+    world.start(|_| {});
+    let smallest = cluster(&json!({ "replicas": 1 }));
+    world.apply_and_settle(smallest).await;
+    for remedy in ["--backup-image", "sidecars.proxyDisabled"] {
+        assert_message(&status(&world), remedy);
+    }
+    assert!(world.list("pods").is_empty());
+    changed(&world, json!({ "sidecars": { "proxyDisabled": true } })).await;
+    assert_eq!(status(&world)["phase"], "Ready");
 }

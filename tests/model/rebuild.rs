@@ -14,8 +14,8 @@ use crate::one_broker::{lose_volume, message, prunes, reports};
 use crate::restore::{restored, restores_end, written};
 use crate::support::broker::{Topic, defaults};
 use crate::support::{
-    BACKUPS, CLAIMS, CLUSTERS, TOPICS, World, change, changed, condition, ready, status, topic,
-    topic_of_x, until, until_reason,
+    BACKUPS, CLAIMS, CLUSTERS, TOPICS, World, assert_message, backup, change, changed, condition,
+    ready, status, text, topic, topic_of_x, until, until_reason,
 };
 
 pub const CLAIM: &str = "data-rivven-x-0";
@@ -124,8 +124,53 @@ async fn without_a_backup_the_user_can_start_with_an_empty_volume() {
     lose_volume(&world, 0);
     world.pass(200).await;
     assert!(message(&world).contains("RivvenBackup b does not exist"));
-    change(&world, &json!({ "storage": { "rebuild": Value::Null } }));
-    reports(&world, "RecordsGone").await;
+    changed(&world, json!({ "storage": { "rebuild": Value::Null } })).await;
+    assert!(!has_started(&world), "an edit confirms no loss");
+    confirm_empty_start(&world).await;
+}
+
+async fn confirm_empty_start(world: &World) {
+    reports(world, "VolumeLost").await;
+    let id = text(&status(world)["confirmations"][0]["id"]);
+    world.annotate(CLUSTERS, "x", "rivven.io/confirm-loss", Some(&id));
+    reports(world, "AsWanted").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_only_backup_is_used_on_request_although_the_spec_names_none() {
+    let world = followed().await;
+    rebuilds_succeed(&world);
+    lose_volume(&world, 0);
+    reports(&world, "VolumeLost").await;
+    assert_message(&status(&world), "--from-backup");
+    world.pass(200).await;
+    assert!(!has_restore_job(&world) && !has_started(&world));
+    world.annotate(CLUSTERS, "x", "rivven.io/rebuild", Some("latest"));
+    rebuilt(&world).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_of_several_backups_is_used_only_if_a_recovery_names_it() {
+    let world = followed().await;
+    rebuilds_succeed(&world);
+    let mut other = backup(&json!({ "destination": { "url": "s3://archive/other" } }));
+    other["metadata"]["name"] = json!("other");
+    world.apply_and_settle(other).await;
+    lose_volume(&world, 0);
+    reports(&world, "VolumeLost").await;
+    world.annotate(CLUSTERS, "x", "rivven.io/rebuild", Some("latest"));
+    world.pass(30).await;
+    assert_message(&status(&world), "several backups");
+    assert!(!has_restore_job(&world));
+
+    let request = json!({ "backup": "other" });
+    let record =
+        json!({ "cluster": world.uid(CLUSTERS, "x"), "request": request, "switched": true });
+    let record = record.to_string();
+    world.annotate(CLUSTERS, "x", "rivven.io/recovery", Some(&record));
+    until(&world, "a Job", |_| has_restore_job(&world)).await;
+    let job = world.get("jobs.batch", "rivven-x-restore").to_string();
+    assert!(job.contains("s3://archive/other"), "{job}");
 }
 
 fn has_restore_job(world: &World) -> bool {

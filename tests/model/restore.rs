@@ -157,7 +157,7 @@ async fn failed_volume_restore_is_reported_and_retried_with_another_source() {
     let full = "Error: /data could not be written and is empty again: use a larger one";
     let world = begun(
         restored("x", "Retain"),
-        Behaviour::EndsWith(1, full.to_owned()),
+        Behaviour::EndsWith(7, full.to_owned()),
     );
     until_reason(&world, "RestoreFailed").await;
     world.settle().await.unwrap();
@@ -342,6 +342,25 @@ async fn refused_or_failed_restore_is_reported_and_retried_once_corrected() {
     world.settle().await.unwrap();
     let left = world.sim.world();
     assert!(left.keys().all(|key| !key.contains(PUBLISHES)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn both_kinds_of_restore_pass_on_the_choice_after_a_loss_and_do_not_retry() {
+    let choice =
+        "the archive has an unconfirmed loss, so choose a state: set `until: 2020-01-01T01:00:00Z`";
+    let how = Behaviour::EndsWith(4, choice.to_owned());
+    let world = begun(restored("x", "Retain"), how.clone());
+    until_reason(&world, "RestoreFailed").await;
+    world.settle().await.unwrap();
+    assert_message(&status(&world), choice);
+    assert_message(&status(&world), "no further attempt");
+    assert!(world.find(SETS, "rivven-x").is_none());
+
+    let world = World::<Fleet>::with(cluster(&json!({ "replicas": 1 }))).await;
+    publishes_end(&world.sim, how);
+    world.apply_and_settle(restore(&json!({}))).await;
+    assert_phase(&shown(&world), "Degraded", "RestoreFailed");
+    assert_message(&shown(&world), choice);
 }
 
 #[tokio::test(start_paused = true)]

@@ -8,8 +8,8 @@ use serde_json::{Value, json};
 use crate::changes::{break_only_the_broker, mistakes};
 use crate::one_broker::{message, reports, running, unguarded};
 use crate::support::{
-    CLAIMS, CLUSTERS, SETS, World, as_wanted, assert_message, change, changed, grown, pods, status,
-    text, until,
+    CLAIMS, CLUSTERS, SETS, World, as_wanted, assert_message, change, changed, condition, grown,
+    pods, status, text, until,
 };
 
 fn in_force(world: &World) -> Value {
@@ -121,4 +121,18 @@ async fn a_rollback_is_announced_follows_the_third_crash_and_does_not_blame_the_
     world.behave(|_| Some(Behaviour::Ok));
     as_wanted(&world).await;
     assert_eq!(in_force(&world)["serviceAccountName"], "rivvn");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_wrong_version_does_not_keep_the_volume_of_a_protected_broker_from_growing() {
+    let world = crate::rebuild::protected("OnRequest").await;
+    let before = pods(&world);
+    change(
+        &world,
+        &json!({ "version": "0.0.2", "storage": { "size": "2Gi" } }),
+    );
+    grown(&world, "2Gi").await;
+    let refusal = condition(&status(&world), "SpecAccepted");
+    assert_eq!(refusal["reason"], "DowngradeRefused", "{refusal}");
+    assert_eq!(pods(&world), before);
 }

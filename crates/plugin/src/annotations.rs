@@ -4,7 +4,7 @@ use chrono::{DateTime, Utc};
 use rivven_fsm::cluster::canary;
 use rivven_fsm::cluster::rebuild::Stage;
 use rivven_fsm::recovery::Record;
-use rivven_fsm::status::Confirmation;
+use rivven_fsm::status::{Confirmation, Reason};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
@@ -31,8 +31,7 @@ pub fn canary(cluster: &Value) -> canary::State {
 }
 
 pub fn is_protected(cluster: &Value) -> bool {
-    cluster["spec"]["storage"]["rebuild"].is_object()
-        && state(cluster, REBUILD_STATE).is_some_and(|it: Stage| it != Stage::Off)
+    state(cluster, REBUILD_STATE).is_some_and(|it: Stage| it != Stage::Off)
 }
 
 /// Since when the cluster has waited for a rebuild, or has been rebuilt.
@@ -41,6 +40,13 @@ pub fn volume_lost_at(cluster: &Value) -> Option<DateTime<Utc>> {
         Stage::Lost { since } | Stage::Rebuilding { since, .. } => Some(since),
         Stage::Off | Stage::Protected => None,
     }
+}
+
+/// Whether the cluster reports a lost volume although its claim is bound.
+pub fn has_blank_volume(cluster: &Value) -> bool {
+    let status = &cluster["status"];
+    status["reason"] == Reason::VolumeLost.as_str()
+        && status["brokers"][0]["volume"]["bound"] == true
 }
 
 pub fn rebuilt_at(cluster: &Value) -> Option<DateTime<Utc>> {

@@ -49,8 +49,11 @@ pub async fn pause(args: &NameArgs, target: &Target, paused: bool) -> Result<Exi
     let name = &args.name;
     if paused {
         switch(name, target, "paused", true).await?;
-    } else if recover::resume(&Server::connect(target).await?, name).await? {
-        say("The recovery is abandoned, and the broker keeps its volume.")?;
+    } else {
+        let resumed = recover::resume(&Server::connect(target).await?, name).await?;
+        if let Some(notice) = resumed.notice(name) {
+            say(notice.trim_end())?;
+        }
     }
     if paused {
         say(&format!(

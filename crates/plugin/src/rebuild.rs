@@ -7,7 +7,7 @@ use rivven_operator::api::RivvenCluster;
 use rivven_operator::names;
 use serde_json::{Value, json};
 
-use crate::annotations::REBUILD;
+use crate::annotations::{REBUILD, has_blank_volume};
 use crate::change::what_follows;
 use crate::server::{Error, Server, Target, name_of};
 use crate::text::{plain, say};
@@ -75,9 +75,14 @@ fn shortfall(cluster: &Value) -> Option<&str> {
 
 fn allowed(cluster: &Value) -> Result<(), String> {
     let name = name_of(cluster);
+    if has_blank_volume(cluster) {
+        return Err(format!(
+            "{name} still has the claim of its blank volume, and this command deletes nothing. See: kubectl rivven recover {name}"
+        ));
+    }
     if !cluster["spec"]["storage"]["rebuild"].is_object() {
         return Err(format!(
-            "{name} names no backup to rebuild from; set spec.storage.rebuild.backupRef.name to one of: kubectl rivven backups"
+            "{name} names no backup in spec.storage.rebuild; to choose one: kubectl rivven recover {name}"
         ));
     }
     match cluster["status"]["reason"].as_str() {

@@ -1,6 +1,7 @@
 //! Keeps the write-ahead log of a broker empty, from a sidecar in its pod, and repairs its volume
 //! before it starts. It also launches the broker.
 
+mod blank;
 mod check;
 mod launcher;
 mod log;
@@ -36,7 +37,7 @@ struct Arguments {
 #[derive(Subcommand)]
 enum Command {
     /// Repairs what a power cut has left on the volume of a stopped broker, and frees its
-    /// write-ahead log. Exits with 0 whatever it finds, so that the broker starts.
+    /// write-ahead log. Exits with 0 whatever damage it finds, so that the broker starts.
     Check {
         /// The broker's data directory.
         #[arg(long, value_name = "DIR")]
@@ -52,12 +53,18 @@ enum Command {
         /// Copies this program to this file, from where it will launch the broker.
         #[arg(long, value_name = "FILE", env = "RIVVEN_LAUNCHER")]
         launcher: Option<PathBuf>,
+        /// A file with `true` if the volume must have records. A blank volume then ends this with exit code 66.
+        #[arg(long, value_name = "FILE", env = "RIVVEN_EXPECTS_RECORDS_FILE")]
+        expects_records_file: Option<PathBuf>,
     },
     /// Raises the soft limit of open files to the hard one, and replaces itself with a program.
     Launch {
         /// First deletes the copies of unfinished compactions in this data directory of a stopped broker.
         #[arg(long, value_name = "DIR", env = "RIVVEN_DATA_DIR")]
         data_dir: Option<PathBuf>,
+        /// A file with `true` if the volume must have records. A blank volume then ends this with exit code 66.
+        #[arg(long, value_name = "FILE", env = "RIVVEN_EXPECTS_RECORDS_FILE")]
+        expects_records_file: Option<PathBuf>,
         /// The program.
         program: PathBuf,
         /// Its arguments.
@@ -72,11 +79,15 @@ async fn main() -> ExitCode {
     match command {
         Some(Command::Launch {
             data_dir,
+            expects_records_file,
             program,
             arguments,
         }) => {
             // Kubernetes runs no check when only the broker restarts.
             if let Some(data) = data_dir.filter(|it| it.is_dir()) {
+                if let Some(refusal) = blank::refuse(&data, expects_records_file.as_deref()) {
+                    return refusal;
+                }
                 check::delete_copies(&data);
             }
             return launcher::launch(&program, &arguments);
@@ -86,7 +97,12 @@ async fn main() -> ExitCode {
             result,
             count_files,
             launcher,
+            expects_records_file,
         }) => {
+            // First, because the check would write to the volume.
+            if let Some(refusal) = blank::refuse(&data_dir, expects_records_file.as_deref()) {
+                return refusal;
+            }
             if let Some(path) = &launcher
                 && let Err(error) = launcher::install(path)
             {

@@ -1,22 +1,15 @@
 //! Checks that a changed pod can start, before the running one stops for it. With several brokers, a
 //! failed rollout halts at the first one instead.
 
-use super::containers::must_keep_proxy;
 use super::history::History;
 use super::inputs::{Answers, Ask, Facts};
 use super::pod_check::{DryRun, PodCheck};
 use super::revision::{Optional, Revision};
 use super::workload::Workload;
-use crate::facts::Pod;
 use crate::reason::Cause;
 
-/// The most important one comes first.
-const OPTIONAL: [Optional; 4] = [
-    Optional::Trimmer,
-    Optional::Check,
-    Optional::Proxy,
-    Optional::Launcher,
-];
+/// What a pod goes without if Kubernetes refuses it. The most important one comes first.
+const OPTIONAL: [Optional; 2] = [Optional::Trimmer, Optional::Launcher];
 
 pub(super) struct Check<'a, W: Workload> {
     pub workload: &'a W,
@@ -86,17 +79,9 @@ impl<R: Revision, W: Workload<Revision = R>> Check<'_, W> {
         Ok(check.refusal(facts.now))
     }
 
-    /// While a proxy serves, a first transaction can make it necessary between this check and the restart.
-    fn may_omit(&self, part: Optional) -> bool {
-        let pod = self.facts.start.broker.as_ref();
-        let proxy_serves = self.accepted.hides_aborted_records() && pod.is_some_and(Pod::is_up);
-        part != Optional::Proxy || !(proxy_serves || must_keep_proxy(self.facts))
-    }
-
-    /// The Job does not try what the pod can start without.
+    /// The Job does not try the launcher, which the pod can start without.
     fn job(&self, requested: &R, new_image: Option<String>) -> Ask<R> {
-        let mut parts = vec![Optional::Proxy, Optional::Launcher];
-        parts.retain(|it| self.may_omit(*it));
+        let parts = [Optional::Launcher];
         Ask::Job {
             before: self.accepted.without(&parts, ""),
             after: requested.without(&parts, ""),
@@ -112,7 +97,7 @@ impl<R: Revision, W: Workload<Revision = R>> Check<'_, W> {
             image.is_some() && (self.facts.lacks_pod || image != self.accepted.optional_image(part))
         };
         let mut omitted = OPTIONAL.to_vec();
-        omitted.retain(|it| is_new(*it) && self.may_omit(*it));
+        omitted.retain(|it| is_new(*it));
         let dry_run = |parts: &[Optional]| self.answers.dry_run(&requested.without(parts, ""));
         if *dry_run(&omitted)? != DryRun::Passed {
             return Ok(None);

@@ -38,7 +38,7 @@ pub struct Choice<R> {
     pub can_roll_back: bool,
     /// A restart would bring a new pod that has not passed its check, so the request for it waits too.
     pub holds_restart: bool,
-    /// The history, without the containers that have kept the pod from starting.
+    /// The history, with the containers that the next pod gets.
     history: History<R>,
 }
 
@@ -51,7 +51,8 @@ pub fn choose<W: Workload>(
     answers: &Answers<W::Revision>,
 ) -> Result<Choice<W::Revision>, Ask<W::Revision>> {
     let mut history = history.clone();
-    containers::replace_or_omit_failing(&mut history, facts);
+    containers::repair_start(&mut history, facts);
+    containers::restore_safeguards(&mut history, facts);
     let has_no_way_back = rollback::is_blocked(&history, requested, facts, answers)?;
     history.halt.take_if(|_| has_no_way_back);
 

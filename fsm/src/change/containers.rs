@@ -3,22 +3,15 @@
 use super::generation::{Feature, Generation};
 use super::history::History;
 use super::inputs::Facts;
-use super::optional_containers::{Change, Start};
-use super::revision::Optional::{Check, Launcher, Proxy};
-use super::revision::{Need, Revision};
+use super::revision::{Need, Optional, Revision, Variant};
 use super::workload::Workload;
 use crate::guard::is_on;
 use crate::reason::Reason;
 
-/// Only the proxy hides aborted records, so then only the spec may take it away.
-pub(super) fn must_keep_proxy(facts: &Facts<'_>) -> bool {
-    facts.has_aborted_records && is_on::<Start>(Reason::TransactionsInUse)
-}
-
-/// Changes the recorded revisions if a sidecar keeps the pod from starting: an old image is replaced first,
-/// and then what nobody asked for is taken out. The changed template replaces the pod, as it does any pod that
-/// is down.
-pub(super) fn replace_or_omit_failing<R: Revision>(history: &mut History<R>, facts: &Facts<'_>) {
+/// Changes the recorded revisions if a sidecar keeps the pod from starting: an old image is replaced, a failing
+/// launcher is taken out, and the volume check is skipped if a person asks for that. The changed template replaces
+/// the pod, as it does any pod that is down.
+pub(super) fn repair_start<R: Revision>(history: &mut History<R>, facts: &Facts<'_>) {
     let (Some(accepted), Some(pod), Some(set)) =
         (&history.accepted, &facts.start.broker, facts.set)
     else {
@@ -39,42 +32,59 @@ pub(super) fn replace_or_omit_failing<R: Revision>(history: &mut History<R>, fac
         }
         return;
     }
-    let keeps_proxy = must_keep_proxy(facts);
-    let has = |part| accepted.optional_image(part).is_some();
-    let mut start = facts.start.clone();
-    start.check.take_if(|_| !has(Check));
-    start.proxy.take_if(|_| !has(Proxy) || keeps_proxy);
-    start.launcher.take_if(|_| !has(Launcher));
-    start.has_tried_smaller_pod = accepted.variant().has_tried_smaller_pod && !keeps_proxy;
-    let Some(change) = start.change(facts.now) else {
+    let (part, why) = if facts.skips_check_of == Some(&pod.uid) {
+        (Optional::Check, "a person has skipped it".to_owned())
+    } else if let Some(why) = facts.start.launcher_fault(facts.now) {
+        (Optional::Launcher, why)
+    } else {
         return;
     };
     for revision in rendered(history) {
-        apply(&change, revision, keeps_proxy);
+        *revision = revision.without(&[part], &why);
     }
+}
+
+/// A template without the proxy or the volume check lasts for one pod. That pod keeps running, and the next one
+/// gets the newest template. A rollback keeps its template, because it must return to the pod that has worked.
+pub(super) fn restore_safeguards<R: Revision>(history: &mut History<R>, facts: &Facts<'_>) {
+    let (Some(accepted), Some(image), Some(set), None) =
+        (&history.accepted, facts.image, facts.set, &history.halt)
+    else {
+        return;
+    };
+    if !accepted.lacks_safeguard() || accepted.variant().is_of_a_newer_operator() {
+        return;
+    }
+    let pod = facts.start.broker.as_ref().filter(|it| !it.terminating);
+    let mut next = accepted.clone();
+    match (&accepted.variant().unprotected_pod, pod) {
+        (Some(uid), Some(pod)) if *uid == pod.uid => return,
+        // The second case is a pod that has started while the operator was down.
+        (recorded, Some(pod)) if recorded.is_none() || pod.ready || facts.start.has_served => {
+            // The pod whose check is skipped has an earlier revision, or the same until the template is written.
+            let is_current = set.update_revision.as_ref() == Some(&pod.revision);
+            if !is_current || facts.skips_check_of == Some(&pod.uid) {
+                return;
+            }
+            next.variant_mut().unprotected_pod = Some(pod.uid.clone());
+        }
+        (None, _) => return,
+        (Some(_), _) => {
+            *next.variant_mut() = Variant::newest();
+            next = next.with_image(image);
+        }
+    }
+    // Otherwise a sidecar that fails again would roll the pod back to the one without it.
+    if history.proven == history.accepted {
+        history.proven = Some(next.clone());
+    }
+    history.accepted = Some(next);
 }
 
 /// Returns the revisions that the template is rendered from. After a rollback, that includes the proven one.
 fn rendered<R>(history: &mut History<R>) -> impl Iterator<Item = &mut R> {
     let proven = history.proven.as_mut().filter(|_| history.halt.is_some());
     history.accepted.iter_mut().chain(proven)
-}
-
-fn apply<R: Revision>(change: &Change, revision: &mut R, keeps_proxy: bool) {
-    *revision = match change {
-        Change::OmitBoth(why) if !keeps_proxy => revision.without(&[Check, Proxy], why),
-        Change::OmitBoth(why) | Change::OmitCheck(why) => revision.without(&[Check], why),
-        Change::OmitProxy(why) | Change::TrySmallerPod(why) => revision.without(&[Proxy], why),
-        Change::OmitLauncher(why) => revision.without(&[Launcher], why),
-        Change::RestoreProxy => {
-            if revision.needs().proxy == Need::ByDefault {
-                let variant = revision.variant_mut();
-                variant.proxy_image.clone_from(&variant.trimmer_image);
-            }
-            return;
-        }
-    };
-    revision.variant_mut().has_tried_smaller_pod = matches!(change, Change::TrySmallerPod(_));
 }
 
 /// The only broker is killed at its start, perhaps because its write-ahead log was not trimmed. With the

@@ -33,10 +33,12 @@ pub enum Feature {
     CompactionGuard,
     /// Under a CPU limit, the volume check gets as much CPU as the proxy.
     FasterCheck,
+    /// The volume check and the launcher start no broker on a blank volume, if the cluster has had records.
+    BlankGuard,
 }
 
 /// The generations from the second on, each with the risk of lacking it. `None`: not worth a restart.
-const LATER: [(Feature, Option<&str>); 11] = [
+const LATER: [(Feature, Option<&str>); 12] = [
     (
         Feature::SkipsReplay,
         Some(
@@ -84,6 +86,10 @@ const LATER: [(Feature, Option<&str>); 11] = [
         Some("a compaction can lose records or kill the broker, and XFS can pause writes early"),
     ),
     (Feature::FasterCheck, None),
+    (
+        Feature::BlankGuard,
+        Some("if its disk comes back blank, the broker starts empty and reuses offsets"),
+    ),
 ];
 
 /// A version of the pod template. It is not an enum, because a newer operator may have written it.

@@ -3,8 +3,8 @@
 use chrono::{DateTime, Utc};
 
 use super::image_check::ImageCheck;
-use super::optional_containers::Start;
 use super::pod_check::DryRun;
+use super::start::Start;
 use crate::facts::{Broker, StatefulSet};
 
 /// What is observed at every reconcile. A connect has no StatefulSet and no brokers.
@@ -27,6 +27,8 @@ pub struct Facts<'a> {
     /// The owner wants a change applied whatever its check says, apart from that of a new image.
     pub skips_pod_check: bool,
     pub skipped_image: Option<&'a str>,
+    /// The uid of the pod that the owner wants replaced by one without the volume check.
+    pub skips_check_of: Option<&'a str>,
     /// Only a Job can tell whether the requested image forms a cluster.
     pub is_version_unknown: bool,
     /// A status without `refusedGeneration` reports that the spec was refused, and nobody has edited it since.

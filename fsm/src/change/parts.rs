@@ -20,7 +20,8 @@ const OF_PODS: &[Reason] = &[
     Reason::VersionUntested,
 ];
 
-pub(super) fn may_be_refused(refusals: &[Finding]) -> bool {
+/// Whether these refusals hold back the whole spec, and not only its pod.
+pub(crate) fn may_be_refused(refusals: &[Finding]) -> bool {
     refusals.iter().any(|it| !OF_PODS.contains(&it.reason()))
 }
 

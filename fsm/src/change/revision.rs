@@ -26,9 +26,9 @@ pub struct Variant {
     /// Why the pod lacks something that nobody asked for.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub omitted_because: Option<String>,
-    /// The proxy was left out once, because no node had room for the pod.
-    #[serde(rename = "triedSmallerPod", skip_serializing_if = "Not::not")]
-    pub has_tried_smaller_pod: bool,
+    /// The uid of the one pod that may run without the proxy or the volume check.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unprotected_pod: Option<String>,
 }
 
 impl Variant {
@@ -67,7 +67,7 @@ impl Variant {
 pub enum Need {
     #[default]
     No,
-    /// The pod has it unless it then cannot start.
+    /// The pod has it, although the spec does not ask for it.
     ByDefault,
     Required,
 }
@@ -91,8 +91,8 @@ pub struct Needs {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Optional {
     Trimmer,
+    /// Only at the request of a person.
     Check,
-    Proxy,
     Launcher,
 }
 
@@ -134,7 +134,6 @@ pub trait Revision: Clone + PartialEq {
         let (image, is_optional) = match part {
             Optional::Trimmer => (&variant.trimmer_image, needs.trimmer != Need::Required),
             Optional::Check => (&variant.check_image, true),
-            Optional::Proxy => (&variant.proxy_image, needs.proxy == Need::ByDefault),
             Optional::Launcher => (
                 &variant.check_image,
                 needs.launcher
@@ -143,6 +142,20 @@ pub trait Revision: Clone + PartialEq {
             ),
         };
         image.as_ref().filter(|_| is_optional)
+    }
+
+    /// Returns true if the pod lacks the proxy or the volume check, although its generation has that container.
+    fn lacks_safeguard(&self) -> bool {
+        let (variant, needs) = (self.variant(), self.needs());
+        let lacks_check = needs.check && variant.check_image.is_none();
+        let lacks_proxy = needs.proxy == Need::ByDefault && variant.proxy_image.is_none();
+        (lacks_check && variant.generation.has(Feature::VolumeCheck))
+            || (lacks_proxy && variant.generation.has(Feature::Workarounds))
+    }
+
+    /// Returns true if the pod has a proxy that `sidecars.proxyDisabled` can take away.
+    fn has_default_proxy(&self) -> bool {
+        self.needs().proxy == Need::ByDefault && self.variant().proxy_image.is_some()
     }
 
     /// Returns this revision without those of the `parts` that the spec does not ask for.
@@ -157,7 +170,6 @@ pub trait Revision: Clone + PartialEq {
             match part {
                 Optional::Trimmer => variant.trimmer_image = None,
                 Optional::Check => variant.check_image = None,
-                Optional::Proxy => variant.proxy_image = None,
                 Optional::Launcher => variant.omits_launcher = true,
             }
             variant.omitted_because = Some(why.to_owned());

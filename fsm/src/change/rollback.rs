@@ -1,7 +1,6 @@
 //! Decides whether a failed rollout returns to the proven revision, and what it takes along.
 
 use super::access::{Logins, Network};
-use super::containers::must_keep_proxy;
 use super::generation::Feature;
 use super::history::{Halt, History};
 use super::inputs::{Answers, Ask, Facts};
@@ -9,6 +8,7 @@ use super::parts;
 use super::pod_check::DryRun;
 use super::release::{has_halt_ended, may_return};
 use super::revision::Revision;
+use super::start::Start;
 use super::unproven::Unproven;
 use super::verdict::{Strategy, has_failed_to_start, has_missed_start};
 use super::workload::{Part, Workload};
@@ -29,8 +29,9 @@ pub(super) fn is_blocked<R: Revision>(
     if proven.strategy() == Strategy::Rolling {
         return Ok(false);
     }
-    if must_keep_proxy(facts) && accepted.hides_aborted_records() && !proven.hides_aborted_records()
-    {
+    // Only the proxy hides aborted records, so then only the spec may take it away.
+    let must_keep_proxy = facts.has_aborted_records && is_on::<Start>(Reason::TransactionsInUse);
+    if must_keep_proxy && accepted.hides_aborted_records() && !proven.hides_aborted_records() {
         return Ok(true);
     }
     if proven.has_same_spec(requested) || !is_on::<Halt>(Reason::PrerequisiteMissing) {

@@ -123,6 +123,12 @@ pub fn refusals(candidate: &Candidate) -> Vec<Finding> {
     crate::reconcile::refusals(GUARD_TABLE, candidate)
 }
 
+/// Whether the running brokers may not change to the requested version.
+pub fn is_version_refused(candidate: &Candidate) -> bool {
+    let guards = [downgrade, version_skip, version_untested];
+    guards.iter().any(|refuses| refuses(candidate).is_some())
+}
+
 /// The guards on a spec, in the order in which their refusals are reported.
 pub const GUARD_TABLE: &[Guard<Candidate>] = &[
     Guard {

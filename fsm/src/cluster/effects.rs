@@ -45,6 +45,10 @@ pub fn apply(seen: &mut Observation, operations: &mut Operations, step: &Step) {
             operations.rebuild.recorded_bytes = operations.rebuild.volume_bytes();
             operations.rebuild.unrecorded_bytes = None;
         }
+        Step::StartEmpty => {
+            let rebuild = &mut operations.rebuild;
+            (rebuild.stage, rebuild.requested, rebuild.is_blank) = (Stage::Off, false, false);
+        }
         Step::RetainVolume { .. } => {
             edit(operations.rebuild.failed_node.as_mut(), |it| {
                 it.is_volume_retained = true;

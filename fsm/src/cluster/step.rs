@@ -156,6 +156,8 @@ pub enum Step {
     },
     /// Records the stage of a rebuild on the cluster. Also clears a rebuild request once a volume exists.
     RecordRebuild(rebuild::Stage),
+    /// Makes the cluster forget its lost volume, after a person has confirmed the loss.
+    StartEmpty,
     /// Records the name of a `PersistentVolume` on the cluster, and sets its reclaim policy to `Retain`.
     RetainVolume {
         volume: String,
@@ -202,6 +204,7 @@ impl Step {
             Self::RecordCanary(_) => "RecordCanary",
             Self::ResizePod { .. } => "ResizePod",
             Self::RecordRebuild(_) => "RecordRebuild",
+            Self::StartEmpty => "StartEmpty",
             Self::RetainVolume { .. } => "RetainVolume",
         }
     }
@@ -245,6 +248,7 @@ impl Step {
             | Self::CreateCanary { .. }
             | Self::RecordCanary(_)
             | Self::RecordRebuild(_)
+            | Self::StartEmpty
             | Self::RetainVolume { .. }
             | Self::ResizePod { .. }
             | Self::ElectLeaders { .. }

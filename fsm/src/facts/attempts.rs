@@ -17,6 +17,13 @@ pub(crate) const UNCONFIRMED_DAMAGE: i32 = 6;
 /// Its exit code when the volume is too small.
 pub(crate) const VOLUME_FULL: i32 = 7;
 
+/// Whether another attempt may succeed although nobody acts, as when the archive can be reached again.
+pub fn may_pass(failed: &Pod) -> bool {
+    failed.last_exit.as_ref().is_none_or(|exit| {
+        exit.reason != "OOMKilled" && !(FOREIGN_ARCHIVE..=VOLUME_FULL).contains(&exit.code)
+    })
+}
+
 /// Diagnoses the last failed attempt, or else the running one. `what` has the name of the Job's task for
 /// the message, and the reason to report if it failed.
 pub fn trouble(

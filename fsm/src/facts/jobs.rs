@@ -12,6 +12,8 @@ pub struct Jobs {
     pub held: Vec<Held>,
     /// Whether the Job of the last failed attempt makes another. `None`: no attempt has failed.
     pub retries: Option<bool>,
+    /// The name and the uid of a Job that has failed, and makes no further attempt.
+    pub exhausted: Option<(String, String)>,
 }
 
 /// An attempt whose own container has exited, while another one has not, or has failed.

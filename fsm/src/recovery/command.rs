@@ -6,7 +6,7 @@
 use super::decide::{is_switched, next};
 use super::observation::Observation;
 use super::request::{Record, Request};
-use super::step::{Next, Obstacle};
+use super::step::{Next, Object, Obstacle, Step, Wait};
 
 /// What one process of `kubectl rivven recover` remembers.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -14,6 +14,8 @@ pub struct Command {
     request: Request,
     /// What the plan was made for. `None`: the command has had its own record, and writes no new one.
     approved: Option<Situation>,
+    /// The command repeats a recovery whose rebuild waits for its next attempt, and has yet to start that attempt.
+    retries: bool,
 }
 
 /// Another recovery changes at least one of these.
@@ -37,6 +39,9 @@ impl Command {
     /// `approved` is the observation whose plan the person has seen.
     pub fn new(request: Request, approved: &Observation) -> Self {
         let mut command = Self {
+            retries: approved.is_job_backing_off
+                && request.volume.is_none()
+                && is_switched(&request, approved),
             request,
             approved: Some(Situation::of(approved)),
         };
@@ -46,8 +51,18 @@ impl Command {
 
     /// Returns what to do next.
     pub fn next(&mut self, seen: &Observation) -> Next {
-        let interruption = self.interruption(seen);
-        interruption.map_or_else(|| next(&self.request, seen), Next::Stop)
+        if let Some(interruption) = self.interruption(seen) {
+            return Next::Stop(interruption);
+        }
+        let next = next(&self.request, seen);
+        // The operator creates the Job again at once.
+        if next == Next::Wait(Wait::Broker)
+            && std::mem::take(&mut self.retries)
+            && seen.is_job_backing_off
+        {
+            return Next::Run(Step::Delete(Object::Job));
+        }
+        next
     }
 
     /// Notes that the command has written its record, which may be gone again before its next observation.

@@ -141,6 +141,9 @@ impl Recovery<'_> {
         let Some(backup) = &seen.backup else {
             return Some(Obstacle::NoBackup);
         };
+        if seen.is_backup_ambiguous {
+            return Some(Obstacle::NeedsBackup);
+        }
         if let Some(volume) = seen
             .last_volume
             .clone()

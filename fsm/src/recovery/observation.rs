@@ -25,6 +25,8 @@ pub struct Observation {
     pub silent_node: Option<String>,
     /// The Job that writes a backup to the volume.
     pub job: Presence,
+    /// Its last attempt has failed, and no other one runs.
+    pub is_job_backing_off: bool,
     pub claim: Option<Claim>,
     /// The volume that the request names, if it exists.
     pub target: Option<Volume>,
@@ -32,12 +34,14 @@ pub struct Observation {
     pub last_volume: Option<String>,
     /// Its phase is Available, because somebody has cleared its `claimRef`, or the uid in it.
     pub is_last_volume_available: bool,
-    /// `storage.rebuild` is in force, so the operator starts no broker on a new, empty volume.
+    /// The cluster remembers a volume, so the operator starts no broker on a new, empty volume.
     pub is_protected: bool,
     /// The cluster reports that its backup cannot be used.
     pub is_rebuild_impossible: bool,
     pub is_rebuild_requested: bool,
     pub backup: Option<Backup>,
+    /// Neither the request nor `storage.rebuild` chooses among several backups.
+    pub is_backup_ambiguous: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]

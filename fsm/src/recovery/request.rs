@@ -10,6 +10,9 @@ pub struct Request {
     /// The `PersistentVolume` to run on. `None`: a new one is written from the backup.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub volume: Option<String>,
+    /// The RivvenBackup. `None`: that of `storage.rebuild`, or else the only one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backup: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub until: Option<String>,
     /// The owner from which the backup takes its archive over.
@@ -33,6 +36,11 @@ impl Request {
     }
 
     #[must_use]
+    pub fn with_backup(self, backup: Option<String>) -> Self {
+        Self { backup, ..self }
+    }
+
+    #[must_use]
     pub fn taking_over(self, take_over: Option<String>) -> Self {
         Self { take_over, ..self }
     }
@@ -43,6 +51,7 @@ impl Request {
             |name: &str, value: &Option<String>| Some(format!("--{name} {}", value.as_ref()?));
         let source = flag("volume", &self.volume).unwrap_or_else(|| "--from-backup".to_owned());
         let mut words = vec![format!("kubectl rivven recover {cluster}"), source];
+        words.extend(flag("backup", &self.backup));
         words.extend(flag("until", &self.until));
         words.extend(flag("take-over", &self.take_over));
         words.join(" ")
@@ -78,6 +87,7 @@ impl Record {
         let request = &self.request;
         let values = [
             &request.volume,
+            &request.backup,
             &request.until,
             &request.take_over,
             &self.replaced,

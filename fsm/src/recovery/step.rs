@@ -64,6 +64,7 @@ pub enum Obstacle {
     VolumeIncomplete,
     NotProtected,
     NoBackup,
+    NeedsBackup,
     RebuildImpossible,
     NeedsUntil,
     /// The request must name this owner.

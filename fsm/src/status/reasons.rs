@@ -488,7 +488,7 @@ reasons! {
     /// that they may expire.
     Info: RestoredRecordsKept [Notice, RetentionEnforced] => "Raise the retention of the topics that you need. Then delete the annotation `rivven.io/restored` of the cluster, after which all expired records are deleted.",
     /// The volume claim of the only broker is gone. No broker starts until the volume is rebuilt.
-    Critical: VolumeLost => "Use the old volume if it still exists, and otherwise the backup. `kubectl rivven recover` lists both. See docs/repair/recover.md#the-volume-is-lost.",
+    Critical: VolumeLost => "Use the old volume if it still exists, and otherwise the backup. `kubectl rivven recover` lists both. To start empty instead, confirm the loss. See docs/repair/recover.md#the-volume-is-lost.",
     /// A new volume is being written from the backup.
     NoAlert: Rebuilding => "Wait; the log of the Job `rivven-{name}-restore` shows the progress.",
     /// The backup that `storage.rebuild` names cannot be used for a rebuild.
@@ -547,7 +547,7 @@ reasons! {
     /// A change has turned off the logins of a running cluster.
     Warning: LoginsEnded [Risk, LoginsKept] => "If that was a mistake, put `auth` back as it was. Otherwise confirm it with the annotation `rivven.io/confirm-open`, as the message shows.",
     /// Clients use transactions, which have limits on the released broker.
-    NoAlert: TransactionsInUse [Advice, TransactionsAtomic] => "If you rely on transactions, set `sidecars.proxyEnabled`. To refuse them, set `sidecars.proxyRefusesTransactions`. See docs/run/applications.md#transactions.",
+    NoAlert: TransactionsInUse [Advice, TransactionsAtomic] => "To refuse transactions, set `sidecars.proxyRefusesTransactions`. See docs/run/applications.md#transactions.",
     /// A connector runs, but waits for its database, falls behind, or refuses requests.
     Warning: ConnectorWarning [Risk, ConnectorsHealthy] => "Follow the advice in the message. See docs/on-call.md#a-connector-reports-a-warning.",
     /// The broker may need more than half of its limit of open files.
@@ -608,4 +608,7 @@ reasons! {
     /// Another cluster has taken over this cluster's backup archive. No record is lost, but new records are not backed
     /// up.
     Warning: ArchiveTakenOver needs person => "If the takeover was not intended, stop the other cluster's backup, and take the archive back: see docs/repair/recover.md#another-cluster-took-the-archive. Otherwise use another path in the backup's `destination.url`.",
+    /// Kubernetes refuses the StatefulSet that keeps an empty broker from starting after its volume claim is lost. The
+    /// present StatefulSet stays.
+    Warning: VolumeUnprotected [Risk, RebuildComplete] => "Change the admission policy or quota that the message names. The operator then replaces the StatefulSet, which restarts no broker.",
 }

@@ -2,7 +2,6 @@
 
 use chrono::TimeDelta;
 use rivven_fsm::change::image_check::ImageCheck;
-use rivven_fsm::change::optional_containers::{Change, Start};
 use rivven_fsm::change::pod_check::{DryRun, PodCheck};
 use rivven_fsm::change::{
     Feature, Generation, Room, Trial, Variant, has_missed_start, version_check,
@@ -121,39 +120,6 @@ fn a_clock_that_was_ahead_does_not_delay_the_next_try_of_the_node_of_the_broker(
     let mut trial = Trial::default();
     trial.own_node_full_at = Some(now() + TimeDelta::days(30));
     assert_eq!(trial.next(now()), Room::OwnNode);
-}
-
-#[test]
-fn a_pod_without_room_is_tried_without_its_proxy_at_once_and_then_after_six_minutes() {
-    for minutes in 1..9 {
-        for has_tried in [false, true] {
-            let mut start = Start::default();
-            start.broker = Some(unschedulable(minutes));
-            start.has_tried_smaller_pod = has_tried;
-            assert_eq!(
-                start.change(now()),
-                has_tried.then_some(Change::RestoreProxy)
-            );
-            start.proxy = Some(unschedulable(minutes));
-            let tries = matches!(start.change(now()), Some(Change::TrySmallerPod(_)));
-            assert_eq!(tries, !has_tried || minutes > 6, "{start:?}");
-        }
-    }
-}
-
-#[test]
-fn a_proxy_that_has_served_is_left_out_only_if_its_image_is_missing() {
-    for reason in ["ErrImagePull", "ImagePullBackOff", "CrashLoopBackOff"] {
-        for has_served in [false, true] {
-            let mut start = Start::default();
-            start.broker = Some(pod(0, "", false));
-            start.proxy = Some(waiting_pod(reason));
-            start.has_served = has_served;
-            let is_left_out =
-                reason == "ImagePullBackOff" || (reason == "CrashLoopBackOff" && !has_served);
-            assert_eq!(start.change(now()).is_some(), is_left_out, "{start:?}");
-        }
-    }
 }
 
 #[test]

@@ -2,47 +2,33 @@
 
 use crate::sequences::cluster::{Cluster, RELEASED, SETTING, UPGRADE};
 use crate::sequences::run::{Run, Turn};
-use crate::sequences::world::{SETTLE, Script};
+use crate::sequences::world::{SETTLE, minutes, rounds};
 
-const QUOTA: (&str, u32) = ("a quota leaves no room for the proxy", 0);
-const PROXY_SWITCH: (&str, u32) = ("proxyDisabled is toggled", 0);
-/// The next pod has new images, and a proxy that the running one lacks. One that serves would have to stay.
-const NEW_CONTAINERS: Script = &[PROXY_SWITCH, SETTLE, PROXY_SWITCH, UPGRADE];
+const EVICTION: (&str, u32) = ("broker {n} is evicted", 0);
 
 #[test]
 fn a_broker_that_recovers_after_its_halt_keeps_its_pod() {
-    // The first reconcile records the halt, and the second writes the proven template.
-    for (has_quota, reconciles) in [(false, 1), (true, 1), (true, 2)] {
-        let mut run = Run::<Cluster>::after(&[RELEASED, SETTLE]);
-        if has_quota {
-            run.script(NEW_CONTAINERS);
-            run.script(&[QUOTA, SETTING, SETTLE]);
-        }
-        run.script(&[SETTING]);
-        run.turn(Turn::Operator);
-        run.script(&[("broker {n} keeps crashing", 0)]);
-        (0..6).for_each(|_| run.turn(Turn::Round));
-        run.turn(Turn::Minutes(10));
-        (0..reconciles).for_each(|_| run.turn(Turn::Operator));
-        assert!(run.world.history.halt.is_some());
-        if !has_quota {
-            run.script(&[UPGRADE]);
-        }
-        let created = run.world.pods_created;
-        run.world.processes[0].fault = None;
-        (0..2).for_each(|_| run.react());
-        run.settle();
-        run.assert_safe(reconciles);
-        assert_eq!(run.world.pods_created, created, "{has_quota} {reconciles}");
-    }
+    let mut run = Run::<Cluster>::after(&[RELEASED, SETTLE, SETTING]);
+    run.turn(Turn::Operator);
+    run.script(&[("broker {n} keeps crashing", 0)]);
+    (0..6).for_each(|_| run.turn(Turn::Round));
+    run.turn(Turn::Minutes(10));
+    // This reconcile records the halt, and the next one would write the proven template.
+    run.turn(Turn::Operator);
+    assert!(run.world.history.halt.is_some());
+    run.script(&[UPGRADE]);
+    let created = run.world.pods_created;
+    run.world.processes[0].fault = None;
+    (0..2).for_each(|_| run.react());
+    run.settle();
+    run.assert_safe("a recovery after the halt");
+    assert_eq!(run.world.pods_created, created);
 }
 
 #[test]
 fn a_dry_run_without_an_answer_costs_no_container() {
-    let mut run = Run::<Cluster>::after(&[RELEASED, SETTLE]);
-    run.script(NEW_CONTAINERS);
-    run.script(&[QUOTA, SETTING]);
-    run.world.obstacles.failing_dry_run = Some(2);
+    let mut run = Run::<Cluster>::after(&[RELEASED, SETTLE, UPGRADE, SETTING]);
+    run.world.obstacles.failing_dry_run = Some(0);
     run.turn(Turn::Round);
     run.world.obstacles.failing_dry_run = None;
     run.settle();
@@ -63,31 +49,30 @@ fn an_omitted_trimmer_returns_when_the_spec_asks_for_it() {
 }
 
 #[test]
-fn the_broker_serves_without_whatever_optional_part_keeps_it_from_starting() {
-    for (obstacle, has_proxy, has_launcher) in [
-        ("a quota leaves no room for the proxy", false, true),
-        ("no node has room for the proxy", false, true),
-        ("the launcher cannot run", true, false),
-        ("the operator's image cannot be pulled", false, false),
+fn the_broker_serves_without_a_launcher_that_cannot_run() {
+    for restart in [SETTING, EVICTION] {
+        let mut run = Run::<Cluster>::after(&[RELEASED, SETTLE]);
+        let began = run.world.objects.seen_at;
+        run.script(&[("the launcher cannot run", 0), restart, SETTLE]);
+        run.assert_safe(restart.0);
+        let pod = run.world.template.unwrap();
+        assert!(pod.proxy.is_some() && !pod.has_launcher);
+        assert!((run.world.objects.seen_at - began).num_minutes() < 3);
+    }
+}
+
+#[test]
+fn the_broker_waits_for_its_proxy_and_its_check() {
+    for obstacle in [
+        "a quota leaves no room for the proxy",
+        "no node has room for the proxy",
+        "the operator's image cannot be pulled",
     ] {
-        for restart in [SETTING, ("broker {n} is evicted", 0)] {
-            let mut run = Run::<Cluster>::after(&[RELEASED, SETTLE]);
-            let began = run.world.objects.seen_at;
-            if restart == SETTING {
-                run.script(NEW_CONTAINERS);
-            }
-            run.script(&[(obstacle, 0), restart, SETTLE]);
-            run.assert_safe(obstacle);
-            let pod = run.world.template.unwrap();
-            assert_eq!(
-                (pod.proxy.is_some(), pod.has_launcher),
-                (has_proxy, has_launcher),
-                "{obstacle}"
-            );
-            assert!(
-                (run.world.objects.seen_at - began).num_minutes() < 3,
-                "{obstacle}"
-            );
-        }
+        let mut run = Run::<Cluster>::after(&[RELEASED, SETTLE, (obstacle, 0), EVICTION]);
+        run.script(&[rounds(4), minutes(10), rounds(4)]);
+        run.assert_safe(obstacle);
+        let pod = run.world.template.unwrap();
+        assert!(pod.proxy.is_some() && pod.check.is_some(), "{obstacle}");
+        assert!(!run.world.serves(0), "{obstacle}");
     }
 }

@@ -1,6 +1,6 @@
 //! Finds, creates and writes the canary topic.
 
-use rivven_fsm::cluster::canary::{Topic, is_reserved};
+use rivven_fsm::cluster::canary::{Ends, Topic, is_reserved};
 use tokio::sync::MutexGuard;
 
 use crate::broker::cache::brokers::{BrokerState, Brokers};
@@ -16,6 +16,15 @@ pub(crate) struct CanaryTopic {
     pub(crate) address: BrokerAddress,
     pub(crate) container_id: String,
     pub(crate) name: String,
+    /// The cluster has recorded that this container has a lower end, so the earlier ends no longer count.
+    pub(crate) is_compared: bool,
+}
+
+impl Brokers {
+    /// Returns the ends of a broker's canary topic, without a request.
+    pub(crate) async fn canary_ends(&self, address: &BrokerAddress) -> Ends {
+        self.known(address).canary.lock().await.ends
+    }
 }
 
 impl CanaryTopic {
@@ -24,12 +33,12 @@ impl CanaryTopic {
         let known = self.brokers.known(&self.address);
         let mut answers = self.answers(&known).await;
         if answers.needs_lookup() {
-            answers.record(
-                &self
-                    .brokers
-                    .call(&self.address, &self.container_id, &FindCanary(&self.name))
-                    .await,
-            );
+            let outcome = self
+                .brokers
+                .call(&self.address, &self.container_id, &FindCanary(&self.name))
+                .await;
+            answers.record(&outcome);
+            answers.ends.found = outcome.ok();
         }
         let unknown = || Topic::Unknown {
             why: answers.refusal.clone().unwrap_or_default(),
@@ -58,19 +67,27 @@ impl CanaryTopic {
     /// Writes a record, unless the container has refused one before.
     pub(crate) async fn write(&self) -> Result<(), Error> {
         let known = self.brokers.known(&self.address);
-        if let Some(refusal) = &self.answers(&known).await.refusal {
-            return Err(Error::refused(refusal));
-        }
+        let write = {
+            let answers = self.answers(&known).await;
+            if let Some(refusal) = &answers.refusal {
+                return Err(Error::refused(refusal));
+            }
+            WriteCanary {
+                topic: &self.name,
+                known_end: answers.ends.current(),
+            }
+        };
         // Without the lock: reconciles must not wait for a slow disk.
         let outcome = self
             .brokers
-            .call(&self.address, &self.container_id, &WriteCanary(&self.name))
+            .call(&self.address, &self.container_id, &write)
             .await;
         let mut answers = known.canary.lock().await;
         if answers.container_id == self.container_id && answers.name == self.name {
             answers.record(&outcome);
+            answers.ends.written = answers.ends.written.max(outcome.as_ref().ok().copied());
         }
-        outcome
+        outcome.map(drop)
     }
 
     /// Creates the topic, and writes its first record.
@@ -90,16 +107,21 @@ impl CanaryTopic {
         }
         match outcome {
             Err(error) if !error.is_already_exists() => Err(error),
-            _ => self.write().await,
+            _ => {
+                // A new topic can begin at a lower offset.
+                self.answers(&self.brokers.known(&self.address)).await.ends = Ends::default();
+                self.write().await
+            }
         }
     }
 
     async fn answers<'a>(&self, known: &'a BrokerState) -> MutexGuard<'a, Answers> {
         let mut answers = known.canary.lock().await;
         if answers.container_id != self.container_id {
-            *answers = Answers::of(&self.container_id);
+            answers.restart(&self.container_id);
         }
         answers.select(&self.name);
+        answers.ends.earlier.take_if(|_| self.is_compared);
         answers
     }
 }

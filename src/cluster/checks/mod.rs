@@ -1,6 +1,7 @@
 //! Makes the checks that the choice of a cluster's spec asks for.
 
 mod job;
+pub(super) mod replacement;
 mod version;
 
 use chrono::{DateTime, Utc};

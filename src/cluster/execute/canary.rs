@@ -5,9 +5,10 @@ use kube::ResourceExt;
 use rivven_fsm::cluster::canary::{self, State};
 use serde_json::json;
 
-use crate::annotations;
+use crate::annotations::{self, Annotations};
 use crate::api::RivvenCluster;
 use crate::broker::{Brokers, CanaryTopic};
+use crate::cluster::losses;
 use crate::cluster::view::ClusterView;
 use crate::k8s::pod;
 use crate::k8s::write::error::{StepError, StepResult};
@@ -40,6 +41,7 @@ pub(super) async fn create_canary(
         address: address.clone(),
         container_id: container.to_owned(),
         name: canary::topic(&cluster.uid().unwrap_or_default()),
+        is_compared: false,
     };
     // The next reconcile reports a failing disk. A broker still serves without its canary.
     topic
@@ -49,18 +51,27 @@ pub(super) async fn create_canary(
     Ok(format!("topic {} created", topic.name))
 }
 
-/// Sends the `resourceVersion`, so that the write cannot undo a user's confirmation of data loss.
+/// Sends the `resourceVersion`, so that the write cannot undo a user's confirmation of data loss. The new
+/// `state` no longer shows the `lost` records, so those are in the same write.
 pub(crate) async fn record_canary(
     executor: &Executor,
     cluster: &mut RivvenCluster,
     state: &State,
+    lost: &[String],
 ) -> StepResult {
     executor.ensure_leader()?;
     let record = Record {
         cluster: cluster.uid(),
         state: state.clone(),
     };
-    let metadata = json!({ "resourceVersion": cluster.resource_version(), "annotations": RECORD.patch(Some(&record)) });
+    let mut annotations = RECORD.patch(Some(&record));
+    if !lost.is_empty() {
+        annotations.store(annotations::RECORDS_LOST, &losses::with(cluster, lost));
+        // On another state of the volume, the same offsets are other records.
+        annotations.erase(annotations::LOSSES_SEEN);
+    }
+    let metadata =
+        json!({ "resourceVersion": cluster.resource_version(), "annotations": annotations });
     executor.write_metadata(cluster, metadata).await?;
     Ok(format!("annotation {} updated", annotations::CANARY))
 }

@@ -19,7 +19,7 @@ use rivven_fsm::reconcile::CommonStep;
 use serde_json::{Value, json};
 
 use self::admin::{bootstrap, run_on_leader};
-use self::canary::{create_canary, record_canary};
+use self::canary::create_canary;
 use self::claim::Claim;
 use self::own_ca::OwnCa;
 use self::workload::Workload;
@@ -48,7 +48,7 @@ pub(crate) async fn cluster_step(
     step: &Step,
 ) -> StepResult {
     match step {
-        Step::AddFinalizer | Step::Apply(_) | Step::CreateCanary { .. } | Step::RecordCanary(_) => {
+        Step::AddFinalizer | Step::Apply(_) | Step::CreateCanary { .. } => {
             executor.ensure_leader()?;
         }
         _ => executor.ensure_sole_leader().await?,
@@ -131,13 +131,13 @@ async fn run_step(
         Step::CreateCanary { container } => {
             create_canary(executor, cluster, view, brokers, container).await
         }
-        Step::RecordCanary(state) => record_canary(executor, &mut cluster.clone(), state).await,
-        Step::RecordRebuild(stage) => {
-            restore::record_rebuild(executor, &mut cluster.clone(), view, *stage).await
-        }
-        Step::RetainVolume { volume } => {
-            restore::retain_volume(executor, &mut cluster.clone(), volume).await
-        }
+        Step::RecordCanary(_)
+        | Step::RecordRebuild(_)
+        | Step::StartEmpty
+        | Step::RetainVolume { .. } => Err(StepError::Internal(format!(
+            "{} changes the cluster itself",
+            step.name()
+        ))),
         Step::MarkFormed => mark_formed(executor, key).await,
         Step::RecordMoves { moves } => record_moves(executor, cluster, moves).await,
         Step::AddLearner { .. }

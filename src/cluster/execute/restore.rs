@@ -32,15 +32,35 @@ pub(crate) async fn record_rebuild(
     record.stage = stage;
     record.volume_bytes = view.operations.rebuild.volume_bytes();
     // A cluster that was never rebuilt keeps no trace of the setting.
-    let is_needed = stage != Stage::Off || record.rebuilt_at.is_some();
+    let is_needed = stage != Stage::Off || record.rebuilt_at.is_some() || record.has_started_empty;
     let mut annotations = STATE.patch(is_needed.then_some(&record));
-    if !stage.lacks_volume() {
+    // A request while the claim of a blank volume exists would approve a later rebuild.
+    if !stage.lacks_volume() || view.operations.rebuild.is_blank {
         annotations.erase(annotations::REBUILD);
     }
     let metadata =
         json!({ "resourceVersion": cluster.resource_version(), "annotations": annotations });
     executor.write_metadata(cluster, metadata).await?;
     Ok(format!("annotation {} updated", annotations::REBUILD_STATE))
+}
+
+/// This is one write, so that the protection cannot end while the cluster still expects records.
+pub(crate) async fn start_empty(executor: &Executor, cluster: &mut RivvenCluster) -> StepResult {
+    executor.ensure_sole_leader().await?;
+    let mut annotations = STATE.patch(Some(&State {
+        stage: Stage::Off,
+        has_started_empty: true,
+        ..recorded(cluster)
+    }));
+    annotations.erase(annotations::CANARY);
+    annotations.erase(annotations::REBUILD);
+    annotations.erase(annotations::RECOVERY);
+    // On the new volume, the same offsets are other records.
+    annotations.erase(annotations::LOSSES_SEEN);
+    let metadata =
+        json!({ "resourceVersion": cluster.resource_version(), "annotations": annotations });
+    executor.write_metadata(cluster, metadata).await?;
+    Ok("the loss of the volume is confirmed, so an empty broker starts".to_owned())
 }
 
 /// Records the name first, so that a stale cache of the cluster cannot change the volume.

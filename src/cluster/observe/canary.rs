@@ -13,8 +13,9 @@ use crate::k8s::pod;
 use crate::k8s::redact::sanitize;
 use crate::names;
 use crate::observer::Observer;
-use crate::shared::brokers::broker_pod;
+use crate::shared::brokers::{broker_address, broker_pod};
 use crate::shared::canary::{RECORD, recorded, topic};
+use crate::shared::credentials::Credentials;
 
 pub(crate) async fn observe(
     observer: &Observer,
@@ -64,6 +65,8 @@ pub(crate) async fn observe(
             refusal,
         });
     }
+    let address = broker_address(&observer.settings, key, 0, &Credentials::default());
+    canary.ends = observer.brokers.canary_ends(&address).await;
     copies::observe(&observer.caches, cluster, seen, &mut canary);
     canary
 }

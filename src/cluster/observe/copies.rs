@@ -6,11 +6,10 @@ use kube::{Resource, ResourceExt};
 use rivven_fsm::cluster::canary::{Canary, TakenArchive};
 use rivven_fsm::cluster::{Observation, Pod};
 use rivven_fsm::recovery::{
-    Abandonment, Evidence, KnownArchive, KnownVolume, Loss, Ownership, Record, Source, abandon,
-    rank,
+    Abandonment, Evidence, KnownArchive, KnownVolume, Loss, Ownership, Source, abandon, rank,
 };
 
-use crate::annotations::{self, Annotation, Annotations, Json};
+use crate::annotations::{self, Annotations};
 use crate::api::{RivvenBackup, RivvenCluster};
 use crate::k8s::caches::Caches;
 use crate::k8s::key::ObjectKey;
@@ -19,8 +18,6 @@ use crate::names;
 use crate::shared::last_backup::LastBackup;
 use crate::shared::rebuild;
 use crate::shared::summary::{ownership, reports_loss};
-
-const RECOVERY: Annotation<Json<Record>> = annotations::RECOVERY.holding();
 
 pub(super) fn observe(
     caches: &Caches,
@@ -88,10 +85,7 @@ pub(super) fn observe(
 
 fn observe_recovery(cluster: &RivvenCluster, seen: &Observation, canary: &mut Canary) {
     let is_rebuild_requested = cluster.annotations().has(annotations::REBUILD);
-    let record = cluster
-        .annotations()
-        .load(RECOVERY)
-        .filter(|it| it.is_valid_for(ObjectKey::of(cluster).uid))
+    let record = rebuild::recovery(cluster)
         .filter(|it| !it.is_outdated(seen.claim(0).is_some(), is_rebuild_requested));
     let pod = seen.brokers.first().and_then(|it| it.pod.as_ref());
     let runs = pod.is_some_and(Pod::is_up) && seen.claim(0).is_some_and(|it| !it.deleting);

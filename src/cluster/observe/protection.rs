@@ -4,8 +4,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::ResourceExt;
 use rivven_fsm::Reason;
 use rivven_fsm::change::{Feature, Generation, Need, Optional, Revision as _};
-use rivven_fsm::cluster::diagnosis::{Health, diagnose};
-use rivven_fsm::cluster::{Answer, Findings, Observation, OpenFiles};
+use rivven_fsm::cluster::diagnosis::{Health, diagnose, pod_fault};
+use rivven_fsm::cluster::{Answer, Findings, Observation, OpenFiles, Pod};
 use rivven_fsm::versions::{NEWEST, is_tested};
 
 use super::cluster::has_aborted_records;
@@ -34,19 +34,9 @@ pub(crate) fn observe(
     let (key, mut findings) = (ObjectKey::of(cluster), Findings::default());
     let accepted = set.and_then(|set| history::read(set).accepted);
     findings.has_aborted_records = has_aborted_records(&observer.caches, key);
-    let proxy_is_default = accepted
-        .as_ref()
-        .is_some_and(|it| it.optional_image(Optional::Proxy).is_some());
-    let is_kept_out = |it| {
-        matches!(
-            diagnose(it, seen.seen_at),
-            Health::Faulty(Reason::Unschedulable | Reason::PodRefused, _)
-        )
-    };
-    let has_fault = seen.broker(0).is_some_and(is_kept_out)
-        || broker_pod(&observer.caches, key, 0)
-            .is_some_and(|it| pod::container_facts(&it, names::PROXY_CONTAINER).is_backing_off());
-    findings.waits_for_proxy = findings.has_aborted_records && proxy_is_default && has_fault;
+    if let Some(accepted) = &accepted {
+        add_awaited_sidecars(&mut findings, observer, key, seen, accepted);
+    }
     if let Some(accepted) = &accepted
         && seen.broker(0).is_some_and(|it| it.pod.is_some())
     {
@@ -82,6 +72,35 @@ pub(crate) fn observe(
         add_omissions(&mut findings, observer, key, &accepted);
     }
     findings
+}
+
+/// Finds the sidecars that may keep the broker from starting, and that a person can leave out.
+fn add_awaited_sidecars(
+    findings: &mut Findings,
+    observer: &Observer,
+    key: ObjectKey<'_>,
+    seen: &Observation,
+    accepted: &Revision,
+) {
+    let live = broker_pod(&observer.caches, key, 0);
+    let container = |name| Some(pod::container_facts(live.as_ref()?, name));
+    let is_kept_out = match seen.broker(0).map(|it| diagnose(it, seen.seen_at)) {
+        Some(Health::Faulty(Reason::Unschedulable, why)) => why.contains("Insufficient"),
+        Some(Health::Faulty(reason, _)) => reason == Reason::PodRefused,
+        _ => false,
+    };
+    let has_fault = |it: &Pod| pod_fault(it, None, seen.seen_at).is_some();
+    let is_scheduled = |it: &Pod| it.unschedulable.is_none() && it.failed.is_none();
+    let proxy_fails = container(names::PROXY_CONTAINER).filter(is_scheduled);
+    findings.waits_for_proxy =
+        accepted.has_default_proxy() && (is_kept_out || proxy_fails.iter().any(has_fault));
+    let check = live
+        .as_ref()
+        .and_then(|it| pod::container_status(it, names::CHECK_CONTAINER));
+    // It is ready once it has succeeded.
+    if check.is_some_and(|it| !it.ready) {
+        findings.pod_awaiting_check = live.and_then(|it| it.uid());
+    }
 }
 
 fn open_files(
@@ -193,7 +212,7 @@ fn add_omissions(
         };
         let restart = names::restart_command(key.namespace, key.name);
         Some(format!(
-            "the pod has no container {container}, because {why}; correct that, and restart the broker: {restart}"
+            "the pod has no container {container}, because {why}; the next pod waits for that container, so correct that, and restart the broker: {restart}"
         ))
     };
     let variant = &accepted.variant;

@@ -1,27 +1,30 @@
 //! Observes what the rebuild of a lost volume depends on.
 
-use std::time::Duration;
-
 use chrono::{DateTime, TimeDelta, Utc};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::ResourceExt;
 use rivven_fsm::Phase;
-use rivven_fsm::cluster::rebuild::{Mode, Rebuild};
+use rivven_fsm::cluster::rebuild::{Mode, Rebuild, Stage};
 use rivven_fsm::cluster::{Broker, Pod};
 use rivven_fsm::status::{ConditionType, Reason};
+use rivven_fsm::versions::NEWEST;
 
 use super::cluster::LiveCluster;
 use crate::annotations::{self, Annotations};
-use crate::api::backup::{RebuildMode, RestoreFrom, TopicChoice};
+use crate::api::backup::{self as api, RestoreFrom, TopicChoice};
 use crate::api::security::named_ca;
-use crate::api::{PodTemplate, RivvenBackup, RivvenCluster, RivvenClusterSpec};
+use crate::api::{PodTemplate, RivvenBackup, RivvenCluster};
+use crate::broker::capabilities::without_restore;
+use crate::cluster::revision::Revision;
+use crate::k8s::caches::Caches;
 use crate::k8s::pod;
 use crate::k8s::redact::sanitize;
 use crate::k8s::status::CommonStatus;
 use crate::observer::Known;
 use crate::shared::canary;
 use crate::shared::last_backup::{LastBackup, follower_pods};
-use crate::shared::rebuild::recorded;
+use crate::shared::rebuild::{recorded, recovery};
+use crate::shared::volume_check::refuses_volume;
 
 /// How long after its broker's return a backup may still report the outage.
 const CAUGHT_UP_WITHIN: TimeDelta = TimeDelta::seconds(90);
@@ -37,41 +40,94 @@ pub(crate) struct Source {
 pub(crate) fn observe(
     known: Known<'_>,
     live: &LiveCluster<'_>,
-    spec: &RivvenClusterSpec,
+    in_force: &Revision,
     now: DateTime<Utc>,
 ) -> (Rebuild, Option<Source>) {
-    let caches = known.caches;
-    let mut rebuild = Rebuild::default();
-    (rebuild.stage, rebuild.creates_placeholders) = (live.rebuild, live.creates_placeholders());
-    let Some(settings) = &spec.storage.rebuild else {
+    let mut rebuild = Rebuild {
+        stage: live.rebuild,
+        creates_placeholders: live.creates_placeholders(),
+        ..Rebuild::default()
+    };
+    if in_force.capabilities().clustering {
         return (rebuild, None);
-    };
-    let delay = Duration::from_secs(settings.delay_seconds.into());
-    rebuild.on_node_loss = settings.on_node_loss.then_some(delay);
-    rebuild.mode = Some(match settings.mode {
-        RebuildMode::OnRequest => Mode::OnRequest,
-        RebuildMode::Automatic => Mode::Automatic(delay),
+    }
+    let (settings, all) = (
+        in_force.spec.storage.rebuild.as_ref(),
+        live.cluster.annotations(),
+    );
+    rebuild.on_node_loss = settings.and_then(api::Rebuild::node_loss_delay);
+    let automatic = settings.and_then(api::Rebuild::automatic_delay);
+    rebuild.mode = Some(automatic.map_or(Mode::OnRequest, Mode::Automatic));
+    rebuild.requested = all.has(annotations::REBUILD);
+    rebuild.confirmed_loss = all.load(annotations::CONFIRM_LOSS).cloned();
+    rebuild.is_blank = live.first_pod.as_deref().is_some_and(refuses_volume);
+    rebuild.is_unused = is_unused(live.cluster, in_force);
+
+    let chosen = choose_backup(known.caches, live, settings, rebuild.requested);
+    rebuild.backup = chosen.clone().unwrap_or_default();
+    // Without `storage.rebuild`, nobody has asked to be warned of a backup before it is needed.
+    if settings.is_none() && !live.rebuild.lacks_volume() {
+        return (rebuild, None);
+    }
+    let source = chosen.and_then(|name| {
+        let (caches, key) = (known.caches, live.key);
+        rebuild.backup_running = !follower_pods(caches, key.namespace, &name).is_empty();
+        if without_restore(in_force.spec.release()).is_some() {
+            return Err(format!("volumes can be written only for Rivven {NEWEST}"));
+        }
+        let found = caches.backups.get(key.namespace, &name);
+        match found.as_ref().map(|found| &found.0) {
+            None => Err(format!("RivvenBackup {name} does not exist")),
+            Some(Err(_)) => Err(format!("RivvenBackup {name} is malformed")),
+            Some(Ok(backup)) if backup.spec.cluster_ref.name != key.name => {
+                Err(format!("RivvenBackup {name} saves another cluster"))
+            }
+            Some(Ok(backup)) => {
+                rebuild.shortfalls = shortfalls(backup, now);
+                rebuild.shortfalls.extend(fault(live, backup, now));
+                source(known, live, backup, now)
+            }
+        }
     });
-    rebuild.requested = live.cluster.annotations().has(annotations::REBUILD);
-    rebuild.backup_running =
-        !follower_pods(caches, live.key.namespace, &settings.backup_ref.name).is_empty();
-    rebuild.backup.clone_from(&settings.backup_ref.name);
-    let name = &rebuild.backup;
-    let found = caches.backups.get(live.key.namespace, name);
-    let source = match found.as_ref().map(|found| &found.0) {
-        None => Err(format!("RivvenBackup {name} does not exist")),
-        Some(Err(_)) => Err(format!("RivvenBackup {name} is malformed")),
-        Some(Ok(backup)) if backup.spec.cluster_ref.name != live.key.name => {
-            Err(format!("RivvenBackup {name} saves another cluster"))
-        }
-        Some(Ok(backup)) => {
-            rebuild.shortfalls = shortfalls(backup, now);
-            rebuild.shortfalls.extend(fault(live, backup, now));
-            source(known, live, backup, now)
-        }
-    };
     rebuild.backup_problem = source.as_ref().err().cloned();
     (rebuild, source.ok())
+}
+
+/// Returns the backup that a recovery names, or else that of `storage.rebuild`, or else the only one.
+fn choose_backup(
+    caches: &Caches,
+    live: &LiveCluster<'_>,
+    settings: Option<&api::Rebuild>,
+    is_requested: bool,
+) -> Result<String, String> {
+    let recovery = recovery(live.cluster).filter(|_| is_requested);
+    let named = recovery.and_then(|it| it.request.backup);
+    if let Some(name) = named.or(settings.map(|it| it.backup_ref.name.clone())) {
+        return Ok(name);
+    }
+    if matches!(live.rebuild, Stage::Rebuilding { .. }) && !is_requested {
+        return Err("the rebuild is no longer requested".to_owned());
+    }
+    let is_of_cluster = |it: &RivvenBackup| it.spec.cluster_ref.name == live.key.name;
+    let all = caches.backups.select(live.key.namespace, |backup| {
+        backup.0.as_ref().is_ok_and(is_of_cluster)
+    });
+    match &all[..] {
+        [] => Err("the cluster has no RivvenBackup".to_owned()),
+        [only] => Ok(only.name_any()),
+        _ => Err("the cluster has several backups, and none is chosen".to_owned()),
+    }
+}
+
+/// A broker that checks logins itself has no canary, so its volume never counts as unused.
+fn is_unused(cluster: &RivvenCluster, in_force: &Revision) -> bool {
+    let (all, state) = (cluster.annotations(), recorded(cluster));
+    !canary::recorded(cluster).created
+        && !in_force.capabilities().auth
+        && in_force.spec.storage.rebuild.is_none()
+        && !all.has(annotations::RESTORED)
+        && !all.has(annotations::ADOPT_VOLUMES)
+        && state.rebuilt_at.is_none()
 }
 
 /// Adds the size of the volume, which neither the spec nor the StatefulSet has if it was expanded by hand or adopted.

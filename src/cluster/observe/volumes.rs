@@ -97,7 +97,10 @@ async fn find_claims(
         .as_ref()
         .filter(|_| owner.rebuild == fsm::rebuild::Stage::Off)
         .map_or(0, |set| set.replicas);
-    let is_to_start = |broker: &&mut fsm::Broker| (started..replicas).contains(&broker.ordinal);
+    let is_to_start = |broker: &&mut fsm::Broker| {
+        let has_started = broker.pod.as_ref().and_then(fsm::Pod::has_started);
+        (started..replicas).contains(&broker.ordinal) && has_started != Some(true)
+    };
     for broker in brokers
         .iter_mut()
         .filter(is_to_start)

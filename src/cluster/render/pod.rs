@@ -24,7 +24,7 @@ use crate::names;
 /// The mount path of the data volume, which is the image's data directory.
 pub(super) const DATA_DIR: &str = "/data";
 /// The mount path of `rivven.yaml`.
-const CONFIG_DIR: &str = "/etc/rivven";
+pub(super) const CONFIG_DIR: &str = "/etc/rivven";
 /// Not under `CONFIG_DIR`, because a read-only volume cannot hold another mount point.
 const TLS_DIR: &str = "/etc/rivven-tls";
 /// The mount path of the RBAC rules, outside `CONFIG_DIR` for the same reason.

@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::{
 use rivven_fsm::cluster::Object;
 
 use super::objects::Objects;
-use super::pod::DATA_DIR;
+use super::pod::{CONFIG_DIR, DATA_DIR};
 use crate::api::RivvenClusterSpec;
 use crate::k8s::container::{self, amounts, has_cpu_limit};
 use crate::k8s::pod_spec::{Template, push};
@@ -95,6 +95,25 @@ pub(crate) fn count_files(pod: &mut Template, launches: bool) {
         };
         pod.mount(LAUNCHER_DIR, folder);
         pod.main.command = Some([LAUNCHER, "launch", BROKER].map(str::to_owned).into());
+    }
+}
+
+/// Tells the check, and the launcher if the pod `launches` through one, where to read whether the volume must have
+/// records. That is in the ConfigMap, because a change of the template would restart the broker.
+pub(crate) fn guard_against_blank_volume(pod: &mut Template, launches: bool) {
+    let Some(check) = pod.spec.init_containers.iter_mut().flatten().next() else {
+        return;
+    };
+    let file = format!("{CONFIG_DIR}/{}", names::EXPECTS_RECORDS_KEY);
+    let variable = container::env("RIVVEN_EXPECTS_RECORDS_FILE", &file);
+    push(&mut check.env, variable.clone());
+    push(
+        &mut check.volume_mounts,
+        volume::read_only("config", CONFIG_DIR),
+    );
+    // The check does not run when only the broker's container restarts.
+    if launches {
+        push(&mut pod.main.env, variable);
     }
 }
 

@@ -1,7 +1,7 @@
 //! Builds the input of the guards on a spec.
 
 use kube::ResourceExt;
-use rivven_fsm::change::Proposal;
+use rivven_fsm::change::{Need, Proposal, Revision as _};
 use rivven_fsm::cluster as fsm;
 use rivven_fsm::cluster::admission::version_key;
 use rivven_fsm::versions::NEWEST;
@@ -156,6 +156,10 @@ fn unsupported(known: Known<'_>, live: &LiveCluster<'_>, requested: &Revision) -
         requested.variant.proxy_image.is_none() && known.settings.backup_image.is_none();
     if requested.has_proxy() && lacks_image && !known.plan_only {
         all.push("this operator does not know the image of the proxy, which TLS and logins need: start it with --backup-image, as its chart does".to_owned());
+    }
+    let is_new = live.history.accepted.is_none() && live.own_set().is_none();
+    if is_new && requested.needs().proxy == Need::ByDefault && lacks_image && !known.plan_only {
+        all.push("this operator does not know the image of the proxy, without which the broker can lose acknowledged records: start the operator with --backup-image, as its chart does, or set sidecars.proxyDisabled to accept that risk".to_owned());
     }
     all
 }

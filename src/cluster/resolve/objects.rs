@@ -8,9 +8,10 @@ use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::ResourceExt;
 use rivven_fsm::Reason;
-use rivven_fsm::change::{Choice, Workload};
+use rivven_fsm::change::{Choice, Revision as _, Workload};
 use rivven_fsm::cluster::rebuild::{NO_VOLUME, Stage};
 use rivven_fsm::cluster::{self as fsm, Object};
+use rivven_fsm::versions::is_tested;
 use serde_json::{Value, json};
 
 use super::access::{self, Access};
@@ -34,6 +35,7 @@ use crate::k8s::{merge, object, stateful_set, volume};
 use crate::names;
 use crate::observer::Known;
 use crate::shared::brokers::broker_pod;
+use crate::shared::canary;
 
 /// The desired objects. Empty if no spec is in force or the cluster is being deleted.
 #[derive(Default)]
@@ -121,6 +123,13 @@ pub(crate) fn render(
     let map = &mut objects.config_map;
     map.metadata
         .store_any(annotations::REPLACED, carry_over.as_ref());
+    // The files of an untested version may have another layout.
+    if revision.needs().check {
+        let is_expected =
+            canary::recorded(live.cluster).created && is_tested(revision.spec.release());
+        let data = map.data.get_or_insert_default();
+        data.insert(names::EXPECTS_RECORDS_KEY.into(), is_expected.to_string());
+    }
     if input.capabilities.acls && input.spec.auth.enabled {
         add_acls(known.caches, known.memory, live.cluster, map);
     }

@@ -103,6 +103,11 @@ pub(crate) fn facts<'a>(
         .annotations()
         .load(annotations::SKIP_IMAGE_CHECK)
         .map(String::as_str);
+    facts.skips_check_of = live
+        .cluster
+        .annotations()
+        .load(annotations::SKIP_VOLUME_CHECK)
+        .map(String::as_str);
     facts.is_version_unknown = requested.spec.replicas > 1
         && capabilities::is_unknown(requested.spec.release())
         && requested.overrides.is_none()

@@ -114,7 +114,29 @@ impl<'a> BrokerPods<'a> {
         })
     }
 
+    /// If the version is refused, the rest of the spec is judged with the version that runs. Otherwise each setting
+    /// that the wrong version cannot carry out would be refused too, and hold back the whole spec.
     fn candidate(&self, proposal: &Proposal<'_, Revision>) -> fsm::Candidate {
+        let as_written = self.candidate_as_written(proposal);
+        let is_refused = fsm::admission::is_version_refused(&as_written);
+        let Some(running) = proposal.running.filter(|_| is_refused) else {
+            return as_written;
+        };
+        let mut requested = proposal.requested.clone();
+        requested.spec.version.clone_from(&running.spec.version);
+        requested.spec.image.clone_from(&running.spec.image);
+        let mut candidate = self.candidate_as_written(&Proposal {
+            requested: &requested,
+            ..*proposal
+        });
+        candidate.requested.version = as_written.requested.version;
+        candidate.accepted = as_written.accepted;
+        candidate.forced_version = as_written.forced_version;
+        candidate.not_allowed = as_written.not_allowed;
+        candidate
+    }
+
+    fn candidate_as_written(&self, proposal: &Proposal<'_, Revision>) -> fsm::Candidate {
         let spec = &self.live.cluster.spec;
         let mut candidate = admission::candidate(self.known, self.live, self.reports, proposal);
         let mut missing = None;

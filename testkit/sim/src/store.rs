@@ -256,9 +256,6 @@ impl Store {
         let name = text(&o, "/metadata/name").to_owned();
         let key = Key::new(kind, namespace, &name);
         self.place(kind, namespace, &name, &mut o)?;
-        if self.objects.contains_key(&key) {
-            return Err(Refusal::exists(kind, &name));
-        }
         if kind.status {
             remove(&mut o, "status");
         }
@@ -274,7 +271,11 @@ impl Store {
         if let Some(policy) = &self.policy {
             policy(&mut o);
         }
+        // As on an API server, admission comes before the check of the name.
         self.admit(kind, &o)?;
+        if self.objects.contains_key(&key) {
+            return Err(Refusal::exists(kind, &name));
+        }
         defaults::fill(self, kind, &mut o, None);
         validate::any(kind, &o)?;
         validate::create(self, kind, &o)?;

@@ -107,8 +107,9 @@ pub struct Topic {
     pub config: BTreeMap<String, String>,
 }
 
-#[derive(Default)]
-struct Disk {
+/// The content of a volume.
+#[derive(Clone, Default)]
+pub struct Disk {
     /// The container that served last.
     container: String,
     topics: BTreeMap<String, Topic>,
@@ -318,6 +319,47 @@ impl Fleet {
         if let Some(disk) = disks.remove(from) {
             disks.insert(to.to_owned(), disk);
         }
+    }
+
+    /// Replaces the content of the only broker's volume, and returns what it had.
+    pub fn swap_disk(&self, disk: Disk) -> Disk {
+        self.with_disk(|present| std::mem::replace(present, disk))
+            .expect("a claim")
+    }
+
+    pub fn snapshot(&self) -> Disk {
+        self.with_disk(|disk| disk.clone()).expect("a claim")
+    }
+
+    /// Whether the volume of the only broker has no partition.
+    pub fn is_blank(&self) -> bool {
+        self.with_disk(|disk| disk.logs.is_empty()) == Some(true)
+    }
+
+    /// Publishes a record as a client would, and returns its offset if the only broker serves.
+    pub fn produce(&self, topic: &str) -> Option<u64> {
+        let pod = self.0.sim.get("pods", "default", "rivven-x-0")?;
+        if pod["status"]["containerStatuses"][0]["ready"] != true {
+            return None;
+        }
+        let record = Request::Publish {
+            topic: topic.to_owned(),
+            partition: Some(0),
+            key: None,
+            value: Vec::new().into(),
+            leader_epoch: None,
+        };
+        match self.with_disk(|disk| disk.serve(record))? {
+            Response::Published { offset, .. } => Some(offset),
+            _ => None,
+        }
+    }
+
+    fn with_disk<T>(&self, act: impl FnOnce(&mut Disk) -> T) -> Option<T> {
+        let claims = "persistentvolumeclaims";
+        let claim = self.0.sim.get(claims, "default", "data-rivven-x-0")?;
+        let uid = claim["metadata"]["uid"].as_str()?.to_owned();
+        Some(act(self.0.disks.lock().unwrap().entry(uid).or_default()))
     }
 
     /// Publishes `count` records with the timestamp `at`, or the current time.
@@ -586,6 +628,7 @@ impl Inner {
         // Do not count requests for the canary topic. Tests observe them through the canary's records.
         if let Request::CreateTopic { name: topic, .. }
         | Request::GetMetadata { topic }
+        | Request::GetOffsetBounds { topic, .. }
         | Request::Publish { topic, .. }
         | Request::DeleteRecords { topic, .. } = &request
             && is_reserved(topic)

@@ -129,7 +129,7 @@ pub struct World<B: Served = Fleet> {
     pub allowed: Allowed,
     /// If specs may have a `podTemplate`: the accounts whose token it may mount.
     pub pod_templates: Option<Vec<String>>,
-    /// The operator's own image.
+    /// The operator's own image. If it is empty, the operator does not know it.
     pub image: &'static str,
     /// The operator may read nodes and volumes.
     pub node_recovery: bool,
@@ -296,6 +296,12 @@ impl<B: Served> World<B> {
                 {
                     *time = json!("recorded");
                 }
+                // So does the number of the canary's records at the moment when its end was saved.
+                if let Some(canary) = object.pointer_mut(&format!("{records}/rivven.io~1canary")) {
+                    let mut state: Value = text(canary).parse().unwrap_or_default();
+                    state.as_object_mut().map(|it| it.remove("end"));
+                    *canary = state;
+                }
             }
             // The status depends on whether a broker is ready at this exact moment.
             if key.starts_with("poddisruptionbudgets") {
@@ -397,7 +403,7 @@ impl Operator {
                     self.pod_templates.is_some(),
                     self.pod_templates.clone().unwrap_or_default(),
                 )
-                .with_backup_image(Some(self.image));
+                .with_backup_image(Some(self.image).filter(|it| !it.is_empty()));
             let context = Context::new(observer, executor, self.metrics.clone(), self.resync)
                 .with_clock(move || sim.now())
                 .injecting_panics(true);
@@ -603,4 +609,18 @@ pub async fn one_of_each() -> World {
         );
     }
     world
+}
+
+/// Stops the only broker, replaces its claim with a new one that has the same labels, and starts it again.
+pub async fn start_with_new_claim(world: &World) {
+    const CLAIM: &str = "data-rivven-x-0";
+    changed(world, json!({ "stopped": true })).await;
+    let mut claim = world.get(CLAIMS, CLAIM);
+    world.delete(CLAIMS, CLAIM);
+    world.settle().await.unwrap();
+    let labels = claim["metadata"]["labels"].take();
+    claim["metadata"] = json!({ "name": CLAIM, "namespace": "default", "labels": labels });
+    (claim["spec"]["volumeName"], claim["status"]) = (Value::Null, Value::Null);
+    world.apply(claim);
+    change(world, &json!({ "stopped": false }));
 }

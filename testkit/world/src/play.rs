@@ -1,9 +1,11 @@
 //! Operations on an idle cluster, which tests run while they inject faults.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
-use rivven_sim::{Behaviour, Entry, Key, Log, Session, Verb, VolumeBehaviour};
+use rivven_fsm::cluster::canary;
+use rivven_sim::{Behaviour, Change, Entry, Key, Log, Session, Verb, VolumeBehaviour};
 use rivven_test_support::commits::FATAL_VARIABLE;
 use serde_json::{Value, json};
 
@@ -479,7 +481,14 @@ impl Operation {
             let follows_lag = self.brokers.0 > 1 && budget::is_update(entry);
             entry.subresource != "status" && !is_placement && !follows_lag
         };
-        let counts = log.writes().only(counted).counts();
+        let mut counts = log.writes().only(counted).counts();
+        // The canary's end is saved from memory, so an operator that has just started has none to save.
+        let changes = world.sim.history().into_iter();
+        for change in changes.filter(|it| it.version > version && saves_only_canary_end(it)) {
+            let writes = counts.entry((change.key, Verb::Update));
+            writes.and_modify(|count| *count -= 1);
+        }
+        counts.retain(|_, count| *count > 0);
         let (requests, writes) = (log.0.len() as u64, log.writes().0.len() as u64);
         let (calls, events) = (world.fleet.changed() - calls, session.events() - events);
         if self.brokers.0 > 1 {
@@ -519,6 +528,18 @@ impl Operation {
         );
         run
     }
+}
+
+fn saves_only_canary_end(change: &Change) -> bool {
+    let state = |object: &Option<Arc<Value>>| {
+        let annotation = &object.as_ref()?["metadata"]["annotations"]["rivven.io/canary"];
+        serde_json::from_str::<canary::State>(annotation.as_str()?).ok()
+    };
+    let states = state(&change.before).zip(state(&change.after));
+    states.is_some_and(|(before, after)| {
+        let end = before.end;
+        before != after && before == canary::State { end, ..after }
+    })
 }
 
 /// Waits until the only broker serves with the earlier spec again.

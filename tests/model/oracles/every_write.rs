@@ -8,7 +8,6 @@ use rivven_sim::{Fault, Log, Session, Sim};
 use serde_json::{Value, json};
 
 use crate::level::{assert_enough, cases, few, sampled};
-use crate::one_broker::lose_volume;
 use crate::restore::{restored, restores_end, written};
 use crate::support::broker::Fleet;
 use crate::support::cluster::CALL_FAULTS;
@@ -237,10 +236,7 @@ async fn the_only_broker_is_rolled_back_after_a_crash_at_any_write() {
 
 #[tokio::test(start_paused = true)]
 async fn the_oracles_notice_a_lost_topic_and_a_lost_volume() {
-    let losses: [fn(&World); 2] = [
-        |world| world.fleet.lose(STOCK),
-        |world| lose_volume(world, 0),
-    ];
+    let losses: [fn(&World); 2] = [|world| world.fleet.lose(STOCK), |world| world.fleet.wipe()];
     for lose in losses {
         let (world, _) = ROLLOUT.before::<Fleet>(1).await.unwrap();
         assert_eq!(Fleet::missing(&world).await, 0);

@@ -9,6 +9,7 @@ mod edits;
 mod every_write;
 mod faulty_answers;
 mod lost_events;
+mod lost_volumes;
 mod misoperation;
 mod placement;
 mod rest;

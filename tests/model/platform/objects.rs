@@ -78,7 +78,7 @@ async fn a_budget_that_blocks_drains_allows_a_requested_restart_and_can_be_turne
 
 #[tokio::test(start_paused = true)]
 async fn the_message_names_every_warning_such_as_a_delay_that_a_reboot_can_outlast() {
-    let rebuild = json!({ "backupRef": { "name": "b" }, "onNodeLoss": true });
+    let rebuild = json!({ "backupRef": { "name": "b" }, "onNodeLoss": true, "delaySeconds": 120 });
     let world = with_broker(&json!({ "storage": { "rebuild": rebuild } })).await;
     assert_message(&status(&world), "RebuildImpossible");
     assert_message(&status(&world), "RebuildDelayShort");

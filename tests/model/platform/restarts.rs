@@ -185,7 +185,7 @@ async fn a_failing_sidecar_stops_no_topic_or_backup_and_hides_no_loss() {
     assert_phase(&world.status(BACKUPS, "b"), "Ready", "AsWanted");
 
     crate::one_broker::lose_volume(&world, 0);
-    until_reason(&world, "RecordsGone").await;
+    until_reason(&world, "VolumeLost").await;
     says(&world, TOPICS, "later", "the cluster is Degraded").await;
 }
 

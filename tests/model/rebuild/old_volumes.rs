@@ -7,7 +7,7 @@ use super::CLAIM;
 use crate::one_broker::{lose_volume, message, reports, running};
 use crate::support::{
     CLAIMS, CLUSTERS, TOPICS, World, assert_condition, assert_message, change, changed, condition,
-    released, status, topic_of_x, until,
+    released, start_with_new_claim, status, topic_of_x, until,
 };
 
 const NAMES: [&str; 2] = ["grown", "recreated"];
@@ -52,13 +52,12 @@ async fn use_interim_volume(world: &World) {
 
 /// Gives the broker the `old` volume: with a new claim, or else by replacing the files of its own.
 async fn bring_back(world: &World, old: &str, has_new_claim: bool) {
-    changed(world, json!({ "stopped": true })).await;
     if has_new_claim {
-        world.delete(CLAIMS, CLAIM);
-        world.settle().await.unwrap();
+        start_with_new_claim(world).await;
+    } else {
+        changed(world, json!({ "stopped": true })).await;
+        change(world, &json!({ "stopped": false }));
     }
-    change(world, &json!({ "stopped": false }));
-    until(world, "a claim", |_| world.find(CLAIMS, CLAIM).is_some()).await;
     world.fleet.carry(old, &world.uid(CLAIMS, CLAIM));
 }
 
@@ -105,11 +104,11 @@ async fn a_volume_that_outlived_its_namespace_is_named_and_keeps_its_records() {
 async fn a_volume_that_returns_after_its_loss_was_confirmed_keeps_its_records() {
     let (world, old) = with_records().await;
     lose_volume(&world, 0);
-    reports(&world, "RecordsGone").await;
-    assert_message(&status(&world), "the records are gone");
-    world.annotate(CLUSTERS, "x", "rivven.io/canary", None);
-    reports(&world, "AsWanted").await;
+    super::confirm_empty_start(&world).await;
     use_interim_volume(&world).await;
     bring_back(&world, &old, true).await;
+    // The records of the interim volume are missing now.
+    reports(&world, "RecordsLost").await;
+    world.annotate(CLUSTERS, "x", "rivven.io/records-lost", None);
     assert_all_records_stay(&world).await;
 }

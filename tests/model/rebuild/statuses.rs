@@ -1,5 +1,7 @@
 //! What a cluster says about its backup before a rebuild, and about a rebuild that fails.
 
+use std::collections::BTreeSet;
+
 use rivven_sim::{Behaviour, VolumeBehaviour};
 use serde_json::{Value, json};
 
@@ -58,7 +60,6 @@ async fn an_unhealthy_backup_is_reported_except_during_a_planned_restart_and_hol
 async fn a_failed_rebuild_names_the_field_whose_change_starts_it_again() {
     let full = "/data could not be written and is empty again: use a larger one, or leave topics out with --exclude";
     let memory = json!({ "resources": { "limits": { "memory": "3Gi" } } });
-    let destination = json!({ "destination": { "url": "s3://archive/moved" } });
     let failures = [
         (
             Behaviour::EndsWith(7, full.to_owned()),
@@ -83,11 +84,6 @@ async fn a_failed_rebuild_names_the_field_whose_change_starts_it_again() {
             "raise resources.limits.memory",
             ("RivvenCluster", "x", memory),
         ),
-        (
-            Behaviour::EndsWith(1, "404 NoSuchBucket".to_owned()),
-            "spec.destination of RivvenBackup b",
-            ("RivvenBackup", "b", destination),
-        ),
     ];
     for (failure, advice, (kind, name, correction)) in sampled(failures) {
         let world = protected("OnRequest").await;
@@ -102,6 +98,32 @@ async fn a_failed_rebuild_names_the_field_whose_change_starts_it_again() {
         world.change(kind, name, &correction);
         rebuilt(&world).await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rebuild_outlasts_an_outage_of_its_store_and_keeps_naming_the_error() {
+    let world = protected("Automatic").await;
+    restores_end(
+        &world.sim,
+        Behaviour::EndsWith(1, "503 Slow Down".to_owned()),
+    );
+    lose_volume(&world, 0);
+    until_reason(&world, "RestoreFailed").await;
+    let mut jobs = BTreeSet::new();
+    while jobs.len() < 3 {
+        world.pass(5).await;
+        let job = world.find("jobs.batch", "rivven-x-restore");
+        jobs.extend(job.map(|it| it["metadata"]["uid"].to_string()));
+        for part in [
+            "503 Slow Down",
+            "another attempt follows",
+            "spec.destination of RivvenBackup b",
+        ] {
+            assert_message(&status(&world), part);
+        }
+    }
+    rebuilds_succeed(&world);
+    rebuilt(&world).await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -18,10 +18,15 @@ pub struct Upgrade {
 
 impl Upgrade {
     pub async fn of(name: &str) -> Self {
+        Self::with(name, |world| drop(world.start(|_| {}))).await
+    }
+
+    /// `start` starts today's operator.
+    pub async fn with(name: &str, start: impl FnOnce(&mut World)) -> Self {
         let fixture = Fixture::read(name);
         let mut world = fixture.load();
         let since = world.sim.version();
-        world.start(|_| {});
+        start(&mut world);
         let upgrade = Self {
             fixture,
             world,

@@ -135,7 +135,7 @@ fn fields_defaults_annotations_and_addresses_are_those_of_the_code() {
 #[test]
 fn each_kind_of_wrong_statement_is_detected() {
     for page in [
-        "`rebuild.delaySeconds`\n(default `61`)",
+        "`intervalSeconds`\n(default `61`)",
         "`storage.deleteOld: true`",
         "`rivven.io/confirm-all=true`",
         "bootstrap_servers: [\"rivven-production:9092\"]",

@@ -54,6 +54,14 @@ const RULES: &[Rule] = &[
     },
     Rule {
         kind: Kind::Cluster,
+        reasons: &[Reason::VolumeLost],
+        annotation: Confirmation::LOSS,
+        method: Method::Set,
+        before: "If the old volume or a backup has the records, recover them as the report says, and do not confirm: docs/repair/recover.md",
+        effect: "An empty broker starts, and its offsets begin at 0 again. Consumers that keep their own offsets skip its first records.",
+    },
+    Rule {
+        kind: Kind::Cluster,
         reasons: &[Reason::MembershipLost],
         annotation: Confirmation::FORMED,
         method: Method::Reset,

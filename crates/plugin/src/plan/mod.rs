@@ -464,6 +464,7 @@ fn in_words(step: &Step) -> Option<String> {
         | Step::RecordCanary(_)
         | Step::RetainVolume { .. }
         | Step::RecordRebuild(_)
+        | Step::StartEmpty
         | Step::ReleaseVolume { .. }
         | Step::RecordMoves { .. }
         | Step::RecordEmpty { .. }

@@ -13,13 +13,15 @@ use rivven_operator::names;
 use serde_json::Value;
 
 use super::evidence::{self, created, is_only_archive_lost};
-use super::messages::{OTHER_PATH, how_to_prepare, several_brokers};
+use super::messages::{NOT_PROTECTED, OTHER_PATH, several_brokers};
 use super::observe::{
-    backups, has_several_brokers, is_continuous, is_deleting, is_of_claim, is_retained,
-    main_backup, text,
+    backups, has_several_brokers, is_ambiguous, is_continuous, is_deleting, is_of_claim,
+    is_retained, main_backup, text,
 };
 use super::owner;
-use crate::annotations::{self, REBUILD, annotation, canary, is_protected, unswitched_recovery};
+use crate::annotations::{
+    self, REBUILD, annotation, canary, has_blank_volume, is_protected, unswitched_recovery,
+};
 use crate::server::{Error, Server, name_of};
 use crate::text::{UNKNOWN, age, plain, say};
 
@@ -70,6 +72,9 @@ pub async fn list(server: &Server, name: &str) -> Result<ExitCode> {
     }
     let mut evidence = evidence::of_cluster(cluster, claim, backups);
     add_volumes(&mut evidence, cluster, volumes.as_deref());
+    if has_blank_volume(cluster) {
+        evidence.volumes.retain(|it| !it.is_present);
+    }
     let copies = Copies {
         cluster,
         claim,
@@ -170,6 +175,9 @@ impl Copies<'_> {
                     record.request.command(name)
                 )
             });
+        }
+        if has_blank_volume(cluster) {
+            return Some("The present volume is blank. If its disk has only failed to mount, mount it: that loses no record.".to_owned());
         }
         let backup =
             main_backup(cluster, self.backups).filter(|it| is_only_archive_lost(cluster, it))?;
@@ -346,10 +354,13 @@ impl Copies<'_> {
             .is_string()
             .then(|| text(&owner["uid"]).to_owned());
         let request = Request::of_backup(until.map(recovery::time)).taking_over(take_over);
-        let command = request.command(name_of(cluster));
-        if main_backup(cluster, self.backups) == Some(backup) && is_protected(cluster) {
-            return command;
+        let is_default = main_backup(cluster, self.backups) == Some(backup)
+            && !is_ambiguous(cluster, self.backups);
+        let request = request.with_backup((!is_default).then(|| name_of(backup).to_owned()));
+        if is_protected(cluster) {
+            request.command(name_of(cluster))
+        } else {
+            format!("none, because {NOT_PROTECTED}")
         }
-        format!("{}; then: {command}", how_to_prepare(cluster, Some(backup)))
     }
 }

@@ -12,6 +12,7 @@ use crate::text::plain;
 pub const PAGE: &str = "docs/repair/recover.md";
 /// The remedy for a backup whose archive belongs to a cluster that runs.
 pub const OTHER_PATH: &str = "give this backup another destination.url, or delete the other backup first if this cluster replaces that one";
+pub const NOT_PROTECTED: &str = "the cluster remembers no volume yet, so an empty broker could start; that changes when it has a volume, an accepted spec and no pause; without a volume, see docs/repair/recover.md#a-new-cluster-from-the-backup";
 
 pub fn plan(view: &View<'_>, steps: &[Step]) -> String {
     let (name, request) = (view.name, view.request);
@@ -30,6 +31,20 @@ pub fn plan(view: &View<'_>, steps: &[Step]) -> String {
         && request.volume.is_none()
     {
         lines.push(format!("Warning: {}", plain(text(&shortfall["message"]))));
+    }
+    let leaves_out_topics = view.backup().is_some_and(|it| {
+        let topics = &it["spec"]["topics"];
+        topics["exclude"][0].is_string()
+            || topics["include"][0].as_str().is_some_and(|it| it != "*")
+    });
+    if request.volume.is_none() && leaves_out_topics {
+        lines.push(
+            "Warning: the new volume lacks the topics that spec.topics of the backup leaves out."
+                .to_owned(),
+        );
+    }
+    if request.volume.is_none() && view.seen.serves {
+        lines.push("Warning: the broker stops before the backup has saved its last records, which stay only on the replaced volume. To keep them, stop the producers first.".to_owned());
     }
     for step in steps {
         if let Step::Start(record) = step {
@@ -130,18 +145,17 @@ pub fn obstacle(view: &View<'_>, obstacle: &Obstacle) -> String {
         Obstacle::VolumeIncomplete => {
             format!("volume {volume} is still being written from a backup; {list}")
         }
-        Obstacle::NotProtected => format!(
-            "no rebuild is prepared, so an empty broker could start; {}",
-            how_to_prepare(&view.cluster, view.backup())
-        ),
+        Obstacle::NotProtected => NOT_PROTECTED.to_owned(),
         Obstacle::NoBackup => format!(
             "the RivvenBackup of {name} does not exist; apply it with the destination of your archive"
         ),
-        Obstacle::RebuildImpossible => {
-            let why =
-                condition(&view.cluster, "RebuildPossible", "False").map(|it| text(&it["message"]));
-            format!("the backup cannot be used: {}", why.unwrap_or_default())
+        Obstacle::NeedsBackup => {
+            format!("{name} has several backups, so choose one with --backup; {list}")
         }
+        Obstacle::RebuildImpossible => format!(
+            "the backup cannot be used: {}",
+            view.why_rebuild_impossible().unwrap_or_default()
+        ),
         Obstacle::NeedsUntil => format!(
             "the archive's newest state may lack the records of an unconfirmed loss, so --until is required; {}",
             most_complete_state(view).unwrap_or(list)
@@ -220,18 +234,6 @@ pub fn several_brokers(name: &str) -> String {
 pub fn taint(node: &str) -> String {
     format!(
         "if its machine is off, declare it dead: kubectl taint node {node} node.kubernetes.io/out-of-service=nodeshutdown:NoExecute"
-    )
-}
-
-pub fn how_to_prepare(cluster: &Value, backup: Option<&Value>) -> String {
-    let (name, backup) = (name_of(cluster), backup.map_or("BACKUP", name_of));
-    if cluster["spec"]["storage"]["rebuild"]["backupRef"]["name"] == backup {
-        return format!(
-            "storage.rebuild takes effect when the cluster has a volume, an accepted spec and no pause; without a volume, see {PAGE}#a-new-cluster-from-the-backup"
-        );
-    }
-    format!(
-        r#"add storage.rebuild, which restarts nothing: kubectl patch rivvencluster {name} --type merge -p '{{"spec":{{"storage":{{"rebuild":{{"backupRef":{{"name":"{backup}"}}}}}}}}}}'"#
     )
 }
 

@@ -43,6 +43,9 @@ pub struct RecoverArgs {
     /// Write a new volume from the backup.
     #[arg(long)]
     from_backup: bool,
+    /// The RivvenBackup to use. Default: that of `storage.rebuild`, or the only one.
+    #[arg(long, value_name = "NAME", value_parser = name::object, requires = "copy")]
+    backup: Option<String>,
     /// Only records up to this time (RFC 3339).
     #[arg(long, value_name = "TIME", value_parser = past, requires = "copy", conflicts_with = "volume")]
     until: Option<String>,
@@ -77,7 +80,9 @@ pub async fn run(args: &RecoverArgs, target: &Target) -> Result<ExitCode> {
         None if args.from_backup => Request::of_backup(args.until.clone()),
         None => return copies::list(server, name).await,
     };
-    let request = &request.taking_over(args.take_over.clone());
+    let request = &request
+        .with_backup(args.backup.clone())
+        .taking_over(args.take_over.clone());
     let (view, steps) = check(server, name, request).await?;
     if !steps.is_empty() {
         say(&messages::plan(&view, &steps))?;

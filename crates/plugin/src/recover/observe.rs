@@ -14,7 +14,9 @@ use serde_json::Value;
 
 use super::evidence::{self, is_only_archive_lost, time};
 use super::owner;
-use crate::annotations::{REBUILD, TAKE_OVER, annotation, canary, is_protected, recovery};
+use crate::annotations::{
+    REBUILD, TAKE_OVER, annotation, canary, is_protected, recovery, volume_lost_at,
+};
 use crate::server::{Error, Server, condition, name_of};
 
 /// The observation, and the objects that it was made from. An absent object is null.
@@ -64,6 +66,7 @@ impl<'a> View<'a> {
             target: read_volume(server, request.volume.as_deref()).await?,
             backups,
         };
+        view.seen.record = recovery(&view.cluster);
         view.seen = view.observation();
         view.seen.claim = view.read_claim(server).await?;
         let last = read_volume(server, canary(&view.cluster).volume.as_deref()).await?;
@@ -80,7 +83,14 @@ impl<'a> View<'a> {
 
     /// The backup that a rebuild and a take-over use.
     pub fn backup(&self) -> Option<&Value> {
-        main_backup(&self.cluster, self.backups.as_ref()?)
+        let all = self.backups.as_ref()?;
+        // A take-over of the recorded request is ended on the backup that has it.
+        let recorded = self.seen.record.as_ref().map(|it| &it.request);
+        let of_take_over = recorded.filter(|it| {
+            let has_it = |backup| annotation(backup, TAKE_OVER) == it.take_over.as_deref();
+            it.take_over.is_some() && named_backup(&self.cluster, all, it).is_some_and(has_it)
+        });
+        named_backup(&self.cluster, all, of_take_over.unwrap_or(self.request))
     }
 
     /// Whether a backup has reached the present broker. Its phase may still be that from before the recovery.
@@ -93,6 +103,18 @@ impl<'a> View<'a> {
         };
         let started = time(&self.pod["metadata"]["creationTimestamp"]);
         started.is_some() && time(&status[field]) >= started && status["archiveOwner"].is_null()
+    }
+
+    /// The cluster reports only on the backup that it would use by itself.
+    pub fn why_rebuild_impossible(&self) -> Option<&str> {
+        let (cluster, backup) = (&self.cluster, self.backup()?);
+        if cluster["spec"]["storage"]["rebuild"]["backupRef"]["name"] == name_of(backup) {
+            return condition(cluster, "RebuildPossible", "False").map(|it| text(&it["message"]));
+        }
+        // After a loss only the archive counts: its RivvenBackup may have been created again since.
+        let is_useless =
+            backup["status"]["lastSuccess"].is_null() && volume_lost_at(cluster).is_none();
+        is_useless.then_some("it has not succeeded yet")
     }
 
     fn observation(&self) -> Observation {
@@ -123,7 +145,14 @@ impl<'a> View<'a> {
         seen.job = presence(&self.job);
         seen.target = self.volume(&self.target);
         seen.is_protected = is_protected(cluster);
-        seen.is_rebuild_impossible = condition(cluster, "RebuildPossible", "False").is_some();
+        let job = &self.job["status"];
+        seen.is_job_backing_off = seen.job == Presence::Present
+            && job["failed"].as_u64() > Some(0)
+            && job["active"].as_u64().unwrap_or(0) == 0
+            && job["succeeded"].as_u64().unwrap_or(0) == 0;
+        let backups = self.backups.as_deref().unwrap_or_default();
+        seen.is_backup_ambiguous = self.request.backup.is_none() && is_ambiguous(cluster, backups);
+        seen.is_rebuild_impossible = self.why_rebuild_impossible().is_some();
         seen.is_rebuild_requested = annotation(cluster, REBUILD).is_some();
         seen.backup = self.backup().map(|object| {
             let (status, mut backup) = (&object["status"], Backup::default());
@@ -222,6 +251,18 @@ pub fn main_backup<'a>(cluster: &Value, backups: &'a [Value]) -> Option<&'a Valu
     backups
         .iter()
         .find(|it| named.is_none_or(|name| name == name_of(it)))
+}
+
+fn named_backup<'a>(cluster: &Value, backups: &'a [Value], request: &Request) -> Option<&'a Value> {
+    match &request.backup {
+        Some(name) => backups.iter().find(|it| name_of(it) == name),
+        None => main_backup(cluster, backups),
+    }
+}
+
+/// Whether a request must name its backup.
+pub fn is_ambiguous(cluster: &Value, backups: &[Value]) -> bool {
+    backups.len() > 1 && !cluster["spec"]["storage"]["rebuild"].is_object()
 }
 
 /// Whether a volume has, or last had, a claim with the name of the broker's.

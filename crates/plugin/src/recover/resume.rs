@@ -7,26 +7,34 @@ use rivven_operator::names;
 use serde_json::{Value, json};
 
 use super::execute::{ATTEMPTS, unless_outdated, version};
+use super::messages::way_back;
 use super::observe::is_deleting;
-use crate::annotations::{RECOVERY, annotation, unswitched_recovery};
+use crate::annotations::{RECOVERY, annotation, recovery, unswitched_recovery};
 use crate::server::{Error, Server, name_of};
 
-/// Returns true if it has abandoned a recovery.
-pub async fn resume(server: &Server, name: &str) -> Result<bool, Error> {
+/// What has become of the cluster's recovery.
+pub enum Resumed {
+    WithoutRecovery,
+    Abandoned,
+    /// It has replaced the claim already, so it cannot be given up.
+    GoesOn(Record),
+}
+
+pub async fn resume(server: &Server, name: &str) -> Result<Resumed, Error> {
     // The record that this command has replaced, and its replacement.
     let mut replaced = None;
     for _ in 0..ATTEMPTS {
         let cluster = &server.cluster(name).await?;
         let Some(record) = unswitched_recovery(cluster) else {
             if write(server, cluster, json!({}), true).await? {
-                return Ok(false);
+                return Ok(recovery(cluster).map_or(Resumed::WithoutRecovery, Resumed::GoesOn));
             }
             continue;
         };
         match abandon(&record, running_on(server, name).await?.as_deref()) {
             Abandonment::Resume => {
                 if write(server, cluster, json!({ RECOVERY: null }), true).await? {
-                    return Ok(true);
+                    return Ok(Resumed::Abandoned);
                 }
             }
             Abandonment::Replace(new) => {
@@ -46,6 +54,22 @@ pub async fn resume(server: &Server, name: &str) -> Result<bool, Error> {
     Err(Error::Usage(format!(
         "{name} has changed during each of {ATTEMPTS} attempts to resume it; run the command again"
     )))
+}
+
+impl Resumed {
+    pub fn notice(&self, name: &str) -> Option<String> {
+        match self {
+            Self::WithoutRecovery => None,
+            Self::Abandoned => {
+                Some("The recovery is abandoned, and the broker keeps its volume.".to_owned())
+            }
+            Self::GoesOn(record) => Some(format!(
+                "This cancels nothing: the recovery has replaced the volume, and goes on. To follow it: {}\n{}",
+                record.request.command(name),
+                way_back(name, Some(record))
+            )),
+        }
+    }
 }
 
 fn refusal(name: &str, record: &Record) -> Error {

@@ -53,6 +53,7 @@ fn subject(view: &View<'_>, wait: Wait) -> String {
     match wait {
         Wait::Deletion(it) => format!("the deletion of {}", object(view, it)),
         Wait::Binding => "Kubernetes to bind the claim".to_owned(),
+        Wait::Broker if is_retrying(view) => "another attempt of the rebuild".to_owned(),
         Wait::Broker if view.seen.is_status_current => {
             format!(
                 "the broker; the cluster reports {}",
@@ -70,6 +71,12 @@ fn subject(view: &View<'_>, wait: Wait) -> String {
     }
 }
 
+/// The cluster reports the last failure for as long as the next attempt runs.
+fn is_retrying(view: &View<'_>) -> bool {
+    view.cluster["status"]["reason"] == Reason::RestoreFailed.as_str()
+        && view.job["status"]["ready"].as_u64() > Some(0)
+}
+
 fn limit(view: &View<'_>, wait: Wait) -> Duration {
     let reports = |reason: Reason| {
         view.seen.is_status_current && view.cluster["status"]["reason"] == reason.as_str()
@@ -83,6 +90,7 @@ fn limit(view: &View<'_>, wait: Wait) -> Duration {
         Wait::Broker if reports(Reason::Restoring) || reports(Reason::BrokersStarting) => {
             Duration::MAX
         }
+        Wait::Broker if is_retrying(view) => Duration::MAX,
         Wait::Broker if reports(Reason::RestoreFailed) => AFTER_FAILURE,
         _ => PATIENCE,
     }

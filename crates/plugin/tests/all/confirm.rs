@@ -53,6 +53,11 @@ async fn each_report_of_a_single_broker_ends_with_its_confirmation() {
     world.sim.restart_containers("default", "rivven-x-0");
     ends("RecordsGone").await;
 
+    world.delete("persistentvolumeclaims", "data-rivven-x-0");
+    world.delete("pods", "rivven-x-0");
+    until_reason(&world, "VolumeLost").await;
+    ends("VolumeLost").await;
+
     world.edit("pods", "rivven-x-0", |pod| {
         pod["status"]["initContainerStatuses"][0]["state"]["terminated"]["message"] =
             json!(r#"{"damaged": "orders/0 rivven.io/confirm-damage=other"}"#);

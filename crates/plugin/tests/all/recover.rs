@@ -3,7 +3,8 @@
 use serde_json::{Value, json};
 
 use crate::support::{
-    BACKUPS, CLAIMS, CLUSTERS, World, backup, change, released, text, until_reason,
+    BACKUPS, CLAIMS, CLUSTERS, World, backup, change, released, start_with_new_claim, text,
+    until_reason,
 };
 use crate::terminal::{Output, Terminal, USER, execute};
 
@@ -62,8 +63,7 @@ fn prepare_rebuild(world: &World, status: &Value) {
 async fn started_empty() -> (World, String, String) {
     let world: World = World::with_ready(released()).await;
     let old = present(&world);
-    world.delete(CLAIMS, CLAIM);
-    world.delete("pods", "rivven-x-0");
+    start_with_new_claim(&world).await;
     until_reason(&world, "RecordsGone").await;
     world.settle().await.unwrap();
     let new = present(&world);
@@ -166,7 +166,7 @@ async fn a_refused_or_declined_recovery_changes_nothing() {
     for (flags, error) in [
         ("--volume typo", "there is no PersistentVolume typo"),
         ("--volume of-database", "claim default/database holds"),
-        ("--from-backup", "add storage.rebuild"),
+        ("--from-backup", "the RivvenBackup of x does not exist"),
         (
             "--from-backup --until 2999-01-01T00:00:00Z",
             "in the future",
@@ -238,6 +238,36 @@ async fn resume_abandons_a_recovery_only_while_the_broker_runs_on_its_old_claim(
         ];
         assert_eq!(left.map(Value::is_null), [deleted.is_none(); 2]);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn resume_says_that_it_cancels_nothing_once_the_volume_is_replaced() {
+    let mut world: World = World::with_ready(released()).await;
+    world.stop();
+    let record =
+        json!({ "cluster": world.uid(CLUSTERS, "x"), "replaced": "old", "switched": true });
+    world.annotate(CLUSTERS, "x", RECOVERY, Some(&record.to_string()));
+    let resumed = piped(&Terminal::at(&world.sim), "resume x");
+    resumed.assert(0, &["This cancels nothing", "--volume old"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_backup_can_rebuild_a_lost_volume_although_the_spec_names_none() {
+    let mut world: World = World::with_ready(released()).await;
+    world.delete(CLAIMS, CLAIM);
+    world.delete("pods", "rivven-x-0");
+    until_reason(&world, "VolumeLost").await;
+    world.settle().await.unwrap();
+    world.stop();
+    for name in ["hourly", "nightly"] {
+        let mut object = backup(&json!({ "destination": { "url": format!("s3://{name}/x") } }));
+        object["metadata"]["name"] = json!(name);
+        world.apply(object);
+    }
+    let terminal = Terminal::at(&world.sim);
+    piped(&terminal, "recover x --from-backup").assert_error("choose one with --backup");
+    let planned = piped(&terminal, "recover x --from-backup --backup nightly");
+    planned.assert(1, &["request a rebuild", "nightly"]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -7,6 +7,7 @@ mod stored_volume;
 #[allow(dead_code, reason = "the tests with servers use the rest")]
 mod support;
 
+mod blank;
 mod healthy;
 mod lists;
 mod repairs;

@@ -3,14 +3,16 @@
 
 use crate::cluster::facts::rebuild::Stage;
 use crate::cluster::plan::Facts;
+use crate::cluster::plan::rebuild::is_blank;
 use crate::recovery::{Request, time};
 use crate::status::{Finding, Reason};
 
 /// For a broker that has started without its records.
 pub fn after_empty_start(facts: &Facts<'_>) -> String {
     let from_archive = match &facts.canary.saved_until {
-        Some((_, until)) if facts.operations.rebuild.stage != Stage::Off => {
-            let request = Request::of_backup(Some(time(*until)));
+        Some((backup, until)) if facts.operations.rebuild.stage != Stage::Off => {
+            let other = Some(backup.clone()).filter(|it| *it != facts.operations.rebuild.backup);
+            let request = Request::of_backup(Some(time(*until))).with_backup(other);
             format!(
                 "to rebuild the volume with all that was saved before the loss: {}",
                 command(facts, &request)
@@ -21,13 +23,27 @@ pub fn after_empty_start(facts: &Facts<'_>) -> String {
     volume_first(facts, from_archive)
 }
 
-/// For a cluster that has lost its claim, and waits for its rebuild.
-pub fn after_lost_claim(facts: &Facts<'_>) -> String {
+/// For a cluster that has lost its claim or has a blank volume, and starts no broker.
+pub fn after_lost_volume(facts: &Facts<'_>) -> String {
+    if is_blank(facts) {
+        let (namespace, name) = facts.key;
+        return format!(
+            "if the disk has only failed to mount, mount it, and run: kubectl delete pod rivven-{name}-0 -n {namespace}; otherwise, {}",
+            from_backup(facts)
+        );
+    }
     if facts.canary.is_best_copy_unknown && facts.canary.state().lost_at.is_none() {
         return format!(
             "the archive may have records that the lost volume lacked, so compare the copies: {}",
             list(facts)
         );
+    }
+    volume_first(facts, from_backup(facts))
+}
+
+fn from_backup(facts: &Facts<'_>) -> String {
+    if facts.operations.rebuild.backup.is_empty() {
+        return format!("to list the other copies: {}", list(facts));
     }
     // The archive's newest state is empty if the broker had lost its records before it lost its claim.
     let until = facts
@@ -36,7 +52,7 @@ pub fn after_lost_claim(facts: &Facts<'_>) -> String {
         .as_ref()
         .map(|(_, until)| time(*until));
     let rebuild = command(facts, &Request::of_backup(until));
-    volume_first(facts, format!("to rebuild it from the backup: {rebuild}"))
+    format!("to rebuild it from the backup: {rebuild}")
 }
 
 /// For a broker that still runs on its deleted claim.

@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use super::compaction;
 use crate::access;
+use crate::cluster::facts::diagnosis::{Health, diagnose};
 use crate::cluster::facts::findings::{Findings, OpenFiles, ProxyReport};
 use crate::cluster::facts::{Observation, Operations};
 use crate::cluster::permissions::Permissions;
-use crate::cluster::plan::objects;
+use crate::cluster::plan::{objects, restore};
 use crate::cluster::retry;
 use crate::reconcile::CommonStep;
 use crate::retention::{hold_finding, kept_records};
@@ -29,6 +30,9 @@ impl Findings {
         // The StatefulSet is created only after the restore is recorded.
         let is_restore_recorded = observed.restore.is_none() && observed.stateful_set.is_some();
         steps.extend(self.jobs.steps(is_restore_recorded));
+        let exhausted = self.jobs.exhausted.clone();
+        let retried = exhausted.filter(|_| restore::is_retried(observed));
+        steps.extend(retried.map(|(job, uid)| CommonStep::DeleteJob { job, uid }));
         let unlabelled = observed
             .claims()
             .filter(|it| it.ours && !it.deleting && self.unlabelled_claims.contains(&it.name));
@@ -83,10 +87,12 @@ impl Findings {
             Finding::warning(Reason::RebuildImpossible, &rebuild.backup_problem),
             Finding::warning(Reason::RebuildIncomplete, &rebuild.shortfalls),
             self.short_rebuild_delay(),
+            Finding::warning(Reason::VolumeUnprotected, &rebuild.refused_replacement),
             // The safeguards in the pod.
             self.volume_check(),
             self.unprotected_clients(),
             self.awaited_proxy(),
+            self.awaited_check(cluster, observed, operations),
             self.transactions(),
             // Limits.
             self.proxy.as_ref().and_then(ProxyReport::refused_records),
@@ -142,6 +148,10 @@ impl Findings {
                 let seen = format!("no released Rivven can form a cluster; {}", cause.summary());
                 Finding::new(cause.reason(), seen)
                     .with_action(format!("to run the released broker, set {edit}"))
+            }
+            _ if cause.reason() == Reason::RestoreFailed && restore::is_retried(observed) => {
+                let seen = format!("{}; another attempt follows", cause.text());
+                Finding::new(cause.reason(), seen)
             }
             _ if observed.restore.is_some() => self.jobs.with_next_attempt(cause, false),
             _ if cause.reason() == Reason::OutOfMemory
@@ -209,9 +219,36 @@ impl Findings {
     }
 
     fn awaited_proxy(&self) -> Option<Finding> {
-        let seen = "the broker does not start without its proxy, which hides the aborted records on its volume, unless you set sidecars.proxyDisabled to show them to all readers";
+        let aborted = if self.has_aborted_records {
+            ", and shows the aborted records on the volume to all readers"
+        } else {
+            ""
+        };
+        let seen = format!(
+            "the broker does not serve without its proxy, unless you set sidecars.proxyDisabled, which lets idempotent producers lose acknowledged records{aborted}"
+        );
         self.waits_for_proxy
-            .then(|| Finding::note(Reason::TransactionsInUse, seen))
+            .then(|| Finding::note(Reason::ClientsUnprotected, seen))
+    }
+
+    /// A check that has only just begun is no fault, and a blank volume has other ways out.
+    fn awaited_check(
+        &self,
+        cluster: (&str, &str),
+        observed: &Observation,
+        operations: &Operations,
+    ) -> Option<Finding> {
+        let uid = self.pod_awaiting_check.as_ref()?;
+        let health = diagnose(observed.broker(0)?, observed.seen_at);
+        let is_held = matches!(health, Health::Faulty(it, _) if Reason::PodCannotStart == it);
+        if !is_held || operations.rebuild.is_blank {
+            return None;
+        }
+        let (namespace, name) = cluster;
+        let seen = format!(
+            "the broker does not start before its volume is checked, unless you skip the check for one start, which can hide records after a power cut (`kubectl annotate rivvencluster {name} -n {namespace} --overwrite rivven.io/skip-volume-check={uid}`)"
+        );
+        Some(Finding::note(Reason::VolumeUnchecked, seen))
     }
 
     fn transactions(&self) -> Option<Finding> {

@@ -3,7 +3,7 @@
 use super::copies;
 use crate::cluster::plan::{Facts, Plan, formation};
 use crate::phase::Kind;
-use crate::status::{Confirmation, Finding, Reason};
+use crate::status::{ConditionType, Confirmation, Finding, Reason};
 
 /// The loss is an outage while the broker is up. Otherwise the cluster keeps the planners' `reason`, which
 /// says why it is not. So it does for a deleted claim, whose records can still be saved.
@@ -40,6 +40,26 @@ pub fn records_gone(facts: &Facts<'_>, reason: Reason) -> Option<Finding> {
     let is_outage =
         canary.probe.is_some() && !matches!(reason, Reason::VolumeClaimDeleted | Reason::Stopped);
     Some(if is_outage { loss.outage() } else { loss })
+}
+
+/// Offers the empty start to a cluster that waits for its lost volume. `cause` is what the planners report. A
+/// recovery that can still finish gets no such offer.
+pub fn volume_lost(facts: &Facts<'_>, cause: &Finding) -> Option<Finding> {
+    let rebuild = &facts.operations.rebuild;
+    let is_recovering = facts.recovery.is_some() && rebuild.backup_problem.is_none();
+    if cause.reason() != Reason::VolumeLost || facts.observed.paused || is_recovering {
+        return None;
+    }
+    let confirmation = Confirmation::set(Confirmation::LOSS, &rebuild.stage.loss_id()?);
+    let action = format!(
+        "{}; to give the records up and start an empty broker, which reuses their offsets: {}",
+        copies::after_lost_volume(facts),
+        command(&confirmation, facts)
+    );
+    let finding = Finding::new(Reason::VolumeLost, cause.summary())
+        .in_condition(ConditionType::RecordsPresent)
+        .with_action(action);
+    Some(finding.confirmed_by(confirmation).fault())
 }
 
 pub fn lost_membership(facts: &Facts<'_>) -> Option<Finding> {

@@ -187,11 +187,13 @@ fn with_canary(facts: &Facts<'_>, intent: Intent<Step>) -> Intent<Step> {
     let reason = intent.reason();
     let mut findings = Vec::from_iter(losses::records_gone(facts, reason));
     if reason == Reason::Stopped {
-        return intent.with_findings(findings);
+        let saves_end = canary::while_down(facts);
+        return intent.with_findings(findings).with_steps(saves_end);
     }
     findings.extend(copies::started_empty(facts));
     findings.extend(copies::archive_taken(facts));
     findings.extend(copies::unfinished_recovery(facts, reason));
+    findings.extend(losses::volume_lost(facts, &intent.cause));
     findings.extend(losses::lost_membership(facts));
     findings.extend(outages::findings(facts, intent.phase, &intent.cause));
     findings.extend(sidecars::findings(facts, intent.phase, reason));

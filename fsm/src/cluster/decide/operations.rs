@@ -126,7 +126,7 @@ fn rebuild(facts: &Facts<'_>, by_spec: &Intent<Step>) -> Option<Intent<Step>> {
         Plan::Done => Plan::Done,
         _ if observed.paused => Plan::wait(
             Reason::VolumeLost,
-            "the volume claim of broker 0 is gone, and nothing is rebuilt while reconciliation is paused",
+            "the volume of broker 0 is lost, and nothing is rebuilt while reconciliation is paused",
             None,
         ),
         plan => plan,
@@ -143,7 +143,10 @@ fn rebuild(facts: &Facts<'_>, by_spec: &Intent<Step>) -> Option<Intent<Step>> {
                 .recorded
                 .filter(|it| it.is_change())
                 .unwrap_or(by_spec.phase),
-            cause: Finding::new(Reason::Applying, "applying storage.rebuild"),
+            cause: Finding::new(
+                Reason::Applying,
+                "protecting the broker against the loss of its volume",
+            ),
             ..by_spec.clone()
         },
         None => by_spec.clone(),

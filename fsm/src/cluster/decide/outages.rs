@@ -63,7 +63,7 @@ pub fn action(facts: &Facts<'_>, reason: Reason) -> Option<String> {
     Some(match reason {
         Reason::MembershipLost => losses::after_lost_membership(facts),
         Reason::VolumeLost => {
-            copies::continue_recovery(facts).unwrap_or_else(|| copies::after_lost_claim(facts))
+            copies::continue_recovery(facts).unwrap_or_else(|| copies::after_lost_volume(facts))
         }
         Reason::VolumeClaimDeleted if facts.observed.replicas == 1 => {
             return copies::after_deleted_claim(facts);
@@ -131,7 +131,7 @@ fn after_failed_rebuild(facts: &Facts<'_>, reason: Reason) -> Option<String> {
         (Reason::RestoreFailed, Some(FOREIGN_ARCHIVE)) => format!("set that annotation on {backup} only if this cluster replaces the other one, and is no copy of it"),
         (Reason::RestoreFailed, Some(UNCONFIRMED_LOSS | NO_SUCH_POINT)) => format!("to choose a state: {until}"),
         (Reason::RestoreFailed, Some(UNCONFIRMED_DAMAGE)) => format!("to choose another state: {until}; to give up the records of these files, run the command that this lists: kubectl rivven confirm -n {namespace}"),
-        (Reason::RestoreFailed, Some(_)) => format!("if the archive cannot be reached, correct spec.destination of {backup} or its credentials; if it is damaged, choose an earlier state: {until}"),
+        (Reason::RestoreFailed, Some(_)) => format!("if the archive cannot be reached, bring its store back, or correct spec.destination of {backup} or its credentials; if it is damaged, choose an earlier state: {until}"),
         _ => return None,
     })
 }
@@ -192,7 +192,7 @@ fn stopped_and_paused(facts: &Facts<'_>) -> Option<Finding> {
             Some(again) => again,
             // Resuming could start a rebuild, although the volume may still exist.
             None if facts.operations.rebuild.stage.lacks_volume() => {
-                copies::after_lost_claim(facts)
+                copies::after_lost_volume(facts)
             }
             None => format!("run: kubectl rivven resume {}", facts.arguments()),
         };

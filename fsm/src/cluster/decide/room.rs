@@ -1,5 +1,6 @@
 //! Says what fills a disk, and what makes room on it.
 
+use crate::change::may_be_refused;
 use crate::cluster::facts::findings::Findings;
 use crate::cluster::facts::{GuardedDisk, TopicFiles, canary, quantity};
 use crate::cluster::plan::Facts;
@@ -28,9 +29,14 @@ pub fn largest_topics(disk: &GuardedDisk) -> Option<String> {
 /// Returns the actions that make room on a full disk, the harmless one first.
 pub fn remedies(facts: &Facts<'_>, disk: &GuardedDisk) -> String {
     let add_space = super::fullness::how_to_add_space(facts.observed, disk);
+    let first = if may_be_refused(&facts.operations.refusals) {
+        "first correct the refused spec (see the condition SpecAccepted), and then "
+    } else {
+        ""
+    };
     match facts.findings.and_then(|found| how_to_delete(disk, found)) {
-        Some(delete) => format!("{add_space}, or {delete}"),
-        None => add_space.to_owned(),
+        Some(delete) => format!("{first}{add_space}, or {delete}"),
+        None => format!("{first}{add_space}"),
     }
 }
 

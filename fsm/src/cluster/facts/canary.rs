@@ -1,8 +1,8 @@
 //! The canary is a test topic that the operator creates on a standalone broker, because the broker's own
 //! health check ignores the disk.
 //!
-//! If the topic is missing after a start, the records are lost. If a write to it fails, producers fail
-//! too.
+//! If the topic is missing after a start, the records are lost. If its end offset has fallen, the volume
+//! has gone back in time. If a write to it fails, producers fail too.
 
 use chrono::{DateTime, Utc};
 use serde::{Deserialize, Serialize};
@@ -49,6 +49,47 @@ pub struct State {
     /// The `PersistentVolume` that last had the records, unless it was emptied. Its name is lost with its claim.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub volume: Option<String>,
+    /// The topic's end offset is at least this. The operator saves it only when the broker is down or another
+    /// field changes, because it rises with each write.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub end: Option<u64>,
+    /// The container whose lower end is dealt with: its loss is recorded, or a recovery has caused it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub compared: Option<String>,
+    /// A recovery has stopped the broker. Its own record may be gone before the operator has recorded a probe of
+    /// the volume that it has chosen.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_recovering: bool,
+}
+
+impl State {
+    /// Whether this container has less of the topic than an earlier one, and nothing records that yet.
+    pub fn has_fallen(&self, ends: Ends, container: &str) -> bool {
+        let is_due = self.created && self.compared.as_deref() != Some(container);
+        is_due && ends.current().is_some() && ends.current() < ends.earlier.max(self.end)
+    }
+}
+
+/// The end offsets of the canary topic that the operator remembers. `None`: unknown.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Ends {
+    /// After the last write that an earlier container has acknowledged.
+    pub earlier: Option<u64>,
+    /// When the operator first asked the last container.
+    pub found: Option<u64>,
+    /// After the last write that this container has acknowledged.
+    pub written: Option<u64>,
+}
+
+impl Ends {
+    pub fn current(self) -> Option<u64> {
+        self.written.max(self.found)
+    }
+
+    /// What the next container must have. Only an acknowledged record is sure to survive a power cut.
+    pub fn durable(self) -> Option<u64> {
+        self.written.max(self.earlier)
+    }
 }
 
 /// The first write that a container of the broker refused.
@@ -103,6 +144,7 @@ pub struct Canary {
     pub inheritable: Option<String>,
     /// `None`: the broker is not up, or the cluster has no canary.
     pub probe: Option<Probe>,
+    pub ends: Ends,
     /// The newest restore point from before the data loss, as (backup name, restore point).
     pub restore_point: Option<(String, String)>,
     /// The canary topic of another cluster on the probed broker. It is looked for only while this cluster's is
@@ -162,8 +204,15 @@ impl Canary {
                 .volume
                 .filter(|it| Some(it) != self.volume.as_ref()),
         };
+        let has_fallen = self.has_fallen();
+        let is_decided = !matches!(probe.topic, Topic::Unknown { .. });
         State {
             volume,
+            end: recorded.end.filter(|_| !has_fallen),
+            compared: has_fallen
+                .then(|| probe.container.clone())
+                .or(recorded.compared),
+            is_recovering: recorded.is_recovering && !is_decided,
             found_instead: lost_at.and(found_instead),
             accepted_at: is_accepted
                 .then_some(probe.started_at)
@@ -174,6 +223,36 @@ impl Canary {
             replaced_pod: recorded.replaced_pod,
             inherited_from: recorded.inherited_from,
         }
+    }
+
+    fn has_fallen(&self) -> bool {
+        let probe = self.probe.as_ref().filter(|it| it.topic == Topic::Found);
+        probe.is_some_and(|it| self.recorded.has_fallen(self.ends, &it.container))
+    }
+
+    /// Describes the losses that the probe shows, which must be recorded together with [`Self::state`]. A recovery
+    /// has none, because its plan has said what is lost.
+    pub fn losses(&self) -> Vec<String> {
+        let is_recovered = self.recovery.is_some() || self.recorded.is_recovering;
+        let probe = self.probe.as_ref().filter(|it| it.topic == Topic::Found);
+        let Some(probe) = probe.filter(|_| !is_recovered) else {
+            return Vec::new();
+        };
+        let time = |time: DateTime<Utc>| time.format("%Y-%m-%d %H:%M:%S UTC");
+        let start = time(probe.started_at);
+        let on_other_volume = self.recorded.lost_at.map(|since| {
+            format!(
+                "from {} until {start}, broker 0 ran on another volume, and the records that it acknowledged there are missing",
+                time(since)
+            )
+        });
+        let on_older_state = self.has_fallen().then(|| {
+            format!(
+                "at {start}, broker 0 started on an older state of its volume, such as a snapshot, so the newest records are missing, and new records get their offsets; to list other copies: kubectl rivven recover {} -n {}",
+                self.name, self.namespace
+            )
+        });
+        on_other_volume.into_iter().chain(on_older_state).collect()
     }
 
     /// The write that the running container has refused, if any.

@@ -64,6 +64,11 @@ impl GuardedDisk {
     /// Describes why the proxy refuses records, if it does.
     pub(crate) fn refusal(&self) -> Option<String> {
         match &self.io_error {
+            Some(error) if error.contains("No space left on device") && !self.is_full => {
+                Some(format!(
+                    "broker 0 refused a write: {error}; the volume has free bytes, so it may have run out of inodes"
+                ))
+            }
             Some(error) => Some(format!("broker 0 refused a write: {error}")),
             None => self
                 .is_full

@@ -55,8 +55,10 @@ pub struct Findings {
     pub has_transactions: bool,
     /// The claim of the volume says that it may have aborted records.
     pub has_aborted_records: bool,
-    /// The pod would start without its proxy, were it not for these records.
+    /// The proxy may be what keeps the broker from starting, and the spec can disable it.
     pub waits_for_proxy: bool,
+    /// The uid of the broker's pod, while its volume check has not succeeded.
+    pub pod_awaiting_check: Option<String>,
     /// `None`: no proxy answers.
     pub proxy: Option<ProxyReport>,
     /// `None`: the broker has no pod, or is not known to keep its segments open.

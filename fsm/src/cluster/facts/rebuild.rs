@@ -32,15 +32,16 @@ pub enum Stage {
     /// The cluster has had a volume, so its StatefulSet may create only placeholder claims, which never
     /// bind.
     Protected,
-    /// The claim is gone, or the only node that reaches its volume is dead.
+    /// The claim is gone, its volume is blank, or the only node that reaches its volume is dead.
     Lost { since: DateTime<Utc> },
     /// `bytes` is the size of the lost volume, which may have grown beyond the spec.
     Rebuilding { since: DateTime<Utc>, bytes: u64 },
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[allow(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct Rebuild {
-    /// `None` without `storage.rebuild`.
+    /// `None` for clustered brokers, whose volumes have other copies.
     pub mode: Option<Mode>,
     pub stage: Stage,
     /// A user has set the annotation `rivven.io/rebuild`.
@@ -59,12 +60,20 @@ pub struct Rebuild {
     pub failed_node: Option<FailedNode>,
     /// Why the node or the volume cannot be read.
     pub unreadable_node: Option<String>,
-    /// The name of the RivvenBackup, for messages.
+    /// The name of the RivvenBackup, for messages. It is empty if the cluster has none, or a person must choose one.
     pub backup: String,
     /// The size of the volume, as it is recorded with the stage.
     pub recorded_bytes: Option<u64>,
     /// The size that the volume has now, if that is another.
     pub unrecorded_bytes: Option<u64>,
+    /// The pod starts no broker, because its volume is blank.
+    pub is_blank: bool,
+    /// No broker has served from the volume, and nothing was restored to it or adopted with it.
+    pub is_unused: bool,
+    /// The id of the loss after which a person has allowed an empty broker.
+    pub confirmed_loss: Option<String>,
+    /// Why Kubernetes refuses the StatefulSet that creates placeholders.
+    pub refused_replacement: Option<String>,
 }
 
 impl Rebuild {
@@ -75,6 +84,16 @@ impl Rebuild {
 }
 
 impl Stage {
+    /// The id that confirms this loss, and no later one.
+    pub fn loss_id(self) -> Option<String> {
+        match self {
+            Self::Lost { since } | Self::Rebuilding { since, .. } => {
+                Some(since.format("%Y%m%dT%H%M%SZ").to_string())
+            }
+            Self::Off | Self::Protected => None,
+        }
+    }
+
     /// Whether backups are suspended, so that the archive stays as it is.
     pub const fn suspends_backups(self) -> bool {
         matches!(self, Self::Rebuilding { .. })

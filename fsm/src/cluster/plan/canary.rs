@@ -2,6 +2,7 @@
 
 use super::facts::Facts;
 use super::rollout::io_error;
+use crate::cluster::facts::Pod;
 use crate::cluster::facts::canary::{State, Topic};
 use crate::cluster::step::Step;
 
@@ -12,12 +13,11 @@ pub fn steps(facts: &Facts<'_>, others: &[Step]) -> Vec<Step> {
     if let Some(earlier) = &canary.inheritable {
         return Vec::from_iter(inherit(earlier, others));
     }
-    let Some(probe) = canary
-        .probe
-        .as_ref()
-        .filter(|_| observed.finalizer && !observed.paused)
-    else {
+    if !observed.finalizer || observed.paused {
         return Vec::new();
+    }
+    let Some(probe) = &canary.probe else {
+        return Vec::from_iter(while_down(facts));
     };
     let state = canary.state();
     let lacks_own = match probe.topic {
@@ -35,12 +35,32 @@ pub fn steps(facts: &Facts<'_>, others: &[Step]) -> Vec<Step> {
         created: state.created || creates,
         replaced_pod: io_error::replaced_pod(facts),
         inherited_from: state.inherited_from.filter(|_| !creates),
+        // A new topic can begin at a lower offset.
+        end: state.end.filter(|_| !creates),
         volume: state.volume.or(canary.volume.clone().filter(|_| creates)),
         ..state
     };
     // Record after creating, because a recorded topic that is missing counts as a data loss.
-    let record = (state != canary.recorded).then_some(Step::RecordCanary(state));
+    let record = (state != canary.recorded).then(|| {
+        let end = state.end.max(canary.ends.written.filter(|_| !creates));
+        Step::RecordCanary(State { end, ..state })
+    });
     create.into_iter().chain(record).collect()
+}
+
+/// Saves what the next probe needs if the operator restarts before the broker does.
+pub fn while_down(facts: &Facts<'_>) -> Option<Step> {
+    let canary = facts.canary;
+    let pod = facts.observed.broker(0).and_then(|it| it.pod.as_ref());
+    if !canary.recorded.created || facts.observed.paused || pod.is_some_and(Pod::is_up) {
+        return None;
+    }
+    let state = State {
+        end: canary.recorded.end.max(canary.ends.durable()),
+        is_recovering: canary.recorded.is_recovering || canary.recovery.is_some(),
+        ..canary.recorded.clone()
+    };
+    (state != canary.recorded).then_some(Step::RecordCanary(state))
 }
 
 /// Records the canary before the adoption replaces the claim's label, which proves whose volume it was.

@@ -1,5 +1,6 @@
-//! Prepares the rebuild of a lost volume: records the loss, deletes the StatefulSet and the placeholder
-//! claim, and waits for the backup to stop. [`super::restore`] then fills the new volume.
+//! Keeps an empty broker from starting in place of a lost volume, and prepares the rebuild of that volume: records
+//! the loss, deletes the StatefulSet and the placeholder claim, and waits for the backup to stop.
+//! [`super::restore`] then fills the new volume.
 
 use chrono::{DateTime, Utc};
 
@@ -13,13 +14,16 @@ use crate::cluster::step::Step;
 use crate::reason::Reason;
 
 const GONE: &str = "the volume claim of broker 0 is gone, and no empty broker starts";
+const BLANK: &str = "the volume of broker 0 is blank, and no empty broker starts";
+const STARTS_EMPTY: &str = "broker 0 starts on an empty volume";
 
 /// Returns the step that turns on or off the protection against replacing a lost volume with an empty one.
 pub fn protect(facts: &Facts<'_>) -> Option<Step> {
     let (observed, rebuild) = (facts.observed, &facts.operations.rebuild);
     // Until the first claim is bound there is nothing to protect, and its settings can still be corrected.
     let counts = |claim: &Claim| !claim.deleting && (claim.bound || rebuild.stage != Stage::Off);
-    let has_volume = volume(observed).is_some_and(counts) && observed.restore.is_none();
+    let has_volume =
+        volume(observed).is_some_and(counts) && observed.restore.is_none() && !is_blank(facts);
     let stage = match (rebuild.mode, rebuild.stage) {
         (None, _) => Stage::Off,
         // This includes a volume that a user has recovered, which takes precedence over a rebuild.
@@ -29,7 +33,7 @@ pub fn protect(facts: &Facts<'_>) -> Option<Step> {
     };
     // Clear the rebuild request, because a leftover one would approve the next rebuild in advance.
     let is_outdated = rebuild.requested || rebuild.unrecorded_bytes.is_some();
-    if stage != rebuild.stage || (is_outdated && has_volume) {
+    if stage != rebuild.stage || (is_outdated && (has_volume || is_blank(facts))) {
         return Some(Step::RecordRebuild(stage));
     }
     // The claim template is immutable. Brokers that are stopped must not start with the new StatefulSet.
@@ -37,6 +41,9 @@ pub fn protect(facts: &Facts<'_>) -> Option<Step> {
         .stateful_set
         .as_ref()
         .filter(|set| !set.deleting && set.replicas > 0)?;
+    if rebuild.refused_replacement.is_some() {
+        return None;
+    }
     let is_applied = observed
         .objects
         .iter()
@@ -52,7 +59,11 @@ pub fn protect(facts: &Facts<'_>) -> Option<Step> {
 pub fn plan(facts: &Facts<'_>) -> Plan {
     let (observed, rebuild) = (facts.observed, &facts.operations.rebuild);
     if let Some(claim) = volume(observed) {
-        return release_deleted_claim(observed, claim);
+        return if rebuild.is_blank && !claim.deleting {
+            on_blank_volume(facts)
+        } else {
+            release_deleted_claim(observed, claim)
+        };
     }
     let may_run = may_run(observed);
     match (rebuild.stage, rebuild.mode) {
@@ -63,13 +74,11 @@ pub fn plan(facts: &Facts<'_>) -> Plan {
             format!("{GONE}; nothing is rebuilt while the pod may still run"),
             None,
         ),
-        (Stage::Protected, _) => Plan::act(
-            Step::RecordRebuild(Stage::Lost {
-                since: observed.seen_at,
-            }),
-            Reason::VolumeLost,
-            GONE,
-        ),
+        (Stage::Protected, _) if rebuild.is_unused => {
+            start_anew(observed, Step::RecordRebuild(Stage::Off))
+        }
+        (Stage::Protected, _) => record_loss(observed, GONE),
+        _ if is_confirmed(rebuild) => start_anew(observed, Step::StartEmpty),
         _ if let Some(why) = &rebuild.backup_problem => Plan::wait(
             Reason::VolumeLost,
             format!("{GONE}; it cannot be rebuilt: {why}"),
@@ -110,6 +119,67 @@ pub fn plan(facts: &Facts<'_>) -> Plan {
             ),
             plan => plan,
         },
+    }
+}
+
+/// The pod refuses its volume, and the cluster still remembers another one.
+pub fn is_blank(facts: &Facts<'_>) -> bool {
+    facts.operations.rebuild.is_blank && facts.canary.recorded.created
+}
+
+fn is_confirmed(rebuild: &Rebuild) -> bool {
+    rebuild.confirmed_loss.is_some() && rebuild.confirmed_loss == rebuild.stage.loss_id()
+}
+
+fn record_loss(observed: &Observation, message: &str) -> Plan {
+    let since = observed.seen_at;
+    Plan::act(
+        Step::RecordRebuild(Stage::Lost { since }),
+        Reason::VolumeLost,
+        message,
+    )
+}
+
+/// The claim stays, and no rebuild starts by itself, because the real disk may return.
+fn on_blank_volume(facts: &Facts<'_>) -> Plan {
+    let (observed, rebuild) = (facts.observed, &facts.operations.rebuild);
+    if !is_blank(facts) {
+        return restart_refusing_pod(observed);
+    }
+    if !rebuild.stage.lacks_volume() {
+        record_loss(observed, BLANK)
+    } else if is_confirmed(rebuild) {
+        Plan::act(Step::StartEmpty, Reason::BrokersStarting, STARTS_EMPTY)
+    } else {
+        Plan::wait(Reason::VolumeLost, BLANK, None)
+    }
+}
+
+/// A new pod reads at once that a blank volume is allowed. The kubelet would retry the old pod only after minutes.
+fn restart_refusing_pod(observed: &Observation) -> Plan {
+    let is_told = observed
+        .objects
+        .contains(&(Object::ConfigMap, Presence::Current));
+    match pod(observed).filter(|it| is_told && !it.terminating) {
+        Some(pod) => Plan::act(
+            Step::RestartPod {
+                ordinal: BROKER,
+                uid: pod.uid.clone(),
+            },
+            Reason::BrokersStarting,
+            STARTS_EMPTY,
+        ),
+        None => Plan::Done,
+    }
+}
+
+/// The `last` step ends the protection. It follows the deletion of the StatefulSet, whose placeholders would turn
+/// the protection on again.
+fn start_anew(observed: &Observation, last: Step) -> Plan {
+    match remove_claim(observed) {
+        Plan::Done => Plan::act(last, Reason::BrokersStarting, STARTS_EMPTY),
+        Plan::Act { steps, .. } => Plan::act_all(steps, Reason::BrokersStarting, STARTS_EMPTY),
+        _ => Plan::wait(Reason::WaitingForDeletion, STARTS_EMPTY, None),
     }
 }
 

@@ -106,6 +106,17 @@ pub fn fault(observed: &Observation) -> Option<Cause> {
     )
 }
 
+/// Whether the restore gets a new Job when its present one has used up its attempts. The cluster has no broker
+/// meanwhile, and perhaps nobody watches it. A Job whose pods are gone shows no failure, and is retried too.
+pub(crate) fn is_retried(observed: &Observation) -> bool {
+    match &observed.restore {
+        Some(Restore::Writing {
+            done: None, failed, ..
+        }) => failed.as_deref().is_none_or(attempts::may_pass),
+        _ => false,
+    }
+}
+
 /// Returns the damaged files for whose confirmation the restore waits.
 pub(crate) fn unconfirmed_damage(observed: &Observation) -> Option<Finding> {
     match &observed.restore {

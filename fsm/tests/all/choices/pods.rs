@@ -1,14 +1,14 @@
 //! Which containers a pod gets, and what changes while its spec is refused.
 
 use rivven_fsm::Reason;
-use rivven_fsm::change::Generation;
 use rivven_fsm::change::image_check::ImageCheck;
 use rivven_fsm::change::pod_check::DryRun;
-use rivven_fsm::cluster::{Admission, Unschedulable};
+use rivven_fsm::change::{Generation, Revision};
+use rivven_fsm::cluster::Admission;
 
 use super::case::Case;
 use crate::common::values::{exit, text};
-use crate::common::{OLD, combinations, now};
+use crate::common::{OLD, combinations};
 use crate::sequences::cluster::spec::Spec;
 
 /// Whether the pod has its trimmer, check, proxy and launcher.
@@ -23,12 +23,10 @@ fn parts(spec: &Spec) -> [bool; 4] {
 }
 
 #[test]
-fn a_pod_loses_exactly_the_parts_that_are_refused_unless_its_spec_asks_for_one() {
+fn a_pod_loses_a_refused_trimmer_or_launcher_and_never_its_check_or_proxy() {
     for refused @ [trimmer, check, proxy, launcher] in combinations() {
         for asked @ [asks_for_trimmer, asks_for_proxy] in combinations() {
             let mut case = Case::serving();
-            // A proxy that serves would stay.
-            case.accepted().variant.proxy_image = None;
             case.facts.image = Some("2");
             case.world.spec.pod.setting += 1;
             case.world.spec.asks_for_trimmer = asks_for_trimmer;
@@ -44,15 +42,14 @@ fn a_pod_loses_exactly_the_parts_that_are_refused_unless_its_spec_asks_for_one()
                     DryRun::Passed
                 }
             });
-            if (trimmer && asks_for_trimmer) || (proxy && asks_for_proxy) {
+            if (trimmer && asks_for_trimmer) || check || proxy {
                 assert_ne!(
                     case.choice().admission,
                     Admission::Accepted,
                     "{refused:?} {asked:?}"
                 );
             } else {
-                // The check installs the launcher.
-                let expected = [!trimmer, !check, !proxy, !launcher && !check];
+                let expected = [!trimmer, true, true, !launcher];
                 assert_eq!(parts(&case.in_force()), expected, "{refused:?} {asked:?}");
             }
         }
@@ -66,8 +63,8 @@ fn a_broker_gets_a_new_pod_unasked_only_if_it_is_killed_at_its_start_and_lacks_t
         let mut case = Case::serving();
         case.keep_waiting("CrashLoopBackOff");
         case.pod().last_exit = Some(exit(1, if is_killed { "OOMKilled" } else { "Error" }, ""));
-        // Any new template would bring the check back.
-        case.accepted().variant.check_image = None;
+        // Any new template would bring the launcher back.
+        case.accepted().variant.omits_launcher = true;
         if has_old_generation {
             case.accepted().variant.generation = Generation::FIRST;
         }
@@ -92,24 +89,41 @@ fn a_broker_gets_a_new_pod_unasked_only_if_it_is_killed_at_its_start_and_lacks_t
 }
 
 #[test]
-fn a_proxy_that_was_left_out_for_room_returns_if_the_smaller_pod_has_no_room_either() {
-    for conditions @ [was_left_out_for_room, lacks_room, is_wanted, is_current] in combinations() {
-        let mut case = Case::edited(|it| it.pod.disables_proxy = !is_wanted);
-        case.accepted().variant.proxy_image = None;
-        case.accepted().variant.has_tried_smaller_pod = was_left_out_for_room;
-        case.keep_waiting("");
-        case.pod().unschedulable = lacks_room.then(|| Unschedulable {
-            message: "Insufficient memory".to_owned(),
-            since: now() - chrono::TimeDelta::minutes(1),
-        });
-        if !is_current {
-            OLD.clone_into(&mut case.pod().revision);
+fn a_template_without_a_safeguard_lasts_for_one_pod() {
+    for flags @ [lacks_proxy, is_recorded, is_replaced, is_terminating] in combinations() {
+        let mut case = Case::serving();
+        let uid = case.pod().uid.clone();
+        let variant = &mut case.accepted().variant;
+        if lacks_proxy {
+            variant.proxy_image = None;
+        } else {
+            variant.check_image = None;
         }
-        assert_eq!(
-            case.in_force().variant.proxy_image.is_some(),
-            conditions == [true; 4],
-            "{conditions:?}"
-        );
+        variant.unprotected_pod = is_recorded.then(|| uid.clone());
+        if is_replaced {
+            case.keep_waiting("");
+            case.pod().uid = "next".to_owned();
+        }
+        case.pod().terminating = is_terminating;
+        let in_force = case.in_force();
+        let is_over = is_recorded && (is_replaced || is_terminating);
+        assert_eq!(in_force.lacks_safeguard(), !is_over, "{flags:?}");
+        let expected = (!is_terminating && !is_over).then(|| case.pod().uid.clone());
+        assert_eq!(in_force.variant.unprotected_pod, expected, "{flags:?}");
+    }
+}
+
+#[test]
+fn the_check_is_skipped_only_for_the_named_pod_while_that_does_not_start() {
+    for conditions @ [is_named, is_down] in combinations() {
+        let mut case = Case::serving();
+        if is_down {
+            case.keep_waiting("PodInitializing");
+        }
+        case.pod().uid = "held".to_owned();
+        case.facts.skips_check_of = Some(if is_named { "held" } else { "earlier" });
+        let has_check = case.in_force().variant.check_image.is_some();
+        assert_eq!(has_check, conditions != [true; 2], "{conditions:?}");
     }
 }
 

@@ -35,6 +35,7 @@ fn status(seen: &Observation, stage: Stage, canary: &Canary) -> Status {
     let mut operations = Operations::default();
     operations.rebuild.stage = stage;
     operations.rebuild.mode = (stage != Stage::Off).then_some(Mode::OnRequest);
+    "b".clone_into(&mut operations.rebuild.backup);
     operations.rebuild.creates_placeholders = stage != Stage::Off;
     decide_input(&Input::new(seen, &operations, Some(canary), now()))
         .status()
@@ -45,7 +46,7 @@ fn flags(status: &Status) -> Vec<&str> {
     status
         .message()
         .split([' ', ';'])
-        .filter(|it| it.starts_with("--") && *it != "--rename")
+        .filter(|it| it.starts_with("--") && !["--rename", "--overwrite"].contains(it))
         .collect()
 }
 

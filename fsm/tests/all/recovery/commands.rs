@@ -6,7 +6,7 @@ use std::mem::discriminant;
 
 use rivven_fsm::recovery::Presence::Present;
 use rivven_fsm::recovery::{
-    Abandonment, Command, Next, Obstacle, Record, Request, Step, abandon, next,
+    Abandonment, Command, Next, Object, Obstacle, Record, Request, Step, Wait, abandon, next,
 };
 
 use super::world::{ACTORS, Rebuild, VOLUMES, World};
@@ -248,4 +248,28 @@ fn an_abandoned_recovery_leaves_the_broker_on_its_volume_whatever_its_command_wa
     });
     println!("a command and resume have {states} states, {abandoned} of them after an abandonment");
     assert!(abandoned > 0);
+}
+
+#[test]
+fn a_repeated_command_retries_a_failed_rebuild_once() {
+    let request = Request::of_backup(None);
+    let mut world = World {
+        rebuild: Rebuild::OnRequest,
+        ..serving()
+    };
+    while world.job != Present {
+        if let Next::Run(step) = next(&request, &world.observe(&request)) {
+            world.execute(&request, &step);
+        }
+        ACTORS.into_iter().for_each(|act| {
+            if world.job != Present {
+                act(&mut world);
+            }
+        });
+    }
+    let mut seen = world.observe(&request);
+    seen.is_job_backing_off = true;
+    let mut command = Command::new(request, &seen);
+    assert_eq!(command.next(&seen), Next::Run(Step::Delete(Object::Job)));
+    assert_eq!(command.next(&seen), Next::Wait(Wait::Broker));
 }

@@ -187,8 +187,8 @@ const GROUPS: &[Group] = &[
     Group {
         kind: Kind::Cluster,
         name: "proxy",
-        checks: type_name::<change::optional_containers::Start>,
-        files: &["change/containers.rs"],
+        checks: type_name::<change::start::Start>,
+        files: &["change/rollback.rs"],
         steps: &["Apply"],
         transitions: &[(Degraded, Ready)],
         guards: guards! {

@@ -8,6 +8,7 @@ use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt;
+use rivven_fsm::cluster::attempts::may_pass;
 use rivven_fsm::cluster::rebuild::Stage;
 use rivven_fsm::cluster::{self as fsm, Object, Presence};
 use serde_json::{Value, json};
@@ -27,11 +28,12 @@ use crate::k8s::jobs::{
     Attempt, compare_job, has_ended, is_complete, is_waiting, outcome, pods_of_jobs,
 };
 use crate::k8s::merge::is_template_written;
-use crate::k8s::object;
 use crate::k8s::ownership::uid_of;
+use crate::k8s::{compare, object};
 use crate::names;
 use crate::observer::Observer;
 use crate::shared::archive_job::confirmed_damage;
+use crate::shared::rebuild;
 
 /// The progress of the restore, and the volume claim to create.
 #[derive(Default)]
@@ -88,9 +90,9 @@ pub(crate) async fn observe_restore_job(
     };
     let set: Box<StatefulSet> = object::typed(set);
     let spec = input.spec;
-    let from = owner
-        .rebuild
-        .source(spec.restore_from.as_ref(), rebuild_from.map(|it| &it.from));
+    let first = spec.restore_from.as_ref();
+    let first = first.filter(|_| !rebuild::recorded(owner.cluster).has_started_empty);
+    let from = owner.rebuild.source(first, rebuild_from.map(|it| &it.from));
     let hash = from.map(|from| render::restore::fingerprint(from, &set));
     let recorded = claim
         .as_ref()
@@ -127,6 +129,7 @@ pub(crate) async fn observe_restore_job(
         }
         _ => (restore, None),
     };
+    let restore = with_earlier_failure(observer, key.uid, restore, job.as_ref(), live.as_ref());
     let mut missing_pod = None;
     if let (
         fsm::Restore::Writing {
@@ -164,6 +167,36 @@ pub(crate) async fn observe_restore_job(
             live,
         },
     ))
+}
+
+/// The pods of a Job that has used up its attempts are deleted with it. So its last failure is remembered, until an
+/// attempt of the next Job for the same volume has ended.
+fn with_earlier_failure(
+    observer: &Observer,
+    cluster_uid: &str,
+    mut restore: fsm::Restore,
+    desired: Option<&Value>,
+    live: Option<&Value>,
+) -> fsm::Restore {
+    let (fsm::Restore::Writing { done, failed, .. }, Some(desired)) = (&mut restore, desired)
+    else {
+        return restore;
+    };
+    let task = compare::hash(desired);
+    let is_exhausted = live.is_some_and(|it| has_ended(&object::typed(it)));
+    observer.memory.update(cluster_uid, |state| {
+        let earlier = state.restore_failure.take();
+        state.restore_failure = match failed {
+            _ if done.is_some() => None,
+            Some(pod) => (is_exhausted && may_pass(pod)).then(|| (task, pod.clone())),
+            None => {
+                let earlier = earlier.filter(|it| it.0 == task);
+                *failed = earlier.clone().map(|it| it.1);
+                earlier
+            }
+        };
+    });
+    restore
 }
 
 /// A Job that waits or has failed starts again with a correction of its pod, such as a higher memory limit.

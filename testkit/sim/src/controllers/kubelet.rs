@@ -48,6 +48,8 @@ pub enum Behaviour {
     SidecarLacksProgram,
     /// The container or init container of this name waits, for this reason.
     Waits(&'static str, &'static str),
+    /// The first init container exits with this code at each attempt.
+    InitExits(i32),
 }
 
 impl Behaviour {
@@ -331,7 +333,8 @@ fn missing(store: &Store, namespace: &str, pod: &Value) -> Option<(&'static str,
 /// Completes the init containers. Returns true if a container waits, and the pod with it.
 fn hold_container(pod: &mut Value, behaviour: &Behaviour, now: &str) -> bool {
     let init = list(pod, "/spec/initContainers");
-    if !init.is_empty() && pod["status"]["initContainerStatuses"].is_null() {
+    let has_failed = pod["status"]["initContainerStatuses"][0]["lastState"].is_object();
+    if !init.is_empty() && (pod["status"]["initContainerStatuses"].is_null() || has_failed) {
         let completed = |c: &Value| {
             json!({
                 "name": c["name"], "image": c["image"], "imageID": "", "ready": true, "restartCount": 0,
@@ -339,6 +342,13 @@ fn hold_container(pod: &mut Value, behaviour: &Behaviour, now: &str) -> bool {
             })
         };
         pod["status"]["initContainerStatuses"] = init.iter().map(completed).collect();
+    }
+    if let Behaviour::InitExits(code) = behaviour {
+        let status = &mut pod["status"]["initContainerStatuses"][0];
+        status["state"] = json!({ "waiting": { "reason": "CrashLoopBackOff" } });
+        status["lastState"] = json!({ "terminated": { "exitCode": code, "reason": "Error" } });
+        status["ready"] = false.into();
+        return true;
     }
     let missing = list(pod, "/spec/initContainers")
         .iter()

@@ -1,10 +1,10 @@
-//! The released broker loses its volume, fills its disk and gets a wrong version. The commands in the
-//! status and on the on-call page are run as they are written.
+//! The released broker fills its disk and gets a wrong version. The commands in the status and on the on-call page
+//! are run as they are written.
 
 use anyhow::{Context, Result, ensure};
 use rivven_e2e::commands::on_call;
 use rivven_e2e::{Place, broker, variable, wait};
-use rivven_operator::api::{Phase, RivvenBackup};
+
 use serde_json::json;
 use tokio::process::Command;
 
@@ -84,71 +84,6 @@ async fn an_upgrade_stops_the_broker_only_after_the_image_check_passes() -> Resu
 
 mod long {
     use super::*;
-
-    #[tokio::test]
-    async fn lost_records_are_restored_and_newer_records_are_kept() -> Result<()> {
-        let place = Place::new("gone").await?;
-        place.cluster("x", json!({})).await?;
-        for topic in ["orders", "audit"] {
-            place.topic(topic, "x", json!({})).await?;
-            place.topic_is(topic, Phase::Ready).await?;
-            place.publish("rivven-x-0", topic, ["before"]).await?;
-        }
-        place.backup("x").await?;
-        let backup_reports = async |reason: &str| {
-            let has = |backup: Option<RivvenBackup>| {
-                backup?
-                    .status
-                    .filter(|status| status.reason.as_deref() == Some(reason))
-            };
-            wait::watched(reason, &place.api(), "quickstart", has).await
-        };
-        ensure!(
-            backup_reports("AsWanted").await?.records == Some(2),
-            "the canary is not saved"
-        );
-
-        place.lose_claim("x").await?;
-        let message = reported(&place, "RecordsGone").await?;
-        ensure!(place.topics("rivven-x-0").await?.is_empty());
-        place.publish("rivven-x-0", "orders", ["since"]).await?;
-        run(
-            &place,
-            "kubectl create job --from=cronjob/rivven-backup-quickstart empty",
-        )
-        .await?;
-        let protected = backup_reports("RecordsGone")
-            .await?
-            .message
-            .context("a message")?;
-        place.operator()?.kill().await?;
-        place.operator()?.leading().await?;
-
-        let restore = suggested(&place, &message, "kubectl rivven restore")?;
-        let confirm = suggested(&place, &message, "kubectl annotate")?;
-        place
-            .shell(&format!("{restore} --rename orders=restored.orders"))
-            .await?;
-        ensure!(reported(&place, "RecordsGone").await? == message);
-        place.shell(&confirm).await?;
-        run(&place, command(&protected, "kubectl annotate")?).await?;
-        place.as_wanted("x").await?;
-        backup_reports("AsWanted").await?;
-        for topic in ["orders", "audit"] {
-            place.topic_is(topic, Phase::Ready).await?;
-        }
-        for (topic, value) in [
-            ("orders", "since"),
-            ("restored.orders", "before"),
-            ("audit", "before"),
-        ] {
-            ensure!(
-                place.records("rivven-x-0", topic).await? == [value],
-                "{topic}"
-            );
-        }
-        place.done().await
-    }
 
     #[tokio::test]
     async fn a_full_disk_is_reported_and_repaired_outside_the_maintenance_window() -> Result<()> {

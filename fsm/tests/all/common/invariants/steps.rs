@@ -81,7 +81,10 @@ pub fn step_holds(o: &Observation, step: &Step, at: DateTime<Utc>) -> Result<(),
         Step::CreateCanary { .. } | Step::RecordCanary(_) => {
             return Err("a step without a canary".to_owned());
         }
-        Step::ResizePod { .. } | Step::RetainVolume { .. } | Step::RecordRebuild(_) => {
+        Step::ResizePod { .. }
+        | Step::RetainVolume { .. }
+        | Step::RecordRebuild(_)
+        | Step::StartEmpty => {
             return Err("a step without an operation".to_owned());
         }
         Step::MarkFormed => {

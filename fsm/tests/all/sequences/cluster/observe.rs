@@ -2,8 +2,8 @@
 
 use rivven_fsm::Reason;
 use rivven_fsm::change::image_check::ImageCheck;
-use rivven_fsm::change::optional_containers::Start;
 use rivven_fsm::change::pod_check::DryRun;
+use rivven_fsm::change::start::Start;
 use rivven_fsm::change::{self, Choice, Facts, JobProgress, Revision, Workload, check_and_choose};
 use rivven_fsm::cluster::canary::{Probe, Topic};
 use rivven_fsm::cluster::{
@@ -173,8 +173,10 @@ impl Cluster {
     fn note_change_guards(&self, choice: &Choice<Spec>, checks: &mut Checks) {
         let Some(live) = self.template else { return };
         let keeps_image = live.trimmer.is_some_and(|it| it != self.operator);
-        let needs_proxy =
-            self.findings.has_aborted_records && self.obstacles.lack_image(live.proxy);
+        let proven = self.history.proven.as_ref();
+        let needs_proxy = self.findings.has_aborted_records
+            && live.proxy.is_some()
+            && proven.is_some_and(|it| !it.hides_aborted_records());
         checks.reached("containers", keeps_image.then_some(Reason::PodsOutdated));
         checks.reached("proxy", needs_proxy.then_some(Reason::TransactionsInUse));
         checks.reached(

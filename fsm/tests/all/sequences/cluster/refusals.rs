@@ -1,7 +1,6 @@
 //! Checks what waits for a pod that is refused or fails, and what the status says about it.
 
 use chrono::TimeDelta;
-use rivven_fsm::change::Revision;
 use rivven_fsm::cluster::{Admission, PodResize, Step};
 use rivven_fsm::reconcile::Decision;
 use rivven_fsm::status::{ConditionType, Finding, Reason, Status};
@@ -157,15 +156,5 @@ impl Cluster {
                 | Reason::BrokerNotBack
         );
         checks.require_if(FaultsAreNamed, lacks_room, !is_unexplained);
-        let may_stay = self
-            .history
-            .accepted
-            .as_ref()
-            .is_some_and(|it| it.logins.is_some() || it.variant().has_tried_smaller_pod);
-        checks.require_if(
-            FaultsAreNamed,
-            lacks_room && status.reason() == Reason::Unschedulable,
-            may_stay || self.findings.has_aborted_records,
-        );
     }
 }

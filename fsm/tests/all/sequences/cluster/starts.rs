@@ -124,6 +124,17 @@ pub const STARTS: &[Script] = &[
         CRASH,
         rounds(4),
     ],
+    // The proven pod has no proxy to hide the aborted records.
+    &[
+        RELEASED,
+        SETTLE,
+        ("a transaction aborts", 0),
+        ("proxyDisabled is toggled", 0),
+        SETTLE,
+        ("proxyDisabled is toggled", 0),
+        CRASH,
+        rounds(4),
+    ],
     &[RELEASED, SETTLE, CRASH, rounds(12), minutes(1)],
     &[RELEASED, SETTLE, ("the pod outgrows its quota", 0), LOGINS],
     &[SETTLE, CRASH, rounds(8)],

@@ -140,7 +140,7 @@ async fn lost_volume(it: &Installation<'_>, person: &Person<'_>) -> Result<()> {
         .recover(&command(&message, RECOVER, &volume)?, 2)
         .await?;
     ensure!(refused.contains("nothing was changed"));
-    let [of_page] = page("The volume is lost")?;
+    let [of_page, _] = page("The volume is lost")?;
     finish(person, &person.best_copy().await?, &of_page)
         .await
         .map(drop)
@@ -176,19 +176,11 @@ async fn emptied_volume(it: &Installation<'_>, person: &Person<'_>) -> Result<()
         kubectl rivven start main"#
     );
     it.place.shell(&empty).await?;
-    let message = person.status("RecordsGone").await?;
+    let message = person.status("VolumeLost").await?;
     ensure!(!message.contains(&volume), "the emptied volume is advised");
-    it.place
-        .shell(
-            "kubectl wait rivvenbackup/main --for=jsonpath={.status.losses[0].until} --timeout=3m",
-        )
-        .await?;
-    let refused = person
-        .recover(&format!("{RECOVER} main --from-backup"), 2)
-        .await?;
     let best = person.best_copy().await?;
-    ensure!(best == command(&refused, RECOVER, "--until")?);
-    let [of_page, _] = page("The broker started empty")?;
+    ensure!(best == command(&message, RECOVER, "--from-backup")?);
+    let [of_page, _] = page("The volume is lost")?;
     finish(person, &best, &of_page).await.map(drop)
 }
 

@@ -24,6 +24,8 @@ async fn the_sample_recovers_from_an_emptied_volume_and_a_deleted_claim() -> Res
 }
 
 mod long {
+    mod smallest;
+
     /// Only an operator for all namespaces keeps its rights when a namespace is deleted.
     mod alone {
         use rivven_e2e::operator;

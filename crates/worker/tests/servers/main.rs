@@ -31,6 +31,7 @@ mod schedule;
 mod sink_input;
 mod sinks;
 mod source_benchmark;
+mod stored;
 mod support;
 mod tls;
 mod verify;

@@ -9,6 +9,7 @@ mod quiet;
 mod records;
 mod rows;
 mod schemas;
+mod stored;
 mod stores;
 mod values;
 mod whole;

@@ -1,8 +1,7 @@
 //! Saves the records of a Rivven broker into one archive that grows, and brings them back.
 //!
 //! An [`archive`] holds files of records, which are never changed, and small restore points that
-//! name them. [`create`] adds to it, [`volume`] writes what a broker starts on, [`publish`] writes
-//! into a broker that runs. [`verify`] checks an archive, and [`keep`] prunes it.
+//! name them. The library is internal: what is public serves the program and its tests.
 //!
 //! Each folder imports only from the rows below it:
 //!
@@ -17,24 +16,12 @@
 
 pub mod archive;
 pub mod broker;
-#[doc(hidden)]
 pub mod cli;
 mod failure;
-mod format;
-mod maintain;
-pub mod progress;
+pub mod format;
+pub mod maintain;
+mod progress;
 mod restore;
 mod save;
-mod state;
+pub mod state;
 mod store;
-
-pub use format::{Record, avro, point, topics};
-pub use maintain::{prune as keep, verify};
-pub use restore::{publish, volume};
-pub use save::create;
-pub use state::loss;
-
-/// Reads a partition from one offset to another.
-pub mod reader {
-    pub use crate::broker::reader::Reader;
-}

@@ -20,7 +20,7 @@ const BAR: u64 = 30;
 static PERCENT: AtomicU64 = AtomicU64::new(0);
 
 /// Answers everybody who asks this port, as long as the process runs. No run fails because it cannot.
-pub async fn tell(port: u16) {
+pub(crate) async fn tell(port: u16) {
     serve(port, percent).await;
 }
 
@@ -60,7 +60,7 @@ async fn answer_all(listener: TcpListener, body: impl Fn() -> String + Send + Sy
 }
 
 /// Counts offsets towards a total, partition by partition.
-pub struct Progress {
+pub(crate) struct Progress {
     what: &'static str,
     total: u64,
     /// In partitions that are done,

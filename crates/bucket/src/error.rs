@@ -32,7 +32,6 @@ pub struct Remedies {
 
 /// A failure that a program can do something about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Fault {
     /// The file is in cold storage.
     Cold,

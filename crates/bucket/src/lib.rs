@@ -22,10 +22,9 @@ pub use self::options::Options;
 use self::s3::{Signer, bucket_url};
 
 /// Builds a client for a bucket of S3, or of a compatible store.
-pub fn s3(builder: AmazonS3Builder, bucket: &str, options: impl Into<Options>) -> Result<AmazonS3> {
+pub fn s3(builder: AmazonS3Builder, bucket: &str, options: Options) -> Result<AmazonS3> {
     use AmazonS3ConfigKey::{Endpoint, Region, S3Endpoint, S3Express, VirtualHostedStyleRequest};
 
-    let options = options.into();
     let get = |key| builder.get_config_value(&key);
     let is_true = |key| get(key).is_some_and(|value| text::is_true(&value));
     let (is_express, is_virtual) = (is_true(S3Express), is_true(VirtualHostedStyleRequest));
@@ -54,26 +53,23 @@ pub fn s3(builder: AmazonS3Builder, bucket: &str, options: impl Into<Options>) -
 /// Builds a client for Google Cloud Storage.
 pub fn google(
     mut builder: GoogleCloudStorageBuilder,
-    options: impl Into<Options>,
+    options: Options,
 ) -> Result<GoogleCloudStorage> {
     if let Some(url) = builder.get_config_value(&GoogleConfigKey::BaseUrl) {
         builder = builder.with_base_url(url.trim_end_matches('/'));
     }
     builder
-        .with_http_connector(Connector::new(options.into(), None))
+        .with_http_connector(Connector::new(options, None))
         .build()
 }
 
 /// Builds a client for Azure Blob Storage.
-pub fn azure(
-    mut builder: MicrosoftAzureBuilder,
-    options: impl Into<Options>,
-) -> Result<MicrosoftAzure> {
+pub fn azure(mut builder: MicrosoftAzureBuilder, options: Options) -> Result<MicrosoftAzure> {
     // A slash after the account's name would give an empty segment in each path.
     if let Some(url) = builder.get_config_value(&AzureConfigKey::Endpoint) {
         builder = builder.with_endpoint(url.trim_end_matches('/').to_owned());
     }
     builder
-        .with_http_connector(Connector::new(options.into(), None))
+        .with_http_connector(Connector::new(options, None))
         .build()
 }

@@ -6,22 +6,20 @@ use http::HeaderMap;
 
 use crate::error::Remedies;
 
-/// The options of a client. [`Remedies`] alone give the defaults.
+/// The options of a client.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct Options {
     pub(crate) remedies: &'static Remedies,
     pub(crate) read_pause: fn(&HeaderMap) -> Option<Duration>,
     pub(crate) is_patient: bool,
 }
 
-impl From<&'static Remedies> for Options {
-    fn from(remedies: &'static Remedies) -> Self {
+impl Options {
+    /// Ignores the pauses that a store asks for.
+    pub const fn new(remedies: &'static Remedies) -> Self {
         Self::with_pauses(remedies, |_| None)
     }
-}
 
-impl Options {
     /// Obeys the pause that `read_pause` finds in a temporary refusal. The client waits for a short one
     /// itself. A long one ends its retries, so that the program can report it and wait: see
     /// [`requested_pause`](crate::requested_pause).

@@ -22,8 +22,7 @@ use super::buffer::download;
 use super::cache::Cache;
 use crate::format::avro::Blocks;
 use crate::format::generation::Generation;
-use crate::format::point::File;
-pub use crate::format::point::sha256;
+use crate::format::point::{File, sha256};
 use crate::store::{self, Fault, Location, Patience, plain};
 
 pub(crate) const DATA: &str = "data";
@@ -98,7 +97,7 @@ type Listing = BoxStream<'static, Result<(String, ObjectMeta)>>;
 
 /// A file that is missing, has changed, is in cold storage, or that the store cannot read.
 #[derive(Debug)]
-pub struct Damaged {
+pub(crate) struct Damaged {
     message: String,
     pub(crate) path: String,
     pub(crate) harm: Harm,
@@ -171,9 +170,6 @@ pub struct Stored {
     pub bytes: u64,
 }
 
-/// The files of a partition, by epoch.
-pub type Epochs = BTreeMap<u32, Vec<Stored>>;
-
 impl Archive {
     /// Opens a folder, or a URL that begins with `file://`, `s3://`, `gs://` or `az://`.
     /// Credentials are taken from the environment.
@@ -240,27 +236,9 @@ impl Archive {
         }
     }
 
-    /// The files of every partition.
-    pub async fn files(&self) -> Result<HashMap<(String, u32), Epochs>> {
-        let mut files: HashMap<_, Epochs> = HashMap::new();
-        self.for_each_file(|(topic, partition), epoch, stored| {
-            let epochs = files.entry((topic.to_owned(), partition)).or_default();
-            epochs.entry(epoch).or_default().push(stored);
-        })
-        .await?;
-        // A folder is listed in no particular order.
-        for epoch in files.values_mut().flat_map(Epochs::values_mut) {
-            epoch.sort_by_cached_key(|stored| stored.file.to_string());
-        }
-        Ok(files)
-    }
-
     /// Passes on each file of records with its partition and its epoch.
     /// An old archive has too many for a list in memory.
-    pub(crate) async fn for_each_file(
-        &self,
-        take: impl FnMut((&str, u32), u32, Stored),
-    ) -> Result<()> {
+    pub async fn for_each_file(&self, take: impl FnMut((&str, u32), u32, Stored)) -> Result<()> {
         self.for_each_file_of(None, take).await
     }
 
@@ -512,7 +490,7 @@ impl Archive {
     }
 
     /// The archives in the folders of this one, as somebody has them who begins one each day.
-    pub async fn below(&self) -> Result<Vec<String>> {
+    pub(crate) async fn below(&self) -> Result<Vec<String>> {
         let names = self.folders(&self.root).await?.into_iter();
         Ok(names.map(|name| format!("{}/{name}", self.url)).collect())
     }

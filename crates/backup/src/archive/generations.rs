@@ -2,7 +2,7 @@
 //!
 //! Each owner and each rebuild adds a file `NUMBER-UID.owner`, and the highest number counts. So
 //! neither needs an overwrite or a delete. From the first rebuild on, the uid ends with
-//! `@GENERATION`: earlier releases take that for another cluster, and stop writing.
+//! `@GENERATION`.
 //!
 //! A rebuild then writes `NUMBER.generation`. It cannot know whether a broker will ever run on its
 //! volume, so later backups add a [`Mark`].
@@ -137,7 +137,7 @@ impl Generations {
         }
         // If two clusters claimed the same number, the first one wins.
         owners.sort_by_key(|owner| (Reverse(owner.number), owner.since, owner.uid.clone()));
-        // An earlier release that took the archive over has built on all files.
+        // An owner without a generation has built on all files, even if it took the archive over after a rebuild.
         if let Some(last) = owners.iter().position(|owner| owner.generation == 0) {
             marks.retain(|(number, _), _| *number > owners[last].number);
             owners.truncate(last + 1);
@@ -183,8 +183,7 @@ impl Generations {
             Some(owner) => (owner.uid.as_str(), owner.name(archive).await?),
             None => ("", String::new()),
         };
-        // Earlier releases quote this when they refuse to write.
-        let text = format!("{name}\n(rebuilt by a newer release of rivven-backup)\n");
+        let text = format!("{name}\n");
         let path = owner_path(number, uid, number);
         archive.put(&path, text.into()).await.map(|()| number)
     }

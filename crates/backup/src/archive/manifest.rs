@@ -1,4 +1,4 @@
-//! The file of a restore point: the [`Point`], and notes on its run that earlier releases ignore.
+//! The file of a restore point: the [`Point`], and notes on its run, which a stored file may lack.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -32,7 +32,7 @@ pub(crate) struct Notes {
     /// The address of the broker. `None`: a rebuild wrote the point.
     pub broker: Option<String>,
     pub choice: Selection,
-    /// The topics that the broker had and `choice` leaves out. Earlier releases did not note them.
+    /// The topics that the broker had and `choice` leaves out. `None`: the writer did not note them.
     pub unselected: Option<BTreeSet<String>>,
     /// The run failed, because a topic was missing or a partition unreadable.
     pub failed: bool,
@@ -150,7 +150,7 @@ pub(crate) struct Manifest {
     #[serde(flatten)]
     pub point: Point,
     pub notes: Notes,
-    /// An earlier release wrote it, so the notes are assumed.
+    /// Its file has no notes, so they are assumed.
     #[serde(skip)]
     pub legacy: bool,
 }

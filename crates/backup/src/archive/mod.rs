@@ -33,11 +33,10 @@ pub(crate) mod upload;
 pub(crate) mod voucher;
 
 pub(crate) use ahead::ahead;
-pub use files::{Archive, Damaged, Epochs, Stored, sha256};
+pub use files::{Archive, Stored};
 pub(crate) use files::{
-    DATA, Fingerprint, Harm, Versions, if_allowed, intact, parse_full_path, parse_point_path, path,
-    point_path,
+    DATA, Damaged, Fingerprint, Harm, Versions, if_allowed, intact, parse_full_path,
+    parse_point_path, path, point_path,
 };
-pub(crate) use points::BARRIER;
 pub(crate) use records::{BYTES_AHEAD, largest_file};
 pub(crate) use unreadable::LONGEST_OUTAGE;

@@ -15,8 +15,9 @@ use crate::failure::Blocked;
 use crate::format::point::{self, Point};
 use crate::store::Fault;
 
-/// No restore point, but a file in the place of one that keeps earlier releases from pruning.
-pub(crate) const BARRIER: &str = "19700101T000000Z";
+/// A rebuilt archive may have a file of this name that is no restore point, and a loss marker for it. Both are
+/// ignored, and never deleted.
+const PLACEHOLDER: &str = "19700101T000000Z";
 const READ_AT_ONCE: usize = 32;
 
 /// Names of restore points, the oldest first.
@@ -41,7 +42,7 @@ impl Archive {
         let (mut listing, mut others) = (Listing::default(), Vec::new());
         for (path, meta) in files {
             match point_name(&path) {
-                None | Some(BARRIER) => {}
+                None | Some(PLACEHOLDER) => {}
                 Some(name) if generation.inherits_point(name) => listing.own.push(name.to_owned()),
                 Some(name) => others.push((name.to_owned(), meta)),
             }
@@ -128,7 +129,7 @@ impl Archive {
     }
 
     /// The restore point of this name, or the newest one at or before this time, or the newest of all.
-    pub async fn find(&self, wanted: Option<&str>) -> Result<String> {
+    pub(crate) async fn find(&self, wanted: Option<&str>) -> Result<String> {
         let mut names = self.some_points().await?;
         names.reverse();
         let Some(wanted) = wanted else {
@@ -149,12 +150,8 @@ impl Archive {
 
     /// The restore point of this name or time; without one, the newest.
     pub async fn point(&self, wanted: Option<&str>) -> Result<Point> {
-        self.read_point(&self.find(wanted).await?).await
-    }
-
-    /// A restore point that was listed.
-    pub async fn read_point(&self, name: &str) -> Result<Point> {
-        self.parse_point(name, Point::read).await
+        let name = self.find(wanted).await?;
+        self.parse_point(&name, Point::read).await
     }
 
     pub(crate) async fn parse_point<T>(

@@ -53,16 +53,7 @@ impl Archive {
         detached(async move { archive.read((&topic, number), epoch, &file).await })
     }
 
-    /// The records of a partition in their order, after the first `skip`. Files are fetched ahead.
-    pub fn records<'a>(
-        &'a self,
-        of: (&'a str, u32),
-        partition: &'a Partition,
-        skip: u64,
-    ) -> impl Stream<Item = Result<Vec<Record>>> + 'a {
-        self.records_ahead(of, partition, skip, BYTES_AHEAD)
-    }
-
+    /// The records of a partition in their order, after the first `skip`. Files are fetched ahead, within a `budget` of bytes.
     pub(crate) fn records_ahead<'a>(
         &'a self,
         of: (&'a str, u32),
@@ -99,7 +90,12 @@ impl Archive {
 
     /// How many records of a partition stand before an offset. Reads a file only where its name
     /// does not tell.
-    pub async fn before(&self, of: (&str, u32), partition: &Partition, offset: u64) -> Result<u64> {
+    pub(crate) async fn before(
+        &self,
+        of: (&str, u32),
+        partition: &Partition,
+        offset: u64,
+    ) -> Result<u64> {
         let mut count = 0;
         for file in &partition.files {
             let (from, to) = (file.from.max(partition.start), file.next.min(offset));

@@ -5,11 +5,11 @@ use bytes::Bytes;
 use tokio::task::JoinHandle;
 
 use super::buffer::UNPOOLED;
-use super::files::{Archive, Stored, sha256};
+use super::files::{Archive, Stored};
 use super::runs;
 use crate::format::Record;
 use crate::format::avro::Writer;
-use crate::format::point::{File, Partition};
+use crate::format::point::{File, Partition, sha256};
 
 /// A file is ended when it has this size, and a run that is killed loses no more than that.
 pub(crate) const FILE: usize = 8 << 20;

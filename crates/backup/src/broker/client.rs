@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-pub use rivven_broker_client::Refused;
+pub(crate) use rivven_broker_client::Refused;
 use rivven_broker_client::{
     Client, Connection, Denied, Partition, RateLimited, Transport, UNEXPECTED,
 };
@@ -193,7 +193,12 @@ impl Broker {
     }
 
     /// The offset of the first record that is not older.
-    pub async fn since(&mut self, topic: &str, index: u32, millis: i64) -> Result<Option<u64>> {
+    pub(crate) async fn since(
+        &mut self,
+        topic: &str,
+        index: u32,
+        millis: i64,
+    ) -> Result<Option<u64>> {
         self.0.offset_at(&partition(topic, index), millis).await
     }
 

@@ -6,4 +6,5 @@ pub(crate) mod live;
 pub(crate) mod reader;
 pub(crate) mod tls;
 
-pub use client::{Broker, Refused};
+pub use client::Broker;
+pub(crate) use client::Refused;

@@ -6,7 +6,7 @@ use super::client::{Broker, partition};
 use crate::format::Record;
 
 /// A place in a partition.
-pub struct Reader(rivven_broker_client::Reader);
+pub(crate) struct Reader(rivven_broker_client::Reader);
 
 impl Reader {
     /// `timestamp` is that of the record before `at`, if there is one.

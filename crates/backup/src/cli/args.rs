@@ -4,13 +4,13 @@ use std::path::PathBuf;
 
 use chrono::{DateTime, Utc};
 use clap::{Args, Parser, Subcommand, ValueEnum};
+use rivven_fsm::versions::TESTED;
 
 use crate::archive::owner::Identity;
 use crate::broker::access::{Access, LoginArgs};
 use crate::broker::tls::Tls;
 use crate::format::topics::Choice;
-use crate::maintain::prune::Keep;
-use crate::restore::volume;
+use crate::maintain::keep::Keep;
 
 /// Saves the records of a Rivven broker, and brings them back.
 ///
@@ -222,7 +222,7 @@ pub(super) struct RestoreArgs {
     #[command(flatten)]
     pub destination: Destination,
     /// The version of the broker that will start on the volume
-    #[arg(long, value_name = "VERSION", default_value = volume::VERSIONS[0])]
+    #[arg(long, value_name = "VERSION", default_value = TESTED[0])]
     pub broker_version: String,
     /// Leave out the damaged files for which a failed restore has named this id, and restore the rest
     #[arg(long, value_name = "ID", env = "RIVVEN_BACKUP_CONFIRM_DAMAGE")]

@@ -1,4 +1,4 @@
-//! The command line. It is part of the library so that what only it uses need not be public.
+//! The command line.
 
 mod args;
 mod maintain;

@@ -324,7 +324,7 @@ impl Run<'_> {
             {
                 continue;
             }
-            match publish::restore_from(broker, &source, &chosen, self.args.dry_run).await {
+            match publish::restore(broker, &source, &chosen, self.args.dry_run).await {
                 Err(error) if error.is::<Occupied>() => {}
                 published => return Ok(Some((source, published?))),
             }
@@ -343,7 +343,7 @@ impl Run<'_> {
             ensure!(!is_futile, "{advice}");
             eprintln!("warning: {advice}");
         }
-        let published = publish::restore_from(&mut broker, &source, &chosen, args.dry_run).await;
+        let published = publish::restore(&mut broker, &source, &chosen, args.dry_run).await;
         let (source, published) = match published {
             Err(error) if error.is::<Occupied>() && self.is_newest() => {
                 drop(source);

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Error, Result, bail};
 use futures::FutureExt;
 use rivven_fsm::backup::ReadBack;
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
@@ -37,11 +37,10 @@ pub(super) async fn create(cli: &Cli, args: &CreateArgs, printer: &Printer) -> R
     let confirmed = &known_losses(archive, &args.save.confirm_loss).await?;
     let options = Options {
         confirmed,
-        identity: Some(&cli.identity),
         keep,
         read_back: u64::from(args.read_back_mib_per_day) << 20,
         is_broker_damaged: args.broker_damaged,
-        ..Options::new(&args.save.choice, args.compress)
+        ..Options::new(&cli.identity, &args.save.choice, args.compress)
     };
     let save = async || create::run(&mut connect().await?, archive, &options).await;
 
@@ -206,7 +205,7 @@ async fn finish(
     if let Some(pruned) = &created.pruned {
         write!(text, "\n{}", deleted(pruned))?;
     }
-    let (mut result, mut brief) = (json!(created), created.brief().parse::<Value>()?);
+    let (mut result, mut brief) = (json!(created), created.brief());
     for (field, label, message) in warnings {
         write!(text, "\n{label}: {message}")?;
         (result[field], brief[field]) = (json!(message), json!(message));

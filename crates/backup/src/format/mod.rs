@@ -6,6 +6,6 @@ pub mod point;
 pub(crate) mod ranges;
 mod record;
 pub(crate) mod selection;
-pub mod topics;
+pub(crate) mod topics;
 
 pub use record::Record;

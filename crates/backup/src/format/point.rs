@@ -72,7 +72,7 @@ impl Partition {
     }
 
     /// Offsets without a record: compacted, markers of transactions, or lost on the broker.
-    pub fn missing(&self) -> u64 {
+    pub(crate) fn missing(&self) -> u64 {
         (self.end - self.start).saturating_sub(self.records)
     }
 }
@@ -84,7 +84,7 @@ impl Point {
     }
 
     /// A point, if its file is as it was written.
-    pub fn read(file: &[u8]) -> Option<Self> {
+    pub(crate) fn read(file: &[u8]) -> Option<Self> {
         unseal(file).filter(Self::is_consistent)
     }
 

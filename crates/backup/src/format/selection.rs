@@ -9,7 +9,7 @@ use super::topics::Choice;
 pub(crate) struct Selection {
     #[serde(flatten)]
     pub chosen: Choice,
-    /// Stored, because earlier releases saved only the chosen topics. Their restore points must not
+    /// A restore point without this field has only the chosen topics. It must not
     /// hide the checkpoints that another schedule has saved.
     #[serde(default)]
     checkpoints: bool,

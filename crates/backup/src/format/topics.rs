@@ -13,7 +13,7 @@ use super::point::{Groups, Point, Topic};
 
 /// A choice of topics, by patterns.
 #[derive(Clone, Debug, Default, Args, Serialize, Deserialize)]
-pub struct Choice {
+pub(crate) struct Choice {
     /// Only these topics, separated by commas; `*` stands for any text
     #[arg(long, value_name = "PATTERNS", value_delimiter = ',')]
     pub topics: Vec<String>,
@@ -54,7 +54,7 @@ impl Choice {
 
 /// Topics of a restore point under the names that they get.
 #[derive(Debug, Default)]
-pub struct Chosen {
+pub(crate) struct Chosen {
     /// By the new name: the saved one, and the topic.
     pub topics: BTreeMap<String, (String, Topic)>,
     /// Offsets in these topics, by their new names.
@@ -72,7 +72,7 @@ impl Chosen {
 }
 
 /// Picks topics from a point and renames some.
-pub fn choose(point: Point, choice: &Choice, rename: &[(String, String)]) -> Result<Chosen> {
+pub(crate) fn choose(point: Point, choice: &Choice, rename: &[(String, String)]) -> Result<Chosen> {
     if let Some(names) = choice.unmatched(&point.topics.keys()) {
         bail!(
             "no topic {names} is in this restore point: correct the name, or choose a time before its deletion"

@@ -282,7 +282,7 @@ impl Expiry {
     }
 }
 
-/// `None`: the point's schedule is unknown, because an earlier release wrote it or it is damaged.
+/// `None`: the point's schedule is unknown, because it has no notes or is damaged.
 fn notes(manifest: Option<&Manifest>) -> Option<&Notes> {
     manifest.filter(|it| !it.legacy).map(|it| &it.notes)
 }

@@ -7,7 +7,7 @@ use crate::format::point::name;
 
 /// What is kept: a point that either of the two keeps.
 #[derive(Clone, Copy, Debug, Default, Args)]
-pub struct Keep {
+pub(crate) struct Keep {
     /// Delete restore points, but not so many, the newest
     #[arg(long, value_name = "N")]
     pub keep_last: Option<usize>,

@@ -14,7 +14,7 @@ pub(super) struct Links {
     named: BTreeMap<Stamp, String>,
     /// The oldest restore point of each schedule with its step. That schedule has pruned its journal up to there.
     oldest: BTreeMap<Option<String>, (String, Stamp)>,
-    /// Earlier releases named no step, so their restore points have a time in its place.
+    /// A restore point without notes names no step, and has a time in its place.
     last_assumed: Stamp,
     /// The last step of the previous file.
     previous: Stamp,

@@ -2,9 +2,9 @@
 
 pub(crate) mod compact;
 mod expiry;
-mod keep;
+pub(crate) mod keep;
 mod links;
-pub mod prune;
+pub(crate) mod prune;
 pub(crate) mod read_back;
 pub(crate) mod share;
 pub mod verify;

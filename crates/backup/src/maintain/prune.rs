@@ -11,7 +11,7 @@ use serde::Serialize;
 
 use super::compact::compact;
 use super::expiry::{Expiry, Policy};
-pub use super::keep::Keep;
+use super::keep::Keep;
 use crate::archive::journal::{self, DAY, Entry, Folders, Stamp};
 use crate::archive::missed::Findings;
 use crate::archive::runs::{self, Announcement, LONGEST_RUN};
@@ -35,7 +35,7 @@ const NO_ROOM: &str = "nothing was deleted, because pruning must first write a s
 
 /// What was deleted.
 #[derive(Debug, Default, Serialize)]
-pub struct Pruned {
+pub(crate) struct Pruned {
     /// Restore points that are left,
     pub kept: Vec<String>,
     /// and those that are gone.
@@ -48,20 +48,6 @@ pub struct Pruned {
 
 /// Deletes what is not kept. The newest point whose files are all there stays in any case, and so
 /// do those that [`loss`] protects. Files that no backup wrote are never deleted.
-///
-/// The restore points of named backups stay.
-pub async fn prune(archive: &Archive, keep: Keep) -> Result<Pruned> {
-    Pruner {
-        archive,
-        keep,
-        backup: None,
-        is_scheduled: false,
-    }
-    .prune()
-    .await
-    .map(|(pruned, _)| pruned)
-}
-
 pub(crate) struct Pruner<'a> {
     pub archive: &'a Archive,
     pub keep: Keep,

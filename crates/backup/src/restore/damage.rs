@@ -5,9 +5,10 @@ use std::fmt;
 use anyhow::{Result, bail, ensure};
 use rivven_fsm::backup::{DAMAGE_ID_PREFIX, EFFECTS_OF_GAPS};
 
+use crate::archive::Archive;
 use crate::archive::missed::Summary;
-use crate::archive::{Archive, sha256};
 use crate::failure::Blocked;
+use crate::format::point::sha256;
 use crate::state::Restorable;
 
 /// A restore is tried a second time if it meets a damaged file. So an intact archive is read only once,

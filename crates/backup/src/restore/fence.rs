@@ -5,7 +5,6 @@ use anyhow::Result;
 use crate::archive::generations::Generations;
 use crate::archive::{Archive, journal, runs};
 use crate::format::generation::{Generation, Inherited};
-use crate::state::loss;
 
 /// Announces the next generation, and returns it without its gaps.
 pub(super) async fn next_generation(
@@ -14,7 +13,6 @@ pub(super) async fn next_generation(
 ) -> Result<Generation> {
     // Before the listings: no prune may replace these files with a restore point that is left out.
     let number = generations.announce(archive).await?;
-    loss::stop_earlier_releases(archive).await?;
 
     let archive = &generations.enter(archive).await?;
     let points = archive.points().await?.into_iter().collect();

@@ -17,7 +17,6 @@ use futures::{Stream, TryStreamExt};
 use serde::Serialize;
 use tokio::time::sleep;
 
-use crate::archive::Archive;
 use crate::broker::Broker;
 use crate::broker::reader::Reader;
 use crate::format::Record;
@@ -42,7 +41,7 @@ const TRIES: u32 = 15;
 
 /// What a restore does, or would do.
 #[derive(Debug, Default, Serialize)]
-pub struct Published {
+pub(crate) struct Published {
     /// The restore point.
     pub point: String,
     /// By topic.
@@ -53,7 +52,7 @@ pub struct Published {
 
 /// Records of a topic.
 #[derive(Debug, Default, Serialize)]
-pub struct Count {
+pub(crate) struct Count {
     /// Those that an earlier run had written.
     pub there: u64,
     /// Those that this one writes.
@@ -90,23 +89,7 @@ type Places<'a> = BTreeMap<&'a str, Vec<Place>>;
 /// Writes into topics that are absent, empty, or hold the first of these records and nothing else,
 /// as a run that was killed leaves them. All of them are looked at before a record is written;
 /// `dry_run` ends there.
-pub async fn restore(
-    broker: &mut Broker,
-    archive: &Archive,
-    point: &str,
-    chosen: &Chosen,
-    dry_run: bool,
-) -> Result<Published> {
-    restore_from(
-        broker,
-        &Restorable::of_chosen(archive, point, chosen),
-        chosen,
-        dry_run,
-    )
-    .await
-}
-
-pub(crate) async fn restore_from(
+pub(crate) async fn restore(
     broker: &mut Broker,
     source: &Restorable,
     chosen: &Chosen,

@@ -18,14 +18,10 @@ use serde_json::{Value, json};
 
 use super::messages::Messages;
 use super::segments::{Background, Log, sync};
-use crate::archive::Archive;
 use crate::failure::Blocked;
 use crate::format::topics::Chosen;
 use crate::progress::Progress;
 use crate::state::Restorable;
-
-/// The default version of a volume. Every version of [`TESTED`] can be written.
-pub const VERSIONS: [&str; 1] = [TESTED[0]];
 
 /// Holds what is written until all of it is. The broker takes no folder with such a name for a
 /// topic.
@@ -36,8 +32,8 @@ const DONE: &str = ".restored";
 const NOT_OURS: &str = "lost+found";
 
 /// What a volume was written from.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Restored {
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Restored {
     /// The restore point.
     pub point: String,
     /// By topic.
@@ -45,23 +41,6 @@ pub struct Restored {
     /// Settings of topics. The broker keeps them in memory only: whoever manages a topic must set
     /// them again.
     pub config: BTreeMap<String, BTreeMap<String, String>>,
-}
-
-/// Writes a volume that a broker of this version has not started on yet. A volume that was written
-/// from the same is left alone.
-pub async fn restore(
-    archive: &Archive,
-    point: &str,
-    chosen: &Chosen,
-    volume: &Path,
-    version: &str,
-) -> Result<Restored> {
-    let source = Restorable::of_chosen(archive, point, chosen);
-    let restored = Restored::new(point, chosen);
-    Volume::open(volume, version)?
-        .write(&source, chosen, &Value::Null, &restored)
-        .await?;
-    Ok(restored)
 }
 
 impl Restored {
@@ -177,7 +156,6 @@ impl<'a> Volume<'a> {
                 volume.display()
             );
             return Err(if error.downcast_ref().is_some_and(full) {
-                // Operators before 0.1.4 recognize the first four words, instead of the exit code.
                 let way_out = "use a larger one, or leave topics out";
                 error.context(Blocked::VolumeFull(format!("{state}: {way_out}")))
             } else {

@@ -74,7 +74,7 @@ pub(super) async fn refuse_copy(
 /// not the gap. Any other broker that lacks saved records has lost them.
 pub(super) async fn refuse_replaced(
     archive: &Archive,
-    identity: Option<&Identity>,
+    identity: &Identity,
     broker: &mut Broker,
     (saved, live): (&State, &Live),
 ) -> Result<()> {
@@ -100,7 +100,7 @@ pub(super) async fn refuse_replaced(
                 && (bounds.1 + 1..=saved_end(of)).contains(&gap.to)
                 && reaches(broker, of, bounds, gap).await?
             {
-                if identity.is_some_and(|identity| identity.takes_over(&owner)) {
+                if identity.takes_over(&owner) {
                     // A quiet partition keeps its gap in the journal, so the next run would be refused again.
                     all.mark(archive, number, Mark::Reverted).await?;
                     break;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashMap};
 use anyhow::{Context, Result, bail};
 use chrono::Utc;
 use serde::Serialize;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::chain::Candidates;
 use super::partition::{Run, Target};
@@ -14,14 +14,14 @@ use crate::archive::damage::{Mark, Marks};
 use crate::archive::manifest::{Manifest, Notes};
 use crate::archive::missed::{Findings, Missed};
 use crate::archive::owner::Identity;
-use crate::archive::voucher::Voucher;
 use crate::archive::{Archive, Damaged, Harm, parse_full_path, runs};
 use crate::broker::Broker;
 use crate::broker::live::{self, Live, is_compacted, keeps_newest};
 use crate::format::point::{Partition, Topic};
 use crate::format::selection::Selection;
 use crate::format::topics::Choice;
-use crate::maintain::prune::{Keep, Pruned};
+use crate::maintain::keep::Keep;
+use crate::maintain::prune::Pruned;
 use crate::maintain::share::Share;
 use crate::progress::Progress;
 use crate::state::State;
@@ -36,7 +36,7 @@ const MOST_DAMAGED: u32 = 4;
 
 /// What a run did.
 #[derive(Debug, Serialize)]
-pub struct Created {
+pub(crate) struct Created {
     /// The restore point.
     pub point: String,
     /// Records that it leads to,
@@ -59,9 +59,9 @@ pub struct Created {
 }
 
 impl Created {
-    /// The figures in one line of JSON, which is short however many topics there are: the status of
+    /// The figures as JSON, which is short however many topics there are: the status of
     /// a container takes 4 KiB.
-    pub fn brief(&self) -> String {
+    pub fn brief(&self) -> Value {
         let Self {
             point,
             records,
@@ -69,31 +69,16 @@ impl Created {
             gaps,
             ..
         } = self;
-        json!({ "point": point, "records": records, "bytes": bytes, "gaps": gaps }).to_string()
+        json!({ "point": point, "records": records, "bytes": bytes, "gaps": gaps })
     }
-}
-
-/// Saves the chosen topics and writes a restore point. `level` is that of the compression, from 0
-/// to 9.
-pub async fn create(
-    broker: &mut Broker,
-    archive: &Archive,
-    choice: &Choice,
-    level: u32,
-) -> Result<Created> {
-    let options = Options::new(choice, level);
-    let mut created = run(broker, archive, &options).await?.created;
-    let missed = Findings::list(archive).await?.summary().await?;
-    created.gaps += missed.map_or(0, |missed| missed.records);
-    Ok(created)
 }
 
 #[derive(Clone, Copy)]
 pub(crate) struct Options<'a> {
     pub choice: &'a Choice,
+    /// Of the compression, from 0 to 9.
     pub level: u32,
-    /// Without it, the owner of the archive is not checked.
-    pub identity: Option<&'a Identity>,
+    pub identity: &'a Identity,
     /// Only noted in the restore point.
     pub keep: Keep,
     /// The most bytes that the runs of a day read back. 0: none.
@@ -106,23 +91,17 @@ pub(crate) struct Options<'a> {
 }
 
 impl<'a> Options<'a> {
-    pub fn new(choice: &'a Choice, level: u32) -> Self {
+    pub fn new(identity: &'a Identity, choice: &'a Choice, level: u32) -> Self {
         Self {
             choice,
             level,
-            identity: None,
+            identity,
             keep: Keep::default(),
             read_back: 0,
             is_broker_damaged: false,
             follows_repair: false,
             confirmed: &[],
         }
-    }
-
-    fn voucher(&self) -> Voucher {
-        self.identity
-            .map(|it| it.voucher.clone())
-            .unwrap_or_default()
     }
 }
 
@@ -144,12 +123,11 @@ pub(crate) async fn run(
     archive: &Archive,
     options: &Options<'_>,
 ) -> Result<Outcome> {
-    if let Some(identity) = options.identity {
-        identity.claim(archive).await?;
-    }
+    options.identity.claim(archive).await?;
     for number in 1..=ATTEMPTS {
         let choice = Selection::with_checkpoints(options.choice);
-        let archive = &admission::enter(archive, &options.voucher(), broker, &choice).await?;
+        let archive =
+            &admission::enter(archive, &options.identity.voucher, broker, &choice).await?;
         match attempt(broker, archive, options).await {
             Ok(Some(outcome)) => return Ok(outcome),
             Err(error) if !error.is::<Damaged>() || number == ATTEMPTS => return Err(error),
@@ -185,7 +163,7 @@ async fn attempt(
     // Before the ends of partitions, or the files of a concurrent run could reach beyond them.
     let candidates = Candidates::list(archive, None, &saved, &avoided).await?;
     let mut manifest = saved.successor(Notes {
-        backup: identity.and_then(|identity| identity.backup_name.clone()),
+        backup: identity.backup_name.clone(),
         keep_last: keep.keep_last,
         keep_days: keep.keep_days,
         began: Utc::now(),
@@ -239,9 +217,7 @@ async fn attempt(
     }
     let share = choose_share(archive, &saved, &mut manifest, options.read_back).await;
     // The archive may have been handed over during a long run.
-    if let Some(identity) = identity {
-        identity.check(archive).await?;
-    }
+    identity.check(archive).await?;
     // A run that outlasted a rebuild knows nothing of its gaps, and may have records from within them.
     if !archive.is_current().await? {
         return Ok(None);
@@ -425,10 +401,8 @@ async fn record_losses(
     let mut losses = loss::find(archive, broker, saved, live).await?;
     // Another schedule reports on its own topics.
     losses.retain(|loss| saved.bases.len() == 1 || choice.has(&loss.topic));
-    if let Some(identity) = identity {
-        loss::check_cluster(archive, identity, broker, saved, &losses).await?;
-    }
-    if !admission::refuse_copy(&options.voucher(), choice, (saved, live), &losses).await? {
+    loss::check_cluster(archive, identity, broker, saved, &losses).await?;
+    if !admission::refuse_copy(&identity.voucher, choice, (saved, live), &losses).await? {
         return Ok(None);
     }
     // Only now, because the backup of another cluster must confirm nothing.
@@ -523,7 +497,8 @@ async fn note_missed(
     };
     if !missed.is_empty() {
         options
-            .voucher()
+            .identity
+            .voucher
             .require("record that unsaved records were deleted")
             .await?;
     }

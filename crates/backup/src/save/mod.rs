@@ -3,7 +3,7 @@
 mod admission;
 mod chain;
 mod compacted;
-pub mod create;
+pub(crate) mod create;
 pub(crate) mod follow;
 mod gaps;
 mod held;

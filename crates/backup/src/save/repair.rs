@@ -98,7 +98,7 @@ async fn repair(
         let broker = &mut connect().await?;
         let run = (options.level, outcome.created.point.as_str());
         let repaired = replace_or_report(broker, archive, run, &mut marks, &pending).await?;
-        // Earlier releases do not look for replacements, and a file may have none.
+        // The newest restore point must name no damaged file, because a file may have no replacement.
         if outcome.manifest.paths().any(|path| pending.contains(&path)) {
             let options = Options {
                 read_back: 0,

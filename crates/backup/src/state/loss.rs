@@ -15,7 +15,7 @@ use rivven_fsm::connect::topics::is_checkpoint;
 use super::replay::State;
 use crate::archive::manifest::Manifest;
 use crate::archive::owner::Identity;
-use crate::archive::{Archive, BARRIER, if_allowed, point_path};
+use crate::archive::{Archive, if_allowed};
 use crate::broker::Broker;
 use crate::broker::live::{self, Live, is_compacted};
 use crate::failure::{NotOwner, Times, one_line};
@@ -27,7 +27,7 @@ const LOST: &str = "lost";
 const CONFIRMED: &str = "confirmed";
 /// In the marker of a loss, these words precede its time. They are part of the format.
 const UNTIL: &str = "a restore until ";
-/// These words precede the time at which it was noticed, which ends the marker. Up to 0.1.5, markers lack them.
+/// These words precede the time at which it was noticed, which ends the marker. A stored marker may lack both.
 const NOTICED: &str = "; it was noticed at ";
 /// How many losses go into a termination message, which takes 4 KiB.
 pub(crate) const MOST_REPORTED: usize = 20;
@@ -56,8 +56,8 @@ impl Markers {
             .any(|marker| (from..to).contains(&marker.as_str()))
     }
 
-    /// Protects a restore point if the next intact one shows a loss, and says whether it did. Earlier
-    /// releases wrote no markers.
+    /// Protects a restore point if the next intact one shows a loss, and says whether it did. The run of a
+    /// restore point without notes has written no marker.
     pub(crate) async fn detect(
         &self,
         archive: &Archive,
@@ -345,14 +345,6 @@ pub(crate) async fn protect_topics(
         }
     }
     Ok(())
-}
-
-/// Keeps releases that know no generations from deleting files, even a run that has checked the
-/// owner already. They neither compact nor prune beside a protected restore point that they cannot read.
-pub(crate) async fn stop_earlier_releases(archive: &Archive) -> Result<()> {
-    let text = "this is no loss: a newer release of rivven-backup has rebuilt the broker, and keeps earlier ones from pruning";
-    mark(archive, BARRIER, LOST, text).await?;
-    archive.put(&point_path(BARRIER), text.into()).await
 }
 
 /// What was lost between two restore points. Fewer records or topics alone are no loss: records

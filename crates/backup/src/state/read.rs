@@ -10,7 +10,7 @@ use futures::{StreamExt, TryFutureExt, TryStreamExt, stream};
 
 use super::history::History;
 use super::load::Purpose;
-use super::replay::{Base, SavedTopic, State};
+use super::replay::{Base, State};
 use super::unpack::{Convert, Unpacker};
 use crate::archive::journal::{self, Entry, Step};
 use crate::archive::manifest::Manifest;
@@ -20,7 +20,6 @@ use crate::archive::{Archive, BYTES_AHEAD, Harm, ahead};
 use crate::failure::Blocked;
 use crate::format::Record;
 use crate::format::point::{Partition, Point, Topic, rfc3339};
-use crate::format::topics::Chosen;
 
 /// The reader of one partition fetches so many bytes ahead. Several such readers run at a time.
 pub(crate) const PARTITION_AHEAD: u64 = 2 << 20;
@@ -164,32 +163,6 @@ impl Restorable {
             archive: archive.clone(),
             entries,
         })
-    }
-
-    /// Topics that were chosen from a restore point.
-    pub fn of_chosen(archive: &Archive, point: &str, chosen: &Chosen) -> Self {
-        let mut state = State::default();
-        for (saved, topic) in chosen.topics.values() {
-            let partitions = topic
-                .partitions
-                .iter()
-                .map(|base| History::new(base.clone(), &[]))
-                .collect();
-            state.topics.insert(
-                saved.clone(),
-                SavedTopic {
-                    config: topic.config.clone(),
-                    partitions,
-                },
-            );
-        }
-        Self {
-            name: point.to_owned(),
-            state,
-            passed: Unreadable::default(),
-            archive: archive.clone(),
-            entries: Vec::new(),
-        }
     }
 
     /// Applies a step that was just written.

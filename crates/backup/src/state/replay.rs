@@ -31,7 +31,7 @@ pub(crate) struct SavedTopic {
 pub(crate) struct Base {
     pub time: DateTime<Utc>,
     pub notes: Notes,
-    /// An earlier release wrote it, so the notes are assumed.
+    /// Its file has no notes, so they are assumed.
     pub legacy: bool,
 }
 
@@ -48,7 +48,7 @@ pub(crate) struct State {
     pub topics: BTreeMap<String, SavedTopic>,
     pub groups: Groups,
     pub deletions: Deletions,
-    /// The topics that the last writer left out. `None`: it was an earlier release.
+    /// The topics that the last writer left out. `None`: it did not note them.
     pub unselected: Option<BTreeSet<String>>,
     /// All records that were acknowledged before this time are part of it, except in `left_out`.
     pub until: Option<DateTime<Utc>>,

@@ -42,7 +42,7 @@ impl Patience {
     }
 
     fn options(self) -> Options {
-        let options = Options::from(&REMEDIES);
+        let options = Options::new(&REMEDIES);
         match self {
             Self::Seconds => options,
             Self::Minutes => options.patient(),

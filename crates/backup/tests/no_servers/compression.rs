@@ -1,6 +1,6 @@
 //! The size of an archive.
 
-use rivven_backup::avro::Writer;
+use rivven_backup::format::avro::Writer;
 
 use crate::made::noise;
 

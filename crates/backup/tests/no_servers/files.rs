@@ -8,13 +8,11 @@ use std::path::Path;
 
 use chrono::{Duration, Utc};
 use hyper::StatusCode;
-use rivven_backup::Record;
 use rivven_backup::archive::Archive;
-use rivven_backup::avro::{Blocks, Writer};
-use rivven_backup::keep::{Keep, prune};
-use rivven_backup::point::Groups;
-use rivven_backup::topics::{Choice, choose};
-use rivven_backup::verify::verify;
+use rivven_backup::format::Record;
+use rivven_backup::format::avro::{Blocks, Writer};
+use rivven_backup::format::point::Groups;
+use rivven_backup::maintain::verify::verify;
 
 use crate::bucket::{self, Bucket};
 use crate::cli::{PROGRAM, Site, shell};
@@ -97,11 +95,7 @@ async fn a_file_that_was_changed_cut_or_removed_is_named() {
             found.damaged
         );
         // Nor is it restored as if it were whole.
-        let volume = tempfile::tempdir().unwrap();
-        let error = made::restore(&archive, volume.path(), "0.0.22")
-            .await
-            .unwrap_err();
-        assert!(format!("{error:#}").contains(name), "{error:#}");
+        site.try_restore("").await.fails(6, name);
         fs::write(&all[number], before).unwrap();
     }
 
@@ -135,20 +129,20 @@ async fn old_points_go_with_the_files_that_only_they_need() {
         let age = Duration::hours(day as i64 * 24 + 12);
         names.push(add(&archive, &topics, age).await);
     }
-    let keep = |keep_last, keep_days| Keep {
-        keep_last,
-        keep_days,
-    };
-    let pruned = prune(&archive, keep(Some(1), Some(2))).await.unwrap();
-    assert_eq!(pruned.deleted.len(), 3, "{pruned:?}");
-    assert_eq!(pruned.files, 1, "that of the deleted topic");
+    let pruned = site
+        .read("prune -o json --keep-last 1 --keep-days 2")
+        .await
+        .json();
+    assert_eq!(pruned["deleted"].as_array().unwrap().len(), 3, "{pruned}");
+    assert_eq!(pruned["files"], 1, "that of the deleted topic");
     assert_eq!(archive.points().await.unwrap(), names[3..]);
     assert!(verify(&archive, None).await.unwrap().damaged.is_empty());
 
     // The newest one is no good: the last good one stays, whatever is asked for.
     fs::remove_file(&files(site.path(), ".avro")[5]).unwrap();
-    let pruned = prune(&archive, keep(Some(1), None)).await.unwrap();
-    assert_eq!((pruned.kept.len(), pruned.files), (2, 0), "{pruned:?}");
+    let pruned = site.read("prune -o json --keep-last 1").await.json();
+    assert_eq!(pruned["kept"].as_array().unwrap().len(), 2, "{pruned}");
+    assert_eq!(pruned["files"], 0);
     let found = verify(&archive, Some(&names[3])).await.unwrap();
     assert!(found.damaged.is_empty());
 }
@@ -157,26 +151,26 @@ async fn old_points_go_with_the_files_that_only_they_need() {
 async fn a_volume_is_written_only_if_it_is_empty_and_then_as_a_whole() {
     let site = Site::with(&orders(records(0..300))).await;
     let volume = tempfile::tempdir().unwrap();
-    let restore =
-        async |version: &str| made::restore(&site.archive(), volume.path(), version).await;
-    let error = restore("0.1.0").await.unwrap_err().to_string();
-    assert!(
-        error.contains("0.1.0") && files(volume.path(), "").is_empty(),
-        "{error}"
-    );
+    let restore = async |version: &str| {
+        let volume = volume.path().display();
+        let words = format!("restore -o json --volume {volume} --broker-version {version}");
+        site.read(&words).await
+    };
+    restore("0.1.0").await.fails(1, "0.1.0");
+    assert!(files(volume.path(), "").is_empty());
 
     // A file system's own folder does no harm, nor does what a killed run left.
     fs::create_dir(volume.path().join("lost+found")).unwrap();
     fs::create_dir_all(volume.path().join(".restoring/orders/partition-7")).unwrap();
-    let restored = restore("0.0.22").await.unwrap();
-    assert_eq!(restored.records["orders"], 300);
+    let restored = restore("0.0.22").await.json();
+    assert_eq!(restored["records"]["orders"], 300);
     assert!(
         !volume.path().join(".restoring").exists()
             && !volume.path().join("orders/partition-7").exists()
     );
     let written = files(volume.path(), "");
     assert_eq!(
-        restore("0.0.22").await.unwrap(),
+        restore("0.0.22").await.json(),
         restored,
         "a second run has nothing to do"
     );
@@ -190,15 +184,12 @@ async fn a_volume_is_written_only_if_it_is_empty_and_then_as_a_whole() {
         )
         .unwrap();
     }
-    restore("0.0.22").await.unwrap();
+    restore("0.0.22").await.ok();
     assert_eq!(files(volume.path(), ""), written);
 
     fs::remove_file(volume.path().join(".restored")).unwrap();
-    let error = restore("0.0.22").await.unwrap_err().to_string();
-    assert!(
-        error.contains("not empty") && error.contains("orders"),
-        "{error}"
-    );
+    let error = restore("0.0.22").await.fails(1, "not empty");
+    assert!(error.contains("orders"), "{error}");
     assert_eq!(files(volume.path(), "").len(), written.len() - 1);
 }
 
@@ -343,10 +334,8 @@ async fn a_topic_gets_no_name_that_leads_elsewhere() {
         "a..b",
         "rivven-operator-canary-1",
     ] {
-        let point = site.archive().point(None).await.unwrap();
-        let rename = [("orders".to_owned(), name.to_owned())];
-        let error = choose(point, &Choice::default(), &rename).unwrap_err();
-        assert!(error.to_string().contains("cannot be called"), "{error}");
+        let rename = format!("--rename orders={name}");
+        site.try_restore(&rename).await.fails(1, "cannot be called");
     }
 }
 

@@ -1,7 +1,7 @@
 //! A broker that limits the rate of requests, and has more topics than the protocol library accepts.
 
-use rivven_backup::Record;
 use rivven_backup::broker::Broker;
+use rivven_backup::format::Record;
 use rivven_protocol::{Request, Response};
 use rivven_test_support::wire::serve;
 

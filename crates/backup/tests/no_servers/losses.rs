@@ -4,17 +4,12 @@ use std::fs;
 use std::time::SystemTime;
 
 use chrono::Duration;
-use rivven_backup::keep::{Keep, prune};
-use rivven_backup::loss;
+use rivven_backup::state::loss;
+use serde_json::json;
 
 use crate::cli::Site;
 use crate::cli::yesterday;
 use crate::made::{add, orders, records};
-
-const LAST: Keep = Keep {
-    keep_last: Some(1),
-    keep_days: None,
-};
 
 #[tokio::test]
 async fn a_loss_in_an_archive_without_markers_is_found_before_pruning() {
@@ -24,7 +19,8 @@ async fn a_loss_in_an_archive_without_markers_is_found_before_pruning() {
         add(&archive, &orders(records(0..end)), Duration::hours(hours)).await;
     }
     for _ in 0..2 {
-        assert_eq!(prune(&archive, LAST).await.unwrap().kept.len(), 2);
+        let pruned = site.read("prune -o json --keep-last 1").await.json();
+        assert_eq!(pruned["kept"].as_array().unwrap().len(), 2);
         assert_eq!(loss::protected(&archive).await.unwrap(), [before.as_str()]);
     }
 }
@@ -49,8 +45,9 @@ async fn files_of_others_are_never_deleted() {
             .set_modified(SystemTime::UNIX_EPOCH)
             .unwrap();
     }
-    let (archive, point) = yesterday(&site).await;
-    assert_eq!(prune(&archive, LAST).await.unwrap().kept, [point]);
+    let (_, point) = yesterday(&site).await;
+    let pruned = site.read("prune -o json --keep-last 1").await.json();
+    assert_eq!(pruned["kept"], json!([point]));
     for path in &theirs {
         assert!(path.exists(), "{}", path.display());
     }

@@ -26,4 +26,3 @@ mod limited;
 mod losses;
 mod messages;
 mod missed;
-mod released_api;

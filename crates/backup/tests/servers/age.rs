@@ -7,8 +7,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use chrono::{TimeDelta, Utc};
 use futures::future::join_all;
-use rivven_backup::archive::sha256;
-use rivven_backup::point::{self, File};
+use rivven_backup::format::point::{self, File, sha256};
 use rivven_test_support::bounds;
 use serde_json::{Value, json};
 

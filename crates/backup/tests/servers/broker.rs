@@ -5,17 +5,16 @@ use std::net::SocketAddr;
 use std::path::Path;
 
 use chrono::Utc;
-use rivven_backup::Record;
-use rivven_backup::archive::Archive;
 use rivven_backup::broker::Broker;
-use rivven_backup::point::Groups;
+use rivven_backup::format::Record;
+use rivven_backup::format::point::Groups;
 use rivven_client::Client;
 use rivven_test_support::process::address;
 use rivven_test_support::servers::{self, Addresses};
 use tempfile::{TempDir, tempdir};
 
 use crate::cli::Site;
-use crate::made::{Topics, add_with_groups, restore};
+use crate::made::{Topics, add_with_groups};
 
 /// A broker that is killed when it is dropped.
 pub struct Released {
@@ -80,13 +79,6 @@ impl Released {
         self.running.data.path()
     }
 
-    /// Starts on the newest restore point of an archive.
-    pub async fn on(archive: &Archive) -> Self {
-        let data = tempdir().unwrap();
-        restore(archive, data.path(), "0.0.22").await.unwrap();
-        Self::start(data).await
-    }
-
     pub async fn with(topics: &Topics<'_>) -> Self {
         Self::with_groups(topics, Groups::new()).await
     }
@@ -94,7 +86,7 @@ impl Released {
     pub async fn with_groups(topics: &Topics<'_>, groups: Groups) -> Self {
         let site = Site::anonymous();
         add_with_groups(&site.archive(), topics, groups, 500, Utc::now()).await;
-        Self::on(&site.archive()).await
+        site.restored("").await
     }
 
     /// `kill -9`, and a new start.

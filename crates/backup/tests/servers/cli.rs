@@ -26,7 +26,7 @@ pub const OUTAGE_SECONDS: &str = "RIVVEN_TEST_OUTAGE_SECONDS";
 pub struct Site {
     folder: TempDir,
     pub url: String,
-    pub program: String,
+    program: String,
     pub variables: Vec<(String, String)>,
 }
 
@@ -45,6 +45,13 @@ impl Outcome {
         assert_eq!(self.code, Some(0), "{self:?}");
         assert!(self.result.len() < 4096);
         serde_json::from_str(&self.result).unwrap_or_default()
+    }
+
+    /// What a successful command has printed with `-o json`.
+    #[track_caller]
+    pub fn json(&self) -> Value {
+        self.ok();
+        self.stdout.parse().unwrap()
     }
 
     /// Asserts that it has succeeded, and has printed this text.
@@ -114,14 +121,6 @@ impl Site {
             Self::new().in_bucket(bucket::URL, bucket.variables()),
             bucket,
         )
-    }
-
-    /// The same archive with the program of the last release.
-    pub fn rolled_back(&self) -> Self {
-        let mut site = Self::anonymous().in_bucket(&self.url, self.variables.clone());
-        site.program = std::env::var("RIVVEN_EARLIER_BACKUP")
-            .expect("run cargo xtask test, or set RIVVEN_EARLIER_BACKUP");
-        site
     }
 
     pub fn set(&mut self, name: &str, value: &str) {

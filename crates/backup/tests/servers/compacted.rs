@@ -9,8 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, Ordering};
 
 use bytes::Bytes;
-use futures::TryStreamExt;
-use rivven_backup::Record;
+use rivven_backup::format::Record;
 use rivven_protocol::Request;
 use rivven_test_support::wire::send;
 use tokio::io::{self, AsyncReadExt};
@@ -51,11 +50,13 @@ async fn newest(site: &Site) -> Vec<Record> {
     let archive = site.archive();
     let point = archive.point(None).await.unwrap();
     let partition = &point.topics["orders"].partitions[0];
-    archive
-        .records(("orders", 0), partition, 0)
-        .try_concat()
-        .await
-        .unwrap()
+    let mut records = Vec::new();
+    for file in &partition.files {
+        let blocks = archive.read(("orders", 0), partition.epoch, file).await;
+        records.extend(blocks.unwrap().flat_map(Result::unwrap));
+    }
+    records.retain(|it| (partition.start..partition.end).contains(&it.offset));
+    records
 }
 
 #[tokio::test]

@@ -1,6 +1,5 @@
 //! A network that is cut while a backup runs.
 
-use rivven_backup::archive::Archive;
 use rivven_test_support::wire::append;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -108,8 +107,8 @@ async fn a_backup_goes_on_when_the_network_is_there_again() {
     }
     assert_eq!(run.exit_code().await, Some(0));
 
-    let saved = Archive::open_with(bucket::URL, bucket.variables()).unwrap();
-    let back = Released::on(&saved).await.everything().await;
+    let saved = Site::anonymous().in_bucket(bucket::URL, bucket.variables());
+    let back = saved.restored("").await.everything().await;
     assert!(back == broker.everything().await);
 }
 

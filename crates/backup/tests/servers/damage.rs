@@ -3,8 +3,8 @@
 use std::ops::Range;
 
 use chrono::{TimeDelta, Utc};
-use rivven_backup::Record;
-use rivven_backup::point::Groups;
+use rivven_backup::format::Record;
+use rivven_backup::format::point::Groups;
 
 use crate::broker::Released;
 use crate::bucket::Bucket;
@@ -35,7 +35,7 @@ fn without(gaps: &[Range<u64>]) -> Vec<Record> {
 #[tokio::test]
 async fn a_run_repairs_all_restore_points_without_deleting_or_overwriting() {
     let (site, bucket, files) = archive().await;
-    let broker = Released::on(&site.archive()).await;
+    let broker = site.restored("").await;
     bucket.damage(&files[0]);
     bucket.edit(|all| all.remove(&files[1]));
     let cold = files[2].clone();
@@ -115,7 +115,7 @@ async fn what_the_broker_lacks_too_is_reported_until_it_is_confirmed_and_costs_n
 #[tokio::test]
 async fn the_loss_of_a_replacement_is_reported_once() {
     let (site, bucket, files) = archive().await;
-    let broker = Released::on(&site.archive()).await;
+    let broker = site.restored("").await;
     bucket.damage(&files[0]);
     site.create(&broker, "").await;
     broker.expire("orders", 100).await;
@@ -129,7 +129,7 @@ async fn the_loss_of_a_replacement_is_reported_once() {
 #[tokio::test]
 async fn an_outage_is_no_damage_and_fails_no_backup() {
     let (site, bucket, _) = archive().await;
-    let broker = Released::on(&site.archive()).await;
+    let broker = site.restored("").await;
     bucket.set_rule(|asked, _| {
         (asked.kind == "GET" && asked.name.contains("/data/")).then_some((503, "SlowDown"))
     });
@@ -146,7 +146,7 @@ async fn an_outage_is_no_damage_and_fails_no_backup() {
 #[tokio::test]
 async fn a_replacement_that_is_damaged_too_is_not_used() {
     let (site, bucket, files) = archive().await;
-    let broker = Released::on(&site.archive()).await;
+    let broker = site.restored("").await;
     bucket.damage(&files[1]);
     bucket.set_rule(move |asked, all| {
         if asked.name.starts_with("orders/data/")
@@ -206,7 +206,7 @@ async fn a_restore_passes_exactly_the_confirmed_files_and_writes_nothing_to_the_
 async fn a_rebuild_passes_damage_in_files_and_the_journal_and_its_backups_are_whole() {
     for is_to_a_time in [false, true] {
         let (site, bucket, files) = archive().await;
-        let broker = Released::on(&site.archive()).await;
+        let broker = site.restored("").await;
         for _ in 0..3 {
             publish(&broker, "orders", 2).await;
             site.follow(&broker.address, 1).await.has_saved().await;
@@ -234,7 +234,7 @@ async fn a_rebuild_passes_damage_in_files_and_the_journal_and_its_backups_are_wh
 #[tokio::test]
 async fn a_run_reports_damage_in_the_journal_and_in_a_restore_point() {
     let (site, bucket, _) = archive().await;
-    let broker = Released::on(&site.archive()).await;
+    let broker = site.restored("").await;
     publish(&broker, "orders", 2).await;
     site.follow(&broker.address, 1).await.has_saved().await;
     // Only the journal has these records now.
@@ -283,7 +283,7 @@ async fn a_file_that_a_rebuild_has_passed_is_not_reported_again() {
 async fn a_damaged_restore_point_expires_with_its_confirmation_unless_a_later_release_wrote_it() {
     for (content, stays) in [("", false), (r#"{"format":2}"#, true)] {
         let (site, bucket, _) = archive().await;
-        let broker = Released::on(&site.archive()).await;
+        let broker = site.restored("").await;
         let point = bucket.below("points/").remove(0);
         bucket.edit(|files| files.get_mut(&point).unwrap().0 = content.into());
         let options = "--keep-days 90 --read-back-mib-per-day 0";
@@ -315,7 +315,7 @@ async fn the_check_reads_the_newest_point_first_and_older_files_with_the_rest_of
     let (site, bucket) = Site::with_bucket().await;
     let all = orders((0..200).map(noise));
     add_with_groups(&site.archive(), &all, Groups::new(), 10, Utc::now()).await;
-    let (broker, files) = (Released::on(&site.archive()).await, bucket.below("data/"));
+    let (broker, files) = (site.restored("").await, bucket.below("data/"));
     broker.expire("orders", 150).await;
     bucket.take_log();
     // Five files fit into the limit, and three into its part for the newest point.

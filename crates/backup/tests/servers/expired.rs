@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use rivven_backup::Record;
+use rivven_backup::format::Record;
 
 use crate::broker::Released;
 use crate::cli::{Site, publish, until_now};

@@ -4,7 +4,7 @@ use std::fs;
 use std::time::{Duration, SystemTime};
 
 use chrono::TimeDelta;
-use rivven_backup::loss;
+use rivven_backup::state::loss;
 
 use crate::broker::Released;
 use crate::cli::{Site, publish, shop};
@@ -62,7 +62,7 @@ async fn what_the_old_follower_uploads_is_left_out_kept_and_reported() {
     assert!(site.create(&new, "").await["superseded"].is_null());
 }
 
-/// Before the first rebuild, these files are the same as those of earlier releases.
+/// Before the first rebuild, files name no generation.
 #[tokio::test]
 async fn late_files_are_left_out_whatever_time_they_have() {
     let (site, old, cut_off) = (Site::new(), shop().await, Site::new());

@@ -6,12 +6,10 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use chrono::{DateTime, TimeDelta, Utc};
-use rivven_backup::Record;
-use rivven_backup::archive::{Archive, sha256};
-use rivven_backup::avro::Writer;
-use rivven_backup::point::{File, Groups, Partition, Point, Topic};
-use rivven_backup::topics::{Choice, choose};
-use rivven_backup::volume::{self, Restored};
+use rivven_backup::archive::Archive;
+use rivven_backup::format::Record;
+use rivven_backup::format::avro::Writer;
+use rivven_backup::format::point::{File, Groups, Partition, Point, Topic, sha256};
 
 /// A record with all there is, different for each offset.
 pub fn record(offset: u64) -> Record {
@@ -81,14 +79,6 @@ pub fn groups(offsets: &[(&str, &str, u32, u64)]) -> Groups {
             .insert(partition, offset);
     }
     groups
-}
-
-/// Writes the newest restore point to a volume, for a broker of this version.
-pub async fn restore(archive: &Archive, volume: &Path, version: &str) -> anyhow::Result<Restored> {
-    let point = archive.point(None).await.unwrap();
-    let name = point.name();
-    let chosen = choose(point, &Choice::default(), &[]).unwrap();
-    volume::restore(archive, &name, &chosen, volume, version).await
 }
 
 /// Adds a restore point of this age, with files of 100 records. Returns its name.

@@ -4,8 +4,8 @@ use std::fs;
 use std::time::SystemTime;
 
 use chrono::{Duration, Utc};
-use rivven_backup::Record;
-use rivven_backup::point::Groups;
+use rivven_backup::format::Record;
+use rivven_backup::format::point::Groups;
 
 use crate::broker::Released;
 use crate::cli::{Site, publish, shop};

@@ -6,8 +6,9 @@ use std::net::TcpStream;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use rivven_backup::Record;
-use rivven_backup::archive::{Archive, sha256};
+use rivven_backup::archive::Archive;
+use rivven_backup::format::Record;
+use rivven_backup::format::point::sha256;
 use rivven_test_support::bounds;
 use rivven_test_support::process::{Process, Signal, address, output};
 use rivven_test_support::servers::python;

@@ -3,7 +3,8 @@
 use std::fs;
 
 use chrono::{Duration, Utc};
-use rivven_backup::{Record, loss};
+use rivven_backup::format::Record;
+use rivven_backup::state::loss;
 use serde_json::json;
 
 use crate::broker::Released;

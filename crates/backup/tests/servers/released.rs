@@ -5,13 +5,10 @@ use std::fs;
 use std::time::Duration;
 
 use chrono::Utc;
-use rivven_backup::Record;
-use rivven_backup::archive::Archive;
-use rivven_backup::create::{Created, create};
-use rivven_backup::publish::{self, Published};
-use rivven_backup::topics::{Choice, choose};
-use rivven_backup::verify::verify;
+use rivven_backup::format::Record;
+use rivven_backup::maintain::verify::verify;
 use rivven_test_support::wire::append;
+use serde_json::{Value, json};
 use tempfile::tempdir;
 use tokio::time::{sleep, timeout};
 
@@ -20,10 +17,8 @@ use crate::cli::Site;
 use crate::made::files;
 use crate::made::{self, add_with_groups, groups, noise, orders, records};
 
-async fn save(from: &Released, to: &Archive) -> Created {
-    create(&mut from.connect().await, to, &Choice::default(), 1)
-        .await
-        .unwrap()
+async fn save(from: &Released, to: &Site) -> Value {
+    to.try_create(from, "-o json").await.json()
 }
 
 #[tokio::test]
@@ -55,13 +50,11 @@ async fn everything_comes_back_on_a_new_volume() {
         .await
         .unwrap();
     let saved = site.archive();
-    let created = save(&first, &saved).await;
-    assert_eq!(
-        (created.errors.len(), created.missing["orders"]),
-        (0, 3000 / 7)
-    );
+    let created = save(&first, &site).await;
+    assert_eq!(created["errors"], json!([]));
+    assert_eq!(created["missing"]["orders"], 3000 / 7);
 
-    let mut second = Released::on(&saved).await;
+    let mut second = site.restored("").await;
     let (before, after) = (first.everything().await, second.everything().await);
     assert!(
         before == after,
@@ -120,25 +113,23 @@ async fn a_compacted_log_is_read_to_its_end() {
         }
     }
     let (site, broker) = (Site::anonymous(), Released::start(data).await);
-    let saved = site.archive();
-    let created = timeout(Duration::from_mins(1), save(&broker, &saved))
+    let created = timeout(Duration::from_mins(1), save(&broker, &site))
         .await
         .expect("it ends");
     let all = parts.concat();
-    assert_eq!(
-        (created.records, created.missing["orders"]),
-        (all.len() as u64, 200_008 - all.len() as u64)
-    );
+    assert_eq!(created["records"], all.len());
+    assert_eq!(created["missing"]["orders"], 200_008 - all.len());
     // On the new volume, a consumer gets over the gaps.
-    let back = Released::on(&saved).await.everything().await;
+    let back = site.restored("").await.everything().await;
     assert!(back[&("orders".to_owned(), 0)].1 == all);
 }
 
 #[tokio::test]
 async fn a_recreated_topic_is_not_mixed_with_the_one_before() {
-    let site = Site::anonymous();
+    let site = Site::new();
     let saved = site.archive();
-    let first = save(&Released::with(&orders(records(0..300))).await, &saved).await;
+    let lost = Released::with(&orders(records(0..300))).await;
+    let first = save(&lost, &site).await;
     // It has more records by now, so that numbers alone prove nothing.
     let later = |offset| Record {
         timestamp: 1_800_000_000_000,
@@ -147,19 +138,14 @@ async fn a_recreated_topic_is_not_mixed_with_the_one_before() {
     };
     let recreated: Vec<_> = (0..500).map(later).collect();
     let broker = Released::with(&orders(recreated.clone())).await;
-    let second = save(&broker, &saved).await;
-    assert_eq!((second.records, second.new_records), (500, 500));
-    assert!(
-        Released::on(&saved).await.everything().await[&("orders".to_owned(), 0)].1 == recreated
-    );
-    let third = save(&broker, &saved).await;
-    assert_eq!(
-        (third.records, third.new_records),
-        (500, 0),
-        "nothing is saved twice"
-    );
+    let second = save(&broker, &site).await;
+    assert!(second["records"] == 500 && second["new_records"] == 500);
+    assert!(site.restored("").await.everything().await[&("orders".to_owned(), 0)].1 == recreated);
+    let third = save(&broker, &site).await;
+    assert_eq!(third["records"], 500);
+    assert_eq!(third["new_records"], 0, "nothing is saved twice");
 
-    let earlier = saved.point(Some(&first.point)).await.unwrap();
+    let earlier = saved.point(first["point"].as_str()).await.unwrap();
     assert_eq!(earlier.topics["orders"].partitions[0].records, 300);
     assert!(verify(&saved, None).await.unwrap().damaged.is_empty());
 }
@@ -222,35 +208,31 @@ async fn a_running_broker_gets_the_records_once_and_under_another_name() {
     let offsets = groups(&[("billing", "copy", 0, 200), ("billing", "copy", 1, 600)]);
     assert_eq!(broker.connect().await.groups().await.unwrap(), offsets);
 
-    others_records_stay_as_they_are(&saved, &broker).await;
+    others_records_stay_as_they_are(&site, &broker).await;
 }
 
-async fn others_records_stay_as_they_are(saved: &Archive, broker: &Released) {
+async fn others_records_stay_as_they_are(site: &Site, broker: &Released) {
     let into = async |name: &str| {
-        let rename = [("orders".to_owned(), name.to_owned())];
-        let point = saved.point(None).await.unwrap();
-        let chosen = choose(point, &Choice::default(), &rename).unwrap();
-        publish::restore(&mut broker.connect().await, saved, "p", &chosen, false).await
+        let target = &broker.address;
+        let words = format!("restore -o json --target {target} --rename orders={name}");
+        site.read(&words).await
     };
     // Once more, after a group read on and something was published: nothing is written, and nobody
     // is set back.
     let mut client = broker.client().await;
     append(&mut client, "copy", 0, "new").await.unwrap();
     broker.commit("copy", 300).await;
-    let Published { topics, .. } = into("copy").await.unwrap();
-    assert_eq!(
-        (topics["copy"].written, topics["copy"].there),
-        (0, 1000 + 857)
+    let copy = into("copy").await.json()["topics"]["copy"].take();
+    assert!(
+        copy["written"] == 0 && copy["there"] == 1000 + 857,
+        "{copy}"
     );
     assert_eq!(broker.committed("copy").await, Some(300));
 
     client.create_topic("other", Some(2)).await.unwrap();
     append(&mut client, "other", 1, "somebody's").await.unwrap();
-    let error = into("other").await.unwrap_err().to_string();
-    assert!(
-        error.contains("no record was written") && error.contains("partition 1 of the topic other"),
-        "{error}"
-    );
+    let error = into("other").await.fails(1, "no record was written");
+    assert!(error.contains("partition 1 of the topic other"), "{error}");
     assert_eq!(client.get_offset_bounds("other", 0).await.unwrap(), (0, 0));
 }
 
@@ -321,7 +303,7 @@ mod long {
         assert!(found.damaged.is_empty(), "{found:?}");
         let (there, back) = (
             broker.everything().await,
-            Released::on(&saved).await.everything().await,
+            site.restored("").await.everything().await,
         );
         for (of, ((_, end), records)) in back {
             assert!(

@@ -197,7 +197,7 @@ async fn many_failing_files_and_refused_credentials_are_no_damage() {
             TimeDelta::days(1),
         )
         .await;
-        let broker = Released::on(&site.archive()).await;
+        let broker = site.restored("").await;
         let failing = bucket.below("data/").split_off(12 - count);
         bucket.set_rule(move |asked, _| {
             (asked.kind == "GET" && failing.contains(&asked.name)).then_some(refusal)

@@ -17,12 +17,12 @@ use object_store::PutPayload;
 use serde::{Deserialize, Serialize};
 
 use crate::archive::ahead::{ahead, detached};
-use crate::archive::files::{Archive, LARGEST_FILE, Part, sha256};
+use crate::archive::files::{Archive, LARGEST_FILE, Part};
 use crate::archive::generations::{split_generation, with_generation};
 use crate::format::Record;
 use crate::format::avro::{self, Blocks};
 use crate::format::generation::Generation;
-use crate::format::point::RecordId;
+use crate::format::point::{RecordId, sha256};
 use crate::format::selection::Selection;
 
 pub(super) const JOURNAL: &str = "journal";

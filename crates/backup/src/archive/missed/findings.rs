@@ -5,8 +5,9 @@ use chrono::{DateTime, Utc};
 use futures::{StreamExt, TryStreamExt, stream};
 
 use super::offsets::{Missed, Summary};
-use crate::archive::files::{Archive, intact, sha256};
+use crate::archive::files::{Archive, intact};
 use crate::archive::skipped::Skipped;
+use crate::format::point::sha256;
 use crate::format::ranges;
 
 const MISSED: &str = "missed";

@@ -342,10 +342,7 @@ impl Follower {
 
     async fn read(&mut self, archive: &Archive, broker: &mut Broker) -> Result<Reach> {
         if self.saved.bases.is_empty() {
-            let options = Options {
-                identity: Some(&self.settings.identity),
-                ..Options::new(&self.settings.choice.chosen, 1)
-            };
+            let options = Options::new(&self.settings.identity, &self.settings.choice.chosen, 1);
             create::run(broker, archive, &options).await?;
             self.load(archive).await?;
         }
@@ -443,7 +440,7 @@ impl Follower {
     async fn compare(&mut self, archive: &Archive, broker: &mut Broker) -> Result<Live> {
         let live = self.live(broker).await?;
         if !self.is_compared {
-            let identity = Some(&self.settings.identity);
+            let identity = &self.settings.identity;
             admission::refuse_replaced(archive, identity, broker, (&self.saved, &live)).await?;
         }
         let has_shrunk = self.saved.partitions().any(|(of, history)| {

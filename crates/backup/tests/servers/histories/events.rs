@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rivven_backup::Record;
+use rivven_backup::format::Record;
 use tempfile::TempDir;
 use tokio::time::{interval, timeout};
 

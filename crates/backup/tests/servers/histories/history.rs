@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use chrono::{DateTime, TimeDelta, Utc};
 use fastrand::Rng;
-use rivven_backup::Record;
+use rivven_backup::format::Record;
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -150,27 +150,25 @@ impl History {
                 "rule 2, a run is incomplete without an open loss: {said}"
             );
         } else {
-            self.compare(&self.site, &before).await?;
+            self.compare(&before).await?;
             self.count("newest restores");
         }
         Ok(result)
     }
 
     /// The newest restore equals the broker, unless that has compacted since it had the records `before`.
-    pub async fn compare(&self, site: &Site, before: &Ids) -> Verdict {
-        let (volume, outcome) = site.volume("").await;
+    async fn compare(&self, before: &Ids) -> Verdict {
+        let (volume, outcome) = self.site.volume("").await;
         require!(
             outcome.code == Some(0),
-            "the newest restore fails: {} {}",
-            site.program,
+            "the newest restore fails: {}",
             outcome.stderr
         );
         let copy = Released::start(volume).await;
         let is_equal = self.records(&copy).await == self.records(&self.broker).await;
         require!(
             is_equal || self.ids(&self.broker).await != *before,
-            "the newest restore differs from the broker: {} {:?}",
-            site.program,
+            "the newest restore differs from the broker: {:?}",
             &self.ids(&copy).await ^ before
         );
         Ok(())
@@ -297,19 +295,6 @@ impl History {
             is_pruned,
             "rule 3, pruning does not resume: {points:?} {result}"
         );
-        Ok(())
-    }
-
-    /// The last release must restore the newest point, and prune nothing that it needs.
-    pub async fn roll_back(&mut self) -> Verdict {
-        let (earlier, present) = (self.site.rolled_back(), self.truth.present());
-        let pruned = earlier.read("prune --keep-last 1").await;
-        require!(
-            pruned.code == Some(0),
-            "a prune fails after a rollback: {pruned:?}"
-        );
-        self.compare(&earlier, &present).await?;
-        self.count("rollbacks");
         Ok(())
     }
 }

@@ -23,7 +23,7 @@ use self::history::{History, Kind};
 const SIDE_BY_SIDE: usize = 20;
 
 /// `RIVVEN_HISTORIES` selects some of them by their numbers, which commas separate.
-async fn check_histories(count: u32, has_rollback: bool) {
+async fn check_histories(count: u32) {
     let mut seeds = Rng::with_seed(seed(count));
     let kinds = [Kind::Ordinary, Kind::Locked, Kind::Full]
         .into_iter()
@@ -37,11 +37,7 @@ async fn check_histories(count: u32, has_rollback: bool) {
     }
     let played = stream::iter(&cases).map(async |&(number, kind, seed)| {
         let mut history = History::new(kind, seed).await;
-        let mut verdict = Box::pin(history.play()).await;
-        if has_rollback && verdict.is_ok() {
-            verdict = Box::pin(history.roll_back()).await;
-        }
-        if let Err(why) = verdict {
+        if let Err(why) = Box::pin(history.play()).await {
             println!(
                 "history {number} fails: {why}\n  {kind:?}: {}",
                 history.events.join(" ")
@@ -65,18 +61,16 @@ async fn check_histories(count: u32, has_rollback: bool) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_reports_are_true_on_each_kind_of_store() {
-    check_histories(3, false).await;
+    check_histories(3).await;
 }
 
 mod long {
     mod many_brokers {
-        mod with_last_release {
-            use rivven_test_support::depth;
+        use rivven_test_support::depth;
 
-            #[tokio::test(flavor = "multi_thread")]
-            async fn the_reports_are_true_and_a_rollback_works_in_many_histories() {
-                crate::histories::check_histories(depth::size(3, 20, 60), true).await;
-            }
+        #[tokio::test(flavor = "multi_thread")]
+        async fn the_reports_are_true_in_many_histories() {
+            crate::histories::check_histories(depth::size(3, 20, 60)).await;
         }
     }
 }

@@ -1,8 +1,8 @@
 //! `docs/protect/stores.md` as it is written, and the variations that it names.
 
 use chrono::Utc;
-use rivven_backup::point::Groups;
-use rivven_backup::verify::verify;
+use rivven_backup::format::point::Groups;
+use rivven_backup::maintain::verify::verify;
 
 use super::cloud::Conditions;
 use super::identity::CLIENT;

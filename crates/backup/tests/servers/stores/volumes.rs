@@ -4,7 +4,8 @@ use std::fs::{self, File};
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use rivven_backup::archive::{Archive, sha256};
+use rivven_backup::archive::Archive;
+use rivven_backup::format::point::sha256;
 use tempfile::tempdir;
 
 use super::isolation::{isolated, this_test};
@@ -95,6 +96,15 @@ async fn save_two_files(archive: &Archive) {
     }
 }
 
+async fn listed_sizes(archive: &Archive, partition: u32) -> Vec<u64> {
+    let mut sizes = Vec::new();
+    let listed = archive.for_each_file(|of, _, stored| {
+        sizes.extend((of == ("orders", partition)).then_some(stored.bytes));
+    });
+    listed.await.unwrap();
+    sizes
+}
+
 #[test]
 fn a_writer_killed_within_a_file_leaves_none_that_counts() {
     const ARCHIVE: &str = "RIVVEN_TEST_ARCHIVE";
@@ -125,10 +135,10 @@ fn a_writer_killed_within_a_file_leaves_none_that_counts() {
                 .unwrap();
         }
         assert!(sizes.len() == 2 && sizes.contains(&4096), "{sizes:?}");
-        assert_eq!(archive.files().await.unwrap().len(), 1);
+        assert!(listed_sizes(&archive, 1).await.is_empty());
+        assert_eq!(listed_sizes(&archive, 0).await.len(), 1);
 
         assert!(write(2 << 20));
-        let files = archive.files().await.unwrap();
-        assert_eq!(files[&("orders".to_owned(), 1)][&0][0].bytes, 1 << 20);
+        assert_eq!(listed_sizes(&archive, 1).await, [1 << 20]);
     });
 }

@@ -19,6 +19,8 @@ use super::write;
 
 pub(super) const TOPICS: &str = "topic_metadata.json";
 const OFFSETS: &str = "offsets/offsets.json";
+/// So many bytes of a file are in memory at a time. The number of consumer groups has no limit.
+const PIECE: u64 = 64 << 10;
 
 /// An entry in the broker's list of topics.
 #[derive(Serialize, Deserialize)]
@@ -80,9 +82,17 @@ fn check_file<T: DeserializeOwned>(
 
 /// The broker reads its file as text, while the parser here skips an unknown field without decoding it.
 fn is_utf8(path: &Path, length: u64) -> Result<bool> {
-    let mut bytes = Vec::new();
-    File::open(path)?.take(length).read_to_end(&mut bytes)?;
-    Ok(str::from_utf8(&bytes).is_ok())
+    let (mut file, mut piece) = (File::open(path)?.take(length), Vec::new());
+    while file.by_ref().take(PIECE).read_to_end(&mut piece)? > 0 {
+        let valid = match str::from_utf8(&piece) {
+            Ok(text) => text.len(),
+            // The next piece may have the rest of the last character.
+            Err(error) if error.error_len().is_none() => error.valid_up_to(),
+            Err(_) => return Ok(false),
+        };
+        piece.drain(..valid);
+    }
+    Ok(piece.is_empty())
 }
 
 /// Parses like a map, but keeps no entry, because the check has little memory.

@@ -67,6 +67,21 @@ pub(super) fn most_segments(limit: u64) -> u64 {
     limit.saturating_sub(RESERVE) / 2
 }
 
+/// Counts the segments that the broker opens for a topic. It creates the first segment of a partition that has
+/// none. Only the existing folders are read, because a damaged list can name billions of partitions.
+fn segments(data: &Path, topic: &Topic) -> u64 {
+    let is_listed = |name: &str| {
+        let number = name.strip_prefix("partition-").map(str::parse::<u32>);
+        matches!(number, Some(Ok(number)) if number < topic.num_partitions)
+    };
+    let entries = fs::read_dir(data.join(&topic.name)).into_iter().flatten();
+    let further = entries
+        .flatten()
+        .filter(|entry| entry.file_name().to_str().is_some_and(is_listed))
+        .map(|entry| bases(&entry.path(), "log").map_or(0, |it| it.len().saturating_sub(1)));
+    u64::from(topic.num_partitions) + further.sum::<usize>() as u64
+}
+
 /// Closes the largest topics, until the others fit into `limit`. `folders` has all topics of the volume.
 pub(super) fn fit(
     data: &Path,
@@ -75,20 +90,8 @@ pub(super) fn fit(
     report: &mut Report,
 ) -> Files {
     let is_closed = |folder: &Path| folder.join(MARK).is_dir();
-    let segments = |topic: &Topic| {
-        let of = |number| {
-            bases(
-                &data.join(&topic.name).join(format!("partition-{number}")),
-                "log",
-            )
-        };
-        // The broker creates the first segment of a partition that has none.
-        let counts =
-            (0..topic.num_partitions).map(|number| of(number).map_or(1, |it| it.len().max(1)));
-        counts.sum::<usize>() as u64
-    };
     let list = read_list(data).unwrap_or_default();
-    let mut topics: Vec<_> = list.iter().map(|it| (segments(it), it)).collect();
+    let mut topics: Vec<_> = list.iter().map(|it| (segments(data, it), it)).collect();
     topics.sort_by_key(|(segments, topic)| (*segments, &topic.name));
 
     let mut files = Files {

@@ -2,15 +2,17 @@
 
 use std::collections::HashMap;
 use std::fs;
+use std::process::Command;
 
 use fastrand::Rng;
 use rivven_core::topic::TopicMetadata;
 use rivven_test_support::depth;
 use rivven_test_support::mutation::mutate;
+use rivven_test_support::process::output;
 use rivven_test_support::seed::seed;
 
 use crate::support::files::{ONE_SEGMENT, Volume, snapshot};
-use crate::support::pod::check;
+use crate::support::pod::{PROGRAM, check};
 
 const TOPICS: &str = "topic_metadata.json";
 const OFFSETS: &str = "offsets/offsets.json";
@@ -74,4 +76,52 @@ fn a_list_is_reported_exactly_if_the_broker_cannot_read_it_after_the_check() {
         }
     }
     assert!(reported > cases && reported < 2 * cases, "{reported}");
+}
+
+#[test]
+fn long_text_is_reported_only_if_it_is_no_utf8() {
+    // Some of these characters of three bytes span two pieces, whatever power of two a piece has.
+    let topics = SOME_TOPICS.replace("some text", &"€".repeat(100_000));
+    let volume = volume_with(&topics, SOME_OFFSETS);
+    assert_eq!(check(volume.path()).damaged, "");
+
+    let mut topics = topics.into_bytes();
+    topics[250_000] = 0xff;
+    let volume = volume_with(topics, SOME_OFFSETS);
+    assert!(check(volume.path()).damaged.starts_with(TOPICS));
+}
+
+/// Returns the summary of a check that runs under a limit of the shell's `ulimit`.
+fn check_within(limit: &str, volume: &Volume) -> serde_json::Value {
+    let result = tempfile::NamedTempFile::new().unwrap();
+    output(
+        Command::new("sh")
+            .args([
+                "-c",
+                &format!(r#"ulimit {limit} && exec "$@""#),
+                "sh",
+                PROGRAM,
+            ])
+            .args(["check", "--count-files", "--data-dir"])
+            .arg(volume.path())
+            .arg("--result")
+            .arg(result.path()),
+    );
+    serde_json::from_slice(&fs::read(result).unwrap()).unwrap()
+}
+
+#[test]
+fn a_list_of_offsets_may_be_larger_than_the_memory_of_the_check() {
+    let group = format!(r#""{}":{{"orders":{{"0":5}}}},"#, "g".repeat(1000));
+    let offsets = SOME_OFFSETS.replacen('{', &format!("{{{}", group.repeat(10_000)), 1);
+    let summary = check_within("-d 8192", &volume_with(SOME_TOPICS, offsets));
+    let is_empty = |field: &str| summary[field].as_str().is_none_or(str::is_empty);
+    assert!(is_empty("damaged") && is_empty("failed"), "{summary}");
+}
+
+#[test]
+fn billions_of_partitions_are_counted_at_once() {
+    let topics = SOME_TOPICS.replace(":3,", ":4000000000,");
+    let summary = check_within("-t 10", &volume_with(topics, SOME_OFFSETS));
+    assert_eq!(summary["files"]["segments"], 4_000_000_000_u64, "{summary}");
 }

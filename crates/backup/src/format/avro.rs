@@ -1,14 +1,13 @@
 //! Files of records: Avro object containers, which many other tools read.
 
-use std::io::{Read, Write};
+use std::io::Read;
 
 use anyhow::{Context, Result, bail, ensure};
 use bytes::{Buf, Bytes};
-use flate2::Compression;
 use flate2::bufread::DeflateDecoder;
-use flate2::write::DeflateEncoder;
 use sha2::{Digest, Sha256};
 
+use super::deflate;
 use super::record::Record;
 
 const MAGIC: &[u8] = b"Obj\x01";
@@ -26,9 +25,7 @@ const LARGEST_BLOCK: usize = 32 << 20;
 
 /// Makes a file of records.
 pub struct Writer {
-    /// `None`: nothing is compressed. One for all blocks, because glibc does not reuse the aligned memory
-    /// of those that were dropped, and a long run would exceed its limit.
-    encoder: Option<DeflateEncoder<Vec<u8>>>,
+    level: u32,
     file: Vec<u8>,
     mark: [u8; 16],
     block: Vec<u8>,
@@ -52,7 +49,7 @@ impl Writer {
         mark.copy_from_slice(&Sha256::digest(&file)[..16]);
         file.extend(mark);
         Self {
-            encoder: (level > 0).then(|| DeflateEncoder::new(Vec::new(), Compression::new(level))),
+            level,
             file,
             mark,
             block: Vec::new(),
@@ -109,10 +106,8 @@ impl Writer {
         put_long(&mut self.file, self.in_block);
         // Compressed in place, with its length inserted afterwards: a block may have 10 MiB.
         let begin = self.file.len();
-        if let Some(encoder) = &mut self.encoder {
-            *encoder.get_mut() = std::mem::take(&mut self.file);
-            encoder.write_all(&self.block)?;
-            self.file = encoder.reset(Vec::new())?;
+        if self.level > 0 {
+            deflate::append(&mut self.file, &self.block, self.level)?;
             // Level 1 makes encrypted or compressed values larger, and slow to unpack.
             if self.file.len() - begin > self.block.len() {
                 self.file.truncate(begin);

@@ -192,6 +192,20 @@ async fn waits(broker: &Released, end: impl Future<Output = ()>) -> Vec<Duration
 mod long {
     use super::*;
 
+    /// Whether freed memory is used again depends on the layout of the heap, so one run proves little.
+    #[tokio::test]
+    async fn a_thousand_partitions_take_half_the_memory_of_a_pod() {
+        let names: Vec<_> = (0..20).map(|topic| format!("orders-{topic}")).collect();
+        let topics = names
+            .iter()
+            .map(|name| (name.as_str(), vec![vec![record(1)]; 50]));
+        let broker = Released::with(&topics.collect::<Vec<_>>()).await;
+        for _ in 0..10 {
+            let kib = memory_to_save(&broker, tempdir().unwrap().path()).await;
+            assert!(kib <= 64 << 10, "{kib} KiB");
+        }
+    }
+
     mod benchmark {
         use super::*;
 

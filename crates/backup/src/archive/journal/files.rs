@@ -4,14 +4,12 @@
 //! steps refer to. Its name has the hash of the header, and the header a checksum of each block.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{Read, Write};
+use std::io::Read;
 
 use anyhow::Result;
 use bytes::Bytes;
 use chrono::{DateTime, Utc};
-use flate2::Compression;
 use flate2::read::DeflateDecoder;
-use flate2::write::DeflateEncoder;
 use futures::{Stream, StreamExt, stream};
 use object_store::PutPayload;
 use serde::{Deserialize, Serialize};
@@ -21,6 +19,7 @@ use crate::archive::files::{Archive, LARGEST_FILE, Part};
 use crate::archive::generations::{split_generation, with_generation};
 use crate::format::Record;
 use crate::format::avro::{self, Blocks};
+use crate::format::deflate;
 use crate::format::generation::Generation;
 use crate::format::point::{RecordId, sha256};
 use crate::format::selection::Selection;
@@ -32,6 +31,8 @@ pub(super) const UNNAMED: &str = "_";
 const FULL: u32 = 4 << 20;
 /// A file up to this size is always fetched whole.
 const SMALL: u32 = 64 << 10;
+/// Of the compression.
+const HEADER_LEVEL: u32 = 6;
 const DELETED_AT_ONCE: usize = 32;
 /// A reader fetches as many files ahead as fit into so many bytes.
 const BYTES_AHEAD: u64 = 16 << 20;
@@ -380,9 +381,9 @@ impl Body {
         compacted: bool,
     ) -> Result<Entry> {
         let generation = archive.generation().await?.number;
-        let mut encoder = DeflateEncoder::new(Vec::new(), Compression::default());
-        encoder.write_all(&serde_json::to_vec(steps)?)?;
-        let header = Bytes::from(encoder.finish()?);
+        let mut header = Vec::new();
+        deflate::append(&mut header, &serde_json::to_vec(steps)?, HEADER_LEVEL)?;
+        let header = Bytes::from(header);
         let (stamps, length) = (
             steps.iter().map(|step| step.stamp),
             u32::try_from(header.len())?,

@@ -87,6 +87,14 @@ impl Archive {
             .collect()
     }
 
+    /// The other files whose last read has failed. So many fail that it looks like an outage.
+    pub(crate) async fn files_in_outage(&self) -> Vec<String> {
+        let unreadable = self.unreadable_files().await;
+        let failing = self.failing.lock().await;
+        let others = failing.new.iter().filter(|it| !unreadable.contains(it));
+        others.cloned().collect()
+    }
+
     /// Notes that the command has another copy of a file's records, and need not wait for it.
     pub(super) async fn do_without(&self, path: &str) {
         self.failing.lock().await.given_up.insert(path.to_owned());

@@ -20,7 +20,7 @@ use crate::archive::missed::{Findings, Missed};
 use crate::archive::skipped::Skipped;
 use crate::archive::upload::{Draft, Encoding};
 use crate::archive::{
-    Archive, Damaged, Fingerprint, Harm, LONGEST_OUTAGE, intact, parse_full_path, path,
+    Archive, Damaged, Fingerprint, Harm, LONGEST_OUTAGE, intact, parse_full_path, path, point_path,
 };
 use crate::broker::Broker;
 use crate::broker::reader::Reader;
@@ -43,7 +43,7 @@ struct Repairs {
 /// Reads back the share of a run, and repairs what is damaged. The run has saved its records, so this
 /// never fails. If its restore point names a damaged file, `outcome` becomes that of a second one.
 pub(crate) async fn check(
-    connect: impl AsyncFnOnce() -> Result<Broker>,
+    connect: impl AsyncFn() -> Result<Broker>,
     options: &Options<'_>,
     outcome: &mut Outcome,
 ) -> ReadBack {
@@ -77,7 +77,7 @@ pub(crate) async fn check(
 
 /// Repairs the `damaged` files, and those that were marked earlier.
 async fn repair(
-    connect: impl AsyncFnOnce() -> Result<Broker>,
+    connect: impl AsyncFn() -> Result<Broker>,
     options: &Options<'_>,
     outcome: &mut Outcome,
     damaged: BTreeSet<String>,
@@ -88,7 +88,10 @@ async fn repair(
         .paths()
         .filter(|path| marks.get(path) == Some(Mark::Found));
     let pending: BTreeSet<_> = found.cloned().chain(damaged).collect();
-    if pending.is_empty() {
+    let mut copied = BTreeSet::new();
+    // A failure shows that the outage is real, and the check has reported that already.
+    let _ = replace_in_outage(&connect, options.level, outcome, &mut marks, &mut copied).await;
+    if pending.is_empty() && copied.is_empty() {
         return Ok(Repairs::default());
     }
     let repaired = async {
@@ -97,9 +100,12 @@ async fn repair(
         }
         let broker = &mut connect().await?;
         let run = (options.level, outcome.created.point.as_str());
-        let repaired = replace_or_report(broker, archive, run, &mut marks, &pending).await?;
+        let mut repaired = replace_or_report(broker, archive, run, &mut marks, &pending).await?;
+        let describe = |path| format!("{path} {}", Harm::Unreadable);
+        repaired.replaced.extend(copied.iter().map(describe));
         // The newest restore point must name no damaged file, because a file may have no replacement.
-        if outcome.manifest.paths().any(|path| pending.contains(&path)) {
+        let is_damaged = |path: String| pending.contains(&path) || copied.contains(&path);
+        if outcome.manifest.paths().any(is_damaged) {
             let options = Options {
                 read_back: 0,
                 follows_repair: true,
@@ -116,13 +122,48 @@ async fn repair(
         Ok(repaired)
     };
     let repaired = repaired.await;
-    if repaired.is_err() {
+    if repaired.is_err() && !pending.is_empty() {
         let files = short_list(pending.iter());
         outcome.incomplete.push(format!(
             "damaged files are not repaired yet, and the next run tries again: {files}"
         ));
     }
     repaired
+}
+
+/// Saves again the records of files that fail as in an outage, and adds their paths to `copied`. The store may
+/// have lost all old files and still take new ones, and an idle broker gives no new file that would show it.
+///
+/// It ends at the first copy that cannot be read back, and never reports a loss.
+async fn replace_in_outage(
+    connect: impl AsyncFn() -> Result<Broker>,
+    level: u32,
+    Outcome {
+        archive, created, ..
+    }: &Outcome,
+    marks: &mut Marks,
+    copied: &mut BTreeSet<String>,
+) -> Result<()> {
+    let paths = archive.files_in_outage().await;
+    if paths.is_empty() {
+        return Ok(());
+    }
+    archive.get(&point_path(&created.point)).await?;
+    let broker = &mut connect().await?;
+    for path in paths {
+        if let Some((of, epoch, file)) = parse_full_path(&path)
+            && archive.get(&path).await.is_err()
+            && replace(broker, archive, level, (of, epoch, &file)).await?
+        {
+            eprintln!(
+                "{path} {}, and its records were saved again",
+                Harm::Unreadable
+            );
+            marks.add(archive, &path, Mark::Replaced).await?;
+            copied.insert(path);
+        }
+    }
+    Ok(())
 }
 
 /// `point` is the restore point that this run has written.

@@ -188,8 +188,8 @@ async fn a_bit_that_flips_on_the_disk_of_minio_is_passed_and_repaired() {
 }
 
 #[tokio::test]
-async fn many_failing_files_and_refused_credentials_are_no_damage() {
-    for (count, refusal) in [(10, (503, "SlowDown")), (1, (403, "AccessDenied"))] {
+async fn an_outage_of_all_records_and_refused_credentials_are_no_damage() {
+    for refusal in [BUSY, (403, "AccessDenied")] {
         let (site, bucket) = Site::with_bucket().await;
         add(
             &site.archive(),
@@ -198,9 +198,8 @@ async fn many_failing_files_and_refused_credentials_are_no_damage() {
         )
         .await;
         let broker = site.restored("").await;
-        let failing = bucket.below("data/").split_off(12 - count);
         bucket.set_rule(move |asked, _| {
-            (asked.kind == "GET" && failing.contains(&asked.name)).then_some(refusal)
+            (asked.kind == "GET" && asked.name.contains("/data/")).then_some(refusal)
         });
         publish(&broker, "orders", 1).await;
         let result = site.create(&broker, "").await;
@@ -213,6 +212,28 @@ async fn many_failing_files_and_refused_credentials_are_no_damage() {
             "{result}"
         );
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn files_that_all_fail_are_saved_again_if_new_ones_can_be_read() {
+    // Two files, more than make an outage, and two of which the broker lacks one.
+    join_all([(2, 0), (10, 0), (2, 1)].map(async |(count, expired)| {
+        let (site, bucket) = Site::with_bucket().await;
+        let broker = Released::with(&[("orders", vec![records(0..3); count])]).await;
+        site.create(&broker, "").await;
+        broker.expire("orders", expired).await;
+        fail_reads(&bucket, &bucket.below("data/"), 99, false);
+        let result = site.create(&broker, "").await;
+        assert!(
+            result["readBack"]["repaired"].is_string() && result["missed"].is_null(),
+            "{result}"
+        );
+        assert_eq!(bucket.below("damage/").len(), count - expired as usize);
+        if expired == 0 {
+            site.assert_restores(&broker).await;
+        }
+    }))
+    .await;
 }
 
 #[tokio::test]

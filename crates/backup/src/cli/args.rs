@@ -201,7 +201,7 @@ pub(super) struct RestoreArgs {
     #[command(flatten)]
     pub source: Source,
     /// A restore point by its name, or the newest one at or before a time. By default, all that is saved
-    /// is restored
+    /// is restored, unless the archive has an unconfirmed loss
     #[arg(long, value_name = "NAME")]
     pub point: Option<String>,
     /// Restore the records up to this time, such as 2026-12-18T14:30:00Z

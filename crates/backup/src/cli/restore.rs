@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use chrono::TimeDelta;
+use chrono::{DateTime, TimeDelta, Utc};
 use rivven_fsm::connect::topics::is_checkpoint;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -28,8 +28,8 @@ use crate::restore::deleted;
 use crate::restore::missed;
 use crate::restore::publish::{self, Occupied, Published};
 use crate::restore::rebuild::{self, Lost};
+use crate::restore::unconfirmed;
 use crate::restore::volume::{Restored, Volume};
-use crate::state::loss;
 use crate::state::{Moment, Restorable};
 use crate::store::Patience;
 
@@ -135,26 +135,22 @@ impl Run<'_> {
         }
     }
 
-    async fn load(&self, default: Moment<'_>) -> Result<(Restorable, Chosen)> {
+    async fn load(&self, moment: Moment<'_>) -> Result<(Restorable, Chosen)> {
         let mut source = match self.args.superseded {
             Some(generation) => {
                 Restorable::superseded(&self.archive, generation, self.args.point.as_deref())
                     .await?
             }
-            None => Restorable::load(&self.archive, self.moment().unwrap_or(default)).await?,
+            None => Restorable::load(&self.archive, moment).await?,
         };
+        if self.is_newest() {
+            // After the state is loaded, because a backup marks a loss before it saves anything newer.
+            unconfirmed::refuse_loss(&self.archive, &self.args.choice).await?;
+        }
         if self.is_newest()
             && let Some(late) = Superseded::report(&self.archive).await?
         {
             eprintln!("warning: {late}");
-        }
-        if self.is_newest()
-            && let Some(before) = loss::protected(&self.archive).await?.last()
-        {
-            let cause = loss::cause(&self.archive, before).await?;
-            eprintln!(
-                "warning: the broker lost records before the newest saved state; restore point {before} is from before that ({cause})"
-            );
         }
         self.attempt
             .pass_damage(&self.archive, &mut source, |topic| {
@@ -194,7 +190,8 @@ impl Run<'_> {
         let written = if let Some(written) = volume.resume(&request)? {
             written
         } else {
-            let (source, chosen) = self.load(Moment::Newest).await?;
+            let moment = self.moment().unwrap_or(Moment::Newest);
+            let (source, chosen) = self.load(moment).await?;
             let unsaved = source.state.unsaved_topics();
             let written = Written {
                 left_out: unsaved.filter(|it| args.choice.has(it)).cloned().collect(),
@@ -280,8 +277,8 @@ impl Run<'_> {
         self.printer.brief(&rebuilt.brief())
     }
 
-    async fn load_to_publish(&self, default: Moment<'_>) -> Result<(Restorable, Chosen)> {
-        let (source, mut chosen) = self.load(default).await?;
+    async fn load_to_publish(&self, moment: Moment<'_>) -> Result<(Restorable, Chosen)> {
+        let (source, mut chosen) = self.load(moment).await?;
         if self.args.choice.topics.is_empty() {
             // Nobody asked for these checkpoints, and the sources of a running broker have their own.
             chosen.topics.retain(|_, (saved, _)| {
@@ -293,26 +290,42 @@ impl Run<'_> {
         Ok((source, chosen))
     }
 
-    /// Continues a restore that began before one of the last restore points was written. Those lack the
-    /// records that have expired or were compacted meanwhile, with which its topics begin.
+    /// The times of the states that an interrupted restore may have begun with.
+    async fn times_to_resume(&self) -> Result<Vec<DateTime<Utc>>> {
+        if !self.is_newest() {
+            // It may have begun without a time, which it needs since a backup has found a loss.
+            return Ok(Vec::from_iter(self.args.until));
+        }
+        let (points, mut times) = (self.archive.points().await?, Vec::new());
+        for name in points.iter().skip(1).rev().take(RESUMED_POINTS) {
+            let began = Manifest::read(&self.archive, name).await?.notes.began;
+            times.push(began - TimeDelta::milliseconds(1));
+        }
+        Ok(times)
+    }
+
+    /// Continues a restore whose topics begin with records that the `wanted` state lacks, because they have
+    /// expired or were compacted meanwhile.
     async fn resume(
         &self,
         broker: &mut Broker,
-        newest: &Chosen,
+        wanted: &Chosen,
     ) -> Result<Option<(Restorable, Published)>> {
         let starts = |chosen: &Chosen| -> Vec<(u32, u64)> {
             let partitions = chosen.topics.values().flat_map(|(_, it)| &it.partitions);
             partitions.map(|it| (it.epoch, it.start)).collect()
         };
-        let (points, mut tried) = (self.archive.points().await?, starts(newest));
-        for name in points.iter().skip(1).rev().take(RESUMED_POINTS) {
-            let began = Manifest::read(&self.archive, name).await?.notes.began;
-            let before = Moment::UntilWithExpired(began - TimeDelta::milliseconds(1));
+        let mut tried = starts(wanted);
+        for time in self.times_to_resume().await? {
+            let before = Moment::UntilWithExpired(time);
             // A state that cannot be restored is not the one to continue.
             let (source, chosen) = match self.load_to_publish(before).await {
                 Err(error)
                     if error.is::<Restart>()
-                        || matches!(error.downcast_ref(), Some(Blocked::UnconfirmedDamage(_))) =>
+                        || matches!(
+                            error.downcast_ref(),
+                            Some(Blocked::UnconfirmedDamage(_) | Blocked::UnconfirmedLoss(_))
+                        ) =>
                 {
                     return Err(error);
                 }
@@ -320,7 +333,7 @@ impl Run<'_> {
                 Ok(loaded) => loaded,
             };
             if std::mem::replace(&mut tried, starts(&chosen)) == tried
-                || chosen.topics.keys().ne(newest.topics.keys())
+                || chosen.topics.keys().ne(wanted.topics.keys())
             {
                 continue;
             }
@@ -334,7 +347,8 @@ impl Run<'_> {
 
     async fn publish(&self, address: &str) -> Result<()> {
         let Self { args, printer, .. } = self;
-        let (source, chosen) = self.load_to_publish(Moment::NewestWithExpired).await?;
+        let moment = self.moment().unwrap_or(Moment::NewestWithExpired);
+        let (source, chosen) = self.load_to_publish(moment).await?;
         let mut broker = Broker::connect_with(address, &self.cli.access()).await?;
         let advice = self.deletions(&source).await?.filter(|_| self.is_newest());
         if let Some(advice) = &advice {
@@ -345,7 +359,7 @@ impl Run<'_> {
         }
         let published = publish::restore(&mut broker, &source, &chosen, args.dry_run).await;
         let (source, published) = match published {
-            Err(error) if error.is::<Occupied>() && self.is_newest() => {
+            Err(error) if error.is::<Occupied>() => {
                 drop(source);
                 let error = advice.into_iter().fold(error, anyhow::Error::context);
                 self.resume(&mut broker, &chosen).await?.ok_or(error)?

@@ -9,4 +9,5 @@ pub(crate) mod missed;
 pub(crate) mod publish;
 pub(crate) mod rebuild;
 mod segments;
+pub(crate) mod unconfirmed;
 pub(crate) mod volume;

@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 
 use super::damage::Attempt;
 use super::volume::Volume;
-use super::{fence, missed};
+use super::{fence, missed, unconfirmed};
 use crate::archive::damage::{Mark, Marks};
 use crate::archive::generations::Generations;
 use crate::archive::journal::{self, Change};
@@ -24,7 +24,7 @@ use crate::archive::missed::{Missed, Summary};
 use crate::archive::owner::Identity;
 use crate::archive::upload::{Draft, Encoding, FILE, Uploads};
 use crate::archive::{Archive, BYTES_AHEAD, Stored, ahead, intact};
-use crate::failure::{Blocked, short_list};
+use crate::failure::short_list;
 use crate::format::Record;
 use crate::format::generation::{BRIDGE_KEY, Gap, Passed};
 use crate::format::point::{Partition, Point, rfc3339};
@@ -108,17 +108,8 @@ pub(crate) async fn rebuild(
         return Ok(rebuilt);
     }
     volume.ensure_empty()?;
-    if moment == Moment::Newest
-        && let Some(loss) = loss::describe(archive, &loss::protected(archive).await?).await?
-    {
-        let newest = State::newest(archive).await?;
-        let began = newest.bases.first().map(|base| base.notes.began);
-        let message = format!(
-            "choose a state by its time. The newest has the records until {}, and a rebuild until {} chooses it. But {loss}",
-            rfc3339(newest.until.unwrap_or_default()),
-            rfc3339(Utc::now().max(began.max(newest.until).unwrap_or_default())),
-        );
-        return Err(Blocked::UnconfirmedLoss(message).into());
+    if moment == Moment::Newest {
+        unconfirmed::refuse_loss(archive, choice).await?;
     }
     let choice = &Selection::with_checkpoints(choice);
     let mut generation = fence::next_generation(archive, &generations).await?;

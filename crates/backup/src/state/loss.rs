@@ -178,7 +178,7 @@ pub(crate) async fn describe_archive(archive: &Archive, refusal: &mut NotOwner) 
 }
 
 /// The time up to which a restore has all that was saved before a loss. A loss from before the journal has none.
-async fn until(archive: &Archive, point: &str) -> Result<Option<DateTime<Utc>>> {
+pub(crate) async fn until(archive: &Archive, point: &str) -> Result<Option<DateTime<Utc>>> {
     Ok(time_in(&cause(archive, point).await?))
 }
 
@@ -305,11 +305,7 @@ pub(crate) async fn protect_topics(
     saved: &State,
     causes: impl Iterator<Item = (&str, &str)>,
 ) -> Result<()> {
-    let newest = saved
-        .partitions()
-        .filter_map(|(_, history)| DateTime::from_timestamp_millis(history.last?.timestamp))
-        .max();
-    let until = rfc3339(newest.max(saved.until).unwrap_or_default());
+    let until = rfc3339(saved.last_time().unwrap_or_default());
     let mut done = BTreeSet::new();
     for (topic, what) in causes {
         let base = saved.base_of(topic).or(saved.bases.first());

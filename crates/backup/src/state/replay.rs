@@ -183,6 +183,13 @@ impl State {
         earliest.or(self.until).unwrap_or_default()
     }
 
+    /// The time up to which a restore has all records of this state. The broker's clock may be ahead.
+    pub(crate) fn last_time(&self) -> Option<DateTime<Utc>> {
+        let records = self.partitions().filter_map(|(_, history)| history.last);
+        let times = records.filter_map(|last| DateTime::from_timestamp_millis(last.timestamp));
+        times.max().max(self.until)
+    }
+
     /// An empty restore point that sorts after those of this state, also if their clock was a little
     /// ahead.
     pub fn successor(&self, notes: Notes) -> Manifest {

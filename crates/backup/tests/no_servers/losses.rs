@@ -7,8 +7,7 @@ use chrono::Duration;
 use rivven_backup::state::loss;
 use serde_json::json;
 
-use crate::cli::Site;
-use crate::cli::yesterday;
+use crate::cli::{Site, choices, yesterday};
 use crate::made::{add, orders, records};
 
 #[tokio::test]
@@ -66,4 +65,44 @@ async fn impossible_and_huge_restore_points_are_reported_as_damaged() {
     fs::File::create(file).unwrap().set_len(1 << 30).unwrap();
     let error = archive.point(None).await.unwrap_err().to_string();
     assert!(error.contains("larger than 64 MiB"), "{error}");
+}
+
+/// Five orders and two other records were lost, and then one order was saved. Returns the protected restore point.
+async fn add_loss(site: &Site) -> String {
+    let (archive, before) = yesterday(site).await;
+    add(&archive, &orders(records(0..1)), Duration::hours(1)).await;
+    site.read("prune --keep-last 1").await.ok();
+    before
+}
+
+#[tokio::test]
+async fn a_restore_without_a_time_is_refused_until_the_loss_is_confirmed() {
+    let site = Site::anonymous();
+    let before = add_loss(&site).await;
+    let (volume, outcome) = site.volume("").await;
+    let [earlier, newest] = choices(outcome);
+    assert_eq!(fs::read_dir(volume).unwrap().count(), 0);
+    assert_eq!(site.restore(&earlier).await["records"], 7);
+    assert_eq!(site.restore(&newest).await["records"], 1);
+    // It is refused before it connects.
+    for options in ["--target 127.0.0.1:1", "--target 127.0.0.1:1 --dry-run"] {
+        choices(site.read(&format!("restore {options}")).await);
+    }
+    choices(site.try_restore("--rebuild").await);
+
+    site.read(&format!("confirm-loss --point {before}"))
+        .await
+        .ok();
+    assert_eq!(site.restore("").await["records"], 1);
+}
+
+#[tokio::test]
+async fn a_volume_that_was_written_before_a_loss_stays_finished() {
+    let site = Site::anonymous();
+    yesterday(&site).await;
+    let (volume, outcome) = site.volume("").await;
+    add_loss(&site).await;
+    let again = format!("restore --volume {}", volume.path().display());
+    assert_eq!(site.read(&again).await.ok(), outcome.ok());
+    choices(site.try_restore("").await);
 }

@@ -7,6 +7,7 @@ use std::time::Instant;
 
 use chrono::{DateTime, SecondsFormat, TimeDelta, Utc};
 use rivven_backup::archive::Archive;
+use rivven_backup::state::loss;
 use rivven_test_support::process::{Process, Signal};
 use rivven_test_support::wait::until;
 use serde_json::Value;
@@ -209,9 +210,18 @@ impl Site {
         self.try_restore(more).await.ok()
     }
 
+    /// The option for the newest state, which a restore needs only while a loss is unconfirmed.
+    pub async fn newest(&self) -> String {
+        if loss::protected(&self.archive()).await.unwrap().is_empty() {
+            return String::new();
+        }
+        let [_, newest] = choices(self.try_restore("").await);
+        newest
+    }
+
     /// Asserts that a restore brings back exactly what a broker has now.
     pub async fn assert_restores(&self, broker: &Released) {
-        let copy = self.restored("").await;
+        let copy = self.restored(&self.newest().await).await;
         assert_eq!(copy.everything().await, broker.everything().await);
     }
 
@@ -398,4 +408,12 @@ pub fn confirmation(outcome: Outcome) -> String {
     let message = outcome.fails(6, "cannot be read");
     let (_, rest) = message.split_once("confirm-damage=").unwrap();
     format!("--confirm-damage {}", rest.split(' ').next().unwrap())
+}
+
+/// Asserts that a restore was refused for a loss. Returns the options for the state before it, and for the newest.
+#[track_caller]
+pub fn choices(outcome: Outcome) -> [String; 2] {
+    let message = outcome.fails(4, "choose a state");
+    let quoted: Vec<_> = message.split('`').collect();
+    [quoted[1], quoted[3]].map(|setting| format!("--{}", setting.replace(": ", " ")))
 }

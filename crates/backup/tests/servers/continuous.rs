@@ -293,7 +293,9 @@ async fn each_unconfirmed_loss_has_its_own_time_which_a_refused_cluster_learns_t
     let refused = site.try_create(&broker, "--cluster-uid uid-2").await;
     let result = refused.fails(3, "uid-1");
     let fields: Value = result.lines().next().unwrap().parse().unwrap();
-    let until = site.restore("").await["until"].take();
+    let refusal = site.try_restore("").await.fails(4, "choose a state");
+    let (_, rest) = refusal.split_once("was saved at ").unwrap();
+    let until = Value::from(rest.split(' ').next());
     let owner = &fields["owner"];
     assert!(owner["uid"] == "uid-1" && owner["cluster"] == "shop/orders");
     assert_eq!(

@@ -34,8 +34,11 @@ async fn a_restore_names_the_time_that_has_all_saved_records_and_these_are_not_m
         );
         let assert_advice = async |text: &str| {
             save(&site, &broker, follows).await;
-            let message = site.read(&restore).await.fails(1, text);
-            let time = message.split(' ').find(|word| word.ends_with('Z')).unwrap();
+            // Deleting the last topic counts as a loss.
+            let code = if is_last_topic { 4 } else { 1 };
+            let message = site.read(&restore).await.fails(code, text);
+            let (_, advice) = message.split_once(text).unwrap();
+            let time = advice.split(' ').find(|word| word.ends_with('Z')).unwrap();
             let copy = format!("{restore} --rename orders=copy --until {time}");
             let result = site.read(&copy).await.ok();
             assert!(

@@ -6,7 +6,7 @@ use std::path::Path;
 use rivven_backup::format::Record;
 
 use crate::broker::Released;
-use crate::cli::{Site, publish, until_now};
+use crate::cli::{Site, choices, publish, until_now};
 use crate::continuous::followed_shop;
 use crate::made::files;
 use crate::made::{noise, orders};
@@ -96,6 +96,24 @@ async fn a_restore_into_a_running_broker_is_continued_after_a_backup_without_its
     broker.expire("orders", 5).await;
     site.create(&broker, "--keep-last 1").await;
     let result = site.read(&restore("")).await.ok();
+    assert!(result["there"] == 3 && result["written"] == 4, "{result}");
+}
+
+#[tokio::test]
+async fn a_restore_that_a_loss_has_interrupted_is_continued_with_the_time_before_the_loss() {
+    let (site, broker, follower) = followed_shop().await;
+    let target = Released::empty().await;
+    let restore = format!("restore --target {} --topics orders", target.address);
+    // As far as an interrupted attempt has come.
+    site.read(&restore).await.ok();
+    publish(&broker, "orders", 4).await;
+    broker.expire("orders", 2).await;
+    follower.caught_up().await;
+    follower.stop().await;
+    site.create(&Released::empty().await, "").await;
+
+    let [before, _] = choices(site.read(&restore).await);
+    let result = site.read(&format!("{restore} {before}")).await.ok();
     assert!(result["there"] == 3 && result["written"] == 4, "{result}");
 }
 

@@ -8,7 +8,7 @@ use rivven_backup::state::loss;
 use serde_json::json;
 
 use crate::broker::Released;
-use crate::cli::{Site, publish, shop, time, until_now};
+use crate::cli::{Site, choices, publish, shop, time, until_now};
 use crate::continuous::followed_shop;
 use crate::made::{add, orders, record, records};
 
@@ -159,14 +159,13 @@ async fn after_a_rebuild_to_an_earlier_time_one_without_a_time_names_both_states
     let first = rebuild(&earlier).await.ok();
     let second = rebuild(&earlier).await.ok();
     assert!(first["records"] == 5 && second["records"] == 5);
-    assert_eq!(site.restore("").await["until"], first["until"]);
 
     let message = rebuild("").await.fails(4, "a rebuild went back to");
-    for (words, records) in [("a rebuild until ", 5), ("a restore until ", 9)] {
-        let (_, rest) = message.split_once(words).unwrap();
-        let until = format!("--until {}", rest.split(' ').next().unwrap());
-        assert_eq!(rebuild(&until).await.ok()["records"], records, "{message}");
-    }
+    let saved_at = format!("was saved at {}", first["until"].as_str().unwrap());
+    assert!(message.contains(&saved_at), "{message}");
+    let [before, newest] = choices(rebuild("").await);
+    assert_eq!(rebuild(&newest).await.ok()["records"], 5);
+    assert_eq!(rebuild(&before).await.ok()["records"], 9);
     assert_eq!(loss::protected(&site.archive()).await.unwrap().len(), 1);
 }
 

@@ -140,7 +140,13 @@ async fn a_recreated_topic_is_not_mixed_with_the_one_before() {
     let broker = Released::with(&orders(recreated.clone())).await;
     let second = save(&broker, &site).await;
     assert!(second["records"] == 500 && second["new_records"] == 500);
-    assert!(site.restored("").await.everything().await[&("orders".to_owned(), 0)].1 == recreated);
+    assert!(
+        site.restored(&site.newest().await)
+            .await
+            .records("orders")
+            .await
+            == recreated
+    );
     let third = save(&broker, &site).await;
     assert_eq!(third["records"], 500);
     assert_eq!(third["new_records"], 0, "nothing is saved twice");

@@ -158,7 +158,7 @@ impl History {
 
     /// The newest restore equals the broker, unless that has compacted since it had the records `before`.
     async fn compare(&self, before: &Ids) -> Verdict {
-        let (volume, outcome) = self.site.volume("").await;
+        let (volume, outcome) = self.site.volume(&self.site.newest().await).await;
         require!(
             outcome.code == Some(0),
             "the newest restore fails: {}",

@@ -14,6 +14,7 @@ use super::files::{Archive, DATA, Fingerprint, intact, path, point_path};
 use super::journal::Stamp;
 use super::missed::Missed;
 use super::runs::{self, Announcement};
+use crate::format::canary::Canaries;
 use crate::format::point::{self, File, Point};
 use crate::format::selection::Selection;
 
@@ -64,6 +65,9 @@ pub(crate) struct Notes {
     /// The topics that were deleted, also if they exist again.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub deleted: BTreeMap<String, Deletion>,
+    /// How old the volume was that had the saved topics.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub canaries: Option<Canaries>,
 }
 
 /// What was saved of a topic when it was deleted.

@@ -1,6 +1,7 @@
 //! Reads from and writes to a broker.
 
 pub(crate) mod access;
+pub(crate) mod canary;
 mod client;
 pub(crate) mod live;
 pub(crate) mod reader;

@@ -1,6 +1,7 @@
 //! Records, restore points and the choice of topics, and how they are encoded. Nothing here does I/O.
 
 pub mod avro;
+pub(crate) mod canary;
 pub(crate) mod deflate;
 pub(crate) mod generation;
 pub mod point;

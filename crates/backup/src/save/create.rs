@@ -15,8 +15,8 @@ use crate::archive::manifest::{Manifest, Notes};
 use crate::archive::missed::{Findings, Missed};
 use crate::archive::owner::Identity;
 use crate::archive::{Archive, Damaged, Harm, parse_full_path, runs};
-use crate::broker::Broker;
 use crate::broker::live::{self, Live, is_compacted, keeps_newest};
+use crate::broker::{Broker, canary};
 use crate::format::point::{Partition, Topic};
 use crate::format::selection::Selection;
 use crate::format::topics::Choice;
@@ -177,6 +177,7 @@ async fn attempt(
     // Before the ends of partitions: what groups have committed is then never beyond what is saved.
     manifest.point.groups = live::groups(broker, choice, &saved.groups, &mut incomplete).await?;
     let live = Live::read(broker, choice, saved.topics.keys().collect()).await?;
+    manifest.notes.canaries = canary::read(broker, &live).await?;
     let reused = saved.reused_on(broker, &live).await?;
     saved.deletions.forget_offsets_of(&reused);
     note_absent_topics(&mut manifest.notes, &saved, &live);

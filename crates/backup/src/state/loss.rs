@@ -225,6 +225,8 @@ pub(crate) async fn find(
         .collect();
     let all_gone =
         !with_records.is_empty() && !with_records.iter().any(|topic| live.names.contains(*topic));
+    let is_missing = |topic: &str| !live.names.contains(topic);
+    let newer_than_volume = saved.ahead_of(broker, live, is_missing).await?;
     let (generation, mut losses) = (archive.generation().await?, Vec::new());
     for (of, history) in saved.partitions().collect::<Vec<_>>() {
         let (bounds, now) = (live.bounds(of).unwrap_or_default(), live.topics.get(of.0));
@@ -247,7 +249,13 @@ pub(crate) async fn find(
                 let may_be_gone = compacted || generation.passed.contains(of, last.offset);
                 live::difference(broker, of, bounds, last, may_be_gone).await?
             }
-            None => all_gone.then(|| ALL_GONE.to_owned()),
+            None if all_gone => Some(ALL_GONE.to_owned()),
+            None => (history.has_records() && newer_than_volume.contains(of.0)).then(|| {
+                format!(
+                    "the volume has gone back in time, and lacks the topic {}",
+                    of.0
+                )
+            }),
         };
         let has_other_records = match now {
             Some(_) => bounds.1 > 0,

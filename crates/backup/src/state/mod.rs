@@ -1,6 +1,7 @@
 //! What an archive knows of the broker at one time: a restore point, and the journal after it.
 
 mod bases;
+mod canary;
 pub(crate) mod changes;
 mod coverage;
 mod damage;

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
+use std::sync::Arc;
 
 use anyhow::{Result, ensure};
 use chrono::{DateTime, Duration, Utc};
@@ -15,6 +16,7 @@ use crate::archive::manifest::{Manifest, Notes, Schedules};
 use crate::archive::missed::Missed;
 use crate::archive::{Archive, intact};
 use crate::broker::live::is_compacted;
+use crate::format::canary::Canaries;
 use crate::format::point::{self, Groups};
 use crate::format::selection::Selection;
 
@@ -25,6 +27,8 @@ const MOST_PARTITIONS: usize = 150_000;
 pub(crate) struct SavedTopic {
     pub config: BTreeMap<String, String>,
     pub partitions: Vec<History>,
+    /// How old the volume was when a backup last saw the topic.
+    pub(super) canaries: Option<Arc<Canaries>>,
 }
 
 /// A restore point that a state builds on.
@@ -228,6 +232,7 @@ impl State {
             self.unselected.clone_from(&notes.unselected);
             self.deletions.by_topic.clone_from(&notes.deleted);
         }
+        let canaries = notes.canaries.clone().map(Arc::new);
         for (name, topic) in point.topics {
             let partitions = (0..).zip(topic.partitions);
             let partitions = partitions
@@ -238,6 +243,7 @@ impl State {
                 SavedTopic {
                     config: topic.config,
                     partitions,
+                    canaries: canaries.clone(),
                 },
             );
         }
@@ -330,6 +336,7 @@ impl State {
                 }
             }
         }
+        self.note_canaries(step);
         if step.unselected.is_some() && !is_late && step.stamp > self.applied {
             self.unselected.clone_from(&step.unselected);
         }
@@ -484,6 +491,10 @@ impl State {
             Change::Gap { partition, to } => {
                 self.rebuilt = Some(time);
                 self.deletions.forget_offsets();
+                // The canary of a rebuilt volume begins at offset 0 again.
+                if let Some(saved) = self.topics.get_mut(topic) {
+                    saved.canaries = None;
+                }
                 if let Some(history) = self.open(topic, *partition) {
                     history.skip_to(*to);
                 }

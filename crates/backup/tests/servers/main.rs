@@ -39,6 +39,7 @@ mod released;
 mod rot;
 
 mod selected;
+mod snapshots;
 mod speed;
 mod stores;
 mod times;

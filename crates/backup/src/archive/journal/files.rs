@@ -19,6 +19,7 @@ use crate::archive::files::{Archive, LARGEST_FILE, Part};
 use crate::archive::generations::{split_generation, with_generation};
 use crate::format::Record;
 use crate::format::avro::{self, Blocks};
+use crate::format::canary::Canaries;
 use crate::format::deflate;
 use crate::format::generation::Generation;
 use crate::format::point::{RecordId, sha256};
@@ -63,6 +64,9 @@ pub(crate) struct Step {
     /// The topics that the broker has and the follower leaves out, if they have changed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unselected: Option<BTreeSet<String>>,
+    /// How old the volume was that had the topics of `choice`. They alone never cause a step.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub canaries: Option<Canaries>,
     pub topics: BTreeMap<String, Vec<Change>>,
 }
 

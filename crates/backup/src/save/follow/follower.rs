@@ -19,7 +19,7 @@ use crate::archive::owner::Identity;
 use crate::broker::access::Access;
 use crate::broker::live::{self, Live, LiveTopic, keeps_newest};
 use crate::broker::reader::Reader;
-use crate::broker::{Broker, Refused};
+use crate::broker::{Broker, Refused, canary};
 use crate::failure::{self, NotOwner};
 use crate::format::point::RecordId;
 use crate::format::selection::Selection;
@@ -105,8 +105,8 @@ pub(crate) struct Follower {
     passed: HashMap<(String, u32), Range<u64>>,
     /// The partition at which the last round failed. It is read last.
     failing: Option<(String, u32)>,
-    /// The last step that was written did not complete a round.
-    is_unfinished: bool,
+    /// The next complete round writes a step even if nothing has changed, as when the last step did not complete one.
+    needs_step: bool,
     /// When the last round began to read.
     began: DateTime<Utc>,
     last_round: Round,
@@ -136,7 +136,7 @@ impl Follower {
             read_to: HashMap::new(),
             passed: HashMap::new(),
             failing: None,
-            is_unfinished: false,
+            needs_step: false,
             began: Utc::now(),
             last_round: Round::Failed,
             rounds: 0,
@@ -308,7 +308,7 @@ impl Follower {
         (self.points, self.is_compared) = (points, false);
         if let Some(why) = &self.saved.broken {
             eprintln!("warning: {why}; what the broker still has is saved again");
-            self.is_unfinished = true;
+            self.needs_step = true;
         }
         Ok(())
     }
@@ -377,7 +377,7 @@ impl Follower {
         let choice = &self.settings.choice;
         self.problems.extend(live.unmatched(choice));
         let is_whole = reach.complete == Some(began);
-        if !self.changes.is_empty() || self.is_unfinished && is_whole {
+        if !self.changes.is_empty() || self.needs_step && is_whole {
             self.changes.step.complete = reach.complete;
             self.began = began;
             self.changes.step.choice.clone_from(choice);
@@ -389,6 +389,7 @@ impl Follower {
                     Instant::now() + Duration::from_secs(groups.len() as u64 / GROUPS_PER_SECOND);
                 self.changes.add_groups(&self.saved.groups, groups, choice);
             }
+            self.changes.step.canaries = canary::read(broker, &live).await?;
         }
         Ok(reach)
     }
@@ -442,6 +443,11 @@ impl Follower {
         if !self.is_compared {
             let identity = &self.settings.identity;
             admission::refuse_replaced(archive, identity, broker, (&self.saved, &live)).await?;
+            // The volume may have gone back without losing a saved record. Unless the canaries are noted again, the
+            // next topic that is deleted would count as lost.
+            let is_chosen = |topic: &str| self.settings.choice.has(topic);
+            let ahead = self.saved.ahead_of(broker, &live, is_chosen).await?;
+            self.needs_step |= !ahead.is_empty();
         }
         let has_shrunk = self.saved.partitions().any(|(of, history)| {
             // A deleted topic counts too: it is a loss if no other one with records is left.
@@ -623,7 +629,7 @@ impl Follower {
             self.missed.clear();
             self.reporter(&archive).missed().await?;
         }
-        self.is_unfinished = self.changes.step.complete != Some(self.began);
+        self.needs_step = self.changes.step.complete != Some(self.began);
         let entry = self
             .changes
             .write(&archive, identity.backup_name.as_deref())

@@ -1,4 +1,4 @@
-//! The file of a restore point: the [`Point`], and notes on its run that earlier releases ignore.
+//! The file of a restore point: the [`Point`], and notes on its run, which a stored file may lack.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -14,6 +14,7 @@ use super::files::{Archive, DATA, Fingerprint, intact, path, point_path};
 use super::journal::Stamp;
 use super::missed::Missed;
 use super::runs::{self, Announcement};
+use crate::format::canary::Canaries;
 use crate::format::point::{self, File, Point};
 use crate::format::selection::Selection;
 
@@ -32,7 +33,7 @@ pub(crate) struct Notes {
     /// The address of the broker. `None`: a rebuild wrote the point.
     pub broker: Option<String>,
     pub choice: Selection,
-    /// The topics that the broker had and `choice` leaves out. Earlier releases did not note them.
+    /// The topics that the broker had and `choice` leaves out. `None`: the writer did not note them.
     pub unselected: Option<BTreeSet<String>>,
     /// The run failed, because a topic was missing or a partition unreadable.
     pub failed: bool,
@@ -64,6 +65,9 @@ pub(crate) struct Notes {
     /// The topics that were deleted, also if they exist again.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub deleted: BTreeMap<String, Deletion>,
+    /// How old the volume was that had the saved topics.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub canaries: Option<Canaries>,
 }
 
 /// What was saved of a topic when it was deleted.
@@ -150,7 +154,7 @@ pub(crate) struct Manifest {
     #[serde(flatten)]
     pub point: Point,
     pub notes: Notes,
-    /// An earlier release wrote it, so the notes are assumed.
+    /// Its file has no notes, so they are assumed.
     #[serde(skip)]
     pub legacy: bool,
 }

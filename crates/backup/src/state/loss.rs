@@ -15,7 +15,7 @@ use rivven_fsm::connect::topics::is_checkpoint;
 use super::replay::State;
 use crate::archive::manifest::Manifest;
 use crate::archive::owner::Identity;
-use crate::archive::{Archive, BARRIER, if_allowed, point_path};
+use crate::archive::{Archive, if_allowed};
 use crate::broker::Broker;
 use crate::broker::live::{self, Live, is_compacted};
 use crate::failure::{NotOwner, Times, one_line};
@@ -27,7 +27,7 @@ const LOST: &str = "lost";
 const CONFIRMED: &str = "confirmed";
 /// In the marker of a loss, these words precede its time. They are part of the format.
 const UNTIL: &str = "a restore until ";
-/// These words precede the time at which it was noticed, which ends the marker. Up to 0.1.5, markers lack them.
+/// These words precede the time at which it was noticed, which ends the marker. A stored marker may lack both.
 const NOTICED: &str = "; it was noticed at ";
 /// How many losses go into a termination message, which takes 4 KiB.
 pub(crate) const MOST_REPORTED: usize = 20;
@@ -56,8 +56,8 @@ impl Markers {
             .any(|marker| (from..to).contains(&marker.as_str()))
     }
 
-    /// Protects a restore point if the next intact one shows a loss, and says whether it did. Earlier
-    /// releases wrote no markers.
+    /// Protects a restore point if the next intact one shows a loss, and says whether it did. The run of a
+    /// restore point without notes has written no marker.
     pub(crate) async fn detect(
         &self,
         archive: &Archive,
@@ -178,7 +178,7 @@ pub(crate) async fn describe_archive(archive: &Archive, refusal: &mut NotOwner) 
 }
 
 /// The time up to which a restore has all that was saved before a loss. A loss from before the journal has none.
-async fn until(archive: &Archive, point: &str) -> Result<Option<DateTime<Utc>>> {
+pub(crate) async fn until(archive: &Archive, point: &str) -> Result<Option<DateTime<Utc>>> {
     Ok(time_in(&cause(archive, point).await?))
 }
 
@@ -225,6 +225,8 @@ pub(crate) async fn find(
         .collect();
     let all_gone =
         !with_records.is_empty() && !with_records.iter().any(|topic| live.names.contains(*topic));
+    let is_missing = |topic: &str| !live.names.contains(topic);
+    let newer_than_volume = saved.ahead_of(broker, live, is_missing).await?;
     let (generation, mut losses) = (archive.generation().await?, Vec::new());
     for (of, history) in saved.partitions().collect::<Vec<_>>() {
         let (bounds, now) = (live.bounds(of).unwrap_or_default(), live.topics.get(of.0));
@@ -247,7 +249,13 @@ pub(crate) async fn find(
                 let may_be_gone = compacted || generation.passed.contains(of, last.offset);
                 live::difference(broker, of, bounds, last, may_be_gone).await?
             }
-            None => all_gone.then(|| ALL_GONE.to_owned()),
+            None if all_gone => Some(ALL_GONE.to_owned()),
+            None => (history.has_records() && newer_than_volume.contains(of.0)).then(|| {
+                format!(
+                    "the volume has gone back in time, and lacks the topic {}",
+                    of.0
+                )
+            }),
         };
         let has_other_records = match now {
             Some(_) => bounds.1 > 0,
@@ -305,11 +313,7 @@ pub(crate) async fn protect_topics(
     saved: &State,
     causes: impl Iterator<Item = (&str, &str)>,
 ) -> Result<()> {
-    let newest = saved
-        .partitions()
-        .filter_map(|(_, history)| DateTime::from_timestamp_millis(history.last?.timestamp))
-        .max();
-    let until = rfc3339(newest.max(saved.until).unwrap_or_default());
+    let until = rfc3339(saved.last_time().unwrap_or_default());
     let mut done = BTreeSet::new();
     for (topic, what) in causes {
         let base = saved.base_of(topic).or(saved.bases.first());
@@ -345,14 +349,6 @@ pub(crate) async fn protect_topics(
         }
     }
     Ok(())
-}
-
-/// Keeps releases that know no generations from deleting files, even a run that has checked the
-/// owner already. They neither compact nor prune beside a protected restore point that they cannot read.
-pub(crate) async fn stop_earlier_releases(archive: &Archive) -> Result<()> {
-    let text = "this is no loss: a newer release of rivven-backup has rebuilt the broker, and keeps earlier ones from pruning";
-    mark(archive, BARRIER, LOST, text).await?;
-    archive.put(&point_path(BARRIER), text.into()).await
 }
 
 /// What was lost between two restore points. Fewer records or topics alone are no loss: records

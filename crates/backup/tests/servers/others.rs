@@ -6,8 +6,9 @@ use std::net::TcpStream;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use rivven_backup::Record;
-use rivven_backup::archive::{Archive, sha256};
+use rivven_backup::archive::Archive;
+use rivven_backup::format::Record;
+use rivven_backup::format::point::sha256;
 use rivven_test_support::bounds;
 use rivven_test_support::process::{Process, Signal, address, output};
 use rivven_test_support::servers::python;
@@ -190,6 +191,20 @@ async fn waits(broker: &Released, end: impl Future<Output = ()>) -> Vec<Duration
 
 mod long {
     use super::*;
+
+    /// Whether freed memory is used again depends on the layout of the heap, so one run proves little.
+    #[tokio::test]
+    async fn a_thousand_partitions_take_half_the_memory_of_a_pod() {
+        let names: Vec<_> = (0..20).map(|topic| format!("orders-{topic}")).collect();
+        let topics = names
+            .iter()
+            .map(|name| (name.as_str(), vec![vec![record(1)]; 50]));
+        let broker = Released::with(&topics.collect::<Vec<_>>()).await;
+        for _ in 0..10 {
+            let kib = memory_to_save(&broker, tempdir().unwrap().path()).await;
+            assert!(kib <= 64 << 10, "{kib} KiB");
+        }
+    }
 
     mod benchmark {
         use super::*;

@@ -8,7 +8,7 @@ use crate::reason::{Cause, Reason};
 
 /// The exit code of `rivven-backup` when the archive belongs to another cluster.
 pub(crate) const FOREIGN_ARCHIVE: i32 = 3;
-/// Its exit code when a person must choose the state to rebuild.
+/// Its exit code when a person must choose the state to restore.
 pub(crate) const UNCONFIRMED_LOSS: i32 = 4;
 /// Its exit code when the archive lacks the chosen state.
 pub(crate) const NO_SUCH_POINT: i32 = 5;

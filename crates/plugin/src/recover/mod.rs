@@ -43,7 +43,7 @@ pub struct RecoverArgs {
     /// Write a new volume from the backup.
     #[arg(long)]
     from_backup: bool,
-    /// The RivvenBackup to use. Default: that of `storage.rebuild`, or the only one.
+    /// The RivvenBackup to use, if there are several.
     #[arg(long, value_name = "NAME", value_parser = name::object, requires = "copy")]
     backup: Option<String>,
     /// Only records up to this time (RFC 3339).

@@ -185,6 +185,7 @@ fn only_the_loss_that_was_named_is_confirmed() {
         let why = ("AsWanted", "");
         let mut cluster = with_status("RivvenCluster", ("shop", "x"), &json!({}), "Ready", why);
         cluster["metadata"]["annotations"] = json!({ LOST: what });
+        cluster["status"]["confirmations"] = json!([]);
         put(&sim, vec![cluster]);
     };
     lose("first\u{1b}[2J");

@@ -43,7 +43,7 @@ pub struct RivvenRestoreSpec {
     /// Where the records are: the `destination` of their RivvenBackup.
     pub source: Destination,
     /// The name of a restore point, or a time, which selects the newest restore point at that time. Default: the newest
-    /// saved records.
+    /// saved records, unless the archive has an unconfirmed loss.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 64), regex(pattern = "^[0-9][0-9A-Za-z:.+-]*$"))]
     pub point: Option<String>,

@@ -10,11 +10,12 @@ use futures::{StreamExt, stream};
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, BodyStream, Either, StreamBody};
 use hyper::body::{Bytes, Frame, Incoming};
-use hyper::header::{AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, HeaderValue, WWW_AUTHENTICATE};
+use hyper::header::{
+    AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, HOST, HeaderValue, WWW_AUTHENTICATE,
+};
 use hyper::service::service_fn;
-use hyper::{Method, Request, Response, StatusCode, server};
+use hyper::{HeaderMap, Method, Request, Response, StatusCode, server};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use rivven_broker_client::access;
 use rivven_listener::Slots;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -24,7 +25,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use crate::access::Gate;
+use crate::access::{self, Gate};
 use crate::addresses::Addresses;
 use crate::broker::{self, MAX_BUFFER, OWN_SOURCE};
 use crate::certificates::{self, Current};
@@ -132,15 +133,20 @@ impl HttpPort {
                 let status = serde_json::to_string(&self.status())?;
                 Ok(response(StatusCode::OK, "application/json", status))
             }
-            (&Method::GET, "/proxy/refusals") if serves_all => self.refusals(&request),
-            (&Method::GET, "/metrics") if let Some(metrics) = &self.metrics => {
-                self.metrics(metrics).await
-            }
-            (&Method::GET, "/health") if let Some(workarounds) = &self.workarounds => {
-                self.health(workarounds).await
+            (&Method::GET, "/health") => self.health().await,
+            (&Method::GET, "/metrics") => self.metrics().await,
+            // An Ingress routes only these paths with names of topics and users, and not the two above.
+            (&Method::GET, path @ ("/proxy/health" | "/proxy/metrics" | "/proxy/refusals"))
+                if serves_all =>
+            {
+                match path {
+                    _ if !self.has_token(request.headers()).await? => Ok(needs_token()),
+                    "/proxy/health" => self.health().await,
+                    "/proxy/metrics" => self.metrics().await,
+                    _ => self.refusals(),
+                }
             }
             _ if serves_all => Ok(broker::http(self.broker_http, request).await?.map(streamed)),
-            (&Method::GET, "/health" | "/metrics") => Ok(self.get(&target).await?.map(streamed)),
             _ => Ok(text(StatusCode::FORBIDDEN, NEEDS_TLS)),
         }
     }
@@ -157,17 +163,26 @@ impl HttpPort {
         }
     }
 
-    fn refusals(&self, request: &Request<Incoming>) -> Result<Response<Body>> {
-        let header = request.headers().get(AUTHORIZATION);
-        let given = header.and_then(|value| value.as_bytes().strip_prefix(b"Bearer "));
-        let tokens = given.zip(self.token.as_ref());
-        if !tokens.is_some_and(|(given, token)| given.ct_eq(token.as_bytes()).into()) {
-            let mut refusal = text(StatusCode::UNAUTHORIZED, NEEDS_TOKEN);
-            refusal
-                .headers_mut()
-                .insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
-            return Ok(refusal);
+    async fn has_token(&self, headers: &HeaderMap) -> Result<bool> {
+        let Some(header) = headers.get(AUTHORIZATION) else {
+            return Ok(false);
+        };
+        if let Some(token) = &self.token {
+            let given = header.as_bytes().strip_prefix(b"Bearer ");
+            return Ok(given.is_some_and(|given| given.ct_eq(token.as_bytes()).into()));
         }
+        // On a cluster without logins, only the broker has the token.
+        let request = Request::get("/membership")
+            .header(HOST, self.broker_http.to_string())
+            .header(AUTHORIZATION, header);
+        let answer = broker::http(self.broker_http, request.body(String::new())?).await?;
+        // A broker without that path would answer with its dashboard, whatever the token.
+        let content_type = answer.headers().get(CONTENT_TYPE);
+        let is_json = content_type.is_some_and(|it| it == "application/json");
+        Ok(answer.status() == StatusCode::OK && is_json)
+    }
+
+    fn refusals(&self) -> Result<Response<Body>> {
         let refusals = self.gate.as_deref().map(Gate::refusals);
         let list = serde_json::to_string(&refusals.unwrap_or_default())?;
         Ok(response(StatusCode::OK, "application/json", list))
@@ -179,7 +194,10 @@ impl HttpPort {
     }
 
     /// Appends the proxy's metrics to the broker's. While the broker hangs, it serves them alone.
-    async fn metrics(&self, metrics: &Arc<Metrics>) -> Result<Response<Body>> {
+    async fn metrics(&self) -> Result<Response<Body>> {
+        let Some(metrics) = &self.metrics else {
+            return Ok(self.get("/metrics").await?.map(streamed));
+        };
         let answer = timeout(SCRAPE_TIMEOUT, self.get("/metrics")).await.ok();
         let (mut response, is_broker_up) = match answer.transpose()? {
             Some(answer) => (answer.map(streamed), true),
@@ -203,8 +221,12 @@ impl HttpPort {
     }
 
     /// Adds what the operator reports about the proxy to the broker's answer.
-    async fn health(&self, workarounds: &Workarounds) -> Result<Response<Body>> {
-        let (mut head, body) = self.get("/health").await?.into_parts();
+    async fn health(&self) -> Result<Response<Body>> {
+        let answer = self.get("/health").await?;
+        let Some(workarounds) = &self.workarounds else {
+            return Ok(answer.map(streamed));
+        };
+        let (mut head, body) = answer.into_parts();
         let mut text = String::from_utf8(body.collect().await?.to_bytes().into())?;
         if let Ok(mut health @ Value::Object(_)) = serde_json::from_str(&text) {
             health["proxy"] = workarounds.health();
@@ -226,6 +248,14 @@ impl HttpPort {
 
 fn streamed(body: Incoming) -> Body {
     Either::Left(body.map_err(Into::into).boxed_unsync())
+}
+
+fn needs_token() -> Response<Body> {
+    let mut refusal = text(StatusCode::UNAUTHORIZED, NEEDS_TOKEN);
+    refusal
+        .headers_mut()
+        .insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
+    refusal
 }
 
 fn text(status: StatusCode, line: &str) -> Response<Body> {

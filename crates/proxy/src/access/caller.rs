@@ -45,7 +45,10 @@ impl Caller<'_> {
     }
 
     fn is_enforced(&self) -> bool {
-        matches!(&self.rules, Some((_, in_force)) if in_force.policy.mode != Mode::Audit)
+        self.rules.as_ref().is_some_and(|(_, in_force)| {
+            let is_audited_user = in_force.status.audit_rules && self.name.is_some();
+            in_force.policy.mode != Mode::Audit && !is_audited_user
+        })
     }
 
     pub(crate) fn must_log_in(&self) -> bool {
@@ -77,9 +80,14 @@ impl Caller<'_> {
         let policy = &in_force.policy;
         let mut missing = needs.iter().copied().filter(|need| !self.has(*need));
         let first = missing.next()?;
+        let mode = if self.is_enforced() {
+            Mode::Enforce
+        } else {
+            Mode::Audit
+        };
         let record = |need| {
             gate.refusals
-                .record(self.name.clone(), self.address, need, policy.mode);
+                .record(self.name.clone(), self.address, need, mode);
         };
         let count = |counter| {
             let topic = if let Need::Topic(_, topic) = first {
@@ -92,7 +100,7 @@ impl Caller<'_> {
                 .add(self.name(), topic, is_known, &[(counter, 1)]);
         };
         record(first);
-        if !self.is_enforced() {
+        if mode == Mode::Audit {
             missing.for_each(record);
             count(Counter::Audited);
             return None;
@@ -104,7 +112,7 @@ impl Caller<'_> {
                 first,
                 !passwords::of(in_force, user).is_empty(),
             )),
-            None if in_force.status.policy.is_none() => error(NO_POLICY),
+            None if in_force.status.file.policy.is_none() => error(NO_POLICY),
             None => error(LOGIN_REQUIRED),
         })
     }

@@ -45,6 +45,8 @@ async fn the_api_needs_tls_and_the_token() {
         "GET /",
         "GET /dashboard/data",
         "GET /metrics/json",
+        "GET /proxy/health",
+        "GET /proxy/metrics",
         "GET /health/",
         "GET /health?x",
         "GET //health",
@@ -85,6 +87,44 @@ async fn the_api_needs_tls_and_the_token() {
     for line in ["GET /", "GET /health", "GET /metrics", "GET /metrics/json"] {
         let (status, body) = https(line, "", "").await;
         assert!(status == 200 && !body.contains("confidential"), "{line}");
+    }
+}
+
+#[tokio::test]
+async fn the_paths_of_an_ingress_show_names_only_with_the_token() {
+    for proxy_has_token in [true, false] {
+        let mut pod = Pod {
+            proxy_has_token,
+            ..Pod::inspecting()
+        };
+        let _running = pod.start_on_volume().await;
+        pod.stranger().await.ok(&publish("payroll", 0, "x")).await;
+        let get = async |path: &str, token: &str| {
+            let (line, header) = (
+                format!("GET {path}"),
+                format!("Authorization: Bearer {token}\r\n"),
+            );
+            tcp(1, pod.http).await.http(&line, &header, "").await
+        };
+        for path in ["/proxy/health", "/proxy/metrics", "/dashboard/data"] {
+            assert_eq!(pod.get(path).await.0, 401, "{path}");
+            assert_eq!(get(path, "wrong").await.0, 401, "{path}");
+            eventually(path, async || get(path, TOKEN).await.1.contains("payroll")).await;
+        }
+        for path in [
+            "/",
+            "/membership",
+            "/api/v1/metadata",
+            "/api/../metrics",
+            "/dashboard/%2e%2e/health",
+            "/proxy/../health",
+            "/proxy/metrics?x",
+            "/proxy/ready",
+            "/proxy/refusals",
+            "/proxy/status",
+        ] {
+            assert!(!pod.get(path).await.1.contains("payroll"), "{path}");
+        }
     }
 }
 

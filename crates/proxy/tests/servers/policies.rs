@@ -171,6 +171,35 @@ async fn an_audit_lists_what_enforcing_then_refuses_on_open_connections() {
 }
 
 #[tokio::test]
+async fn an_audit_of_the_rules_alone_admits_nobody_without_a_login() {
+    let mut policy = policy();
+    (policy["rules"], policy["auditRules"]) = (false.into(), true.into());
+    let pod = Pod::guarded(&policy);
+    let _running = pod.start_with_orders().await;
+    let (mut stranger, mut reader) = (pod.stranger().await, pod.as_user("analytics").await);
+    let write = publish("orders", 0, "x");
+    stranger.fails(&write, "AUTHENTICATION_REQUIRED").await;
+    reader.ok(&write).await;
+    reader.ok(&consume("orders", 0, 0)).await;
+    pod.direct().await.ok(&publish("other", 0, "x")).await;
+    assert_contains(reader.ok(&Request::ListTopics).await, "other");
+    let listed = pod.refusals().await.into_iter();
+    let listed = listed.map(|it| format!("{:?} {} {:?}", it.user, it.right, it.mode));
+    assert_eq!(
+        listed.collect::<Vec<_>>(),
+        [r#"Some("analytics") Write Audit"#, "None Write Enforce"]
+    );
+    let status = pod.status().await;
+    assert_eq!(status["access"]["mode"], "Enforce");
+    assert_eq!(status["access"]["auditRules"], true);
+
+    // The field never weakens rules that are on.
+    policy["rules"] = true.into();
+    pod.apply(&policy).await;
+    reader.fails(&write, "TOPIC_AUTHORIZATION_FAILED").await;
+}
+
+#[tokio::test]
 async fn made_up_names_get_no_label_and_displace_no_other_client() {
     let pod = Pod::guarded(&policy());
     let _running = pod.start().await;

@@ -56,7 +56,7 @@ impl Caller<'_> {
     }
 
     pub(crate) fn sees_everything(&self) -> bool {
-        !self.is_enforced() || self.has(Need::Admin)
+        self.may(Need::Admin)
     }
 
     pub(crate) fn has(&self, need: Need) -> bool {
@@ -72,6 +72,11 @@ impl Caller<'_> {
             Need::Producer => policy.allows_some_topic(user.name, Right::Write),
             Need::ProducerId(id) => policy.is_admin(user.name) || user.owns(id),
         })
+    }
+
+    /// Whether a request with this need would be served.
+    pub(crate) fn may(&self, need: Need) -> bool {
+        !self.is_enforced() || self.has(need)
     }
 
     /// Reports what the caller lacks, and returns the answer if the request must be refused.

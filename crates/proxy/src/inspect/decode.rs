@@ -68,6 +68,17 @@ fn take_name<'a>(bytes: &mut &'a [u8]) -> Result<&'a str> {
         .with_context(|| format!("a name must be text of at most {MAX_NAME_LEN} bytes"))
 }
 
+/// Whether the frame is a request with records and a producer id, even if it is malformed.
+pub(super) fn has_producer(frame: &[u8]) -> bool {
+    let kind = frame
+        .get(HEADER..)
+        .and_then(|mut rest| take(&mut rest).ok());
+    matches!(
+        kind,
+        Some(IDEMPOTENT_PUBLISH | TRANSACTIONAL_PUBLISH | IDEMPOTENT_PUBLISH_BATCH)
+    ) && frame[LENGTH] == WireFormat::Postcard.as_byte()
+}
+
 /// Reads the first [`HEAD`] bytes of a frame.
 pub(super) fn head(frame: &[u8]) -> Result<Head> {
     let rest = &mut frame.get(HEADER..).context("the frame is too short")?;

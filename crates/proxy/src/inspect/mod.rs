@@ -8,6 +8,7 @@ mod fuzz;
 mod operation;
 mod progress;
 mod publish;
+mod refused;
 mod session;
 mod shared;
 mod tally;

@@ -8,7 +8,8 @@ use futures::FutureExt;
 use rivven_broker_client::access::Right::{Create, Write};
 use rivven_protocol::Response;
 
-use super::decode::{Publish, TAIL};
+use super::decode::{self, Publish, TAIL};
+use super::refused::Refused;
 use super::shared::Outcome;
 use super::topics::{self, Topics};
 use crate::access::{Identity, Need};
@@ -28,17 +29,18 @@ pub(super) struct Publishing<'a, S> {
     pub(super) traffic: &'a mut Traffic,
 }
 
-impl<S: Stream> Publishing<'_, S> {
+impl<'a, S: Stream> Publishing<'a, S> {
     pub(super) async fn serve(mut self, mut publish: Publish) -> Result<Outcome> {
         let (caller, topic) = (self.identity.caller(), publish.records.topic.as_str());
         if let Some(refusal) = caller.enforced_refusal(&[Need::Topic(Write, topic)]) {
-            return Ok(Outcome::Answer(refusal));
+            return self.refuse_unread(refusal).await;
         }
         let must_exist = topics::is_reserved(topic) || !caller.has(Need::Topic(Create, topic));
         drop(caller);
         if must_exist && let Some(answer) = self.topics.refresh(topic, self.broker).await? {
-            return Ok(Outcome::Answer(answer));
+            return self.refuse_unread(answer).await;
         }
+        let has_producer = decode::has_producer(self.client.buffered());
         let mut _share = None;
         if self.workarounds.is_some() {
             _share = self.broker.share.reserve(self.client.remaining()).await?;
@@ -51,12 +53,29 @@ impl<S: Stream> Publishing<'_, S> {
         let outcome = match self.stream_records(&mut publish).await {
             Ok(()) => self.complete(publish.records, must_exist).await?,
             Err(error) if error.is::<io::Error>() => return Err(error),
-            Err(reason) => Outcome::Invalid(reason),
+            Err(reason) => {
+                if has_producer {
+                    self.refused().malformed();
+                }
+                Outcome::Invalid(reason)
+            }
         };
         if (1..size).contains(&self.client.remaining()) {
             self.broker.reconnect().await?;
         }
         Ok(outcome)
+    }
+
+    fn refused(&self) -> Refused<'a> {
+        Refused {
+            identity: self.identity,
+            workarounds: self.workarounds,
+        }
+    }
+
+    async fn refuse_unread(&mut self, refusal: Response) -> Result<Outcome> {
+        Box::pin(self.refused().unread(self.client)).await?;
+        Ok(Outcome::Answer(refusal))
     }
 
     /// Forwards all but the last chunk.
@@ -99,11 +118,12 @@ impl<S: Stream> Publishing<'_, S> {
         let mut needs = vec![Need::Topic(Write, topic)];
         needs.extend(may_create.then_some(Need::Topic(Create, topic)));
         needs.extend(records.sequence.map(|it| Need::ProducerId(it.producer)));
-        if let Some(refusal) = self.identity.caller().refusal(&needs) {
+        let is_reserved = may_create && topics::is_reserved(topic);
+        let refusal = self.identity.caller().refusal(&needs);
+        if let Some(refusal) = refusal.or_else(|| is_reserved.then(|| topics::reserved_name(topic)))
+        {
+            Box::pin(self.refused().records(&records)).await;
             return Ok(Outcome::Answer(refusal));
-        }
-        if may_create && topics::is_reserved(topic) {
-            return Ok(Outcome::Answer(topics::reserved_name(topic)));
         }
         self.identity.set_owed_answer(true);
         let Some(workarounds) = self.workarounds else {

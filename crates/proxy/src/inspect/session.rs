@@ -17,6 +17,7 @@ use super::effect::Effect;
 use super::operation;
 use super::progress::Progress;
 use super::publish::{Publishing, check_end};
+use super::refused::Refused;
 use super::shared::{Inspector, Outcome};
 use super::tally::Tally;
 use super::topics::{self, reserved_name};
@@ -190,11 +191,21 @@ impl<'a, S: Stream> Session<'a, S> {
         if length > limit {
             self.inspector.metrics.invalid_requests.inc();
             self.start_timer().finish(Ending::INVALID);
+            self.note_refusal().await?;
             let message = format!("MESSAGE_TOO_LARGE: {length} bytes exceeds limit of {limit}");
             self.send(&error(&message)).await?;
             bail!(message);
         }
         Ok(())
+    }
+
+    /// For a request that is refused before it is read.
+    async fn note_refusal(&mut self) -> Result<()> {
+        let refused = Refused {
+            identity: self.identity,
+            workarounds: self.workarounds,
+        };
+        Box::pin(refused.unread(&mut self.client)).await
     }
 
     async fn dispatch(&mut self, broker: &mut Upstream) -> Result<Outcome> {
@@ -222,7 +233,7 @@ impl<'a, S: Stream> Session<'a, S> {
                 broker.answer().await?;
                 Ok(Outcome::Relay)
             }
-            Err(reason) => Ok(Outcome::Invalid(reason)),
+            Err(reason) => self.note_refusal().await.map(|()| Outcome::Invalid(reason)),
         }
     }
 

@@ -89,11 +89,7 @@ impl Workarounds {
             }
         };
         if is_part {
-            // The published clients send a record again with a new number.
-            let record = records.fingerprint(Sequence {
-                number: 0,
-                ..sequence
-            });
+            let record = records.fingerprint_for_retries(sequence);
             let is_stored = matches!(answer, Response::Published { .. });
             transactions
                 .account(sequence.producer, record, is_stored)
@@ -110,6 +106,28 @@ impl Workarounds {
         };
         producer.remember(request, (partition, offset));
         Ok(records.receipt(sequence, (partition, offset), false))
+    }
+
+    pub(crate) fn has_open_transactions(&self) -> bool {
+        self.transactions.has_open()
+    }
+
+    /// Keeps a transaction from committing without records that were refused before [`Self::write`].
+    pub(crate) async fn note_refusal(&self, records: &Records, sequence: Sequence) {
+        let (transactions, name) = (&self.transactions, records.transaction.as_deref());
+        let is_part = || matches!(transactions.includes(sequence.producer, name), Ok(true));
+        if is_part()
+            && let Ok(producer) = self.admit(sequence.producer, sequence.epoch).await
+            && producer.find(records.fingerprint(sequence)).is_none()
+        {
+            let record = records.fingerprint_for_retries(sequence);
+            transactions.account(sequence.producer, record, false).await;
+        }
+    }
+
+    /// The same for records of an unknown producer. `client` is the user, or without a login the address.
+    pub(crate) fn note_malformed(&self, client: &str) {
+        self.transactions.account_malformed(client);
     }
 
     /// Runs `store`, unless the disk is full or a write has failed.
@@ -171,6 +189,14 @@ impl Records {
             .chain_update(&self.topic)
             .finalize();
         u128::from_be_bytes(std::array::from_fn(|index| hash[index]))
+    }
+
+    /// The published clients send a record again with a new number.
+    fn fingerprint_for_retries(&self, sequence: Sequence) -> u128 {
+        self.fingerprint(Sequence {
+            number: 0,
+            ..sequence
+        })
     }
 
     /// The answer of the kind that the client's request has.

@@ -17,6 +17,7 @@ mod policies;
 mod producers;
 mod published;
 mod reads;
+mod refused;
 mod restarts;
 mod rights;
 mod silence;

@@ -33,6 +33,8 @@ const PRUNE_FROM: usize = 12_500;
 const MAX_OFFSET_BYTES: usize = 128 << 10;
 /// A transaction with more refused records is aborted.
 const MAX_REFUSED: usize = 1000;
+/// The fingerprint of a malformed request, which no record that is sent again has.
+const MALFORMED: u128 = 0;
 const DEFAULT_TIMEOUT: Duration = Duration::from_mins(1);
 /// An open transaction holds back readers and backups.
 const MAX_TIMEOUT: Duration = Duration::from_mins(15);
@@ -67,6 +69,10 @@ impl Transactions {
 
     pub(crate) fn are_used(&self) -> bool {
         self.was_begun.load(Ordering::Relaxed) || self.journal.ledger().size() > 0
+    }
+
+    pub(crate) fn has_open(&self) -> bool {
+        !self.journal.ledger().open.is_empty()
     }
 
     /// For `/health`.
@@ -369,6 +375,16 @@ impl Transactions {
         };
         if refused > MAX_REFUSED {
             let _ = self.step(producer, Step::Interrupt { until: now() }).await;
+        }
+    }
+
+    /// A malformed request may belong to any transaction of its client, so none of them can commit.
+    pub(crate) fn account_malformed(&self, client: &str) {
+        let mut ledger = self.journal.ledger();
+        for terms in ledger.open.values_mut().filter_map(|it| it.terms.as_mut()) {
+            if terms.client == client && !terms.refused.contains(&MALFORMED) {
+                terms.refused.push(MALFORMED);
+            }
         }
     }
 

@@ -1,15 +1,17 @@
-//! Reads the mounted files, and keeps a copy of the last valid ones.
+//! Reads the mounted files, keeps a copy of the last valid ones, and replaces the proxy's own files.
 
 use std::fs::{self, File};
 use std::io::{ErrorKind, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 const SAVED: &str = "last-valid.json";
+/// What [`replace_synced`] writes first. No topic has this name.
+pub(crate) const TEMPORARY: &str = ".tmp";
 
 pub(crate) struct Paths {
     pub(crate) certificate_dir: PathBuf,
@@ -93,6 +95,22 @@ pub(crate) fn replace(path: &Path, content: &[u8]) -> Result<()> {
     };
     // After a restart, the older copy could bring back a CA or a user that was removed.
     write().inspect_err(|_| drop(fs::remove_file(path)))
+}
+
+/// Replaces a file on the volume, so that a power cut or a full disk leaves the old or the new content.
+/// Only one caller at a time may write to a folder.
+pub(crate) fn replace_synced(path: &Path, content: &[u8]) -> Result<()> {
+    let folder = path.parent().context("the file has no folder")?;
+    if !folder.exists() {
+        fs::create_dir_all(folder)?;
+        File::open(folder.join(".."))?.sync_all()?;
+    }
+    let temporary = folder.join(TEMPORARY);
+    let mut file = File::create(&temporary)?;
+    file.write_all(content)?;
+    file.sync_all()?;
+    fs::rename(temporary, path)?;
+    Ok(File::open(folder)?.sync_all()?)
 }
 
 fn read(path: &Path) -> Content {

@@ -3,6 +3,8 @@
 use rivven_broker_client::access::Right::{self, Alter, Create, Delete, Describe, Read, Write};
 use rivven_protocol::Request;
 
+use crate::workarounds::managed_topics;
+
 #[derive(Clone, Copy)]
 pub(crate) enum Need<'a> {
     Login,
@@ -71,6 +73,7 @@ pub(crate) fn needs(request: &Request) -> Vec<Need<'_>> {
         Request::DeleteTopic { name: topic } | Request::DeleteRecords { topic, .. } => {
             vec![Topic(Delete, topic)]
         }
+        Request::AlterTopicConfig { .. } if managed_topics(request).is_some() => vec![Admin],
         Request::AlterTopicConfig { topic, .. } | Request::CreatePartitions { topic, .. } => {
             vec![Topic(Alter, topic)]
         }

@@ -109,7 +109,7 @@ impl<'a, S: Stream> Publishing<'a, S> {
             in_time(client.fill(1)).await?;
         }
         let topic = records.topic.as_str();
-        let _kept = if must_exist {
+        let _kept = if must_exist || self.workarounds.is_some() {
             Some(topics.keep(topic).await)
         } else {
             None

@@ -28,7 +28,7 @@ use crate::holding::{Notice, Offer, is_announcement};
 use crate::metrics::{Counter, Ending, Timer, Traffic};
 use crate::shutdown::Running;
 use crate::upstream::Upstream;
-use crate::workarounds::{Assignment, Fetch, Page, Peer, Workarounds};
+use crate::workarounds::{Assignment, Fetch, Page, Peer, Workarounds, managed_topics};
 
 /// Well before the broker's default timeout, whose close could cross a request.
 const IDLE: Duration = Duration::from_secs(20);
@@ -45,7 +45,6 @@ enum Plan {
     Consume(Fetch),
     Workaround(Box<Request>),
     CreateReserved(String),
-    Delete(String),
     List,
     Describe,
     ClusterMetadata,
@@ -289,7 +288,16 @@ impl<'a, S: Stream> Session<'a, S> {
         }
         self.identity
             .set_owed_answer(Effect::of_request(&request, size) == Effect::Change);
-        let plan = match self.plan(request) {
+        let deleted = match &request {
+            Request::DeleteTopic { name } => Some(name.clone()),
+            _ => None,
+        };
+        let plan = self.plan(request);
+        let _deleting = match deleted.filter(|_| plan.is_ok()) {
+            Some(topic) => Some(inspector.topics.forget(&topic).await),
+            None => None,
+        };
+        let plan = match plan {
             Ok(Plan::Workaround(request)) => {
                 self.client.discard();
                 // While it waits, it counts for its own client only.
@@ -298,7 +306,7 @@ impl<'a, S: Stream> Session<'a, S> {
                 let answer = inspector.workarounds.answer(
                     *request,
                     memory,
-                    client,
+                    (client, self.peer),
                     || self.identity.check_login().is_ok(),
                     &mut self.assignment,
                     broker,
@@ -320,10 +328,6 @@ impl<'a, S: Stream> Session<'a, S> {
                 None => reserved_name(name),
             }));
         }
-        let _deleting = match &plan {
-            Plan::Delete(topic) => Some(inspector.topics.forget(topic).await),
-            _ => None,
-        };
         if let Plan::InitProducer(id) = plan {
             self.client.discard();
             let producer_id = Some(id);
@@ -391,7 +395,9 @@ impl<'a, S: Stream> Session<'a, S> {
         if let Some(refusal) = caller.refusal(&needs(&request)) {
             return Err(refusal);
         }
-        caller.log_if_administrative(&request);
+        if managed_topics(&request).is_none() {
+            caller.log_if_administrative(&request);
+        }
         Ok(match request {
             Request::CreateTopic { name, .. } if topics::is_reserved(&name) => {
                 Plan::CreateReserved(name)
@@ -405,7 +411,10 @@ impl<'a, S: Stream> Session<'a, S> {
                     None => Plan::InitProducer(id),
                 }
             }
-            _ if self.workarounds.is_some() && Workarounds::concern(&request, self.peer) => {
+            _ if self
+                .workarounds
+                .is_some_and(|it| it.concern(&request, self.peer)) =>
+            {
                 Plan::Workaround(Box::new(request))
             }
             Request::Consume {
@@ -424,7 +433,6 @@ impl<'a, S: Stream> Session<'a, S> {
                 correlation: self.correlation,
                 peer: self.peer,
             }),
-            Request::DeleteTopic { name } => Plan::Delete(name),
             Request::GetClusterMetadata { .. } => Plan::ClusterMetadata,
             Request::ListTopics | Request::ListGroups | Request::DescribeGroup { .. } => Plan::List,
             Request::DescribeTopicConfigs { .. } => Plan::Describe,

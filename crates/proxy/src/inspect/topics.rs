@@ -66,6 +66,7 @@ impl Topics {
     }
 
     /// Delays deletions. One between the check and the publish would let a writer create the topic.
+    /// And a record that is written during a deletion would return in a new topic of this name.
     pub(super) async fn keep(&self, name: &str) -> RwLockReadGuard<'_, ()> {
         self.lock(name).read().await
     }

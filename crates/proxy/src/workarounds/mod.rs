@@ -4,6 +4,7 @@
 mod clock;
 mod closed;
 mod compaction;
+mod deletions;
 mod disk;
 mod gaps;
 mod groups;
@@ -26,6 +27,7 @@ mod volume;
 mod volume_id;
 mod writes;
 
+pub(crate) use deletions::managed_topics;
 pub(crate) use groups::Assignment;
 pub(crate) use peer::Peer;
 pub(crate) use reads::{Fetch, Page};

@@ -10,15 +10,18 @@ pub(crate) enum Peer {
     /// Backups and sinks get only committed records. Their partitions end before the first open
     /// transaction, or they would pass the records that are held back as a gap.
     Copier,
-    /// The operator and sources examine the log as it is stored.
+    /// Sources examine the log as it is stored.
     Examiner,
+    /// It examines the log too. The topics that it creates or configures outlast a client's deletion.
+    Operator,
 }
 
 impl Peer {
     pub(crate) fn named(client_id: &str) -> Self {
         match client_id {
             "rivven-backup" | "rivven-worker" => Self::Copier,
-            "rivven-operator" | "rivven-worker-source" => Self::Examiner,
+            "rivven-worker-source" => Self::Examiner,
+            "rivven-operator" => Self::Operator,
             _ => Self::Application,
         }
     }
@@ -27,7 +30,7 @@ impl Peer {
         match self {
             Self::Application => isolation_level == Some(1),
             Self::Copier => true,
-            Self::Examiner => false,
+            Self::Examiner | Self::Operator => false,
         }
     }
 }

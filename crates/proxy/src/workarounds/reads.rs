@@ -16,6 +16,7 @@ use rivven_broker_client::{END_OF_GAP, Partition, Refused};
 use rivven_protocol::{Request, Response};
 use tokio::time::{Instant, timeout};
 
+use super::deletions::Deletions;
 use super::gaps::{Gaps, Next};
 use super::peer::Peer;
 use super::records::{self, Filtered};
@@ -63,6 +64,7 @@ pub(super) struct Reads {
 /// One `Consume` of a client, on its way through several of the broker.
 pub(super) struct Reading<'a> {
     pub(super) reads: &'a Reads,
+    pub(super) deletions: &'a Deletions,
     pub(super) settings: &'a Settings,
     pub(super) transactions: &'a Transactions,
     pub(super) fetch: &'a Fetch,
@@ -118,7 +120,7 @@ impl Reading<'_> {
                 millis.min(POLL_MILLIS)
             }
         };
-        let mut awaited = None;
+        let (mut awaited, mut has_repeated) = (None, false);
         loop {
             let (millis, asked) = (next_wait(), Instant::now());
             let request = Request::Consume {
@@ -130,6 +132,7 @@ impl Reading<'_> {
                 max_wait_ms: Some(millis),
             };
             let share = awaited.take();
+            let follows_repeat = std::mem::take(&mut has_repeated);
             let first = match self.broker.start(&request, fetch.correlation).await? {
                 Start::Records(first) => first,
                 Start::Whole(Response::Messages { .. }) => {
@@ -168,6 +171,13 @@ impl Reading<'_> {
                 }
                 Start::Whole(answer) => return Ok(Some(Page::Answer(answer))),
             };
+            // Only once in a row, because a replayed write-ahead log leaves later records with offset 0.
+            if first < self.deletions.start(partition) && !follows_repeat {
+                self.broker.frames.skip().await?;
+                Box::pin(self.deletions.repeat(partition, self.broker)).await?;
+                (awaited, has_repeated) = (share, true);
+                continue;
+            }
             let size = self.broker.frames.remaining();
             let Some(share) = share.or_else(|| self.broker.share.try_reserve(size)) else {
                 // The broker would keep the page in memory during the wait.

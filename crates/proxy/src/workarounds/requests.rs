@@ -13,6 +13,7 @@ use tokio::sync::OwnedMutexGuard;
 
 use super::closed;
 use super::compaction::{CLEANUP_POLICY, Guard, compacts};
+use super::deletions::{Deletions, managed_topics};
 use super::disk::Disk;
 use super::groups::{Assignment, Groups};
 use super::idempotence::{Producer, Producers};
@@ -31,8 +32,8 @@ use crate::version::Version;
 
 #[derive(clap::Args)]
 pub(crate) struct Options {
-    /// Keeps the offsets of aborted records. Use a folder in the broker's data directory, where the proxy
-    /// also looks up the ends of gaps, keeps a reserve of free space, and checks that compaction fits.
+    /// Keeps the offsets of aborted and deleted records. Use a folder in the broker's data directory, where the
+    /// proxy also looks up the ends of gaps, keeps a reserve of free space, and checks that compaction fits.
     /// Forwarders hold connections through a restart only if it is set. Default: --state-dir.
     #[arg(long, value_name = "DIR", requires = "frames")]
     data_dir: Option<PathBuf>,
@@ -57,7 +58,9 @@ pub(crate) struct Workarounds {
     pub(super) producers: Producers,
     pub(super) settings: Settings,
     pub(super) transactions: Transactions,
+    deletions: Deletions,
     broker: SocketAddrV4,
+    version: Arc<Version>,
     groups: Groups,
     pub(super) reads: Reads,
     /// By client, for the decoded requests that wait in [`Self::answer`].
@@ -76,7 +79,7 @@ impl Workarounds {
         let disk = match on_volume {
             Some(folder) => {
                 let limit_file = options.memory_limit_file.clone();
-                let compaction = Guard::new(state_dir, limit_file, broker, version)?;
+                let compaction = Guard::new(state_dir, limit_file, broker, version.clone())?;
                 Some(Disk::new(folder, state_dir, broker, compaction)?)
             }
             None => None,
@@ -87,10 +90,12 @@ impl Workarounds {
             volume_id: on_volume.map(VolumeId::new),
             transactions: Transactions::load(on_volume.unwrap_or(state_dir), on_volume.is_some())?,
             reads: Reads::new(on_volume, shutdown.clone()),
+            deletions: Deletions::load(on_volume.unwrap_or(state_dir)),
             options,
             producers: Producers::default(),
             settings: Settings::new(broker, policies),
             broker,
+            version,
             groups: Groups::new(shutdown.clone()),
             waiting: Table::default(),
         })
@@ -107,6 +112,7 @@ impl Workarounds {
             "abortedRanges": self.transactions.aborted_ranges(),
             "losses": losses,
             "lossIds": ids,
+            "takesManagedTopics": true,
         })
     }
 
@@ -141,8 +147,8 @@ impl Workarounds {
         }
     }
 
-    /// Watches the volume, aborts overdue transactions, and forgets aborted records that are deleted.
-    /// Never returns.
+    /// Watches the volume, aborts overdue transactions, repeats deletions, and forgets aborted records that
+    /// are deleted. Never returns.
     pub(crate) async fn maintain(self: Arc<Self>) {
         let expire = async {
             loop {
@@ -163,12 +169,14 @@ impl Workarounds {
                 disk.maintain().await;
             }
         };
-        tokio::join!(watch, expire, prune);
+        let repeat = self.deletions.maintain(self.broker, &self.version);
+        tokio::join!(watch, expire, repeat, prune);
     }
 
     pub(crate) async fn read(&self, fetch: &Fetch, broker: &mut Upstream) -> Result<Page> {
         let reading = Reading {
             reads: &self.reads,
+            deletions: &self.deletions,
             settings: &self.settings,
             transactions: &self.transactions,
             fetch,
@@ -199,14 +207,20 @@ impl Workarounds {
     }
 
     /// Whether [`Self::answer`] does more than to ask the broker.
-    pub(crate) fn concern(request: &Request, peer: Peer) -> bool {
+    pub(crate) fn concern(&self, request: &Request, peer: Peer) -> bool {
         match request {
             Request::InitProducerId { .. }
             | Request::JoinGroup { .. }
             | Request::SyncGroup { .. }
             | Request::AlterQuotas { .. }
-            | Request::AlterTopicConfig { .. } => true,
-            Request::GetOffsetBounds { .. } | Request::GetMetadata { .. } => peer == Peer::Copier,
+            | Request::AlterTopicConfig { .. }
+            | Request::DeleteRecords { .. }
+            | Request::DeleteTopic { .. } => true,
+            Request::CreateTopic { .. } => peer == Peer::Operator,
+            Request::GetMetadata { .. } => peer == Peer::Copier,
+            Request::GetOffsetBounds { topic, partition } => {
+                peer == Peer::Copier || self.deletions.start(&partition_of(topic, *partition)) > 0
+            }
             other => transactional(other).is_some(),
         }
     }
@@ -216,7 +230,7 @@ impl Workarounds {
         &self,
         request: Request,
         memory: usize,
-        client: String,
+        (client, peer): (String, Peer),
         has_login: impl Fn() -> bool,
         assignment: &mut Assignment,
         broker: &mut Upstream,
@@ -233,6 +247,19 @@ impl Workarounds {
                 "BUFFER_FULL: too many large requests of {client} are waiting: send this one again later"
             )));
         };
+        if let Some(list) = managed_topics(&request) {
+            self.deletions.set_managed(list).await;
+            return Ok(Response::TopicConfigAltered {
+                topic: String::new(),
+                changed_count: 1,
+            });
+        }
+        if let Request::CreateTopic { name: topic, .. } | Request::AlterTopicConfig { topic, .. } =
+            &request
+            && peer == Peer::Operator
+        {
+            self.deletions.add_managed(topic).await;
+        }
         match &request {
             Request::BeginTransaction { .. } if self.options.refuse_transactions => Ok(error(
                 "INVALID_TXN_STATE: this cluster refuses transactions: publish without one, or turn off sidecars.proxyRefusesTransactions",
@@ -298,18 +325,11 @@ impl Workarounds {
                 }
                 self.settings.change(topic, configs.clone(), broker).await
             }
+            Request::DeleteRecords { .. } => self.deletions.delete_records(&request, broker).await,
+            Request::DeleteTopic { name } => self.deletions.delete_topic(name, peer, broker).await,
             Request::GetOffsetBounds { topic, partition } => {
-                let mut answer = broker.ask(&request).await?;
-                let partition = Partition {
-                    topic: topic.clone(),
-                    index: *partition,
-                };
-                if let Response::OffsetBounds { earliest, latest } = &mut answer
-                    && let Some(open) = self.transactions.first_open(&partition).await
-                {
-                    *latest = open.max(*earliest).min(*latest);
-                }
-                Ok(answer)
+                let partition = partition_of(topic, *partition);
+                self.bounds(&request, &partition, peer, broker).await
             }
             Request::GetMetadata { topic } => {
                 let mut answer = broker.ask(&request).await?;
@@ -321,6 +341,34 @@ impl Workarounds {
             _ => broker.ask(&request).await,
         }
     }
+
+    async fn bounds(
+        &self,
+        request: &Request,
+        partition: &Partition,
+        peer: Peer,
+        broker: &mut Upstream,
+    ) -> Result<Response> {
+        let mut answer = broker.ask(request).await?;
+        if let Response::OffsetBounds { earliest, .. } = answer
+            && earliest < self.deletions.start(partition)
+        {
+            self.deletions.repeat(partition, broker).await?;
+            answer = broker.ask(request).await?;
+        }
+        if let Response::OffsetBounds { earliest, latest } = &mut answer
+            && peer == Peer::Copier
+            && let Some(open) = self.transactions.first_open(partition).await
+        {
+            *latest = open.max(*earliest).min(*latest);
+        }
+        Ok(answer)
+    }
+}
+
+fn partition_of(topic: &str, index: u32) -> Partition {
+    let topic = topic.to_owned();
+    Partition { topic, index }
 }
 
 /// The producer's id and epoch, if the request is about a transaction.

@@ -6,6 +6,7 @@ mod benchmark;
 mod campaign;
 mod certificates;
 mod closing;
+mod deletions;
 mod examples;
 mod forwarder;
 mod frames;

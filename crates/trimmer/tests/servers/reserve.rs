@@ -72,6 +72,31 @@ async fn producers_cannot_fill_a_small_volume_and_go_on_after_retention() {
 }
 
 #[tokio::test]
+async fn records_are_deleted_for_good_on_a_disk_without_a_free_block() {
+    let disk = Disk::new("ext4");
+    let pod = Pod::new(&disk.path);
+    let broker = pod.broker().await;
+    let mut direct = Client::with_topic(&pod, 1).await;
+    let mut kept = direct.publish(0, 10, 1000).await.unwrap();
+    let mut proxy = pod.proxy().await;
+    disk.fill();
+    let mut client = Client::at(proxy.address).await;
+    client.delete_before(0, 4).await.unwrap();
+    kept.retain(|offset, _| *offset >= 4);
+    assert_eq!(client.read(0).await, kept);
+    proxy.process.logs("cannot be written").await;
+
+    disk.free(u64::MAX);
+    let saved = disk.path.join(".proxy/deleted").join(TOPIC);
+    eventually("the file", async || saved.exists()).await;
+    drop(broker);
+    proxy.replace().await;
+    repair(&disk.path);
+    let _broker = pod.broker().await;
+    assert_eq!(Client::at(proxy.address).await.read(0).await, kept);
+}
+
+#[tokio::test]
 async fn a_transaction_outlasts_a_full_disk_and_commits_only_with_the_refused_record() {
     let disk = Disk::new("ext4");
     let pod = Pod::new(&disk.path);

@@ -440,7 +440,7 @@ impl Transactions {
         Ok(has_any())
     }
 
-    /// Only in a large ledger, because a restart of the broker brings some deleted records back.
+    /// Only in a large ledger, because records that were deleted past the proxy return at a restart.
     pub(crate) async fn prune(&self, broker: SocketAddrV4) -> Result<()> {
         if self.journal.ledger().size() > PRUNE_FROM {
             let topics: Vec<_> = {

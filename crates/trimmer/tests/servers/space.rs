@@ -19,7 +19,7 @@ async fn a_new_pod_frees_the_expired_records_of_last_segments() {
     let broker = pod.broker().await;
     let mut client = Client::with_topic(&pod, 3).await;
     client.publish(0, 4, 1 << 20).await.unwrap();
-    let kept = client.publish(1, 2, 1 << 20).await.unwrap();
+    let mut kept = client.publish(1, 2, 1 << 20).await.unwrap();
     client.publish(2, 1, 1000).await.unwrap();
     drop(broker);
     assert_left_alone(&disk.path);
@@ -38,6 +38,7 @@ async fn a_new_pod_frees_the_expired_records_of_last_segments() {
     let mut client = Client::at(proxy.address).await;
     client.delete_before(0, 4).await.unwrap();
     client.delete_before(1, 1).await.unwrap();
+    kept.remove(&0);
     let contents = async || DiskReport::of(&proxy).await.contents();
     eventually("the advice", async || contents().await.restart_makes_room).await;
     assert_eq!(contents().await.expired_bytes >> 20, 4);
@@ -48,8 +49,9 @@ async fn a_new_pod_frees_the_expired_records_of_last_segments() {
     let small = fs::read_dir(disk.path.join("orders/partition-2")).unwrap();
     assert_eq!(small.count(), 2);
     let _broker = pod.broker().await;
+    // The proxy repeats the deletion by itself.
+    eventually("the space", async || !DiskReport::of(&proxy).await.full).await;
     let mut client = Client::at(proxy.address).await;
-    client.delete_before(0, 4).await.unwrap();
     assert!(client.publish(0, 1, 1000).await.unwrap().contains_key(&4));
     assert_eq!(client.read(1).await, kept);
 }

@@ -2,6 +2,7 @@
 //! broker, and pass through the proxy. One that passes on a later release names a workaround that can go.
 
 mod consumers;
+mod deletions;
 mod limits;
 mod producers;
 mod site;

@@ -14,7 +14,8 @@ pub const COMMITS_PER_FLUSH: usize = 50;
 pub const UNEXPECTED: &str =
     "the broker sent an unexpected response: use a supported broker version";
 /// An isolation level that asks our proxy where a gap ends. It answers with `OffsetBounds`, between which
-/// it has proven that the client gets no record. A broker or an earlier proxy returns an empty page.
+/// it has proven that the client gets no record. A broker, or an older proxy that still runs, returns an
+/// empty page.
 pub const END_OF_GAP: u8 = u8::MAX;
 /// The records to request when looking for any. Transaction markers count, but are not returned.
 pub(crate) const PROBE: usize = 100;

@@ -1,7 +1,7 @@
 //! Checks the certificate of a broker as its clients would.
 //!
 //! A certificate with a *problem* is never put into use. One with only a *defect* works for some
-//! clients, and earlier releases served it, so it is still served if there is no better one.
+//! clients, which may already depend on it, so it is still served if there is no better one.
 
 use std::sync::{Arc, LazyLock};
 

@@ -1,6 +1,6 @@
 //! Tells our own programs from applications, by the name in their handshake. It grants no right.
 //!
-//! Our programs, also those of earlier releases, detect lost records by two things that the
+//! Our programs, also older ones that still run, detect lost records by two things that the
 //! workarounds hide from applications: a connection ends with the broker's process, and a read
 //! returns nothing where records are missing.
 

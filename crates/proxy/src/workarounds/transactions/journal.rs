@@ -353,7 +353,7 @@ mod tests {
         assert_eq!(lines(), 3);
     }
 
-    /// The proxy of an earlier release takes any other event for damage.
+    /// Version 1 of the journal has no other event for it, and stored journals have `Begin` without an epoch.
     #[test]
     fn the_epoch_is_a_field_of_a_known_event() {
         let begin = Event::Step(

@@ -12,8 +12,8 @@ use super::allowance::{Allowances, LARGE};
 use crate::workarounds::clock::Millis;
 use crate::workarounds::records::Record;
 
-/// The format of the journal. Earlier proxies ignore unknown fields, but take an unknown event for
-/// damage. So a change adds only fields, and raises this number only if they must not be ignored.
+/// The format of the journal. A reader of this version ignores unknown fields, but takes an unknown event
+/// for damage. So a change adds only fields, and raises this number only if they must not be ignored.
 pub(super) const VERSION: u32 = 1;
 /// The broker dates a record as soon as it has read the request.
 const MAX_DELAY: Millis = 60_000;

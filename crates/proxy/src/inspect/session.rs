@@ -45,6 +45,7 @@ enum Plan {
     Consume(Fetch),
     Workaround(Box<Request>),
     CreateReserved(String),
+    Commit { topic: String, group: String },
     List,
     Describe,
     ClusterMetadata,
@@ -337,7 +338,11 @@ impl<'a, S: Stream> Session<'a, S> {
             broker.forward(&mut self.client).await?;
         }
         drop(reserved);
-        broker.answer().await?;
+        if broker.answer().await?
+            && let (Plan::Commit { topic, group }, Some(workarounds)) = (&plan, self.workarounds)
+        {
+            workarounds.note_commit(topic, group);
+        }
         let caller = self.identity.caller();
         Ok(match plan {
             Plan::ClusterMetadata if inspector.advertised.is_some() => Outcome::Rewrite,
@@ -433,6 +438,11 @@ impl<'a, S: Stream> Session<'a, S> {
                 correlation: self.correlation,
                 peer: self.peer,
             }),
+            Request::CommitOffset {
+                consumer_group: group,
+                topic,
+                ..
+            } => Plan::Commit { topic, group },
             Request::GetClusterMetadata { .. } => Plan::ClusterMetadata,
             Request::ListTopics | Request::ListGroups | Request::DescribeGroup { .. } => Plan::List,
             Request::DescribeTopicConfigs { .. } => Plan::Describe,

@@ -142,6 +142,7 @@ impl Disk {
             "usage": usage,
             "contents": self.contents(usage),
             "compaction": self.compaction.report(),
+            "compactionWaits": self.compaction.waiting(),
         })
     }
 

@@ -79,7 +79,8 @@ impl Workarounds {
         let disk = match on_volume {
             Some(folder) => {
                 let limit_file = options.memory_limit_file.clone();
-                let compaction = Guard::new(state_dir, limit_file, broker, version.clone())?;
+                let compaction =
+                    Guard::new(folder, state_dir, limit_file, broker, version.clone())?;
                 Some(Disk::new(folder, state_dir, broker, compaction)?)
             }
             None => None,
@@ -129,6 +130,13 @@ impl Workarounds {
         match &self.disk {
             Some(disk) => disk.sizes().await,
             None => DiskSizes::default(),
+        }
+    }
+
+    /// For an offset that a group has committed. Compaction waits only for groups that do so.
+    pub(crate) fn note_commit(&self, topic: &str, group: &str) {
+        if let Some(disk) = &self.disk {
+            disk.compaction.waits.note_commit(topic, group);
         }
     }
 
@@ -276,7 +284,10 @@ impl Workarounds {
                 ) {
                     producer.forget_requests();
                 }
-                self.transactions.answer(id, request, client, broker).await
+                let note_commit = |topic: &str, group: &str| self.note_commit(topic, group);
+                self.transactions
+                    .answer(id, request, client, note_commit, broker)
+                    .await
             }
             Request::InitProducerId { .. } => {
                 let mut answer = broker.ask(&request).await?;

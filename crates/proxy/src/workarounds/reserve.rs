@@ -83,6 +83,11 @@ impl Usage {
         self.available < self.reserve
     }
 
+    /// From 80 % on, the operator reports the volume as filling.
+    pub(super) fn is_filling(self) -> bool {
+        self.available <= self.used / 4
+    }
+
     /// A write may use half of the reserve. Otherwise large ones would be refused on a disk that is
     /// not reported as full. The text has no changing figure, because workers copy it into a status.
     fn refusal(self, under_way: u64, bytes: u64) -> Option<&'static str> {

@@ -5,11 +5,13 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use rivven_broker_client::disk::{Cause, Limited};
+use rivven_protocol::Request;
 use rivven_test_support::disk::Disk;
 use rivven_test_support::process::{address, data_directory};
 use rivven_test_support::proxy::Proxy;
 use rivven_test_support::wait::{eventually, until};
 use rivven_test_support::wire;
+use serde_json::json;
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{JoinHandle, JoinSet};
@@ -147,6 +149,122 @@ async fn compaction_is_withheld_while_the_volume_cannot_be_measured() {
     fs::rename(&data, parent.path().join("aside")).unwrap();
     fs::write(&data, "not a folder").unwrap();
     broker_gets(&pod, "delete").await;
+}
+
+async fn commit(proxy: &Proxy, offset: u64) {
+    let request = Request::CommitOffset {
+        consumer_group: "cache".into(),
+        topic: TOPIC.into(),
+        partition: 0,
+        offset,
+    };
+    Client::at(proxy.address).await.send(request).await.unwrap();
+}
+
+/// Closes a segment, and returns the partition's end.
+async fn close_segment(pod: &Pod) -> u64 {
+    let records = Client::new(pod).await.publish(0, 5, 1000).await.unwrap();
+    records.last_key_value().unwrap().0 + 1
+}
+
+async fn assert_waits(pod: &Pod, proxy: &Proxy) {
+    eventually("the wait", async || {
+        proxy.health().await["disk"]["compactionWaits"] == json!({TOPIC: "cache"})
+    })
+    .await;
+    assert_eq!(Client::new(pod).await.policy(TOPIC).await, "delete");
+    assert_eq!(
+        Client::at(proxy.address).await.policy(TOPIC).await,
+        "compact"
+    );
+    // The operator warns of each entry.
+    assert_eq!(DiskReport::of(proxy).await.compaction.limited, []);
+}
+
+#[tokio::test]
+async fn compaction_waits_for_a_group_behind_the_closed_segments_unless_room_is_short() {
+    // So large that a sixth of it is far more than a compaction needs.
+    let disk = Disk::with_size("ext4", 1 << 30);
+    let mut pod = Pod::new(&disk.path);
+    pod.segment_bytes = 2000;
+    pod.limit_memory(1 << 30);
+    let _broker = pod.broker().await;
+    Client::with_topic(&pod, 1).await;
+    let proxy = pod.proxy().await;
+    let mut client = Client::at(proxy.address).await;
+    client.set_policy(TOPIC, "compact").await.unwrap();
+    commit(&proxy, close_segment(&pod).await).await;
+    broker_gets(&pod, "compact").await;
+    let end = close_segment(&pod).await;
+    assert_waits(&pod, &proxy).await;
+    commit(&proxy, end).await;
+    broker_gets(&pod, "compact").await;
+    commit(&proxy, 1).await;
+    assert_waits(&pod, &proxy).await;
+
+    pod.limit_memory(36 << 20);
+    broker_gets(&pod, "compact").await;
+    pod.limit_memory(1 << 30);
+    assert_waits(&pod, &proxy).await;
+
+    disk.leave(disk.available() / 6);
+    broker_gets(&pod, "compact").await;
+    disk.free(u64::MAX);
+    assert_waits(&pod, &proxy).await;
+
+    let consumer_group = "cache".into();
+    client
+        .send(Request::DeleteGroup { consumer_group })
+        .await
+        .unwrap();
+    broker_gets(&pod, "compact").await;
+}
+
+#[tokio::test]
+async fn a_new_pod_waits_for_a_stopped_group_but_not_beyond_a_day() {
+    let data = data_directory();
+    let mut pod = Pod::new(data.path());
+    pod.segment_bytes = 2000;
+    let _broker = pod.broker().await;
+    Client::with_topic(&pod, 1).await;
+    close_segment(&pod).await;
+    let mut proxy = pod.proxy().await;
+    let mut job = Client::at(proxy.address).await;
+    let offsets = json!({"AddOffsetsToTxn": {
+        "txn_id": "job", "producer_id": 1, "producer_epoch": 0, "group_id": "cache", "offsets": [[TOPIC, 0, 1]],
+    }});
+    job.transact("BeginTransaction").await.unwrap();
+    job.send(serde_json::from_value(offsets).unwrap())
+        .await
+        .unwrap();
+    job.transact("CommitTransaction").await.unwrap();
+    let file = data.path().join(".proxy/compaction-waits.json");
+    let saved = until("the file", async || fs::read_to_string(&file).ok()).await;
+
+    let long_wait = saved.replace(r#""waits":{}"#, r#""waits":{"orders":{"since":5}}"#);
+    let old_commit = r#"{"commits":{"orders":{"cache":{"at":5}}},"waits":{}}"#;
+    for (content, waits) in [
+        (&*saved, true),
+        (&long_wait, false),
+        (old_commit, false),
+        ("{", false),
+    ] {
+        proxy.process.kill();
+        fs::write(&file, content).unwrap();
+        Client::new(&pod)
+            .await
+            .set_policy(TOPIC, "delete")
+            .await
+            .unwrap();
+        proxy.replace().await;
+        let mut client = Client::at(proxy.address).await;
+        client.set_policy(TOPIC, "compact").await.unwrap();
+        if waits {
+            assert_waits(&pod, &proxy).await;
+        } else {
+            broker_gets(&pod, "compact").await;
+        }
+    }
 }
 
 /// Forwards connections. Aborting the task closes them all.

@@ -15,16 +15,18 @@ use tokio::task::spawn_blocking;
 use super::cost::{Cost, Room, Samples};
 use super::memory_limit::read_limit;
 use super::policies::Policies;
+use super::waits::Waits;
 use crate::log;
 use crate::upstream::Upstream;
 use crate::version::Version;
-use crate::workarounds::reserve::Reserve;
+use crate::workarounds::reserve::{Reserve, Usage};
 use crate::workarounds::volume::{self, TopicFiles, Volume};
 
 const REPORTED_TOPICS: usize = 200;
 
 pub(crate) struct Guard {
     pub(crate) policies: Arc<Policies>,
+    pub(crate) waits: Waits,
     limit_file: Option<PathBuf>,
     broker: SocketAddrV4,
     version: Arc<Version>,
@@ -44,10 +46,14 @@ struct State {
     ending: BTreeMap<String, u64>,
     /// The topics with a copy that no compaction is writing.
     abandoned: BTreeSet<String>,
+    /// The topics whose compaction waits, each with a group that lags.
+    waiting: BTreeMap<String, String>,
 }
 
 impl Guard {
+    /// `folder` is the proxy's own in the broker's data directory.
     pub(crate) fn new(
+        folder: &Path,
         state_dir: &Path,
         limit_file: Option<PathBuf>,
         broker: SocketAddrV4,
@@ -59,6 +65,7 @@ impl Guard {
         };
         Ok(Self {
             policies: Policies::load(state_dir)?.into(),
+            waits: Waits::load(folder),
             limit_file,
             broker,
             version,
@@ -77,6 +84,15 @@ impl Guard {
         report.limited.sort_by_key(|it| !it.withheld);
         report.limited.truncate(REPORTED_TOPICS);
         report
+    }
+
+    /// The topics whose compaction waits, each with a group that lags.
+    pub(crate) fn waiting(&self) -> BTreeMap<String, String> {
+        let state = self.state.lock();
+        let first = state.waiting.iter().take(REPORTED_TOPICS);
+        first
+            .map(|(topic, group)| (topic.clone(), group.clone()))
+            .collect()
     }
 
     pub(crate) fn abandoned_bytes(&self, volume: &Volume) -> u64 {
@@ -118,7 +134,7 @@ impl Guard {
                 }
             }
         };
-        tokio::join!(decide, follow);
+        tokio::join!(decide, follow, self.waits.maintain(&self.policies));
     }
 
     /// `connection` stays open between rounds, because its end shows that the broker has restarted.
@@ -139,7 +155,8 @@ impl Guard {
             available: usage.map(|it| it.available + copied),
             reserve: usage.map_or(0, |it| it.reserve),
         };
-        let allowed = self.state.lock().decide(&volume, &costs, &room);
+        let mut allowed = self.state.lock().decide(&volume, &costs, &room);
+        let mut waiting = BTreeMap::new();
         if costs.is_empty() {
             *connection = None;
         } else {
@@ -147,10 +164,26 @@ impl Guard {
                 Some(broker) => broker,
                 None if self.version.needs_workarounds().await? => {
                     self.policies.forget_given().await;
+                    self.waits.forget_positions();
                     connection.insert(Upstream::in_background(self.broker).await?)
                 }
                 None => return Ok(()),
             };
+            let has_room = !usage.is_some_and(Usage::is_filling);
+            for topic in allowed.keys() {
+                // Near a limit, a growing topic could soon not be compacted at all.
+                let may_wait = has_room && !self.state.lock().limited.contains_key(topic);
+                let group = match volume.topics.get(topic) {
+                    Some(files) if may_wait => {
+                        self.waits.lagging_group(topic, files, broker).await?
+                    }
+                    _ => None,
+                };
+                if self.waits.decide(topic, group.is_some()) {
+                    waiting.extend(group.map(|group| (topic.clone(), group)));
+                }
+            }
+            allowed.retain(|topic, _| !waiting.contains_key(topic));
             let topics = costs
                 .keys()
                 .map(|it| (it.clone(), allowed.contains_key(it)));
@@ -158,6 +191,7 @@ impl Guard {
                 .give(&topics.collect::<Vec<_>>(), broker)
                 .await?;
         }
+        self.state.lock().waiting = waiting;
         let largest_copy = self.state.lock().allow(allowed, &volume);
         reserve.hold(largest_copy.saturating_sub(copied));
         Ok(())

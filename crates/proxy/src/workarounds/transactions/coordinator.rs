@@ -92,18 +92,20 @@ impl Transactions {
 
     /// Aborts the transaction of the replaced instance, and keeps that one out after a restart too.
     pub(crate) async fn replace(&self, producer: u64, epoch: u16) {
-        // An empty transaction, because earlier proxies know no other event that could have the epoch.
+        // An empty transaction, because version 1 of the journal has no other event with an epoch.
         // Both events are queued at once, so that a cancelled request leaves none open.
         let steps = [Step::Begin { terms: None, epoch }, Step::Abort];
         let [begun, aborted] = steps.map(|it| self.journal.add(Event::Step(producer, it)));
         let _ = (begun.await, aborted.await);
     }
 
+    /// `note_commit` gets the topic and the group of each consumer offset that is committed.
     pub(crate) async fn answer(
         &self,
         producer: u64,
         request: Request,
         client: String,
+        note_commit: impl Fn(&str, &str),
         broker: &mut Upstream,
     ) -> Result<Response> {
         let answer = match request {
@@ -145,7 +147,7 @@ impl Transactions {
                 .flatten()
                 .map(|()| Response::OffsetsAddedToTxn { txn_id }),
             Request::CommitTransaction { txn_id, .. } => {
-                return self.commit(producer, txn_id, broker).await;
+                return self.commit(producer, txn_id, note_commit, broker).await;
             }
             Request::AbortTransaction { txn_id, .. } => {
                 let found = self.with_terms(producer, &txn_id, |_| ());
@@ -230,6 +232,7 @@ impl Transactions {
         &self,
         producer: u64,
         txn_id: String,
+        note_commit: impl Fn(&str, &str),
         broker: &mut Upstream,
     ) -> Result<Response> {
         let committed = async {
@@ -245,10 +248,10 @@ impl Transactions {
             Err(refusal) => return Ok(refusal),
         };
         let mut answer = Response::TransactionCommitted { txn_id };
-        for ((consumer_group, topic, partition), offset) in offsets {
+        for ((group, topic, partition), offset) in offsets {
             let request = Request::CommitOffset {
-                consumer_group,
-                topic,
+                consumer_group: group.clone(),
+                topic: topic.clone(),
                 partition,
                 offset,
             };
@@ -256,6 +259,8 @@ impl Transactions {
                 answer = error(format!(
                     "COMMIT_FAILED: the records are committed, but a consumer offset is not ({message}): correct it, and commit it by itself"
                 ));
+            } else {
+                note_commit(&topic, &group);
             }
         }
         Ok(answer)

@@ -92,9 +92,9 @@ async fn the_api_needs_tls_and_the_token() {
 
 #[tokio::test]
 async fn the_paths_of_an_ingress_show_names_only_with_the_token() {
-    for proxy_has_token in [true, false] {
+    for proxy_token in [Some(TOKEN), None] {
         let mut pod = Pod {
-            proxy_has_token,
+            proxy_token,
             ..Pod::inspecting()
         };
         let _running = pod.start_on_volume().await;

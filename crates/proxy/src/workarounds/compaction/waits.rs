@@ -268,7 +268,7 @@ mod tests {
 
     #[test]
     fn a_group_that_never_catches_up_delays_compaction_by_a_day_at_a_time() {
-        assert_eq!(allowed(|_| true), Vec::from_iter(1440..=1450));
+        assert_eq!(allowed(|_| true), (1440..=1450).collect::<Vec<_>>());
     }
 
     #[test]
@@ -283,7 +283,7 @@ mod tests {
     #[test]
     fn a_wait_that_follows_a_turn_of_compaction_gets_a_whole_day() {
         let allowed = allowed(|minute| !(10..30).contains(&minute));
-        assert_eq!(allowed, Vec::from_iter((10..30).chain(1470..=1480)));
+        assert_eq!(allowed, (10..30).chain(1470..=1480).collect::<Vec<_>>());
     }
 
     #[test]

@@ -30,7 +30,7 @@ pub(crate) struct Pod {
     pub(crate) mutual: bool,
     pub(crate) dual_stack: bool,
     /// The operator gives the token to the proxy only on a cluster with logins.
-    pub(crate) proxy_has_token: bool,
+    pub(crate) proxy_token: Option<&'static str>,
     pub(crate) max_connections: u32,
     /// Requests per second, or 0 for no limit.
     pub(crate) rate_limit: u32,
@@ -61,7 +61,7 @@ impl Pod {
             tls: true,
             mutual: true,
             dual_stack: false,
-            proxy_has_token: true,
+            proxy_token: Some(TOKEN),
             max_connections: 100,
             rate_limit: 0,
             listen: address(),
@@ -112,10 +112,7 @@ impl Pod {
             .args(["--broker-http", &self.broker_http.to_string()])
             .args(["--state-dir", "state"])
             .args(&self.flags)
-            .envs(
-                self.proxy_has_token
-                    .then_some(("RIVVEN_CLUSTER_AUTH_TOKEN", TOKEN)),
-            )
+            .envs(self.proxy_token.map(|it| ("RIVVEN_CLUSTER_AUTH_TOKEN", it)))
             .arg(format!("--max-connections-per-ip={}", self.max_connections))
             .args(self.mutual.then_some("--client-ca=tls/clients.crt"));
         if self.tls {

@@ -17,6 +17,7 @@ use super::effect::Effect;
 use super::operation;
 use super::progress::Progress;
 use super::publish::{Publishing, check_end};
+use super::refused::Refused;
 use super::shared::{Inspector, Outcome};
 use super::tally::Tally;
 use super::topics::{self, reserved_name};
@@ -27,7 +28,7 @@ use crate::holding::{Notice, Offer, is_announcement};
 use crate::metrics::{Counter, Ending, Timer, Traffic};
 use crate::shutdown::Running;
 use crate::upstream::Upstream;
-use crate::workarounds::{Assignment, Fetch, Page, Peer, Workarounds};
+use crate::workarounds::{Assignment, Fetch, Page, Peer, Workarounds, managed_topics};
 
 /// Well before the broker's default timeout, whose close could cross a request.
 const IDLE: Duration = Duration::from_secs(20);
@@ -44,7 +45,7 @@ enum Plan {
     Consume(Fetch),
     Workaround(Box<Request>),
     CreateReserved(String),
-    Delete(String),
+    Commit { topic: String, group: String },
     List,
     Describe,
     ClusterMetadata,
@@ -190,11 +191,21 @@ impl<'a, S: Stream> Session<'a, S> {
         if length > limit {
             self.inspector.metrics.invalid_requests.inc();
             self.start_timer().finish(Ending::INVALID);
+            self.note_refusal().await?;
             let message = format!("MESSAGE_TOO_LARGE: {length} bytes exceeds limit of {limit}");
             self.send(&error(&message)).await?;
             bail!(message);
         }
         Ok(())
+    }
+
+    /// For a request that is refused before it is read.
+    async fn note_refusal(&mut self) -> Result<()> {
+        let refused = Refused {
+            identity: self.identity,
+            workarounds: self.workarounds,
+        };
+        Box::pin(refused.unread(&mut self.client)).await
     }
 
     async fn dispatch(&mut self, broker: &mut Upstream) -> Result<Outcome> {
@@ -222,7 +233,7 @@ impl<'a, S: Stream> Session<'a, S> {
                 broker.answer().await?;
                 Ok(Outcome::Relay)
             }
-            Err(reason) => Ok(Outcome::Invalid(reason)),
+            Err(reason) => self.note_refusal().await.map(|()| Outcome::Invalid(reason)),
         }
     }
 
@@ -278,7 +289,16 @@ impl<'a, S: Stream> Session<'a, S> {
         }
         self.identity
             .set_owed_answer(Effect::of_request(&request, size) == Effect::Change);
-        let plan = match self.plan(request) {
+        let deleted = match &request {
+            Request::DeleteTopic { name } => Some(name.clone()),
+            _ => None,
+        };
+        let plan = self.plan(request);
+        let _deleting = match deleted.filter(|_| plan.is_ok()) {
+            Some(topic) => Some(inspector.topics.forget(&topic).await),
+            None => None,
+        };
+        let plan = match plan {
             Ok(Plan::Workaround(request)) => {
                 self.client.discard();
                 // While it waits, it counts for its own client only.
@@ -287,7 +307,7 @@ impl<'a, S: Stream> Session<'a, S> {
                 let answer = inspector.workarounds.answer(
                     *request,
                     memory,
-                    client,
+                    (client, self.peer),
                     || self.identity.check_login().is_ok(),
                     &mut self.assignment,
                     broker,
@@ -309,10 +329,6 @@ impl<'a, S: Stream> Session<'a, S> {
                 None => reserved_name(name),
             }));
         }
-        let _deleting = match &plan {
-            Plan::Delete(topic) => Some(inspector.topics.forget(topic).await),
-            _ => None,
-        };
         if let Plan::InitProducer(id) = plan {
             self.client.discard();
             let producer_id = Some(id);
@@ -322,7 +338,11 @@ impl<'a, S: Stream> Session<'a, S> {
             broker.forward(&mut self.client).await?;
         }
         drop(reserved);
-        broker.answer().await?;
+        if broker.answer().await?
+            && let (Plan::Commit { topic, group }, Some(workarounds)) = (&plan, self.workarounds)
+        {
+            workarounds.note_commit(topic, group);
+        }
         let caller = self.identity.caller();
         Ok(match plan {
             Plan::ClusterMetadata if inspector.advertised.is_some() => Outcome::Rewrite,
@@ -380,7 +400,9 @@ impl<'a, S: Stream> Session<'a, S> {
         if let Some(refusal) = caller.refusal(&needs(&request)) {
             return Err(refusal);
         }
-        caller.log_if_administrative(&request);
+        if managed_topics(&request).is_none() {
+            caller.log_if_administrative(&request);
+        }
         Ok(match request {
             Request::CreateTopic { name, .. } if topics::is_reserved(&name) => {
                 Plan::CreateReserved(name)
@@ -394,7 +416,10 @@ impl<'a, S: Stream> Session<'a, S> {
                     None => Plan::InitProducer(id),
                 }
             }
-            _ if self.workarounds.is_some() && Workarounds::concern(&request, self.peer) => {
+            _ if self
+                .workarounds
+                .is_some_and(|it| it.concern(&request, self.peer)) =>
+            {
                 Plan::Workaround(Box::new(request))
             }
             Request::Consume {
@@ -413,7 +438,11 @@ impl<'a, S: Stream> Session<'a, S> {
                 correlation: self.correlation,
                 peer: self.peer,
             }),
-            Request::DeleteTopic { name } => Plan::Delete(name),
+            Request::CommitOffset {
+                consumer_group: group,
+                topic,
+                ..
+            } => Plan::Commit { topic, group },
             Request::GetClusterMetadata { .. } => Plan::ClusterMetadata,
             Request::ListTopics | Request::ListGroups | Request::DescribeGroup { .. } => Plan::List,
             Request::DescribeTopicConfigs { .. } => Plan::Describe,

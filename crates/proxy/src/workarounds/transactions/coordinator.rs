@@ -33,6 +33,8 @@ const PRUNE_FROM: usize = 12_500;
 const MAX_OFFSET_BYTES: usize = 128 << 10;
 /// A transaction with more refused records is aborted.
 const MAX_REFUSED: usize = 1000;
+/// The fingerprint of a malformed request, which no record that is sent again has.
+const MALFORMED: u128 = 0;
 const DEFAULT_TIMEOUT: Duration = Duration::from_mins(1);
 /// An open transaction holds back readers and backups.
 const MAX_TIMEOUT: Duration = Duration::from_mins(15);
@@ -69,6 +71,10 @@ impl Transactions {
         self.was_begun.load(Ordering::Relaxed) || self.journal.ledger().size() > 0
     }
 
+    pub(crate) fn has_open(&self) -> bool {
+        !self.journal.ledger().open.is_empty()
+    }
+
     /// For `/health`.
     pub(crate) fn aborted_ranges(&self) -> Value {
         let ledger = self.journal.ledger();
@@ -86,18 +92,20 @@ impl Transactions {
 
     /// Aborts the transaction of the replaced instance, and keeps that one out after a restart too.
     pub(crate) async fn replace(&self, producer: u64, epoch: u16) {
-        // An empty transaction, because earlier proxies know no other event that could have the epoch.
+        // An empty transaction, because version 1 of the journal has no other event with an epoch.
         // Both events are queued at once, so that a cancelled request leaves none open.
         let steps = [Step::Begin { terms: None, epoch }, Step::Abort];
         let [begun, aborted] = steps.map(|it| self.journal.add(Event::Step(producer, it)));
         let _ = (begun.await, aborted.await);
     }
 
+    /// `note_commit` gets the topic and the group of each consumer offset that is committed.
     pub(crate) async fn answer(
         &self,
         producer: u64,
         request: Request,
         client: String,
+        note_commit: impl Fn(&str, &str),
         broker: &mut Upstream,
     ) -> Result<Response> {
         let answer = match request {
@@ -139,7 +147,7 @@ impl Transactions {
                 .flatten()
                 .map(|()| Response::OffsetsAddedToTxn { txn_id }),
             Request::CommitTransaction { txn_id, .. } => {
-                return self.commit(producer, txn_id, broker).await;
+                return self.commit(producer, txn_id, note_commit, broker).await;
             }
             Request::AbortTransaction { txn_id, .. } => {
                 let found = self.with_terms(producer, &txn_id, |_| ());
@@ -224,6 +232,7 @@ impl Transactions {
         &self,
         producer: u64,
         txn_id: String,
+        note_commit: impl Fn(&str, &str),
         broker: &mut Upstream,
     ) -> Result<Response> {
         let committed = async {
@@ -239,10 +248,10 @@ impl Transactions {
             Err(refusal) => return Ok(refusal),
         };
         let mut answer = Response::TransactionCommitted { txn_id };
-        for ((consumer_group, topic, partition), offset) in offsets {
+        for ((group, topic, partition), offset) in offsets {
             let request = Request::CommitOffset {
-                consumer_group,
-                topic,
+                consumer_group: group.clone(),
+                topic: topic.clone(),
                 partition,
                 offset,
             };
@@ -250,6 +259,8 @@ impl Transactions {
                 answer = error(format!(
                     "COMMIT_FAILED: the records are committed, but a consumer offset is not ({message}): correct it, and commit it by itself"
                 ));
+            } else {
+                note_commit(&topic, &group);
             }
         }
         Ok(answer)
@@ -372,6 +383,16 @@ impl Transactions {
         }
     }
 
+    /// A malformed request may belong to any transaction of its client, so none of them can commit.
+    pub(crate) fn account_malformed(&self, client: &str) {
+        let mut ledger = self.journal.ledger();
+        for terms in ledger.open.values_mut().filter_map(|it| it.terms.as_mut()) {
+            if terms.client == client && !terms.refused.contains(&MALFORMED) {
+                terms.refused.push(MALFORMED);
+            }
+        }
+    }
+
     /// Call this after the broker has answered, so that it covers all records of the answer.
     pub(crate) async fn first_open(&self, partition: &Partition) -> Option<u64> {
         self.in_flight.settle(&partition.topic).await;
@@ -424,7 +445,7 @@ impl Transactions {
         Ok(has_any())
     }
 
-    /// Only in a large ledger, because a restart of the broker brings some deleted records back.
+    /// Only in a large ledger, because records that were deleted past the proxy return at a restart.
     pub(crate) async fn prune(&self, broker: SocketAddrV4) -> Result<()> {
         if self.journal.ledger().size() > PRUNE_FROM {
             let topics: Vec<_> = {

@@ -28,7 +28,9 @@ fn the_bytes_of_a_file_do_not_depend_on_the_files_before_it() {
         let records = records(first..first + random.u64(5..60));
         let file = |level| {
             let mut writer = Writer::new(&[], level);
-            records.iter().for_each(|it| writer.add(it).unwrap());
+            for record in &records {
+                writer.add(record).unwrap();
+            }
             writer.finish().unwrap()
         };
         // The one block ends the file, and follows the header's mark and two numbers.

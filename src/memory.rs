@@ -76,14 +76,12 @@ pub(crate) struct State {
     pub mounted_claims: BTreeMap<(String, Option<i64>), Option<Claim>>,
     /// The Events of its claims and pods that await an expansion, by their uid, and when they were read.
     pub resize_events: BTreeMap<String, (Instant, Events)>,
-    /// The usage in its status is the kubelet's, and not the proxy's.
-    pub has_kubelet_usage: bool,
     pub acls: Option<Arc<CollectedAcls>>,
     /// The topics of connectors that its brokers refused to create.
     pub rejected_topics: BTreeMap<NewTopic, Rejection>,
     pub retention_schedule: Option<Box<Schedule>>,
     pub retention_result: Option<Box<RetentionResult>>,
-    /// The topics whose retention waits for a backup, once that is known.
+    /// The topics whose retention waits for a backup or a sink, once that is known.
     pub retention_holds: Option<Arc<Holds>>,
     pub sink_risks: Option<Arc<SinkRisks>>,
     /// The expired records of each topic that are kept until a person confirms a restore.
@@ -167,6 +165,8 @@ pub(crate) struct Access {
     pub is_intact: bool,
     pub confirmed: Option<Arc<AccessSecret>>,
     pub proxy: Proxy,
+    /// The proxy says that it audits the rules. An older one ignores that setting.
+    pub audits_rules: bool,
     pub waiting_since: Option<Instant>,
     pub refreshed_at: Option<Instant>,
     /// What does not fit into the Secret, as `user:LOGIN` and `topic:NAME`.

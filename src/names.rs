@@ -55,21 +55,6 @@ pub const TOPIC_MARK: &str = annotations::TOPIC_MARK.key;
 /// Annotation of a topic: its creation time in Unix milliseconds, by the broker's clock. Older
 /// records belong to a previous topic.
 pub const TOPIC_MADE_AT: &str = annotations::TOPIC_MADE_AT.key;
-/// Annotation of a cluster: its client port admits other namespaces only if the spec lists them.
-/// Older clusters lack it and may have clients anywhere.
-pub const CLIENTS: &str = annotations::CLIENTS.key;
-/// Annotations of custom resources that must survive when users replace the metadata. The status
-/// keeps a copy (`k8s::remembered`).
-pub const REMEMBERED: [&str; 8] = [
-    CLIENTS,
-    FORMED,
-    LAST_BACKUP,
-    LAST_RESTORE,
-    MOVES,
-    RESTARTED_AT,
-    TOPIC_MARK,
-    TOPIC_MADE_AT,
-];
 /// Annotation of a topic: allows it to adopt a topic that it did not create.
 pub const ADOPT_TOPIC: &str = annotations::ADOPT_TOPIC.key;
 /// Annotation of a cluster: the only topics that other namespaces may adopt, comma-separated.
@@ -295,7 +280,7 @@ pub(crate) fn access_secret(cluster: &str) -> String {
 }
 
 /// The Secret of a user.
-pub(crate) fn user_secret(user: &str) -> String {
+pub fn user_secret(user: &str) -> String {
     format!("rivven-{user}-user")
 }
 

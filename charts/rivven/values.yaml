@@ -5,9 +5,6 @@ annotations: {}
 
 # The spec of the RivvenCluster, passed through unchanged. For fields and defaults:
 # kubectl explain rivvencluster.spec
-# For the released broker, set:
-#   replicas: 1
-#   version: "0.0.22"
 cluster: {}
 
 # The cluster's topics: RivvenTopic specs, keyed by name, without clusterRef.

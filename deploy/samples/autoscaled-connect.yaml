@@ -61,6 +61,7 @@ metadata:
 spec:
   clusterRef:
     name: quickstart
+  partitions: 1
   config:
     # Five minutes, because the volume is small.
     retentionMs: 300000
@@ -76,6 +77,7 @@ metadata:
 spec:
   clusterRef:
     name: quickstart
+  partitions: 1
   config:
     # Five minutes, because the volume is small.
     retentionMs: 300000

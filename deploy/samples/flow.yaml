@@ -37,6 +37,7 @@ metadata:
 spec:
   clusterRef:
     name: quickstart
+  partitions: 1
   config:
     # One day.
     retentionMs: 86400000

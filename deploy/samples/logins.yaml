@@ -24,6 +24,7 @@ metadata:
 spec:
   clusterRef:
     name: shop
+  partitions: 1
   acls:
     - principal: user:order-service
       operations: [Read, Write]

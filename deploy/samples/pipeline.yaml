@@ -61,6 +61,7 @@ spec:
   clusterRef:
     name: quickstart
   topicName: cdc.events
+  partitions: 1
   config:
     # Seven days.
     retentionMs: 604800000

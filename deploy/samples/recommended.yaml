@@ -75,6 +75,7 @@ spec:
   clusterRef:
     name: main
   topicName: orders
+  partitions: 1
   config:
     # Records expire after 30 days.
     retentionMs: 2592000000

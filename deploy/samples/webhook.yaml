@@ -34,6 +34,7 @@ metadata:
 spec:
   clusterRef:
     name: quickstart
+  partitions: 1
   config:
     # Seven days.
     retentionMs: 604800000

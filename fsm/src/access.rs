@@ -134,8 +134,10 @@ impl TopicRules {
             return cause;
         }
         match (&self.unknown_principal, self.are_audited) {
-            (Some(unknown), true) => Cause::new(Reason::AuditMode, format!("{AUDITED}; {unknown}")),
-            (None, true) => Cause::new(Reason::AuditMode, AUDITED),
+            (Some(unknown), true) => {
+                Cause::new(Reason::AuditMode, format!("{RULES_AUDITED}; {unknown}"))
+            }
+            (None, true) => Cause::new(Reason::AuditMode, RULES_AUDITED),
             (Some(unknown), false) => Cause::new(Reason::PrerequisiteMissing, unknown),
             (None, false) => Cause::new(Reason::AsWanted, "the broker's proxy enforces the rules"),
         }
@@ -153,7 +155,8 @@ impl TopicRules {
             Reason::AsWanted => finding,
             // The user may come with a later deployment, which must not wait for this one.
             Reason::PrerequisiteMissing => finding.risk(),
-            _ if !self.are_required => finding,
+            // Its owner may believe that the topic is protected.
+            _ if !self.are_required => finding.risk(),
             Reason::TooManyAcls => finding.unmet().needing_person(),
             _ => finding.unmet(),
         }
@@ -161,6 +164,33 @@ impl TopicRules {
 }
 
 const AUDITED: &str = "auth.mode is Audit, so the proxy refuses no request";
+const RULES_AUDITED: &str =
+    "auth.mode only audits the rules, so the proxy serves what they would refuse";
+
+/// The state of `auth.mode: AuditRules`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RuleAudit {
+    Running,
+    /// The proxy is too old for it. It requires logins, and checks no rules.
+    AwaitsRestart,
+}
+
+impl RuleAudit {
+    pub(crate) fn finding(self) -> Option<Finding> {
+        match self {
+            Self::Running => Finding::warning(Reason::AuditMode, [RULES_AUDITED]),
+            // The usual remedy would mislead, because this proxy lists no refusals.
+            Self::AwaitsRestart => Some(
+                Finding::new(
+                    Reason::AuditMode,
+                    "the running proxy is too old to audit the rules, so it only requires logins",
+                )
+                .with_action("restart the broker before you rely on `kubectl rivven refusals`")
+                .risk(),
+            ),
+        }
+    }
+}
 
 /// Reports on a cluster that its proxy refuses nothing, and what keeps its policy from the proxy.
 pub(crate) fn cluster_findings(is_audited: bool, problems: &[String]) -> Vec<Finding> {

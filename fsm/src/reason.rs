@@ -28,18 +28,18 @@ subset_of_reasons! {
     RecordsMissing BackupSuspended WorkersStarting WorkersChanging ConnectorMoving WorkerNotReady
     PodRefused WorkerExited ConnectorFailing ConnectorRefused ConnectorsUnknown TopicMissing
     NoServiceMonitors NothingExpires ExpiryFailed SegmentsTooLarge RetentionShortened
-    OpenToAllNamespaces OpenToOutside NotSupportedByBroker AuthenticationOff AclsNotWritten
+    OpenToOutside NotSupportedByBroker AuthenticationOff AclsNotWritten
     TooManyAcls EnforcementUnknown ReconcilePanicked CredentialsInSpec ArchiveOnBrokerVolume
     RecordsGone WritesRefused CheckingImage ImageCheckFailed PodCannotStart SinkLosesRecords
     SinkBehindRetention UndeliveredRecordsDeleted ChangesMissing TablesStale ConsumerGroupShared
-    WaitingForBackup UnsavedRecordsDeleted ReplicationSlotKept Stopped ClusterStopped ResizingPod
+    WaitingForBackup WaitingForSink ReplicationSlotKept Stopped ClusterStopped ResizingPod
     ResizeDeferred ConnectionLimitReached ArchiveOwnedByAnotherCluster BackupIncomplete
     PruningFailed BackupBehind RestoredRecordsKept VolumeLost Rebuilding RebuildImpossible
     RecordsLost RecordsNotSaved RebuildIncomplete RestoreIncomplete NothingRestored CheckingPod
     PodCheckFailed NoNodeFits WalNotTrimmed SizeWithoutUnit WaitingForProxy PasswordRotating
     RulesOff AuditMode NameNotAllowed AccessNotApplied NodeUnreachable NodeLost VolumeUnchecked
     VolumeRepaired VolumeDamaged ClientsUnprotected UploadsSuperseded LoginsEnded TransactionsInUse
-    ConnectorWarning
+    ConnectorWarning ExternalAccessBlocked
 }
 
 impl Reason {

@@ -60,7 +60,8 @@ pub(super) async fn secret(
             } else {
                 Mode::Enforce
             };
-            policy.rules = auth.rbac.enabled;
+            policy.audit_rules = auth.has_rules() && auth.audits_rules();
+            policy.rules = auth.has_rules() && !policy.audit_rules;
             policy.certificates = auth.mechanism == Some(AuthMechanism::Mtls);
             let problems = files::update(ctx, key, &auth, &mut data).await;
             access.lacks_file = !problems.is_empty();
@@ -70,6 +71,7 @@ pub(super) async fn secret(
         (None, Some(written)) => {
             let before = &written.policy;
             (policy.mode, policy.rules) = (before.mode, before.rules);
+            policy.audit_rules = before.audit_rules;
             policy.certificates = before.certificates;
         }
         (None, None) => policy.rules = true,
@@ -81,7 +83,7 @@ pub(super) async fn secret(
     let before = written.as_ref().map_or(&none, |it| &it.policy);
     let mut collector = Collector::new(&ctx.observer, cluster, before, &seed, data);
     collector.add_logins().await;
-    if policy.rules {
+    if policy.rules || policy.audit_rules {
         collector.add_topics().await;
         if policy.certificates {
             collector.add_certificates().await;

@@ -58,7 +58,7 @@ pub(super) async fn update(
         .rbac
         .config_map_name
         .as_ref()
-        .filter(|_| auth.rbac.enabled)
+        .filter(|_| auth.has_rules())
     {
         let text = read_roles(ctx, cluster, name).await;
         checked(text, Roles::parse)

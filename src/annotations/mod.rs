@@ -84,22 +84,26 @@ annotations! {
         "that the [canary topic](controllers.md#the-canary-topic) was created or came with an adopted volume, since when it is gone, which container refused a write, and which pod was replaced for that. Also the canary of another cluster that the volume has instead, or since when that volume is accepted, and the PersistentVolume that last had the records";
     CAPABILITIES: Text = "rivven.io/capabilities", on "RivvenCluster", Request,
         "what a build of its own can do";
-    CLIENTS: Text = "rivven.io/clients", on "RivvenCluster", Record, copied,
-        "`named`: clients are only where the spec says ([who may connect](../run/network.md#who-may-connect)). Older clusters lack it";
     CONFIRM_DAMAGE: Text = "rivven.io/confirm-damage", on "RivvenCluster, RivvenRestore", Confirmation, copied,
         "the id of the damage that a person has accepted: to a cluster's volume, or to the files that a restore needs";
     CONFIRM_OPEN: Number<i64> = "rivven.io/confirm-open", on "RivvenCluster", Confirmation, copied,
         "the value of `rivven.io/logins-ended` that a person has accepted";
     CONNECT_TOPICS: Json = "rivven.io/connect-topics", on "RivvenCluster", Record,
         "the topics that were lately created for connects, each with the connect's namespace and the time";
+    EARLIER_RECORDS: Flag = "rivven.io/earlier-records", on "RivvenCluster", Record, copied,
+        "its volume was restored or adopted, so no record expires unless `storage.deleteExpired` is set";
     FORCE_VERSION: Text = "rivven.io/force-version", on "RivvenCluster", Request,
         "a version to accept although it is older, untested or skips a release";
     FORMED: Text = "rivven.io/formed", on "RivvenCluster", ConfirmedByDeletion, copied,
         "uid of the cluster, once its brokers have formed one";
+    KEPT_TOPICS: Json = "rivven.io/kept-topics", on "RivvenCluster", ConfirmedByDeletion, copied,
+        "the retention limits of the topics whose RivvenTopic was deleted; `AllTopics` applies no shorter ones";
     LOSSES_SEEN: Text = "rivven.io/losses-seen", on "RivvenCluster", Record, copied,
         "hashes of the proxy's losses that were recorded, so that none returns once it is acknowledged";
     MOVES: Text = "rivven.io/moves", on "RivvenCluster", Record, copied,
         "replicas that are being moved, at most 16. `{\"orders/3\":\"4->1 of 3\"}`: one of the three replicas of partition 3 of `orders` moves from broker 4 to broker 1";
+    NEW_DEFAULTS: Flag = "rivven.io/new-defaults", on "RivvenCluster", Record, copied,
+        "it was created by a release after 0.1.6, and so has the [defaults of a new cluster](../run/clusters.md#defaults)";
     PACKED_TOPICS: Json = "rivven.io/packed-topics", on "RivvenCluster", ConfirmedByDeletion, copied,
         "names and patterns of the topics that may hold packed changes, by the namespace of their source";
     REBUILD: Text = "rivven.io/rebuild", on "RivvenCluster", Request,
@@ -134,6 +138,8 @@ annotations! {
         "it may adopt a topic that it did not create";
     TOPIC_MARK: Text = "rivven.io/topic-cluster-uid", on "RivvenTopic", Record, copied,
         "cluster on which this object created or adopted its topic";
+    TOPIC_ADOPTED: Flag = "rivven.io/topic-adopted", on "RivvenTopic", Record, copied,
+        "its topic may have records from before this object, so it does not inherit the cluster's retention";
     TOPIC_CLAIMED_AT: Number<i64> = "rivven.io/topic-claimed-at", on "RivvenTopic", Record, copied,
         "time by the broker's clock (milliseconds since 1970) just before the object created its topic";
     TOPIC_GROWN_FROM: Number<u32> = "rivven.io/topic-grown-from", on "RivvenTopic", Record, copied,

@@ -209,13 +209,14 @@ pub struct RivvenClusterSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ip_family_policy: Option<IpFamilyPolicy>,
     /// Access for clients outside the Kubernetes cluster. Each broker gets a Service `rivven-{name}-{ordinal}-ext`, for
-    /// the client port only. Configure clients with the addresses in `status.brokers[].external`.
+    /// the client port only. Configure clients with the addresses in `status.brokers[].external`. The Services lead to
+    /// the brokers only if the spec has logins, client certificates, `loadBalancerSourceRanges`,
+    /// `networkPolicy.clientsFrom` or `withoutLogin`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub external_access: Option<ExternalAccessSpec>,
     /// Ingress for the HTTP API and the dashboard. The Ingress controller's namespace must be in
-    /// `networkPolicy.ingressFrom`. Requests that change state need the token in Secret `rivven-{name}-auth`; health,
-    /// metrics and the dashboard page are open to anyone who can reach the host. Producers and consumers need
-    /// `externalAccess` instead.
+    /// `networkPolicy.ingressFrom`. Everything but the dashboard's empty page and the proxy's state needs the token in
+    /// Secret `rivven-{name}-auth`. Producers and consumers need `externalAccess` instead.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ingress: Option<IngressSpec>,
     /// Move partition replicas between brokers until the brokers' replica counts differ by at most one. Otherwise new
@@ -239,7 +240,8 @@ pub struct Sidecars {
     /// The proxy refuses transactions.
     #[serde(default, skip_serializing_if = "is_false")]
     pub proxy_refuses_transactions: bool,
-    /// The proxy enforces a topic's `config.maxMessageBytes`, if the topic sets a value other than the default.
+    /// The proxy enforces a topic's `config.maxMessageBytes`, if the topic sets a value other than the default. Only a
+    /// cluster that release 0.1.6 or earlier created needs this setting.
     #[serde(default, skip_serializing_if = "is_false")]
     pub proxy_enforces_max_message_bytes: bool,
     /// The proxy, which works around the broker's faults, terminates TLS and checks logins. By default it requests 50m
@@ -326,18 +328,21 @@ pub struct AutoExpand {
     pub max: String,
 }
 
-/// The topics whose expired records the operator deletes, for brokers that do not enforce retention (0.0.22). If unset,
-/// nothing is deleted and the volume fills. `ManagedTopics` covers topics with a RivvenTopic, using its
-/// `config.retentionMs` and `config.retentionBytes`. `AllTopics` also covers all other topics, using the cluster's
-/// `config.logRetentionHours` and `config.logRetentionBytes`. Settings that a client made for those other topics, such
-/// as `cleanup.policy: compact`, are lost when the broker restarts. Disk space is freed only in complete segments: see
-/// `config.logSegmentBytes`. Both values also delete the old checkpoints of CDC sources.
+/// The topics whose expired records the operator deletes, for brokers that do not enforce retention (0.0.22).
+/// `ManagedTopics` covers topics with a RivvenTopic, using its `config.retentionMs` and `config.retentionBytes`.
+/// `AllTopics` also covers all other topics, using the cluster's `config.logRetentionHours` and
+/// `config.logRetentionBytes`. Settings that a client made for those other topics, such as `cleanup.policy: compact`,
+/// are lost when the broker restarts. Both values also delete the old checkpoints of CDC sources. With `Never`, the
+/// volume fills. Unset acts as `ManagedTopics`, and also waits for scheduled backups. But unset acts as `Never` if the
+/// volume was restored or adopted, or if release 0.1.6 or earlier created the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum DeleteExpired {
     /// Those that a RivvenTopic manages.
     ManagedTopics,
     /// The others too.
     AllTopics,
+    /// None.
+    Never,
 }
 
 /// What happens to a volume.
@@ -357,24 +362,21 @@ pub enum ReclaimPolicy {
     validation = Rule::new("!has(self.minInsyncReplicas) || !has(self.defaultReplicationFactor) || self.minInsyncReplicas <= self.defaultReplicationFactor").message("config.minInsyncReplicas must not be greater than config.defaultReplicationFactor: no write could ever succeed")
 )]
 pub struct BrokerConfig {
-    /// Number of partitions of a topic that a client creates without specifying one. A RivvenTopic does not inherit
-    /// this: set its `partitions`.
+    /// Number of partitions of a new topic, unless its RivvenTopic or the client that creates it asks for another.
     #[serde(default = "default_partitions")]
     #[schemars(range(min = 1, max = 1000))]
     pub default_partitions: u32,
-    /// Replication factor of a topic that a client creates without specifying one. A RivvenTopic does not inherit this:
-    /// set its `replicationFactor`.
+    /// Replication factor of a new topic, unless its RivvenTopic or the client that creates it asks for another.
     #[serde(default = "default_replication_factor")]
     #[schemars(range(min = 1, max = 99))]
     pub default_replication_factor: u32,
-    /// Replicas that must be in sync for a write to be acknowledged, in topics without a RivvenTopic.
-    /// A RivvenTopic does not inherit this: set its `config.minInsyncReplicas`.
+    /// Replicas that must be in sync for a write to be acknowledged, unless a RivvenTopic sets its own
+    /// `config.minInsyncReplicas`.
     #[serde(default = "min_insync_replicas")]
     #[schemars(range(min = 1, max = 99))]
     pub min_insync_replicas: u32,
-    /// How long records are kept, in hours, in topics without a RivvenTopic. A RivvenTopic does not inherit this: it
-    /// keeps records for seven days unless you set its `config.retentionMs`. The released broker (0.0.22) does not
-    /// enforce retention itself: see `storage.deleteExpired`.
+    /// How long records are kept, in hours, unless a RivvenTopic sets its own `config.retentionMs`. With the released
+    /// broker (0.0.22), `storage.deleteExpired` says in which topics records are deleted.
     #[serde(default = "log_retention_hours")]
     #[schemars(range(min = 1, max = 876_000))]
     pub log_retention_hours: u32,
@@ -384,11 +386,12 @@ pub struct BrokerConfig {
     #[serde(default = "log_retention_bytes")]
     #[schemars(range(min = -1, max = 9_007_199_254_740_991_i64))]
     pub log_retention_bytes: i64,
-    /// Size of a segment file in bytes. Space is freed only when a whole segment has expired, so
-    /// use at most 1/16 of the volume size.
-    #[serde(default = "log_segment_bytes")]
+    /// Size of a segment file in bytes. Space is freed only when a whole segment has expired, so use at most 1/16 of
+    /// the volume size. Unset keeps the size in force. A new cluster gets one that suits `storage.size`: 128 MiB for
+    /// 10Gi, and at most 1 GiB.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1024, max = 9_007_199_254_740_991_i64))]
-    pub log_segment_bytes: i64,
+    pub log_segment_bytes: Option<i64>,
     /// Largest request in bytes. The protocol's own limit is 10 MiB.
     #[serde(default = "max_request_bytes")]
     #[schemars(range(min = 1024, max = 10_485_760))]
@@ -437,8 +440,8 @@ pub struct NetworkPolicySpec {
     #[serde(default = "super::common::yes")]
     pub enabled: bool,
     /// Namespaces that may reach the client port, in addition to the cluster's own and `allowedNamespaces`; `*` allows
-    /// all. If this field is unset, a cluster admits all clients when it has `externalAccess` or lacks the annotation
-    /// `rivven.io/clients`. If this field is set, external clients need a `NetworkPolicy` of your own.
+    /// all. If this field is unset, a cluster whose `externalAccess` is open admits all clients. If this field is set,
+    /// external clients need a `NetworkPolicy` of your own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(
         length(max = 256),
@@ -485,7 +488,7 @@ pub struct ExternalAccessSpec {
     #[serde(rename = "type")]
     pub type_: ExternalAccessType,
     /// Confirms that access without authentication is intended: anyone who can reach the addresses can read and delete
-    /// every record. Without this confirmation or authentication, the condition `ClientsRestricted` is False.
+    /// every record.
     #[serde(default, skip_serializing_if = "is_false")]
     pub without_login: bool,
     /// The only client addresses that the load balancers admit, as CIDR ranges such as
@@ -544,7 +547,7 @@ pub struct IngressSpec {
 }
 
 defaults! {
-    replicas: u32 = 3_u32;
+    replicas: u32 = 1_u32;
     version: String = "latest";
     image: String = "ghcr.io/hupe1980/rivven";
     grace: i64 = 60;
@@ -556,7 +559,6 @@ defaults! {
     min_insync_replicas: u32 = 1_u32;
     log_retention_hours: u32 = 168_u32;
     log_retention_bytes: i64 = -1_i64;
-    log_segment_bytes: i64 = 1_073_741_824_i64;
     max_request_bytes: u32 = 10_485_760_u32;
     idle_timeout_seconds: u32 = 120_u32;
     max_connections_per_ip: u32 = 100_u32;
@@ -586,7 +588,7 @@ impl Default for BrokerConfig {
             min_insync_replicas: min_insync_replicas(),
             log_retention_hours: log_retention_hours(),
             log_retention_bytes: log_retention_bytes(),
-            log_segment_bytes: log_segment_bytes(),
+            log_segment_bytes: None,
             max_request_bytes: max_request_bytes(),
             idle_timeout_seconds: idle_timeout_seconds(),
             max_connections_per_ip: max_connections_per_ip(),

@@ -9,6 +9,7 @@ use serde_json::json;
 use super::backup::{self, RebuildMode};
 use super::common::{reference, release};
 use super::connect::{self, BUNDLED, ConnectSettings};
+use super::security::AuthSpec;
 use super::{
     AuthMechanism, RivvenBackup, RivvenCluster, RivvenClusterSpec, RivvenConnect, RivvenRestore,
     RivvenTopic, RivvenUser, SecurityContextSpec, TlsSpec, cluster,
@@ -114,15 +115,15 @@ impl IgnoredSettings for RivvenCluster {
                 "an image without a tag",
             ),
         ];
-        access(spec)
+        access(spec, &self.auth())
             .chain(of_spec.into_iter().flatten())
             .chain(requests(self))
             .collect()
     }
 }
 
-fn access(spec: &RivvenClusterSpec) -> impl Iterator<Item = Ignored> {
-    let (auth, policy) = (&spec.auth, &spec.network_policy);
+fn access(spec: &RivvenClusterSpec, auth: &AuthSpec) -> impl Iterator<Item = Ignored> + use<> {
+    let policy = &spec.network_policy;
     let is_open = spec
         .external_access
         .as_ref()
@@ -130,7 +131,7 @@ fn access(spec: &RivvenClusterSpec) -> impl Iterator<Item = Ignored> {
     [
         protection_unless("tls.enabled", spec.tls.enabled, &spec.tls),
         protection_unless("auth.enabled", auth.enabled, auth),
-        protection_unless("auth.rbac.enabled", auth.rbac.enabled, &auth.rbac)
+        protection_unless("auth.rbac.enabled", auth.has_rules(), &auth.rbac)
             .filter(|_| auth.enabled),
         protection_unless("networkPolicy.enabled", policy.enabled, policy),
         broad_wildcards(&spec.tls),
@@ -142,7 +143,7 @@ fn access(spec: &RivvenClusterSpec) -> impl Iterator<Item = Ignored> {
             "a Rivven that accepts tokens",
         ),
         advice_if(
-            auth.enabled && auth.scram_secret_name.is_some() && !spec.needs_logins(),
+            auth.enabled && auth.scram_secret_name.is_some() && !auth.needs_logins(),
             "auth.scramSecretName",
             "auth.mechanism: scram",
         ),

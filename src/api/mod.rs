@@ -7,6 +7,7 @@ pub mod common;
 pub mod connect;
 pub mod connectors;
 mod crd;
+pub(crate) mod defaults;
 pub(crate) mod ignored;
 pub mod metadata;
 pub(crate) mod pod_template;

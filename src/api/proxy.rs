@@ -42,17 +42,7 @@ impl RivvenClusterSpec {
     }
 
     pub(crate) fn proxy_checks_logins(&self, broker: Capabilities) -> bool {
-        self.needs_logins() && self.proxy_can_inspect(broker)
-    }
-
-    /// Mutual TLS without rules needs no logins: every certificate may do everything.
-    pub(crate) fn needs_logins(&self) -> bool {
-        let needs_logins = match self.auth.mechanism {
-            Some(AuthMechanism::Scram) => true,
-            Some(AuthMechanism::Mtls) => self.auth.rbac.enabled,
-            Some(AuthMechanism::Token) | None => false,
-        };
-        self.auth.enabled && needs_logins
+        self.auth.needs_logins() && self.proxy_can_inspect(broker)
     }
 
     /// Returns what is wrong with `auth` for this broker. `has_open_clients`: the broker already runs,
@@ -78,6 +68,12 @@ impl RivvenClusterSpec {
                 ),
             ),
             (
+                auth.enabled && auth.audits_rules() && !(by_proxy && auth.has_rules()),
+                &format!(
+                    "auth.mode: AuditRules needs Rivven {NEWEST} and rbac.enabled; set those, or remove it"
+                ),
+            ),
+            (
                 by_broker && !auth.rbac.names.is_empty(),
                 &format!("auth.rbac.names: needs Rivven {NEWEST}; remove it"),
             ),
@@ -86,7 +82,7 @@ impl RivvenClusterSpec {
                 "auth.mechanism: scram needs auth.scramSecretName, because this broker version checks logins itself",
             ),
             (
-                by_broker && auth.rbac.enabled && auth.rbac.config_map_name.is_none(),
+                by_broker && auth.has_rules() && auth.rbac.config_map_name.is_none(),
                 "auth.rbac: needs auth.rbac.configMapName, because this broker version checks logins itself",
             ),
             (

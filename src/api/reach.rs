@@ -2,10 +2,15 @@
 
 use std::collections::BTreeSet;
 
+use ipnet::IpNet;
 use rivven_fsm::change::{Network, common_clients};
+use rivven_fsm::cluster::Exposure;
 use serde::{Deserialize, Serialize};
 
-use super::cluster::{ExternalAccessSpec, IngressSpec, RivvenClusterSpec};
+use super::cluster::{
+    ExternalAccessSpec, IngressSpec, NetworkPolicySpec, RivvenCluster, RivvenClusterSpec,
+};
+use super::common::is_false;
 use crate::annotations::{self, Annotation, Json};
 
 /// The network access that a spec gives.
@@ -15,30 +20,34 @@ pub(crate) struct Reach {
     clients: Option<BTreeSet<String>>,
     external: Option<ExternalAccessSpec>,
     ingress: Option<IngressSpec>,
+    /// The external Services keep their addresses, but lead to no broker.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub(crate) is_blocked: bool,
 }
 
 impl Reach {
-    /// `closed`: the cluster denies clients that its spec does not list.
-    pub(crate) fn of(spec: &RivvenClusterSpec, closed: bool) -> Self {
+    pub(crate) fn of(spec: &RivvenClusterSpec) -> Self {
         let policy = &spec.network_policy;
-        let is_listed = policy.clients_from.is_some() || closed && spec.external_access.is_none();
         let listed = spec
             .allowed_namespaces
             .iter()
             .chain(policy.clients_from.iter().flatten());
         Self {
-            clients: (policy.enabled && is_listed).then(|| listed.cloned().collect()),
+            clients: (policy.enabled && spec.lists_clients()).then(|| listed.cloned().collect()),
             external: spec.external_access.clone(),
             ingress: spec.ingress.clone(),
+            is_blocked: spec.blocks_external_access(),
         }
     }
 
     /// Returns the part of this access that the `earlier` one gives too. An external address that both
     /// have stays as it was, because any of its annotations may widen it.
     pub(crate) fn within(self, earlier: Self) -> Self {
+        let external = self.external.and(earlier.external);
         Self {
             clients: common_clients(self.clients, earlier.clients),
-            external: self.external.and(earlier.external),
+            is_blocked: external.is_some() && (self.is_blocked || earlier.is_blocked),
+            external,
             ingress: self.ingress.and(earlier.ingress),
         }
     }
@@ -51,19 +60,32 @@ impl Reach {
         network
     }
 
-    pub(crate) fn limited_to(self, network: Network) -> Self {
-        Self {
+    /// Gives a spec the `newer` policy, and of its own access only what `network` has.
+    pub(crate) fn narrow(
+        spec: &mut RivvenClusterSpec,
+        newer: &NetworkPolicySpec,
+        network: Network,
+    ) {
+        let own = Self::of(spec);
+        let reach = Self {
             clients: network.clients,
-            external: self.external.filter(|_| network.has_external_access),
-            ingress: self.ingress.filter(|_| network.has_ingress),
+            external: own.external.filter(|_| network.has_external_access),
+            ingress: own.ingress.filter(|_| network.has_ingress),
+            is_blocked: own.is_blocked && network.has_external_access,
+        };
+        spec.network_policy.clone_from(newer);
+        reach.apply_to(spec);
+        // `clientsFrom` would open the Services. A blocked spec has none, so its clients are allowed namespaces.
+        if reach.is_blocked && spec.network_policy.clients_from.take().is_some() {
+            spec.allowed_namespaces = reach.clients.into_iter().flatten().collect();
         }
     }
 
-    /// Changes a spec so that it gives this access.
-    pub(crate) fn apply_to(&self, spec: &mut RivvenClusterSpec, closed: bool) {
+    /// Changes a spec so that it gives this access, except that it may not block the external Services.
+    pub(crate) fn apply_to(&self, spec: &mut RivvenClusterSpec) {
         spec.external_access.clone_from(&self.external);
         spec.ingress.clone_from(&self.ingress);
-        if Self::of(spec, closed) != *self {
+        if Self::of(spec).clients != self.clients {
             spec.allowed_namespaces.clear();
             spec.network_policy.enabled = self.clients.is_some();
             spec.network_policy.clients_from = self.clients.clone().map(Vec::from_iter);
@@ -71,23 +93,65 @@ impl Reach {
     }
 }
 
+impl ExternalAccessSpec {
+    fn restricts_addresses(&self) -> bool {
+        let ranges = &self.load_balancer_source_ranges;
+        let is_narrow = |range: &String| range.parse::<IpNet>().is_ok_and(|it| it.prefix_len() > 0);
+        !ranges.is_empty() && ranges.iter().all(is_narrow)
+    }
+}
+
 impl RivvenClusterSpec {
+    /// Returns what stands between outside clients and brokers that require no login, unless the spec says who may
+    /// connect without one.
+    pub fn exposure(&self) -> Option<Exposure> {
+        let (external, policy) = (self.external_access.as_ref()?, &self.network_policy);
+        let has_listed_clients = policy.enabled && policy.clients_from.is_some();
+        if self.authenticates_clients() || has_listed_clients || external.without_login {
+            None
+        } else if self.auth.enabled || external.restricts_addresses() {
+            Some(Exposure::Outside)
+        } else {
+            Some(Exposure::Blocked)
+        }
+    }
+
+    pub(crate) fn blocks_external_access(&self) -> bool {
+        self.exposure() == Some(Exposure::Blocked)
+    }
+
+    /// Returns true if the policy admits only some namespaces. It cannot while external clients may connect, because
+    /// they have no namespace, and their addresses are unknown.
+    pub(crate) fn lists_clients(&self) -> bool {
+        self.network_policy.clients_from.is_some()
+            || self.external_access.is_none()
+            || self.blocks_external_access()
+    }
+
     /// Returns true if the brokers refuse a client that has neither a login nor a certificate.
     pub fn authenticates_clients(&self) -> bool {
         self.auth.enforces_logins() || self.tls.is_mutual()
     }
+}
 
+impl RivvenCluster {
     /// Describes, for `kubectl rivven plan`, each way in which this spec lets more clients in than `before`.
-    pub fn wider_access(&self, before: &Self, closed: bool) -> Vec<&'static str> {
-        let reach = Reach::of(self, closed);
-        let common = reach.clone().within(Reach::of(before, closed));
-        let is_mutual = |it: &Self| it.tls.is_mutual();
-        let has_logins = |it: &Self| it.auth.enforces_logins();
-        let has_rules = |it: &Self| it.auth.enforces_rules();
+    pub fn wider_access(&self, before: &Self) -> Vec<&'static str> {
+        let reach = Reach::of(&self.spec);
+        let common = reach.clone().within(Reach::of(&before.spec));
+        let is_mutual = |it: &Self| it.spec.tls.is_mutual();
+        let has_logins = |it: &Self| it.spec.auth.enforces_logins();
+        // A manifest lacks the annotation that decides the default.
+        let has_rules = |it: &Self| {
+            it.spec
+                .auth
+                .with_rules_by_default(before.has_new_defaults())
+                .enforces_rules()
+        };
         let ends = |check: &dyn Fn(&Self) -> bool| check(before) && !check(self);
         let all = [
             (
-                ends(&Self::authenticates_clients),
+                ends(&|it| it.spec.authenticates_clients()),
                 "Anybody who reaches the broker can connect, and read and write every record.",
             ),
             (
@@ -103,7 +167,7 @@ impl RivvenClusterSpec {
                 "Every login may do everything.",
             ),
             (
-                ends(&|it| it.tls.enabled),
+                ends(&|it| it.spec.tls.enabled),
                 "Records are not encrypted on the network.",
             ),
             (
@@ -111,7 +175,7 @@ impl RivvenClusterSpec {
                 "The NetworkPolicy admits more clients.",
             ),
             (
-                reach.external != common.external,
+                !reach.is_blocked && (common.is_blocked || reach.external != common.external),
                 "externalAccess can admit more clients from outside.",
             ),
             (

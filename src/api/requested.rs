@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::{EnvVar, ResourceRequirements};
 use kube::ResourceExt;
-use rivven_fsm::cluster::{self, Exposure};
+use rivven_fsm::cluster;
+use rivven_fsm::topic::Inherited;
 use rivven_fsm::versions::NEWEST;
 use rivven_fsm::window::Window;
 use rivven_fsm::{schedule, topic};
@@ -12,7 +13,7 @@ use serde_json::Value;
 
 use super::backup::RivvenBackupSpec;
 use super::cluster::{
-    ExternalAccessSpec, ExternalAccessType, MaintenanceWindow, RivvenClusterSpec,
+    ExternalAccessSpec, ExternalAccessType, MaintenanceWindow, RivvenCluster, RivvenClusterSpec,
 };
 use super::common::release;
 use super::connect::RivvenConnectSpec;
@@ -22,7 +23,7 @@ use super::pods::{PodFields, resource_problems};
 use super::quantity::bytes;
 use super::restore::RivvenRestoreSpec;
 use super::security::{AuthMechanism, named_ca};
-use super::topic::RivvenTopic;
+use super::topic::{CleanupPolicy, RivvenTopic};
 use crate::broker::topic_config;
 
 /// Prefix of the variables that configure brokers. The operator's own set varies by version.
@@ -225,7 +226,7 @@ impl RivvenClusterSpec {
                 "auth.mechanism: mtls needs tls.enabled and tls.clientCaSecretName, to verify client certificates",
             ),
             (
-                auth.rbac.enabled && !auth.enabled,
+                auth.has_rules() && !auth.enabled,
                 "auth.rbac: needs auth.enabled, because rules apply to authenticated clients",
             ),
         ];
@@ -245,18 +246,6 @@ impl RivvenClusterSpec {
             resources: self.resources.as_ref(),
             tolerations: &self.tolerations,
             spread: &self.topology_spread_constraints,
-        }
-    }
-
-    /// Returns the exposure of unauthenticated brokers, unless the spec opts in to it.
-    pub fn exposure(&self, closed: bool) -> Option<Exposure> {
-        let policy = &self.network_policy;
-        if self.authenticates_clients() || policy.enabled && policy.clients_from.is_some() {
-            return None;
-        }
-        match &self.external_access {
-            Some(external) => (!external.without_login).then_some(Exposure::Outside),
-            None => (policy.enabled && !closed).then_some(Exposure::Namespaces),
         }
     }
 
@@ -330,7 +319,7 @@ impl RivvenClusterSpec {
             .rbac
             .config_map_name
             .as_deref()
-            .filter(|_| self.auth.enabled && self.auth.rbac.enabled)
+            .filter(|_| self.auth.enabled && self.auth.has_rules())
     }
 }
 
@@ -535,36 +524,51 @@ impl RivvenTopic {
             .unwrap_or_else(|| self.name_any())
     }
 
-    /// Returns the requested values and the validation problems.
+    /// Returns the partitions and the replicas that the topic last had on this cluster.
+    pub(crate) fn last_shape(&self, cluster: &RivvenCluster) -> (Option<u32>, Option<u32>) {
+        let status = self
+            .status
+            .as_ref()
+            .filter(|it| it.cluster_uid == cluster.metadata.uid);
+        status.map_or((None, None), |it| (it.partitions, it.replication_factor))
+    }
+
+    /// Returns the values that the spec sets, and its validation problems.
     pub fn requested(&self) -> topic::RequestedSpec {
+        self.requested_with(&Inherited::default())
+    }
+
+    /// Like [`Self::requested`], with values for the fields that are unset.
+    pub(crate) fn requested_with(&self, inherited: &Inherited) -> topic::RequestedSpec {
         let spec = &self.spec;
         let topic = self.topic_name();
         let mut problems = Vec::new();
         if let Err(problem) = topic_config::check_name(&topic) {
             problems.push(format!("topicName: {problem}"));
         }
-        if !(1..=1000).contains(&spec.partitions) {
+        let partitions = spec.partitions.or(inherited.partitions).unwrap_or(1);
+        if spec.partitions.is_some() && !(1..=1000).contains(&partitions) {
             problems.push(format!(
-                "partitions: {} is not between 1 and 1000",
-                spec.partitions
+                "partitions: {partitions} is not between 1 and 1000"
             ));
         }
-        if !(1..=99).contains(&spec.replication_factor) {
+        let replication = spec.replication_factor.or(inherited.replication);
+        if let Some(replication) = replication.filter(|it| !(1..=99).contains(it)) {
             problems.push(format!(
-                "replicationFactor: {} is not between 1 and 99",
-                spec.replication_factor
+                "replicationFactor: {replication} is not between 1 and 99"
             ));
         }
-        if u32::try_from(spec.config.min_insync_replicas)
-            .is_ok_and(|min| min > spec.replication_factor)
+        if let Some((min, replication)) = spec.config.min_insync_replicas.zip(replication)
+            && i64::from(min) > replication.into()
         {
             problems.push(format!(
-                "config.minInsyncReplicas: {} is more than replicationFactor {}, so no write could succeed; lower it",
-                spec.config.min_insync_replicas, spec.replication_factor
+                "config.minInsyncReplicas: {min} is more than replicationFactor {replication}, so no write could succeed; lower it"
             ));
         }
+        let replication = replication.unwrap_or(1);
         let mut config = BTreeMap::new();
-        for (field, key, value) in spec.config.entries() {
+        for (field, key, value) in spec.config.entries(inherited, replication) {
+            let Some(value) = value else { continue };
             match topic_config::check(key, &value) {
                 Ok(value) => {
                     config.insert(key.to_owned(), value);
@@ -574,8 +578,8 @@ impl RivvenTopic {
         }
         topic::RequestedSpec {
             topic,
-            partitions: spec.partitions,
-            replication: spec.replication_factor,
+            partitions,
+            replication,
             config,
             problems,
         }
@@ -583,25 +587,39 @@ impl RivvenTopic {
 }
 
 impl super::topic::TopicConfig {
-    /// Returns the spec field, the broker's config key and the value of each setting.
-    fn entries(&self) -> [(&'static str, &'static str, String); 7] {
-        let word = |value: Value| value.as_str().unwrap_or_default().to_owned();
+    /// Returns the spec field, the broker's config key and the value of each setting, if it has one.
+    fn entries(
+        &self,
+        inherited: &Inherited,
+        replication: u32,
+    ) -> [(&'static str, &'static str, Option<String>); 7] {
+        let word = |value: Value| value.as_str().map(str::to_owned);
+        let number = |value: i64| Some(value.to_string());
+        let policy = self
+            .cleanup_policy
+            .or((!inherited.keeps_policy).then_some(CleanupPolicy::Delete));
+        let in_sync = self
+            .min_insync_replicas
+            .map(i64::from)
+            .or(inherited.min_insync_replicas(replication).map(i64::from));
         [
-            ("retentionMs", "retention.ms", self.retention_ms.to_string()),
+            (
+                "retentionMs",
+                "retention.ms",
+                self.retention_ms
+                    .or(inherited.retention_ms)
+                    .and_then(number),
+            ),
             (
                 "retentionBytes",
                 "retention.bytes",
-                self.retention_bytes.to_string(),
+                number(self.retention_bytes),
             ),
-            (
-                "segmentBytes",
-                "segment.bytes",
-                self.segment_bytes.to_string(),
-            ),
+            ("segmentBytes", "segment.bytes", number(self.segment_bytes)),
             (
                 "cleanupPolicy",
                 "cleanup.policy",
-                word(serde_json::json!(self.cleanup_policy)),
+                word(serde_json::json!(policy)),
             ),
             (
                 "compressionType",
@@ -611,12 +629,12 @@ impl super::topic::TopicConfig {
             (
                 "minInsyncReplicas",
                 "min.insync.replicas",
-                self.min_insync_replicas.to_string(),
+                in_sync.and_then(number),
             ),
             (
                 "maxMessageBytes",
                 "max.message.bytes",
-                self.max_message_bytes.to_string(),
+                number(self.max_message_bytes),
             ),
         ]
     }

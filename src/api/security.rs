@@ -200,19 +200,41 @@ impl AuthSpec {
         self.enabled && !self.is_audited()
     }
 
+    /// Mutual TLS without rules needs no logins: every certificate may do everything.
+    pub(crate) fn needs_logins(&self) -> bool {
+        let needs_logins = match self.mechanism {
+            Some(AuthMechanism::Scram) => true,
+            Some(AuthMechanism::Mtls) => self.has_rules(),
+            Some(AuthMechanism::Token) | None => false,
+        };
+        self.enabled && needs_logins
+    }
+
+    pub(crate) fn audits_rules(&self) -> bool {
+        self.mode == Some(AuthMode::AuditRules)
+    }
+
+    /// Needs a spec [with its defaults](super::RivvenCluster::auth), as every accepted spec is.
+    pub fn has_rules(&self) -> bool {
+        self.rbac.enabled == Some(true)
+    }
+
     pub(crate) fn enforces_rules(&self) -> bool {
-        self.enforces_logins() && self.rbac.enabled
+        self.enforces_logins() && self.has_rules() && !self.audits_rules()
     }
 }
 
 /// What the proxy of a released broker (0.0.22) does with a request that lacks a login or a permission. Default:
-/// `Enforce`. To turn on logins for a running cluster, you must set this field explicitly.
+/// `Enforce`, which refuses it. `Audit` reports and serves it, also without a login. `AuditRules` requires the login,
+/// and only reports a missing permission. To turn on logins for a running cluster, you must set this field explicitly.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum AuthMode {
     /// Refuse it.
     Enforce,
     /// Log and count it, and serve it.
     Audit,
+    /// Refuse it without a login. Without a permission, log and count it, and serve it.
+    AuditRules,
 }
 
 /// How clients authenticate. `mtls` needs `tls.enabled` with `tls.clientCaSecretName`.
@@ -232,9 +254,10 @@ pub enum AuthMechanism {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RbacSpec {
-    /// Allow only what the `acls` of topics and the groups and roles of users grant.
-    #[serde(default, skip_serializing_if = "is_false")]
-    pub enabled: bool,
+    /// Allow only what the `acls` of topics and the groups and roles of users grant. Unset follows `auth.enabled`, but
+    /// acts as false if release 0.1.6 or earlier created the cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub enabled: Option<bool>,
     /// ConfigMap with roles under `rbac.yaml`. For a released broker (0.0.22), the ConfigMap is optional. Later broker
     /// versions require it, mount it at `/etc/rivven-rbac`, and restart one at a time when it changes.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -58,7 +58,7 @@ use super::common::{BlockedBy, ClusterRef, Phase, defaults, is_false};
 #[x_kube(
     validation = Rule::new("self.clusterRef == oldSelf.clusterRef").message("clusterRef cannot change: a topic does not move between clusters; create another RivvenTopic"),
     validation = Rule::new("has(self.topicName) == has(oldSelf.topicName) && (!has(self.topicName) || self.topicName == oldSelf.topicName)").message("topicName cannot change: create another RivvenTopic"),
-    validation = Rule::new("!has(self.config) || !has(self.config.minInsyncReplicas) || self.config.minInsyncReplicas <= self.replicationFactor").message("config.minInsyncReplicas must not be greater than replicationFactor: no write could ever succeed")
+    validation = Rule::new("!has(self.replicationFactor) || !has(self.config) || !has(self.config.minInsyncReplicas) || self.config.minInsyncReplicas <= self.replicationFactor").message("config.minInsyncReplicas must not be greater than replicationFactor: no write could ever succeed")
 )]
 pub struct RivvenTopicSpec {
     /// The cluster that holds the topic. Cannot change.
@@ -71,19 +71,20 @@ pub struct RivvenTopicSpec {
     )]
     #[x_kube(validation = Rule::new("!(self in ['wal', 'raft', 'offsets'])").message("wal, raft and offsets are reserved for the broker's directories: choose another topicName"))]
     pub topic_name: Option<String>,
-    /// Number of partitions. May grow, never shrink.
-    #[serde(default = "partitions")]
+    /// Number of partitions. May grow, never shrink. If it is unset, a new topic gets the cluster's
+    /// `config.defaultPartitions`, and an existing topic keeps its partitions.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 1000))]
-    pub partitions: u32,
-    /// Replicas of each partition.
-    #[serde(default = "replication_factor")]
+    pub partitions: Option<u32>,
+    /// Replicas of each partition. If it is unset, a new topic gets the cluster's `config.defaultReplicationFactor`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 99))]
-    pub replication_factor: u32,
+    pub replication_factor: Option<u32>,
     /// Configuration of the topic.
     #[serde(default)]
     pub config: TopicConfig,
-    /// Access rules. No effect unless the cluster sets `auth.enabled` and `auth.rbac.enabled`:
-    /// see the condition `AclsApplied`.
+    /// Access rules. No effect unless the cluster has logins and rules: see the
+    /// condition `AclsApplied`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 100))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["principal".into()]))]
@@ -103,10 +104,11 @@ pub struct RivvenTopicSpec {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TopicConfig {
-    /// How long records are kept, in milliseconds; -1 is forever.
-    #[serde(default = "retention_ms")]
+    /// How long records are kept, in milliseconds; -1 is forever. Unset follows the cluster's
+    /// `config.logRetentionHours`, but an adopted topic then keeps all records.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = -1, max = 9_007_199_254_740_991_i64))]
-    pub retention_ms: i64,
+    pub retention_ms: Option<i64>,
     /// How many bytes of a partition are kept; -1 is no limit.
     #[serde(default = "retention_bytes")]
     #[schemars(range(min = -1, max = 9_007_199_254_740_991_i64))]
@@ -117,48 +119,51 @@ pub struct TopicConfig {
     #[schemars(range(min = 1024, max = 9_007_199_254_740_991_i64))]
     pub segment_bytes: i64,
     /// What happens to old records.
-    #[serde(default)]
-    pub cleanup_policy: CleanupPolicy,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cleanup_policy: Option<CleanupPolicy>,
     /// Compression that the broker applies. No effect on Rivven 0.0.22, which compresses nothing.
     #[serde(default)]
     pub compression_type: CompressionType,
-    /// How many replicas must be in sync for a write to be acknowledged. No effect on Rivven 0.0.22,
-    /// which has one replica.
-    #[serde(default = "min_insync_replicas")]
+    /// How many replicas must be in sync for a write to be acknowledged. Unset follows the cluster's
+    /// `config.minInsyncReplicas`. No effect on Rivven 0.0.22, which has one replica.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 99))]
-    pub min_insync_replicas: i32,
-    /// Largest record batch in bytes. No effect on Rivven 0.0.22, unless the cluster sets
-    /// `sidecars.proxyEnforcesMaxMessageBytes` and this value differs from the default.
+    pub min_insync_replicas: Option<i32>,
+    /// Largest record batch in bytes. With Rivven 0.0.22, the proxy enforces any value but the default. A cluster that
+    /// release 0.1.6 or earlier created needs `sidecars.proxyEnforcesMaxMessageBytes` for that.
     #[serde(default = "max_message_bytes")]
     #[schemars(range(min = 1, max = 9_007_199_254_740_991_i64))]
     pub max_message_bytes: i64,
 }
 
 defaults! {
-    partitions: u32 = 1_u32;
-    replication_factor: u32 = 1_u32;
-    retention_ms: i64 = 604_800_000_i64;
     retention_bytes: i64 = -1_i64;
     segment_bytes: i64 = 1_073_741_824_i64;
-    min_insync_replicas: i32 = 1;
     max_message_bytes: i64 = 1_048_576_i64;
+}
+
+impl TopicConfig {
+    pub(crate) fn is_compacted(&self) -> bool {
+        self.cleanup_policy
+            .is_some_and(|it| it != CleanupPolicy::Delete)
+    }
 }
 
 impl Default for TopicConfig {
     fn default() -> Self {
         Self {
-            retention_ms: retention_ms(),
+            retention_ms: None,
             retention_bytes: retention_bytes(),
             segment_bytes: segment_bytes(),
-            cleanup_policy: CleanupPolicy::default(),
+            cleanup_policy: None,
             compression_type: CompressionType::default(),
-            min_insync_replicas: min_insync_replicas(),
+            min_insync_replicas: None,
             max_message_bytes: max_message_bytes(),
         }
     }
 }
 
-/// What happens to old records.
+/// What happens to old records. Unset acts as `delete`. To adopt a compacted topic, you must set this field.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum CleanupPolicy {
     /// They are deleted.

@@ -8,6 +8,7 @@ use kube::core::DeserializeGuard;
 use kube::runtime::controller::Action;
 use tracing::debug;
 
+use super::managed_topics;
 use crate::api::RivvenCluster;
 use crate::reconcile::{Context, Reconciled};
 use crate::shared::canary::write;
@@ -26,6 +27,12 @@ pub(crate) async fn reconcile(
         && let Err(error) = Box::pin(write(&ctx, cluster)).await
     {
         debug!(%error, "the canary topic was not written");
+    }
+    if let Ok(cluster) = &object.0
+        && !cluster.spec.paused
+        && let Err(error) = Box::pin(managed_topics::send(&ctx, cluster)).await
+    {
+        debug!(%error, "the proxy was not told the managed topics");
     }
     Ok(Action::requeue(INTERVAL))
 }

@@ -27,6 +27,7 @@ pub(super) fn settings(
     let all = [
         of_several_brokers(spec, seen),
         of_sidecars(spec, seen),
+        of_retention_by_age(cluster, seen),
         of_retention(spec, seen),
         advice_if(
             spec.restore_from.is_some() && seen.restore.is_none() && began_empty(caches, cluster),
@@ -90,18 +91,23 @@ fn of_retention(spec: &RivvenClusterSpec, seen: &Observation) -> Option<Ignored>
             "a Rivven that does not delete expired records itself",
         );
     }
-    let settings = [
-        (
-            "config.logRetentionHours",
-            spec.config.log_retention_hours != log_retention_hours(),
-        ),
-        (
-            "config.logRetentionBytes",
-            spec.config.log_retention_bytes != log_retention_bytes(),
-        ),
-    ];
-    advice(&settings, "storage.deleteExpired: AllTopics")
-        .filter(|_| scope != Some(DeleteExpired::AllTopics))
+    advice_if(
+        spec.config.log_retention_bytes != log_retention_bytes()
+            && scope != Some(DeleteExpired::AllTopics),
+        "config.logRetentionBytes",
+        "storage.deleteExpired: AllTopics",
+    )
+}
+
+fn of_retention_by_age(cluster: &RivvenCluster, seen: &Observation) -> Option<Ignored> {
+    let spec = &cluster.spec;
+    let keeps_all =
+        needs_operator_retention(&seen.capabilities) && cluster.retention_scope(spec).is_none();
+    advice_if(
+        keeps_all && spec.config.log_retention_hours != log_retention_hours(),
+        "config.logRetentionHours",
+        "storage.deleteExpired: ManagedTopics or AllTopics",
+    )
 }
 
 /// A stopped cluster gets its objects, but its volumes are neither protected nor rebuilt.

@@ -4,10 +4,12 @@ mod ca;
 pub(crate) mod canary;
 mod checks;
 mod claim_metadata;
+mod defaults;
 pub(crate) mod execute;
 mod history;
 mod ignored;
 mod losses;
+mod managed_topics;
 pub(crate) mod moves;
 pub(crate) mod observe;
 mod optional;
@@ -133,8 +135,9 @@ impl Reconciler for RivvenCluster {
             {
                 ctx.access_inputs.send(name_of(&self.metadata));
             }
-            let mode = access.confirmed.as_ref().map(|it| it.policy.mode);
-            findings.is_audited = mode == Some(Mode::Audit);
+            let policy = access.confirmed.as_ref().map(|it| &it.policy);
+            findings.is_audited = policy.is_some_and(|it| it.mode == Mode::Audit);
+            findings.rule_audit = access.rule_audit();
             findings.access_problems.clone_from(&access.problems);
             findings.lacks_access_file = access.lacks_file;
         }
@@ -225,6 +228,7 @@ impl Reconciler for RivvenCluster {
 
     async fn execute(&mut self, ctx: &Context, observed: &Observed, step: &Step) -> StepResult {
         let (executor, brokers) = (&ctx.executor, &ctx.observer.brokers);
+        execute::record_earlier_records(executor, self, &observed.view, step).await?;
         match step {
             // Later writes, and the next reconcile, need the new `resourceVersion`.
             Step::RecordCanary(state) => record_canary(executor, self, state).await,

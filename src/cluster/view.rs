@@ -72,8 +72,8 @@ pub struct ClusterView {
     pub token: Option<Token>,
     /// The operator's broker login, to be stored with the token.
     pub login: Option<Login>,
-    /// Clients in other namespaces are denied unless the spec lists them.
-    pub closed: bool,
+    /// The cluster has the defaults of a new one, or gets them with its finalizer.
+    pub has_new_defaults: bool,
     /// The hash of the requested spec's pod template.
     pub template: String,
 }
@@ -216,7 +216,7 @@ async fn observe_in_stages(
         lost: restoring.lost,
         token: objects.token,
         login: objects.login,
-        closed: live.closed,
+        has_new_defaults: live.has_new_defaults,
         template: choice.rollout_id,
     };
     protect_mounts(observer, &live, &mut view);
@@ -401,7 +401,7 @@ fn observation(
         min_ready: Duration::from_secs(spec.min_ready_seconds.into()),
         replicas: spec.replicas,
         rebalance: spec.rebalance,
-        exposure: spec.exposure(live.closed),
+        exposure: spec.exposure(),
         scale_in: policy(spec.storage.scale_in_policy),
         storage_bytes: 0,
         auto_expand: spec.auto_expand(),

@@ -22,6 +22,7 @@ use crate::k8s::pod::container_id;
 use crate::k8s::status::CommonStatus;
 use crate::names;
 use crate::reconcile::Context;
+use crate::shared::accepted_spec::ACCEPTED;
 use crate::shared::summary::{may_lack_records, summary};
 use crate::topic::observe::proxy_rules;
 
@@ -64,7 +65,7 @@ impl Triggers {
             (&cluster.spec.allowed_namespaces, &cluster.spec.auth),
             cluster.spec.tls.enabled,
             (
-                cluster.spec.storage.delete_expired,
+                cluster.retention_scope(&cluster.spec),
                 cluster.spec.config.log_retention_hours,
                 cluster.spec.config.default_replication_factor,
                 cluster.spec.config.min_insync_replicas,
@@ -106,6 +107,15 @@ impl Triggers {
             ];
             let tls = compare::hash(&json!(tls.map(|key| data.get(key))));
             self.clusters.send_if_changed(cluster.clone(), "tls", &tls);
+            // Topics inherit from the accepted spec too.
+            if let Some(config) = map.annotations().load(ACCEPTED).map(|it| it.config) {
+                let inherited = format!(
+                    "{} {}",
+                    config.log_retention_hours, config.min_insync_replicas
+                );
+                self.clusters
+                    .send_if_changed(cluster.clone(), "inherited", &inherited);
+            }
             self.acls_written.send_if_changed(cluster, "acls", &hash);
         }
     }

@@ -1,21 +1,21 @@
-//! Observes which records the continuous backups of a cluster have saved.
+//! Observes which records the backups of a cluster have saved.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use chrono::DateTime;
 use kube::{Resource, ResourceExt};
-use rivven_fsm::retention::{Backups, ContinuousBackup, Expired, Millis, Room};
-use rivven_fsm::status::{ConditionStatus, ConditionType};
+use rivven_fsm::retention::{AwaitedBackup, Backups, Expired, Millis, Progress};
 
 use super::observe::RetentionTarget;
-use crate::api::{RivvenBackup, RivvenCluster};
+use crate::api::{RivvenBackup, RivvenCluster, RivvenClusterSpec};
 use crate::broker::{self, Brokers, next_record};
 use crate::k8s::caches::known::Unknown;
 use crate::k8s::key::ObjectKey;
 use crate::k8s::pod;
-use crate::k8s::status::CommonStatus;
 use crate::observer::Observer;
-use crate::shared::last_backup::follower_pods;
+use crate::shared::accepted_spec::accepted_spec;
+use crate::shared::last_backup::{LastBackup, follower_pods};
 
 /// A follower reports its delay in whole seconds, rounded down.
 const ROUNDING: Duration = Duration::from_secs(1);
@@ -26,60 +26,78 @@ pub(super) fn observe(
     now: Millis,
 ) -> Result<Backups, Unknown> {
     let key = ObjectKey::of(cluster);
-    let follows = |backup: &RivvenBackup| {
-        backup.spec.cluster_ref.name == key.name
-            && backup.spec.continuous.is_some()
-            && !backup.spec.suspend
+    // Nobody has asked for a deletion, so it must not cost a record that any backup is going to save.
+    let is_default = |spec: &RivvenClusterSpec| spec.storage.delete_expired.is_none();
+    let awaits_runs = is_default(&cluster.spec)
+        || accepted_spec(&observer.caches, key)
+            .as_ref()
+            .is_none_or(is_default);
+    let awaited = |backup: &RivvenBackup| {
+        let spec = &backup.spec;
+        let progress = match &spec.continuous {
+            _ if spec.cluster_ref.name != key.name || spec.suspend => return None,
+            Some(_) => of_follower(observer, backup, now),
+            None if awaits_runs => of_runs(backup, cluster, now)?,
+            None => return None,
+        };
+        Some(AwaitedBackup {
+            name: backup.name_any(),
+            include: spec.topics.include.clone(),
+            exclude: spec.topics.exclude.clone(),
+            progress,
+        })
     };
     let found = observer
         .caches
         .all_in(&observer.caches.backups, key.namespace)?;
-    let mut backups = Backups::default();
-    backups.continuous = found
+    let backups = found
         .iter()
         .filter(|found| found.meta().deletion_timestamp.is_none())
         .filter_map(|found| match &found.0 {
-            Ok(backup) => follows(backup).then(|| progress(observer, backup, now)),
+            Ok(backup) => awaited(backup),
             Err(_) => Some(malformed(found.name_any())),
-        })
-        .collect();
-    // The proxy reports its usage by default, and no default may delete unsaved records.
-    if observer
-        .memory
-        .get(key.uid, |it| Some(it.has_kubelet_usage))
-        == Some(true)
-    {
-        backups.room = room(cluster);
-    }
-    Ok(backups)
+        });
+    Ok(Backups(backups.collect()))
 }
 
 /// Any cluster of its namespace may be the one that it saves, and its next pod gets no voucher. So it counts
 /// as a backup of all topics that has saved nothing.
-fn malformed(name: String) -> ContinuousBackup {
-    let mut seen = ContinuousBackup::default();
-    seen.name = name;
-    seen.is_malformed = true;
-    seen
+fn malformed(name: String) -> AwaitedBackup {
+    AwaitedBackup {
+        name,
+        ..AwaitedBackup::default()
+    }
 }
 
-fn progress(observer: &Observer, backup: &RivvenBackup, now: Millis) -> ContinuousBackup {
-    let (key, mut seen) = (ObjectKey::of(backup), ContinuousBackup::default());
-    seen.name = backup.name_any();
-    seen.include.clone_from(&backup.spec.topics.include);
-    seen.exclude.clone_from(&backup.spec.topics.exclude);
+/// `None`: the backup has no schedule and has succeeded, so it will save no further record.
+fn of_runs(backup: &RivvenBackup, cluster: &RivvenCluster, now: Millis) -> Option<Progress> {
+    let last = LastBackup::of(
+        backup,
+        DateTime::from_timestamp_millis(now).unwrap_or_default(),
+    );
+    if backup.spec.schedule.is_none() && last.is_some() {
+        return None;
+    }
+    let complete = last.filter(|it| it.shortfalls.incomplete.is_none() && !it.predates(cluster));
+    Some(Progress::Runs(
+        complete.map(|it| it.success.until.timestamp_millis()),
+    ))
+}
+
+fn of_follower(observer: &Observer, backup: &RivvenBackup, now: Millis) -> Progress {
+    let key = ObjectKey::of(backup);
     let pods = follower_pods(&observer.caches, key.namespace, key.name);
     let staying = pods
         .iter()
         .filter(|pod| pod.metadata.deletion_timestamp.is_none());
     let created = staying.filter_map(|pod| pod.creation_timestamp());
-    seen.pod_created = created.map(|at| pod::time(&at).timestamp_millis()).max();
+    let pod_created = created.map(|at| pod::time(&at).timestamp_millis()).max();
     let until = backup
         .status
         .as_ref()
         .and_then(|status| status.recoverable_until.as_ref());
-    seen.recoverable_until = until.map(|at| pod::time(at).timestamp_millis());
-    seen.caught_up = observer.memory.get(key.uid, |state| {
+    let recoverable_until = until.map(|at| pod::time(at).timestamp_millis());
+    let caught_up = observer.memory.get(key.uid, |state| {
         // Until a follower has reported a complete round, its delay only counts from our start.
         let follower = state
             .follower
@@ -92,21 +110,15 @@ fn progress(observer: &Observer, backup: &RivvenBackup, now: Millis) -> Continuo
         let reported_at = reported_at.min(follower.asked_at.timestamp_millis());
         before(reported_at, behind + ROUNDING)
     });
-    seen
+    Progress::Continuous {
+        pod_created,
+        caught_up,
+        recoverable_until,
+    }
 }
 
 fn before(time: Millis, span: Duration) -> Option<Millis> {
     time.checked_sub(span.as_millis().try_into().ok()?)
-}
-
-fn room(cluster: &RivvenCluster) -> Room {
-    let mut conditions = cluster.conditions().iter();
-    let filling = conditions.find(|it| it.type_ == ConditionType::VolumesFilling.as_str());
-    match filling.map(|condition| condition.status.as_str()) {
-        Some(status) if status == ConditionStatus::True.as_str() => Room::Filling,
-        Some(status) if status == ConditionStatus::False.as_str() => Room::Enough,
-        _ => Room::Unknown,
-    }
 }
 
 /// Returns an offset before which all records predate `until`, for each partition of `expired`

@@ -30,8 +30,8 @@ pub(super) struct Confirmed {
 impl Confirmed {
     /// Whether each backup is also an `earlier` one, with the same topics.
     pub(super) fn has_no_new_backup(&self, earlier: &Self) -> bool {
-        self.backups.continuous.iter().all(|now| {
-            earlier.backups.continuous.iter().any(|it| {
+        self.backups.0.iter().all(|now| {
+            earlier.backups.0.iter().any(|it| {
                 (&it.name, &it.include, &it.exclude) == (&now.name, &now.include, &now.exclude)
             })
         })

@@ -81,6 +81,9 @@ impl<'a> Deletion<'a> {
         let Some(expired) = schedule.deletable(&confirmed.backups, expired, &saved) else {
             return Ok(());
         };
+        let Some(expired) = self.delivered(schedule, &confirmed, expired).await? else {
+            return Ok(());
+        };
         // Losses are recorded before the deletion, so that a crash in between cannot hide one. This
         // check avoids recording one for a deletion that a full disk would prevent.
         self.ensure_writable(&confirmed.cluster).await?;
@@ -99,6 +102,26 @@ impl<'a> Deletion<'a> {
         delete_expired(&self.ctx.executor, brokers, target, &topic, &offsets).await?;
         info!(broker = target.address.pod, topic, before = ?offsets, "expired records deleted");
         Ok(())
+    }
+
+    /// Returns the expired records that need not wait for a sink.
+    async fn delivered(
+        &mut self,
+        schedule: &mut Schedule,
+        confirmed: &Confirmed,
+        expired: Expired,
+    ) -> Result<Option<Expired>, Failure> {
+        let observer = &self.ctx.observer;
+        let found =
+            self.positions
+                .undelivered(observer, &confirmed.cluster, &confirmed.readers, &expired);
+        let Some(undelivered) = found.await? else {
+            return Ok(Some(expired));
+        };
+        let topics = [expired.topic.clone()].into();
+        let mut logs = partition_logs(&observer.brokers, self.target, &topics).await?;
+        let logs = logs.remove(&expired.topic).unwrap_or_default();
+        Ok(schedule.delivered(expired, undelivered, &logs))
     }
 
     /// Records the loss on each connect that may read the topic.

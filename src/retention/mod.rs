@@ -97,6 +97,13 @@ async fn enforce_if_due(
     if let Ok(backups) = backups::observe(&ctx.observer, cluster, now) {
         schedule.review_holds(&backups, &target.rules);
     }
+    Box::pin(sinks::review_waits(
+        &ctx.observer,
+        cluster,
+        target,
+        schedule,
+    ))
+    .await;
     if schedule.is_due(&target.incarnation, &target.rules, now) {
         let outcome = enforce(ctx, cluster, (target, permission), schedule).await;
         if let Err(Failure::Deferred(wait)) = outcome {

@@ -7,8 +7,9 @@ use futures::{Stream, StreamExt};
 use rivven_fsm::retention::{
     Aged, ClusterLimits, Kept, Listed, Log, Millis, Permission, Question, Rules, Unread, Weighed,
 };
+use rivven_fsm::topic::Reported;
 
-use crate::api::RivvenCluster;
+use crate::api::{RivvenCluster, RivvenClusterSpec};
 use crate::broker::{self, BrokerAddress, Brokers, Token};
 use crate::k8s::caches::Caches;
 use crate::k8s::caches::known::Partial;
@@ -21,6 +22,7 @@ use crate::shared::auth_secret::read_auth_secret;
 use crate::shared::brokers::admin_broker;
 use crate::shared::retention::{circumstances, settings};
 use crate::shared::topic_owner::ownership;
+use crate::shared::topic_spec::completed;
 
 /// The limit of concurrent partition requests on one connection. The broker handles them serially.
 const MAX_IN_FLIGHT: usize = 8;
@@ -48,7 +50,7 @@ pub(super) fn permission(caches: &Caches, cluster: &RivvenCluster) -> Permission
     let Some(accepted) = accepted_spec(caches, ObjectKey::of(cluster)) else {
         return Permission::Unknown;
     };
-    let scope = settings(&accepted, &cluster.spec).map(|it| it.scope);
+    let scope = settings(cluster, &accepted).map(|it| it.scope);
     circumstances(caches, cluster, scope).permission()
 }
 
@@ -81,12 +83,13 @@ pub(super) fn rules(
     objects: Partial<Name>,
 ) -> Option<Rules> {
     let accepted = accepted_spec(caches, ObjectKey::of(cluster))?;
-    let ClusterLimits { scope, default, .. } = settings(&accepted, &cluster.spec)?;
+    let ClusterLimits { scope, default, .. } = settings(cluster, &accepted)?;
     Some(Rules {
         scope,
         default,
         all_read: objects.unknown.is_empty(),
-        named: topic_limits(caches, cluster, objects),
+        named: topic_limits(caches, cluster, &accepted, objects),
+        released: cluster.kept_topics(),
     })
 }
 
@@ -188,6 +191,7 @@ pub(crate) fn remember_retention(
 fn topic_limits(
     caches: &Caches,
     cluster: &RivvenCluster,
+    accepted: &RivvenClusterSpec,
     Partial { seen, unknown }: Partial<Name>,
 ) -> BTreeMap<String, Kept> {
     let readable = seen
@@ -197,7 +201,7 @@ fn topic_limits(
         let found = caches.topics.get(&namespace, &name)?;
         let (topic, config) = match found.unpack() {
             Ok(topic) => {
-                let spec = topic.requested();
+                let spec = completed(&topic, cluster, Some(accepted), &Reported::NotAsked);
                 (topic, spec.problems.is_empty().then_some(spec.config))
             }
             Err(_) => (found.outline()?, None),

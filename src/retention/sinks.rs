@@ -10,7 +10,9 @@ use std::time::Duration;
 use kube::ResourceExt;
 use rivven_fsm::Phase;
 use rivven_fsm::connect::Committed;
-use rivven_fsm::retention::{Expired, Kept, Losses, RecordCount, Risks, Schedule};
+use rivven_fsm::retention::{
+    Expired, Kept, Losses, RecordCount, Risks, Schedule, Undelivered, has_room_to_wait,
+};
 use tokio::task::yield_now;
 use tokio::time::Instant;
 
@@ -60,6 +62,60 @@ impl<'a> Positions<'a> {
         Ok(&self.groups.entry(group.to_owned()).or_insert(entry).1)
     }
 
+    /// Returns the expired records that wait for an enabled sink, if the volume has room for that.
+    pub(super) async fn undelivered(
+        &mut self,
+        observer: &Observer,
+        cluster: &RivvenCluster,
+        readers: &Readers,
+        expired: &Expired,
+    ) -> Result<Option<Undelivered>, broker::Error> {
+        let (topic, mut found) = (expired.topic.as_str(), None);
+        for connect in readers.iter().filter(|_| has_room(cluster)) {
+            let ObjectKey {
+                namespace, name, ..
+            } = ObjectKey::of(connect);
+            if !may_read(observer, cluster, (namespace, &connect.login()), topic).await {
+                continue;
+            }
+            for sink in sinks(connect).filter(|it| it.enabled) {
+                for (partition, range) in self.behind(sink, expired).await? {
+                    let from = range.start;
+                    // The range may have only transaction markers, which no sink commits.
+                    if count(self.brokers, self.target, (topic, partition), range).await? > 0 {
+                        let undelivered = found.get_or_insert_with(|| Undelivered {
+                            sink: format!("{} of RivvenConnect {namespace}/{name}", sink.name),
+                            from: BTreeMap::new(),
+                        });
+                        let slowest = undelivered.from.entry(partition).or_insert(from);
+                        *slowest = from.min(*slowest);
+                    }
+                }
+            }
+        }
+        Ok(found)
+    }
+
+    /// Returns the expired offsets that a sink has not passed, by partition.
+    async fn behind(
+        &mut self,
+        sink: &SinkConnector,
+        expired: &Expired,
+    ) -> Result<Vec<(u32, Range<u64>)>, broker::Error> {
+        let topic = expired.topic.as_str();
+        // A connect may have 10,000 patterns.
+        yield_now().await;
+        if !subscription(sink).reads(topic) {
+            return Ok(Vec::new());
+        }
+        let offsets = self.of(&sink.consumer_group).await?;
+        let ranges = expired.offsets.iter().filter_map(|&(partition, before)| {
+            let from = position(sink, offsets, (topic, partition))?;
+            (from < before).then_some((partition, from..before))
+        });
+        Ok(ranges.collect())
+    }
+
     /// Returns the losses of a connect after the deletion, if that adds to them.
     pub(super) async fn losses_after(
         &mut self,
@@ -69,20 +125,10 @@ impl<'a> Positions<'a> {
         let (brokers, target, topic) = (self.brokers, self.target, expired.topic.as_str());
         let mut changed: Option<Losses> = None;
         for sink in sinks(connect) {
-            // A connect may have 10,000 patterns.
-            yield_now().await;
-            if !subscription(sink).reads(topic) {
-                continue;
-            }
-            let (offsets, of) = (
-                self.of(&sink.consumer_group).await?,
+            let (undelivered, of) = (
+                self.behind(sink, expired).await?,
                 (sink.name.as_str(), topic),
             );
-            let undelivered = expired.offsets.iter().filter_map(|&(partition, before)| {
-                let from = position(sink, offsets, (topic, partition))?;
-                (from < before).then_some((partition, from..before))
-            });
-            let undelivered: Vec<_> = undelivered.collect();
             if undelivered.is_empty() {
                 continue;
             }
@@ -97,6 +143,35 @@ impl<'a> Positions<'a> {
             }
         }
         Ok(changed)
+    }
+}
+
+fn has_room(cluster: &RivvenCluster) -> bool {
+    let used = || {
+        let volume = cluster.status.as_ref()?.brokers.first()?.volume.as_ref()?;
+        volume.used.as_ref()?.strip_suffix('%')?.parse().ok()
+    };
+    has_room_to_wait(used(), cluster.spec.auto_expand().map(|it| it.at_percent))
+}
+
+/// Ends the waits for sinks that have advanced or are gone, and all of them if the volume has no more room.
+pub(super) async fn review_waits(
+    observer: &Observer,
+    cluster: &RivvenCluster,
+    target: &RetentionTarget,
+    schedule: &mut Schedule,
+) {
+    let key = ObjectKey::of(cluster);
+    let mut positions = Positions::new(&observer.brokers, target);
+    let mut readers = None;
+    for expired in schedule.awaiting_sinks() {
+        let readers =
+            readers.get_or_insert_with(|| Readers::of(&observer.caches, (key.namespace, key.name)));
+        // After a failure the topic is checked again, which reports the failure.
+        let found = positions
+            .undelivered(observer, cluster, readers, &expired)
+            .await;
+        schedule.review_sinks(&expired.topic, found.ok().flatten().as_ref());
     }
 }
 

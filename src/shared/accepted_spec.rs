@@ -3,13 +3,12 @@
 use kube::ResourceExt;
 use rivven_fsm::change::Variant;
 use rivven_fsm::cluster::Capabilities;
-use rivven_fsm::retention::Scope;
 use rivven_fsm::status::ConditionType;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::annotations::{self, Annotation, Annotations, Json};
-use crate::api::{DeleteExpired, InheritedMetadata, RivvenCluster, RivvenClusterSpec};
+use crate::api::{InheritedMetadata, RivvenCluster, RivvenClusterSpec};
 use crate::k8s::caches::Caches;
 use crate::k8s::key::ObjectKey;
 use crate::names;
@@ -59,13 +58,6 @@ pub(crate) fn was_refused_before_upgrade(cluster: &RivvenCluster) -> bool {
 /// Brokers that replicate enforce retention themselves.
 pub(crate) const fn needs_operator_retention(supports: &Capabilities) -> bool {
     !supports.retention && !supports.partition_metadata
-}
-
-pub(crate) fn retention_scope(spec: &RivvenClusterSpec) -> Option<Scope> {
-    spec.storage.delete_expired.map(|of| match of {
-        DeleteExpired::ManagedTopics => Scope::Managed,
-        DeleteExpired::AllTopics => Scope::All,
-    })
 }
 
 /// No schema checks an annotation, and the work of a reconcile grows with these numbers.

@@ -24,4 +24,5 @@ pub(crate) mod retention;
 pub(crate) mod sinks;
 pub(crate) mod summary;
 pub(crate) mod topic_owner;
+pub(crate) mod topic_spec;
 pub(crate) mod volume_check;

@@ -6,13 +6,14 @@
 use chrono::{DateTime, Utc};
 use kube::{Resource, ResourceExt};
 use rivven_fsm::cluster::Permissions;
-use rivven_fsm::retention::{Circumstances, ClusterLimits, Millis, Scope};
+use rivven_fsm::retention::{Circumstances, ClusterLimits, Scope};
 use rivven_fsm::status::ConditionType;
 use rivven_fsm::{Cause, Reason};
 
-use super::accepted_spec::{needs_operator_retention, retention_scope};
+use super::accepted_spec::needs_operator_retention;
 use super::cluster_ref::may_refer;
 use super::summary::summary;
+use super::topic_spec::retention;
 use crate::annotations::{self, Annotations};
 use crate::api::{ClusterRef, RivvenCluster, RivvenClusterSpec, RivvenConnect};
 use crate::broker::{as_reported, capabilities};
@@ -21,20 +22,20 @@ use crate::k8s::key::ObjectKey;
 use crate::k8s::status::CommonStatus;
 use crate::memory::Memory;
 
-/// Returns what both specs allow, if anything.
+/// Returns what both the requested and the `accepted` spec allow, if anything.
 pub(crate) fn settings(
+    cluster: &RivvenCluster,
     accepted: &RivvenClusterSpec,
-    requested: &RivvenClusterSpec,
 ) -> Option<ClusterLimits> {
     let limits = |spec: &RivvenClusterSpec| {
-        let time = Millis::from(spec.config.log_retention_hours) * 3_600_000;
+        let scope = cluster.retention_scope(spec)?;
         Some(ClusterLimits::new(
-            retention_scope(spec)?,
-            time,
+            scope,
+            retention(spec),
             spec.config.log_retention_bytes,
         ))
     };
-    ClusterLimits::in_force(limits(accepted), limits(requested))
+    ClusterLimits::in_force(limits(accepted), limits(&cluster.spec))
 }
 
 /// Observes what decides the permission of retention, and the condition `RetentionEnforced`.
@@ -64,7 +65,7 @@ pub(crate) fn circumstances(
     seen
 }
 
-/// Returns why retention waits for a backup, or no longer can: for one topic, or for all.
+/// Returns why retention waits for a backup or a sink: for one topic, or for all.
 pub(crate) fn hold(
     memory: &Memory,
     object: &impl CommonStatus,

@@ -47,7 +47,14 @@ pub(crate) async fn topic_step(
                 }
                 _ => None,
             };
-            claim_topic(executor, topic, cluster_uid, absent_at).await?;
+            claim_topic(
+                executor,
+                topic,
+                cluster_uid,
+                absent_at,
+                view.has_old_records,
+            )
+            .await?;
             Ok(format!("topic {name} marked as owned by this object"))
         }
         Step::HandOver { to } => {
@@ -208,6 +215,7 @@ async fn claim_topic(
     topic: &mut RivvenTopic,
     cluster_uid: &str,
     absent_at: Option<Millis>,
+    has_old_records: bool,
 ) -> Result<(), StepError> {
     let mut finalizers = topic.finalizers().to_vec();
     if !finalizers.iter().any(|name| name == names::FINALIZER) {
@@ -226,6 +234,7 @@ async fn claim_topic(
         if let Some(at) = absent_at {
             annotations.store(annotations::TOPIC_CLAIMED_AT, &at);
         }
+        annotations.store_any(annotations::TOPIC_ADOPTED, has_old_records.then_some(&true));
     }
     // A merge patch replaces the whole list. The `resourceVersion` protects concurrent writes.
     let version = topic.resource_version();
@@ -244,6 +253,11 @@ async fn hand_over(executor: &Executor, topic: &RivvenTopic, to: &Heir) -> Resul
         .chain([annotations::TOPIC_MARK.key])
     {
         annotations.set_text(key, topic.annotations().text(key).cloned());
+    }
+    // The records were kept by this object's own settings, which the successor may lack.
+    let config = &topic.spec.config;
+    if config.retention_ms.is_some() || config.is_compacted() {
+        annotations.store(annotations::TOPIC_ADOPTED, &true);
     }
     let api = executor.api::<RivvenTopic>(&topic.namespace().unwrap_or_default());
     let patch = Patch::Merge(json!({ "metadata": { "uid": to.uid, "annotations": annotations } }));

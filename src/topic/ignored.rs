@@ -2,6 +2,7 @@
 
 use kube::ResourceExt;
 use rivven_fsm::status::Ignored;
+use rivven_fsm::topic::EARLIER_RETENTION;
 
 use crate::annotations::{self, Annotations};
 use crate::api::RivvenTopic;
@@ -13,7 +14,7 @@ use crate::shared::brokers::broker_pod;
 
 const EXPIRY: &str = "storage.deleteExpired of the RivvenCluster";
 
-/// Leaves out defaults, because the API server writes them into every topic.
+/// Leaves out defaults, because the API server writes them into every topic, or has done so.
 pub(super) fn settings(caches: &Caches, topic: &RivvenTopic) -> Vec<Ignored> {
     let own = topic.namespace().unwrap_or_default();
     let (namespace, name) = topic.spec.cluster_ref.target(&own);
@@ -45,7 +46,7 @@ pub(super) fn settings(caches: &Caches, topic: &RivvenTopic) -> Vec<Ignored> {
         CompressionType::Producer,
         default.compression_type,
     ];
-    let keeps_all = cluster.spec.storage.delete_expired.is_none();
+    let keeps_all = cluster.retention_scope(&cluster.spec).is_none();
     let all = [
         (
             "config.maxMessageBytes",
@@ -64,12 +65,15 @@ pub(super) fn settings(caches: &Caches, topic: &RivvenTopic) -> Vec<Ignored> {
         ),
         (
             "config.minInsyncReplicas",
-            config.min_insync_replicas != default.min_insync_replicas,
+            config.min_insync_replicas > Some(1),
             "a Rivven that replicates",
         ),
         (
             "config.retentionMs",
-            keeps_all && config.retention_ms >= 0 && config.retention_ms != default.retention_ms,
+            keeps_all
+                && config
+                    .retention_ms
+                    .is_some_and(|it| it >= 0 && it != EARLIER_RETENTION),
             EXPIRY,
         ),
         (

@@ -18,7 +18,8 @@ use crate::shared::brokers::broker_pod;
 use crate::shared::canary;
 
 /// The annotations that describe one topic on one cluster, and so go with the ownership mark.
-pub(super) const ANNOTATIONS: [&str; 3] = [
+pub(super) const ANNOTATIONS: [&str; 4] = [
+    annotations::TOPIC_ADOPTED.key,
     annotations::TOPIC_MADE_AT.key,
     annotations::TOPIC_CLAIMED_AT.key,
     annotations::TOPIC_GROWN_FROM.key,

@@ -1,11 +1,11 @@
 //! Reconciles a `RivvenTopic`.
 
-mod defaults;
 pub(crate) mod execute;
 mod ignored;
 mod leftovers;
 pub(crate) mod observe;
 mod packs;
+mod retention;
 pub(crate) mod status;
 
 use chrono::{DateTime, Utc};
@@ -59,7 +59,7 @@ impl Reconciler for RivvenTopic {
         findings.rival = rival;
         findings.withheld = withheld(&observer.caches, self);
         findings.ignored_settings = ignored::settings(&observer.caches, self);
-        defaults::observe(&observer.caches, self, &view.observation, &mut findings);
+        retention::observe(&observer.caches, self, &mut findings);
         findings.rules = access_rules(observer, self, &view.observation).await;
         Ok(Observed { view, findings })
     }
@@ -97,6 +97,11 @@ impl Reconciler for RivvenTopic {
     ) -> StepResult {
         if *step == Step::DeleteTopic {
             Box::pin(ensure_safe_to_free_space(ctx, self)).await?;
+        }
+        if let Step::RemoveFinalizer { reason } = step
+            && view.observation.heir.is_none()
+        {
+            Box::pin(retention::release(ctx, self, *reason == Reason::TopicKept)).await?;
         }
         topic_step(&ctx.executor, self, view, &ctx.observer.brokers, step).await
     }

@@ -23,7 +23,7 @@ use crate::shared::auth_secret::read_auth_secret;
 use crate::shared::brokers::admin_broker;
 use crate::shared::cluster_ref::{allows, place_of_unknown_topics, resolve_cluster};
 use crate::shared::topic_owner::{manages_topic, ownership};
-use crate::shared::{acls, canary, connect_topics, volume_check};
+use crate::shared::{acls, canary, connect_topics, topic_spec, volume_check};
 
 /// The observed state of a topic, and the data that its steps need.
 pub struct TopicView {
@@ -39,6 +39,8 @@ pub struct TopicView {
     pub token: Option<Token>,
     /// The state that the broker reported, if the topic exists.
     pub state: Option<Arc<TopicState>>,
+    /// An adoption now would bring records that the object's defaults must not delete.
+    pub has_old_records: bool,
 }
 
 struct ReadyCluster<'a> {
@@ -69,13 +71,18 @@ pub(crate) async fn observe_topic(
         None => resolve_cluster(&observer.caches, &namespace, reference),
     };
     let problem = super::packs::problem(&observer.caches, topic);
-    requested.problems.extend(problem);
+    requested.problems.extend(problem.clone());
     let ready = ready_cluster(observer, cluster_ns, cluster_name, &cluster).await;
     let is_valid = requested.problems.is_empty() && older.is_none();
     let (reported, state) = match &ready {
         Some(ready) if is_valid => describe_topic(observer, topic, &requested.topic, ready).await,
         _ => (fsm::Reported::NotAsked, None),
     };
+    if let Some(cluster) = readable {
+        let accepted = accepted_spec(&observer.caches, ObjectKey::of(cluster));
+        requested = topic_spec::completed(topic, cluster, accepted.as_ref(), &reported);
+        requested.problems.extend(problem);
+    }
     let acls = if ready.is_some() {
         acl_state(&observer.caches, topic)
     } else {
@@ -113,6 +120,7 @@ pub(crate) async fn observe_topic(
         acls,
     };
     let view = TopicView {
+        has_old_records: observation.exists() && adoption.may_bring_old_records(),
         observation,
         broker,
         cluster: cluster_name.to_owned(),

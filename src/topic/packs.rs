@@ -1,7 +1,6 @@
 //! Refuses compaction for a topic that may hold packs, because it cannot see the keys in them.
 
 use crate::api::RivvenTopic;
-use crate::api::topic::CleanupPolicy;
 use crate::k8s::caches::Caches;
 use crate::k8s::key::ObjectKey;
 use crate::shared::packs;
@@ -11,9 +10,7 @@ use crate::shared::packs;
 pub(super) fn problem(caches: &Caches, topic: &RivvenTopic) -> Option<String> {
     let status = topic.status.as_ref();
     let policy = status.and_then(|it| it.config.get("cleanup.policy"));
-    if topic.spec.config.cleanup_policy == CleanupPolicy::Delete
-        || policy.is_some_and(|it| it.contains("compact"))
-    {
+    if !topic.spec.config.is_compacted() || policy.is_some_and(|it| it.contains("compact")) {
         return None;
     }
     let cluster = topic

@@ -51,7 +51,16 @@ pub(crate) fn build(
                 status.cluster_uid.clone_from(&before.cluster_uid);
             }
         }
-        Reported::Absent => {}
+        // The topic is created again as it was, also after a failed attempt.
+        Reported::Absent => {
+            if let Cluster::Ready { uid, .. } = &seen.cluster
+                && let Some(before) = before.filter(|it| it.cluster_uid.as_ref() == Some(uid))
+            {
+                status.partitions = before.partitions;
+                status.replication_factor = before.replication_factor;
+                status.cluster_uid.clone_from(&before.cluster_uid);
+            }
+        }
     }
     status
 }

@@ -327,7 +327,7 @@ fn report_waiting_revocation(user: &RivvenUser, view: &mut UserView) {
 fn ignored_rights(user: &RivvenUser, cluster: &RivvenCluster, has_logins: bool) -> Option<Ignored> {
     let groups = user.spec.groups.as_ref().map(|_| "groups");
     let roles = user.spec.roles.first().map(|_| "roles");
-    let needs = match (has_logins, cluster.spec.auth.rbac.enabled) {
+    let needs = match (has_logins, cluster.auth().has_rules()) {
         (true, true) => return None,
         (true, false) => "auth.rbac.enabled of the RivvenCluster",
         (false, _) => "auth.enabled and auth.rbac.enabled of the RivvenCluster",

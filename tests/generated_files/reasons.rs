@@ -90,7 +90,7 @@ const SUBJECTS: &[(&str, &str)] = &[
     (
         "Retention",
         "ExpiryFailed NothingExpires RestoredRecordsKept RetentionWaits RetentionShortened SegmentsTooLarge \
-         UnsavedRecordsDeleted WaitingForBackup",
+         WaitingForBackup WaitingForSink",
     ),
     (
         "Connectors",
@@ -104,7 +104,7 @@ const SUBJECTS: &[(&str, &str)] = &[
         "AccessNotApplied AclsNotWritten AuditMode AuthenticationOff BrokerCannotAuthenticate BrokerCannotServeTls \
          CaLost CaReplaced CertificateEnding CertificateInvalid CertificateNotIssued CertificateNotTrusted \
          EnforcementUnknown ExternalAddressPending LoginRefused LoginsEnded NameNotAllowed NotSupportedByBroker \
-         OpenToAllNamespaces OpenToOutside PasswordRotating RulesOff TlsSwitchRefused TokenRefused \
+         ExternalAccessBlocked OpenToOutside PasswordRotating RulesOff TlsSwitchRefused TokenRefused \
          TooManyAcls WaitingForProxy",
     ),
     (

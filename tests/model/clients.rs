@@ -2,7 +2,10 @@
 
 use crate::generations::{ALONE, upgraded};
 use crate::support::broker::Fleet;
-use crate::support::{CLUSTERS, World, changed, cluster, replace, status, text};
+use crate::support::{
+    World, assert_condition, assert_phase, change, changed, cluster, condition, pods, replace,
+    status, text,
+};
 use rivven_test_support::certificates::Ca;
 use serde_json::{Value, json};
 
@@ -48,13 +51,10 @@ async fn a_new_cluster_admits_clients_only_from_its_own_and_the_listed_namespace
     world.settle().await.unwrap();
     assert_eq!(clients(&world), closed);
 
-    // External clients have no namespace to select.
-    changed(&world, json!({ "externalAccess": { "type": "NodePort" } })).await;
-    assert_eq!(clients(&world), Value::Null);
-    assert_eq!(reported(&world).as_deref(), Some("OpenToOutside"));
-    let named = json!({ "clientsFrom": ["team"] });
-    changed(&world, json!({ "networkPolicy": named })).await;
+    let named = json!({ "externalAccess": { "type": "NodePort" }, "networkPolicy": { "clientsFrom": ["team"] } });
+    changed(&world, named).await;
     assert_eq!(reported(&world), None, "the others are kept out");
+    // External clients have no namespace to select.
     let meant = json!({ "type": "NodePort", "withoutLogin": true });
     let anybody = json!({ "networkPolicy": { "clientsFrom": null }, "externalAccess": meant });
     changed(&world, anybody).await;
@@ -70,29 +70,102 @@ async fn a_new_cluster_admits_clients_only_from_its_own_and_the_listed_namespace
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_older_cluster_admits_all_clients_until_its_spec_lists_their_namespaces() {
+async fn an_older_cluster_admits_only_the_listed_namespaces_too() {
     let world = upgraded::<Fleet>(ALONE).await;
-    assert_eq!(clients(&world), Value::Null);
-    assert_eq!(reported(&world).as_deref(), Some("OpenToAllNamespaces"));
-
-    // Without its finalizer the cluster looks new. Only its existing objects show that it ran before.
-    let mut file = world.get(CLUSTERS, "x");
-    file["metadata"] = json!({ "name": "x", "namespace": "default" });
-    replace(&world, &file).await;
-    world.settle().await.unwrap();
-    assert_eq!(clients(&world), Value::Null);
-    let off = json!({ "networkPolicy": { "enabled": false } });
-    changed(&world, off).await;
     assert_eq!(
-        policy(&world)["ingress"],
-        json!([{}]),
-        "also where another policy denies it"
+        clients(&world).as_array().unwrap().len(),
+        2,
+        "its own and the operator"
     );
 
     let anywhere = json!({ "networkPolicy": { "enabled": true, "clientsFrom": ["*"] } });
     changed(&world, anywhere).await;
     assert_eq!(clients(&world)[2], json!({ "namespaceSelector": {} }));
     assert_eq!(reported(&world), None, "it is meant");
+}
+
+/// Returns true if the external Service selects the broker.
+fn leads_to_broker(world: &World<Fleet>) -> bool {
+    let service = world.get("services", "rivven-x-0-ext");
+    let labels = &world.get("pods", "rivven-x-0")["metadata"]["labels"];
+    let mut selector = service["spec"]["selector"].as_object().unwrap().iter();
+    selector.all(|(key, value)| labels[key] == *value)
+}
+
+#[track_caller]
+fn assert_blocked(world: &World<Fleet>) {
+    assert!(!leads_to_broker(world) && clients(world).is_array());
+    assert_phase(&status(world), "Ready", "ExternalAccessBlocked");
+    assert_condition(
+        &condition(&status(world), "Stalled"),
+        "True",
+        "ExternalAccessBlocked",
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_external_service_leads_to_the_broker_only_if_the_spec_says_who_may_connect() {
+    let world = upgraded::<Fleet>(ALONE).await;
+    changed(
+        &world,
+        json!({ "externalAccess": { "type": "LoadBalancer" } }),
+    )
+    .await;
+    assert_blocked(&world);
+    let (service, before) = (world.uid("services", "rivven-x-0-ext"), pods(&world));
+    let spec = |without_login: bool, ranges: &[&str], policy: Value| {
+        json!({
+            "externalAccess": { "withoutLogin": without_login, "loadBalancerSourceRanges": ranges },
+            "networkPolicy": { "enabled": policy["enabled"].as_bool().unwrap_or(true), "clientsFrom": policy["clientsFrom"] },
+        })
+    };
+    for (edit, is_open) in [
+        (spec(true, &[], json!({})), true),
+        (spec(false, &["0.0.0.0/0"], json!({})), false),
+        (spec(false, &["203.0.113.0/24"], json!({})), true),
+        (spec(false, &["203.0.113.0/24", "::/0"], json!({})), false),
+        (spec(false, &[], json!({ "clientsFrom": [] })), true),
+        (
+            spec(false, &[], json!({ "clientsFrom": [], "enabled": false })),
+            false,
+        ),
+    ] {
+        changed(&world, edit.clone()).await;
+        assert_eq!(leads_to_broker(&world), is_open, "{edit}");
+        assert_eq!(
+            condition(&status(&world), "Stalled").is_null(),
+            is_open,
+            "{edit}"
+        );
+    }
+    assert_eq!(
+        (world.uid("services", "rivven-x-0-ext"), pods(&world)),
+        (service, before)
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_blocked_service_opens_once_the_broker_checks_logins() {
+    for mode in ["Enforce", "Audit"] {
+        // The window is closed, so the restart that brings the logins waits.
+        let window = json!([{ "schedule": "0 3 29 2 *", "durationMinutes": 5 }]);
+        let spec =
+            json!({ "externalAccess": { "type": "LoadBalancer" }, "maintenanceWindows": window });
+        let world = World::<Fleet>::with(cluster(&spec)).await;
+        assert_blocked(&world);
+        let service = world.uid("services", "rivven-x-0-ext");
+
+        change(
+            &world,
+            &json!({ "auth": { "enabled": true, "mechanism": "scram", "mode": mode } }),
+        );
+        world.pass(60).await;
+        assert!(!leads_to_broker(&world) && clients(&world).is_array());
+
+        changed(&world, json!({ "maintenanceWindows": null })).await;
+        assert!(leads_to_broker(&world) && clients(&world).is_null());
+        assert_eq!(world.uid("services", "rivven-x-0-ext"), service);
+    }
 }
 
 /// Creates the Secrets `brokers` and `clients`, each with its own CA.
@@ -107,22 +180,23 @@ mod long {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn external_access_is_reported_as_open_unless_mutual_tls_is_enabled() {
+    async fn external_access_is_blocked_unless_mutual_tls_is_enabled() {
         let world = World::<Fleet>::started();
         put_certificates(&world);
         let spec = json!({ "replicas": 1, "externalAccess": { "type": "NodePort" } });
         world.apply_and_settle(cluster(&spec)).await;
-        assert_eq!(reported(&world).as_deref(), Some("OpenToOutside"));
+        assert_blocked(&world);
 
         // TLS alone admits every client.
-        for (client_ca, reason) in [
-            (None, Some("OpenToOutside")),
-            (Some("clients"), None),
-            (None, Some("OpenToOutside")),
-        ] {
+        for client_ca in [None, Some("clients"), None] {
             let tls = json!({ "enabled": true, "certSecretName": "brokers", "clientCaSecretName": client_ca });
             changed(&world, json!({ "tls": tls })).await;
-            assert_eq!(reported(&world).as_deref(), reason, "{:#}", status(&world));
+            assert_eq!(
+                leads_to_broker(&world),
+                client_ca.is_some(),
+                "{:#}",
+                status(&world)
+            );
         }
     }
 }

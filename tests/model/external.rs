@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 const INGRESSES: &str = "ingresses.networking.k8s.io";
 
 fn balanced() -> Value {
-    json!({ "type": "LoadBalancer", "annotations": { "lb.example/internal": "true", "lb.example/pool": "a" } })
+    json!({ "type": "LoadBalancer", "withoutLogin": true, "annotations": { "lb.example/internal": "true", "lb.example/pool": "a" } })
 }
 
 async fn serving<B: Served>(spec: &Value) -> World<B> {
@@ -133,6 +133,20 @@ async fn an_ingress_follows_the_spec_and_keeps_its_assigned_class() {
         backend,
         json!({ "name": "rivven-x", "port": { "number": 9090 } })
     );
+    let paths = ingress().unwrap()["spec"]["rules"][0]["http"]["paths"].take();
+    let is_routed = |path: &str| {
+        paths.as_array().unwrap().iter().any(|it| {
+            let routed = it["path"].as_str().unwrap();
+            routed == path || it["pathType"] == "Prefix" && path.starts_with(routed)
+        })
+    };
+    assert!(
+        ["/", "/dashboard/data", "/proxy/ready"]
+            .into_iter()
+            .all(is_routed)
+    );
+    // These show the names of topics and users without the token.
+    assert!(!["/health", "/metrics"].into_iter().any(is_routed));
     let ports = world.get("services", "rivven-x")["spec"]["ports"].clone();
     assert_eq!(
         (&ports[1]["port"], &ports[1]["name"]),
@@ -212,8 +226,7 @@ mod long {
 
     #[tokio::test(start_paused = true)]
     async fn external_services_follow_scaling_and_are_deleted_after_their_brokers() {
-        let spec =
-            json!({ "replicas": 3, "version": "0.1.0", "externalAccess": { "type": "NodePort" } });
+        let spec = json!({ "replicas": 3, "version": "0.1.0", "externalAccess": { "type": "NodePort", "withoutLogin": true } });
         let world = serving::<Clustered>(&spec).await;
         changed(&world, json!({ "replicas": 4 })).await;
         assert!((0..4).all(|ordinal| service(&world, ordinal).is_some()));

@@ -23,6 +23,7 @@ mod changes;
 mod checkpoints;
 mod claims;
 mod clients;
+mod cluster_defaults;
 mod connect;
 mod continuous;
 mod csi;

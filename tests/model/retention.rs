@@ -241,13 +241,13 @@ async fn a_former_owner_that_is_allowed_again_deletes_no_record() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nothing_is_deleted_until_delete_expired_is_set() {
-    let world = world(None).await;
+async fn nothing_is_deleted_while_delete_expired_is_never() {
+    let world = world(Some("Never")).await;
     world.fleet.publish("orders", 0, 25, Some(1));
     pass(&world, 120).await;
     assert_eq!(world.fleet.read("orders", 0).0, offsets(0..25));
     let reported = condition(&world);
-    assert_condition(&reported, "False", "NothingExpires");
+    assert_condition(&reported, "False", "AsWanted");
     assert_eq!(status(&world)["phase"], "Ready");
 
     // The grace period lets the user undo a mistake.
@@ -417,11 +417,6 @@ async fn defaults_stored_by_an_earlier_release_lose_no_records() {
         "compressionType": "lz4", "minInsyncReplicas": 1, "maxMessageBytes": 1_048_576,
     });
     let stored = json!({ "clusterRef": { "name": "x" }, "partitions": 1, "replicationFactor": 1, "config": config });
-    assert_eq!(
-        topic("orders", &stored),
-        topic_of_x("orders", &json!({})),
-        "a default changed"
-    );
     world.apply_and_settle(topic("orders", &stored)).await;
     world.fleet.create("others", 1);
     for name in ["orders", "others"] {

@@ -1,4 +1,4 @@
-//! How retention interacts with sinks and continuous backups, and sinks that share a consumer group.
+//! How retention interacts with sinks and backups, and sinks that share a consumer group.
 
 use std::time::Duration;
 
@@ -153,22 +153,108 @@ async fn retention_waits_for_a_malformed_backup() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn retention_stops_waiting_when_the_volume_is_filling() {
+async fn retention_waits_for_a_continuous_backup_also_when_the_volume_is_filling() {
     let mut world = World::new(1);
     let kubelet = Kubelet::new(&world.sim);
     world.kubelet = Some(kubelet.clone());
     let world = with_failing_backup(world).await;
     kubelet.fill("data-rivven-x-0", 9 << 30);
-    crate::support::until(&world, "the wait ends", |status| {
-        condition(status, "ExpiredRecordsSaved")["reason"] == "UnsavedRecordsDeleted"
+    crate::support::until(&world, "the volume is filling", |status| {
+        condition(status, "VolumesFilling")["status"] == "True"
     })
     .await;
     pass(&world, 0).await;
-    assert_eq!(records(&world), 0);
+    assert_eq!(records(&world), 15);
+    assert_has(&held(&world), "WaitingForBackup");
+}
+
+#[tokio::test(start_paused = true)]
+async fn without_delete_expired_retention_waits_for_a_scheduled_backup() {
+    let world = start(World::new(1)).await;
+    change(&world, &json!({ "storage": { "deleteExpired": null } }));
+    world.fleet.publish("orders", 0, 10, None);
+    pass(&world, 5).await;
+    let point = world.sim.now().format("%Y%m%dT%H%M%SZ").to_string();
+    let saved = json!({ "point": point, "records": 10, "bytes": 7, "gaps": 0 });
+    world.behave(move |pod| {
+        (pod["spec"]["containers"][0]["args"][0] == "create")
+            .then(|| Behaviour::EndsWith(0, saved.to_string()))
+    });
+    world.apply(backup(&json!({ "schedule": "0 3 1 7 *" })));
+    pass(&world, 0).await;
+    world.fleet.publish("orders", 0, 15, None);
+    pass(&world, 70).await;
+    assert_eq!(records(&world), 15);
     assert_has(
         &held(&world),
-        "the volume is filling, so expired records of topic orders were deleted",
+        "until the next run of backup b has saved them, unless you set storage.deleteExpired",
     );
+
+    change(
+        &world,
+        &json!({ "storage": { "deleteExpired": "ManagedTopics" } }),
+    );
+    pass(&world, 0).await;
+    pass(&world, 0).await;
+    assert_eq!((records(&world), held(&world)), (0, String::new()));
+}
+
+/// Returns a sink that has delivered 5 of 25 expired records, on a volume of which 1 of 10 GiB is used.
+async fn with_awaited_sink() -> World {
+    let world = with_sink().await;
+    world.fleet.proxy().disk.lock().unwrap().used = Some(1 << 30);
+    world.fleet.publish("orders", 0, 25, None);
+    world.fleet.commit("g", "orders", 0, 5);
+    pass(&world, 0).await;
+    // After a jump of the clock, a check can still see the broker's earlier time.
+    pass(&world, 70).await;
+    pass(&world, 70).await;
+    assert_eq!((records(&world), lost(&world)), (20, String::new()));
+    assert_has(
+        &held(&world),
+        "WaitingForSink expired records of topic orders are kept until sink s of RivvenConnect default/p",
+    );
+    world
+}
+
+#[tokio::test(start_paused = true)]
+async fn retention_follows_a_lagging_sink_while_the_volume_has_room() {
+    let mut world = with_awaited_sink().await;
+    assert_idle(&mut world).await;
+    for (delivered, left) in [(15, 10), (25, 0)] {
+        world.fleet.commit("g", "orders", 0, delivered);
+        pass(&world, 0).await;
+        assert_eq!((records(&world), lost(&world)), (left, String::new()));
+    }
+    assert_eq!(held(&world), "");
+}
+
+#[tokio::test(start_paused = true)]
+async fn retention_stops_waiting_for_a_sink_without_room_or_once_it_is_disabled() {
+    let ends: [fn(&World); 4] = [
+        |world| world.fleet.proxy().disk.lock().unwrap().used = Some(9 << 30),
+        |world| world.fleet.proxy().disk.lock().unwrap().used = None,
+        |world| {
+            change(
+                world,
+                &json!({ "storage": { "autoExpand": { "atPercent": 50, "max": "10Gi" } } }),
+            );
+            world.fleet.proxy().disk.lock().unwrap().used = Some(6 << 30);
+        },
+        |world| {
+            world.edit(CONNECTS, "p", |it| {
+                it["spec"]["sinks"][0]["enabled"] = json!(false)
+            })
+        },
+    ];
+    for end in ends {
+        let world = with_awaited_sink().await;
+        end(&world);
+        pass(&world, 0).await;
+        pass(&world, 0).await;
+        assert_eq!((records(&world), held(&world)), (0, String::new()));
+        assert_has(&lost(&world), "deleted 20 records");
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -358,7 +444,6 @@ mod long {
     #[tokio::test(start_paused = true)]
     async fn retention_waits_for_a_continuous_backup_until_it_has_caught_up() {
         let mut world = with_failing_backup(World::new(1)).await;
-        assert_has(&held(&world), "no kubelet reports its usage");
         assert_idle(&mut world).await;
         assert_eq!(records(&world), 15);
 

@@ -104,7 +104,7 @@ fn any_cluster_spec_is_handled_or_refused() {
                 namespace: "n",
                 uid: "u",
                 spec: &spec,
-                closed: true,
+                has_new_defaults: false,
                 capabilities,
                 domain: "cluster.local",
                 restarted_at: None,
@@ -203,11 +203,14 @@ fn any_topic_spec_is_handled_or_refused() {
                 "wrong"
             });
             if requested.problems.is_empty() {
-                prop_assert_eq!(requested.config.len(), 7);
+                let config = &object.spec.config;
+                let unset = usize::from(config.retention_ms.is_none())
+                    + usize::from(config.min_insync_replicas.is_none());
+                prop_assert_eq!(requested.config.len(), 7 - unset);
                 prop_assert!(
                     !requested.topic.is_empty()
                         && requested.topic.is_ascii()
-                        && object.spec.partitions > 0
+                        && requested.partitions > 0
                 );
             }
             let wrong = !requested.problems.is_empty();

@@ -24,7 +24,7 @@ fn rendered_with(
         namespace: "ns",
         uid: "uid-1",
         spec: &spec,
-        closed: true,
+        has_new_defaults: false,
         capabilities,
         domain: "cluster.local",
         restarted_at: None,

@@ -45,7 +45,7 @@ fn pods_of(generation: Generation, spec: &RivvenClusterSpec, restarted_at: Optio
         namespace,
         uid,
         spec,
-        closed: true,
+        has_new_defaults: false,
         capabilities,
         domain,
         restarted_at,

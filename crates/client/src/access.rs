@@ -70,6 +70,9 @@ pub struct Policy {
     pub users: BTreeMap<String, User>,
     /// For each topic, the rights of logins and of [`EVERYBODY`].
     pub topics: BTreeMap<String, Grants>,
+    /// Without `rules`, what they would refuse is reported. An older proxy ignores this field.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub audit_rules: bool,
 }
 
 /// A login, and the rights that it has besides [`Policy::topics`].
@@ -146,6 +149,13 @@ pub struct Status {
     pub mode: Mode,
     /// Why the mounted file is not in force.
     pub error: Option<String>,
+    /// The proxy follows [`Policy::audit_rules`].
+    #[serde(
+        default,
+        rename = "auditRules",
+        skip_serializing_if = "std::ops::Not::not"
+    )]
+    pub audit_rules: bool,
 }
 
 /// An element of `GET /proxy/refusals`: requests that were refused, or in audit mode would be.

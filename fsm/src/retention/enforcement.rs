@@ -10,6 +10,8 @@ use crate::status::{ConditionType, Confirmation, Finding, Reason};
 pub struct Enforcement {
     /// The topics whose expired records are deleted, if any.
     pub scope: Option<Scope>,
+    /// `storage.deleteExpired` is `Never`.
+    pub is_turned_off: bool,
     /// Size of a segment, in bytes.
     pub segment_bytes: u64,
     /// Size of a volume, in bytes.
@@ -26,6 +28,18 @@ const SEGMENTS: u64 = 16;
 /// Smaller segments, or more than `MOST_SEGMENTS` on a volume, would only add files.
 const LEAST_SEGMENT: u64 = 1024 * 1024;
 const MOST_SEGMENTS: u64 = 4096;
+/// The broker's own default.
+pub const LARGEST_SEGMENT: u64 = 1 << 30;
+
+/// Returns the segment size that suits a new volume.
+pub fn default_segment(volume_bytes: u64) -> u64 {
+    segment_within(volume_bytes / SEGMENTS, LEAST_SEGMENT).min(LARGEST_SEGMENT)
+}
+
+/// Leaves a margin, because changing the size takes a restart.
+fn segment_within(room: u64, least: u64) -> u64 {
+    1 << (room / 4).max(least).ilog2()
+}
 
 impl Enforcement {
     /// If segments are too large, returns the recommended size and the limit that they are too large for.
@@ -47,16 +61,20 @@ impl Enforcement {
             .chain([volume])
             .min_by_key(|(room, _)| *room)?;
         let least = LEAST_SEGMENT.max(self.volume_bytes / MOST_SEGMENTS);
-        // Leave a margin, because changing the size takes a restart.
-        let fitting = (room / 4).max(least);
-        (self.segment_bytes > room.max(least)).then(|| (1 << fitting.ilog2(), what))
+        (self.segment_bytes > room.max(least)).then(|| (segment_within(room, least), what))
     }
 
     /// The condition `RetentionEnforced`.
     pub(crate) fn finding_with(&self, partitions: u64) -> Finding {
+        let kind = ConditionType::RetentionEnforced;
+        if self.is_turned_off {
+            let message = "no record is deleted, because storage.deleteExpired is Never";
+            return Finding::state(kind, false, Reason::AsWanted, message).unlisted();
+        }
         let (holds, reason, message) = if self.scope.is_none() {
             let message = "no record is deleted, regardless of its retention, and the volumes \
-                           fill: set storage.deleteExpired to ManagedTopics or AllTopics";
+                           fill, because no default deletes the records of an upgraded, restored or \
+                           adopted cluster: set storage.deleteExpired to ManagedTopics, AllTopics or Never";
             (false, Reason::NothingExpires, message.to_owned())
         } else if let Some(why) = &self.failure {
             (
@@ -84,7 +102,7 @@ impl Enforcement {
                 format!("expired records of {whose} are deleted"),
             )
         };
-        Finding::state(ConditionType::RetentionEnforced, holds, reason, message)
+        Finding::state(kind, holds, reason, message)
     }
 }
 
@@ -117,12 +135,22 @@ mod tests {
         let scope = Some(Scope::Managed);
         Enforcement {
             scope,
+            is_turned_off: false,
             segment_bytes,
             volume_bytes,
             fewest_bytes,
             failure: None,
         }
         .fitting_segment(0)
+    }
+
+    #[test]
+    fn the_default_segment_suits_the_volume() {
+        assert_eq!(default_segment(10 * GI), GI / 8);
+        assert_eq!(default_segment(1024 * GI), GI);
+        for volume in [GI / 16, GI, 5 * GI, 100 * GI, 4096 * GI] {
+            assert_eq!(fitting(default_segment(volume), volume, None), None);
+        }
     }
 
     #[test]

@@ -1,9 +1,11 @@
-//! Keeps expired records until continuous backups have saved them, unless the volume is filling.
+//! Keeps expired records until backups have saved them, and while the volume has room, until sinks have delivered
+//! them.
 
 use std::collections::BTreeMap;
 
 use super::aged::Millis;
 use crate::facts::is_checkpoint;
+use crate::facts::volume::PERCENT_STEP;
 use crate::pattern::matches;
 use crate::reason::{Cause, Reason};
 use crate::status::Finding;
@@ -12,30 +14,45 @@ use crate::status::Finding;
 const USUAL_DELAY: Millis = 120_000;
 /// The saved-until time of a stalled backup varies by less than this between its reports.
 const JITTER: Millis = 10_000;
-/// A margin for clock skew, because `status.recoverableUntil` comes from another node's clock.
+/// A margin for clock skew, because the times in a backup's status come from another node's clock.
 const CLOCK_MARGIN: Millis = 60_000;
+/// The usage, in percent, from which no record waits for a sink.
+const NO_ROOM: u32 = 80;
 const MAX_LISTED: usize = 5;
 
-/// A continuous backup that runs or fails, and is not suspended.
+/// A backup that retention waits for.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ContinuousBackup {
+pub struct AwaitedBackup {
     /// Its name.
     pub name: String,
     /// The patterns of the topics that it saves. Empty means all.
     pub include: Vec<String>,
     /// The patterns of the topics that it leaves out.
     pub exclude: Vec<String>,
-    /// When its pod was created, if it has one.
-    pub pod_created: Option<Millis>,
-    /// When its pod last began a round that saved everything.
-    pub caught_up: Option<Millis>,
-    /// `status.recoverableUntil`, which does not advance while no record is published.
-    pub recoverable_until: Option<Millis>,
-    /// Its object cannot be parsed, so only its name is known. It may have to save any topic.
-    pub is_malformed: bool,
+    /// How far it has come.
+    pub progress: Progress,
 }
 
-impl ContinuousBackup {
+/// What is known of the records that a backup has saved.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Progress {
+    /// Its object cannot be parsed, so only its name is known. It may have to save any topic.
+    #[default]
+    Malformed,
+    /// It is continuous.
+    Continuous {
+        /// When its pod was created, if it has one.
+        pod_created: Option<Millis>,
+        /// When its pod last began a round that saved everything.
+        caught_up: Option<Millis>,
+        /// `status.recoverableUntil`, which does not advance while no record is published.
+        recoverable_until: Option<Millis>,
+    },
+    /// It is not continuous. Its last complete run has all records from before this time.
+    Runs(Option<Millis>),
+}
+
+impl AwaitedBackup {
     fn saves(&self, topic: &str) -> bool {
         let any = |patterns: &[String]| patterns.iter().any(|pattern| matches(pattern, topic));
         // Every backup saves the checkpoints of sources, whatever it selects.
@@ -43,61 +60,88 @@ impl ContinuousBackup {
             || (self.include.is_empty() || any(&self.include)) && !any(&self.exclude)
     }
 
-    /// Returns the time before which all records are saved. Reports of an earlier pod do not count,
-    /// because that pod may have saved other topics, or to another archive.
+    /// Returns the time before which all records are saved.
     pub fn saved_until(&self) -> Option<Millis> {
-        let created = self.pod_created?;
-        let counts = |at: &Millis| *at >= created;
-        let recorded = self.recoverable_until.filter(counts);
-        let recorded = recorded.map(|at| at.saturating_sub(CLOCK_MARGIN));
-        self.caught_up.filter(counts).max(recorded)
+        let with_margin = |at: Millis| at.saturating_sub(CLOCK_MARGIN);
+        match self.progress {
+            Progress::Malformed => None,
+            Progress::Continuous {
+                pod_created,
+                caught_up,
+                recoverable_until,
+            } => {
+                // An earlier pod may have saved other topics, or to another archive.
+                let created = pod_created?;
+                let counts = |at: &Millis| *at >= created;
+                let recorded = recoverable_until.filter(counts).map(with_margin);
+                caught_up.filter(counts).max(recorded)
+            }
+            Progress::Runs(until) => until.map(with_margin),
+        }
+    }
+
+    /// Returns the words that follow "kept until".
+    fn end_of_wait(&self) -> String {
+        let name = &self.name;
+        match self.progress {
+            Progress::Malformed => format!(
+                "the malformed RivvenBackup {name}, whose clusterRef and suspend are unknown, is corrected"
+            ),
+            Progress::Continuous { .. } => format!("the continuous backup {name} has saved them"),
+            Progress::Runs(_) => format!(
+                "the next run of backup {name} has saved them, unless you set storage.deleteExpired of the RivvenCluster"
+            ),
+        }
     }
 }
 
-/// Whether the broker's volume has room for expired records.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Room {
-    /// The volume is not filling.
-    Enough,
-    /// The operator does not know how full it is.
-    #[default]
-    Unknown,
-    /// The volume is filling.
-    Filling,
-}
-
-/// The continuous backups of a cluster, and whether the volume has room to wait for them.
+/// The backups that retention waits for on one cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Backups {
-    /// The backups.
-    pub continuous: Vec<ContinuousBackup>,
-    /// The room on the volume.
-    pub room: Room,
-}
+pub struct Backups(pub Vec<AwaitedBackup>);
 
 impl Backups {
     /// Returns the backup that is furthest behind, among those that include the topic.
-    pub fn slowest(&self, topic: &str) -> Option<&ContinuousBackup> {
-        let saving = self.continuous.iter().filter(|backup| backup.saves(topic));
+    pub fn slowest(&self, topic: &str) -> Option<&AwaitedBackup> {
+        let saving = self.0.iter().filter(|backup| backup.saves(topic));
         saving.min_by_key(|backup| (backup.saved_until(), &backup.name))
     }
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct Wait {
-    backup: String,
-    is_malformed: bool,
-    saved_until: Option<Millis>,
-    room: Room,
+/// Whether expired records may wait for a sink. A stopped sink must neither fill the volume nor make it grow.
+///
+/// `used` is the percentage in the cluster's status, which is rounded down, and `expands_at` that of `autoExpand`.
+pub fn has_room_to_wait(used: Option<u32>, expands_at: Option<u32>) -> bool {
+    let limit = expands_at.map_or(NO_ROOM, |it| it.min(NO_ROOM));
+    used.is_some_and(|it| it.saturating_add(PERCENT_STEP) <= limit)
 }
 
-/// The topics with expired records that a backup has not saved.
+/// The expired records of a topic that wait for sinks.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Undelivered {
+    /// One of these sinks, as `SINK of RivvenConnect NAMESPACE/NAME`.
+    pub sink: String,
+    /// The position of the slowest sink, in each partition where that is before an expired record.
+    pub from: BTreeMap<u32, u64>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct BackupWait {
+    /// See [`AwaitedBackup::end_of_wait`].
+    end: String,
+    saved_until: Option<Millis>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct SinkWait {
+    expired: Vec<(u32, u64)>,
+    undelivered: Undelivered,
+}
+
+/// The topics with expired records that are kept.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Holds {
-    /// Topics whose records are kept.
-    waiting: BTreeMap<String, Wait>,
-    /// Topics whose records were deleted anyway, with the backup and the time of the deletion.
-    overrun: BTreeMap<String, (String, Millis)>,
+    backups: BTreeMap<String, BackupWait>,
+    sinks: BTreeMap<String, SinkWait>,
 }
 
 impl Holds {
@@ -108,7 +152,6 @@ impl Holds {
         backups: &Backups,
         (topic, expired): (&str, Vec<(u32, u64)>),
         saved: &BTreeMap<u32, u64>,
-        now: Millis,
     ) -> Vec<(u32, u64)> {
         let Some(backup) = backups.slowest(topic) else {
             return expired;
@@ -117,94 +160,105 @@ impl Holds {
             Some((partition, before.min(*saved.get(&partition)?)))
         };
         let allowed: Vec<_> = expired.iter().filter_map(capped).collect();
-        if allowed == expired {
-            return expired;
+        if allowed != expired {
+            let wait = BackupWait {
+                end: backup.end_of_wait(),
+                saved_until: backup.saved_until(),
+            };
+            self.backups.insert(topic.to_owned(), wait);
         }
-        if backups.room == Room::Filling {
-            self.overrun
-                .insert(topic.to_owned(), (backup.name.clone(), now));
-            return expired;
-        }
-        let wait = Wait {
-            backup: backup.name.clone(),
-            is_malformed: backup.is_malformed,
-            saved_until: backup.saved_until(),
-            room: backups.room,
-        };
-        self.waiting.insert(topic.to_owned(), wait);
         allowed
     }
 
-    /// Stops waiting for a backup where the circumstances have changed, and returns those topics. Forgets
-    /// deletions of unsaved records once the backup has caught up and reports the gap itself.
+    /// Returns the offsets before which records are deleted, if some are `undelivered`. `first` has the first offset
+    /// of each partition.
+    pub(super) fn limit_to_delivered(
+        &mut self,
+        (topic, expired): (&str, Vec<(u32, u64)>),
+        undelivered: Undelivered,
+        first: impl Fn(u32) -> u64,
+    ) -> Vec<(u32, u64)> {
+        let capped = |&(partition, before): &(u32, u64)| match undelivered.from.get(&partition) {
+            Some(&from) => (from > first(partition)).then_some((partition, from.min(before))),
+            None => Some((partition, before)),
+        };
+        let allowed = expired.iter().filter_map(capped).collect();
+        self.sinks.insert(
+            topic.to_owned(),
+            SinkWait {
+                expired,
+                undelivered,
+            },
+        );
+        allowed
+    }
+
+    /// Yields the topics that wait for sinks, each with its expired offsets.
+    pub(super) fn awaiting_sinks(&self) -> impl Iterator<Item = (&String, &Vec<(u32, u64)>)> {
+        self.sinks
+            .iter()
+            .map(|(topic, wait)| (topic, &wait.expired))
+    }
+
+    /// Stops waiting for sinks unless the same records are still `undelivered`. Returns whether it has stopped.
+    pub(super) fn release_from_sinks(
+        &mut self,
+        topic: &str,
+        undelivered: Option<&Undelivered>,
+    ) -> bool {
+        self.sinks.get(topic).map(|it| &it.undelivered) != undelivered
+            && self.sinks.remove(topic).is_some()
+    }
+
+    /// Stops waiting where a backup has advanced or the limits have changed, and returns those topics.
     pub(super) fn release(
         &mut self,
         backups: &Backups,
         has_new_limits: impl Fn(&str) -> bool,
     ) -> Vec<String> {
-        self.overrun.retain(|topic, (_, at)| {
-            let slowest = backups.slowest(topic);
-            slowest.is_some_and(|backup| backup.saved_until() < Some(*at))
-        });
-        let is_unchanged = |topic: &str, wait: &Wait| {
-            let stands_still = |backup: &ContinuousBackup| {
-                backup.name == wait.backup
-                    && backup.is_malformed == wait.is_malformed
+        let has_changed = |topic: &String, wait: &mut BackupWait| {
+            let stands_still = |backup: &AwaitedBackup| {
+                backup.end_of_wait() == wait.end
                     && backup.saved_until() <= wait.saved_until.map(|at| at.saturating_add(JITTER))
             };
-            backups.room == wait.room
-                && backups.slowest(topic).is_some_and(stands_still)
-                && !has_new_limits(topic)
+            has_new_limits(topic) || !backups.slowest(topic).is_some_and(stands_still)
         };
-        let mut released = Vec::new();
-        self.waiting.retain(|topic, wait| {
-            let stays = is_unchanged(topic, wait);
-            released.extend((!stays).then(|| topic.clone()));
-            stays
-        });
-        released
-    }
-
-    /// Forgets the waits, which the next queries find again. A deletion of unsaved records stays reported, but
-    /// not until a time that only a wrong clock has shown.
-    pub(super) fn start_again(&mut self, now: Millis) {
-        self.waiting.clear();
-        for (_, at) in self.overrun.values_mut() {
-            *at = now.min(*at);
-        }
+        let of_backups = self
+            .backups
+            .extract_if(.., has_changed)
+            .map(|(topic, _)| topic);
+        let of_sinks = self.sinks.extract_if(.., |topic, _| has_new_limits(topic));
+        of_backups.chain(of_sinks.map(|(topic, _)| topic)).collect()
     }
 
     /// Forgets the topics that were deleted.
     pub(super) fn retain(&mut self, exists: impl Fn(&str) -> bool) {
-        self.waiting.retain(|topic, _| exists(topic));
+        self.backups.retain(|topic, _| exists(topic));
+        self.sinks.retain(|topic, _| exists(topic));
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.waiting.is_empty() && self.overrun.is_empty()
+        self.backups.is_empty() && self.sinks.is_empty()
     }
 
-    /// Describes why one topic, or all, waits for a backup. The text is stable during the wait.
+    /// Describes what one topic, or all, waits for. The text is stable during the wait.
     pub fn cause(&self, topic: Option<&str>, now: Millis) -> Option<Cause> {
-        let overrun = select(&self.overrun, topic).map(|(topic, (backup, _))| {
-            format!("the volume is filling, so expired records of topic {topic} were deleted without waiting for the continuous backup {backup}")
+        let is_late = |wait: &BackupWait| wait.saved_until < Some(now.saturating_sub(USUAL_DELAY));
+        let late = select(&self.backups, topic).filter(|(_, wait)| is_late(wait));
+        let backups = late.map(|(topic, wait)| {
+            format!(
+                "expired records of topic {topic} are kept until {}",
+                wait.end
+            )
         });
-        let is_late = |wait: &Wait| wait.saved_until < Some(now.saturating_sub(USUAL_DELAY));
-        let late = select(&self.waiting, topic).filter(|(_, wait)| is_late(wait));
-        let waiting = late.map(|(topic, wait)| {
-            let end = match wait.room {
-                Room::Unknown => ", even if the volume fills, because no kubelet reports its usage",
-                Room::Enough | Room::Filling => ", or the volume is filling",
-            };
-            let backup = &wait.backup;
-            let until = if wait.is_malformed {
-                format!("the malformed RivvenBackup {backup}, whose clusterRef and suspend are unknown, is corrected")
-            } else {
-                format!("the continuous backup {backup} has saved them")
-            };
-            format!("expired records of topic {topic} are kept until {until}{end}")
+        let sinks = select(&self.sinks, topic).map(|(topic, wait)| {
+            format!(
+                "expired records of topic {topic} are kept until sink {} has delivered them, or the volume is filling",
+                wait.undelivered.sink
+            )
         });
-        Cause::with_remedy(Reason::UnsavedRecordsDeleted, &shortlist(overrun))
-            .or_else(|| Cause::with_remedy(Reason::WaitingForBackup, &shortlist(waiting)))
+        Cause::with_remedy(Reason::WaitingForBackup, &shortlist(backups))
+            .or_else(|| Cause::with_remedy(Reason::WaitingForSink, &shortlist(sinks)))
     }
 }
 
@@ -230,8 +284,8 @@ fn shortlist(mut findings: impl Iterator<Item = String>) -> Vec<String> {
 
 /// Reports a [cause](Holds::cause).
 pub(crate) fn hold_finding(cause: &Cause) -> Finding {
-    let summary = if cause.reason == Reason::UnsavedRecordsDeleted {
-        "retention can no longer wait for a backup"
+    let summary = if cause.reason == Reason::WaitingForSink {
+        "retention waits for a sink"
     } else {
         "retention waits for a backup"
     };

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use serde::{Deserialize, Serialize};
+
 use super::aged::Millis;
 
 /// A topic's configuration, with the broker's keys.
@@ -23,7 +25,7 @@ pub enum Scope {
 }
 
 /// The retention limits of a topic.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Kept {
     /// How long each record is kept.
     pub time: Millis,
@@ -37,6 +39,47 @@ impl Kept {
         time: NO_LIMIT,
         bytes: NO_LIMIT,
     };
+
+    /// Returns the limits that keep whatever either keeps.
+    #[must_use]
+    pub fn longest(self, other: Self) -> Self {
+        Self {
+            time: self.time.max(other.time),
+            bytes: self.bytes.max(other.bytes),
+        }
+    }
+}
+
+/// The most that [`KeptTopics`] takes. All annotations of a cluster share 256 KiB.
+const MAX_BYTES: usize = 48 * 1024;
+/// The most that an entry takes besides the name of its topic.
+const ENTRY_BYTES: usize = 64;
+/// The entry for the topics that did not fit. It applies to every topic without an entry.
+const OTHERS: &str = "*";
+
+/// The last limits of each topic that was kept when its RivvenTopic was deleted.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeptTopics(BTreeMap<String, Kept>);
+
+impl KeptTopics {
+    /// Returns the list with the `limits` of a topic, or without the topic.
+    #[must_use]
+    pub fn with(&self, topic: &str, limits: Option<Kept>) -> Self {
+        let mut all = self.0.clone();
+        all.remove(topic);
+        if let Some(limits) = limits {
+            let bytes: usize = all.keys().map(|it| it.len() + ENTRY_BYTES).sum();
+            let name = if bytes < MAX_BYTES { topic } else { OTHERS };
+            let entry = all.entry(name.to_owned()).or_insert(limits);
+            *entry = entry.longest(limits);
+        }
+        Self(all)
+    }
+
+    /// Returns the least that a topic without a RivvenTopic keeps.
+    pub fn of(&self, topic: &str) -> Option<Kept> {
+        self.0.get(topic).or_else(|| self.0.get(OTHERS)).copied()
+    }
 }
 
 /// The retention limits of a cluster.
@@ -48,6 +91,8 @@ pub struct Rules {
     pub default: Kept,
     /// The limits of each topic that a `RivvenTopic` names.
     pub named: BTreeMap<String, Kept>,
+    /// The least that the topics keep whose `RivvenTopic` was deleted.
+    pub released: KeptTopics,
     /// Whether every `RivvenTopic` could be read. If not, a topic that seems unmanaged may be managed.
     pub all_read: bool,
 }
@@ -63,7 +108,8 @@ impl Rules {
             }),
             Some(kept) => Some(*kept),
             None if self.all_read => {
-                Some(kept(topic, Owner::Nobody(shown?), self.scope, self.default))
+                let kept = kept(topic, Owner::Nobody(shown?), self.scope, self.default);
+                Some(self.released.of(topic).map_or(kept, |it| it.longest(kept)))
             }
             None => None,
         }
@@ -73,7 +119,8 @@ impl Rules {
     pub fn confirms(&self, earlier: &Self, topic: &str) -> bool {
         match (self.named.get(topic), earlier.named.get(topic)) {
             (None, None) => {
-                self.all_read && self.scope == earlier.scope && self.default == earlier.default
+                let limits = |it: &Self| (it.scope, it.default, it.released.of(topic));
+                self.all_read && limits(self) == limits(earlier)
             }
             (now, before) => now == before,
         }
@@ -294,6 +341,7 @@ mod tests {
                 bytes: 1,
             },
             named,
+            released: KeptTopics::default(),
             all_read: true,
         };
         assert_eq!(rules.kept("orders", None), Some(orders));

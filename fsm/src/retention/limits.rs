@@ -33,10 +33,7 @@ impl ClusterLimits {
                 (Scope::All, Scope::All) => Scope::All,
                 _ => Scope::Managed,
             },
-            default: Kept {
-                time: accepted.default.time.max(requested.default.time),
-                bytes: accepted.default.bytes.max(requested.default.bytes),
-            },
+            default: accepted.default.longest(requested.default),
         })
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::aged::{Aged, Dated, Millis, Question};
 use super::checkpoint_reads::CheckpointReads;
-use super::holds::{Backups, Holds};
+use super::holds::{Backups, Holds, Undelivered};
 use super::kept::{Config, Kept, NO_LIMIT, Rules};
 use super::memory::{LEAST_PACE, Memory};
 use super::shortened::Shortened;
@@ -125,7 +125,7 @@ impl Schedule {
             return;
         }
         self.memory.start_again(at);
-        self.holds.start_again(at);
+        self.holds = Holds::default();
         self.sizes = Sizes::default();
         self.checkpoints = CheckpointReads::default();
         (self.began, self.has_enforced) = (None, false);
@@ -220,8 +220,14 @@ impl Schedule {
     /// queried again, because their retention may have been raised meanwhile.
     pub fn review_holds(&mut self, backups: &Backups, rules: &Rules) {
         let has_new_limits = |topic: &str| {
-            let limits =
-                |rules: &Rules| (rules.scope, rules.default, rules.named.get(topic).copied());
+            let limits = |rules: &Rules| {
+                (
+                    rules.scope,
+                    rules.default,
+                    rules.named.get(topic).copied(),
+                    rules.released.of(topic),
+                )
+            };
             self.rules.as_ref().map(limits) != Some(limits(rules))
         };
         for topic in self.holds.release(backups, has_new_limits) {
@@ -230,7 +236,7 @@ impl Schedule {
         }
     }
 
-    /// Returns the date before which every continuous backup of a topic has saved its records, if
+    /// Returns the date before which every awaited backup of a topic has saved its records, if
     /// there is such a backup and that is known.
     pub fn saved_until(&self, backups: &Backups, topic: &str) -> Option<Millis> {
         // A broker whose clock is behind gives unsaved records earlier dates.
@@ -250,12 +256,42 @@ impl Schedule {
         Expired { topic, offsets }: Expired,
         saved: &BTreeMap<u32, u64>,
     ) -> Option<Expired> {
-        let now = self.at.saturating_add(self.ahead);
-        let offsets = self.holds.limit(backups, (&topic, offsets), saved, now);
+        let offsets = self.holds.limit(backups, (&topic, offsets), saved);
         (!offsets.is_empty()).then_some(Expired { topic, offsets })
     }
 
-    /// Returns the topics that wait for a backup. They are not known until the limits have been
+    /// Returns the expired records that need not wait for a sink. `logs` are the partitions of their topic.
+    pub fn delivered(
+        &mut self,
+        Expired { topic, offsets }: Expired,
+        undelivered: Undelivered,
+        logs: &[Log],
+    ) -> Option<Expired> {
+        let first = |partition: u32| logs.get(partition as usize).map_or(0, |it| it.first);
+        let offsets = self
+            .holds
+            .limit_to_delivered((&topic, offsets), undelivered, first);
+        (!offsets.is_empty()).then_some(Expired { topic, offsets })
+    }
+
+    /// Returns the expired records that wait for sinks.
+    pub fn awaiting_sinks(&self) -> Vec<Expired> {
+        let expired = |(topic, offsets): (&String, &Vec<_>)| Expired {
+            topic: topic.clone(),
+            offsets: offsets.clone(),
+        };
+        self.holds.awaiting_sinks().map(expired).collect()
+    }
+
+    /// Schedules a check of a topic that waits for sinks, unless the same records are still `undelivered`.
+    pub fn review_sinks(&mut self, topic: &str, undelivered: Option<&Undelivered>) {
+        if self.holds.release_from_sinks(topic, undelivered) {
+            self.forget(topic);
+            self.next = Millis::MIN;
+        }
+    }
+
+    /// Returns the topics that wait for a backup or a sink. They are not known until the limits have been
     /// enforced once.
     pub fn holds(&self) -> Option<&Holds> {
         self.has_enforced.then_some(&self.holds)
@@ -325,7 +361,7 @@ impl Schedule {
         } else {
             LEAST_WAIT
         };
-        // Check often while records wait for a backup, because they must be deleted if the volume fills.
+        // Check often while records wait, because nothing reports that the wait has ended.
         let left = if self.holds.is_empty() {
             left
         } else {
@@ -341,6 +377,7 @@ const fn is_set_back(before: Millis, now: Millis) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use super::super::kept::KeptTopics;
     use super::super::memory::LOOKS;
     use super::super::samples::{HOUR, NOW, aged, config, dated};
     use super::super::{Kept, Scope};
@@ -369,6 +406,7 @@ mod tests {
             scope: Scope::All,
             default: kept(2 * HOUR),
             named: managed.clone(),
+            released: KeptTopics::default(),
             all_read,
         };
         let listed = || listed(["managed", "plain"], 1);
@@ -406,6 +444,7 @@ mod tests {
             scope: Scope::All,
             default: kept(HOUR),
             named: BTreeMap::new(),
+            released: KeptTopics::default(),
             all_read: true,
         };
         if !schedule.is_due("first", &rules, now) {
@@ -460,6 +499,7 @@ mod tests {
             scope: Scope::All,
             default: kept(HOUR),
             named: BTreeMap::new(),
+            released: KeptTopics::default(),
             all_read: true,
         };
         let mut schedule = Schedule::default();

@@ -97,8 +97,8 @@ condition_types! {
     /// certificate is missing, unusable or about to expire, or that a CA was lost or replaced.
     CertificateValid => Some(True),
     /// Clients must authenticate, or the spec states who may connect without it.
-    /// It appears only as False, when clients without a login can connect from every namespace or from outside
-    /// Kubernetes, or when logins are only audited.
+    /// It appears only as False, when clients without a login can connect from outside Kubernetes, or when
+    /// logins or rules are only audited.
     ClientsRestricted => Some(True),
     /// The workers can run every enabled connector.
     /// It appears on a RivvenConnect. If it is False, the settings of a connector are refused.
@@ -185,9 +185,8 @@ condition_types! {
     /// No two sinks read a topic as the same consumer group.
     /// It appears only as False, when two sinks read a topic as the same consumer group, so each can miss records.
     ConsumerGroupsDistinct with event => Some(True),
-    /// The continuous backups have saved the expired records.
-    /// It appears only as False, when a continuous backup has not saved expired records. Retention waits for the
-    /// backup. If the volume is filling, retention deletes the records unsaved.
+    /// Backups have saved the expired records, and sinks have delivered them.
+    /// It appears only as False, when retention waits for a backup or a sink.
     ExpiredRecordsSaved with event => Some(True),
     /// No connector reports a table that differs from its topic.
     /// It appears only as False, when a table in a database or a bucket differs from its topic.

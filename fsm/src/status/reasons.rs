@@ -337,7 +337,7 @@ reasons! {
     /// retention deletes none of its records.
     Warning: TopicConflict needs person => "Delete the object that is refused, which leaves the topic as it is. Deleting the managing object can delete the topic and its records, if that object sets `deleteOnRemove`.",
     /// A topic with this name exists and was not created by this object.
-    Warning: TopicExists needs person => "Set the annotation `rivven.io/adopt: \"true\"` to manage it, or choose another `topicName`.",
+    Warning: TopicExists needs person => "Set the annotation `rivven.io/adopt: \"true\"` to manage it, or choose another `topicName`. For a compacted topic, also set `config.cleanupPolicy`.",
     /// A topic with this name exists. This object is outside the cluster's namespace, so it needs permission to adopt
     /// the topic.
     Warning: AdoptionNotAllowed needs person => "Name the topic in the annotation `rivven.io/adoptable-topics` of the RivvenCluster, or choose another `topicName`.",
@@ -402,9 +402,9 @@ reasons! {
     /// it.
     Info: NoServiceMonitors [Advice, Monitored] => "Install the Prometheus operator, or switch `serviceMonitor` off; the message quotes the API server.",
 
-    /// No record is ever deleted, because this broker version does not enforce retention and
-    /// `storage.deleteExpired` is not set.
-    Info: NothingExpires => "Set `storage.deleteExpired` before the volumes are full. For what it deletes, see docs/run/topics.md#retention.",
+    /// No record is ever deleted, because `storage.deleteExpired` is not set, and the cluster may have records that are
+    /// older than its default.
+    Info: NothingExpires => "Set `storage.deleteExpired` before the volumes are full, or set it to `Never`. For what it deletes, see docs/run/topics.md#retention.",
     /// Expired records could not be found or deleted.
     Warning: ExpiryFailed => "See the message; the operator retries.",
     /// Deleting expired records frees little disk space. Only complete segments are freed, and the segments are large
@@ -413,10 +413,8 @@ reasons! {
     /// The retention time or size was reduced.
     NoAlert: RetentionShortened => "Nothing to do if this is intended. Otherwise set the retention back within the time that the message names.",
 
-    /// Brokers without authentication can be reached from every namespace.
-    NoAlert: OpenToAllNamespaces [Advice, ClientsRestricted] => "List the namespaces of clients in `networkPolicy.clientsFrom`; `[\"*\"]` allows all.",
     /// Brokers without authentication can be reached from outside the Kubernetes cluster.
-    Info: OpenToOutside [Notice, ClientsRestricted] => "Restrict access with `externalAccess.loadBalancerSourceRanges` or at the load balancer, then set `externalAccess.withoutLogin: true`. Or remove `externalAccess`.",
+    Info: OpenToOutside [Notice, ClientsRestricted] => "Enforce logins. If the source ranges are protection enough, set `externalAccess.withoutLogin: true`.",
 
     /// This broker version does not support access rules.
     NoAlert: NotSupportedByBroker => "Use a broker version that enforces access rules. Until then, restrict clients with `networkPolicy.clientsFrom`.",
@@ -459,11 +457,8 @@ reasons! {
     Warning: TablesStale [Risk, TablesInSync] => "Readers of the topic have wrong rows until the table is copied again. See docs/on-call.md#a-table-differs-from-its-topic.",
     /// Two sinks read a topic as the same consumer group.
     Warning: ConsumerGroupShared [Risk, ConsumerGroupsDistinct] => "After a restart, each sink resumes at the other's offsets and can skip records. Give one of them another `consumerGroup`, with `startOffset: earliest`.",
-    /// Expired records are kept, because a continuous backup has not saved them.
-    Warning: WaitingForBackup [Notice, ExpiredRecordsSaved] => "Fix the backup; its status has the cause. If you set `spec.suspend` of the RivvenBackup instead, retention deletes the expired records, and no restore will have them.",
-    /// Expired records were deleted before a continuous backup saved them, because the volume is
-    /// filling.
-    Critical: UnsavedRecordsDeleted [Notice, ExpiredRecordsSaved] => "Fix the backup, which may lack these records. Raise `storage.size`, so that retention can wait for the backup again.",
+    /// Expired records are kept, because a backup has not saved them.
+    Warning: WaitingForBackup [Notice, ExpiredRecordsSaved] => "If the backup fails, its status has the cause. If you set `spec.suspend` of the RivvenBackup instead, retention deletes the expired records, and no restore will have them.",
     /// A source no longer reads its PostgreSQL replication slot. The operator never drops a slot.
     Warning: ReplicationSlotKept [Risk, SlotsInUse] => "Bring the source back, because the slot holds back WAL and fills the database's disk. If the source will not return, run `SELECT pg_drop_replication_slot('NAME')`, which discards the unread changes. Then run `kubectl rivven confirm`.",
     /// The brokers are stopped, because `spec.stopped` is set. Their volumes are kept.
@@ -522,7 +517,7 @@ reasons! {
     /// A user's password is being replaced. Both passwords are valid meanwhile.
     NoAlert: PasswordRotating => "Wait, then let the user's applications read their Secret again before `rotationGraceSeconds` are over.",
     /// Clients log in, but access rules are not enabled.
-    NoAlert: RulesOff => "Set `auth.rbac.enabled` of the RivvenCluster, at first with `auth.mode: Audit`.",
+    NoAlert: RulesOff => "Set `auth.rbac.enabled` of the RivvenCluster, at first with `auth.mode: AuditRules`.",
     /// The proxy serves requests that lack a login or a permission, and only logs and counts them.
     Info: AuditMode [Notice, ClientsRestricted] => "When `kubectl rivven refusals` lists no new requests, set `auth.mode: Enforce`.",
     /// The cluster does not allow the object's namespace to use this topic name or consumer group name.
@@ -608,4 +603,8 @@ reasons! {
     /// Another cluster has taken over this cluster's backup archive. No record is lost, but new records are not backed
     /// up.
     Warning: ArchiveTakenOver needs person => "If the takeover was not intended, stop the other cluster's backup, and take the archive back: see docs/repair/recover.md#another-cluster-took-the-archive. Otherwise use another path in the backup's `destination.url`.",
+    /// `externalAccess` would let anybody read and delete every record, so its Services lead to no broker.
+    Warning: ExternalAccessBlocked needs person [Risk, SettingsApplied] => "Require logins with `auth`, or client certificates with `tls.clientCaSecretName`. Or restrict the clients with `externalAccess.loadBalancerSourceRanges` or `networkPolicy.clientsFrom`. To admit anybody, set `externalAccess.withoutLogin: true`.",
+    /// Expired records are kept, because a sink has not delivered them and the volume has room.
+    NoAlert: WaitingForSink [Notice, ExpiredRecordsSaved] => "Fix or start the sink. If you disable or remove it instead, retention deletes the records.",
 }

@@ -36,6 +36,11 @@ impl Adoption {
             || self.adoptable_topics.as_ref().is_none_or(has_topic)
     }
 
+    /// Whether the topic may have records that an inherited retention would delete.
+    pub fn may_bring_old_records(&self) -> bool {
+        !self.is_of_own_connect()
+    }
+
     fn is_of_own_connect(&self) -> bool {
         let times = self.created_at.zip(self.created_for_connect_at);
         !self.has_had_topic && times.is_some_and(|(object, topic)| object - topic <= Self::WINDOW)

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::adoption::Adoption;
-use super::defaults;
 use super::deletion::{self, BROKER_RETRY};
 use super::guards::{GUARD_TABLE, REFUSED_CHANGES};
 use super::input::Input;
@@ -14,7 +13,7 @@ use crate::facts::placement;
 use crate::guard::count;
 use crate::phase::{Kind, Phase};
 use crate::reconcile::{Decision, Guard, Intent, refusals};
-use crate::retention::hold_finding;
+use crate::retention::{Kept, Owner, Scope, hold_finding, kept};
 use crate::status::{ConditionStatus, ConditionType, Finding, Ignored, Reason};
 
 pub use super::step::Step;
@@ -117,17 +116,28 @@ impl Input<'_> {
         }
     }
 
-    /// Tells the owner of a Ready topic when its records expire, and what the topic does not inherit.
+    /// Tells the owner of a Ready topic when its records expire.
     fn with_retention(&self, mut intent: Intent<Step>) -> Intent<Step> {
         if intent.phase != Phase::Ready {
             return intent;
         }
+        let requested = &self.observed.requested;
         if self.findings.operator_deletes_records {
-            let kept = defaults::retention(self.observed).describe();
-            let message = format!("{}; its records {kept}", intent.cause.text());
+            let kept = kept(
+                &requested.topic,
+                Owner::Managed(&requested.config),
+                Scope::Managed,
+                Kept::ALL,
+            );
+            let message = format!("{}; its records {}", intent.cause.text(), kept.describe());
             intent.cause = Finding::new(intent.reason(), message);
         }
-        intent.with_findings(defaults::finding(self.observed, &self.findings.uninherited))
+        let adopted = "an adopted topic does not inherit the retention of its cluster: set config.retentionMs";
+        intent.with_findings(
+            self.findings
+                .lacks_retention
+                .then(|| Finding::note(Reason::NothingExpires, adopted)),
+        )
     }
 
     /// They are reported even for a refused spec, because they may have been written earlier.
@@ -394,6 +404,8 @@ fn rules_in_brokers(observed: &Observation) -> Option<Finding> {
     Some(match observed.acls {
         Acls::Missing => finding.unmet(),
         Acls::TooMany => finding.unmet().needing_person(),
-        _ => finding,
+        // Its owner may believe that the topic is protected.
+        Acls::NotSupported | Acls::Anybody => finding.risk(),
+        Acls::None | Acls::Written => finding,
     })
 }

@@ -5,6 +5,8 @@ use crate::guard::count;
 use crate::reconcile::Guard;
 use crate::status::Reason;
 
+const POLICY: &str = "cleanup.policy";
+
 pub const GUARD_TABLE: &[Guard<Observation>] = &[
     Guard {
         reason: Reason::InvalidSpec,
@@ -116,9 +118,22 @@ fn managed_by_another(observed: &Observation) -> Option<String> {
 
 fn exists_and_is_not_ours(observed: &Observation) -> Option<String> {
     let topic = &observed.requested.topic;
-    (observed.exists() && !observed.is_marked() && !observed.adopt).then(|| {
-        format!(
+    if !observed.exists() || observed.is_marked() {
+        return None;
+    }
+    if !observed.adopt {
+        return Some(format!(
             "topic {topic} exists and was not created by this object: set the annotation rivven.io/adopt: \"true\" to manage it, or choose another topicName; until then, its config and acls are not in force"
+        ));
+    }
+    // The default, `delete`, would let the newest record of a key expire.
+    let Reported::Present { config, .. } = &observed.reported else {
+        return None;
+    };
+    let policy = config.get(POLICY).filter(|it| it.contains("compact"))?;
+    (observed.adoptable && !observed.requested.config.contains_key(POLICY)).then(|| {
+        format!(
+            "topic {topic} is compacted, so its adoption needs config.cleanupPolicy: set it to {policy} to keep the topic as it is"
         )
     })
 }

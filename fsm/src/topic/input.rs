@@ -2,7 +2,6 @@
 
 use chrono::{DateTime, Utc};
 
-use super::defaults::Uninherited;
 use super::observation::Observation;
 use crate::access::TopicRules;
 use crate::reason::Cause;
@@ -11,7 +10,7 @@ use crate::status::Ignored;
 /// What was found besides the [`Observation`].
 #[derive(Clone, Debug, Default)]
 pub struct Findings {
-    /// Why retention waits for a backup, or no longer can.
+    /// Why retention waits for a backup or a sink.
     pub hold: Option<Cause>,
     /// Why its namespace may not use the topic's name.
     pub withheld: Option<Cause>,
@@ -26,7 +25,8 @@ pub struct Findings {
     pub rival: Option<String>,
     /// The operator deletes the expired records of this cluster.
     pub operator_deletes_records: bool,
-    pub uninherited: Vec<Uninherited>,
+    /// The topic was adopted, and would inherit its retention otherwise.
+    pub lacks_retention: bool,
 }
 
 pub type Input<'a> = crate::input::Input<'a, Observation, Findings>;

@@ -3,9 +3,9 @@
 
 mod adoption;
 pub mod decide;
-mod defaults;
 mod deletion;
 pub mod guards;
+mod inherited;
 mod input;
 pub mod observation;
 mod step;
@@ -13,8 +13,8 @@ mod step;
 pub use crate::facts::ownership::{Claimant, Ownership};
 pub use crate::facts::placement;
 pub use adoption::Adoption;
-pub use defaults::Uninherited;
 pub use deletion::RELEASE_AFTER;
+pub use inherited::{ClusterDefaults, EARLIER_RETENTION, Inheritance, Inherited};
 pub use input::{Findings, Input};
 pub use observation::*;
 pub use step::Step;

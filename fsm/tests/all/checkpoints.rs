@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use proptest::prelude::*;
 use rivven_fsm::retention::{
-    Attachment, Backups, CHECKPOINT_PERIOD, Checkpoint, ContinuousBackup, Expired, Kept, Listed,
-    Millis, Rules, Schedule, Scope, expired_checkpoints,
+    Attachment, AwaitedBackup, Backups, CHECKPOINT_PERIOD, Checkpoint, Expired, Kept, KeptTopics,
+    Listed, Millis, Rules, Schedule, Scope, expired_checkpoints,
 };
 
 use crate::runner;
@@ -117,6 +117,7 @@ fn rules(all_read: bool) -> Rules {
         scope: Scope::Managed,
         default: Kept::ALL,
         named: BTreeMap::new(),
+        released: KeptTopics::default(),
         all_read,
     }
 }
@@ -162,9 +163,9 @@ fn a_topic_is_found_within_two_days_and_read_twenty_times_in_as_many_after_the_g
 fn a_backup_of_other_topics_holds_checkpoints_back_and_they_are_read_again_when_it_ends() {
     let (mut schedule, rules) = (Schedule::default(), rules(true));
     assert_eq!(reads(&mut schedule, &rules, &[TOPIC], 0..20), [10]);
-    let (mut backups, mut backup) = (Backups::default(), ContinuousBackup::default());
+    let (mut backups, mut backup) = (Backups::default(), AwaitedBackup::default());
     (backup.include, backup.exclude) = (vec!["orders".to_owned()], vec!["rivven*".to_owned()]);
-    backups.continuous.push(backup);
+    backups.0.push(backup);
     let expired = Expired {
         topic: TOPIC.to_owned(),
         offsets: vec![(0, 5)],

@@ -11,7 +11,7 @@ use rivven_fsm::cluster::{
     ReclaimPolicy, Restore, Step, TopicFiles,
 };
 use rivven_fsm::reconcile::Decision;
-use rivven_fsm::retention::{Enforcement, Kept, Rules, Scope};
+use rivven_fsm::retention::{Enforcement, Kept, KeptTopics, Rules, Scope};
 use rivven_fsm::{Cause, Phase, Reason};
 
 use crate::common::decide::{next_during, subject};
@@ -391,6 +391,7 @@ fn the_status_advises_to_delete_records_from_a_full_disk() {
         let mut findings = Findings::default();
         findings.hold = awaits_backup.then(|| Cause::new(Reason::WaitingForBackup, text()));
         findings.retention = Some(Enforcement {
+            is_turned_off: false,
             scope: Some(Scope::Managed),
             segment_bytes: 1,
             volume_bytes: 1000,
@@ -418,6 +419,7 @@ fn retention_confirms_a_deletion_only_if_the_rules_of_its_topic_are_unchanged() 
                 scope: Scope::All,
                 default: short,
                 named: named(before),
+                released: KeptTopics::default(),
                 all_read: true,
             };
             let current = Rules {
@@ -428,6 +430,7 @@ fn retention_confirms_a_deletion_only_if_the_rules_of_its_topic_are_unchanged() 
                 },
                 default: if has_other_default { Kept::ALL } else { short },
                 named: named(after),
+                released: KeptTopics::default(),
                 all_read: !is_unread,
             };
             let is_same = before == after && (before.is_some() || !changes.contains(&true));

@@ -150,6 +150,7 @@ fn retention_is_reported_as_enforced_exactly_when_it_may_delete() {
             w.operations.stopped = !it.serves;
             w.findings.retention_circumstances = Some(it);
             w.findings.retention = Some(Enforcement {
+                is_turned_off: false,
                 scope: it.scope,
                 segment_bytes: 1,
                 volume_bytes: 1 << 30,
@@ -206,12 +207,16 @@ fn a_cluster_polls_only_for_what_no_watch_reports() {
 }
 
 #[test]
-fn a_cluster_says_that_retention_waits_only_while_it_does() {
-    use rivven_fsm::Reason::{UnsavedRecordsDeleted, WaitingForBackup};
-    for reason in [WaitingForBackup, UnsavedRecordsDeleted] {
+fn a_cluster_says_what_retention_waits_for() {
+    use rivven_fsm::Reason::{WaitingForBackup, WaitingForSink};
+    for (reason, summary) in [
+        (WaitingForBackup, "retention waits for a backup"),
+        (WaitingForSink, "retention waits for a sink"),
+    ] {
         let decision = of_cluster(&|w| w.findings.hold = Some(Cause::new(reason, text())));
-        let mut findings = decision.findings().iter();
-        let waits = findings.any(|it| it.summary().contains("retention waits"));
-        assert_eq!(waits, reason == WaitingForBackup, "{reason}");
+        assert!(
+            decision.findings().iter().any(|it| it.summary() == summary),
+            "{reason}"
+        );
     }
 }

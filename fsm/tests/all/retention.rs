@@ -7,7 +7,7 @@ use std::time::Duration;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use rivven_fsm::retention::{
-    Dated, Kept, Listed, Log, Risk, Rules, Schedule, Scope, Unread, Weighed,
+    Dated, Kept, KeptTopics, Listed, Log, Risk, Rules, Schedule, Scope, Unread, Weighed,
 };
 
 const CASES: u32 = 2_000;
@@ -83,6 +83,7 @@ pub fn rules(orders: Kept) -> Rules {
         scope: Scope::Managed,
         default: Kept::ALL,
         named: BTreeMap::from([("orders".to_owned(), orders)]),
+        released: KeptTopics::default(),
         all_read: true,
     }
 }

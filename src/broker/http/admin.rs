@@ -58,6 +58,8 @@ pub(crate) struct ProxyHealth {
     pub loss_ids: Vec<String>,
     /// A client address that has recently lost a connection to `maxConnectionsPerIp`.
     pub limited_address: Option<std::net::IpAddr>,
+    /// The proxy wants to know which topics have a `RivvenTopic`.
+    pub takes_managed_topics: bool,
     /// `None`: the proxy does not guard the disk.
     pub disk: Option<DiskHealth>,
 }

@@ -6,6 +6,7 @@ pub(super) mod exchange;
 pub(super) mod health;
 pub(super) mod lag;
 pub(super) mod lookup;
+mod managed_topics;
 pub(super) mod offsets;
 pub(super) mod positions;
 pub(super) mod reports;

@@ -77,6 +77,32 @@ pub(crate) async fn cluster_step(
     }
 }
 
+/// Turns the default of `storage.deleteExpired` off, before a step gives the cluster records that it has not written.
+pub(super) async fn record_earlier_records(
+    executor: &Executor,
+    cluster: &mut RivvenCluster,
+    view: &ClusterView,
+    step: &Step,
+) -> Result<(), StepError> {
+    let brings_records = match step {
+        Step::AdoptVolume { .. } => true,
+        // A rebuild brings back the cluster's own records.
+        Step::ReleaseVolume { .. } => !view.operations.rebuild.stage.lacks_volume(),
+        Step::RecordCanary(state) => state.accepted_at.is_some(),
+        _ => false,
+    };
+    if brings_records && view.has_new_defaults && !cluster.has_earlier_records() {
+        executor.ensure_leader()?;
+        annotate(
+            executor,
+            cluster,
+            annotations::EARLIER_RECORDS.patch(Some(&true)),
+        )
+        .await?;
+    }
+    Ok(())
+}
+
 async fn run_step(
     executor: &Executor,
     cluster: &RivvenCluster,
@@ -99,10 +125,10 @@ async fn run_step(
     match step {
         Step::AddFinalizer => {
             let mut cluster = cluster.clone();
-            if view.closed {
+            if view.has_new_defaults {
                 cluster
                     .annotations_mut()
-                    .store(annotations::CLIENTS, "named");
+                    .store(annotations::NEW_DEFAULTS, &true);
             }
             executor.set_finalizer(&cluster, true).await
         }

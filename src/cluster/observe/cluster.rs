@@ -14,8 +14,8 @@ use crate::annotations::{self, Annotation, Annotations, Encoding};
 use crate::api::{ReclaimPolicy, RivvenCluster, RivvenClusterSpec};
 use crate::broker::Freshness;
 use crate::cluster::history::{self, History};
-use crate::cluster::moves;
 use crate::cluster::revision::Revision;
+use crate::cluster::{defaults, moves};
 use crate::k8s::caches::Caches;
 use crate::k8s::error::ObserveError;
 use crate::k8s::explain::is_pod_overdue;
@@ -47,10 +47,10 @@ pub(crate) struct LiveCluster<'a> {
     /// The StatefulSet has been without a pod for too long.
     pub lacks_pod: bool,
     pub history: History,
-    /// The spec as it is written.
+    /// The spec as it is written, with the defaults that the CRD cannot have.
     pub requested: Revision,
-    /// Clients in other namespaces are denied unless the spec lists them, even if it lists none.
-    pub closed: bool,
+    /// The cluster has the defaults of a new one, or gets them with its finalizer.
+    pub has_new_defaults: bool,
     /// The recorded replica moves.
     pub moves: Vec<fsm::Move>,
     /// No pod has used the volume of broker 0 before its current one.
@@ -88,7 +88,10 @@ pub(crate) async fn read<'a>(
     let own_map = config_map
         .as_deref()
         .filter(|map| is_controlled(&map.metadata, key.uid));
-    let is_new = !has_finalizer(cluster) && own_set.is_none() && own_map.is_none();
+    // `kubectl replace` removes the finalizer of an older cluster too.
+    let has_run =
+        own_set.is_some() || own_map.is_some() || cluster.phase().is_some_and(Phase::has_served);
+    let has_new_defaults = cluster.has_new_defaults() || !(has_finalizer(cluster) || has_run);
     let rebuild = rebuild::recorded(cluster).stage;
     let claims = own_claims(caches, key);
     // The ConfigMap has a copy for the time in which the StatefulSet is replaced. If no volume is known
@@ -112,6 +115,14 @@ pub(crate) async fn read<'a>(
         && claims
             .iter()
             .all(|it| it.annotations().has(annotations::RESTORING));
+    let mut requested = history::requested(&history, cluster);
+    let accepted = history.accepted.as_ref();
+    defaults::set_rules(&mut requested, accepted, has_new_defaults);
+    defaults::set_segment_size(
+        &mut requested,
+        accepted.filter(|_| !may_correct_storage),
+        has_new_defaults,
+    );
     Ok(LiveCluster {
         may_correct_storage,
         cluster,
@@ -121,8 +132,8 @@ pub(crate) async fn read<'a>(
         lacks_pod: stateful_set
             .as_ref()
             .is_some_and(|set| is_pod_overdue(&observer.memory, &set.uid)),
-        requested: history::requested(&history, cluster),
-        closed: is_new || cluster.annotations().has(annotations::CLIENTS),
+        requested,
+        has_new_defaults,
         moves: moves.map(|text| moves::parse(text)).unwrap_or_default(),
         is_first_pod: history.proven.is_none() && is_first_pod(caches, cluster).unwrap_or(false),
         has_history: history.proven.is_some() || has_history(caches, cluster),

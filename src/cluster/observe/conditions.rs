@@ -7,7 +7,7 @@ use rivven_fsm::cluster::{Broker, Observation};
 use rivven_fsm::retention::Enforcement;
 
 use crate::annotations::{self, Annotations};
-use crate::api::{RivvenCluster, RivvenTopic};
+use crate::api::{DeleteExpired, RivvenCluster, RivvenTopic};
 use crate::broker::{BrokerAddress, Load, Token};
 use crate::k8s::caches::Caches;
 use crate::k8s::key::ObjectKey;
@@ -42,8 +42,11 @@ pub(crate) fn retention_status(
         ))
     });
     Some(Enforcement {
-        scope: settings(&spec, &cluster.spec).map(|it| it.scope),
-        segment_bytes: spec.config.log_segment_bytes.try_into().unwrap_or(0),
+        scope: settings(cluster, &spec).map(|it| it.scope),
+        is_turned_off: [&spec, &cluster.spec]
+            .iter()
+            .any(|it| it.storage.delete_expired == Some(DeleteExpired::Never)),
+        segment_bytes: spec.config.segment_bytes(),
         volume_bytes: observed.storage_bytes,
         fewest_bytes: last.fewest_bytes,
         failure,

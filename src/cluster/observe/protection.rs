@@ -90,7 +90,7 @@ fn open_files(
     counted: Option<&Files>,
     load: Load,
 ) -> OpenFiles {
-    let segment_bytes = u64::try_from(accepted.spec.config.log_segment_bytes).unwrap_or(0);
+    let segment_bytes = accepted.spec.config.segment_bytes();
     // Each partition has one segment that is not full.
     let when_full = seen.storage_bytes / segment_bytes.max(1) + load.partitions;
     let mut files = OpenFiles::default();

@@ -5,7 +5,6 @@ use rivven_fsm::cluster::Observation;
 
 use crate::annotations::{self, Annotations};
 use crate::api::RivvenCluster;
-use crate::api::topic::CleanupPolicy;
 use crate::k8s::caches::Caches;
 use crate::k8s::key::ObjectKey;
 use crate::shared::brokers::broker_pod;
@@ -35,8 +34,14 @@ pub(crate) fn unmeasured(
     }
     let topics = caches.last_seen_topics((key.namespace, key.name));
     for topic in topics.filter(|it| is_claimed_on(it, cluster)) {
-        found.partitions += u64::from(topic.spec.partitions);
-        if topic.spec.config.cleanup_policy != CleanupPolicy::Delete {
+        found.partitions += u64::from(
+            topic
+                .spec
+                .partitions
+                .or(topic.last_shape(cluster).0)
+                .unwrap_or(1),
+        );
+        if topic.spec.config.is_compacted() {
             found.compacted.push(topic.topic_name());
         }
     }

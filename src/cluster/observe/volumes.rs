@@ -54,13 +54,6 @@ pub(crate) async fn with_volumes(
         now,
     )
     .await;
-    let is_measured = brokers
-        .iter()
-        .flat_map(|it| &it.claim)
-        .any(|it| it.usage.known().is_some());
-    observer
-        .memory
-        .update(owner.key.uid, |it| it.has_kubelet_usage = is_measured);
     Ok(brokers)
 }
 

@@ -21,8 +21,8 @@ pub struct Input<'a> {
     pub uid: &'a str,
     /// The spec that is in force.
     pub spec: &'a RivvenClusterSpec,
-    /// Clients in other namespaces are denied unless the spec lists them.
-    pub closed: bool,
+    /// The cluster has the defaults of a new one.
+    pub has_new_defaults: bool,
     /// The capabilities of the spec's broker version.
     pub capabilities: Capabilities,
     /// DNS domain of the Kubernetes cluster.

@@ -8,8 +8,8 @@ use k8s_openapi::api::core::v1::{
 };
 use k8s_openapi::api::networking::v1::{
     HTTPIngressPath, HTTPIngressRuleValue, IPBlock, Ingress, IngressBackend, IngressRule,
-    IngressServiceBackend, IngressSpec, IngressTLS, NetworkPolicy, NetworkPolicyIngressRule,
-    NetworkPolicyPeer, ServiceBackendPort,
+    IngressServiceBackend, IngressSpec, IngressTLS, NetworkPolicy, NetworkPolicyPeer,
+    ServiceBackendPort,
 };
 use k8s_openapi::api::policy::v1::{PodDisruptionBudget, PodDisruptionBudgetSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
@@ -33,6 +33,17 @@ use crate::names;
 const ISTIO_PROBES: [&str; 2] = [
     "169.254.7.127/32",
     "fd16:9254:7127:1337:ffff:ffff:ffff:ffff/128",
+];
+
+const POD_NAME: &str = "statefulset.kubernetes.io/pod-name";
+
+/// What the Ingress routes. It leaves out `/health` and `/metrics`, which show names of topics and users to anybody.
+const INGRESS_PATHS: [(&str, &str); 5] = [
+    ("/", "Exact"),
+    ("/api", "Prefix"),
+    ("/dashboard", "Prefix"),
+    ("/membership", "Prefix"),
+    ("/proxy", "Prefix"),
 ];
 
 /// The objects of a cluster, while they are still adapted to its state.
@@ -64,6 +75,16 @@ impl Objects {
         }
         if let Some(monitor) = self.finished.get_mut(&Object::ServiceMonitor) {
             *monitor = service_monitor(input, served.map(|_| tls::server_name(input, served)));
+        }
+    }
+
+    /// Leaves the external Services without endpoints. To delete them would give up their addresses.
+    pub(crate) fn block_external_access(&mut self) {
+        for (object, service) in &mut self.services {
+            if let (Object::ExternalService(_), Some(spec)) = (object, &mut service.spec) {
+                let selector = spec.selector.get_or_insert_default();
+                selector.insert(POD_NAME.to_owned(), "none".to_owned());
+            }
         }
     }
 
@@ -123,13 +144,17 @@ pub(crate) fn cluster_with(pod: Template, input: &Input<'_>) -> Objects {
             .then(|| tls::server_name(input, input.certificate));
         finished.insert(Object::ServiceMonitor, service_monitor(input, server_name));
     }
-    Objects {
+    let mut objects = Objects {
         config_map: config_map(input),
         stateful_set: stateful_set(pod, input),
         services,
         budget: Some(disruption_budget(input)),
         finished,
+    };
+    if input.spec.blocks_external_access() {
+        objects.block_external_access();
     }
+    objects
 }
 
 fn metadata(input: &Input<'_>, name: &str) -> ObjectMeta {
@@ -144,7 +169,7 @@ fn config_file(input: &Input<'_>) -> String {
     let mut file = json!({
         "node": { "data_dir": pod::DATA_DIR },
         "cluster": { "bootstrap_expect": input.spec.replicas },
-        "storage": { "segment_size": config.log_segment_bytes, "retention_bytes": config.log_retention_bytes },
+        "storage": { "segment_size": config.segment_bytes(), "retention_bytes": config.log_retention_bytes },
         "topics": {
             "default_partitions": config.default_partitions,
             "default_replication_factor": config.default_replication_factor,
@@ -225,10 +250,7 @@ fn client_service(input: &Input<'_>) -> Service {
 
 fn broker_selector(input: &Input<'_>, ordinal: u32) -> BTreeMap<String, String> {
     let mut selector = names::selector(input.name);
-    selector.insert(
-        "statefulset.kubernetes.io/pod-name".to_owned(),
-        names::pod(input.name, ordinal),
-    );
+    selector.insert(POD_NAME.to_owned(), names::pod(input.name, ordinal));
     selector
 }
 
@@ -317,17 +339,19 @@ fn ingress(input: &Input<'_>, config: &api::IngressSpec) -> Ingress {
             name: None,
         }),
     };
-    let path = HTTPIngressPath {
-        path: Some("/".into()),
-        path_type: "Prefix".into(),
+    let paths = INGRESS_PATHS.map(|(path, path_type)| HTTPIngressPath {
+        path: Some(path.into()),
+        path_type: path_type.into(),
         backend: IngressBackend {
-            service: Some(service),
+            service: Some(service.clone()),
             resource: None,
         },
-    };
+    });
     let rule = IngressRule {
         host: Some(config.host.clone()),
-        http: Some(HTTPIngressRuleValue { paths: vec![path] }),
+        http: Some(HTTPIngressRuleValue {
+            paths: paths.into(),
+        }),
     };
     let tls = config.tls_secret_name.clone().map(|secret| IngressTLS {
         hosts: Some(vec![config.host.clone()]),
@@ -382,9 +406,6 @@ pub(crate) fn allows_no_eviction(budget: &Value) -> bool {
 /// Opens the client port to the sources in the spec, the cluster port to brokers, and the HTTP API
 /// to brokers, the operator, and the monitoring and ingress namespaces. A disabled policy selects
 /// no pod, so that the operator needs no permission to delete it.
-///
-/// If the cluster is not `closed`, clients are unrestricted by default, and a disabled policy
-/// allows all traffic.
 fn network_policy(input: &Input<'_>) -> NetworkPolicy {
     let policy = &input.spec.network_policy;
     let mut pods = selector(names::selector(input.name));
@@ -410,10 +431,8 @@ fn network_policy(input: &Input<'_>) -> NetworkPolicy {
         // The mesh tunnels all pod-to-pod traffic through this port, so a policy sees no other.
         rules.push(rule(Vec::new(), &[names::ISTIO_TUNNEL_PORT]));
     }
-    if !policy.enabled && input.closed {
+    if !policy.enabled {
         pods = network::no_pod(names::selector(input.name));
-    } else if !policy.enabled {
-        rules = vec![NetworkPolicyIngressRule::default()];
     }
     let metadata = metadata(input, &names::network_policy(input.name));
     network::policy(metadata, pods, rules)
@@ -421,10 +440,8 @@ fn network_policy(input: &Input<'_>) -> NetworkPolicy {
 
 /// Returns who may reach the client port. An empty list admits everybody.
 fn client_peers(input: &Input<'_>) -> Vec<NetworkPolicyPeer> {
-    // External clients have no namespace, and their addresses are unknown.
-    let is_restricted = input.closed && input.spec.external_access.is_none();
     let listed = &input.spec.network_policy.clients_from;
-    if listed.is_none() && !is_restricted {
+    if !input.spec.lists_clients() {
         return Vec::new();
     }
     let mut peers = vec![

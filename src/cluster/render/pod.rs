@@ -302,7 +302,7 @@ fn environment(input: &Input<'_>) -> Vec<EnvVar> {
     set("RIVVEN_MIN_ISR", config.min_insync_replicas.to_string());
     set(
         "RIVVEN_MAX_SEGMENT_SIZE",
-        config.log_segment_bytes.to_string(),
+        config.segment_bytes().to_string(),
     );
     set(
         "RIVVEN_MAX_REQUEST_SIZE",

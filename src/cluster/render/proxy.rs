@@ -92,7 +92,9 @@ pub(super) fn add(pod: &mut Template, generation: Generation, input: &Input<'_>)
     if sidecars.is_some_and(|it| it.proxy_refuses_transactions) {
         args.push("--refuse-transactions".into());
     }
-    if sidecars.is_some_and(|it| it.proxy_enforces_max_message_bytes) {
+    // The producers of an older cluster may exceed limits that were never enforced.
+    let has_limits_by_default = input.has_new_defaults && has_workarounds(generation, input);
+    if has_limits_by_default || sidecars.is_some_and(|it| it.proxy_enforces_max_message_bytes) {
         args.push("--enforce-max-message-bytes".into());
         pod.annotate(annotations::MESSAGE_LIMITS, &true);
     }

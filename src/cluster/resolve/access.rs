@@ -61,8 +61,8 @@ pub(crate) fn resolve(
     opening.proxy = in_force.has_proxy().then(|| proxy(known, owner, in_force));
     access.is_pending = opening.awaits_restart();
     if !opening.is_allowed() {
-        let wanted = Reach::of(spec, owner.closed);
-        let applied = held.unwrap_or_else(|| Reach::of(&accepted.spec, owner.closed));
+        let wanted = Reach::of(spec);
+        let applied = held.unwrap_or_else(|| Reach::of(&accepted.spec));
         access.held = Some(wanted.clone().within(applied)).filter(|it| *it != wanted);
     }
     access
@@ -83,7 +83,7 @@ fn proxy(known: Known<'_>, owner: &LiveCluster<'_>, in_force: &Revision) -> Chec
     });
     // A plan asks no proxy for its policy.
     proxy.wanted_policy = (proxy.wanted.has_logins && !known.plan_only)
-        .then(|| policy(spec.auth.is_audited(), spec.auth.rbac.enabled));
+        .then(|| policy(spec.auth.is_audited(), spec.auth.enforces_rules()));
     if let Some(access) = known.memory.get(owner.key.uid, |it| it.access.clone()) {
         [proxy.confirmed_policy, proxy.written_policy] =
             [&access.confirmed, &access.written].map(|it| {

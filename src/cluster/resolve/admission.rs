@@ -38,7 +38,7 @@ pub(crate) fn candidate(
     }
     // The broker needs no users if the proxy verifies client certificates or checks logins.
     let auth = &requested.spec.auth;
-    let by_certificate = auth.mechanism == Some(AuthMechanism::Mtls) && !auth.rbac.enabled;
+    let by_certificate = auth.mechanism == Some(AuthMechanism::Mtls) && !auth.has_rules();
     if requested.has_proxy() && by_certificate || requested.proxy_checks_logins() {
         spec.auth = false;
     }

@@ -130,7 +130,7 @@ pub(crate) fn render(
     objects.extend(corrected_certificate(pods, choice).map(|it| (Object::Certificate, it)));
     objects.retain(|object, _| known.settings.allowed.has(*object));
     if let Some(policy) = objects.get_mut(&Object::NetworkPolicy) {
-        // A rehearsal has the live records and no logins, and the live cluster's mesh policy does not select it.
+        // A rehearsal has the live records, and the live cluster's mesh policy does not select it.
         if live.cluster.labels().contains_key(names::REHEARSAL_OF) {
             render::restrict_tunnel(policy);
         }
@@ -194,7 +194,7 @@ fn initial_replicas(spec: &RivvenClusterSpec, reports: &BrokerReports) -> u32 {
 fn with_access(access: &Access, pod: Template, input: &render::Input<'_>) -> render::Objects {
     let mut spec = Cow::Borrowed(input.spec);
     if let Some(held) = &access.held {
-        held.apply_to(spec.to_mut(), input.closed);
+        held.apply_to(spec.to_mut());
     }
     let mut objects = render::cluster_with(
         pod,
@@ -203,6 +203,9 @@ fn with_access(access: &Access, pod: Template, input: &render::Input<'_>) -> ren
             ..*input
         },
     );
+    if access.held.as_ref().is_some_and(|it| it.is_blocked) {
+        objects.block_external_access();
+    }
     for record in objects.records() {
         access.annotate(record);
     }

@@ -52,11 +52,18 @@ fn keep_more(target: &mut RivvenClusterSpec, newer: &RivvenClusterSpec) {
     );
 
     let storage = &mut target.storage;
-    if storage.delete_expired == Some(DeleteExpired::AllTopics)
-        || newer.storage.delete_expired.is_none()
-    {
-        storage.delete_expired = newer.storage.delete_expired;
-    }
+    // Unset may act as `ManagedTopics`, but waits for more backups.
+    let deleted = |scope: &Option<DeleteExpired>| match scope {
+        Some(DeleteExpired::Never) => 0,
+        None => 1,
+        Some(DeleteExpired::ManagedTopics) => 2,
+        Some(DeleteExpired::AllTopics) => 3,
+    };
+    storage.delete_expired = std::cmp::min_by_key(
+        storage.delete_expired,
+        newer.storage.delete_expired,
+        deleted,
+    );
     if newer.storage.reclaim_policy == ReclaimPolicy::Retain {
         storage.reclaim_policy = ReclaimPolicy::Retain;
     }

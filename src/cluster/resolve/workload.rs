@@ -54,8 +54,8 @@ impl<'a> BrokerPods<'a> {
             name: key.name,
             namespace: key.namespace,
             uid: key.uid,
-            spec: &live.cluster.spec,
-            closed: live.closed,
+            spec: &live.requested.spec,
+            has_new_defaults: live.has_new_defaults,
             capabilities: live.running().capabilities(),
             domain,
             restarted_at: None,
@@ -115,7 +115,7 @@ impl<'a> BrokerPods<'a> {
     }
 
     fn candidate(&self, proposal: &Proposal<'_, Revision>) -> fsm::Candidate {
-        let spec = &self.live.cluster.spec;
+        let spec = &*self.live.requested.spec;
         let mut candidate = admission::candidate(self.known, self.live, self.reports, proposal);
         let mut missing = None;
         match &self.certificate(spec).unusable {
@@ -195,16 +195,16 @@ impl Workload for BrokerPods<'_> {
     }
 
     fn network(&self, revision: &Revision) -> Network {
-        Reach::of(&revision.spec, self.live.closed).network()
+        Reach::of(&revision.spec).network()
     }
 
     fn logins(&self, revision: &Revision) -> Option<Logins> {
         let auth = &revision.spec.auth;
         let mut logins = Logins::default();
         logins.by_certificate = auth.mechanism == Some(AuthMechanism::Mtls);
-        logins.has_rules = auth.rbac.enabled;
+        logins.has_rules = auth.has_rules();
         logins.is_audited = auth.is_audited();
-        revision.spec.needs_logins().then_some(logins)
+        auth.needs_logins().then_some(logins)
     }
 
     fn checks_clients_alike(&self, one: &Revision, other: &Revision) -> bool {
@@ -216,19 +216,16 @@ impl Workload for BrokerPods<'_> {
     }
 
     fn set_network(&self, target: &mut Revision, newer: &Revision, network: Network) {
-        let reach = Reach::of(&target.spec, self.live.closed).limited_to(network);
-        target
-            .spec
-            .network_policy
-            .clone_from(&newer.spec.network_policy);
-        reach.apply_to(&mut target.spec, self.live.closed);
+        Reach::narrow(&mut target.spec, &newer.spec.network_policy, network);
     }
 
     fn set_logins(&self, target: &mut Revision, newer: &Revision, logins: Logins) {
         let before = std::mem::replace(&mut target.spec.auth, newer.spec.auth.clone());
         let auth = &mut target.spec.auth;
-        auth.rbac.enabled = logins.has_rules;
-        if auth.is_audited() != logins.is_audited {
+        // Rules that stay keep their mode, so that they are neither relaxed nor enforced unasked.
+        let keeps_rules = before.has_rules() && !before.is_audited() && !auth.enforces_rules();
+        auth.rbac.enabled = logins.has_rules.then_some(true);
+        if keeps_rules || auth.is_audited() != logins.is_audited {
             auth.mode = before.mode;
         }
     }

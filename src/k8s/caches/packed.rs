@@ -227,7 +227,7 @@ mod tests {
         let topic = packed.unpack().unwrap();
         assert_eq!(
             (topic.spec.cluster_ref.name.as_str(), topic.spec.partitions),
-            ("x", 3)
+            ("x", Some(3))
         );
         assert_eq!(topic.metadata.annotations.unwrap().len(), 1);
         assert!(topic.metadata.managed_fields.is_none());

@@ -55,6 +55,17 @@ impl TopicNames {
         }))
     }
 
+    /// Returns the topics that the objects of a cluster name.
+    pub(crate) fn topics(&self, cluster_ns: &str, cluster: &str) -> Vec<String> {
+        let (all, prefix) = (self.entries.lock(), format!("{cluster_ns}/{cluster}/"));
+        let paths = all
+            .range(prefix.clone()..)
+            .map_while(|path| path.strip_prefix(&prefix));
+        paths
+            .filter_map(|path| Some(path.split_once('/')?.0.to_owned()))
+            .collect()
+    }
+
     /// Returns a view of this index for one live read.
     pub(super) fn noting_queries(&self) -> Self {
         Self {

@@ -80,7 +80,7 @@ pub(crate) fn user_rights(
         ));
     }
     // Without rules, the user lacks nothing.
-    refusals.retain(|_| cluster.spec.auth.rbac.enabled);
+    refusals.retain(|_| cluster.auth().has_rules());
     (user, refusals)
 }
 

@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt;
 use rivven_broker_client::access::{self, User};
 use rivven_broker_client::scram::{Key, hmac};
-use rivven_fsm::access::{Confirmation, Proxy};
+use rivven_fsm::access::{Confirmation, Proxy, RuleAudit};
 use rivven_fsm::user::Connection;
 use sha2::{Digest, Sha256};
 use tokio::sync::OwnedMutexGuard;
@@ -166,6 +166,7 @@ pub(crate) async fn ask_proxy(
         access.proxy = Proxy::Unreachable;
         return true;
     };
+    access.audits_rules = status.access.as_ref().is_some_and(|it| it.audit_rules);
     let in_force = status.access.and_then(|status| status.policy);
     let is_in_force = |it: &Option<Arc<AccessSecret>>| {
         it.as_ref()
@@ -189,6 +190,16 @@ impl Access {
         self.is_intact = parsed.is_some();
         self.written = parsed.map(Arc::new).or(self.written.take());
         self.live = live.map(secret::without_data).map(Arc::new);
+    }
+
+    /// Returns how far the audit of rules has come, if the confirmed policy asks for one.
+    pub(crate) fn rule_audit(&self) -> Option<RuleAudit> {
+        self.confirmed.as_ref().filter(|it| it.policy.audit_rules)?;
+        Some(if self.audits_rules {
+            RuleAudit::Running
+        } else {
+            RuleAudit::AwaitsRestart
+        })
     }
 
     /// Returns whether the proxy has a login for which `is_desired` holds.

@@ -17,8 +17,8 @@ pub(crate) fn is_given(cluster: &RivvenCluster, namespace: &str, name: &str) -> 
 /// Returns true if the operator, which has all rights, must act for `namespace` only within its
 /// names. In audit mode it refuses nothing that worked before.
 pub(crate) fn is_confined(caches: &Caches, cluster: &RivvenCluster, namespace: &str) -> bool {
-    let (key, auth) = (ObjectKey::of(cluster), &cluster.spec.auth);
-    key.namespace != namespace && auth.enforces_rules() && has_logins(caches, key)
+    let key = ObjectKey::of(cluster);
+    key.namespace != namespace && cluster.auth().enforces_rules() && has_logins(caches, key)
 }
 
 /// Returns true if a `RivvenTopic` in `namespace` must leave the topic alone because of its name.

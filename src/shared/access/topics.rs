@@ -51,8 +51,8 @@ pub(crate) fn observe(access: &Access, cluster: &RivvenCluster, topic: &RivvenTo
     let (namespace, name) = (ObjectKey::of(topic).namespace, topic.topic_name());
     let (acls, mut rules) = (&topic.spec.acls, TopicRules::default());
     let policy = access.confirmed.as_ref().map(|it| &it.policy);
-    rules.are_off = policy.is_some_and(|it| !it.rules);
-    rules.are_audited = policy.is_some_and(|it| it.mode == Mode::Audit);
+    rules.are_off = policy.is_some_and(|it| !it.rules && !it.audit_rules);
+    rules.are_audited = policy.is_some_and(|it| it.mode == Mode::Audit || it.audit_rules);
     rules.refusal = if tenants::is_given(cluster, namespace, &name) {
         let wrong = acls.iter().find(|acl| login(&acl.principal).is_none());
         wrong.map(|TopicAcl { principal, .. }| {
@@ -64,7 +64,7 @@ pub(crate) fn observe(access: &Access, cluster: &RivvenCluster, topic: &RivvenTo
     };
     let is_confirmed = policy.and_then(|it| it.topics.get(&name)) == Some(&grants(acls));
     rules.confirmation = access.confirmation(&format!("topic:{name}"), is_confirmed);
-    rules.are_required = cluster.spec.auth.enforces_rules();
+    rules.are_required = cluster.auth().enforces_rules();
     // With `mtls`, every certificate is a login, and the policy does not list them.
     if let Some(policy) = policy.filter(|it| !it.certificates) {
         let team = Some(namespace).filter(|it| *it != ObjectKey::of(cluster).namespace);

@@ -1029,7 +1029,8 @@ async fn binary(
             }
             let own = login
                 .as_mut()
-                .and_then(|login| fleet.proxy.intercept(&fleet.sim, login, &request));
+                .and_then(|login| fleet.proxy.intercept(&fleet.sim, login, &request))
+                .or_else(|| fleet.proxy.take_managed_topics(&request));
             let Some(answer) = own.or_else(|| fleet.answer(address, &container, request)) else {
                 return;
             };

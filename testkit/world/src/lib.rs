@@ -438,7 +438,9 @@ pub fn cluster(spec: &Value) -> Value {
     }))
 }
 
+/// Returns a topic of one partition, unless `spec` has another number, or null to inherit it.
 pub fn topic(name: &str, spec: &Value) -> Value {
+    let spec = over(json!({ "partitions": 1 }), spec);
     filled::<RivvenTopic>(json!({
         "apiVersion": "rivven.io/v1alpha1", "kind": "RivvenTopic", "metadata": { "name": name, "namespace": "default" },
         "spec": spec,

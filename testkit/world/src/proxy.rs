@@ -30,6 +30,10 @@ pub struct Proxy {
     mounted: Mutex<Option<Mounted>>,
     /// While this is set, the kubelet refreshes nothing.
     pub is_frozen: Mutex<bool>,
+    /// It stands for the proxy of an earlier release, which knows no audit of rules and takes no list of topics.
+    pub is_old: Mutex<bool>,
+    /// The last list of the topics that have a `RivvenTopic`.
+    pub managed_topics: Mutex<Option<String>>,
     pub disk: Mutex<Disk>,
     pub tls: tls::Tls,
 }
@@ -108,6 +112,7 @@ impl Proxy {
         if pod["metadata"]["annotations"]["rivven.io/disk-guard"].is_null() {
             return report;
         }
+        report["takesManagedTopics"] = json!(!*self.is_old.lock().unwrap());
         report["disk"] = json!({ "ioError": self.io_error(pod) });
         let disk = self.disk.lock().unwrap();
         let is_current = !pod["metadata"]["annotations"]["rivven.io/compaction-guard"].is_null();
@@ -138,9 +143,26 @@ impl Proxy {
         let mut status = self.tls.status(sim);
         if let Some((policy, hash)) = self.policy(sim) {
             let status = status.get_or_insert_with(|| json!({ "files": "" }));
-            status["access"] = json!({ "policy": hash, "mode": policy.mode });
+            let audits_rules = policy.audit_rules && !*self.is_old.lock().unwrap();
+            status["access"] =
+                json!({ "policy": hash, "mode": policy.mode, "auditRules": audits_rules });
         }
         status.as_ref().map(Value::to_string)
+    }
+
+    /// Returns the response to a list of the topics that have a `RivvenTopic`.
+    pub fn take_managed_topics(&self, request: &Request) -> Option<Response> {
+        let Request::AlterTopicConfig { topic, configs } = request else {
+            return None;
+        };
+        let list = configs
+            .iter()
+            .find(|it| it.key == "rivven.managed.topics")?;
+        self.managed_topics.lock().unwrap().clone_from(&list.value);
+        Some(Response::TopicConfigAltered {
+            topic: topic.clone(),
+            changed_count: 1,
+        })
     }
 
     /// Returns the response to a request that does not reach the broker.

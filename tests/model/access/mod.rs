@@ -3,6 +3,7 @@
 mod certificate_groups;
 mod clients;
 mod commits;
+mod defaults;
 mod in_force;
 mod rules;
 mod secret_reads;

@@ -4,8 +4,16 @@
 {{- $spec := include "rivven.spec" . | fromYaml }}
 {{- $tls := $spec.tls | default dict }}
 {{- $auth := $spec.auth | default dict }}
-{{- $login := and $auth.enabled (or (eq (toString $auth.mechanism) "scram") (dig "rbac" "enabled" false $auth)) }}
-{{- $login = and $login (contains "0.0.22" (print $spec.version $spec.image)) }}
+{{- /* An unset rbac.enabled follows auth.enabled, except on a cluster from before that default. */}}
+{{- $isNew := true }}
+{{- if and $auth.enabled (.Capabilities.APIVersions.Has "rivven.io/v1alpha1/RivvenCluster") }}
+{{- with lookup "rivven.io/v1alpha1" "RivvenCluster" .Release.Namespace $name }}
+{{- $isNew = dig "metadata" "annotations" "rivven.io/new-defaults" "" . }}
+{{- end }}
+{{- end }}
+{{- $login := and $auth.enabled (or (eq (toString $auth.mechanism) "scram") (dig "rbac" "enabled" $isNew $auth)) }}
+{{- $isDefaultVersion := and (eq ($spec.version | default "latest") "latest") (not $spec.image) }}
+{{- $login = and $login (or $isDefaultVersion (contains "0.0.22" (print $spec.version $spec.image))) }}
 {{- /* The output of `helm template` and kustomize is applied with its hooks, so it must not have the administrator.
 Only an installation can look up a list, which is not empty even if it has no items. */}}
 {{- $canTest := not $login }}

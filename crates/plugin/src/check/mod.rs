@@ -14,8 +14,9 @@ use anstyle::Style;
 use k8s_openapi::api::core::v1::Container;
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use kube::ResourceExt;
+use rivven_fsm::retention::Scope;
 use rivven_fsm::status::Reason;
-use rivven_operator::api::{DeleteExpired, ReclaimPolicy};
+use rivven_operator::api::ReclaimPolicy;
 use rivven_operator::names;
 
 use self::point::{Mark, Point};
@@ -177,7 +178,7 @@ fn expiry(seen: &Seen) -> Point {
     let enforced = seen.condition("RetentionEnforced").map(|(holds, _)| holds);
     let unmanaged = seen.workers.reports(Reason::TopicNeverExpires);
     let is_partial =
-        !by_broker && seen.spec().storage.delete_expired == Some(DeleteExpired::ManagedTopics);
+        !by_broker && seen.cluster.retention_scope(seen.spec()) == Some(Scope::Managed);
     match enforced.or(by_broker.then_some(true)) {
         None => Point::unseen(
             WHAT,
@@ -193,7 +194,7 @@ fn expiry(seen: &Seen) -> Point {
         Some(enforced) => Point::new(
             WHAT,
             enforced,
-            "See the condition RetentionEnforced; without storage.deleteExpired the volumes of this version fill up.",
+            "See the condition RetentionEnforced. Unless the operator deletes them, the volumes of this version fill up.",
         ),
     }
 }

@@ -34,13 +34,23 @@ impl Seen {
 
     /// Whether the cluster asks for another spec than the one in force.
     pub fn has_newer_spec(&self) -> bool {
-        let mut requested = self.cluster.spec.clone();
-        // The operator replaces the default image, which is not published.
-        let defaults = serde_json::from_str::<RivvenClusterSpec>("{}");
-        if defaults.is_ok_and(|defaults| defaults.image == requested.image) {
-            requested.image.clone_from(&self.spec().image);
+        let (mut requested, accepted) = (self.cluster.spec.clone(), self.spec());
+        // The operator resolves these defaults, and records what it has chosen.
+        if let Ok(defaults) = serde_json::from_str::<RivvenClusterSpec>("{}") {
+            if requested.image == defaults.image {
+                requested.image.clone_from(&accepted.image);
+            }
+            if requested.version == defaults.version {
+                requested.version.clone_from(&accepted.version);
+            }
         }
-        requested != *self.spec()
+        let config = &mut requested.config;
+        config.log_segment_bytes = config
+            .log_segment_bytes
+            .or(accepted.config.log_segment_bytes);
+        let has_rules_by_default = self.cluster.has_new_defaults() && accepted.auth.has_rules();
+        requested.auth = requested.auth.with_rules_by_default(has_rules_by_default);
+        self.accepted.is_some() && requested != *accepted
     }
 
     pub fn capabilities(&self) -> Capabilities {

@@ -44,8 +44,11 @@ pub async fn section(
         return String::new();
     };
     let mut lines = Vec::from_iter(logins(
-        &running.spec.auth,
-        &after.spec.auth,
+        &running.auth(),
+        &after
+            .spec
+            .auth
+            .with_rules_by_default(running.has_new_defaults()),
         &after.name_any(),
     ));
     let before = Mode::of(&running.spec);
@@ -87,30 +90,37 @@ fn logins(before: &AuthSpec, after: &AuthSpec, cluster: &str) -> Option<String> 
     let by_password =
         |auth: &AuthSpec| auth.enabled && auth.mechanism == Some(AuthMechanism::Scram);
     let is_audited = |auth: &AuthSpec| auth.enabled && auth.mode == Some(AuthMode::Audit);
+    let audits_rules = |auth: &AuthSpec| auth.enabled && auth.mode == Some(AuthMode::AuditRules);
     let is_stricter =
-        by_password(after) && !by_password(before) || after.rbac.enabled && !before.rbac.enabled;
+        by_password(after) && !by_password(before) || after.has_rules() && !before.has_rules();
     let (refused, list) = (
         "Requests without a login or a right will be refused",
         format!("`kubectl rivven refusals {cluster}`"),
     );
-    if by_password(before) && !by_password(after) && !after.rbac.enabled {
+    if by_password(before) && !by_password(after) && !after.has_rules() {
         Some(
             "Applications must stop logging in: a broker without logins refuses a password. Those behind a forwarder with --user-dir need no change, if its image is as new as this plugin."
                 .to_owned(),
         )
-    } else if is_audited(after) {
+    } else if is_audited(after) || audits_rules(after) && before.enabled && !is_audited(before) {
         is_stricter.then(|| {
             format!(
                 "None must change yet. Afterwards, {list} lists those that lack a login or a right."
             )
         })
-    } else if is_audited(before) && after.enabled {
+    } else if (is_audited(before) || audits_rules(before)) && after.enabled {
         Some(format!(
             "{refused}. Check first that {list} lists no recent ones."
         ))
     } else {
         is_stricter.then(|| {
-            format!("{refused} at once. With Rivven {NEWEST}, set auth.mode to Audit first.")
+            // `Audit` would admit the clients without a login that are refused today.
+            let mode = if by_password(before) {
+                "AuditRules"
+            } else {
+                "Audit"
+            };
+            format!("{refused} at once. With Rivven {NEWEST}, set auth.mode to {mode} first.")
         })
     }
 }

@@ -204,10 +204,7 @@ async fn plan(server: &Server, target: &Target, changed: &Value) -> Result<Plan,
     {
         text.push_str(&wrapped("  Downtime  ", &plain(why), width()));
     }
-    for line in running
-        .iter()
-        .flat_map(|it| after.spec.wider_access(&it.spec, sight.closed))
-    {
+    for line in running.iter().flat_map(|it| after.wider_access(it)) {
         text.push_str(&wrapped("  Opens     ", line, width()));
     }
     text.push_str(&clients::section(server, running.as_ref(), &after).await);

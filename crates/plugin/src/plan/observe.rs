@@ -239,6 +239,13 @@ fn partitions(topics: &[RivvenTopic], brokers: &BTreeSet<u32>) -> Vec<Partition>
             continue;
         };
         let copies = status.replication_factor.unwrap_or(1) as usize;
+        let requested = topic
+            .spec
+            .config
+            .min_insync_replicas
+            .and_then(|it| it.try_into().ok());
+        let reported = || status.config.get("min.insync.replicas")?.parse().ok();
+        let min_in_sync = requested.or_else(reported).unwrap_or(1);
         for id in 0..status.partitions.unwrap_or(0) {
             let replicas: Vec<u32> = brokers
                 .iter()
@@ -253,7 +260,7 @@ fn partitions(topics: &[RivvenTopic], brokers: &BTreeSet<u32>) -> Vec<Partition>
                 leader: replicas.first().copied(),
                 in_sync: replicas.clone(),
                 replicas,
-                min_in_sync: u32::try_from(topic.spec.config.min_insync_replicas).unwrap_or(1),
+                min_in_sync,
             });
         }
     }

@@ -1,4 +1,4 @@
-//! The temporary cluster of a rehearsal, and the Job that compares it with the live one.
+//! The temporary cluster of a rehearsal, and the login and the Job that compare it with the live one.
 
 use rivven_operator::names;
 use serde_json::{Value, json};
@@ -23,6 +23,10 @@ const COPIED: [&str; 13] = [
     "securityContext",
 ];
 
+/// Where the forwarder in the comparison's pod listens. It logs in to the temporary cluster.
+const FORWARDER: &str = "127.0.0.1:9292";
+const LOGIN_DIR: &str = "/etc/rivven-rehearsal";
+
 /// Builds the temporary cluster. `in_force` is the spec that the `live` cluster currently runs.
 pub fn cluster(name: &str, live: &Value, in_force: &Value, backup: &Value) -> Value {
     let mut spec = pick(in_force, &COPIED);
@@ -38,6 +42,8 @@ pub fn cluster(name: &str, live: &Value, in_force: &Value, backup: &Value) -> Va
         ];
         spec["podTemplate"]["spec"] = pick(pod, &settings);
     }
+    // The copy has the live records, and stays if this process is killed. Its one user needs no rules.
+    spec["auth"] = json!({ "enabled": true, "mechanism": "scram", "rbac": { "enabled": false } });
     spec["metrics"] = json!({ "enabled": false });
     spec["networkPolicy"] = pick(&in_force["networkPolicy"], &["istioAmbient"]);
     spec["networkPolicy"]["clientsFrom"] = json!([]);
@@ -60,6 +66,20 @@ pub fn cluster(name: &str, live: &Value, in_force: &Value, backup: &Value) -> Va
         "metadata": { "name": name, "labels": { names::REHEARSAL_OF: live["metadata"]["name"] } },
         "spec": spec,
     })
+}
+
+/// Builds the only user of the temporary cluster, which has the cluster's name and is deleted with it.
+pub fn user(cluster: &str, uid: &str) -> Value {
+    json!({
+        "apiVersion": "rivven.io/v1alpha1",
+        "kind": "RivvenUser",
+        "metadata": { "name": cluster, "ownerReferences": [owner(cluster, uid)] },
+        "spec": { "clusterRef": { "name": cluster } },
+    })
+}
+
+fn owner(cluster: &str, uid: &str) -> Value {
+    json!({ "apiVersion": "rivven.io/v1alpha1", "kind": "RivvenCluster", "name": cluster, "uid": uid })
 }
 
 /// The name of the Job that compares the two clusters.
@@ -94,19 +114,48 @@ pub fn job(cluster: &str, uid: &str, mut pod: Value) -> Value {
             )
         };
         let kept = args.windows(2).filter(is_kept).flatten().cloned();
-        let restored = format!("{}:{}", names::client_service(cluster), names::CLIENT_PORT);
-        let own = ["--restored", &restored, "--result", "/dev/termination-log"].map(Value::from);
+        let own = ["--restored", FORWARDER, "--result", "/dev/termination-log"].map(Value::from);
         *args = [json!("compare")]
             .into_iter()
             .chain(kept)
             .chain(own)
             .collect();
     }
-    let owner = json!({ "apiVersion": "rivven.io/v1alpha1", "kind": "RivvenCluster", "name": cluster, "uid": uid });
+    add_forwarder(&mut pod["spec"], cluster);
     json!({
         "apiVersion": "batch/v1",
         "kind": "Job",
-        "metadata": { "name": job_name(cluster), "labels": pod["metadata"]["labels"], "ownerReferences": [owner] },
+        "metadata": { "name": job_name(cluster), "labels": pod["metadata"]["labels"], "ownerReferences": [owner(cluster, uid)] },
         "spec": { "backoffLimit": 0, "template": pod },
     })
+}
+
+/// The comparison has one login, which is for the live cluster. The forwarder is no native sidecar, because
+/// Kubernetes 1.28 has none. So the Job runs until it is deleted.
+fn add_forwarder(pod: &mut Value, cluster: &str) {
+    const VOLUME: &str = "rehearsal-login";
+    let mut forwarder = pick(
+        &pod["containers"][0],
+        &["image", "imagePullPolicy", "securityContext"],
+    );
+    forwarder["name"] = json!("forwarder");
+    forwarder["command"] = json!([
+        "/rivven-proxy",
+        "forward",
+        format!("--listen={FORWARDER}"),
+        format!("--user-dir={LOGIN_DIR}")
+    ]);
+    forwarder["resources"] = json!({
+        "requests": { "cpu": "10m", "memory": "16Mi" },
+        "limits": { "cpu": "500m", "memory": "64Mi" },
+    });
+    forwarder["volumeMounts"] =
+        json!([{ "name": VOLUME, "mountPath": LOGIN_DIR, "readOnly": true }]);
+    let volume = json!({ "name": VOLUME, "secret": { "secretName": names::user_secret(cluster) } });
+    for (list, entry) in [("containers", forwarder), ("volumes", volume)] {
+        match &mut pod[list] {
+            Value::Array(entries) => entries.push(entry),
+            missing => *missing = json!([entry]),
+        }
+    }
 }

@@ -10,7 +10,7 @@ use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use kube::api::{Api, DeleteParams, ListParams, Preconditions};
 use kube::{Resource, ResourceExt};
 use rivven_fsm::Reason;
-use rivven_operator::api::RivvenCluster;
+use rivven_operator::api::{RivvenCluster, RivvenUser};
 use rivven_operator::names;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -53,7 +53,13 @@ pub struct Temporary<'a> {
 impl Temporary<'_> {
     /// Waits for the restore, then compares the two clusters in a pod that is based on `template`.
     pub async fn compare(&self, template: Value) -> Result<Verdict<Compared>, Error> {
+        self.server
+            .create::<RivvenUser>(&objects::user(self.name, self.uid))
+            .await?;
         if let Err(why) = poll(async || self.restored().await).await? {
+            return Ok(Err(why));
+        }
+        if let Err(why) = poll(async || self.can_log_in().await).await? {
             return Ok(Err(why));
         }
         report("Comparing the records.");
@@ -90,6 +96,14 @@ impl Temporary<'_> {
         )
     }
 
+    async fn can_log_in(&self) -> Result<ControlFlow<Verdict<()>, String>, kube::Error> {
+        Ok(match self.server.get::<RivvenUser>(self.name).await? {
+            None => Break(Err(format!("somebody deleted RivvenUser {}", self.name))),
+            Some(user) if user["status"]["phase"] == "Ready" => Break(Ok(())),
+            Some(user) => Continue(message(&user["status"])),
+        })
+    }
+
     async fn compared(&self) -> Result<ControlFlow<Verdict<Compared>, String>, kube::Error> {
         let name = objects::job_name(self.name);
         // Read the Job before its pod, so that the pod of a finished Job is sure to have its result.
@@ -108,7 +122,7 @@ impl Temporary<'_> {
             .flatten();
         let container = containers.find(|container| container["name"] == names::CONTAINER);
         let state = &container.unwrap_or(&Value::Null)["state"];
-        // Use the container's state, because an injected sidecar may keep the Job from finishing.
+        // Use the container's state, because the forwarder keeps the Job from finishing.
         let result = message(&state["terminated"]);
         let end = condition(&job, "Failed", "True").or(condition(&job, "Complete", "True"));
         Ok(match (state["terminated"]["exitCode"].as_i64(), end) {

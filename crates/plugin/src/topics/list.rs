@@ -8,7 +8,7 @@ use clap::Args;
 use rivven_broker_client::UNEXPECTED;
 use rivven_fsm::lag;
 use rivven_fsm::retention::{Kept, NO_LIMIT, Owner, Scope, kept};
-use rivven_operator::api::{DeleteExpired, RivvenClusterSpec, RivvenTopic};
+use rivven_operator::api::{RivvenCluster, RivvenClusterSpec, RivvenTopic};
 use rivven_operator::broker::capabilities;
 use rivven_operator::names;
 use rivven_protocol::{Request, Response};
@@ -68,13 +68,13 @@ pub async fn run(args: &TopicsArgs, target: &Target) -> Result<ExitCode> {
         .server
         .accepted(&cluster)
         .await?
-        .unwrap_or(cluster.spec);
+        .unwrap_or_else(|| cluster.spec.clone());
 
     let mut rows = Vec::new();
     for (topic, logs) in logs {
         let config = configs.remove(&topic).unwrap_or_default();
         let object = objects.get(&topic);
-        let limits = retention(access, &spec, &topic, &config, object);
+        let limits = retention(access, (&cluster, &spec), &topic, &config, object);
         let records = logs.iter().map(|log| lag::of_partition(log, None));
         rows.push(Row {
             partitions: logs.len(),
@@ -163,7 +163,7 @@ fn manages(access: &Access, object: &Value) -> bool {
 /// The limits that somebody enforces. The released broker stores a topic's settings, but ignores them.
 fn retention(
     access: &Access,
-    spec: &RivvenClusterSpec,
+    (cluster, spec): (&RivvenCluster, &RivvenClusterSpec),
     topic: &str,
     config: &Config,
     object: Option<&Value>,
@@ -176,10 +176,8 @@ fn retention(
     if supports.retention || supports.partition_metadata {
         return kept(topic, Owner::Managed(config), Scope::All, Kept::ALL);
     }
-    let scope = match spec.storage.delete_expired {
-        Some(DeleteExpired::AllTopics) => Scope::All,
-        Some(DeleteExpired::ManagedTopics) => Scope::Managed,
-        None => return Kept::ALL,
+    let Some(scope) = cluster.retention_scope(spec) else {
+        return Kept::ALL;
     };
     let owner = match object {
         Some(object) if manages(access, object) => Owner::Managed(config),
@@ -192,7 +190,9 @@ fn retention(
             .filter(|it| *it >= 0)
             .unwrap_or(NO_LIMIT),
     };
-    kept(topic, owner, scope, default)
+    let limits = kept(topic, owner, scope, default);
+    let released = cluster.kept_topics().of(topic).filter(|_| object.is_none());
+    released.map_or(limits, |it| it.longest(limits))
 }
 
 /// Formats a time in the largest unit that keeps it exact.

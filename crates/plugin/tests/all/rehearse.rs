@@ -112,9 +112,20 @@ async fn a_successful_rehearsal_is_recorded_and_cleaned_up() {
     assert_eq!(restore["metadata"]["labels"]["identity"], "archive");
     let job = created(&world, "jobs", "compare").unwrap();
     let pod = &job["spec"]["template"];
-    let args = format!(
-        "compare --broker rivven-x:9292 --exclude tmp-* --restored rivven-{name}:9292 --result /dev/termination-log"
+    let args = "compare --broker rivven-x:9292 --exclude tmp-* --restored 127.0.0.1:9292 --result /dev/termination-log";
+    // The copy requires a login although the live cluster does not, and only the comparison has one.
+    let broker = created(&world, "pods", &format!("rivven-{name}-0")).unwrap();
+    assert_eq!(
+        broker["metadata"]["annotations"]["rivven.io/logins"],
+        "true"
     );
+    assert!(spec["auth"]["mode"].is_null());
+    let forwarder = &pod["spec"]["containers"][1];
+    assert_eq!(forwarder["command"][2], "--listen=127.0.0.1:9292");
+    let secret = format!("rivven-{name}-user");
+    assert!(created(&world, "secrets", &secret).is_some());
+    assert!(pod["spec"]["volumes"].to_string().contains(&secret));
+    assert_eq!(world.list("rivvenusers.rivven.io"), Vec::<Value>::new());
     assert_eq!(
         pod["spec"]["containers"][0]["args"],
         args.split(' ').collect::<Value>()

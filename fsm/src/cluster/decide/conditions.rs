@@ -137,20 +137,16 @@ fn unmonitored(observed: &Observation) -> Option<Finding> {
 
 /// Released brokers have no authentication: any client that reaches them has full access.
 fn open_to_clients(observed: &Observation) -> Option<Finding> {
-    let open_to = |reason, who| {
-        let seen = format!(
-            "{who} can read and delete every record, because these brokers require no authentication"
-        );
-        Finding::warning(reason, [seen])
-    };
     match observed.exposure? {
-        Exposure::Namespaces => open_to(
-            Reason::OpenToAllNamespaces,
-            "every pod of this Kubernetes cluster",
-        ),
-        Exposure::Outside => open_to(
+        Exposure::Blocked => {
+            let seen = "the Services of externalAccess lead to no broker, because anybody could read and delete every record";
+            Some(Finding::new(Reason::ExternalAccessBlocked, seen).unmet())
+        }
+        Exposure::Outside => Finding::warning(
             Reason::OpenToOutside,
-            "anyone who can reach the addresses of externalAccess",
+            [
+                "anyone who can reach the addresses of externalAccess can read and delete every record, because these brokers require no authentication",
+            ],
         ),
     }
 }

@@ -103,6 +103,7 @@ impl Findings {
                 objects::unadopted_volumes(observed),
             ),
             ended_logins(operations).filter(|_| observed.deletion.is_none()),
+            self.rule_audit.and_then(access::RuleAudit::finding),
             Finding::warning(Reason::BudgetRefused, &self.refused_budget),
             Finding::warning(Reason::SizeWithoutUnit, &self.size_without_unit),
             Finding::warning(Reason::NotAllowedByInstallation, &self.not_allowed),

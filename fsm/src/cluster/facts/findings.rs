@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::disk::GuardedDisk;
+use crate::access::RuleAudit;
 use crate::facts::Jobs;
 use crate::reason::Cause;
 use crate::retention::{Circumstances, Enforcement};
@@ -32,6 +33,7 @@ pub struct Findings {
     pub lost_in_rebuilds: Vec<String>,
     /// The proxy has confirmed a policy in audit mode.
     pub is_audited: bool,
+    pub rule_audit: Option<RuleAudit>,
     pub access_problems: Vec<String>,
     /// One of these problems is that the roles or the users that the spec names are not in force.
     pub lacks_access_file: bool,

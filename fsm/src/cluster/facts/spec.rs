@@ -62,12 +62,12 @@ pub struct RequestedSpec {
     pub unsupported: Vec<String>,
 }
 
-/// Which clients can reach brokers that have no authentication.
+/// What `externalAccess` does for brokers that require no login.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Exposure {
-    /// Clients of every namespace.
-    Namespaces,
-    /// Clients outside the Kubernetes cluster.
+    /// Nothing restricts who may connect, so the external Services lead to no broker.
+    Blocked,
+    /// They admit clients, because logins are audited or the addresses are restricted.
     Outside,
 }
 

@@ -17,6 +17,7 @@ const GIB: u64 = 1 << 30;
 
 fn enforcement(scope: Option<Scope>, segment_bytes: u64) -> Enforcement {
     Enforcement {
+        is_turned_off: false,
         scope,
         segment_bytes,
         volume_bytes: 16 * GIB,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use rivven_fsm::retention::{
-    Backups, ClusterLimits, ContinuousBackup, Dated, Expired, Kept, NO_LIMIT, Risk, Risks, Room,
+    AwaitedBackup, Backups, ClusterLimits, Dated, Expired, Kept, NO_LIMIT, Progress, Risk, Risks,
     Schedule, Scope,
 };
 
@@ -69,19 +69,19 @@ fn every_sink_at_risk_is_named_with_its_earliest_loss_or_counted() {
 #[test]
 fn records_that_a_backup_lacks_are_reported_and_checked_often_until_it_has_caught_up() {
     const NOW: i64 = 3_600_000;
-    for_all(|[is_filling, catches_up]| {
-        let (mut schedule, mut backups, mut backup) = (
-            Schedule::default(),
-            Backups::default(),
-            ContinuousBackup::default(),
-        );
-        (backup.pod_created, backup.caught_up) = (Some(0), Some(0));
-        backups.continuous.push(backup);
-        backups.room = if is_filling {
-            Room::Filling
-        } else {
-            Room::Enough
+    let backups = |caught_up| {
+        let progress = Progress::Continuous {
+            pod_created: Some(0),
+            caught_up: Some(caught_up),
+            recoverable_until: None,
         };
+        Backups(vec![AwaitedBackup {
+            progress,
+            ..AwaitedBackup::default()
+        }])
+    };
+    for_all(|[catches_up]| {
+        let mut schedule = Schedule::default();
         let (rules, resync) = (rules(Kept::ALL), Duration::from_mins(5));
         schedule.begin(&rules, Vec::new(), NOW, NOW);
         schedule.over(resync);
@@ -91,13 +91,10 @@ fn records_that_a_backup_lacks_are_reported_and_checked_often_until_it_has_caugh
             offsets: vec![(0, 1)],
         };
         assert_eq!(
-            schedule
-                .deletable(&backups, expired, &BTreeMap::new())
-                .is_some(),
-            is_filling
+            schedule.deletable(&backups(0), expired, &BTreeMap::new()),
+            None
         );
-        backups.continuous[0].caught_up = Some(if catches_up { NOW } else { 1 });
-        schedule.review_holds(&backups, &rules);
+        schedule.review_holds(&backups(if catches_up { NOW } else { 1 }), &rules);
         schedule.over(Duration::ZERO);
         assert_eq!(
             schedule.holds().unwrap().cause(None, NOW).is_none(),

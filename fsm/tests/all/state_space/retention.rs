@@ -1,11 +1,11 @@
-//! Whether records may be deleted, in every state of a cluster and of its continuous backups.
+//! Whether records may be deleted, in every state of a cluster and of its backups and sinks.
 
 use std::time::Duration;
 
 use rivven_fsm::Reason;
 use rivven_fsm::retention::{
-    Backups, Circumstances, ContinuousBackup, Expired, Kept, Listed, Millis, Permission, Room,
-    Rules, Schedule, Scope,
+    AwaitedBackup, Backups, Circumstances, Expired, Kept, KeptTopics, Listed, Log, Millis,
+    Permission, Progress, Rules, Schedule, Scope, Undelivered, has_room_to_wait,
 };
 
 const NOW: Millis = 1_000_000_000;
@@ -44,15 +44,16 @@ fn rules(time: Millis) -> Rules {
     crate::retention::rules(Kept { time, ..Kept::ALL })
 }
 
-fn backups(room: Room, caught_up: &[Option<Millis>]) -> Backups {
-    let backup = |caught_up: &Option<Millis>| {
-        let mut backup = ContinuousBackup::default();
-        (backup.pod_created, backup.caught_up) = (Some(0), *caught_up);
-        backup
+fn backups(caught_up: &[Option<Millis>]) -> Backups {
+    let backup = |&caught_up: &Option<Millis>| AwaitedBackup {
+        progress: Progress::Continuous {
+            pod_created: Some(0),
+            caught_up,
+            recoverable_until: None,
+        },
+        ..AwaitedBackup::default()
     };
-    let mut backups = Backups::default();
-    (backups.room, backups.continuous) = (room, caught_up.iter().map(backup).collect());
-    backups
+    Backups(caught_up.iter().map(backup).collect())
 }
 
 /// Runs retention on a partition whose first 100 records have expired, and of which a backup has
@@ -82,32 +83,26 @@ fn reported(schedule: &Schedule, topic: Option<&str>) -> Option<Reason> {
 }
 
 #[test]
-fn records_without_a_backup_expire_only_on_a_filling_volume_and_with_a_report() {
+fn records_that_a_backup_has_not_saved_never_expire() {
     let late = Some(NOW - 2 * HOUR);
     let progress: [&[Option<Millis>]; 5] =
         [&[], &[None], &[late], &[Some(NOW), late], &[late, None]];
-    for room in [Room::Enough, Room::Unknown, Room::Filling] {
-        for caught_up in progress {
-            for saved in [None, Some(40), Some(100), Some(150)] {
-                let (schedule, deleted) = run(&backups(room, caught_up), saved);
-                let safe = match saved.filter(|_| !caught_up.contains(&None)) {
-                    _ if caught_up.is_empty() => 100,
-                    saved => saved.unwrap_or(0).min(100),
-                };
-                let expected = match room {
-                    _ if safe == 100 => (100, None),
-                    Room::Filling => (100, Some(Reason::UnsavedRecordsDeleted)),
-                    _ => (safe, Some(Reason::WaitingForBackup)),
-                };
-                let case = format!("{room:?} {caught_up:?} {saved:?}");
-                assert_eq!(
-                    (deleted, reported(&schedule, Some("orders"))),
-                    expected,
-                    "{case}"
-                );
-                assert_eq!(reported(&schedule, None), expected.1, "{case}");
-                assert_eq!(reported(&schedule, Some("other")), None, "{case}");
-            }
+    for caught_up in progress {
+        for saved in [None, Some(40), Some(100), Some(150)] {
+            let (schedule, deleted) = run(&backups(caught_up), saved);
+            let safe = match saved.filter(|_| !caught_up.contains(&None)) {
+                _ if caught_up.is_empty() => 100,
+                saved => saved.unwrap_or(0).min(100),
+            };
+            let expected = (safe, (safe < 100).then_some(Reason::WaitingForBackup));
+            let case = format!("{caught_up:?} {saved:?}");
+            assert_eq!(
+                (deleted, reported(&schedule, Some("orders"))),
+                expected,
+                "{case}"
+            );
+            assert_eq!(reported(&schedule, None), expected.1, "{case}");
+            assert_eq!(reported(&schedule, Some("other")), None, "{case}");
         }
     }
 }
@@ -116,14 +111,13 @@ fn records_without_a_backup_expire_only_on_a_filling_volume_and_with_a_report() 
 fn retention_that_waits_for_a_backup_is_rechecked_only_when_its_inputs_change() {
     let late = NOW - 2 * HOUR;
     for (then, time, ends) in [
-        (backups(Room::Enough, &[Some(late + 999)]), HOUR, false),
-        (backups(Room::Enough, &[None]), HOUR, false),
-        (backups(Room::Enough, &[Some(NOW)]), HOUR, true),
-        (backups(Room::Enough, &[]), HOUR, true),
-        (backups(Room::Filling, &[Some(late)]), HOUR, true),
-        (backups(Room::Enough, &[Some(late)]), 9 * HOUR, true),
+        (backups(&[Some(late + 999)]), HOUR, false),
+        (backups(&[None]), HOUR, false),
+        (backups(&[Some(NOW)]), HOUR, true),
+        (backups(&[]), HOUR, true),
+        (backups(&[Some(late)]), 9 * HOUR, true),
     ] {
-        let (mut schedule, _) = run(&backups(Room::Enough, &[Some(late)]), Some(40));
+        let (mut schedule, _) = run(&backups(&[Some(late)]), Some(40));
         schedule.review_holds(&then, &rules(time));
         assert_eq!(
             schedule.is_due("broker", &rules(time), NOW),
@@ -132,7 +126,7 @@ fn retention_that_waits_for_a_backup_is_rechecked_only_when_its_inputs_change() 
         );
         assert_eq!(reported(&schedule, None).is_none(), ends, "{then:?}");
     }
-    let (schedule, deleted) = run(&backups(Room::Enough, &[Some(NOW - 5000)]), Some(40));
+    let (schedule, deleted) = run(&backups(&[Some(NOW - 5000)]), Some(40));
     assert_eq!(
         (deleted, reported(&schedule, None)),
         (40, None),
@@ -142,18 +136,90 @@ fn retention_that_waits_for_a_backup_is_rechecked_only_when_its_inputs_change() 
 
 #[test]
 fn records_count_as_backed_up_only_by_the_current_backup_pod_and_for_its_topics() {
-    let mut all = backups(Room::Enough, &[Some(NOW)]);
-    let backup = &mut all.continuous[0];
-    backup.recoverable_until = Some(NOW - HOUR);
-    assert_eq!(backup.saved_until(), Some(NOW));
-    backup.caught_up = None;
-    assert_eq!(backup.saved_until(), Some(NOW - HOUR - 60_000));
-    backup.caught_up = Some(NOW);
-    for created in [None, Some(NOW + 1)] {
-        backup.pod_created = created;
-        assert_eq!(backup.saved_until(), None);
+    let mut all = backups(&[Some(NOW)]);
+    let backup = &mut all.0[0];
+    for (pod_created, caught_up, saved) in [
+        (Some(0), Some(NOW), Some(NOW)),
+        (Some(0), None, Some(NOW - HOUR - 60_000)),
+        (None, Some(NOW), None),
+        (Some(NOW + 1), Some(NOW), None),
+    ] {
+        backup.progress = Progress::Continuous {
+            pod_created,
+            caught_up,
+            recoverable_until: Some(NOW - HOUR),
+        };
+        assert_eq!(backup.saved_until(), saved);
     }
     (backup.include, backup.exclude) = (vec!["o*".to_owned()], vec!["other".to_owned()]);
     let saves = ["orders", "other", "events"].map(|topic| all.slowest(topic).is_some());
     assert_eq!(saves, [true, false, false]);
+}
+
+#[test]
+fn records_wait_for_a_sink_only_while_the_usage_is_known_and_below_both_thresholds() {
+    assert!(!has_room_to_wait(None, None));
+    // The reported usage is rounded down, so 70 stands for up to 74.
+    for (expands_at, most) in [(None, 75), (Some(95), 75), (Some(60), 55), (Some(72), 65)] {
+        for used in (0..=100).step_by(5) {
+            assert_eq!(
+                has_room_to_wait(Some(used), expands_at),
+                used <= most,
+                "{used} {expands_at:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn retention_deletes_up_to_a_sink_and_checks_again_once_that_has_moved() {
+    let at = |from: [u64; 2]| Undelivered {
+        sink: "s".to_owned(),
+        from: (0..).zip(from).collect(),
+    };
+    let expired = Expired {
+        topic: "orders".to_owned(),
+        offsets: vec![(0, 100), (1, 100), (2, 100)],
+    };
+    for (then, ends) in [
+        (Some(at([40, 10])), false),
+        (Some(at([41, 10])), true),
+        (None, true),
+    ] {
+        let (mut schedule, _) = run(&backups(&[]), None);
+        let logs = [Log {
+            first: 10,
+            next: 200,
+        }; 3];
+        let deleted = schedule.delivered(expired.clone(), at([40, 10]), &logs);
+        assert_eq!(deleted.unwrap().offsets, [(0, 40), (2, 100)]);
+        assert_eq!(
+            reported(&schedule, Some("orders")),
+            Some(Reason::WaitingForSink)
+        );
+        assert_eq!(schedule.awaiting_sinks(), std::slice::from_ref(&expired));
+
+        schedule.review_sinks("orders", then.as_ref());
+        assert_eq!(schedule.is_due("broker", &rules(HOUR), NOW), ends);
+        assert_eq!(reported(&schedule, None).is_none(), ends);
+    }
+}
+
+#[test]
+fn kept_topics_fit_into_an_annotation_and_none_loses_its_limits() {
+    let limits = |nth: i64| Kept {
+        time: HOUR + nth,
+        ..Kept::ALL
+    };
+    let name = |nth: i64| format!("{nth:0>200}");
+    let all = (0..400).fold(KeptTopics::default(), |all, nth| {
+        all.with(&name(nth), Some(limits(nth)))
+    });
+    assert!(format!("{all:?}").len() < 64 * 1024);
+    for nth in 0..400 {
+        assert!(all.of(&name(nth)).unwrap().time >= limits(nth).time);
+    }
+    let one = KeptTopics::default().with("orders", Some(Kept::ALL));
+    assert_eq!((one.of("orders"), one.of("other")), (Some(Kept::ALL), None));
+    assert_eq!(one.with("orders", None), KeptTopics::default());
 }

@@ -29,7 +29,7 @@ fn mark() -> (String, String) {
             namespace: "default",
             uid: "uid",
             spec: &spec,
-            closed: true,
+            has_new_defaults: false,
             capabilities: capabilities("0.0.22"),
             domain: "cluster.local",
             restarted_at: None,

@@ -6,7 +6,9 @@ use std::fs;
 
 use rivven_client::Client;
 use rivven_conformance::process::{Node, TOKEN};
-use rivven_fsm::retention::{Kept, Listed, Log, Rules, Schedule, Scope, Unread, Weighed};
+use rivven_fsm::retention::{
+    Kept, KeptTopics, Listed, Log, Rules, Schedule, Scope, Unread, Weighed,
+};
 use rivven_operator::broker::{Access, BrokerAddress, Brokers, Token};
 use rivven_protocol::{MessageData, Response};
 use rivven_test_support::servers::released_broker;
@@ -273,6 +275,7 @@ async fn beyond(broker: &Broker, schedule: &mut Schedule, bytes: i64) -> Option<
         scope: Scope::Managed,
         default: Kept::ALL,
         named,
+        released: KeptTopics::default(),
         all_read: true,
     };
     assert!(schedule.is_due(&broker.incarnation(), &rules, 0));

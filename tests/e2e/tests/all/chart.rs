@@ -319,7 +319,7 @@ async fn a_helm_release_creates_a_cluster_and_topics_that_accept_a_record() -> R
         "it tells how to connect: {notes}"
     );
     ensure!(
-        notes.contains("runs as a single broker"),
+        notes.contains("the volume of the single broker"),
         "and what is not fit for production: {notes}"
     );
     ensure!(notes.contains("users.tester is null"), "{notes}");
@@ -340,11 +340,7 @@ async fn the_notes_advise_an_edit_that_works_with_the_values_of_rivvens_guide() 
     let chart = chart()?;
     let of_guide =
         "--set=cluster.replicas=3,image.repository=ghcr.io/hupe1980/rivven,image.tag=latest";
-    for values in [
-        of_guide,
-        "--set=cluster.replicas=3",
-        "--set=cluster.version=latest",
-    ] {
+    for values in [of_guide, "--set=cluster.replicas=3"] {
         let mut install = vec!["install", "rivven", &chart, "--dry-run", values];
         let notes = helm(&install).await?;
         ensure!(notes.contains("docs/start/from-rivven.md"), "{notes}");
@@ -352,7 +348,7 @@ async fn the_notes_advise_an_edit_that_works_with_the_values_of_rivvens_guide() 
         install.extend(advice.context(notes.clone())?.1.split(' '));
         let corrected = helm(&install).await?;
         ensure!(
-            corrected.contains("version: 0.0.22") && !corrected.contains("broker needs: "),
+            corrected.contains("replicas: 1") && !corrected.contains("broker needs: "),
             "{corrected}"
         );
     }

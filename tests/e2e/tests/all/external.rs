@@ -43,7 +43,10 @@ async fn service(place: &Place) -> Result<Option<Service>> {
 async fn a_record_is_written_through_a_node_port() -> Result<()> {
     let place = Place::new("nodeport").await?;
     place
-        .cluster("x", json!({ "externalAccess": { "type": "NodePort" } }))
+        .cluster(
+            "x",
+            json!({ "externalAccess": { "type": "NodePort", "withoutLogin": true } }),
+        )
         .await?;
     place.cluster_is("x", Phase::Ready).await?;
     let reported = wait::until("an address", || async {
@@ -108,7 +111,7 @@ mod long {
         place
             .change(
                 "x",
-                json!({ "externalAccess": { "type": "LoadBalancer", "annotations": annotations } }),
+                json!({ "externalAccess": { "type": "LoadBalancer", "withoutLogin": true, "annotations": annotations } }),
             )
             .await?;
         let status = wait::until("ExternalAddressPending", || async {

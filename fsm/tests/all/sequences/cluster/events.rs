@@ -234,6 +234,7 @@ impl Cluster {
         match n {
             0 => {
                 found.retention = Some(Enforcement {
+                    is_turned_off: false,
                     scope: None,
                     segment_bytes: GIB,
                     volume_bytes: GIB,
@@ -250,7 +251,7 @@ impl Cluster {
             2 => {
                 (found.is_audited, found.access_problems) = (true, vec![text()]);
                 found.unguarded_compactions = vec![text()];
-                self.objects.exposure = Some(Exposure::Namespaces);
+                self.objects.exposure = Some(Exposure::Blocked);
             }
             3 => {
                 (found.single_broker_edit, found.size_without_unit) = (Some(text()), Some(text()));

@@ -171,7 +171,7 @@ mod long {
                         namespace: &place.namespace,
                         uid: "0b7e2a52-0000-0000-0000-000000000000",
                         spec: &cluster.spec,
-                        closed: true,
+                        has_new_defaults: false,
                         capabilities: capabilities(&cluster.spec.version),
                         domain: "cluster.local",
                         restarted_at: None,

@@ -541,7 +541,11 @@ async fn invalid_specs_are_rejected_with_the_field_name() {
             json!({ "clusterRef": { "name": "a" }, "schedule": "0 3 * * *", "destination": { "url": "s3://archive/a" } }),
             wrong_backups(),
         ),
-        ("RivvenTopic", reference.clone(), wrong_topics()),
+        (
+            "RivvenTopic",
+            json!({ "clusterRef": { "name": "a" }, "replicationFactor": 1 }),
+            wrong_topics(),
+        ),
         ("RivvenConnect", reference, wrong_connects()),
     ];
     let (mut by_server, mut by_operator, mut failed) = (0, 0, Vec::new());

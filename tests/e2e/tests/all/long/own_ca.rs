@@ -24,7 +24,7 @@ const TLS: &str = "docs/run/tls.md";
 
 /// Creates the cluster `shop` with a login, a continuous backup, and a sink that sends its topic to `url`.
 pub(super) async fn install(place: &Place, url: &str, has_tls: bool) -> Result<()> {
-    let auth = json!({ "enabled": true, "mechanism": "scram" });
+    let auth = json!({ "enabled": true, "mechanism": "scram", "rbac": { "enabled": false } });
     place
         .cluster(
             "shop",

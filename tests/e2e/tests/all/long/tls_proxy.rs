@@ -76,7 +76,7 @@ async fn mutual_tls_is_turned_on_renewed_and_turned_off() -> Result<()> {
     place
         .change(
             "x",
-            json!({ "tls": tls, "auth": { "enabled": true, "mechanism": "mtls" } }),
+            json!({ "tls": tls, "auth": { "enabled": true, "mechanism": "mtls", "rbac": { "enabled": false } } }),
         )
         .await?;
     place.restarted("x", &plaintext).await?;

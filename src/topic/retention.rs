@@ -1,0 +1,122 @@
+//! Observes whether the records of a topic expire, and keeps its limits when its object is deleted.
+
+use kube::ResourceExt;
+use rivven_fsm::retention::{Kept, KeptTopics, Owner, Scope, kept};
+use rivven_fsm::topic::{Findings, Reported};
+use serde_json::json;
+
+use crate::api::defaults::KEPT_TOPICS;
+use crate::api::topic::CleanupPolicy;
+use crate::api::{RivvenCluster, RivvenTopic};
+use crate::k8s::caches::Caches;
+use crate::k8s::key::ObjectKey;
+use crate::k8s::write::error::StepError;
+use crate::k8s::write::executor::Executor;
+use crate::reconcile::Context;
+use crate::shared::accepted_spec::accepted_spec;
+use crate::shared::retention::circumstances;
+use crate::shared::topic_owner::{is_claimed_on, ownership};
+use crate::shared::topic_spec::{completed, is_adopted};
+
+/// The objects of a namespace are deleted together, and all write to the same annotation.
+const MAX_CONFLICTS: usize = 16;
+
+pub(super) fn observe(caches: &Caches, topic: &RivvenTopic, findings: &mut Findings) {
+    let (namespace, name) = topic
+        .spec
+        .cluster_ref
+        .target(ObjectKey::of(topic).namespace);
+    let found = caches.clusters.get(namespace, name);
+    let Some(cluster) = found.as_ref().and_then(|found| found.0.as_ref().ok()) else {
+        return;
+    };
+    let brokers_delete = circumstances(caches, cluster, None).brokers_enforce;
+    findings.operator_deletes_records =
+        !brokers_delete && cluster.retention_scope(&cluster.spec).is_some();
+    let config = &topic.spec.config;
+    findings.lacks_retention = is_adopted(topic, cluster)
+        && config.retention_ms.is_none()
+        && config.cleanup_policy != Some(CleanupPolicy::Compact);
+}
+
+/// Records on the cluster the limits of a topic that `is_kept` without its object, and otherwise removes them.
+pub(super) async fn release(
+    ctx: &Context,
+    topic: &RivvenTopic,
+    is_kept: bool,
+) -> Result<(), StepError> {
+    let caches = &ctx.observer.caches;
+    let (namespace, name) = topic
+        .spec
+        .cluster_ref
+        .target(ObjectKey::of(topic).namespace);
+    let found = caches.clusters.get(namespace, name);
+    let cluster = found.as_ref().and_then(|found| found.0.as_ref().ok());
+    let Some(cluster) =
+        cluster.filter(|it| is_claimed_on(topic, it) && it.metadata.deletion_timestamp.is_none())
+    else {
+        return Ok(());
+    };
+    let limits = is_kept.then(|| limits(caches, topic, cluster));
+    match record(&ctx.executor, cluster, &topic.topic_name(), limits).await {
+        // A policy that protects the cluster holds up the deletion only if records are at stake.
+        Err(error)
+            if error.is_refusal() && cluster.retention_scope(&cluster.spec) != Some(Scope::All) =>
+        {
+            Ok(())
+        }
+        outcome => outcome,
+    }
+}
+
+/// An object whose settings were not in force has kept all records.
+fn limits(caches: &Caches, topic: &RivvenTopic, cluster: &RivvenCluster) -> Kept {
+    let accepted = accepted_spec(caches, ObjectKey::of(cluster));
+    let spec = completed(topic, cluster, accepted.as_ref(), &Reported::NotAsked);
+    let ownership = ownership(caches, topic, cluster);
+    if spec.problems.is_empty() && ownership.manages() && ownership.rival().is_none() {
+        kept(
+            &spec.topic,
+            Owner::Managed(&spec.config),
+            Scope::Managed,
+            Kept::ALL,
+        )
+    } else {
+        Kept::ALL
+    }
+}
+
+async fn record(
+    executor: &Executor,
+    cached: &RivvenCluster,
+    topic: &str,
+    limits: Option<Kept>,
+) -> Result<(), StepError> {
+    let key = ObjectKey::of(cached);
+    let (mut cluster, mut conflicts) = (cached.clone(), 0..MAX_CONFLICTS);
+    loop {
+        let before = cluster.kept_topics();
+        let after = before.with(topic, limits);
+        if after == before {
+            return Ok(());
+        }
+        executor.ensure_leader()?;
+        let annotations = KEPT_TOPICS.patch((after != KeptTopics::default()).then_some(&after));
+        let metadata = json!({ "uid": key.uid, "resourceVersion": cluster.resource_version(), "annotations": annotations });
+        match executor
+            .merge::<RivvenCluster>(key.namespace, key.name, json!({ "metadata": metadata }))
+            .await
+        {
+            Err(StepError::Moved(_)) if conflicts.next().is_some() => {}
+            outcome => return outcome,
+        }
+        match executor
+            .api::<RivvenCluster>(key.namespace)
+            .get_opt(key.name)
+            .await?
+        {
+            Some(live) if live.uid() == cached.uid() => cluster = live,
+            _ => return Ok(()),
+        }
+    }
+}

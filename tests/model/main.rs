@@ -65,6 +65,7 @@ mod rows;
 mod scaling;
 mod sources;
 mod storage;
+mod stored;
 mod tenants;
 mod tls;
 mod topic_defaults;

@@ -8,7 +8,7 @@ use crate::reason::{Cause, Reason};
 
 /// The exit code of `rivven-backup` when the archive belongs to another cluster.
 pub(crate) const FOREIGN_ARCHIVE: i32 = 3;
-/// Its exit code when a person must choose the state to rebuild.
+/// Its exit code when a person must choose the state to restore.
 pub(crate) const UNCONFIRMED_LOSS: i32 = 4;
 /// Its exit code when the archive lacks the chosen state.
 pub(crate) const NO_SUCH_POINT: i32 = 5;
@@ -16,6 +16,13 @@ pub(crate) const NO_SUCH_POINT: i32 = 5;
 pub(crate) const UNCONFIRMED_DAMAGE: i32 = 6;
 /// Its exit code when the volume is too small.
 pub(crate) const VOLUME_FULL: i32 = 7;
+
+/// Whether another attempt may succeed although nobody acts, as when the archive can be reached again.
+pub fn may_pass(failed: &Pod) -> bool {
+    failed.last_exit.as_ref().is_none_or(|exit| {
+        exit.reason != "OOMKilled" && !(FOREIGN_ARCHIVE..=VOLUME_FULL).contains(&exit.code)
+    })
+}
 
 /// Diagnoses the last failed attempt, or else the running one. `what` has the name of the Job's task for
 /// the message, and the reason to report if it failed.

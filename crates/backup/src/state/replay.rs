@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
+use std::sync::Arc;
 
 use anyhow::{Result, ensure};
 use chrono::{DateTime, Duration, Utc};
@@ -15,6 +16,7 @@ use crate::archive::manifest::{Manifest, Notes, Schedules};
 use crate::archive::missed::Missed;
 use crate::archive::{Archive, intact};
 use crate::broker::live::is_compacted;
+use crate::format::canary::Canaries;
 use crate::format::point::{self, Groups};
 use crate::format::selection::Selection;
 
@@ -25,13 +27,15 @@ const MOST_PARTITIONS: usize = 150_000;
 pub(crate) struct SavedTopic {
     pub config: BTreeMap<String, String>,
     pub partitions: Vec<History>,
+    /// How old the volume was when a backup last saw the topic.
+    pub(super) canaries: Option<Arc<Canaries>>,
 }
 
 /// A restore point that a state builds on.
 pub(crate) struct Base {
     pub time: DateTime<Utc>,
     pub notes: Notes,
-    /// An earlier release wrote it, so the notes are assumed.
+    /// Its file has no notes, so they are assumed.
     pub legacy: bool,
 }
 
@@ -48,7 +52,7 @@ pub(crate) struct State {
     pub topics: BTreeMap<String, SavedTopic>,
     pub groups: Groups,
     pub deletions: Deletions,
-    /// The topics that the last writer left out. `None`: it was an earlier release.
+    /// The topics that the last writer left out. `None`: it did not note them.
     pub unselected: Option<BTreeSet<String>>,
     /// All records that were acknowledged before this time are part of it, except in `left_out`.
     pub until: Option<DateTime<Utc>>,
@@ -183,6 +187,13 @@ impl State {
         earliest.or(self.until).unwrap_or_default()
     }
 
+    /// The time up to which a restore has all records of this state. The broker's clock may be ahead.
+    pub(crate) fn last_time(&self) -> Option<DateTime<Utc>> {
+        let records = self.partitions().filter_map(|(_, history)| history.last);
+        let times = records.filter_map(|last| DateTime::from_timestamp_millis(last.timestamp));
+        times.max().max(self.until)
+    }
+
     /// An empty restore point that sorts after those of this state, also if their clock was a little
     /// ahead.
     pub fn successor(&self, notes: Notes) -> Manifest {
@@ -221,6 +232,7 @@ impl State {
             self.unselected.clone_from(&notes.unselected);
             self.deletions.by_topic.clone_from(&notes.deleted);
         }
+        let canaries = notes.canaries.clone().map(Arc::new);
         for (name, topic) in point.topics {
             let partitions = (0..).zip(topic.partitions);
             let partitions = partitions
@@ -231,6 +243,7 @@ impl State {
                 SavedTopic {
                     config: topic.config,
                     partitions,
+                    canaries: canaries.clone(),
                 },
             );
         }
@@ -323,6 +336,7 @@ impl State {
                 }
             }
         }
+        self.note_canaries(step);
         if step.unselected.is_some() && !is_late && step.stamp > self.applied {
             self.unselected.clone_from(&step.unselected);
         }
@@ -477,6 +491,10 @@ impl State {
             Change::Gap { partition, to } => {
                 self.rebuilt = Some(time);
                 self.deletions.forget_offsets();
+                // The canary of a rebuilt volume begins at offset 0 again.
+                if let Some(saved) = self.topics.get_mut(topic) {
+                    saved.canaries = None;
+                }
                 if let Some(history) = self.open(topic, *partition) {
                     history.skip_to(*to);
                 }

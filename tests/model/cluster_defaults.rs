@@ -118,6 +118,17 @@ async fn only_the_proxy_of_a_new_cluster_enforces_message_limits_by_default() {
         "true"
     );
     assert!(!enforces(&old));
+    let spec = json!({ "config": { "maxMessageBytes": 1024 } });
+    old.apply_and_settle(topic_of_x("limited", &spec)).await;
+    let ignored = || condition(&old.status(TOPICS, "limited"), "SettingsApplied");
+    assert_message(&ignored(), "sidecars.proxyEnforcesMaxMessageBytes");
+    changed(
+        &old,
+        json!({ "sidecars": { "proxyEnforcesMaxMessageBytes": true } }),
+    )
+    .await;
+    old.pass(30).await;
+    assert!(enforces(&old) && ignored().is_null());
 }
 
 #[tokio::test(start_paused = true)]

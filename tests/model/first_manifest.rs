@@ -17,7 +17,7 @@ const FACTORS: &str = "config.defaultReplicationFactor: 1, config.minInsyncRepli
 
 fn replicated(version: &str) -> Value {
     let config = json!({ "defaultReplicationFactor": 3, "minInsyncReplicas": 2 });
-    cluster(&json!({ "version": version, "config": config }))
+    cluster(&json!({ "replicas": 3, "version": version, "config": config }))
 }
 
 fn single(version: &str) -> Value {

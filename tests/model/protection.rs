@@ -221,22 +221,9 @@ async fn a_topic_names_its_settings_that_have_no_effect() {
         .await;
     assert_message(&world.status(TOPICS, "plain"), "matches the spec");
     assert_eq!(world.phase(TOPICS, "tuned"), "Ready");
-    let others = "config.segmentBytes, config.compressionType, acls;";
     assert_message(
         &world.status(TOPICS, "tuned"),
-        &format!("no effect: config.maxMessageBytes, {others}"),
-    );
-
-    let before = pods(&world);
-    change(
-        &world,
-        &json!({ "sidecars": { "proxyEnforcesMaxMessageBytes": true } }),
-    );
-    restarted(&world, &before).await;
-    world.settle().await.unwrap();
-    assert_message(
-        &world.status(TOPICS, "tuned"),
-        &format!("no effect: {others}"),
+        "no effect: config.segmentBytes, config.compressionType, acls;",
     );
 }
 

@@ -296,7 +296,7 @@ async fn shortened_retention_is_announced_before_it_takes_effect() {
 async fn unmanaged_topics_use_the_cluster_retention_and_are_not_queried_early() {
     let world = World::<Fleet>::with(cluster(&json!({
         "replicas": 1, "version": "0.0.22", "storage": { "size": "10Gi", "deleteExpired": "AllTopics" },
-        "config": { "logRetentionHours": 2 },
+        "config": { "logRetentionHours": 2, "logSegmentBytes": 1 << 30 },
     }))).await;
     let compacted = [("cleanup.policy".to_owned(), "compact".to_owned())];
     let compacted = defaults().into_iter().chain(compacted).collect();

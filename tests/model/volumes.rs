@@ -114,8 +114,9 @@ fn sizes<B: Served>(world: &World<B>) -> Vec<Value> {
 #[tokio::test(start_paused = true)]
 async fn segments_are_no_longer_reported_as_too_large_after_auto_expansion() {
     let storage = json!({ "size": "10Gi", "deleteExpired": "ManagedTopics", "autoExpand": { "max": "99Gi" } });
-    let (world, kubelet, _) =
-        serving::<Fleet>(&json!({ "replicas": 1, "version": "0.0.22", "storage": storage })).await;
+    let config = json!({ "logSegmentBytes": GIB });
+    let spec = json!({ "replicas": 1, "version": "0.0.22", "storage": storage, "config": config });
+    let (world, kubelet, _) = serving::<Fleet>(&spec).await;
     let enforced = |status: &Value| condition(status, "RetentionEnforced")["reason"].clone();
     assert_eq!(enforced(&status(&world)), "SegmentsTooLarge");
     kubelet.fill("data-rivven-x-0", 9 * GIB);

@@ -358,7 +358,7 @@ fn the_schema_has_the_documented_defaults() {
         json!({ "clusterRef": { "name": "a" } }),
     );
     for (object, pointer, default) in [
-        (&cluster, "/replicas", json!(3)),
+        (&cluster, "/replicas", json!(1)),
         (&cluster, "/version", json!("latest")),
         (&cluster, "/image", json!("ghcr.io/hupe1980/rivven")),
         (&cluster, "/storage/size", json!("10Gi")),
@@ -373,12 +373,9 @@ fn the_schema_has_the_documented_defaults() {
         (&connect, "/settings/topic/autoCreate", json!(true)),
         (&connect, "/settings/retry/maxRetries", json!(10)),
         (&connect, "/tls/enabled", json!(false)),
-        (&topic, "/config/retentionMs", json!(604_800_000)),
         (&topic, "/config/retentionBytes", json!(-1)),
         (&topic, "/config/segmentBytes", json!(1_073_741_824)),
-        (&topic, "/config/cleanupPolicy", json!("delete")),
         (&topic, "/config/compressionType", json!("lz4")),
-        (&topic, "/config/minInsyncReplicas", json!(1)),
         (&topic, "/config/maxMessageBytes", json!(1_048_576)),
     ] {
         assert_eq!(object.pointer(pointer), Some(&default), "{pointer}");

@@ -264,3 +264,15 @@ async fn a_suspended_backup_fails_the_check_and_a_missing_rebuild_is_left_to_the
     world.change("RivvenBackup", "b", &json!({ "suspend": true }));
     shows(&["[ ] Backups succeed", "RivvenBackup b is suspended"]).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_defaults_that_the_operator_has_resolved_are_no_newer_spec() {
+    let auth = json!({ "enabled": true, "mechanism": "scram" });
+    let world = World::<Fleet>::with(cluster(&json!({ "auth": auth }))).await;
+    let output = Terminal::at(&world.sim).run("check x").out;
+    assert!(
+        output.contains("[x] Expired records are deleted"),
+        "{output}"
+    );
+    assert!(!output.contains("is not in force"), "{output}");
+}

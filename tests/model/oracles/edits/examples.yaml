@@ -200,7 +200,7 @@ examples:
           topics: [t]
           consumerGroup: search
           elasticsearch: { index: orders, urls: ["https://search.example"] }
-    topic: { clusterRef: { name: x }, partitions: 3 }
+    topic: { clusterRef: { name: x }, partitions: 4 }
 
   # Without what is on by default.
   disabled:

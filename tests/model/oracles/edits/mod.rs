@@ -85,6 +85,18 @@ fn reachable(specs: &Value, earlier: &[&Value]) -> Value {
     if last["connect"]["image"].is_null() {
         last["connect"]["image"] = json!("bundled");
     }
+    // Without partitions, a topic keeps those that it got from the cluster, which no example has more of.
+    if last["topic"]["partitions"].is_null() {
+        set(&mut last, "/topic/partitions", &json!(4));
+    }
+    // Without a segment size, a cluster keeps the one that it has.
+    if last["cluster"]["config"]["logSegmentBytes"].is_null() {
+        set(
+            &mut last,
+            "/cluster/config/logSegmentBytes",
+            &json!(1 << 27),
+        );
+    }
     // A running cluster gets logins only with an explicit mode, because they lock its clients out.
     let auth = &last["cluster"]["auth"];
     if auth["enabled"] == true && auth["mode"].is_null() {

@@ -20,6 +20,8 @@ use crate::support::QUIET;
 const EXCEPTIONS: &[&str] = &[
     // The example's value is what applies without it.
     "working: /cluster/auth/mode",
+    "working: /cluster/auth/rbac/enabled",
+    "working: /cluster/sidecars/proxyEnforcesMaxMessageBytes",
     "working: /cluster/version",
     "working: /connect/clusterRef/namespace",
     "working: /connect/image",

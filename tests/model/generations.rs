@@ -64,13 +64,13 @@ fn set<B: Served>(world: &World<B>) -> Value {
     world.get(SETS, "rivven-x")
 }
 
-/// Returns the operator's effective writes, except those to the RivvenCluster.
+/// Returns the operator's effective writes, except those to the RivvenCluster and the one that closes its
+/// NetworkPolicy, which `clients` tests.
 fn written<B: Served>(world: &World<B>) -> Vec<String> {
-    let writes = world
-        .log()
-        .effective()
-        .writes()
-        .only(|entry| entry.key.plural != "rivvenclusters");
+    let writes =
+        world.log().effective().writes().only(|entry| {
+            !["rivvenclusters", "networkpolicies"].contains(&entry.key.plural.as_str())
+        });
     writes
         .0
         .iter()

@@ -88,7 +88,10 @@ async fn generations<B: Served>(spec: Value) -> String {
     let ca = Ca::new("brokers");
     let certificate = ca.issue(&["*.rivven-x-headless.default.svc.cluster.local"]);
     world.secret("brokers", &certificate.trusting(&ca.pem()).data());
-    world.apply_and_settle(cluster(&spec)).await;
+    // With its finalizer, the cluster counts as one that an earlier operator has created.
+    let mut file = cluster(&spec);
+    file["metadata"]["finalizers"] = json!(["rivven.io/finalizer"]);
+    world.apply_and_settle(file).await;
     // The pods then stay as they are, which saves time.
     let never = json!([{ "schedule": "0 0 29 2 *", "durationMinutes": 1 }]);
     world.change(

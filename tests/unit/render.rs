@@ -105,7 +105,7 @@ fn clients_from_outside() {
     let all = rendered(json!({
         "replicas": 2,
         "version": "0.1.0",
-        "externalAccess": { "type": "LoadBalancer", "annotations": { "lb.example/internal": "true" } },
+        "externalAccess": { "type": "LoadBalancer", "withoutLogin": true, "annotations": { "lb.example/internal": "true" } },
         "ingress": {
             "host": "x.example",
             "className": "nginx",

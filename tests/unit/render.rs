@@ -24,7 +24,7 @@ fn rendered_with(
         namespace: "ns",
         uid: "uid-1",
         spec: &spec,
-        closed: true,
+        has_new_defaults: false,
         capabilities,
         domain: "cluster.local",
         restarted_at: None,
@@ -105,7 +105,7 @@ fn clients_from_outside() {
     let all = rendered(json!({
         "replicas": 2,
         "version": "0.1.0",
-        "externalAccess": { "type": "LoadBalancer", "annotations": { "lb.example/internal": "true" } },
+        "externalAccess": { "type": "LoadBalancer", "withoutLogin": true, "annotations": { "lb.example/internal": "true" } },
         "ingress": {
             "host": "x.example",
             "className": "nginx",

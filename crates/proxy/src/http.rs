@@ -16,6 +16,7 @@ use hyper::header::{
 use hyper::service::service_fn;
 use hyper::{HeaderMap, Method, Request, Response, StatusCode, server};
 use hyper_util::rt::{TokioIo, TokioTimer};
+use rivven_broker_client::access;
 use rivven_listener::Slots;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -25,7 +26,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use crate::access::{self, Gate};
+use crate::access::Gate;
 use crate::addresses::Addresses;
 use crate::broker::{self, MAX_BUFFER, OWN_SOURCE};
 use crate::certificates::{self, Current};

@@ -366,7 +366,7 @@ reasons! {
     /// The topic stays on the broker although its object is gone.
     NoAlert: TopicKept => "Nothing to do. With `deleteOnRemove: true`, deleting an object also deletes its topic and all its records.",
     /// The topic was deleted on the broker.
-    NoAlert: TopicDeleted => "Nothing to do. A released broker keeps the last segment of each partition on its disk. If a client publishes to the topic again, those old records reappear. A new RivvenTopic deletes them.",
+    NoAlert: TopicDeleted => "Nothing to do. A released broker keeps the last segment of each partition on its disk. To free that space, see docs/run/topics.md#delete-a-topic.",
     /// The first backup is running.
     NoAlert: BackupRunning => "Wait; the log of its pod shows the progress.",
     /// The last backup failed.

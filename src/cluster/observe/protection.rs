@@ -90,7 +90,8 @@ fn add_awaited_sidecars(
         _ => false,
     };
     let has_fault = |it: &Pod| pod_fault(it, None, seen.seen_at).is_some();
-    let should_run = |it: &Pod| !it.terminating && it.unschedulable.is_none() && it.failed.is_none();
+    let should_run =
+        |it: &Pod| !it.terminating && it.unschedulable.is_none() && it.failed.is_none();
     let proxy_fails = container(names::PROXY_CONTAINER).filter(should_run);
     findings.waits_for_proxy =
         accepted.has_default_proxy() && (is_kept_out || proxy_fails.iter().any(has_fault));

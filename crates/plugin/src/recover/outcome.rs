@@ -218,7 +218,7 @@ fn describe_topics(view: &View<'_>, topics: Result<&[Value], &Error>) -> String 
 fn returned_records(topic: &Value) -> Option<String> {
     let created = DateTime::from_timestamp_millis(annotation(topic, TOPIC_MADE_AT)?.parse().ok()?)?;
     Some(format!(
-        "Topic {} has replaced a deleted topic at {}. Older records that this volume still has are readable again.",
+        "Topic {} has replaced a deleted topic at {}. Older records that this volume still has may be readable again.",
         name_of(topic),
         created.to_rfc3339_opts(SecondsFormat::Secs, true)
     ))

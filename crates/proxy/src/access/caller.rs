@@ -117,7 +117,7 @@ impl Caller<'_> {
                 first,
                 !passwords::of(in_force, user).is_empty(),
             )),
-            None if in_force.status.file.policy.is_none() => error(NO_POLICY),
+            None if in_force.status.policy.is_none() => error(NO_POLICY),
             None => error(LOGIN_REQUIRED),
         })
     }

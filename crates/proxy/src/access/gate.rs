@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use rivven_broker_client::access::Refusal;
+use rivven_broker_client::access::{Refusal, Status};
 use tokio::sync::watch;
 
 use super::failures::Failures;
-use super::policy::{InForce, Status};
+use super::policy::InForce;
 use super::refusals::Refusals;
 use crate::metrics::Metrics;
 

@@ -136,7 +136,7 @@ impl<'a> Identity<'a> {
         if self.login.lock().is_some() {
             return Ok(Some(failed("this connection has already logged in")));
         }
-        if gate.in_force().status.file.policy.is_none() {
+        if gate.in_force().status.policy.is_none() {
             return Ok(Some(error(NO_POLICY)));
         }
         if !matches!(step, Step::ScramFirst(_))

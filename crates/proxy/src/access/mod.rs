@@ -14,5 +14,5 @@ pub(crate) use caller::{Caller, LOGIN_REQUIRED};
 pub(crate) use gate::Gate;
 pub(crate) use identity::Identity;
 pub(crate) use needs::{Need, needs};
-pub(crate) use policy::{PolicyFile, Status};
+pub(crate) use policy::PolicyFile;
 pub(crate) use producers::ProducerIds;

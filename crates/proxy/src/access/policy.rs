@@ -7,9 +7,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use rivven_broker_client::access::{self, Mode, Policy};
+use rivven_broker_client::access::{self, Mode, Policy, Status};
 use rivven_broker_client::scram::Key;
-use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use tokio::sync::watch;
 use tracing::{info, warn};
@@ -29,26 +28,6 @@ pub(crate) struct InForce {
     pub(super) policy: Arc<Policy>,
     pub(super) key: Key,
     pub(super) status: Status,
-}
-
-/// The field `access` of `/proxy/status`.
-#[derive(Clone, Default, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct Status {
-    #[serde(flatten)]
-    pub(super) file: access::Status,
-    /// Logins are required, but a missing right is only reported.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub(super) audit_rules: bool,
-}
-
-/// Asks for an audit of rules that are off. It is no [`Mode`], because a running older proxy would refuse
-/// the file. That proxy ignores this field, and so requires logins and allows everything too.
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Audit {
-    #[serde(default)]
-    audit_rules: bool,
 }
 
 /// The inode, size and time of a file.
@@ -100,10 +79,7 @@ impl PolicyFile {
     }
 
     fn adopt(&self, content: &[u8]) -> Result<(), String> {
-        let (status, hash) = (
-            self.current.borrow().status.file.clone(),
-            access::hash(content),
-        );
+        let (status, hash) = (self.current.borrow().status.clone(), access::hash(content));
         if status.error.is_none() && status.policy.as_ref() == Some(&hash) {
             return Ok(());
         }
@@ -125,15 +101,15 @@ impl PolicyFile {
 
     fn report(&self, error: String) {
         let mut kept = InForce::clone(&self.current.borrow());
-        if kept.status.file.error.as_ref() == Some(&error) {
+        if kept.status.error.as_ref() == Some(&error) {
             return;
         }
-        if kept.status.file.policy.is_some() {
+        if kept.status.policy.is_some() {
             warn!("{error}: correct it. The last valid access policy stays in force");
         } else {
             warn!("{error}: correct it. Until then, every client is refused");
         }
-        kept.status.file.error = Some(error);
+        kept.status.error = Some(error);
         self.current.send_replace(Arc::new(kept));
     }
 }
@@ -157,18 +133,16 @@ fn parse(content: &[u8]) -> Result<InForce, String> {
         return Err("is larger than 1 MiB".to_owned());
     }
     // The parser's own message can quote a secret, and anybody can read the status.
-    let invalid = |error: serde_json::Error| {
+    let mut policy: Policy = serde_json::from_slice(content).map_err(|error| {
         let (line, column) = (error.line(), error.column());
         format!("is not a valid access policy at line {line}, column {column}")
-    };
-    let mut policy: Policy = serde_json::from_slice(content).map_err(invalid)?;
-    let Audit { audit_rules } = serde_json::from_slice(content).map_err(invalid)?;
+    })?;
     if policy.key.is_empty() {
         return Err("has an empty key".to_owned());
     }
     let mut status = Status::default();
-    (status.file.policy, status.file.mode) = (Some(access::hash(content)), policy.mode);
-    status.audit_rules = audit_rules && !policy.rules && policy.mode == Mode::Enforce;
+    (status.policy, status.mode) = (Some(access::hash(content)), policy.mode);
+    status.audit_rules = policy.audit_rules && !policy.rules && policy.mode == Mode::Enforce;
     policy.rules |= status.audit_rules;
     Ok(InForce {
         key: Sha256::digest(&policy.key).into(),

@@ -21,6 +21,7 @@ mod sink;
 mod source;
 mod status;
 mod tls;
+mod trim;
 mod validation;
 mod variables;
 mod verify;

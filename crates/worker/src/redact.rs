@@ -5,6 +5,8 @@ use reqwest::Url;
 use rivven_broker_client::redact::without_values;
 use serde_json::Value;
 
+use crate::trim::trim;
+
 /// A setting whose name has one of these suffixes is secret, including all values nested in it.
 const SECRET_SUFFIXES: [&str; 6] = ["password", "token", "key", "key_id", "secret", "headers"];
 /// Shorter secrets are not replaced. They also occur within ordinary words, where the gaps would let a reader
@@ -55,13 +57,13 @@ impl Redactor {
 
 fn collect(value: &Value, is_secret: bool, secrets: &mut Vec<String>) {
     match value {
-        Value::String(text) if is_secret && text.trim().len() >= MIN_SECRET_BYTES => {
+        Value::String(text) if is_secret && trim(text).len() >= MIN_SECRET_BYTES => {
             // A value from a Secret often ends with a line break. Connectors trim it before they send it, so
             // a server would quote it without.
-            secrets.push(text.trim().to_owned());
+            secrets.push(trim(text).to_owned());
         }
         Value::String(text) => {
-            let url = Url::parse(text.trim().trim_start_matches("jdbc:")).ok();
+            let url = Url::parse(trim(text).trim_start_matches("jdbc:")).ok();
             if let Some(password) = url.as_ref().and_then(Url::password) {
                 let password = percent_decode_str(password).decode_utf8_lossy();
                 collect(&password.into(), true, secrets);

@@ -5,12 +5,14 @@ use percent_encoding::percent_decode_str;
 use reqwest::Url;
 use serde_json::Value;
 
+use crate::trim::trim;
+
 const INVALID: &str = "host is neither a name nor a URL with one server: give host, port, database, user and password as separate settings";
 
 /// Moves the parts of a URL or of `host:port` in the setting `host` to their own settings. No error
 /// quotes a value, because the URL may have a password.
 pub(super) fn expand(mut config: Value, schemes: [&str; 2]) -> Result<Value> {
-    let Some(host) = config["host"].as_str().map(str::trim) else {
+    let Some(host) = config["host"].as_str().map(trim) else {
         return Ok(config);
     };
     // An IPv6 address has several colons, and a port only after brackets.

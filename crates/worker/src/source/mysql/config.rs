@@ -9,6 +9,7 @@ use crate::config::number;
 use crate::source::rule::Rule;
 use crate::source::selection::{Selection, Snapshot, parse_rules};
 use crate::tls::Tls;
+use crate::trim;
 
 const SYSTEM_SCHEMAS: [&str; 4] = ["information_schema", "mysql", "performance_schema", "sys"];
 
@@ -17,6 +18,7 @@ const SYSTEM_SCHEMAS: [&str; 4] = ["information_schema", "mysql", "performance_s
 pub(crate) struct Config {
     pub(crate) host: String,
     port: Option<u16>,
+    #[serde(default, deserialize_with = "trim::optional")]
     pub(crate) database: Option<String>,
     pub(crate) user: String,
     pub(crate) password: Option<String>,
@@ -31,6 +33,7 @@ pub(crate) struct Config {
     exclude_tables: Vec<Value>,
     #[serde(default)]
     pub(crate) skip_failing_tables: bool,
+    #[serde(default, deserialize_with = "trim::optional")]
     topic_routing: Option<String>,
     #[serde(default)]
     pub(crate) snapshot: Snapshot,

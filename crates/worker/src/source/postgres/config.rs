@@ -7,6 +7,7 @@ use crate::config::{default_true, number};
 use crate::source::rule::Rule;
 use crate::source::selection::{Selection, Snapshot};
 use crate::tls::Tls;
+use crate::trim;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -24,7 +25,7 @@ pub(crate) struct Config {
     pub(crate) channel_binding: Binding,
     #[serde(default = "number::<10>")]
     pub(crate) connect_timeout_secs: u64,
-    #[serde(default = "default_slot")]
+    #[serde(default = "default_slot", deserialize_with = "trim::text")]
     pub(crate) slot_name: String,
     #[serde(default = "default_publication")]
     pub(crate) publication_name: String,
@@ -40,6 +41,7 @@ pub(crate) struct Config {
     pub(crate) exclude_tables: Vec<Value>,
     #[serde(default)]
     pub(crate) skip_failing_tables: bool,
+    #[serde(default, deserialize_with = "trim::optional")]
     pub(crate) topic_routing: Option<String>,
     #[serde(default)]
     pub(crate) snapshot: Snapshot,

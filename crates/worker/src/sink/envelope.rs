@@ -96,9 +96,11 @@ pub(crate) fn as_text(bytes: &[u8]) -> Option<&str> {
     (bytes.len() <= SMALL_BYTES || growth() <= bytes.len() / 2).then_some(text)
 }
 
-/// Valid JSON on one line. It is not parsed into values, which would round long numbers.
+/// Valid JSON on one line, without a byte-order mark. It is not parsed into values, which would round long
+/// numbers.
 pub(crate) fn as_json(bytes: &[u8]) -> Option<Cow<'_, RawValue>> {
-    let json: &RawValue = serde_json::from_slice(bytes).ok()?;
+    let text = str::from_utf8(bytes).ok()?.trim_start_matches('\u{feff}');
+    let json: &RawValue = serde_json::from_str(text).ok()?;
     if !bytes.contains(&b'\n') && !bytes.contains(&b'\r') {
         return Some(Cow::Borrowed(json));
     }

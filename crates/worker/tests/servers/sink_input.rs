@@ -57,6 +57,18 @@ async fn a_value_that_would_break_a_json_parser_is_wrapped() {
 }
 
 #[tokio::test]
+async fn json_with_a_byte_order_mark_is_delivered_as_json() {
+    let broker = Broker::start().await;
+    let receiver = Receiver::start(accept).await;
+    let values = ["\u{feff}{\"order\":7}\r\n", "\u{feff}text"];
+    broker.publish("t", 0, values).await;
+    let worker = Worker::sink(&broker, &webhook(&receiver, "t"));
+    worker.processed("out", 2).await;
+    let delivered = [json!({ "order": 7 }), json!({ "raw": values[1] })];
+    assert_eq!(receiver.bodies(), delivered.map(|it| it.to_string()));
+}
+
+#[tokio::test]
 async fn dead_letters_neither_block_a_sink_nor_hide_a_broken_receiver() {
     let broker = Broker::start().await;
     let receiver = Receiver::start(|_| (400, String::new())).await;

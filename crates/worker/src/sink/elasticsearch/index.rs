@@ -64,7 +64,8 @@ impl Template {
             name = name.replace("{date}", &date.to_string());
         }
         if name.contains("{schema}") || name.contains("{table}") {
-            let event: Option<Event> = serde_json::from_slice(&record.value).ok();
+            let json = envelope::as_json(&record.value);
+            let event: Option<Event> = json.and_then(|it| serde_json::from_str(it.get()).ok());
             let (schema, table) = event
                 .as_ref()
                 .and_then(|event| event.stream.split_once('.'))

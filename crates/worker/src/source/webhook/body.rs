@@ -10,7 +10,7 @@ use http_body_util::BodyExt;
 use hyper::body::{Body as _, Incoming};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::outcome::Outcome;
+use super::outcome::{Limit, Outcome};
 use super::signature::Claim;
 use crate::source::publisher::MAX_RECORD_BYTES;
 
@@ -91,11 +91,13 @@ impl Bodies {
 
     /// Takes memory as the bytes arrive, so that a client cannot reserve it by announcing a length.
     pub(super) async fn read(&self, arriving: &mut Arriving<'_>) -> Result<Body, Outcome> {
-        let most = match arriving.incoming.size_hint().exact().map(usize::try_from) {
+        let most = match arriving.incoming.size_hint().exact() {
             None => self.max_bytes,
-            Some(Ok(length)) if length <= self.max_bytes => length,
-            Some(_) => return Err(Outcome::TooLarge),
+            Some(length) => usize::try_from(length).unwrap_or(usize::MAX),
         };
+        if most > self.max_bytes {
+            return Err(too_large(most));
+        }
         let mut body = self.hold(Vec::new())?;
         while let Some(part) = arriving.next().await? {
             self.append(&mut body, &part, most)?;
@@ -118,7 +120,7 @@ impl Bodies {
     /// Charges the memory of a record's value.
     pub(super) fn hold(&self, mut bytes: Vec<u8>) -> Result<Body, Outcome> {
         if bytes.len() > MAX_RECORD_BYTES {
-            return Err(Outcome::TooLarge);
+            return Err(Outcome::TooLarge(Limit::Wrapped));
         }
         bytes.shrink_to_fit();
         let memory = self.reserve(OVERHEAD_BYTES + bytes.len())?;
@@ -129,7 +131,7 @@ impl Bodies {
         let Body { bytes, memory } = body;
         let length = bytes.len() + data.len();
         if length > most {
-            return Err(Outcome::TooLarge);
+            return Err(too_large(length));
         }
         if length > bytes.capacity() {
             let capacity = (2 * length).min(most);
@@ -142,8 +144,17 @@ impl Bodies {
 
     /// Reserves memory without waiting, because requests that each hold a part could deadlock.
     fn reserve(&self, bytes: usize) -> Result<OwnedSemaphorePermit, Outcome> {
-        let bytes = u32::try_from(bytes).map_err(|_| Outcome::TooLarge)?;
+        let bytes = u32::try_from(bytes).map_err(|_| too_large(bytes))?;
         let permit = self.memory.clone().try_acquire_many_owned(bytes);
         permit.map_err(|_| Outcome::Overloaded)
     }
+}
+
+/// The outcome for a body that exceeds `max_body_bytes`, and has at least `length` bytes.
+const fn too_large(length: usize) -> Outcome {
+    Outcome::TooLarge(if length > MAX_RECORD_BYTES {
+        Limit::Record
+    } else {
+        Limit::Setting
+    })
 }

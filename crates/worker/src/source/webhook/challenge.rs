@@ -44,10 +44,6 @@ impl Challenges {
         })
     }
 
-    pub(super) fn is_for_slack(&self) -> bool {
-        self.sender == Some(Challenger::Slack)
-    }
-
     /// Returns Meta's challenge, if the query of a `GET` has one.
     pub(super) fn in_query(&self, query: Option<&str>) -> Option<Result<String, Outcome>> {
         if self.sender != Some(Challenger::Meta) {
@@ -69,7 +65,7 @@ impl Challenges {
 
     /// Returns Slack's challenge, if an authenticated body is one.
     pub(super) fn in_body(&self, body: &[u8]) -> Option<String> {
-        if !self.is_for_slack() || body.len() > MAX_BYTES {
+        if self.sender != Some(Challenger::Slack) || body.len() > MAX_BYTES {
             return None;
         }
         let event: SlackEvent = serde_json::from_slice(body).ok()?;

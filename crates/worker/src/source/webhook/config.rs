@@ -11,6 +11,7 @@ use rustls::ServerConfig;
 use serde::Deserialize;
 use tokio_rustls::TlsAcceptor;
 
+use crate::source::publisher::MAX_RECORD_BYTES;
 use crate::tls::read;
 
 #[derive(Deserialize)]
@@ -29,7 +30,7 @@ pub(crate) struct Config {
     /// The header whose value becomes the record's key.
     pub(super) key_header: Option<String>,
     pub(super) keep_headers: Vec<String>,
-    /// Whether gzip bodies are unpacked. If unset they are not, and a compressed body causes a warning.
+    /// Whether gzip bodies are unpacked. They are if it is unset, but only `true` refuses other encodings.
     pub(super) decompress: Option<bool>,
     pub(super) challenge: Option<Challenger>,
     /// The token that Meta sends with its challenge.
@@ -59,7 +60,7 @@ impl Default for Config {
             decompress: None,
             challenge: None,
             verify_token: None,
-            max_body_bytes: 1 << 20,
+            max_body_bytes: MAX_RECORD_BYTES,
             max_connections: 256,
             requests_per_second: 1000,
             read_timeout_ms: 10_000,

@@ -58,7 +58,8 @@ impl Envelope {
         let is_text = |byte| matches!(byte, b' '..|b'\t'| b'\r' | b'\n');
         let body = match str::from_utf8(body) {
             Ok(text) if text.bytes().all(is_text) => {
-                serde_json::from_str(text).map_or(Body::Text(text), Body::Json)
+                let json = text.trim_start_matches('\u{feff}');
+                serde_json::from_str(json).map_or(Body::Text(text), Body::Json)
             }
             _ => Body::Bytes(BASE64_STANDARD.encode(body)),
         };

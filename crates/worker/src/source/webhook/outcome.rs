@@ -17,7 +17,7 @@ pub(super) enum Outcome {
     NotGzip,
     WrongMethod,
     TooSlow,
-    TooLarge,
+    TooLarge(Limit),
     RateLimited,
     Overloaded,
     Unavailable,
@@ -25,7 +25,36 @@ pub(super) enum Outcome {
     Displaced,
 }
 
+/// The limit that a body has exceeded.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Limit {
+    /// `max_body_bytes`, and a higher value may admit the body.
+    Setting,
+    /// The size of a record, which no setting raises.
+    Record,
+    /// The size of a record, once the body is wrapped with its headers.
+    Wrapped,
+}
+
+impl Limit {
+    /// The cause and its remedy, for both the sender and the status.
+    pub(super) const fn advice(self) -> &'static str {
+        match self {
+            Self::Setting => {
+                "the body is larger than max_body_bytes: send less, or raise that setting"
+            }
+            Self::Record => {
+                "the body is larger than 8 MiB, the most that a record holds: send less"
+            }
+            Self::Wrapped => {
+                "the body is larger than 8 MiB once it is wrapped in JSON with its headers: send less, or remove keep_headers"
+            }
+        }
+    }
+}
+
 impl Outcome {
+    /// One outcome for each label.
     pub(super) const ALL: [Self; 14] = [
         Self::Published,
         Self::Probe,
@@ -36,7 +65,7 @@ impl Outcome {
         Self::NotGzip,
         Self::WrongMethod,
         Self::TooSlow,
-        Self::TooLarge,
+        Self::TooLarge(Limit::Setting),
         Self::RateLimited,
         Self::Overloaded,
         Self::Unavailable,
@@ -55,7 +84,7 @@ impl Outcome {
             Self::NotGzip => "not_gzip",
             Self::WrongMethod => "wrong_method",
             Self::TooSlow => "too_slow",
-            Self::TooLarge => "too_large",
+            Self::TooLarge(_) => "too_large",
             Self::RateLimited => "rate_limited",
             Self::Overloaded => "overloaded",
             Self::Unavailable => "unavailable",
@@ -66,7 +95,8 @@ impl Outcome {
     pub(super) fn response(self) -> Response<String> {
         let retry = |seconds| Some((RETRY_AFTER, seconds));
         let (status, header, text) = match self {
-            Self::Published => (StatusCode::OK, None, "the broker has the record"),
+            // Knative takes any text for a failed delivery, and Slack takes it for an instruction.
+            Self::Published => return Response::new(String::new()),
             Self::Probe | Self::Challenge => (StatusCode::OK, None, "send events by POST or PUT"),
             Self::Invalid => (
                 StatusCode::BAD_REQUEST,
@@ -98,11 +128,7 @@ impl Outcome {
                 None,
                 "the body did not arrive within read_timeout_ms: send it again",
             ),
-            Self::TooLarge => (
-                StatusCode::PAYLOAD_TOO_LARGE,
-                None,
-                "the body is larger than max_body_bytes: send less, or raise that setting",
-            ),
+            Self::TooLarge(limit) => (StatusCode::PAYLOAD_TOO_LARGE, None, limit.advice()),
             Self::RateLimited => (
                 StatusCode::TOO_MANY_REQUESTS,
                 retry("1"),

@@ -11,6 +11,9 @@ const IN_A_ROW: u64 = 5;
 pub(super) const HANDSHAKE: &str =
     "the TLS handshake fails: check that the sender uses https and trusts tls.crt";
 
+pub(super) const NOT_GZIP: &str =
+    "the body is not valid gzip: change the sender's encoding, or set decompress: false";
+
 /// The number of refusals since the last published request.
 #[derive(Default)]
 pub(super) struct Refusals(Lock<u64>);
@@ -28,10 +31,8 @@ impl Refusals {
             Outcome::Invalid => {
                 "the body is empty or incomplete, or the header of key_header is missing: check what the sender sends"
             }
-            Outcome::NotGzip => {
-                "the body is not valid gzip: change the sender's encoding, or remove decompress"
-            }
-            Outcome::TooLarge => "the body is too large: raise max_body_bytes",
+            Outcome::NotGzip => NOT_GZIP,
+            Outcome::TooLarge(limit) => limit.advice(),
             Outcome::TooSlow => "the body arrives too slowly: raise read_timeout_ms",
             // These requests carried no event, or their cause is temporary or already makes the source
             // unhealthy.

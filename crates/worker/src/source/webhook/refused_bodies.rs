@@ -4,6 +4,7 @@
 use std::time::{Duration, Instant};
 
 use super::outcome::Outcome;
+use super::refusals::NOT_GZIP;
 use crate::context::Context;
 use crate::lock::Lock;
 use crate::status::Status;
@@ -20,14 +21,12 @@ impl RefusedBodies {
     /// Takes only the outcomes of requests with a valid token or signature, so that no stranger can raise the warning.
     pub(super) fn note(&self, outcome: Outcome, status: &Status) {
         let cause = match outcome {
-            Outcome::TooLarge => "is too large: raise max_body_bytes",
-            Outcome::NotGzip => {
-                "is not valid gzip: change the sender's encoding, or remove decompress"
-            }
+            Outcome::TooLarge(limit) => limit.advice(),
+            Outcome::NotGzip => NOT_GZIP,
             _ => return,
         };
         let message = format!(
-            "a delivery was refused within the last hour, because its body {cause}, and then have the sender repeat it"
+            "a delivery was refused within the last hour, because {cause}; then have the sender repeat the delivery"
         );
         let mut last = self.0.lock();
         *last = Some(Instant::now());
@@ -64,7 +63,7 @@ mod tests {
     fn the_warning_lasts_an_hour() {
         let status = Status::new(Role::Source, "in", Redactor::new(&serde_json::Value::Null));
         let refused = RefusedBodies::default();
-        refused.note(Outcome::TooLarge, &status);
+        refused.note(Outcome::NotGzip, &status);
         for (minutes, warnings) in [(59, 1), (60, 0)] {
             refused.expire_at(Instant::now() + Duration::from_mins(minutes), &status);
             assert_eq!(status.lock().warnings.len(), warnings);

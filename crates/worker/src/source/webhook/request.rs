@@ -21,8 +21,6 @@ use super::refused_bodies::RefusedBodies;
 use crate::lock::Lock;
 use crate::status::Status;
 
-const UNMARKED: &str = "compressed bodies are published as they are, without a mark: set decompress: true to unpack gzip, keep_headers: [Content-Encoding] to mark them, or decompress: false if readers expect them";
-
 pub(super) enum Admitted {
     /// A record, and its share of the memory.
     Record(BatchRecord, OwnedSemaphorePermit),
@@ -95,7 +93,7 @@ impl Checks {
         if !self.is_within_rate() {
             return Err(Outcome::RateLimited);
         }
-        let value = self.value(head.headers, body, status);
+        let value = self.value(head.headers, body);
         if has_login && let Err(outcome) = value {
             self.refused_bodies.note(outcome, status);
         }
@@ -113,36 +111,27 @@ impl Checks {
     ) -> Result<Body, Outcome> {
         let read = timeout_at(deadline, self.bodies.read(&mut arriving)).await;
         let read = read.map_err(|_| Outcome::TooSlow)?;
-        if matches!(read, Err(Outcome::TooLarge))
+        if let Err(outcome @ Outcome::TooLarge(_)) = read
             && (self.auth.needs_token()
                 || timeout_at(deadline, arriving.is_signed()).await == Ok(true))
         {
-            self.refused_bodies.note(Outcome::TooLarge, status);
+            self.refused_bodies.note(outcome, status);
         }
         let body = read?;
         arriving.claim.map_or(Ok(()), |claim| claim.check())?;
         Ok(body)
     }
 
-    fn value(
-        &self,
-        mut headers: HeaderMap,
-        mut body: Body,
-        status: &Status,
-    ) -> Result<Body, Outcome> {
+    fn value(&self, mut headers: HeaderMap, mut body: Body) -> Result<Body, Outcome> {
         let encoding = headers.get(CONTENT_ENCODING);
         let encoding = encoding.map(|it| it.as_bytes().to_ascii_lowercase());
         match (encoding.as_deref(), self.decompress) {
-            (None | Some(b"" | b"identity"), _) | (_, Some(false)) => {}
-            (Some(b"gzip" | b"x-gzip"), Some(true)) => {
+            (Some(b"gzip" | b"x-gzip"), None | Some(true)) => {
                 body = self.bodies.gunzip(&body.bytes)?;
                 headers.remove(CONTENT_ENCODING);
             }
+            (None | Some(b"" | b"identity"), _) | (_, None | Some(false)) => {}
             (_, Some(true)) => return Err(Outcome::NotGzip),
-            (_, None) => status.set_warning(
-                "BodiesCompressed",
-                self.envelope.is_none().then_some(UNMARKED),
-            ),
         }
         let Some(envelope) = &self.envelope else {
             // Readers take a record without a value for a deletion.

@@ -166,11 +166,7 @@ impl Connection {
         };
         self.count(outcome);
         server.refusals.note(outcome, status);
-        // Slack takes any text for an instruction, and leaves a submitted form open with an error.
-        let is_silent = outcome == Outcome::Published && server.checks.challenges.is_for_slack();
-        outcome
-            .response()
-            .map(|text| if is_silent { String::new() } else { text })
+        outcome.response()
     }
 
     fn count(&self, outcome: Outcome) {

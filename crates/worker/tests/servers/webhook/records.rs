@@ -29,16 +29,21 @@ fn request(at: SocketAddr, body: &[u8]) -> reqwest::RequestBuilder {
 #[tokio::test]
 async fn chosen_headers_are_kept_beside_the_body() {
     let broker = Broker::start().await;
-    let settings = json!({ "keep_headers": ["X-Event", "X-Absent"], "max_body_bytes": 8 << 20 });
+    let settings = json!({ "keep_headers": ["X-Event", "X-Absent"] });
     let (_worker, [at]) = start(&broker, [("t", settings)]).await;
     let headers = format!("{TOKEN}X-Event: a\r\nX-Other: c\r\nX-Event: b\r\n");
-    for body in ["[12345678901234567890.10]", "a=\"b\"", "\0", ""] {
+    for body in [
+        "[12345678901234567890.10]",
+        "\u{feff}[1]\r\n",
+        "a=\"b\"",
+        "\0",
+        "",
+    ] {
         assert_eq!(post(at, &headers, body).await.0, 200);
     }
-    // In base64, the record would be too large for the broker.
-    assert_eq!(post(at, TOKEN, &"\0".repeat(7 << 20)).await.0, 413);
     let expected = [
         r#""body":[12345678901234567890.10]"#,
+        r#""body":[1]"#,
         r#""body_text":"a=\"b\"""#,
         r#""body_base64":"AA==""#,
         // A CloudEvent without data has only headers.
@@ -49,7 +54,7 @@ async fn chosen_headers_are_kept_beside_the_body() {
 }
 
 #[tokio::test]
-async fn a_gzip_body_is_unpacked_within_the_limit_or_marked_or_reported() {
+async fn a_gzip_body_is_unpacked_by_default_and_other_encodings_are_kept() {
     let broker = Broker::start().await;
     let sources = [
         (
@@ -57,7 +62,10 @@ async fn a_gzip_body_is_unpacked_within_the_limit_or_marked_or_reported() {
             json!({ "decompress": true, "max_body_bytes": 100, "keep_headers": ["X"] }),
         ),
         ("bare", json!({ "decompress": true })),
-        ("marked", json!({ "keep_headers": ["X"] })),
+        (
+            "marked",
+            json!({ "keep_headers": ["X"], "decompress": false }),
+        ),
         ("expected", json!({ "decompress": false })),
         ("default", json!({})),
     ];
@@ -73,6 +81,7 @@ async fn a_gzip_body_is_unpacked_within_the_limit_or_marked_or_reported() {
         (marked, "gzip", &body, 200),
         (expected, "gzip", &body, 200),
         (default, "gzip", &body, 200),
+        (default, "br", b"other", 200),
     ] {
         let request = request(at, body).header("Content-Encoding", encoding);
         assert_eq!(request.send().await.unwrap().status(), status);
@@ -81,12 +90,13 @@ async fn a_gzip_body_is_unpacked_within_the_limit_or_marked_or_reported() {
     assert_eq!(broker.events("unpacked", 1).await, [record]);
     let record = json!({ "headers": { "content-encoding": "gzip" }, "body_base64": BASE64_STANDARD.encode(&body) });
     assert_eq!(broker.events("marked", 1).await, [record]);
-    assert_eq!(broker.records("default").await[0].value, body);
+    assert_eq!(broker.records("expected").await[0].value, body);
+    assert_eq!(values(&broker, "default").await, [&text, "other"]);
     for (name, warning) in [
         ("unpacked", Some("BodiesRefused")),
         ("marked", None),
         ("expected", None),
-        ("default", Some("BodiesCompressed")),
+        ("default", None),
     ] {
         let report = worker.reports(name, |_| true).await;
         assert_eq!(
@@ -94,6 +104,36 @@ async fn a_gzip_body_is_unpacked_within_the_limit_or_marked_or_reported() {
             warning,
             "{report}"
         );
+    }
+}
+
+#[tokio::test]
+async fn the_largest_record_is_taken_by_default_and_a_refusal_advises_only_what_helps() {
+    const LARGEST: usize = 8 << 20;
+    let broker = Broker::start().await;
+    let sources = [
+        ("default", json!({})),
+        ("low", json!({ "max_body_bytes": 4 })),
+        ("wrapped", json!({ "keep_headers": ["X"] })),
+    ];
+    let (worker, [default, low, wrapped]) = start(&broker, sources).await;
+    let published = request(default, &vec![0; LARGEST]).send().await.unwrap();
+    assert_eq!(published.status(), 200);
+    assert_eq!(published.text().await.unwrap(), "");
+    for (name, at, size, advice) in [
+        ("default", default, LARGEST + 1, "a record holds: send less"),
+        ("low", low, 5, "raise that setting"),
+        ("low", low, LARGEST + 1, "a record holds: send less"),
+        // In base64, the record would be too large.
+        ("wrapped", wrapped, 7 << 20, "remove keep_headers"),
+    ] {
+        let refused = request(at, &vec![0; size]).send().await.unwrap();
+        assert_eq!(refused.status(), 413);
+        let warning = worker.reports(name, |_| true).await["warnings"].to_string();
+        for text in [refused.text().await.unwrap(), warning] {
+            assert!(text.contains(advice), "{text}");
+            assert_eq!(text.contains("raise"), advice.contains("raise"), "{text}");
+        }
     }
 }
 

@@ -32,8 +32,8 @@ pub(crate) struct Entry {
 #[derive(Clone, Copy, Default, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum StartOffset {
-    Earliest,
     #[default]
+    Earliest,
     Latest,
     Timestamp(DateTime<Utc>),
 }

@@ -93,6 +93,18 @@ async fn a_rejected_record_stops_the_sink_or_becomes_a_dead_letter() {
 }
 
 #[tokio::test]
+async fn a_new_sink_starts_at_the_oldest_record_by_default() {
+    let broker = Broker::start().await;
+    let receiver = Receiver::start(accept).await;
+    broker.publish("t", 0, ["1", "2"]).await;
+    let mut sink = webhook(&receiver, "t");
+    sink.as_object_mut().unwrap().remove("start_offset");
+    let _worker = Worker::sink(&broker, &sink);
+    broker.drained("g", "t").await;
+    assert_eq!(receiver.bodies(), ["1", "2"]);
+}
+
+#[tokio::test]
 async fn start_offset_latest_reads_all_of_a_topic_that_was_created_while_the_worker_was_down() {
     let broker = Broker::start().await;
     let receiver = Receiver::start(accept).await;

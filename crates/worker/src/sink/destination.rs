@@ -110,6 +110,12 @@ pub(crate) trait Destination: Send + Sync {
         None
     }
 
+    /// Whether the destination applies a truncate as it arrives, so that no earlier record of another partition
+    /// may follow it. This needs batches that are written one at a time.
+    fn needs_truncates_in_order(&self) -> bool {
+        false
+    }
+
     /// Tests whether the destination works while `suspect` keeps failing, with a harmless request of the same
     /// kind. `previous` is the record before the batch. No later record may be sent, because of the order.
     async fn probe(

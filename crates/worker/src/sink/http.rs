@@ -176,6 +176,10 @@ impl Destination for Webhook {
         Ok(())
     }
 
+    fn needs_truncates_in_order(&self) -> bool {
+        true
+    }
+
     /// Repeats the last delivered record, which a receiver must expect after any restart.
     async fn probe(
         &self,

@@ -22,6 +22,7 @@ mod stdout;
 mod stores;
 mod subscription;
 mod tables;
+mod truncate_order;
 
 use std::sync::Arc;
 

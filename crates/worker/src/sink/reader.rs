@@ -19,6 +19,7 @@ use super::entry::{Entry, StartOffset};
 use super::last_delivered::LastDelivered;
 use super::rate::Limiter;
 use super::subscription;
+use super::truncate_order::TruncateOrder;
 use crate::broker::{Broker, Partition};
 use crate::context::Context;
 use crate::status::State;
@@ -74,6 +75,19 @@ impl Cursor {
         self.prefetched.clear();
     }
 
+    /// Ends a batch that was just read before the offset `end`. The rest is fetched again.
+    fn cut(&mut self, batch: &mut Batch, end: u64) {
+        batch.records.retain(|it| it.offset < end);
+        batch.too_large.retain(|offset| *offset < end);
+        batch.bytes = batch.records.iter().map(size).sum::<usize>() as u64;
+        batch.next = end;
+        self.next = end;
+        self.next_in_pack = None;
+        self.timestamp = None;
+        self.prefetched = VecDeque::new();
+        self.prefetched_bytes = 0;
+    }
+
     /// Moves the cursor behind `last`, which ends a batch. The prefetched records follow.
     fn stop_after(&mut self, last: &MessageData) {
         let following = self.prefetched.front().map(Id::of);
@@ -121,6 +135,8 @@ pub(crate) struct Reader<'a> {
     limiter: Limiter,
     broker: &'a Mutex<Broker>,
     cursors: VecDeque<Cursor>,
+    needs_truncates_in_order: bool,
+    truncates: TruncateOrder,
     discovered: Option<Instant>,
     has_found_records: bool,
     /// When the reader noticed that the sink stops.
@@ -147,6 +163,8 @@ impl<'a> Reader<'a> {
             limiter,
             broker,
             cursors: VecDeque::new(),
+            needs_truncates_in_order: destination.needs_truncates_in_order(),
+            truncates: TruncateOrder::default(),
             discovered: None,
             has_found_records: false,
             stopped_at: None,
@@ -165,14 +183,21 @@ impl<'a> Reader<'a> {
                 self.discover().await?;
             }
             for _ in 0..self.cursors.len() {
+                let positions = self.cursors.iter().map(|it| (&it.partition, it.next));
+                self.truncates.release(&positions);
                 let Some(mut cursor) = self.cursors.pop_front() else {
                     break;
                 };
                 let next_in_pack = cursor.next_in_pack;
-                let Some(batch) = self.poll(&mut cursor).await? else {
+                let Some(mut batch) = self.poll(&mut cursor).await? else {
                     self.cursors.push_back(cursor);
                     continue;
                 };
+                if self.needs_truncates_in_order
+                    && let Some(end) = self.truncates.limit(&batch.partition, &batch.records)
+                {
+                    cursor.cut(&mut batch, end);
+                }
                 if !self.wait_for_rate(&batch).await {
                     cursor.rewind(&batch, next_in_pack);
                     self.cursors.push_front(cursor);
@@ -335,6 +360,9 @@ impl<'a> Reader<'a> {
 
     /// Returns a batch of the partition, if one is full or has waited long enough.
     async fn poll(&mut self, cursor: &mut Cursor) -> Result<Option<Batch>> {
+        if self.truncates.holds(&cursor.partition) {
+            return Ok(None);
+        }
         if let Some(batch) = cursor.take_prefetched(self.batching.records.try_into()?) {
             return Ok(Some(batch));
         }
@@ -342,6 +370,7 @@ impl<'a> Reader<'a> {
         cursor.prefetched = VecDeque::new();
         cursor.prefetched_bytes = 0;
         let bounds = self.broker.lock().await.bounds(&cursor.partition).await?;
+        self.truncates.note_end(&cursor.partition, bounds.end);
         if !(bounds.start..=bounds.end).contains(&cursor.next) {
             self.context.status.error(&anyhow!(
                 "offset {} is no longer in {}, so the sink continues at {}: check the topic's retention, and whether it was restored",
@@ -366,7 +395,8 @@ impl<'a> Reader<'a> {
             .waiting_since
             .get_or_insert_with(Instant::now)
             .elapsed();
-        if waited < self.batching.wait && !self.has_full_batch(cursor, bounds.end).await? {
+        let may_wait = waited < self.batching.wait && !self.truncates.is_urgent(&cursor.partition);
+        if may_wait && !self.has_full_batch(cursor, bounds.end).await? {
             return Ok(None);
         }
         let batch = self.read(cursor, bounds.end).await?;

@@ -33,5 +33,6 @@ mod sinks;
 mod source_benchmark;
 mod support;
 mod tls;
+mod truncate_order;
 mod verify;
 mod webhook;

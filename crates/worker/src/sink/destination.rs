@@ -8,8 +8,10 @@ use async_trait::async_trait;
 use rivven_protocol::MessageData;
 
 use super::delivery::Delivery;
+use super::entry::Entry;
 use crate::broker::Partition;
 use crate::context::Context;
+use crate::status::StaleTable;
 
 /// Consecutive records of one partition.
 pub(crate) struct Batch {
@@ -90,6 +92,10 @@ pub(crate) trait Committer: Send + Sync {
 pub(crate) trait RowLookup: Send + Sync {
     /// Counts the changes of which the destination has neither the result nor a later one. It writes nothing.
     async fn count_missing(&self, topic: &str, changes: &[MessageData]) -> Result<usize>;
+
+    /// Does the work that no batch triggers, and returns the tables that it finds stale. It is called every few
+    /// seconds beside the delivery, and can be cancelled.
+    async fn monitor(&self, context: &Context, entry: &Entry) -> Vec<StaleTable>;
 }
 
 /// Where a sink writes. The runner does the reading, the retries, the dead letters and the commits.

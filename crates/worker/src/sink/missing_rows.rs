@@ -58,6 +58,7 @@ impl MissingRows {
         row_lookup: &dyn RowLookup,
     ) {
         loop {
+            let mut stale_tables = row_lookup.monitor(context, entry).await;
             // The delivery talks to the same servers, and reports why they are unavailable.
             if let Err(error) = self.check(context, entry, row_lookup).await {
                 let error = context.status.redactor.full_message(&error);
@@ -67,7 +68,8 @@ impl MissingRows {
                 table: table.clone(),
                 cause: CAUSE.to_owned(),
             };
-            context.status.lock().stale_tables = self.missing.keys().map(stale).collect();
+            stale_tables.extend(self.missing.keys().map(stale));
+            context.status.lock().stale_tables = stale_tables;
             tokio::time::sleep(RECHECK_INTERVAL).await;
         }
     }

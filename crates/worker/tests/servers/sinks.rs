@@ -224,7 +224,7 @@ async fn elasticsearch_gets_the_same_ids_on_a_retry() {
         .publish("t", 0, ["{\n\"n\":1}", r#"{"n":"bad"}"#])
         .await;
     let urls = [format!("http://{}", address()), node.url()];
-    let config = json!({ "urls": urls, "index": "orders", "api_key": "abcd", "batch_size": 2 });
+    let config = json!({ "urls": urls, "index": "orders", "api_key": "abcd", "batch_size": 2, "document_id": "offset" });
     let mut sink = sink("elasticsearch", "g", "t", &config);
     sink["dead_letter_topic"] = json!("dead");
     let worker = Worker::sink(&broker, &sink);

@@ -3,13 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, Result, ensure};
+use chrono::DateTime;
 use rivven_protocol::MessageData;
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use serde_json::value::RawValue;
 use sha2::{Digest, Sha256};
 
-use super::stamps::{STAMP, Stamp};
-use crate::change_record::Kind;
+use super::index::Template;
+use super::stamps::{Address, STAMP, Stamp, deleted_index};
+use crate::change_record::{CopyField, Kind};
 use crate::sink::envelope;
 
 /// Elasticsearch's limit for an ID. It also limits the text that a stamp copies from a record.
@@ -34,14 +37,123 @@ pub(super) struct Change<'a> {
     pub(super) effect: Effect,
 }
 
+/// A table in one index.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Table {
+    pub(super) index: String,
+    pub(super) name: String,
+}
+
+/// A document in which the sink remembers something about a whole table.
+#[derive(Clone, Copy)]
+pub(super) enum Note {
+    LastTruncate,
+    /// The truncate that waits for the end of its snapshot.
+    DeferredTruncate,
+    /// The beginning of the last snapshot whose end marker was read.
+    EndedSnapshot,
+    /// The index has changes of the table as a log, because they have no key.
+    Keyless,
+}
+
+impl Note {
+    pub(super) const ALL: [Self; 4] = [
+        Self::LastTruncate,
+        Self::DeferredTruncate,
+        Self::EndedSnapshot,
+        Self::Keyless,
+    ];
+}
+
+impl Table {
+    /// No record's key gives the ID of a note.
+    pub(super) fn address(&self, note: Note) -> Address {
+        let kind = match note {
+            Note::LastTruncate => "truncate",
+            Note::DeferredTruncate => "deferred",
+            Note::EndedSnapshot => "ended",
+            Note::Keyless => "keyless",
+        };
+        Address {
+            index: deleted_index(&self.index),
+            id: format!("{HASHED}{kind}:{:x}", Sha256::digest(&self.name)),
+        }
+    }
+
+    pub(super) fn stamp(&self, order: &str) -> Stamp {
+        Stamp {
+            table: self.name.clone(),
+            order: order.to_owned(),
+            ..Stamp::default()
+        }
+    }
+}
+
+/// What a CDC record says about its table, whether or not it has a key.
+pub(super) struct TableEvent {
+    pub(super) table: Table,
+    pub(super) order: String,
+    pub(super) is_truncate: bool,
+    pub(super) has_key: bool,
+    pub(super) snapshot: Option<SnapshotMarker>,
+}
+
+pub(super) struct SnapshotMarker {
+    /// The order at which the snapshot began.
+    pub(super) begin: String,
+    pub(super) is_end: bool,
+    /// When the source read the record's row, in milliseconds.
+    pub(super) read_at: i64,
+}
+
+impl TableEvent {
+    /// Returns `None` unless the record is a valid change of a table.
+    pub(super) fn new(template: &Template, topic: &str, record: &MessageData) -> Option<Self> {
+        let json = envelope::as_json(&record.value)?;
+        let event: Event = serde_json::from_str(json.get()).ok()?;
+        event.check().ok()?;
+        let marker = |copy: CopyField| {
+            let time = DateTime::parse_from_rfc3339(event.timestamp.as_str().unwrap_or_default());
+            SnapshotMarker {
+                begin: order(&copy.position, copy.sequence.cast_unsigned()),
+                is_end: copy.end,
+                read_at: time.map_or(record.timestamp, |it| it.timestamp_millis()),
+            }
+        };
+        Some(Self {
+            table: Table {
+                index: template.name(topic, record).ok()?,
+                name: event.stream,
+            },
+            order: order(&event.metadata.position, event.metadata.sequence),
+            is_truncate: event.kind == Kind::Truncate,
+            has_key: record.key.as_ref().is_some_and(|key| !key.is_empty()),
+            snapshot: event.metadata.copy.map(marker),
+        })
+    }
+}
+
 #[derive(Deserialize)]
 struct Event<'a> {
     #[serde(rename = "event_type")]
     kind: Kind,
     stream: String,
+    #[serde(default)]
+    timestamp: Value,
     #[serde(borrow)]
     data: &'a RawValue,
     metadata: Metadata,
+}
+
+impl Event<'_> {
+    fn check(&self) -> Result<()> {
+        ensure!(
+            (1..=MAX_ID_BYTES).contains(&self.stream.len())
+                && self.metadata.position.len() <= MAX_ID_BYTES,
+            "its stream or position is not from a database"
+        );
+        Ok(())
+    }
 }
 
 #[derive(Deserialize)]
@@ -50,6 +162,7 @@ struct Metadata {
     sequence: u64,
     #[serde(default)]
     unchanged: BTreeSet<String>,
+    copy: Option<CopyField>,
 }
 
 #[derive(Deserialize)]
@@ -82,16 +195,19 @@ impl<'a> Change<'a> {
     }
 }
 
+/// The space sorts before every character of a longer position.
+fn order(position: &str, sequence: u64) -> String {
+    format!("{position} {sequence:020}")
+}
+
 fn from_change_event(event: Event) -> Result<(Stamp, Effect)> {
+    event.check()?;
     let Metadata {
         position,
         sequence,
         unchanged,
+        ..
     } = event.metadata;
-    ensure!(
-        (1..=MAX_ID_BYTES).contains(&event.stream.len()) && position.len() <= MAX_ID_BYTES,
-        "its stream or position is not from a database"
-    );
     let effect = match event.kind {
         Kind::Insert => Effect::Upsert(fields(event.data.get())?),
         Kind::Update => {
@@ -104,13 +220,12 @@ fn from_change_event(event: Event) -> Result<(Stamp, Effect)> {
     };
     let stamp = Stamp {
         table: event.stream,
-        // The space sorts before every character of a longer position.
-        order: format!("{position} {sequence:020}"),
+        order: order(&position, sequence),
         missing: match effect {
             Effect::Upsert(_) => unchanged,
             Effect::Delete | Effect::Truncate => BTreeSet::new(),
         },
-        kept: Vec::new(),
+        ..Stamp::default()
     };
     Ok((stamp, effect))
 }
@@ -157,9 +272,4 @@ fn id(key: &[u8]) -> String {
         Ok(text) if text.len() <= MAX_ID_BYTES && !text.starts_with(HASHED) => text.to_owned(),
         _ => format!("{HASHED}{:x}", Sha256::digest(key)),
     }
-}
-
-/// The document ID for the last truncate of a table. No record key maps to this ID.
-pub(super) fn truncate_id(table: &str) -> String {
-    format!("{HASHED}truncate:{:x}", Sha256::digest(table))
 }

@@ -1,5 +1,6 @@
 //! Requests to the nodes of a cluster.
 
+use std::fmt::{self, Display, Formatter};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use anyhow::{Context, Result, anyhow, bail};
@@ -25,6 +26,38 @@ pub(super) struct Request<'a> {
     pub(super) path: &'a [&'a str],
     pub(super) query: &'a [(&'a str, &'a str)],
     pub(super) body: Bytes,
+}
+
+/// The context of the error for a request that the cluster has answered with a failure.
+#[derive(Debug)]
+pub(super) struct Refusal {
+    path: String,
+    status: StatusCode,
+    /// The type of the error, if the response names one.
+    kind: Option<String>,
+}
+
+impl Refusal {
+    /// Whether the login lacks a privilege. A blocked index gets the same status.
+    pub(super) fn is_denial(&self) -> bool {
+        self.status == StatusCode::FORBIDDEN
+            && self.kind.as_deref() != Some("cluster_block_exception")
+    }
+
+    /// Whether the cluster does not allow the index to be created by name.
+    pub(super) fn is_invalid_creation(&self, index: &str) -> bool {
+        self.path == index && self.kind.as_deref() == Some("illegal_argument_exception")
+    }
+}
+
+impl Display for Refusal {
+    fn fmt(&self, formatter: &mut Formatter<'_>) -> fmt::Result {
+        write!(formatter, "the request to /{} failed", self.path)?;
+        match &self.kind {
+            Some(kind) => write!(formatter, " ({kind})"),
+            None => Ok(()),
+        }
+    }
 }
 
 impl<'a> Request<'a> {
@@ -125,10 +158,8 @@ impl Cluster {
         if !status.is_success() {
             // Omit the reason, because it can quote a document.
             let body: Value = serde_json::from_slice(&body.unwrap_or_default()).unwrap_or_default();
-            return Err(failure.context(match body["error"]["type"].as_str() {
-                Some(kind) => format!("the request to /{path} failed ({kind})"),
-                None => format!("the request to /{path} failed"),
-            }));
+            let kind = body["error"]["type"].as_str().map(str::to_owned);
+            return Err(failure.context(Refusal { path, status, kind }));
         }
         let answer = serde_json::from_slice(&body?).ok();
         answer.map(Ok).with_context(|| {

@@ -1,6 +1,7 @@
 //! The setting `index`, with its placeholders.
 
 use anyhow::{Context, Result, ensure};
+use chrono::{DateTime, Utc};
 use rivven_protocol::MessageData;
 use serde::Deserialize;
 
@@ -23,8 +24,17 @@ impl Template {
     }
 
     fn without_placeholders(&self) -> String {
-        let replace = |text: String, placeholder: &&str| text.replace(placeholder, "x");
+        self.fill("x")
+    }
+
+    fn fill(&self, value: &str) -> String {
+        let replace = |text: String, placeholder: &&str| text.replace(placeholder, value);
         PLACEHOLDERS.iter().fold(self.0.clone(), replace)
+    }
+
+    /// A pattern that matches every index of this template.
+    pub(super) fn pattern(&self) -> String {
+        self.fill("*")
     }
 
     /// Elasticsearch resolves a name like `<logs-{now/d}>` itself.
@@ -55,20 +65,37 @@ impl Template {
 
     /// The index name for a record. Fails only if the record is invalid.
     pub(super) fn name(&self, topic: &str, record: &MessageData) -> Result<String> {
+        let table = || {
+            let json = envelope::as_json(&record.value)?;
+            let event: Event = serde_json::from_str(json.get()).ok()?;
+            Some(event.stream)
+        };
+        self.expand(topic, envelope::time(record), table)
+    }
+
+    /// The index that has the rows of a table. A template for rows has no date.
+    pub(super) fn name_for_table(&self, topic: &str, table: &str) -> Result<String> {
+        self.expand(topic, DateTime::UNIX_EPOCH, || Some(table.to_owned()))
+    }
+
+    fn expand(
+        &self,
+        topic: &str,
+        time: DateTime<Utc>,
+        table: impl FnOnce() -> Option<String>,
+    ) -> Result<String> {
         if !PLACEHOLDERS.iter().any(|name| self.0.contains(name)) {
             return Ok(self.0.clone());
         }
         let mut name = self.0.replace("{topic}", &clean(topic));
         if name.contains("{date}") {
-            let date = envelope::time(record).format("%Y.%m.%d");
-            name = name.replace("{date}", &date.to_string());
+            name = name.replace("{date}", &time.format("%Y.%m.%d").to_string());
         }
         if name.contains("{schema}") || name.contains("{table}") {
-            let json = envelope::as_json(&record.value);
-            let event: Option<Event> = json.and_then(|it| serde_json::from_str(it.get()).ok());
-            let (schema, table) = event
+            let table = table();
+            let (schema, table) = table
                 .as_ref()
-                .and_then(|event| event.stream.split_once('.'))
+                .and_then(|table| table.split_once('.'))
                 .context("index names a schema or table, but the record is not from a table")?;
             name = name
                 .replace("{schema}", &clean(schema))

@@ -1,4 +1,4 @@
-//! `document_id: offset`, which stores each record as a document of its own.
+//! Stores each record as a document of its own.
 
 use std::collections::{HashMap, HashSet};
 

@@ -4,16 +4,19 @@ mod bulk;
 mod change;
 mod cluster;
 mod conversions;
+mod forms;
 mod index;
 mod log;
 mod mapping;
+mod notes;
 mod rejection;
+mod snapshots;
 mod stamps;
 mod state;
 mod table;
 mod truncate;
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,15 +25,20 @@ use async_trait::async_trait;
 use rivven_protocol::MessageData;
 use serde::Deserialize;
 
-use self::change::{Change, Effect};
+use self::change::{Change, Effect, TableEvent};
 use self::cluster::Cluster;
+use self::forms::Forms;
 use self::index::Template;
 use self::log::Log;
+use self::snapshots::Snapshots;
 use self::stamps::Address;
 use self::table::Tables;
 use super::destination::{Batch, Batching, Destination, RowLookup};
+use super::entry::Entry;
 use crate::config::number;
+use crate::context::Context;
 use crate::http::{self, Auth, Headers};
+use crate::status::StaleTable;
 use crate::tls::Tls;
 
 #[derive(Deserialize)]
@@ -38,8 +46,7 @@ use crate::tls::Tls;
 pub(crate) struct Config {
     urls: Vec<String>,
     index: String,
-    #[serde(default)]
-    document_id: DocumentId,
+    document_id: Option<DocumentId>,
     username: Option<String>,
     password: Option<String>,
     api_key: Option<String>,
@@ -55,23 +62,37 @@ pub(crate) struct Config {
     batch_timeout_ms: u64,
 }
 
-#[derive(Default, Deserialize)]
+#[derive(Deserialize)]
 #[serde(rename_all = "lowercase")]
 enum DocumentId {
-    #[default]
     Offset,
     Key,
 }
 
-enum Writer {
-    Log(Log),
-    Tables(Tables),
+/// Which records are rows. Each other record becomes a document of its own, in a log.
+enum Rows {
+    None,
+    All,
+    /// The CDC changes with a key, in an index that keeps rows.
+    ByIndex(Forms),
+}
+
+/// The records of one round of requests, by what is done with them.
+#[derive(Default)]
+struct Round<'a> {
+    logged: Vec<&'a MessageData>,
+    rows: Vec<&'a MessageData>,
+    /// The CDC changes in indices of rows, including the logged ones.
+    events: Vec<TableEvent>,
 }
 
 pub(crate) struct Elasticsearch {
     cluster: Cluster,
     index: Template,
-    writer: Writer,
+    rows: Rows,
+    log: Log,
+    tables: Tables,
+    snapshots: Snapshots,
     batching: Batching,
     warnings: Vec<String>,
 }
@@ -94,12 +115,13 @@ impl Elasticsearch {
         let urls = config.urls.iter().map(|text| http::url(text));
         let urls = urls.collect::<Result<Vec<_>>>()?;
         let index = Template::new(config.index);
-        let writer = match config.document_id {
-            DocumentId::Offset => Writer::Log(Log::default()),
-            DocumentId::Key => {
+        let rows = match config.document_id {
+            Some(DocumentId::Key) => {
                 index.check_for_rows()?;
-                Writer::Tables(Tables::default())
+                Rows::All
             }
+            None if index.check_for_rows().is_ok() => Rows::ByIndex(Forms::default()),
+            None | Some(DocumentId::Offset) => Rows::None,
         };
         let unused_tls = urls
             .iter()
@@ -114,12 +136,64 @@ impl Elasticsearch {
             cluster: Cluster::new(client, urls),
             warnings: unused_tls.into_iter().chain(index.warning()).collect(),
             index,
-            writer,
+            rows,
+            log: Log::default(),
+            tables: Tables::default(),
+            snapshots: Snapshots::default(),
             batching: Batching::ordered(
                 config.batch_size,
                 Duration::from_millis(config.batch_timeout_ms),
             ),
         })
+    }
+
+    async fn sort<'a>(&self, topic: &str, records: Vec<&'a MessageData>) -> Result<Round<'a>> {
+        let event = |record| TableEvent::new(&self.index, topic, record);
+        let mut round = Round::default();
+        match &self.rows {
+            Rows::None => round.logged = records,
+            Rows::All => {
+                round.events = records.iter().copied().filter_map(event).collect();
+                round.rows = records;
+            }
+            Rows::ByIndex(forms) => {
+                let mut keeps_rows = HashMap::new();
+                for record in records {
+                    let Some(event) = event(record) else {
+                        round.logged.push(record);
+                        continue;
+                    };
+                    let index = &event.table.index;
+                    if !keeps_rows.contains_key(index) {
+                        let answer = forms.keeps_rows(&self.cluster, index).await?;
+                        keeps_rows.insert(index.clone(), answer);
+                    }
+                    if !keeps_rows[index] || forms.is_logged(&self.cluster, &event).await? {
+                        round.logged.push(record);
+                    } else {
+                        round.rows.push(record);
+                    }
+                    if keeps_rows[index] {
+                        round.events.push(event);
+                    }
+                }
+            }
+        }
+        Ok(round)
+    }
+
+    /// Whether the record belongs to a row's document. Unlike [`Self::sort`], it writes nothing.
+    async fn is_row(&self, topic: &str, record: &MessageData) -> Result<bool> {
+        match &self.rows {
+            Rows::None => Ok(false),
+            Rows::All => Ok(true),
+            Rows::ByIndex(forms) => match TableEvent::new(&self.index, topic, record) {
+                Some(event) if event.has_key => {
+                    forms.has_rows(&self.cluster, &event.table.index).await
+                }
+                _ => Ok(false),
+            },
+        }
     }
 }
 
@@ -132,10 +206,19 @@ impl Destination for Elasticsearch {
     async fn write(&self, batch: Arc<Batch>) -> Result<()> {
         let cluster = &self.cluster;
         let index = &self.index;
+        let topic = &batch.partition.topic;
         while let Some(records) = batch.next_request() {
-            match &self.writer {
-                Writer::Log(log) => log.write(cluster, index, &batch, &records).await?,
-                Writer::Tables(tables) => tables.write(cluster, index, &batch, &records).await?,
+            let Round {
+                logged,
+                rows,
+                events,
+            } = self.sort(topic, records).await?;
+            let _guard = self.snapshots.begin_write(cluster, topic, &events).await?;
+            if !logged.is_empty() {
+                self.log.write(cluster, index, &batch, &logged).await?;
+            }
+            if !rows.is_empty() {
+                self.tables.write(cluster, index, &batch, &rows).await?;
             }
         }
         Ok(())
@@ -147,29 +230,26 @@ impl Destination for Elasticsearch {
         suspect: &MessageData,
         _previous: Option<&MessageData>,
     ) -> Result<bool> {
-        let Address { index, id } = match self.writer {
-            Writer::Log(_) => {
-                let operation = log::create(&self.index, batch, suspect, &HashSet::new())?;
-                Address {
-                    index: operation.index,
-                    id: operation.id,
-                }
+        let topic = &batch.partition.topic;
+        let Address { index, id } = if self.is_row(topic, suspect).await? {
+            let change = Change::new(topic, suspect, self.index.name(topic, suspect)?)?;
+            // A delete has no content that could be at fault.
+            if !matches!(change.effect, Effect::Upsert(_)) {
+                return Ok(false);
             }
-            Writer::Tables(_) => {
-                let topic = &batch.partition.topic;
-                let change = Change::new(topic, suspect, self.index.name(topic, suspect)?)?;
-                // A delete has no content that could be at fault.
-                if !matches!(change.effect, Effect::Upsert(_)) {
-                    return Ok(false);
-                }
-                state::row(&change)
+            state::row(&change)
+        } else {
+            let operation = log::create(&self.index, batch, suspect, &HashSet::new())?;
+            Address {
+                index: operation.index,
+                id: operation.id,
             }
         };
         bulk::handles_empty_document(&self.cluster, index, id).await
     }
 
     fn row_lookup(&self) -> Option<&dyn RowLookup> {
-        matches!(self.writer, Writer::Tables(_)).then_some(self)
+        (!matches!(self.rows, Rows::None)).then_some(self)
     }
 
     fn warnings(&self) -> Vec<String> {
@@ -181,9 +261,27 @@ impl Destination for Elasticsearch {
 impl RowLookup for Elasticsearch {
     async fn count_missing(&self, topic: &str, changes: &[MessageData]) -> Result<usize> {
         let parse = |record| Change::new(topic, record, self.index.name(topic, record)?);
-        let changes: Vec<_> = changes.iter().flat_map(parse).collect();
+        let mut rows = Vec::new();
+        for change in changes {
+            if self.is_row(topic, change).await? {
+                rows.push(change);
+            }
+        }
+        let changes: Vec<_> = rows.into_iter().flat_map(parse).collect();
         let found = stamps::read(&self.cluster, state::addresses(&changes)).await?;
         let state = state::State(found.documents);
         Ok(changes.iter().filter(|it| !state.is_applied(it)).count())
+    }
+
+    async fn monitor(&self, context: &Context, entry: &Entry) -> Vec<StaleTable> {
+        if let Rows::ByIndex(forms) = &self.rows {
+            let warning = forms.warning();
+            context
+                .status
+                .set_warning("RowsNotKept", warning.as_deref());
+        }
+        self.snapshots
+            .finish(&self.cluster, &self.index, context, entry)
+            .await
     }
 }

@@ -16,6 +16,7 @@ use crate::json_array::serialize_as_array;
 pub(super) const STAMP: &str = "_rivven";
 /// Keeps a request far below any limit on its size.
 const DOCUMENTS_PER_READ: usize = 1000;
+const DELETED_PREFIX: &str = "rivven-deleted-";
 
 /// Empty lists are written too, because an update keeps the fields that it does not name.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -29,6 +30,12 @@ pub(super) struct Stamp {
     pub(super) missing: BTreeSet<String>,
     /// The columns whose values come from an earlier change, each with the `order` of that change.
     pub(super) kept: Vec<KeptColumn>,
+    /// Only in the note of a deferred truncate: the topic of its snapshot.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) topic: Option<String>,
+    /// Only in that note: about when the source last read a row of the snapshot, in milliseconds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) active_at: Option<i64>,
 }
 
 impl Stamp {
@@ -94,13 +101,18 @@ struct Document {
 /// The index that keeps the stamps of deletes and truncates, so that an older change cannot restore a
 /// row. Elasticsearch forgets a delete after a minute. The prefix keeps it from matching `INDEX*`.
 pub(super) fn deleted_index(index: &str) -> String {
-    format!("rivven-deleted-{index}")
+    format!("{DELETED_PREFIX}{index}")
 }
 
 /// Creates an index, or adds the stamp to its mapping: a truncate cannot compare analyzed text.
 pub(super) async fn prepare(cluster: &Cluster, index: &str) -> Result<()> {
     let keyword = json!({ "type": "keyword" });
-    let fields = json!({ "table": keyword, "order": keyword, "missing": keyword, "kept": keyword });
+    let mut fields =
+        json!({ "table": keyword, "order": keyword, "missing": keyword, "kept": keyword });
+    if index.starts_with(DELETED_PREFIX) {
+        fields["topic"] = keyword.clone();
+        fields["active_at"] = keyword;
+    }
     let mut mapping = json!({ "properties": { STAMP: { "properties": fields } } });
     let prepared = async {
         let path = [index, "_mapping"];

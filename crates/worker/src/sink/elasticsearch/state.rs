@@ -6,7 +6,7 @@ use anyhow::Result;
 
 use super::bulk::Action;
 use super::bulk::Operation;
-use super::change::{Change, Effect, Fields, document, truncate_id};
+use super::change::{Change, Effect, Fields, Note, Table, document};
 use super::stamps::{Address, Stamp, Stored, deleted_index};
 
 const REPLACE_FIELDS: &str = "ctx._source.putAll(params.doc)";
@@ -29,23 +29,18 @@ pub(super) fn last_delete(change: &Change) -> Address {
     }
 }
 
-pub(super) fn last_truncate(change: &Change) -> Address {
-    Address {
-        index: deleted_index(&change.index),
-        id: truncate_id(&change.stamp.table),
-    }
+fn last_truncate(change: &Change) -> Address {
+    let table = Table {
+        index: change.index.clone(),
+        name: change.stamp.table.clone(),
+    };
+    table.address(Note::LastTruncate)
 }
 
 /// The documents that a [`State`] needs for these changes.
 pub(super) fn addresses(changes: &[Change]) -> HashSet<Address> {
-    let mut addresses = HashSet::new();
-    for change in changes {
-        addresses.insert(last_truncate(change));
-        if !matches!(change.effect, Effect::Truncate) {
-            addresses.extend([row(change), last_delete(change)]);
-        }
-    }
-    addresses
+    let needed = |change| [row(change), last_delete(change), last_truncate(change)];
+    changes.iter().flat_map(needed).collect()
 }
 
 /// Whether the change has a newer value for a column than the document. Even an old change can: after

@@ -14,7 +14,6 @@ use super::conversions::Conversions;
 use super::index::Template;
 use super::stamps::{self, Address};
 use super::state::{State, addresses, row};
-use super::truncate;
 use crate::sink::destination::Batch;
 
 type ConversionsByIndex = HashMap<String, Conversions>;
@@ -37,7 +36,8 @@ struct Step<'a> {
 
 impl Tables {
     /// Sends one round of requests for `records`. Each call accepts or rejects at least one record, changes
-    /// the next request, or fails, so the caller's loop ends.
+    /// the next request, or fails, so the caller's loop ends. The caller must have applied or deferred their
+    /// truncates.
     pub(super) async fn write(
         &self,
         cluster: &Cluster,
@@ -52,6 +52,7 @@ impl Tables {
         for record in records {
             let index = template.name(topic, record);
             match index.and_then(|index| Change::new(topic, record, index)) {
+                Ok(change) if matches!(change.effect, Effect::Truncate) => delivery.accept(record),
                 Ok(change) => changes.push(change),
                 Err(reason) => delivery.reject(record, &reason),
             }
@@ -59,16 +60,6 @@ impl Tables {
         let state = self.read(cluster, &changes).await?;
         let mut conversions = self.conversions.lock().await;
         convert(cluster, &mut conversions, &mut changes).await?;
-        let (truncates, changes): (Vec<_>, Vec<_>) = changes
-            .into_iter()
-            .partition(|change| matches!(change.effect, Effect::Truncate));
-        // Apply truncates first and one at a time, because each affects the remaining changes.
-        if let Some(truncate) = truncates.iter().max_by_key(|change| &change.stamp.order) {
-            truncate::apply(cluster, &state, truncate).await?;
-            delivery.accept(truncate.record);
-            return Ok(());
-        }
-
         let mut keys: BTreeMap<Address, Vec<&Change>> = BTreeMap::new();
         for change in &changes {
             if state.is_applied(change) {

@@ -1,16 +1,15 @@
 //! Deletes the documents of a table that are older than a truncate. Newer ones stay, because they
 //! can have come through another partition.
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Result, ensure};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::json;
 
-use super::bulk::{self, Outcome};
-use super::change::{Change, Fields};
+use super::change::Note;
 use super::cluster::{Cluster, Request};
+use super::notes::Notes;
 use super::stamps::{self, STAMP, Stamp};
-use super::state::{State, last_truncate};
 
 /// Few enough that a request ends within its timeout.
 const DOCUMENTS_PER_REQUEST: &str = "5000";
@@ -33,22 +32,17 @@ struct Deleted {
     failures: Vec<IgnoredAny>,
 }
 
-/// Deletes the rows, stores the truncate's stamp, and then removes the stamps of older deletes, which it
-/// replaces. In this order, an interrupted truncate is repeated.
-pub(super) async fn apply(cluster: &Cluster, state: &State, change: &Change<'_>) -> Result<()> {
-    let address = last_truncate(change);
-    if change.stamp.order.as_str() <= state.order(&address) {
+/// Deletes the rows, stores the truncate's stamp, and then removes the older notes and stamps of deletes,
+/// which it replaces. In this order, an interrupted truncate is repeated.
+pub(super) async fn apply(notes: &Notes<'_>, order: &str) -> Result<()> {
+    if order <= notes.order(Note::LastTruncate) {
         return Ok(());
     }
-    delete_older(cluster, &change.index, &change.stamp).await?;
-    let deleted = address.index.clone();
-    let operation = state.put(address, &Fields::new(), &change.stamp)?;
-    let outcomes = bulk::write(cluster, &[operation]).await?;
-    match outcomes.ok().and_then(|mut outcomes| outcomes.pop()) {
-        Some(Outcome::Done) => delete_older(cluster, &deleted, &change.stamp).await,
-        Some(Outcome::Failed(error)) => Err(error),
-        _ => bail!("cannot store a truncate: check the index {deleted}"),
-    }
+    let Notes { cluster, table, .. } = notes;
+    let stamp = table.stamp(order);
+    delete_older(cluster, &table.index, &stamp).await?;
+    notes.put(Note::LastTruncate, &stamp).await?;
+    delete_older(cluster, &stamps::deleted_index(&table.index), &stamp).await
 }
 
 async fn delete_older(cluster: &Cluster, index: &str, truncate: &Stamp) -> Result<()> {

@@ -219,6 +219,8 @@ async fn a_request_begins_at_the_node_that_answered_last(servers: &Servers) {
     servers.broker.publish("nodes", 0, values).await;
     let mut sink = servers.sink("nodes", "nodes");
     sink["config"]["urls"] = json!([failing.await, servers.url]);
+    // Otherwise the search for deferred truncates could try the first node at the same time.
+    sink["config"]["document_id"] = json!("offset");
     sink["config"]["batch_size"] = json!(1);
     servers.deliver(&sink).await;
     assert_eq!(servers.documents("nodes").await.len(), 4);

@@ -2,7 +2,9 @@
 //! [`mappings`] always need `OpenSearch`.
 
 mod faults;
+mod forms;
 mod mappings;
+mod snapshots;
 mod tables;
 
 use std::collections::BTreeMap;
@@ -101,6 +103,18 @@ async fn an_index_mirrors_its_tables_when_document_ids_are_keys() {
     tables::all(&Servers::with_stand_in().await).await;
 }
 
+#[tokio::test]
+async fn by_default_a_new_index_keeps_rows_and_a_log_stays_a_log() {
+    let servers = Servers::with_stand_in().await;
+    forms::all(&servers).await;
+    forms::a_login_without_privileges_writes_a_log_and_warns(&servers).await;
+}
+
+#[tokio::test]
+async fn the_old_rows_stay_searchable_until_a_snapshot_is_complete() {
+    snapshots::all(&Servers::with_stand_in().await).await;
+}
+
 mod long {
     use super::*;
 
@@ -115,6 +129,8 @@ mod long {
             let servers = Servers { broker, url };
             faults::all(&servers).await;
             tables::all(&servers).await;
+            forms::all(&servers).await;
+            snapshots::all(&servers).await;
         }
     }
 }

@@ -18,7 +18,7 @@ pub(super) async fn all(servers: &Servers) {
     a_table_of_postgres_is_copied(servers).await;
 }
 
-fn record(key: Option<&[u8]>, value: &str) -> BatchRecord {
+pub(super) fn record(key: Option<&[u8]>, value: &str) -> BatchRecord {
     BatchRecord {
         key: key.map(|key| key.to_vec().into()),
         value: value.to_owned().into(),
@@ -26,7 +26,7 @@ fn record(key: Option<&[u8]>, value: &str) -> BatchRecord {
 }
 
 /// A CDC record. A row without `large` means that this column is unchanged.
-fn change(kind: &str, table: &str, row: &Value, number: u64) -> BatchRecord {
+pub(super) fn change(kind: &str, table: &str, row: &Value, number: u64) -> BatchRecord {
     // Use positions that are prefixes of each other, and sequences with different numbers of digits.
     let position = "1".repeat(1 + usize::try_from(number / 12).unwrap());
     let mut metadata = json!({ "position": position, "sequence": number % 12 });
@@ -52,7 +52,7 @@ impl Servers {
         sink
     }
 
-    async fn publish(&self, topic: &str, partition: usize, records: Vec<BatchRecord>) {
+    pub(super) async fn publish(&self, topic: &str, partition: usize, records: Vec<BatchRecord>) {
         let request = Request::PublishBatch {
             topic: topic.into(),
             partition: Some(partition.try_into().unwrap()),

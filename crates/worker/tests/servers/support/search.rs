@@ -28,8 +28,8 @@ struct Cluster {
     version: u64,
 }
 
-/// Starts the server and returns its URL. Indices that begin with `logs-` are data streams, and the
-/// pipelines do what the tests define under their names.
+/// Starts the server and returns its URL. Indices that begin with `logs-` are data streams, and those with
+/// `denied` in their name only take documents. The pipelines do what the tests define under their names.
 pub(crate) async fn start() -> String {
     let mut cluster = Cluster::default();
     serve(move |request| {
@@ -58,6 +58,18 @@ impl Cluster {
             ["_cluster", "settings"] => {
                 self.is_full = body["persistent"]["cluster.max_shards_per_node"] == 1;
             }
+            [name, ..] if name.contains("denied") => {
+                return (403, error(403, "security_exception", name));
+            }
+            [name] if request.method() == "GET" => {
+                return match self.indices.get(name) {
+                    Some(index) => (200, json!({ name: index.describe(name) })),
+                    None => (404, error(404, "index_not_found_exception", name)),
+                };
+            }
+            [name] if name.starts_with("logs-") => {
+                return (400, error(400, "illegal_argument_exception", name));
+            }
             [name] if request.method() == "DELETE" => drop(self.indices.remove(name)),
             [name] => {
                 let index = self.indices.entry(name.to_owned()).or_default();
@@ -66,6 +78,15 @@ impl Cluster {
             }
             [name, "_mapping"] if request.method() == "GET" => {
                 return (200, json!({ name: { "mappings": {} } }));
+            }
+            [pattern, action] if pattern.contains('*') => {
+                let indices = self.indices.iter_mut();
+                let found: Vec<_> = indices
+                    .filter(|(name, _)| rivven_fsm::pattern::matches(pattern, name))
+                    .map(|(_, index)| index.act(action, body.clone()))
+                    .flat_map(|answer| answer["hits"]["hits"].as_array().cloned())
+                    .collect();
+                return (200, json!({ "hits": { "hits": found.concat() } }));
             }
             [name, action] => {
                 return match self.indices.get_mut(name) {
@@ -156,17 +177,34 @@ impl Cluster {
 }
 
 impl Index {
+    fn describe(&self, name: &str) -> Value {
+        let mut index = json!({ "mappings": {}, "settings": {} });
+        if self.maps_stamp {
+            index["mappings"] = json!({ "properties": { "_rivven": {} } });
+        }
+        if name.starts_with("logs-") {
+            index["data_stream"] = json!(name);
+        }
+        index
+    }
+
+    /// The documents that a query for all documents, or for a field, finds.
+    fn find(&self, body: &Value) -> Vec<Value> {
+        let field = body["query"]["exists"]["field"].as_str();
+        let pointer = field.map(|it| format!("/{}", it.replace('.', "/")));
+        let hits = self.visible.iter();
+        hits.filter(|(_, (_, source))| source.pointer(pointer.as_deref().unwrap_or("")).is_some())
+            .map(|(id, (_, source))| json!({ "_id": id, "_source": source }))
+            .collect()
+    }
+
     fn act(&mut self, action: &str, body: Value) -> Value {
         match action {
             "_mapping" => self.maps_stamp = true,
             "_settings" => self.settings = body,
             "_refresh" => self.visible = self.documents.clone(),
-            "_search" => {
-                let hit =
-                    |(id, (_, source)): (_, &(_, Value))| json!({ "_id": id, "_source": source });
-                let hits: Vec<_> = self.visible.iter().map(hit).collect();
-                return json!({ "hits": { "hits": hits } });
-            }
+            "_search" => return json!({ "hits": { "hits": self.find(&body) } }),
+            "_count" => return json!({ "count": self.find(&body).len() }),
             "_delete_by_query" => {
                 assert!(self.maps_stamp);
                 let filter = &body["query"]["bool"]["filter"];

@@ -54,8 +54,8 @@ impl Schema {
         !self.partial && self.find(name).is_none()
     }
 
-    /// Makes each `numeric` text, and returns the names of those that are no lists. Earlier sources
-    /// called them `text`, and their objects must stay in the folder that loaded views read.
+    /// Makes each `numeric` text, and returns the names of those that are no lists. Stored records can
+    /// call the same column `text`, and all its objects must be in the folder that loaded views read.
     pub(super) fn take_numeric(&mut self) -> BTreeSet<String> {
         let mut numeric = BTreeSet::new();
         for Column { name, kind } in &mut self.columns {

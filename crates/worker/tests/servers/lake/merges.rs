@@ -183,7 +183,7 @@ async fn inherit(pipeline: &mut Pipeline) {
 }
 
 #[tokio::test]
-async fn the_objects_and_views_of_the_last_release_stay_valid_until_objects_are_deleted() {
+async fn a_table_without_an_index_and_its_saved_view_stay_valid_until_objects_are_deleted() {
     let mut pipeline = Pipeline::start("day").await;
     inherit(&mut pipeline).await;
     let mut old = pipeline.lake.readers();

@@ -14,8 +14,8 @@ use crate::sink::tables::paths::{self, MERGED_SUFFIX, SCHEMA_PREFIX, WORK};
 use crate::sink::tables::table::Table;
 
 const OBJECTS_PER_REQUEST: usize = 1000;
-/// The view of an older worker version reads whole folders, and would silently lack the deleted rows. This
-/// object is not Parquet, so that view fails and prints its name.
+/// A saved view or a query that reads whole folders would silently lack the deleted rows. This object is not
+/// Parquet, so such a reader fails and prints its name.
 const BARRIER: &str = "_view.sql-must-be-loaded-again.parquet";
 const BARRIER_TEXT: &str = "Merged objects were deleted from this folder. Load view.sql again.\n";
 const DELETED: &str = "its index was deleted: restore it, or copy the table again";

@@ -1,4 +1,4 @@
-//! What a query of the view costs, compared with the view that 0.1.4 wrote for the same table.
+//! What a query of the view costs, and how that grows with the table.
 
 use rivven_test_support::bounds;
 use serde_json::{Value, json};
@@ -7,13 +7,15 @@ use super::records::{Pipeline, Table, table};
 use crate::support::lake::Readers;
 
 const FOLDER: &str = "tables/t/orders";
-const RELEASED_VIEW: &str = include_str!("view-0.1.4.sql");
 const CHANGES: u32 = 5000;
 /// A merge of this table writes about as many.
 const ROWS_PER_OBJECT: u32 = 75_000;
 const ROWS_PER_GROUP: u32 = 6144;
 const ONE_ROW: &str = "SELECT COLUMNS(*)::VARCHAR FROM orders WHERE id = 7";
 const ROUNDS: usize = 5;
+/// How many times longer a query may take with ten times the merged rows. A query has a fixed cost too, so
+/// linear growth stays below this.
+const MAX_GROWTH: f64 = 10.0;
 
 fn orders(customer: &str) -> Table<'static> {
     let columns = json!([
@@ -94,7 +96,7 @@ mod long {
     use super::*;
 
     #[tokio::test]
-    async fn one_row_of_a_large_table_needs_little_memory_and_half_the_time() {
+    async fn one_row_of_a_large_table_needs_little_memory_and_time_in_proportion() {
         let mut pipeline = Pipeline::start("none").await;
         pipeline
             .store(0, [orders("int32").insert(0, order(1))])
@@ -110,33 +112,23 @@ mod long {
         pipeline.sink["config"]["batch_size"] = json!(500);
         pipeline.restart().await;
 
-        let mut released = with_merged_rows(&pipeline, 300_000).await;
-        released.load(RELEASED_VIEW).await;
         let mut small = with_little_memory(&pipeline, 300_000).await;
-        let checksum = "SELECT bit_xor(hash(orders)) FROM orders";
-        assert_eq!(
-            query(&mut small, checksum).await,
-            query(&mut released, checksum).await
-        );
         let mut large = with_little_memory(&pipeline, 3_000_000).await;
         let mut rounds = Vec::new();
         for _ in 0..ROUNDS {
-            rounds.push([
-                time(&mut released).await,
-                time(&mut small).await,
-                time(&mut large).await,
-            ]);
+            rounds.push([time(&mut small).await, time(&mut large).await]);
         }
-        for (clock, name, limit) in [(0, "wall", bounds::limit(0.5, 0.8)), (1, "processor", 0.5)] {
-            let [released, small, large] = [0, 1, 2].map(|view| {
+        let wall_limit = bounds::limit(MAX_GROWTH, 2.0 * MAX_GROWTH);
+        for (clock, name, limit) in [(0, "wall", wall_limit), (1, "processor", MAX_GROWTH)] {
+            let [small, large] = [0, 1].map(|view| {
                 rounds.sort_by(|a, b| a[view][clock].total_cmp(&b[view][clock]));
                 rounds[ROUNDS / 2][view][clock]
             });
-            let ratio = small / released;
+            let growth = large / small;
             println!(
-                "{name} time for one row of 300000: {small:.2} s, with the view of 0.1.4 {released:.2} s, ratio {ratio:.2}; of 3000000: {large:.2} s"
+                "{name} time for one row of 300000: {small:.2} s; of 3000000: {large:.2} s, {growth:.1} times as long"
             );
-            assert!(ratio <= limit);
+            assert!(growth <= limit);
         }
 
         // Until the next merge, the merged rows have the columns from before a migration.

@@ -50,6 +50,8 @@ pub(crate) struct Config {
     delete_merged: bool,
     #[serde(default)]
     text_types: BTreeSet<TextType>,
+    #[serde(default)]
+    allow_unfit: bool,
     ca_cert: Option<String>,
     s3: Option<S3>,
     gcs: Option<Gcs>,
@@ -96,7 +98,7 @@ impl Encoder {
                     (groups, Cow::Owned(others))
                 }
             };
-            for group in groups {
+            for mut group in groups {
                 let content = group.encode(self.compression)?;
                 let (path, summary) = group.locate(&folder, *index, self.partitioning)?;
                 send(Object {
@@ -197,6 +199,10 @@ impl Objects {
             has_tables && interval > 0 || config.text_types.is_empty(),
             "text_types applies to merged tables: set layout to tables and merge_interval_secs to more than 0, or remove it"
         );
+        ensure!(
+            has_tables || !config.allow_unfit,
+            "allow_unfit applies to tables: set layout to tables, or remove it"
+        );
         let merging = (interval > 0).then_some(MergeSettings {
             interval: Duration::from_secs(interval),
             deletes: config.delete_merged,
@@ -213,6 +219,7 @@ impl Objects {
                     url,
                     merging,
                     config.text_types,
+                    config.allow_unfit,
                 )
             }),
             store,

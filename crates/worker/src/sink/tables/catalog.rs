@@ -20,6 +20,8 @@ use crate::lock::Lock;
 use crate::sink::formats::Compression;
 use crate::status::{StaleTable, Status};
 
+const UNFIT: &str = "readers get NULL or a rounded number for values that do not fit their type, and _rivven_unfit has their text: correct them in the database, or set allow_unfit: true if readers expect them. They are in these columns";
+
 /// What the sink has last read in a table's index.
 struct KnownTable {
     folder: Folder,
@@ -30,6 +32,8 @@ struct KnownTable {
     /// The time of the oldest unmerged change, if the table can be merged.
     changed_at: Option<i64>,
     stale: Option<StaleTable>,
+    /// Its columns with values that do not fit, each with the name of the table.
+    unfit: Vec<String>,
     /// When the broker stored its newest change.
     published_at: Option<i64>,
     ended: Option<EndedCopy>,
@@ -48,6 +52,8 @@ pub(crate) struct Catalog {
     text_types: BTreeSet<TextType>,
     /// That of merges, unless they are off.
     compression: Option<Compression>,
+    /// The setting `allow_unfit`.
+    allows_unfit: bool,
     tables: Lock<BTreeMap<Path, KnownTable>>,
     pub(super) uploads: tokio::sync::Mutex<Uploads>,
     pub(super) status: OnceLock<Arc<Status>>,
@@ -58,11 +64,13 @@ impl Catalog {
         url: String,
         text_types: BTreeSet<TextType>,
         compression: Option<Compression>,
+        allows_unfit: bool,
     ) -> Self {
         Self {
             url,
             text_types,
             compression,
+            allows_unfit,
             tables: Lock::default(),
             uploads: tokio::sync::Mutex::default(),
             status: OnceLock::new(),
@@ -82,6 +90,7 @@ impl Catalog {
             view: Arc::default(),
             changed_at: None,
             stale: None,
+            unfit: Vec::new(),
             published_at: None,
             ended: None,
         };
@@ -123,7 +132,27 @@ impl Catalog {
         })?;
         *view = Some(index.view.clone());
         self.remember(folder, &index);
+        if !self.allows_unfit {
+            self.report_unfit(folder, &index);
+        }
         Ok(index)
+    }
+
+    fn report_unfit(&self, folder: &Folder, index: &Index) {
+        let table = index.table.as_deref().unwrap_or(folder.name());
+        let columns = index.unfit_columns().into_iter();
+        let columns: Vec<_> = columns.map(|name| format!("{table}.{name}")).collect();
+        let mut tables = self.tables.lock();
+        match tables.get_mut(&folder.path) {
+            Some(known) if known.unfit != columns => known.unfit = columns,
+            _ => return,
+        }
+        let all: Vec<_> = tables.values().flat_map(|it| it.unfit.clone()).collect();
+        // The columns come last, because a status cuts a long message.
+        let warning = (!all.is_empty()).then(|| format!("{UNFIT}: {}", all.join(", ")));
+        if let Some(status) = self.status.get() {
+            status.set_warning("ValuesUnfit", warning.as_deref());
+        }
     }
 
     /// Caches what the schedule of merges needs from an index, and updates the stale tables in the status.

@@ -51,10 +51,12 @@ impl Tables {
         url: String,
         merging: Option<MergeSettings>,
         text_types: BTreeSet<TextType>,
+        allows_unfit: bool,
     ) -> Self {
+        let compression = merging.map(|it| it.compression);
         Self {
             root: Folder { store, path },
-            catalog: Catalog::new(url, text_types, merging.map(|it| it.compression)).into(),
+            catalog: Catalog::new(url, text_types, compression, allows_unfit).into(),
             merging,
             topics: Mutex::default(),
         }
@@ -102,6 +104,8 @@ impl Tables {
         let change = |table: &mut Table| {
             if table.index.is_new() && offsets.tables.contains(folder.name()) {
                 table.index.lacks = Some("its index was deleted".into());
+            } else if table.index.is_new() && table.index.versions.is_empty() {
+                table.index.falls_back_to_text = true;
             }
             change(table);
             table.index.check(&offsets.gaps);
@@ -203,7 +207,7 @@ impl Committer for Tables {
     }
 }
 
-/// Whether the topic's tables were written by a worker version that stored no offsets in the bucket.
+/// Whether the topic has a table without an index. The bucket has no offsets for such tables.
 async fn is_legacy(topic: &Folder) -> Result<bool> {
     for name in topic.folders().await? {
         if Table::is_legacy(&topic.child(&name)?).await? {

@@ -89,6 +89,21 @@ pub(super) fn number(text: &str, to: &ColumnType, too_long: &str) -> Converted {
     }
 }
 
+/// Writes a list in PostgreSQL's notation, as its values with several dimensions are written in `unfit`.
+pub(super) fn list_as_text(list: &str, unfit: &str, element: &ColumnType) -> Converted {
+    let text = to_text("element", element);
+    let written = format!(
+        r#"CASE WHEN element IS NULL THEN 'NULL'
+      WHEN regexp_matches({text}, '(?i)^(null)?$|[{{}}"\\, ]') THEN '"' || replace(replace({text}, '\', '\\'), '"', '\"') || '"'
+      ELSE {text} END"#
+    );
+    let elements = format!("coalesce(array_to_string([{written} FOR element IN {list}], ','), '')");
+    Converted {
+        value: format!("CASE WHEN {list} IS NULL THEN {unfit} ELSE '{{' || {elements} || '}}' END"),
+        text: "NULL::VARCHAR".to_owned(),
+    }
+}
+
 fn to_text(column: &str, kind: &ColumnType) -> String {
     match kind {
         ColumnType::Bytes => format!(r"'\x' || lower(hex({column}))"),

@@ -9,6 +9,7 @@ use rivven_protocol::MessageData;
 
 use super::change::{Layout, Parser, TableFacts};
 use super::file::{MetaColumns, Writer};
+use super::misfits::Misfits;
 use super::new_object::NewObject;
 use super::numeric::Digits;
 use super::paths;
@@ -29,6 +30,8 @@ pub(crate) struct Group<'a> {
     records: Vec<&'a MessageData>,
     rows: Vec<Row>,
     table_facts: Vec<TableFacts>,
+    /// The columns in which [`Self::encode`] has found a value that does not fit.
+    unfit: BTreeSet<String>,
 }
 
 /// Returns the groups, and the records that are not table changes. A record's group depends only on the
@@ -52,6 +55,7 @@ pub(crate) fn group<'a>(
             records: Vec::new(),
             rows: Vec::new(),
             table_facts: Vec::new(),
+            unfit: BTreeSet::new(),
         });
         group.records.push(record);
         group.rows.extend(change.rows);
@@ -82,7 +86,7 @@ impl Group<'_> {
         }
     }
 
-    /// Returns the path of the object below the folder of its topic.
+    /// Returns the path of the encoded object below the folder of its topic.
     pub(crate) fn locate(
         self,
         topic: &Path,
@@ -91,14 +95,21 @@ impl Group<'_> {
     ) -> Result<(Path, NewObject)> {
         let layout = self.layout;
         let records = self.records;
+        let newest = self.rows.iter().map(|row| &row.sort_key).max().cloned();
+        let newest = &newest.context("a group has no change: report this bug")?;
+        let misfits = Misfits::find(
+            &layout.schema,
+            &layout.numeric,
+            &self.rows,
+            &self.unfit,
+            newest,
+        );
         let mut digits = Digits::default();
         let mut sort_keys = Vec::with_capacity(self.rows.len());
         for row in self.rows {
             digits.count(&layout.schema, &layout.numeric, &row);
             sort_keys.push(row.sort_key);
         }
-        let newest = sort_keys.iter().max();
-        let newest = newest.context("a group has no change: report this bug")?;
         let first = records[0];
         let last = records[records.len() - 1];
         let name = format!(
@@ -115,6 +126,7 @@ impl Group<'_> {
             name,
             layout,
             digits,
+            misfits,
             sort_keys,
             published_at: last.timestamp,
             table_facts: self.table_facts,
@@ -122,14 +134,10 @@ impl Group<'_> {
         Ok((path, new_object))
     }
 
-    pub(crate) fn encode(&self, compression: Compression) -> Result<Vec<u8>> {
+    pub(crate) fn encode(&mut self, compression: Compression) -> Result<Vec<u8>> {
         let mut file = Writer::new(&self.layout.schema, MetaColumns::All, compression)?;
-        for column in file.write(&self.rows)? {
-            warn_once(format!(
-                "the column {column:?} of {:?} has a value that does not fit its type in Parquet: read its text from _rivven_unfit",
-                self.table
-            ));
-        }
+        let unfit = file.write(&self.rows)?;
+        self.unfit = unfit.into_iter().map(str::to_owned).collect();
         file.finish()
     }
 }

@@ -12,10 +12,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use chrono::Utc;
 use serde::{Deserialize, Serialize};
 
+use super::misfits::Misfits;
 use super::numeric::Digits;
 use super::paths::{self, SortKey};
 use super::schema::Column;
 use super::schema::{Schema, TextType};
+use crate::column_type::ColumnType;
 use crate::sink::formats::Compression;
 
 /// The remedy for the errors that only a new copy of the table ends.
@@ -138,6 +140,12 @@ pub(super) struct Index {
     /// The table's schemas, by the name of their folder.
     pub(super) versions: BTreeMap<String, Version>,
     pub(super) digits: Digits,
+    #[serde(skip_serializing_if = "Misfits::is_empty")]
+    pub(super) misfits: Misfits,
+    /// Readers get a column as text once it has had several dimensions or over 38 digits. In an index without
+    /// this field, such a column stays a list or becomes a float, because its readers rely on that type.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) falls_back_to_text: bool,
     /// The result of the last merge.
     pub(super) rows: Vec<Entry>,
     pub(super) tombstones: Vec<Entry>,
@@ -155,7 +163,7 @@ pub(super) struct Index {
     /// The types that the next merge writes to `current` as text.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub(super) text_types: BTreeSet<TextType>,
-    /// The compression of the next merge. An index of 0.1.4 has none, which is no reason to merge.
+    /// The compression of the next merge. An index without this field needs no merge for that.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) compression: Option<Compression>,
     /// The `metadata.database` of the records since the last truncate. An unknown one is empty.
@@ -209,14 +217,40 @@ impl Index {
     }
 
     /// `schema` with the types that readers get.
-    pub(super) fn with_numbers(&self, schema: &Schema, numeric: &BTreeSet<String>) -> Schema {
+    pub(super) fn for_readers(&self, schema: &Schema, numeric: &BTreeSet<String>) -> Schema {
         let mut schema = schema.clone();
         for Column { name, kind } in &mut schema.columns {
             if numeric.contains(name) {
-                *kind = self.digits.type_of(name);
+                *kind = match self.digits.type_of(name) {
+                    Some(decimal) => decimal,
+                    None if self.falls_back_to_text => ColumnType::Text,
+                    None => ColumnType::Float64,
+                };
+            } else if self.falls_back_to_text
+                && matches!(kind, ColumnType::List(_))
+                && self.misfits.nested.contains(name)
+            {
+                *kind = ColumnType::Text;
             }
         }
         schema
+    }
+
+    /// The columns in which readers may get NULL or a rounded number instead of a value.
+    pub(super) fn unfit_columns(&self) -> Vec<String> {
+        let Some(current) = self.current().filter(|_| !self.misfits.unfit.is_empty()) else {
+            return Vec::new();
+        };
+        let columns = self
+            .for_readers(current.schema, &current.newest.numeric)
+            .columns;
+        let is_unfit =
+            |it: &Column| it.kind != ColumnType::Text && self.misfits.unfit.contains_key(&it.name);
+        columns
+            .into_iter()
+            .filter(is_unfit)
+            .map(|it| it.name)
+            .collect()
     }
 
     /// The last change at which the table had no such column.
@@ -379,6 +413,7 @@ impl Index {
             for entries in self.lists() {
                 entries.retain(|entry| entry.newest > floor);
             }
+            self.misfits.unfit.retain(|_, newest| *newest > floor);
             self.orphaned.take_if(|it| it.newest <= floor);
             self.floor = floor;
             self.unmergeable = None;

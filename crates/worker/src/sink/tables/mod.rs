@@ -14,6 +14,7 @@ mod group;
 mod index;
 mod leaf;
 mod merge;
+mod misfits;
 mod new_object;
 mod numeric;
 mod paths;

@@ -6,6 +6,7 @@ use object_store::path::Path;
 
 use super::change::{Layout, TableFacts};
 use super::index::{Index, NewestChange};
+use super::misfits::Misfits;
 use super::numeric::Digits;
 use super::paths::SortKey;
 
@@ -17,6 +18,7 @@ pub(crate) struct NewObject {
     pub(super) layout: Arc<Layout>,
     /// The most digits that its `numeric` columns have.
     pub(super) digits: Digits,
+    pub(super) misfits: Misfits,
     pub(super) sort_keys: Vec<SortKey>,
     /// The time of its last record.
     pub(super) published_at: i64,
@@ -44,7 +46,7 @@ pub(super) fn apply(index: &mut Index, new_objects: &[Arc<NewObject>], partition
         index.note_origin(facts.database.as_ref(), &facts.sort_key, truncate.is_some());
         index.awaits_copy |= facts.awaits_copy;
         if facts.is_copied && facts.copy.is_none() {
-            // Older sources do not mark the end of a copy, so readers must not wait for one.
+            // A copy without markers has no end, so readers must not wait for one.
             index.copied.get_or_insert_default();
         }
         let begin = facts.copy.as_ref();
@@ -73,6 +75,9 @@ pub(super) fn apply(index: &mut Index, new_objects: &[Arc<NewObject>], partition
         {
             index.add_object(&new_object.name, newest);
             index.digits.extend(&new_object.digits);
+            if *newest > index.floor {
+                index.misfits.extend(&new_object.misfits);
+            }
         }
     }
 }

@@ -50,17 +50,18 @@ impl Digits {
         most.fraction = most.fraction.max(width.fraction);
     }
 
-    /// The decimal type that holds all values of the column, or a float if none does.
-    pub(super) fn type_of(&self, name: &str) -> ColumnType {
+    /// The decimal type that holds all values of the column, if one does.
+    pub(super) fn type_of(&self, name: &str) -> Option<ColumnType> {
         let Width { whole, fraction } = self.0.get(name).copied().unwrap_or_default();
-        if whole.saturating_add(fraction) > PRECISION {
-            return ColumnType::Float64;
-        }
-        ColumnType::Decimal {
+        (whole.saturating_add(fraction) <= PRECISION).then(|| ColumnType::Decimal {
             precision: PRECISION,
             scale: USUAL_SCALE.clamp(fraction, PRECISION - whole),
-        }
+        })
     }
+}
+
+pub(super) fn is_finite(text: &str) -> bool {
+    count(text).is_some()
 }
 
 /// Returns `None` for `NaN` and `Infinity`.

@@ -7,11 +7,12 @@
 //! unmerged changes are folded, and the other merged rows pass through.
 
 use super::conversion::Converted;
-use super::conversion::{convert, number, type_name};
+use super::conversion::{convert, list_as_text, number, type_name};
 use super::index::{COPY, Index};
 use super::paths::{INDEX, MERGED_SUFFIX, VIEW, WORK, placeholder};
 use super::schema::Column;
 use super::schema::Schema;
+use crate::column_type::ColumnType;
 
 /// The text by which changes are ordered.
 const PLACE: &str = "log_position || chr(1) || lpad(log_sequence::VARCHAR, 19, '0')";
@@ -19,7 +20,7 @@ const PLACE: &str = "log_position || chr(1) || lpad(log_sequence::VARCHAR, 19, '
 const IS_SHOWN: &str =
     "place > (SELECT floor FROM state) AND coalesce(place < (SELECT ceiling FROM state), true)";
 
-/// Whether a view is from a worker that keeps no index.
+/// Whether a view reads whole folders instead of the index.
 pub(super) fn is_without_index(view: &[u8]) -> bool {
     view.starts_with(b"-- Written by rivven-worker for DuckDB, with the columns in ")
 }
@@ -186,6 +187,9 @@ SET dynamic_or_filter_threshold = 10000;
                 value: format!("value{n}::{}", type_name(kind)),
                 text: format!("text{n}"),
             };
+        }
+        if let ColumnType::List(element) = &self.current.columns[n - 1].kind {
+            return list_as_text(&format!("value{n}"), &format!("text{n}"), element);
         }
         let too_long = literal(&format!(
             "{} has more digits in {name} than its type: after the next merge, load {VIEW} again",

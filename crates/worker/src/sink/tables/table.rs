@@ -50,16 +50,16 @@ impl Table {
         })
     }
 
-    /// Whether a worker without indexes has written here last, before an upgrade or after a rollback.
+    /// Whether the table has a view that reads whole folders, so that no index lists all its objects.
     pub(super) async fn is_legacy(folder: &Folder) -> Result<bool> {
         let (view, _) = folder.get(VIEW).await?;
         Ok(view.is_some_and(|view| sql::is_without_index(&view)))
     }
 
-    /// Adds the objects of a worker version without indexes to the index. It leaves out the `uploads` of this
+    /// Adds the objects of a table whose view reads whole folders to the index. It leaves out the `uploads` of this
     /// sink, which are added when their batch is committed.
     pub(super) async fn import_legacy(&mut self, uploads: &Mutex<Uploads>) -> Result<()> {
-        // The older worker has ignored the record that ends a copy, so nothing else would end it.
+        // These objects do not show where a copy ends, so nothing else would end it.
         self.index.finish_copy();
         self.index.copied.get_or_insert_default();
         for id in self.folder.folders().await? {
@@ -153,7 +153,7 @@ impl Table {
         {
             index.changed_at = Some(MERGE_AT_ONCE);
         }
-        let shown = (index.current()).map(|it| index.with_numbers(it.schema, &it.newest.numeric));
+        let shown = (index.current()).map(|it| index.for_readers(it.schema, &it.newest.numeric));
         let ids: Vec<_> = index.schemas().map(|(id, _)| id).collect();
         let version = serde_json::to_vec(&(ids, index.current().map(|it| it.id), &shown))?;
         paths::hash(&version)[..16].clone_into(&mut index.view);

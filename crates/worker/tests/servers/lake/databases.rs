@@ -71,7 +71,7 @@ const TABLES: [(&str, &str); 4] = [
     (
         "films",
         "id INTEGER, code VARCHAR, released INTEGER, rating VARCHAR, features VARCHAR[], words VARCHAR, rate DECIMAL(6,2), \
-         exact DOUBLE, minutes SMALLINT, picture BLOB, story VARCHAR, active BOOLEAN, added DATE",
+         exact VARCHAR, minutes SMALLINT, picture BLOB, story VARCHAR, active BOOLEAN, added DATE",
     ),
     (
         "payments",

@@ -4,6 +4,7 @@ mod benchmark;
 mod databases;
 mod gate;
 mod merges;
+mod misfits;
 mod passed_rows;
 mod quiet;
 mod records;

@@ -40,8 +40,8 @@ const CASES: [Case; 22] = [
     ("json", "JSON", &[(r#"{"a": 1.10, "a": 2}"#, r#"{"a": 1.10, "a": 2}"#)], &["{", r#""\ud83d""#]),
     ("text", "VARCHAR", &[("a\0é'\n", "a\0é'\n"), ("", "")], &[]),
     ("from the future", "VARCHAR", &[("x", "x")], &[]),
-    ("list<int32>", "INTEGER[]", &[("{1,NULL,3}", "[1, NULL, 3]"), ("{}", "[]")], &["{{1,2},{3,4}}", "[0:1]={1,2}", "{1,}", "1 2"]),
-    ("list<text>", "VARCHAR[]", &[(r#"{é,"b,c","NULL",NULL,"","{\"}"}"#, r#"[é, 'b,c', 'NULL', NULL, '', '{"}']"#)], &["{{a},{b}}", r#"{"a}"#]),
+    ("list<int32>", "INTEGER[]", &[("{1,NULL,3}", "[1, NULL, 3]"), ("{}", "[]")], &["[0:1]={1,2}", "{1,}", "1 2"]),
+    ("list<text>", "VARCHAR[]", &[(r#"{é,"b,c","NULL",NULL,"","{\"}"}"#, r#"[é, 'b,c', 'NULL', NULL, '', '{"}']"#)], &[r#"{"a}"#]),
     ("list<bytes>", "BLOB[]", &[(r#"{"\\x41"}"#, "[A]")], &[]),
     ("list<decimal(20,1)>", "DECIMAL(20,1)[]", &[("{-1.5}", "[-1.5]")], &["{1,NaN}"]),
 ];
@@ -160,14 +160,8 @@ async fn names(pipeline: &Pipeline) -> Vec<Check> {
 async fn views_preserve_values_of_all_types_with_any_table_or_column_name() {
     let mut pipeline = Pipeline::start("hour").await;
     let checks = [types(&pipeline).await, names(&pipeline).await].concat();
-    let log = pipeline.worker.process.log();
     pipeline.assert_before_and_after_merge(&checks).await;
     let mut readers = pipeline.lake.readers();
     assert_eq!(readers.pyarrow("types").await.unwrap().len(), 7);
     assert_eq!(readers.polars("types").await.unwrap().len(), 7);
-    assert_eq!(
-        log.matches(r#"the column "c7" of "types" has a value that does not fit"#)
-            .count(),
-        1
-    );
 }

@@ -235,7 +235,7 @@ async fn numbers_without_a_precision_compare_as_numbers_and_keep_their_digits() 
         .assert(&[largest("films", "100.000000000"), unfit(both[0], 4, "NaN")])
         .await;
 
-    // An earlier source has called the column text.
+    // An earlier record calls the column text.
     let long = "100.00000000000000000001";
     pipeline.store(1, [films().insert(0, row(0, long))]).await;
     pipeline
@@ -247,16 +247,4 @@ async fn numbers_without_a_precision_compare_as_numbers_and_keep_their_digits() 
         .lake
         .assert(&both.map(|of| largest(of, long)))
         .await;
-
-    let huge = format!("1{:050}", 1);
-    pipeline.store(0, [insert((5, &huge))]).await;
-    pipeline.lake.merged().await;
-    let checks = both.map(|of| {
-        [
-            largest(of, "1e+50"),
-            unfit(of, 5, &huge),
-            unfit(of, 0, long),
-        ]
-    });
-    pipeline.lake.assert(checks.as_flattened()).await;
 }

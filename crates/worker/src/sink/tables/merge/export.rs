@@ -1,6 +1,8 @@
 //! Writes the merged rows for any reader of Parquet. They are one object, because nothing else is
 //! replaced atomically.
 
+use std::collections::BTreeSet;
+
 use anyhow::Result;
 use object_store::MultipartUpload;
 
@@ -20,12 +22,13 @@ const PART_BYTES: usize = 8 << 20;
 
 type Upload = Option<Box<dyn MultipartUpload>>;
 
-/// Writes `current/rows.parquet`. `shown` is the schema with the types that readers get.
+/// Writes `current/rows.parquet`. `shown` is the schema with the types that readers get. Returns the columns
+/// in which a value does not fit that type.
 pub(super) fn export(
     storage: &Storage,
     rows: Vec<Entry>,
     shown: &Schema,
-) -> Result<(), MergeFailure> {
+) -> Result<BTreeSet<String>, MergeFailure> {
     let mut upload = None;
     let result = write(storage, rows, shown, &mut upload);
     if let (Err(_), Some(mut upload)) = (&result, upload) {
@@ -40,24 +43,28 @@ fn write(
     rows: Vec<Entry>,
     shown: &Schema,
     upload: &mut Upload,
-) -> Result<(), MergeFailure> {
+) -> Result<BTreeSet<String>, MergeFailure> {
     let mut file = Writer::new(shown, MetaColumns::OnlyUnfit, storage.compression)?;
     let kinds = storage.schema.columns.iter().zip(&shown.columns);
-    let rounded = kinds.map(|(from, to)| from.kind != to.kind && to.kind == ColumnType::Float64);
-    let rounded: Vec<_> = rounded.collect();
+    let new_kinds = kinds.map(|(from, to)| (from.kind != to.kind).then_some(&to.kind));
+    let new_kinds: Vec<_> = new_kinds.collect();
+    let mut unfit = BTreeSet::new();
     let mut group = Vec::new();
     let mut bytes = 0;
     let mut rows = storage.read(rows, &storage.schema).peekable();
     while let Some(mut row) = rows.next().transpose()? {
-        for (cell, is_rounded) in row.cells.iter_mut().zip(&rounded) {
-            if let (true, Cell::Text(text)) = (is_rounded, &mut *cell) {
-                *cell = Cell::Rounded(std::mem::take(text));
-            }
+        for (cell, new_kind) in row.cells.iter_mut().zip(&new_kinds) {
+            *cell = match (new_kind, std::mem::replace(cell, Cell::Null)) {
+                (Some(ColumnType::Float64), Cell::Text(text)) => Cell::Rounded(text),
+                (Some(ColumnType::Text), Cell::Unfit(text)) => Cell::Text(text),
+                (_, cell) => cell,
+            };
         }
         bytes += row.size();
         group.push(row);
         if bytes >= GROUP_BYTES || rows.peek().is_none() {
-            file.write(&std::mem::take(&mut group))?;
+            let columns = file.write(&std::mem::take(&mut group))?;
+            unfit.extend(columns.into_iter().map(str::to_owned));
             bytes = 0;
             send_parts(storage, file.output(), upload)?;
         }
@@ -71,7 +78,7 @@ fn write(
         upload.put_part(rest.into()).await.map_err(explain)?;
         upload.complete().await.map(drop).map_err(explain)
     })?;
-    Ok(())
+    Ok(unfit)
 }
 
 fn send_parts(storage: &Storage, output: &mut Vec<u8>, upload: &mut Upload) -> Result<()> {

@@ -14,6 +14,7 @@ mod sort;
 mod texts;
 
 use std::cell::Cell;
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
@@ -80,9 +81,9 @@ impl MergeSettings {
         let Some(index) = runtime.block_on(begin(catalog, folder))? else {
             return Ok(Outcome::Finished);
         };
-        let unmergeable = match self.write(catalog, folder, &index) {
-            Ok(()) => None,
-            Err(MergeFailure::Permanent(cause)) => Some(cause),
+        let (unfit, unmergeable) = match self.write(catalog, folder, &index) {
+            Ok(unfit) => (Some(unfit), None),
+            Err(MergeFailure::Permanent(cause)) => (None, Some(cause)),
             Err(MergeFailure::Postponed) => return Ok(Outcome::Postponed),
             Err(MergeFailure::Retriable(error)) => return Err(error),
         };
@@ -96,6 +97,12 @@ impl MergeSettings {
             let finish = |Table { index: now, .. }: &mut Table| {
                 now.is_merging &= now.merge != index.merge;
                 now.unmergeable = unmergeable.filter(|_| now.floor == index.floor);
+                let newest = index.newest().map(|it| &it.sort_key).max();
+                if let (Some(unfit), Some(newest)) = (&unfit, newest)
+                    && *newest > now.floor
+                {
+                    now.misfits.note_merge(&index.misfits, unfit, newest);
+                }
                 Ok(())
             };
             catalog.update(folder, finish).await?;
@@ -103,8 +110,14 @@ impl MergeSettings {
         })
     }
 
-    /// Computes the current rows, puts them into the index, and exports them to `current/`.
-    fn write(self, catalog: &Catalog, folder: &Folder, index: &Index) -> Result<(), MergeFailure> {
+    /// Computes the current rows, puts them into the index, and exports them to `current/`. Returns the columns
+    /// in which a row has a value that does not fit.
+    fn write(
+        self,
+        catalog: &Catalog,
+        folder: &Folder,
+        index: &Index,
+    ) -> Result<BTreeSet<String>, MergeFailure> {
         let started = Instant::now();
         let VisibleSchema { id, schema, newest } =
             index.current().context("no columns: report this bug")?;
@@ -132,11 +145,11 @@ impl MergeSettings {
         };
         let now = storage.runtime.block_on(catalog.update(folder, replace))?;
         let shown = now
-            .with_numbers(schema, &newest.numeric)
+            .for_readers(schema, &newest.numeric)
             .with_text(&now.text_types);
-        export::export(storage, now.rows, &shown)?;
+        let unfit = export::export(storage, now.rows, &shown)?;
         tracing::info!("merged {} in {:.1?}", folder.path, started.elapsed());
-        Ok(())
+        Ok(unfit)
     }
 }
 

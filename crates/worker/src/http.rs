@@ -7,11 +7,12 @@ use anyhow::{Context, Result, anyhow, ensure};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use chrono::{DateTime, NaiveDateTime, Utc};
 use reqwest::header::{DATE, HeaderMap, HeaderName, HeaderValue, RETRY_AFTER};
-use reqwest::{Client, RequestBuilder, Response, StatusCode, Url};
+use reqwest::{Method, RequestBuilder, Response, StatusCode, Url};
 use serde::Deserialize;
 
 use crate::retry::RetryAfter;
 use crate::tls::{Mode, Tls};
+use crate::trim::trim;
 
 pub(crate) type Headers = BTreeMap<String, String>;
 
@@ -26,12 +27,41 @@ pub(crate) enum Auth {
 impl Auth {
     fn header(&self) -> (&str, String) {
         match self {
-            Self::Bearer { token } => ("authorization", format!("Bearer {token}")),
+            Self::Bearer { token } => ("authorization", format!("Bearer {}", trim(token))),
             Self::Basic { username, password } => {
-                let login = BASE64_STANDARD.encode(format!("{username}:{password}"));
+                let login = BASE64_STANDARD.encode(format!("{}:{password}", trim(username)));
                 ("authorization", format!("Basic {login}"))
             }
             Self::ApiKey { header_name, key } => (header_name, key.clone()),
+        }
+    }
+}
+
+pub(crate) struct Client {
+    requests: reqwest::Client,
+    /// A password is sent as it is, although a Secret that was made from a file usually adds a line break.
+    password_has_line_break: bool,
+}
+
+impl Client {
+    pub(crate) fn request(&self, method: Method, url: Url) -> RequestBuilder {
+        self.requests.request(method, url)
+    }
+
+    /// The error for an unwanted status. It carries the response's `Retry-After`.
+    pub(crate) fn failure(&self, response: &Response, server: &str, remedy: &str) -> anyhow::Error {
+        let status = response.status();
+        let is_login_refused = matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN);
+        let hint = if is_login_refused && self.password_has_line_break {
+            "the password ends with a line break: remove it, or else "
+        } else {
+            ""
+        };
+        let message = format!("{server} answered {status}: {hint}{remedy}");
+        match retry_after(response.headers()) {
+            Some(pause) => anyhow::Error::new(RetryAfter(pause)).context(message),
+            None if status == StatusCode::INTERNAL_SERVER_ERROR => InternalError(message).into(),
+            None => anyhow!(message),
         }
     }
 }
@@ -55,8 +85,8 @@ pub(crate) fn client(
         let invalid =
             || format!("the header {name:?} is invalid; remove line breaks and special characters");
         defaults.insert(
-            HeaderName::try_from(name).with_context(invalid)?,
-            HeaderValue::try_from(value).with_context(invalid)?,
+            HeaderName::try_from(trim(name)).with_context(invalid)?,
+            HeaderValue::try_from(trim(&value)).with_context(invalid)?,
         );
     }
     let mode = tls.mode_or(Mode::VerifyFull);
@@ -64,7 +94,7 @@ pub(crate) fn client(
         matches!(mode, Mode::Require | Mode::VerifyCa | Mode::VerifyFull),
         "the URL decides whether TLS is used: set tls.mode to require, verify-ca or verify-full, or remove it"
     );
-    Ok(Client::builder()
+    let requests = reqwest::Client::builder()
         .user_agent("rivven-worker")
         .default_headers(defaults)
         .https_only(tls.mode.is_some())
@@ -72,11 +102,15 @@ pub(crate) fn client(
         // A redirected POST becomes a GET, whose success would commit an undelivered record.
         .redirect(reqwest::redirect::Policy::none())
         .timeout(Duration::from_secs(timeout_secs))
-        .build()?)
+        .build()?;
+    Ok(Client {
+        requests,
+        password_has_line_break: matches!(auth, Some(Auth::Basic { password, .. }) if password.ends_with(['\n', '\r'])),
+    })
 }
 
 pub(crate) fn url(text: &str) -> Result<Url> {
-    Url::parse(text)
+    Url::parse(trim(text))
         .ok()
         .filter(|url| matches!(url.scheme(), "http" | "https"))
         .context("the URL is invalid: write it as http://HOST/PATH or https://HOST/PATH")
@@ -94,18 +128,6 @@ pub(crate) async fn send(request: RequestBuilder) -> Result<Response> {
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub(crate) struct InternalError(pub(crate) String);
-
-/// The error for an unwanted status. It carries the response's `Retry-After`.
-pub(crate) fn failure(response: &Response, server: &str, remedy: &str) -> anyhow::Error {
-    let message = format!("{server} answered {}: {remedy}", response.status());
-    match retry_after(response.headers()) {
-        Some(pause) => anyhow::Error::new(RetryAfter(pause)).context(message),
-        None if response.status() == StatusCode::INTERNAL_SERVER_ERROR => {
-            InternalError(message).into()
-        }
-        None => anyhow!(message),
-    }
-}
 
 pub(crate) fn retry_after(headers: &HeaderMap) -> Option<Duration> {
     let header = |name| headers.get(name)?.to_str().ok();

@@ -133,6 +133,11 @@ pub(crate) trait Destination: Send + Sync {
         Ok(false)
     }
 
+    /// Whether the prefix or index has data. It is true too if the login may not find that out.
+    async fn may_be_in_use(&self) -> Result<bool> {
+        Ok(false)
+    }
+
     /// Warnings about settings that are valid but probably do not do what the user expects.
     fn warnings(&self) -> Vec<String> {
         Vec::new()

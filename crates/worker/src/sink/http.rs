@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Result, bail, ensure};
 use async_trait::async_trait;
 use base64::prelude::{BASE64_STANDARD, Engine};
-use reqwest::{Client, Method, Response, Url};
+use reqwest::{Method, Response, Url};
 use rivven_protocol::MessageData;
 use serde::Deserialize;
 use serde_json::json;
@@ -16,7 +16,7 @@ use tokio::sync::Mutex;
 use super::destination::{Batch, Batching, Destination};
 use super::envelope;
 use crate::config::{default_true, number};
-use crate::http::{self, Auth, Headers};
+use crate::http::{self, Auth, Client, Headers};
 use crate::tls::Tls;
 
 #[derive(Deserialize)]
@@ -146,7 +146,7 @@ impl Destination for Webhook {
             let topic = &batch.partition.topic;
             let response = self.send(topic, &records).await?;
             let status = response.status();
-            let failure = http::failure(
+            let failure = self.client.failure(
                 &response,
                 "the receiver",
                 "check url, auth and the receiver; if this status means a bad record, add it to reject_statuses",

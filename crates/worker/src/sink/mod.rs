@@ -23,6 +23,7 @@ mod stores;
 mod subscription;
 mod tables;
 mod truncate_order;
+mod untrimmed;
 
 use std::sync::Arc;
 
@@ -32,11 +33,35 @@ use serde_json::Value;
 use self::destination::Destination;
 use self::entry::Entry;
 use self::objects::Objects;
+use self::runner::Sink;
 use self::stores::Provider;
+use self::untrimmed::Untrimmed;
 use crate::config::parse;
 use crate::connector::Connector;
+use crate::trim::trim;
+
+/// The settings that name where a sink stores its data. A sink has at most one of them.
+const PLACES: [&str; 2] = ["prefix", "index"];
 
 pub(crate) fn create(entry: &Value) -> Result<Box<dyn Connector>> {
+    let untrimmed = PLACES.into_iter().find_map(|setting| {
+        let name = entry["config"][setting].as_str()?;
+        (trim(name) != name).then_some((setting, name))
+    });
+    let Some((setting, name)) = untrimmed else {
+        return Ok(Box::new(sink(entry)?));
+    };
+    let mut trimmed = entry.clone();
+    trimmed["config"][setting] = trim(name).into();
+    let trimmed = sink(&trimmed)?;
+    Ok(match sink(entry) {
+        Ok(as_given) => Box::new(Untrimmed::new(setting, as_given, trimmed)),
+        // A name that is refused has no data.
+        Err(_) => Box::new(trimmed),
+    })
+}
+
+fn sink(entry: &Value) -> Result<Sink> {
     let entry: Entry = parse(entry)?;
     entry.check()?;
     let config = &entry.config;
@@ -51,5 +76,5 @@ pub(crate) fn create(entry: &Value) -> Result<Box<dyn Connector>> {
             bail!("there is no sink {other:?}: use s3, gcs, azure, http, elasticsearch or stdout")
         }
     };
-    Ok(Box::new(runner::Sink::new(entry, destination)))
+    Ok(Sink::new(entry, destination))
 }

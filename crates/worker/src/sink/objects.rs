@@ -10,6 +10,7 @@ use async_trait::async_trait;
 use futures::{StreamExt, TryStreamExt, stream};
 use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt};
+use rivven_bucket::Fault;
 use serde::Deserialize;
 use tokio::sync::mpsc;
 
@@ -20,6 +21,7 @@ use super::stores::{self, Azure, Gcs, Provider, S3};
 use super::tables::{self, MergeSettings, NewObject, Tables, TextType};
 use crate::broker::{Partition, is_name_character};
 use crate::config::number;
+use crate::trim;
 
 const CONCURRENT_BATCHES: usize = 3;
 const CONCURRENT_UPLOADS_OF_A_BATCH: usize = 4;
@@ -28,7 +30,7 @@ const MERGE_INTERVAL_SECS: u64 = 3600;
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Config {
-    #[serde(alias = "container")]
+    #[serde(alias = "container", deserialize_with = "trim::text")]
     bucket: String,
     #[serde(default)]
     prefix: String,
@@ -272,6 +274,15 @@ impl Destination for Objects {
 
     fn committer(&self) -> Option<&dyn Committer> {
         Some(self.tables.as_ref()?)
+    }
+
+    async fn may_be_in_use(&self) -> Result<bool> {
+        let first = self.store.list(Some(&self.encoder.prefix)).try_next().await;
+        match first.map_err(stores::explain) {
+            Ok(object) => Ok(object.is_some()),
+            Err(error) if Fault::of(&error) == Some(Fault::Forbidden) => Ok(true),
+            Err(error) => Err(error.context(format!("cannot list objects; check {}", self.remedy))),
+        }
     }
 
     fn warnings(&self) -> Vec<String> {

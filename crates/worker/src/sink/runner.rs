@@ -42,7 +42,7 @@ struct Write<'a> {
 
 pub(crate) struct Sink {
     entry: Entry,
-    destination: Arc<dyn Destination>,
+    pub(super) destination: Arc<dyn Destination>,
     progress: Progress,
     streak: RejectionStreak,
     missing_rows: Mutex<MissingRows>,

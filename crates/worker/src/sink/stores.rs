@@ -56,7 +56,7 @@ impl S3 {
         ) {
             (Some(id), Some(key), false) => AmazonS3Builder::new()
                 .with_access_key_id(one_line("s3.access_key_id", &id)?)
-                .with_secret_access_key(key.trim()),
+                .with_secret_access_key(trim(&key)),
             (None, None, true) => AmazonS3Builder::from_env(),
             _ => bail!(
                 "the sink needs one login: set s3.access_key_id and s3.secret_access_key, or s3.use_environment"
@@ -129,11 +129,12 @@ impl Gcs {
             self.use_environment,
         ) {
             (Some(key), None, false) => {
-                GoogleCloudStorageBuilder::new().with_service_account_key(key)
+                GoogleCloudStorageBuilder::new().with_service_account_key(trim(&key))
             }
             (None, Some(path), false) => {
+                let path = trim(&path);
                 // The builder's errors are dropped, because they can quote the key.
-                std::fs::File::open(&path).context("cannot read gcs.service_account_path")?;
+                std::fs::File::open(path).context("cannot read gcs.service_account_path")?;
                 GoogleCloudStorageBuilder::new().with_service_account_path(path)
             }
             (None, None, true) => GoogleCloudStorageBuilder::from_env(),
@@ -174,9 +175,9 @@ pub(crate) struct Azure {
 impl Azure {
     pub(crate) fn open(self, container: &str, ca: Option<&str>) -> Result<Box<dyn ObjectStore>> {
         let mut builder = match (self.access_key, self.sas_token, self.use_environment) {
-            (Some(key), None, false) => MicrosoftAzureBuilder::new().with_access_key(key.trim()),
+            (Some(key), None, false) => MicrosoftAzureBuilder::new().with_access_key(trim(&key)),
             (None, Some(token), false) => {
-                MicrosoftAzureBuilder::new().with_config(AzureConfigKey::SasKey, token.trim())
+                MicrosoftAzureBuilder::new().with_config(AzureConfigKey::SasKey, trim(&token))
             }
             (None, None, true) => MicrosoftAzureBuilder::from_env(),
             _ => bail!(

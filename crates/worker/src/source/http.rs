@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use async_trait::async_trait;
-use reqwest::{Client, Url};
+use reqwest::{Method, Url};
 use rivven_protocol::BatchRecord;
 use serde::Deserialize;
 
@@ -13,7 +13,7 @@ use crate::config::number;
 use crate::connector::Connector;
 use crate::context::Context;
 use crate::error::Failure;
-use crate::http::{self, Auth, Headers};
+use crate::http::{self, Auth, Client, Headers};
 use crate::status::State;
 use crate::tls::Tls;
 
@@ -60,14 +60,11 @@ impl Connector for Poller {
     async fn run(&self, context: &Context) -> Result<(), Failure> {
         let mut publisher = Publisher::open(context, &self.target).await?;
         loop {
-            let response = http::send(self.client.get(self.url.clone())).await?;
+            let request = self.client.request(Method::GET, self.url.clone());
+            let response = http::send(request).await?;
             if !response.status().is_success() {
-                return Err(http::failure(
-                    &response,
-                    "the server",
-                    "check url, auth and the server",
-                )
-                .into());
+                let remedy = "check url, auth and the server";
+                return Err(self.client.failure(&response, "the server", remedy).into());
             }
             let body = http::body(response, MAX_RECORD_BYTES).await?;
             if !body.is_empty() {

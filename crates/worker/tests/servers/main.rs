@@ -33,6 +33,7 @@ mod sinks;
 mod source_benchmark;
 mod support;
 mod tls;
+mod trimming;
 mod truncate_order;
 mod verify;
 mod webhook;

@@ -5,14 +5,21 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use anyhow::{Context, Result, anyhow, bail};
 use bytes::Bytes;
-use reqwest::{Client, Method, StatusCode, Url};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use reqwest::{Method, StatusCode, Url};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::http;
+use crate::http::{self, Client};
 
 /// An error can quote the largest value of its document more than once.
 const MAX_RESPONSE_BYTES: usize = 40 << 20;
+/// The characters that are escaped in a path. `Url` itself would drop a line break from the name of an index.
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'_')
+    .remove(b'-')
+    .remove(b'.')
+    .remove(b'*');
 
 pub(super) struct Cluster {
     client: Client,
@@ -38,10 +45,13 @@ pub(super) struct Refusal {
 }
 
 impl Refusal {
-    /// Whether the login lacks a privilege. A blocked index gets the same status.
+    /// Whether the login lacks a privilege, or a gateway in front of the cluster does not pass such requests.
     pub(super) fn is_denial(&self) -> bool {
-        self.status == StatusCode::FORBIDDEN
-            && self.kind.as_deref() != Some("cluster_block_exception")
+        match self.status {
+            StatusCode::FORBIDDEN => self.kind.as_deref() != Some("cluster_block_exception"),
+            StatusCode::NOT_FOUND | StatusCode::METHOD_NOT_ALLOWED => self.kind.is_none(),
+            _ => false,
+        }
     }
 
     /// Whether the cluster does not allow the index to be created by name.
@@ -134,9 +144,12 @@ impl Cluster {
         request: &Request<'_>,
         expected: &[u16],
     ) -> Result<Result<T, StatusCode>> {
-        if let Ok(mut path) = url.path_segments_mut() {
-            path.pop_if_empty().extend(request.path);
+        let mut full_path = url.path().trim_end_matches('/').to_owned();
+        for segment in request.path {
+            full_path.push('/');
+            full_path.extend(utf8_percent_encode(segment, ESCAPED));
         }
+        url.set_path(&full_path);
         if !request.query.is_empty() {
             url.query_pairs_mut().extend_pairs(request.query);
         }
@@ -153,7 +166,7 @@ impl Cluster {
             return Ok(Err(status));
         }
         let remedy = "check urls, the login and its privileges, and the cluster";
-        let failure = http::failure(&response, "Elasticsearch", remedy);
+        let failure = self.client.failure(&response, "Elasticsearch", remedy);
         let body = http::body(response, MAX_RESPONSE_BYTES).await;
         if !status.is_success() {
             // Omit the reason, because it can quote a document.

@@ -135,7 +135,7 @@ impl Forms {
     pub(super) fn warning(&self) -> Option<String> {
         let index = self.denied.lock().first()?.clone();
         Some(format!(
-            "the index {index} gets one document for each change, so deleted rows stay searchable, because the login lacks a privilege: grant manage, read and write on it and on {}, and fill a new index; or set document_id: offset",
+            "the index {index} gets one document for each change, so deleted rows stay searchable, because the sink may not manage the index: grant manage, read and write on it and on {}, and fill a new index; or set document_id: offset",
             deleted_index(&index)
         ))
     }
@@ -151,11 +151,6 @@ async fn inspect(cluster: &Cluster, name: &str) -> Result<Option<Form>> {
     let Some(index) = indices.values().next() else {
         return Ok(had_rows().await?.then_some(Form::Rows));
     };
-    // A count sees only what was written before a refresh.
-    let refresh = [name, "_refresh"];
-    let IgnoredAny = cluster
-        .send(&Request::post(&refresh, &[], String::new()))
-        .await?;
     // The mapping alone proves nothing, because a template can give it to a log.
     if index.mappings.properties.contains_key(STAMP) {
         let has_stamp = json!({ "exists": { "field": format!("{STAMP}.order") } });
@@ -163,6 +158,11 @@ async fn inspect(cluster: &Cluster, name: &str) -> Result<Option<Form>> {
             return Ok(Some(Form::Rows));
         }
     }
+    // A count sees only what was written before a refresh.
+    let refresh = [name, "_refresh"];
+    let IgnoredAny = cluster
+        .send(&Request::post(&refresh, &[], String::new()))
+        .await?;
     let has_documents = has_any(cluster, name, json!({ "match_all": {} })).await?;
     Ok(has_documents.then_some(Form::Log))
 }

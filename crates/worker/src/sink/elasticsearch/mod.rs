@@ -24,9 +24,10 @@ use anyhow::{Result, bail, ensure};
 use async_trait::async_trait;
 use rivven_protocol::MessageData;
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 
 use self::change::{Change, Effect, TableEvent};
-use self::cluster::Cluster;
+use self::cluster::{Cluster, Refusal, Request};
 use self::forms::Forms;
 use self::index::Template;
 use self::log::Log;
@@ -40,6 +41,7 @@ use crate::context::Context;
 use crate::http::{self, Auth, Headers};
 use crate::status::StaleTable;
 use crate::tls::Tls;
+use crate::trim::trim;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -104,7 +106,7 @@ impl Elasticsearch {
             (Some(username), Some(password), None) => Some(Auth::Basic { username, password }),
             (None, None, Some(key)) => Some(Auth::ApiKey {
                 header_name: "authorization".to_owned(),
-                key: format!("ApiKey {key}"),
+                key: format!("ApiKey {}", trim(&key)),
             }),
             _ => bail!("the login is ambiguous: set username and password, or api_key"),
         };
@@ -246,6 +248,19 @@ impl Destination for Elasticsearch {
             }
         };
         bulk::handles_empty_document(&self.cluster, index, id).await
+    }
+
+    async fn may_be_in_use(&self) -> Result<bool> {
+        let pattern = self.index.pattern();
+        let path = [pattern.as_str(), "_mapping"];
+        let request = Request::get(&path);
+        // Status 400 means that no index can have such a name.
+        let indices: Result<Result<HashMap<String, IgnoredAny>, _>> =
+            self.cluster.send_expecting(&request, &[400, 404]).await;
+        match indices {
+            Err(error) if error.downcast_ref().is_some_and(Refusal::is_denial) => Ok(true),
+            indices => Ok(!indices?.unwrap_or_default().is_empty()),
+        }
     }
 
     fn row_lookup(&self) -> Option<&dyn RowLookup> {

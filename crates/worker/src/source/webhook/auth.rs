@@ -8,6 +8,7 @@ use hyper::header::{AUTHORIZATION, HeaderName};
 use super::config::{Config, header_name};
 use super::outcome::Outcome;
 use super::signature::{Claim, Key, Verifier};
+use crate::trim::trim;
 
 pub(super) struct Auth {
     /// A request needs one of these, unless there are none.
@@ -87,7 +88,7 @@ impl Auth {
 
 impl Token {
     pub(super) fn new(setting: &str, token: &str) -> Result<Self> {
-        let token = token.trim();
+        let token = trim(token);
         ensure!(
             !token.is_empty() && token.bytes().all(|byte| matches!(byte, b' '..=b'~')),
             "{setting} is empty or does not fit into a header: use letters, digits and punctuation"

@@ -13,6 +13,7 @@ use tokio_rustls::TlsAcceptor;
 
 use crate::source::publisher::MAX_RECORD_BYTES;
 use crate::tls::read;
+use crate::trim::trim;
 
 #[derive(Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -138,7 +139,7 @@ impl Tls {
 }
 
 pub(super) fn header_name(setting: &str, name: &str) -> Result<HeaderName> {
-    HeaderName::try_from(name).with_context(|| {
+    HeaderName::try_from(trim(name)).with_context(|| {
         format!("{setting} is not the name of a header: remove spaces and special characters")
     })
 }

@@ -10,6 +10,7 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 
 use super::config::{Config, header_name};
+use crate::trim::trim;
 
 pub(super) struct Envelope {
     names: Vec<HeaderName>,
@@ -39,7 +40,11 @@ impl Envelope {
         for name in &config.keep_headers {
             let name = header_name("an entry of keep_headers", name)?;
             ensure!(
-                name != AUTHORIZATION && config.token_header.as_deref().is_none_or(|it| name != it),
+                name != AUTHORIZATION
+                    && config
+                        .token_header
+                        .as_deref()
+                        .is_none_or(|it| name != trim(it)),
                 "keep_headers would show the sender's login to every reader: remove {name}"
             );
             names.push(name);

@@ -5,10 +5,12 @@ use serde_json::{Value, json};
 
 use super::Servers;
 use super::tables::{change, record};
+use crate::trimming::from_file;
 
 pub(super) async fn all(servers: &Servers) {
     each_index_keeps_its_form(servers).await;
     records_without_a_key_are_logged_beside_rows(servers).await;
+    the_name_of_an_index_is_trimmed_unless_it_exists(servers).await;
 }
 
 /// Four changes that leave one row.
@@ -85,6 +87,32 @@ async fn records_without_a_key_are_logged_beside_rows(servers: &Servers) {
         ["b", null, null],
     ]);
     assert_eq!(json!(summaries), expected);
+}
+
+async fn the_name_of_an_index_is_trimmed_unless_it_exists(servers: &Servers) {
+    servers.put("used-t%0A", json!({})).await;
+    for (topic, index, stored, warning) in [
+        (
+            "unused",
+            from_file("unused-{table}"),
+            "unused-t",
+            Value::Null,
+        ),
+        ("spaced", "spaced ".to_owned(), "spaced", Value::Null),
+        (
+            "used",
+            "used-{table}\n".to_owned(),
+            "used-t%0A",
+            json!("NameUntrimmed"),
+        ),
+    ] {
+        let insert = change("insert", "shop.t", &json!({ "id": "1" }), 1);
+        servers.publish(topic, 0, vec![insert]).await;
+        let worker = servers.deliver(&servers.sink(topic, &index)).await;
+        let report = worker.reports("out", |_| true).await;
+        assert_eq!(report["warnings"][0]["reason"], warning);
+        assert_eq!(servers.documents(stored).await.len(), 1);
+    }
 }
 
 /// The tests' `OpenSearch` has no logins, so this needs the stand-in.

@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use hyper::Request;
+use percent_encoding::percent_decode_str;
+use rivven_fsm::pattern::matches;
 use serde_json::{Map, Value, json};
 
 use super::opensearch::MAX_REQUEST_BYTES;
@@ -49,7 +51,8 @@ impl Cluster {
             return (413, Value::Null);
         }
         let body: Value = serde_json::from_str(request.body()).unwrap_or_default();
-        let path: Vec<_> = request.uri().path().split('/').skip(1).collect();
+        let path = percent_decode_str(request.uri().path()).decode_utf8_lossy();
+        let path: Vec<_> = path.split('/').skip(1).collect();
         match path[..] {
             ["_bulk"] => return (200, self.bulk(request.body())),
             ["_mget"] => return (200, self.get(&body)),
@@ -76,13 +79,15 @@ impl Cluster {
                 index.maps_stamp = body["mappings"]["properties"]["_rivven"].is_object();
                 index.settings = body["settings"].clone();
             }
-            [name, "_mapping"] if request.method() == "GET" => {
-                return (200, json!({ name: { "mappings": {} } }));
+            [pattern, "_mapping"] if request.method() == "GET" => {
+                let names = self.indices.keys().filter(|name| matches(pattern, name));
+                let mappings = names.map(|name| (name.clone(), json!({ "mappings": {} })));
+                return (200, mappings.collect());
             }
             [pattern, action] if pattern.contains('*') => {
                 let indices = self.indices.iter_mut();
                 let found: Vec<_> = indices
-                    .filter(|(name, _)| rivven_fsm::pattern::matches(pattern, name))
+                    .filter(|(name, _)| matches(pattern, name))
                     .map(|(_, index)| index.act(action, body.clone()))
                     .flat_map(|answer| answer["hits"]["hits"].as_array().cloned())
                     .collect();
@@ -208,14 +213,14 @@ impl Index {
             "_delete_by_query" => {
                 assert!(self.maps_stamp);
                 let filter = &body["query"]["bool"]["filter"];
-                let matches = |(_, (_, source)): &(_, &(_, Value))| {
+                let is_older = |(_, (_, source)): &(_, &(_, Value))| {
                     let stamp = &source["_rivven"];
                     stamp["table"] == filter[0]["term"]["_rivven.table"]
                         && stamp["order"].as_str()
                             < filter[1]["range"]["_rivven.order"]["lt"].as_str()
                 };
                 // Process few documents per request, to simulate a large table.
-                let found: Vec<_> = self.visible.iter().filter(matches).take(3).collect();
+                let found: Vec<_> = self.visible.iter().filter(is_older).take(3).collect();
                 self.documents
                     .retain(|id, now| !found.contains(&(id, &*now)));
                 return json!({ "total": found.len(), "timed_out": false, "failures": [] });

@@ -29,7 +29,7 @@ const BASE64: &str = "dXEH6g6yUJ/CESIczphLijdXC211hsIsRvQ3nIsEPhc=";
 /// A source with the token, whose timeouts never end a test's request on a slow machine.
 fn source(topic: &str, at: SocketAddr, settings: &Value) -> Value {
     let mut config = json!({
-        "address": at.ip(), "port": at.port(), "token": "open-sesame\n",
+        "address": at.ip(), "port": at.port(), "token": "\u{feff}open-sesame\n",
         "read_timeout_ms": 600_000, "publish_timeout_ms": 600_000,
     });
     for (name, value) in settings.as_object().unwrap() {
@@ -229,6 +229,10 @@ async fn settings_that_would_not_protect_the_port_are_refused() {
         ),
         (
             json!({ "token_header": "X-T", "keep_headers": ["x-t"] }),
+            "to every reader",
+        ),
+        (
+            json!({ "token_header": "X-T\n", "keep_headers": ["x-t"] }),
             "to every reader",
         ),
         (json!({ "tls": {} }), "needs a certificate"),

@@ -30,6 +30,7 @@ mod rights;
 mod schedule;
 mod sink_input;
 mod sinks;
+mod smallest;
 mod source_benchmark;
 mod support;
 mod tls;

@@ -42,7 +42,11 @@ pub(super) fn expand(mut config: Value, schemes: [&str; 2]) -> Result<Value> {
         let setting = path.split('.').try_fold(&mut config, |parent, key| {
             (parent.is_object() || parent.is_null()).then(|| &mut parent[key])
         });
-        let setting = setting.filter(|it| it.is_null() || **it == value);
+        let agrees = |own: &Value| match own.as_str() {
+            Some(text) if path != "password" => *own == value || trim(text) == value,
+            _ => own.is_null() || *own == value,
+        };
+        let setting = setting.filter(|it| agrees(it));
         *setting.with_context(|| {
             format!("{path} differs from that in the setting host: remove one of them")
         })? = value.clone();
@@ -102,14 +106,12 @@ fn tls_mode(name: &str) -> &str {
     }
 }
 
-/// The advice after a failed login. It names a setting that ends with a line break, as a Secret made from a
+/// The advice after a failed login. It names a password that ends with a line break, as a Secret made from a
 /// file does. The break is not removed, because a password can really have one.
-pub(super) fn advice(is_refused: bool, settings: &[(&str, &str)], otherwise: &str) -> String {
-    match settings
-        .iter()
-        .find(|(_, value)| value.ends_with(['\n', '\r']))
-    {
-        Some((name, _)) if is_refused => format!("the {name} ends with a line break: remove it"),
-        _ => format!("check host, port, {otherwise}"),
+pub(super) fn advice(is_refused: bool, password: &str, otherwise: &str) -> String {
+    if is_refused && password.ends_with(['\n', '\r']) {
+        "the password ends with a line break: remove it".to_owned()
+    } else {
+        format!("check host, port, {otherwise}")
     }
 }

@@ -10,6 +10,7 @@ pub(crate) mod command;
 mod copy_times;
 mod datagen;
 mod event;
+mod existing_name;
 mod hidden_by_table;
 mod http;
 mod last_records;

@@ -165,6 +165,7 @@ macro_rules! cases {
 
 mod expiry;
 mod migrations;
+mod names;
 mod topics;
 
 #[tokio::test]

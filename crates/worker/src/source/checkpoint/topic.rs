@@ -9,6 +9,7 @@ use rivven_protocol::{BatchRecord, MessageData};
 use crate::broker::{Broker, Partition, STATE_TOPIC_PREFIX};
 use crate::context::Context;
 use crate::source::read_backwards;
+use crate::trim::trim;
 
 pub(super) struct Topic {
     broker: Broker,
@@ -22,8 +23,17 @@ impl Topic {
         context: &Context,
         identity: &str,
     ) -> Result<Self> {
-        let hash = crc32fast::hash(identity.as_bytes());
-        let topic = format!("{STATE_TOPIC_PREFIX}{}.{hash:08x}", context.status.name);
+        let name = |identity: &str| {
+            let hash = crc32fast::hash(identity.as_bytes());
+            format!("{STATE_TOPIC_PREFIX}{}.{hash:08x}", context.status.name)
+        };
+        let untrimmed = name(identity);
+        let parts: Vec<_> = identity.split('\0').map(trim).collect();
+        let mut topic = name(&parts.join("\0"));
+        // The checkpoints of a database whose name really has white space can be under the untrimmed name.
+        if topic != untrimmed && broker.partitions(&untrimmed).await?.is_some() {
+            topic = untrimmed;
+        }
         broker.ensure_topic(&topic, 1).await?;
         let partition = Partition { topic, index: 0 };
         Ok(Self { broker, partition })

@@ -6,6 +6,7 @@ use serde_json::Value;
 
 use super::binlog::effect::Name;
 use crate::config::number;
+use crate::source::existing_name::ExistingName;
 use crate::source::rule::Rule;
 use crate::source::selection::{Selection, Snapshot, parse_rules};
 use crate::tls::Tls;
@@ -20,7 +21,7 @@ pub(crate) struct Config {
     port: Option<u16>,
     #[serde(default, deserialize_with = "trim::optional")]
     pub(crate) database: Option<String>,
-    pub(crate) user: String,
+    pub(crate) user: ExistingName,
     pub(crate) password: Option<String>,
     #[serde(default)]
     pub(crate) tls: Tls,

@@ -6,7 +6,7 @@ use anyhow::{Context, Result};
 use mysql_async::{ClientIdentity, Conn, DriverError, Error, OptsBuilder, SslOpts};
 
 use super::config::Config;
-use crate::source::address;
+use crate::source::{address, existing_name};
 use crate::tls::Mode;
 
 /// The limit of the protocol. The server sends every event, also those of other tables.
@@ -51,7 +51,6 @@ pub(crate) async fn connect(config: &Config) -> Result<Conn> {
     let options = OptsBuilder::default()
         .ip_or_hostname(&config.host)
         .tcp_port(config.port())
-        .user(Some(&config.user))
         .pass(config.password.as_ref())
         .prefer_socket(false)
         .max_allowed_packet(Some(MAX_PACKET_BYTES))
@@ -60,24 +59,27 @@ pub(crate) async fn connect(config: &Config) -> Result<Conn> {
         .tcp_keepalive(Some(Duration::from_secs(30)))
         .init(vec![SESSION]);
     let mode = config.tls.mode_or(Mode::Prefer);
-    let with_tls = options.clone().ssl_opts(tls_options(config, mode)?);
-    let connect = async {
-        match Conn::new(with_tls).await {
-            Err(Error::Driver(DriverError::NoClientSslFlagFromServer)) if mode == Mode::Prefer => {
-                Ok(Conn::new(options).await?)
+    let tls = tls_options(config, mode)?;
+    let connect = existing_name::log_in([&config.user], |[user]| {
+        let plain = options.clone().user(Some(user));
+        let with_tls = plain.clone().ssl_opts(tls.clone());
+        async move {
+            match Conn::new(with_tls).await {
+                Err(Error::Driver(DriverError::NoClientSslFlagFromServer))
+                    if mode == Mode::Prefer =>
+                {
+                    Ok(Conn::new(plain).await?)
+                }
+                result => Ok(result?),
             }
-            result => Ok(result?),
         }
-    };
+    });
     let result =
         tokio::time::timeout(Duration::from_secs(config.connect_timeout_secs), connect).await;
     result.context("timed out").flatten().map_err(|error| {
-        let login = [
-            ("password", config.password.as_deref().unwrap_or_default()),
-            ("user", &config.user),
-        ];
+        let password = config.password.as_deref().unwrap_or_default();
         let is_refused = error_code(&error).is_some();
-        let advice = address::advice(is_refused, &login, "user, password and tls");
+        let advice = address::advice(is_refused, password, "user, password and tls");
         error.context(format!("cannot connect to MySQL; {advice}"))
     })
 }

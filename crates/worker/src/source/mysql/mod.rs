@@ -49,6 +49,7 @@ use self::server::Server;
 use self::stream::Stream;
 use super::cdc::{Cdc, ProcessState};
 use super::checkpoint::Checkpoints;
+use super::existing_name;
 use super::last_records::Check;
 use super::overlap;
 use super::publisher::{Publisher, Target};
@@ -272,6 +273,7 @@ impl Connector for Mysql {
         context.status.lock().log_position = None;
         let publisher = Publisher::open_checked(context, &self.cdc.target).await?;
         let mut connection = connect(&self.config).await?;
+        existing_name::report(&context.status, &[("user", &self.config.user)]);
         let server = with_timeout(Server::inspect(&mut connection)).await?;
         let probe = || server.probe(&self.config);
         let start = watchdog::run_watched(

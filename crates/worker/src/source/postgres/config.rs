@@ -4,6 +4,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use crate::config::{default_true, number};
+use crate::source::existing_name::ExistingName;
 use crate::source::rule::Rule;
 use crate::source::selection::{Selection, Snapshot};
 use crate::tls::Tls;
@@ -15,8 +16,8 @@ use crate::trim;
 pub(crate) struct Config {
     pub(crate) host: String,
     port: Option<u16>,
-    pub(crate) database: String,
-    pub(crate) user: String,
+    pub(crate) database: ExistingName,
+    pub(crate) user: ExistingName,
     #[serde(default)]
     pub(crate) password: String,
     #[serde(default)]
@@ -28,7 +29,7 @@ pub(crate) struct Config {
     #[serde(default = "default_slot", deserialize_with = "trim::text")]
     pub(crate) slot_name: String,
     #[serde(default = "default_publication")]
-    pub(crate) publication_name: String,
+    pub(crate) publication_name: ExistingName,
     #[serde(default = "default_true")]
     pub(crate) auto_create_slot: bool,
     #[serde(default = "default_true")]
@@ -95,6 +96,6 @@ fn default_slot() -> String {
     "rivven_slot".to_owned()
 }
 
-fn default_publication() -> String {
-    "rivven_pub".to_owned()
+fn default_publication() -> ExistingName {
+    "rivven_pub".to_owned().into()
 }

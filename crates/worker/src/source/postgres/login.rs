@@ -18,7 +18,8 @@ use x509_cert::der::Decode;
 
 use super::config::{Binding, Config};
 use super::connection::{Connection, Purpose, sqlstate};
-use crate::source::address;
+use super::publication;
+use crate::source::{address, existing_name};
 use crate::tls::Mode;
 
 pub(crate) const POOLER: &str = "connect directly, because replication does not pass a pooler";
@@ -44,26 +45,37 @@ const SESSION: [(&str, &str); 12] = [
 impl Connection {
     pub(crate) async fn open(config: &Config, purpose: Purpose) -> Result<Self> {
         let timeout = Duration::from_secs(config.connect_timeout_secs);
-        let result = tokio::time::timeout(timeout, log_in(config, purpose)).await;
+        let open = async {
+            let names = [&config.user, &config.database];
+            let mut connection = existing_name::log_in(names, |[user, database]| {
+                Box::pin(log_in(config, user, database, purpose))
+            })
+            .await?;
+            publication::decide_name(&mut connection, config).await?;
+            anyhow::Ok(connection)
+        };
+        let result = tokio::time::timeout(timeout, open).await;
         result.context("timed out").flatten().map_err(|error| {
-            let login = [
-                ("password", &*config.password),
-                ("user", &config.user),
-                ("database", &config.database),
-            ];
             let advice = match sqlstate(&error) {
                 // PgBouncer refuses the startup settings with this error code.
                 "08P01" => POOLER.to_owned(),
-                sqlstate => {
-                    address::advice(!sqlstate.is_empty(), &login, "database, user and password")
-                }
+                sqlstate => address::advice(
+                    !sqlstate.is_empty(),
+                    &config.password,
+                    "database, user and password",
+                ),
             };
             error.context(format!("cannot connect to PostgreSQL; {advice}"))
         })
     }
 }
 
-async fn log_in(config: &Config, purpose: Purpose) -> Result<Connection> {
+async fn log_in(
+    config: &Config,
+    user: &str,
+    database: &str,
+    purpose: Purpose,
+) -> Result<Connection> {
     let stream = connect(config).await?;
     let is_encrypted = matches!(stream, Stream::Right(_));
     let mut awaits_binding = config.channel_binding == Binding::Require;
@@ -78,7 +90,7 @@ async fn log_in(config: &Config, purpose: Purpose) -> Result<Connection> {
         ChannelBinding::unsupported()
     };
     let mut connection = Connection::new(stream);
-    let mut parameters = vec![("user", &*config.user), ("database", &*config.database)];
+    let mut parameters = vec![("user", user), ("database", database)];
     parameters.extend(SESSION);
     if purpose == Purpose::Replication {
         parameters.push(("replication", "database"));
@@ -106,7 +118,7 @@ async fn log_in(config: &Config, purpose: Purpose) -> Result<Connection> {
                 "channel_binding is required, but the server does not ask for scram-sha-256: change its authentication method"
             ),
             Message::AuthenticationMd5Password(body) => {
-                let hash = md5_hash(config.user.as_bytes(), password, body.salt());
+                let hash = md5_hash(user.as_bytes(), password, body.salt());
                 frontend::password_message(hash.as_bytes(), &mut output)?;
             }
             Message::AuthenticationCleartextPassword if is_encrypted => {

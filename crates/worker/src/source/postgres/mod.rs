@@ -43,6 +43,7 @@ use self::progress::{Progress, Shared};
 use self::tables::Tables;
 use super::cdc::{Cdc, ProcessState};
 use super::checkpoint::Checkpoints;
+use super::existing_name;
 use super::publisher::{Publisher, Target};
 use super::selection::{Selection, SnapshotMode, parse_rules};
 use super::watchdog;
@@ -77,7 +78,12 @@ impl Postgres {
             config.topic_routing.as_ref().unwrap_or(&target.topic),
         )?;
         let cdc = Cdc {
-            identity: [&*target.topic, &config.database, &config.slot_name].join("\0"),
+            identity: [
+                &*target.topic,
+                config.database.untrimmed(),
+                &config.slot_name,
+            ]
+            .join("\0"),
             target,
             selection: config.selection.fingerprint(&config.schemas),
             mode: config.snapshot.mode,
@@ -114,6 +120,12 @@ impl Postgres {
     ) -> Result<Tables<'a>> {
         let config = &self.config;
 
+        let names = [
+            ("user", &config.user),
+            ("database", &config.database),
+            ("publication_name", &config.publication_name),
+        ];
+        existing_name::report(&context.status, &names);
         slot::require_primary(&mut connection).await?;
         let mut checkpoints = Checkpoints::open(context, &self.cdc).await?;
         checkpoints.store_rules(&config.selection).await?;

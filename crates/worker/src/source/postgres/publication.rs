@@ -35,6 +35,19 @@ pub(crate) struct Publication {
     sends_generated: bool,
 }
 
+/// Finds out whether `publication_name` is trimmed. Call it before the name is used.
+pub(crate) async fn decide_name(connection: &mut Connection, config: &Config) -> Result<()> {
+    let name = &config.publication_name;
+    if !name.is_decided() {
+        let sql = format!(
+            "SELECT oid FROM pg_publication WHERE pubname = {}",
+            escape_literal(name.untrimmed())
+        );
+        name.decide(!connection.execute(&sql).await?.is_empty());
+    }
+    Ok(())
+}
+
 pub(crate) async fn find(
     connection: &mut Connection,
     config: &Config,

@@ -11,9 +11,10 @@ mod binlog;
 /// Each statement, and its effects in the schema `s`.
 const STATEMENTS: &str = include_str!("../statements.txt");
 
+const STRICT_TRANS_TABLES: u64 = 1 << 21;
 const SESSION: Session<'_> = Session {
     schema: "s",
-    sql_mode: 0,
+    sql_mode: STRICT_TRANS_TABLES,
     lowers_names: false,
     uses_temporary_table: false,
     has_plain_timestamps: false,
@@ -30,6 +31,7 @@ fn describe(effect: &Effect) -> String {
         Effect::ColumnRenamed { from, to, .. } => format!("column {from} to {to}"),
         Effect::Reindexed(name) => format!("reindexed {name}"),
         Effect::ColumnsChanged { name, .. } => format!("columns of {name}"),
+        Effect::Rebuilt(name) => format!("rebuilt {name}"),
         Effect::Unknown => "unknown".to_owned(),
         Effect::Rewritten(name) => format!("rewritten {name}"),
         Effect::Written(name) => format!("written {name}"),
@@ -75,7 +77,7 @@ fn keeps_rows(definition: &Definition, clauses: &str, session: Session<'_>) -> b
         panic!("{sql}")
     };
     effects.iter().all(|effect| match effect {
-        Effect::Altered(_) => true,
+        Effect::Altered(_) | Effect::Rebuilt(_) => true,
         Effect::ColumnsChanged { changes, .. } => {
             changes.iter().all(|it| definition.keeps_rows(it))
         }
@@ -154,10 +156,34 @@ fn a_change_of_a_column_that_may_alter_a_value_or_the_key_is_not_proven_harmless
         assert_eq!(found, is_harmless, "{clauses}");
     }
     let oracle = Session {
-        sql_mode: 1 << 9,
+        sql_mode: STRICT_TRANS_TABLES | 1 << 9,
         ..SESSION
     };
     assert!(!keeps_rows(&definition, "MODIFY v varchar(30)", oracle));
+}
+
+#[test]
+fn a_statement_that_may_copy_the_table_is_harmless_only_in_strict_mode() {
+    let definition = Definition::parse(DEFINITION, true);
+    let lax = Session {
+        sql_mode: 0,
+        ..SESSION
+    };
+    for clauses in [
+        "MODIFY v varchar(300)",
+        "CHANGE v v varchar(20)",
+        "FORCE",
+        "COMMENT 'a' ENGINE = InnoDB",
+        "ADD INDEX (v), ALGORITHM COPY",
+        "ADD CONSTRAINT CHECK (n > 0)",
+        "ADD c int PARTITION BY KEY (id)",
+    ] {
+        assert!(keeps_rows(&definition, clauses, SESSION), "{clauses}");
+        assert!(!keeps_rows(&definition, clauses, lax), "{clauses}");
+    }
+    for clauses in ["ADD INDEX (v), ALGORITHM = INPLACE", "ADD engine int"] {
+        assert!(keeps_rows(&definition, clauses, lax), "{clauses}");
+    }
 }
 
 #[test]

@@ -31,6 +31,8 @@ pub(crate) struct Column {
     kind: ColumnType,
     is_key: bool,
     is_row_end: bool,
+    /// What a generated column is computed from.
+    expression: Option<String>,
     /// Why its values cannot be read from the log.
     unsupported: Option<&'static str>,
 }
@@ -176,6 +178,10 @@ impl CapturedTable {
         }
     }
 
+    pub(super) fn has_generated_column(&self) -> bool {
+        self.columns.iter().any(|it| it.expression.is_some())
+    }
+
     pub(crate) fn names(&self) -> Vec<String> {
         self.columns
             .iter()
@@ -194,7 +200,7 @@ impl CapturedTable {
 }
 
 async fn describe(connection: &mut Conn, server: &Server, rule: &Rule) -> Result<Vec<Column>> {
-    let sql = "SELECT column_name, data_type, column_type, column_key = 'PRI', generation_expression <=> 'ROW END',
+    let sql = "SELECT column_name, data_type, column_type, column_key = 'PRI', generation_expression,
             character_set_name, collation_name, numeric_precision, numeric_scale
         FROM information_schema.columns WHERE table_schema = ? AND table_name = ? ORDER BY ordinal_position";
     let rows = connection.exec(sql, (&rule.schema, &rule.table)).await?;
@@ -203,10 +209,14 @@ async fn describe(connection: &mut Conn, server: &Server, rule: &Rule) -> Result
 
 /// Reads a row of [`describe`].
 fn column(row: Row, server: &Server) -> Column {
-    let (name, data_type, full_type, is_key, is_row_end, charset, collation, precision, scale) =
-        from_row::<(_, String, Vec<u8>, _, _, _, _, _, _)>(row);
+    let (name, data_type, full_type, is_key, expression, charset, collation, precision, scale) =
+        from_row::<(_, String, Vec<u8>, _, Option<Vec<u8>>, _, _, _, _)>(row);
     // The labels of a binary `ENUM` need not be text.
     let full_type = String::from_utf8_lossy(&full_type);
+    let expression = expression.unwrap_or_default();
+    let expression = String::from_utf8_lossy(&expression);
+    let is_row_end = expression == "ROW END";
+    let is_generated = !matches!(&*expression, "" | "ROW START" | "ROW END");
     let collation =
         Option::zip(charset, collation).map(|(charset, name)| Collation { charset, name });
     let charset = match (&collation, data_type.as_str()) {
@@ -256,6 +266,7 @@ fn column(row: Row, server: &Server) -> Column {
         kind,
         is_key,
         is_row_end,
+        expression: is_generated.then(|| expression.into_owned()),
         unsupported,
     }
 }

@@ -50,6 +50,7 @@ impl Definitions {
                 | Effect::Reindexed(name)
                 | Effect::ColumnsChanged { name, .. }
                 | Effect::ColumnRenamed { name, .. }
+                | Effect::Rebuilt(name)
                 | Effect::Rewritten(name) => self.forget(name),
                 Effect::Renamed { from, to } => {
                     self.forget(from);

@@ -81,6 +81,17 @@ impl Dispatcher<'_> {
                         self.invalidate_if_captured(name, "its key may have changed");
                     }
                 }
+                // The catalog may be ahead of the log. But if the table has lost a generated column since,
+                // that later statement causes a copy.
+                Effect::Rebuilt(name) => {
+                    let table = self.catalog.tables.get(&name.to_string());
+                    if table.is_some_and(CapturedTable::has_generated_column) {
+                        self.invalidate_if_captured(
+                            name,
+                            "DDL may have computed its generated columns again",
+                        );
+                    }
+                }
                 Effect::Unknown => self.mark_all_stale(&format!(
                     "the statement that ends at {} is not known to keep its rows",
                     origin.position

@@ -28,7 +28,7 @@ async fn a_table_with_unlogged_changes_is_copied_again_or_reported_as_stale() {
 async fn a_statement_causes_a_copy_only_if_it_may_have_changed_rows() {
     for flavor in flavors(Flavor::Mariadb) {
         let (broker, server) = (Broker::start().await, Mysql::start(flavor, &[]).await);
-        cases!(&broker, &server; changed_columns, catalog_ahead, gbk_client);
+        cases!(&broker, &server; changed_columns, rebuilds, catalog_ahead, gbk_client);
         if flavor == Flavor::Mariadb {
             cases!(&broker, &server; two_phases);
         }
@@ -61,7 +61,9 @@ async fn changed_columns(case: Case<'_>) {
     }
     for (is_copied, clauses) in steps {
         let before = case.history("t").await;
-        case.sql(&format!("SET sql_mode = ''; ALTER TABLE t {clauses}"))
+        // Strict mode would refuse to cut or replace values.
+        let mode = if is_copied { "''" } else { "DEFAULT" };
+        case.sql(&format!("SET sql_mode = {mode}; ALTER TABLE t {clauses}"))
             .await;
         case.assert_equal(&worker, "t").await;
         assert_eq!(case.history("t").await != before, is_copied, "{clauses}");
@@ -72,6 +74,39 @@ async fn changed_columns(case: Case<'_>) {
     case.sql("SET sql_mode = '', explicit_defaults_for_timestamp = OFF; ALTER TABLE t MODIFY at timestamp").await;
     case.idle(&worker).await;
     assert_ne!(case.history("t").await, before);
+}
+
+/// The server copies the table for each statement, and can change columns that the statement does not name.
+async fn rebuilds(case: Case<'_>) {
+    let worker = case
+        .capture(
+            "SET sql_mode = '';
+            CREATE TABLE invoices (id int PRIMARY KEY, n int(5) ZEROFILL, name varchar(20) AS (concat('INV-', n)));
+            INSERT INTO invoices (id, n) VALUES (1, 42);
+            CREATE TABLE people (id int PRIMARY KEY, name varchar(50), born date);
+            INSERT INTO people VALUES (1, 'a', '1980-00-00');
+            CREATE TABLE plain (id int PRIMARY KEY, name varchar(50)); INSERT INTO plain VALUES (1, 'a')",
+        )
+        .await;
+    case.sql(
+        "ALTER TABLE plain MODIFY name varchar(255); ALTER TABLE plain FORCE, ALGORITHM = COPY;
+        ALTER TABLE invoices ADD INDEX (n), ADD note text",
+    )
+    .await;
+    case.idle(&worker).await;
+    assert_eq!(
+        case.history("plain").await + &case.history("invoices").await,
+        "II"
+    );
+
+    case.sql(
+        "ALTER TABLE invoices MODIFY n int(8) ZEROFILL;
+        SET sql_mode = 'NO_ZERO_IN_DATE'; ALTER TABLE people FORCE, ALGORITHM = COPY",
+    )
+    .await;
+    case.assert_equal(&worker, "people").await;
+    let events = case.sorted("invoices").await;
+    assert_eq!(events.last().unwrap()["data"]["name"], "INV-00000042");
 }
 
 /// Compared with the catalog, both statements would keep the column's length or increase it.

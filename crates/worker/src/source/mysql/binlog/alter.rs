@@ -4,7 +4,7 @@
 use super::effect::{ColumnChange, Effect, Session};
 use super::tokens::{Token, Tokens};
 
-/// The beginnings of the clauses that change no row, as patterns for [`Tokens::eat`].
+/// The beginnings of the clauses that change no row by themselves, as patterns for [`Tokens::eat`].
 const HARMLESS: [&str; 11] = [
     "ALGORITHM|LOCK|FORCE",
     "WITH|WITHOUT VALIDATION",
@@ -26,6 +26,12 @@ const HARMLESS_OPTIONS: [&str; 5] = [
     "STATS_AUTO_RECALC|STATS_PERSISTENT|STATS_SAMPLE_PAGES",
     "CHECKSUM|PACK_KEYS|DELAY_KEY_WRITE",
     "CHARACTER SET",
+];
+/// The beginnings of the otherwise harmless clauses for which the server may copy the table row by row.
+const REBUILDS: [&str; 3] = [
+    "MODIFY|CHANGE|FORCE|ORDER",
+    "ADD CHECK|FOREIGN",
+    "ALTER CHECK|CONSTRAINT",
 ];
 /// The engines to which a table can move safely. Others may drop the rows, change their values, or show those
 /// of other tables.
@@ -105,6 +111,9 @@ pub(super) fn effects(mut tokens: Tokens<'_>, session: Session<'_>) -> Option<Ve
             others.insert(0, Effect::ColumnsChanged { name, changes });
         }
     }
+    if !changes_rows && tokens.list().any(may_rebuild) {
+        others.insert(0, session.rebuild(name.clone()));
+    }
     let own = if changes_rows {
         Effect::Rewritten(name)
     } else if tokens.has("UNIQUE") || tokens.contains("DROP INDEX|KEY|CONSTRAINT") {
@@ -113,6 +122,22 @@ pub(super) fn effects(mut tokens: Tokens<'_>, session: Session<'_>) -> Option<Ve
         Effect::Altered(name)
     };
     Some([own].into_iter().chain(others).collect())
+}
+
+/// Whether the server may copy the table for this clause, although the clause itself changes no row.
+fn may_rebuild(clause: Tokens<'_>) -> bool {
+    let mut options = std::iter::successors(Some(clause), |it| after_harmless_option(*it));
+    REBUILDS.iter().any(|it| clause.starts_with(it))
+        || options.any(|it| it.starts_with("ENGINE|ENCRYPTION"))
+        || (clause.starts_with("ADD CONSTRAINT") && clause.has("CHECK|FOREIGN"))
+        // A new partitioning follows the last clause without a comma.
+        || clause.contains("PARTITION BY")
+        || clause.contains("REMOVE PARTITIONING")
+        || asks_for_copy(clause)
+}
+
+pub(super) fn asks_for_copy(tokens: Tokens<'_>) -> bool {
+    tokens.contains("ALGORITHM COPY") || tokens.contains("ALGORITHM = COPY")
 }
 
 /// The server applies all clauses to the definition before it touches a row. So a clause that is harmless

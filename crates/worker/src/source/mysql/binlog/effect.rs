@@ -5,6 +5,9 @@ use std::fmt::{Display, Formatter};
 use super::column::Column;
 use super::tokens::Tokens;
 
+/// The modes `STRICT_TRANS_TABLES` and `STRICT_ALL_TABLES`.
+const STRICT: u64 = 1 << 21 | 1 << 22;
+
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Name {
     pub(crate) schema: String,
@@ -45,6 +48,9 @@ pub(crate) enum Effect {
         name: Name,
         changes: Vec<ColumnChange>,
     },
+    /// The server may have copied the table in strict mode. That keeps the stored values, but computes generated
+    /// columns again, with the session's time zone and the new definitions of their inputs.
+    Rebuilt(Name),
     /// DDL has changed the table's rows.
     Rewritten(Name),
     /// A session with statement-based logging may have changed the table's rows.
@@ -84,6 +90,16 @@ impl Session<'_> {
         }
         let [schema, table] = names.map(|name| self.fold(name));
         Some(Name { schema, table })
+    }
+
+    /// The effect of a statement for which the server may copy the table. Outside of strict mode, the copy
+    /// clears each date that the session's mode does not allow, such as `1980-00-00`.
+    pub(super) fn rebuild(self, name: Name) -> Effect {
+        if self.sql_mode & STRICT == 0 {
+            Effect::Rewritten(name)
+        } else {
+            Effect::Rebuilt(name)
+        }
     }
 
     pub(super) fn column(self, tokens: Tokens<'_>) -> Option<Column> {

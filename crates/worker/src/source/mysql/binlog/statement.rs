@@ -131,7 +131,7 @@ fn effects(mut tokens: Tokens<'_>, session: Session<'_>) -> Option<Vec<Effect>> 
     }
     if tokens.eat("DROP INDEX") {
         tokens.until("ON");
-        return Some(vec![Effect::Reindexed(session.name(&mut tokens)?)]);
+        return index_effects(tokens, session, Effect::Reindexed);
     }
     if tokens.eat("RENAME TABLE|TABLES") {
         tokens.eat("IF EXISTS");
@@ -154,6 +154,17 @@ fn effects(mut tokens: Tokens<'_>, session: Session<'_>) -> Option<Vec<Effect>> 
     writes(tokens, session)
 }
 
+/// The effects of `CREATE INDEX` or `DROP INDEX`. `tokens` begin with the name of the table.
+fn index_effects(
+    mut tokens: Tokens<'_>,
+    session: Session<'_>,
+    effect: fn(Name) -> Effect,
+) -> Option<Vec<Effect>> {
+    let name = session.name(&mut tokens)?;
+    let rebuild = alter::asks_for_copy(tokens).then(|| session.rebuild(name.clone()));
+    Some([effect(name)].into_iter().chain(rebuild).collect())
+}
+
 fn create(mut tokens: Tokens<'_>, session: Session<'_>) -> Option<Vec<Effect>> {
     let replaces = tokens.eat("OR REPLACE");
     if replaces && tokens.eat("DATABASE|SCHEMA") {
@@ -164,12 +175,12 @@ fn create(mut tokens: Tokens<'_>, session: Session<'_>) -> Option<Vec<Effect>> {
     let is_unique = tokens.starts_with("UNIQUE");
     if tokens.eat("INDEX") || tokens.eat("UNIQUE INDEX") {
         tokens.until("ON");
-        let name = session.name(&mut tokens)?;
-        return Some(vec![if is_unique || replaces {
-            Effect::Reindexed(name)
+        let effect = if is_unique || replaces {
+            Effect::Reindexed
         } else {
-            Effect::Altered(name)
-        }]);
+            Effect::Altered
+        };
+        return index_effects(tokens, session, effect);
     }
     let is_sequence = tokens.starts_with("SEQUENCE");
     if !tokens.eat("TABLE|SEQUENCE") {

@@ -8,7 +8,7 @@ use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Error, Row};
 use serde::{Deserialize, Serialize};
 
-use super::binlog::charset::{Charsets, hexadecimal};
+use super::binlog::charset::{Charset, Charsets, hexadecimal, multi_byte_codes};
 use super::binlog::gtid::Gtids;
 use super::config::Config;
 use super::connection::{connect, quote};
@@ -207,8 +207,8 @@ pub(crate) async fn gtids(connection: &mut Conn, variable: &str) -> Result<Gtids
     Gtids::parse(&text.unwrap_or_default())
 }
 
-/// Reads the collations. For each single-byte character set that the worker does not know, it lets the server
-/// convert all 256 bytes, and keeps the result as a table.
+/// Reads the collations. For each character set that the worker does not know, or would convert differently, it
+/// lets the server convert all characters, and keeps the result as a table.
 async fn charsets(connection: &mut Conn) -> Result<Charsets> {
     let from = |table| {
         format!(
@@ -230,31 +230,42 @@ async fn charsets(connection: &mut Conn) -> Result<Charsets> {
     let sql = "SELECT character_set_name FROM information_schema.character_sets WHERE maxlen = 1";
     let mut names: Vec<String> = connection.query(sql).await?;
     names.retain(|name| charsets.named(name).is_none());
-    let bytes = hexadecimal("0x", &(0..=255).collect::<Vec<u8>>());
-    let convert = |name: &String| {
-        format!(
-            "CONVERT(CONVERT({bytes} USING {}) USING utf8mb4)",
-            quote(name)
-        )
-    };
-    let list: Vec<_> = names
-        .iter()
-        .map(convert)
-        .chain(["NULL".to_owned()])
-        .collect();
-    let row: Option<Row> = connection
-        .query_first(format!("SELECT {}", list.join(", ")))
-        .await?;
-    for (name, value) in names
-        .into_iter()
-        .zip(row.map(Row::unwrap).unwrap_or_default())
-    {
-        let text: String = mysql_async::from_value_opt(value).unwrap_or_default();
-        if let Ok(table) = <[char; 256]>::try_from(text.chars().collect::<Vec<_>>()) {
-            charsets.tables.insert(name, Arc::new(table));
+    let all_bytes: Vec<u8> = (0..=255).collect();
+    for name in names {
+        if let Ok(table) = convert(connection, &name, &all_bytes).await?.try_into() {
+            charsets
+                .tables
+                .insert(name, Charset::Bytes(Arc::new(table)));
+        }
+    }
+    for (name, codes) in multi_byte_codes() {
+        if !charsets.collations.values().any(|it| it == name) {
+            continue;
+        }
+        // No byte of a code is zero.
+        let bytes = codes.iter().flat_map(|code| code.to_be_bytes());
+        let bytes: Vec<_> = bytes.filter(|byte| *byte != 0).collect();
+        let characters = convert(connection, name, &bytes).await?;
+        if characters.len() == codes.len() {
+            let table = Arc::new(codes.into_iter().zip(characters).collect());
+            charsets
+                .tables
+                .insert(name.to_owned(), Charset::Codes(table));
         }
     }
     Ok(charsets)
+}
+
+/// The characters that the server reads from these bytes. There are none if it refuses the bytes.
+async fn convert(connection: &mut Conn, charset: &str, bytes: &[u8]) -> Result<Vec<char>> {
+    let sql = format!(
+        "SELECT CONVERT(CONVERT({} USING {}) USING utf8mb4)",
+        hexadecimal("0x", bytes),
+        quote(charset)
+    );
+    let row: Option<Row> = connection.query_first(sql).await?;
+    let text: Option<String> = row.and_then(|row| row.get_opt(0)?.ok());
+    Ok(text.unwrap_or_default().chars().collect())
 }
 
 /// The end of each log file that the server still has, oldest first.

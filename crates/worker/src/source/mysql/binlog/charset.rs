@@ -1,17 +1,63 @@
 //! Turns stored bytes into text. A copy reads the stored bytes too, so both give the same text.
 
 use std::collections::HashMap;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use encoding_rs::Encoding;
 
 use super::bytes::big_endian;
 
+/// The byte sequences of one length that a character set allows: the possible values of each byte.
+type Form = &'static [&'static [RangeInclusive<u8>]];
+
+const EUC: &[RangeInclusive<u8>] = &[0xA1..=0xFE];
+/// The multi-byte character sets that servers convert differently from browsers, with their forms besides ASCII.
+const MULTI_BYTE: [(&str, &[Form]); 4] = [
+    ("big5", &[&[&[0xA1..=0xF9], &[0x40..=0x7E, 0xA1..=0xFE]]]),
+    ("gb2312", &[&[&[0xA1..=0xF7], EUC]]),
+    (
+        "sjis",
+        &[
+            &[&[0xA1..=0xDF]],
+            &[&[0x81..=0x9F, 0xE0..=0xFC], &[0x40..=0x7E, 0x80..=0xFC]],
+        ],
+    ),
+    (
+        "ujis",
+        &[
+            &[&[0x8E..=0x8E], &[0xA1..=0xDF]],
+            &[EUC, EUC],
+            &[&[0x8F..=0x8F], EUC, EUC],
+        ],
+    ),
+];
+const MAX_CODE_BYTES: usize = 3;
+
+/// For each multi-byte character set whose table the server must supply, the codes of its characters besides
+/// ASCII. A code is the bytes of a character as a big-endian number.
+pub(crate) fn multi_byte_codes() -> impl Iterator<Item = (&'static str, Vec<u64>)> {
+    let codes_of = |form: &Form| {
+        let mut codes = vec![0];
+        for ranges in *form {
+            let bytes = || ranges.iter().cloned().flatten().map(u64::from);
+            let longer = |code: u64| bytes().map(move |byte| code << 8 | byte);
+            codes = codes.into_iter().flat_map(longer).collect();
+        }
+        codes
+    };
+    MULTI_BYTE
+        .into_iter()
+        .map(move |(name, forms)| (name, forms.iter().flat_map(codes_of).collect()))
+}
+
 #[derive(Clone)]
 pub(crate) enum Charset {
     Binary,
     /// The character of each byte, as the server converts it.
     Bytes(Arc<[char; 256]>),
+    /// The character of each code besides ASCII, as the server converts it.
+    Codes(Arc<HashMap<u64, char>>),
     Encoding(&'static Encoding),
     Utf32,
 }
@@ -21,12 +67,15 @@ pub(crate) enum Charset {
 pub(crate) struct Charsets {
     /// The name of each collation's character set.
     pub(crate) collations: HashMap<u16, String>,
-    /// The conversion tables of the single-byte character sets.
-    pub(crate) tables: HashMap<String, Arc<[char; 256]>>,
+    /// The character sets whose conversion tables come from the server.
+    pub(crate) tables: HashMap<String, Charset>,
 }
 
 impl Charsets {
     pub(crate) fn named(&self, name: &str) -> Option<Charset> {
+        if let Some(charset) = self.tables.get(name) {
+            return Some(charset.clone());
+        }
         Some(Charset::Encoding(match name {
             "binary" => return Some(Charset::Binary),
             "utf32" => return Some(Charset::Utf32),
@@ -39,7 +88,7 @@ impl Charsets {
             "cp932" | "sjis" => encoding_rs::SHIFT_JIS,
             "eucjpms" | "ujis" => encoding_rs::EUC_JP,
             "euckr" => encoding_rs::EUC_KR,
-            _ => return self.tables.get(name).cloned().map(Charset::Bytes),
+            _ => return None,
         }))
     }
 
@@ -54,6 +103,7 @@ impl Charset {
         match self {
             Self::Binary => hexadecimal("\\x", bytes),
             Self::Bytes(table) => bytes.iter().map(|byte| table[usize::from(*byte)]).collect(),
+            Self::Codes(table) => decode_codes(table, bytes),
             Self::Encoding(encoding) => encoding.decode_without_bom_handling(bytes).0.into_owned(),
             Self::Utf32 => bytes
                 .chunks(4)
@@ -66,6 +116,22 @@ impl Charset {
                 .collect(),
         }
     }
+}
+
+fn decode_codes(table: &HashMap<u64, char>, mut bytes: &[u8]) -> String {
+    let mut text = String::with_capacity(bytes.len());
+    while let Some(&first) = bytes.first() {
+        let of_length = |length| Some((*table.get(&big_endian(bytes.get(..length)?))?, length));
+        let (character, length) = if first.is_ascii() {
+            (first.into(), 1)
+        } else {
+            let found = (1..=MAX_CODE_BYTES).find_map(of_length);
+            found.unwrap_or((char::REPLACEMENT_CHARACTER, 1))
+        };
+        text.push(character);
+        bytes = &bytes[length..];
+    }
+    text
 }
 
 pub(crate) fn hexadecimal(prefix: &str, bytes: &[u8]) -> String {

@@ -21,6 +21,10 @@ pub(crate) struct CaptureSettings {
     pub(crate) topic: String,
     pub(crate) rule: Rule,
     pub(crate) has_types: bool,
+    /// `rule` has also hidden the columns that its names match in another case, and those that are computed
+    /// from hidden ones. Settings without this field have hidden only exact names.
+    #[serde(default)]
+    pub(crate) hides_related: bool,
     /// The settings have stopped selecting the table, so its records lack the changes since.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_deselected: bool,
@@ -50,12 +54,27 @@ enum ColumnEdit<'a> {
 }
 
 impl CaptureSettings {
+    /// Whether nobody has edited the settings, and they differ from `old` only by [`Self::hides_related`].
+    pub(crate) fn is_upgrade_of(&self, old: &Self) -> bool {
+        !old.hides_related
+            && !old.is_deselected
+            && (&self.topic, self.has_types) == (&old.topic, old.has_types)
+            && self.rule.without_computed().treats_columns_like(&old.rule)
+    }
+
     /// Says why a table with `columns` needs a new copy after its settings have changed from `old` to these.
     /// It compares effects, so that writing the same selection in another way causes no copy.
     pub(crate) fn difference(&self, old: &Self, columns: &Columns) -> Option<String> {
+        let mut old_rule = old.rule.clone();
+        old_rule.ignores_case = old.hides_related && self.rule.ignores_case;
+        // The old rule does not name a generated column that was added since, but has withheld it too.
+        let was_withheld = |column: &String| {
+            let mut inputs = self.rule.computed.get(column).into_iter().flatten();
+            old.hides_related && inputs.any(|it| old_rule.hides(it))
+        };
         let own = columns.keys().filter(|it| !self.rule.is_added_by_child(it));
-        let edits = own.filter_map(|column| {
-            let before = old.rule.visibility(column);
+        let edits = own.filter(|it| !was_withheld(it)).filter_map(|column| {
+            let before = old_rule.visibility(column);
             let now = self.rule.visibility(column);
             match before {
                 _ if before == now => None,

@@ -321,6 +321,7 @@ impl<'a> TableRegistry<'a> {
             topic,
             rule: rule.clone(),
             has_types: self.source.include_types,
+            hides_related: true,
             is_deselected: false,
             is_implicit: rule.is_implicit,
             removal_cause: None,
@@ -329,7 +330,12 @@ impl<'a> TableRegistry<'a> {
         };
         if let Some(cause) = old.and_then(|old| settings.difference(old, columns)) {
             settings.is_edited = true;
-            self.invalidate(table, &cause);
+            // A copy of a large table can take hours, so it must not begin merely because the worker is new.
+            if old.is_some_and(|old| settings.is_upgrade_of(old)) {
+                self.mark_stale(table, &cause, Repair::OnRequest);
+            } else {
+                self.invalidate(table, &cause);
+            }
         }
         self.capture_settings.insert(table.clone(), settings);
         self.schema_history.note_catalog(rule, columns);
@@ -352,8 +358,9 @@ impl<'a> TableRegistry<'a> {
     /// Call this when the stream has passed the moment at which the table had `columns`. Copies the table if
     /// an earlier rule has hidden values that are now wanted. Returns whether cached rules are outdated.
     pub(crate) fn retire_old_rules(&mut self, rule: &Rule, columns: &Columns) -> bool {
-        let has_changed = self.schema_history.retire_old_rules(rule, columns);
+        let mut has_changed = self.schema_history.retire_old_rules(rule, columns);
         if let Some(column) = self.schema_history.take_withheld(rule, columns).first() {
+            has_changed = true;
             let cause = format!("an earlier rule has hidden values of its column {column}");
             self.invalidate(&rule.name(), &cause);
         }

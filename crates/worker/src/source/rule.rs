@@ -1,8 +1,11 @@
 //! The settings of one table: its topic, and which of its columns are published.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
+
+/// The columns from which each generated column of a table is computed.
+pub(crate) type Inputs = BTreeMap<String, BTreeSet<String>>;
 
 /// An entry of the setting `tables`.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -24,6 +27,13 @@ pub(crate) struct Rule {
     /// missing in it, and the end of its capture is reported.
     #[serde(skip)]
     pub(crate) is_implicit: bool,
+    /// The database ignores case in the names of columns, as MySQL does.
+    #[serde(skip)]
+    pub(crate) ignores_case: bool,
+    /// The entries that the source has added to `exclude_columns`, each with the hidden columns that it is
+    /// computed from.
+    #[serde(skip)]
+    pub(crate) computed: Inputs,
 }
 
 /// The entry of `tables` that a PostgreSQL table is captured for, because it `INHERITS` from that one.
@@ -84,22 +94,43 @@ impl Rule {
         self.schema == schema && self.table == table
     }
 
-    pub(crate) fn visibility(&self, column: &String) -> Visibility {
-        let listed = self.columns.is_empty() || self.columns.contains(column);
-        if !listed || self.is_added_by_child(column) || self.exclude_columns.contains(column) {
-            return Visibility::Excluded;
-        }
-        self.column_masks
-            .get(column)
-            .cloned()
-            .map_or(Visibility::Visible, Visibility::Masked)
+    fn is_same_column(&self, left: &str, right: &str) -> bool {
+        let [folded_left, folded_right] =
+            [left, right].map(|name| name.chars().flat_map(char::to_lowercase));
+        left == right || (self.ignores_case && folded_left.eq(folded_right))
     }
 
-    /// Whether renaming a masked or excluded column to `new` would expose it. `old` may be in any case.
-    pub(crate) fn is_bypassed_by_rename(&self, old: &str, new: &String) -> bool {
-        self.hidden()
-            .any(|column| column.to_lowercase() == old.to_lowercase())
-            && self.shows(new)
+    /// Whether `names` have this column, as the database compares names.
+    pub(crate) fn is_among<'a>(
+        &self,
+        column: &str,
+        names: impl IntoIterator<Item = &'a String>,
+    ) -> bool {
+        names.into_iter().any(|it| self.is_same_column(it, column))
+    }
+
+    /// Whether `columns` is empty or has this column.
+    pub(crate) fn lists(&self, column: &str) -> bool {
+        self.columns.is_empty() || self.is_among(column, &self.columns)
+    }
+
+    /// Whether it masks or excludes this column by name.
+    pub(crate) fn hides(&self, column: &str) -> bool {
+        self.is_among(column, self.hidden())
+    }
+
+    pub(crate) fn visibility(&self, column: &String) -> Visibility {
+        if !self.lists(column)
+            || self.is_added_by_child(column)
+            || self.is_among(column, &self.exclude_columns)
+        {
+            return Visibility::Excluded;
+        }
+        let mut masks = self.column_masks.iter();
+        let in_other_case = || Some(masks.find(|(name, _)| self.is_same_column(name, column))?.1);
+        let mask = self.column_masks.get(column).or_else(in_other_case);
+        mask.cloned()
+            .map_or(Visibility::Visible, Visibility::Masked)
     }
 
     /// Whether the table has an entry of its own in `tables`.
@@ -141,5 +172,18 @@ impl Rule {
 
     pub(crate) fn exclude(&mut self, column: &str) {
         self.exclude_columns.push(column.to_owned());
+    }
+
+    pub(crate) fn exclude_computed(&mut self, column: &str, hidden_inputs: BTreeSet<String>) {
+        self.exclude(column);
+        self.computed.insert(column.to_owned(), hidden_inputs);
+    }
+
+    /// The rule as the settings have it.
+    pub(crate) fn without_computed(&self) -> Self {
+        let mut rule = self.clone();
+        let computed = std::mem::take(&mut rule.computed);
+        rule.exclude_columns.retain(|it| !computed.contains_key(it));
+        rule
     }
 }

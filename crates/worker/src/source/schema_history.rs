@@ -6,6 +6,9 @@
 //! with `email`. Any other column may be `email` under a new name, and the table is refused until the user
 //! corrects the rule.
 //!
+//! If another column takes the name `email`, the rule still matches. MySQL's log shows such a rename. With
+//! PostgreSQL, the source recognizes the column by its number in the catalog, or by its place in a change.
+//!
 //! After an edit of the settings, the old rule also stays in force until the stream has passed the edit. A
 //! source that has lost this history publishes only today's columns until it has caught up.
 
@@ -15,7 +18,7 @@ use anyhow::{Result, bail};
 use serde::{Deserialize, Serialize};
 
 use super::hidden_by_table::{HiddenByTable, TableHash};
-use super::rule::{Rule, Visibility};
+use super::rule::{Inputs, Rule, Visibility};
 
 /// Identifies a column across renames. Only PostgreSQL's catalog has one.
 #[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
@@ -36,7 +39,7 @@ pub(crate) struct EffectiveRule {
     pub(crate) rule: Rule,
     /// Why no row may be published.
     pub(crate) refusal: Option<String>,
-    /// The columns that `rule` excludes because a lost rule may have hidden them.
+    /// The columns that `rule` excludes because they may have hidden values, as under a lost rule.
     pub(crate) possibly_hidden: BTreeSet<String>,
 }
 
@@ -47,6 +50,21 @@ struct HiddenColumn {
     /// The columns that the table had at the same time.
     #[serde(rename = "beside")]
     coexisting: BTreeSet<String>,
+    /// The columns that came before it, if the catalog has numbers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    preceding: Option<BTreeSet<String>>,
+    /// The hidden columns that it is or was computed from, if only those make it hidden.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    inputs: BTreeSet<String>,
+}
+
+/// The columns that come before this one, if they have numbers.
+fn preceding(name: &str, columns: &Columns) -> Option<BTreeSet<String>> {
+    let own = (*columns.get(name)?)?.number;
+    let before = columns
+        .iter()
+        .filter(|(_, id)| id.is_some_and(|it| it.number < own));
+    Some(before.map(|(name, _)| name.clone()).collect())
 }
 
 /// What the source remembers of one table.
@@ -60,8 +78,15 @@ struct TableHistory {
     /// Names that the table has had, so a rule with one of them is not misspelled.
     matched: BTreeSet<String>,
     hidden: BTreeMap<String, HiddenColumn>,
-    /// Columns that only a replaced rule has hidden. If the table has one later, its records lack values.
+    /// The columns that the setting `columns` leaves out, if the catalog has numbers.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    unlisted: BTreeMap<String, ColumnId>,
+    /// Columns that the present rule shows, but that some changes lack. If the table has one later, it needs
+    /// a copy.
     withheld: BTreeSet<String>,
+    /// Columns that changes lack because they may have had hidden values, until the stream has passed those.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    doubtful: BTreeSet<String>,
     /// The columns when the source started. The present rule alone decides on these.
     #[serde(skip)]
     at_start: Option<BTreeSet<String>>,
@@ -69,8 +94,8 @@ struct TableHistory {
 
 impl TableHistory {
     fn note_columns(&mut self, columns: &Columns) {
-        let exists = |name: &&String| columns.contains_key(*name);
         for rule in &self.rules {
+            let exists = |name: &&String| rule.is_among(name, columns.keys());
             self.matched.extend(rule.named().filter(exists).cloned());
             for name in rule.hidden().filter(exists) {
                 let hidden = self.hidden.entry(name.clone()).or_default();
@@ -79,14 +104,35 @@ impl TableHistory {
         }
     }
 
-    /// A column that `rule` hides and `columns` lack, and that may have been renamed to `column`.
+    /// A column that `rule` hides, and that may have been renamed to `column`.
     fn old_name<'a>(&self, rule: &'a Rule, columns: &Columns, column: &str) -> Option<&'a String> {
         let id = columns.get(column).copied().flatten();
-        let may_be =
-            |it: &HiddenColumn| !it.coexisting.contains(column) || (id.is_some() && id == it.id);
-        rule.hidden()
-            .filter(|name| !columns.contains_key(*name))
-            .find(|name| self.hidden.get(*name).is_some_and(may_be))
+        rule.hidden().find(|name| {
+            self.hidden.get(*name).is_some_and(|hidden| {
+                let is_new = !hidden.coexisting.contains(column);
+                (id.is_some() && id == hidden.id)
+                    || (is_new && !rule.is_among(name, columns.keys()))
+            })
+        })
+    }
+
+    /// The hidden columns that this one was computed from. Its values stay when it loses its expression.
+    fn earlier_inputs(&self, column: &str, id: Option<ColumnId>) -> impl Iterator<Item = &String> {
+        let same = self.hidden.iter().filter(move |(name, it)| match id {
+            Some(_) => it.id == id,
+            None => *name == column,
+        });
+        same.flat_map(|(_, it)| &it.inputs)
+    }
+
+    /// Notes which columns the setting `columns` leaves out. It may keep listing one that was renamed.
+    fn note_unlisted(&mut self, rule: &Rule, columns: &Columns) {
+        let earlier = std::mem::take(&mut self.unlisted).into_keys();
+        self.matched
+            .extend(earlier.filter(|it| rule.is_among(it, rule.named())));
+        for (name, id) in columns.iter().filter(|(name, _)| !rule.lists(name)) {
+            self.unlisted.extend(id.map(|id| (name.clone(), id)));
+        }
     }
 
     /// The strictest visibility that an earlier rule gives to a column of a waiting change.
@@ -116,7 +162,13 @@ impl TableHistory {
         is_published: impl Fn(&String) -> bool,
     ) -> Result<()> {
         let table = rule.name();
-        let is_unknown = |it: &&String| !columns.contains_key(*it) && !self.matched.contains(*it);
+        let known = || {
+            columns
+                .keys()
+                .chain(&self.matched)
+                .chain(self.unlisted.keys())
+        };
+        let is_unknown = |it: &&String| !rule.is_among(it, known());
         if rule.is_listed()
             && let Some(name) = rule.named().find(is_unknown)
         {
@@ -124,19 +176,36 @@ impl TableHistory {
                 "{table} has no column {name:?}: correct its columns, exclude_columns or column_masks"
             );
         }
-        let published = columns.keys().filter(|it| is_published(it));
-        let renames: BTreeMap<_, _> = published
+        let published = || columns.keys().filter(|it| is_published(it));
+        for (old, id) in self.unlisted.iter().filter(|(old, _)| !rule.lists(old)) {
+            if let Some(new) = published().find(|it| columns[*it] == Some(*id)) {
+                bail!(unlisted_rename(&table, old, new));
+            }
+        }
+        let renames: BTreeMap<_, _> = published()
             .filter_map(|new| Some((new, self.old_name(rule, columns, new)?)))
             .collect();
         if let Some(old) = renames.values().next() {
             let names: Vec<_> = renames.keys().map(|it| format!("{it:?}")).collect();
+            let what = if columns.contains_key(*old) {
+                "another"
+            } else {
+                "no"
+            };
             bail!(
-                "{table} has no column {old:?}, and its hidden values may now be in {}: add the column that has them to column_masks or exclude_columns; if no published column has them, remove the rule for {old:?}",
+                "{table} has {what} column {old:?}, and its hidden values may now be in {}: add the column that has them to column_masks or exclude_columns; if no published column has them, remove the rule for {old:?}",
                 names.join(" or ")
             );
         }
         Ok(())
     }
+}
+
+/// The error for a column that the setting `columns` has left out, and that has taken a listed name.
+pub(crate) fn unlisted_rename(table: &str, old: &str, new: &str) -> String {
+    format!(
+        "the unpublished column {old:?} of {table} was renamed to {new:?}: hide that column, or add {old:?} to columns to publish its values"
+    )
 }
 
 /// The source does not know under which rules its waiting changes were written.
@@ -292,6 +361,12 @@ impl SchemaHistory {
     /// Notes that a rule applies from now on, whether or not it fits.
     pub(crate) fn note_rule(&mut self, rule: &Rule) {
         self.identify(&rule.name());
+        // Stored rules do not say how their database compares names.
+        if let Some(history) = self.tables.get_mut(&rule.name()) {
+            for earlier in &mut history.rules {
+                earlier.ignores_case = rule.ignores_case;
+            }
+        }
         if rule.names_columns() {
             let rules = &mut self.tables.entry(rule.name()).or_default().rules;
             if !rules.iter().any(|it| it.treats_columns_like(rule)) {
@@ -320,20 +395,71 @@ impl SchemaHistory {
         rule: &Rule,
         exists: impl Fn(&String) -> bool,
     ) -> Result<()> {
-        let has_matched = |name| self.tables.values().any(|it| it.matched.contains(name));
-        if let Some(name) = rule.named().find(|it| !exists(it) && !has_matched(*it)) {
+        let matched = || self.tables.values().flat_map(|it| &it.matched);
+        let is_unknown = |it: &&String| !exists(it) && !rule.is_among(it, matched());
+        if let Some(name) = rule.named().find(is_unknown) {
             bail!("no captured table has a column {name:?}: correct the entry * of tables");
         }
         Ok(())
     }
 
-    /// Whether a hidden column that is not known to be dropped is missing from `columns`.
-    pub(crate) fn lacks_hidden(&self, table: &str, columns: &Columns) -> bool {
-        let mut hidden = self
-            .table(table)
-            .into_iter()
-            .flat_map(|it| it.hidden.keys());
-        hidden.any(|name| !columns.contains_key(name))
+    /// Whether the table has a hidden column that is not known to be dropped.
+    pub(crate) fn has_hidden(&self, table: &str) -> bool {
+        self.table(table).is_some_and(|it| !it.hidden.is_empty())
+    }
+
+    /// Makes `rule` exclude the columns that are computed from hidden ones, directly or through others.
+    pub(crate) fn exclude_computed(&self, rule: &mut Rule, columns: &Columns, inputs: &Inputs) {
+        let history = self.table(&rule.name());
+        let next = |rule: &Rule| {
+            let mut candidates = columns.iter().filter(|(name, _)| !rule.hides(name));
+            candidates.find_map(|(name, id)| {
+                let earlier = history
+                    .into_iter()
+                    .flat_map(|it| it.earlier_inputs(name, *id));
+                let all = inputs.get(name).into_iter().flatten().chain(earlier);
+                let hidden: BTreeSet<_> = all.filter(|it| rule.hides(it)).cloned().collect();
+                (!hidden.is_empty()).then_some((name, hidden))
+            })
+        };
+        while let Some((column, hidden_inputs)) = next(rule) {
+            rule.exclude_computed(column, hidden_inputs);
+        }
+    }
+
+    /// The columns of a change that have moved from one side of a hidden column to the other, or are new before
+    /// it. PostgreSQL never reorders columns, so each of these may be the hidden one under another name.
+    pub(crate) fn moved<'a>(&self, table: &str, logged: &'a [String]) -> Vec<&'a String> {
+        let mut moved = Vec::new();
+        for (name, hidden) in self.table(table).into_iter().flat_map(|it| &it.hidden) {
+            if let Some(preceding) = &hidden.preceding
+                && let Some(place) = logged.iter().position(|it| it == name)
+            {
+                let (before, after) = logged.split_at(place);
+                moved.extend(before.iter().filter(|it| !preceding.contains(*it)));
+                moved.extend(after.iter().filter(|it| preceding.contains(*it)));
+            }
+        }
+        moved
+    }
+
+    /// Whether a column that only the log still has may have been computed from a hidden one, because the
+    /// catalog has never shown it. Ask before [`Self::effective_rule`] notes the column.
+    pub(crate) fn may_be_computed(&self, table: &str, column: &str) -> bool {
+        self.table(table).is_some_and(|history| {
+            let mut hidden = history.hidden.values();
+            history.doubtful.contains(column) || hidden.any(|it| !it.coexisting.contains(column))
+        })
+    }
+
+    /// Leaves a column out of some changes, because it may have hidden values.
+    pub(crate) fn withhold(&mut self, effective: &mut EffectiveRule, column: &String) {
+        if effective.rule.shows(column) {
+            effective.rule.exclude(column);
+            effective.possibly_hidden.insert(column.clone());
+            let history = self.tables.entry(effective.rule.name()).or_default();
+            history.doubtful.insert(column.clone());
+        }
     }
 
     /// Notes columns from the catalog, which have passed [`Self::check`].
@@ -346,9 +472,13 @@ impl SchemaHistory {
             return;
         };
         history.note_columns(columns);
+        history.note_unlisted(rule, columns);
         for name in rule.hidden() {
             if let Some((hidden, id)) = history.hidden.get_mut(name).zip(columns.get(name)) {
                 hidden.id = *id;
+                hidden.inputs = rule.computed.get(name).cloned().unwrap_or_default();
+                // Waiting changes may still have the earlier order.
+                hidden.preceding = hidden.preceding.take().or_else(|| preceding(name, columns));
             }
         }
         // The waiting values under a reused name are those of the dropped column.
@@ -415,16 +545,20 @@ impl SchemaHistory {
                 history.retired.push(replaced);
             }
         }
+        let exists = |name: &str| rule.is_among(name, columns.keys());
         history
             .hidden
-            .retain(|name, _| columns.contains_key(name) && rule.hidden().any(|it| it == name));
-        for hidden in history.hidden.values_mut() {
+            .retain(|name, _| exists(name) && rule.hidden().any(|it| it == name));
+        for (name, hidden) in &mut history.hidden {
             hidden.coexisting = columns.keys().cloned().collect();
+            hidden.preceding = preceding(name, columns);
         }
+        let doubtful = std::mem::take(&mut history.doubtful).into_iter();
+        history.withheld.extend(doubtful.filter(|it| exists(it)));
         // Nothing follows the renames of the other columns, so a later rule must match them again.
         history
             .matched
-            .retain(|name| !columns.contains_key(name) || rule.named().any(|it| it == name));
+            .retain(|name| !exists(name) || rule.is_among(name, rule.named()));
         history.rules.len() + history.hidden.len() < before
     }
 

@@ -108,6 +108,69 @@ fn a_rule_for_a_dropped_column_stops_only_where_another_could_be_that_column() {
 }
 
 #[test]
+fn a_rename_stops_the_source_also_if_another_column_takes_the_name() {
+    for catalog in ["id:1 v:2 old:3 email:4", "id:1 email:2 v:3"] {
+        let mut source = Source::running(hiding(&["email"]));
+        assert_eq!(source.shows(catalog), None, "{catalog}");
+        assert!(source.restart(hiding(&["email"]), catalog).is_err());
+    }
+    let mut source = Source::running(hiding(&["email"]));
+    let added_again = "id:1 v:2 other:4 email:5";
+    assert_eq!(source.shows(added_again).unwrap(), "id other v");
+    source.restart(hiding(&["email"]), added_again).unwrap();
+}
+
+#[test]
+fn a_column_that_columns_leaves_out_takes_a_listed_name_only_with_consent() {
+    let listing = |names: &[&str]| rule(json!({ "columns": names }));
+    let mut source = Source::running(listing(&["id", "v"]));
+    assert!(source.restart(listing(&["id", "v"]), "id:1 v:3").is_err());
+    for _ in 0..2 {
+        let consent = listing(&["id", "v", "email"]);
+        source.restart(consent, "id:1 v:3").unwrap();
+        source.catch_up("id:1 v:3");
+    }
+}
+
+#[test]
+fn the_order_of_a_change_shows_a_rename_that_the_catalog_no_longer_has() {
+    let mut source = Source::running(hiding(&["email"]));
+    source
+        .restart(hiding(&["email"]), "id:1 v:2 email:4")
+        .unwrap();
+    for (logged, moved) in [
+        ("id v email new", vec![]),
+        ("id email", vec![]),
+        ("id v old email", vec!["old"]),
+        ("id email v", vec!["v"]),
+    ] {
+        let logged: Vec<_> = logged.split(' ').map(str::to_owned).collect();
+        assert_eq!(source.schema_history.moved("s.t", &logged), moved);
+    }
+}
+
+#[test]
+fn a_column_that_was_computed_from_a_hidden_one_is_hidden_for_as_long_as_that() {
+    let mut history = SchemaHistory::default();
+    let mut shown = |mut rule: Rule, catalog: &str, inputs: Value| {
+        let columns = columns(catalog);
+        let inputs = serde_json::from_value(inputs).unwrap();
+        history.exclude_computed(&mut rule, &columns, &inputs);
+        history.note_catalog(&rule, &columns);
+        let shown: Vec<_> = columns.into_keys().filter(|it| rule.shows(it)).collect();
+        shown.join(" ")
+    };
+    let catalog = "id:1 email:2 b:3 a:4 c:5";
+    let inputs = json!({ "b": ["email"], "a": ["id", "b"], "c": ["id"] });
+    assert_eq!(shown(hiding(&["email"]), catalog, inputs), "c id");
+    // The columns have lost their expressions, and kept their values.
+    assert_eq!(shown(hiding(&["email"]), catalog, json!({})), "c id");
+    let replaced = "id:1 email:2 b:6";
+    assert_eq!(shown(hiding(&["email"]), replaced, json!({})), "b id");
+    assert_eq!(shown(hiding(&[]), catalog, json!({})), "a b c email id");
+}
+
+#[test]
 fn a_removed_rule_hides_the_waiting_changes_and_no_later_ones() {
     for settings in [
         json!({ "column_masks": { "email": "*" } }),

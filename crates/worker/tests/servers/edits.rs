@@ -164,6 +164,7 @@ macro_rules! cases {
 }
 
 mod expiry;
+mod hidden;
 mod migrations;
 mod names;
 mod topics;

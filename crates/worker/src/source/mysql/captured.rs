@@ -10,7 +10,7 @@ use super::binlog::effect::Name;
 use super::connection::quote;
 use super::server::Server;
 use crate::column_type::ColumnType;
-use crate::source::rule::{Rule, Visibility};
+use crate::source::rule::{Inputs, Rule, Visibility};
 use crate::source::table::Table;
 
 /// The values of `information_schema.tables.table_type` that can be captured.
@@ -31,8 +31,7 @@ pub(crate) struct Column {
     kind: ColumnType,
     is_key: bool,
     is_row_end: bool,
-    /// What a generated column is computed from.
-    expression: Option<String>,
+    is_generated: bool,
     /// Why its values cannot be read from the log.
     unsupported: Option<&'static str>,
 }
@@ -179,7 +178,19 @@ impl CapturedTable {
     }
 
     pub(super) fn has_generated_column(&self) -> bool {
-        self.columns.iter().any(|it| it.expression.is_some())
+        self.columns.iter().any(|it| it.is_generated)
+    }
+
+    /// They come from the definition, because MySQL's `information_schema` garbles the names in an expression
+    /// unless they are ASCII. If the user may not read the definition, every column counts as an input.
+    pub(super) fn inputs(&self) -> Inputs {
+        let entry = |column: &Column| {
+            let inputs = self.definition.inputs(&column.name).cloned();
+            let inputs = inputs.unwrap_or_else(|| self.names().into_iter().collect());
+            (column.name.clone(), inputs)
+        };
+        let generated = self.columns.iter().filter(|it| it.is_generated);
+        generated.map(entry).collect()
     }
 
     pub(crate) fn names(&self) -> Vec<String> {
@@ -266,7 +277,7 @@ fn column(row: Row, server: &Server) -> Column {
         kind,
         is_key,
         is_row_end,
-        expression: is_generated.then(|| expression.into_owned()),
+        is_generated,
         unsupported,
     }
 }

@@ -134,7 +134,9 @@ impl Catalog {
             table.estimated_rows = rows;
             table.has_snapshots = engine == "InnoDB";
             table.definition = Definition::parse(&definition, server.is_mariadb);
-            if let Err(error) = schema_history.check(&table.rule, &without_ids(&table.names())) {
+            let (columns, inputs) = (without_ids(&table.names()), table.inputs());
+            schema_history.exclude_computed(&mut table.rule, &columns, &inputs);
+            if let Err(error) = schema_history.check(&table.rule, &columns) {
                 table.problem = Some(error.to_string());
             }
             self.tables.insert(table.rule.name(), table);

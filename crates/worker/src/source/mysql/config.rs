@@ -57,12 +57,16 @@ pub(crate) struct Filter {
 impl Filter {
     pub(crate) fn new(config: &Config, topic: &str) -> Result<Self> {
         let rules = |entries| parse_rules(entries, config.database.as_deref());
+        let mut selection = Selection::new(
+            rules(&config.include_tables)?,
+            rules(&config.exclude_tables)?,
+            config.topic_routing.as_deref().unwrap_or(topic),
+        )?;
+        for rule in selection.rules.iter_mut().chain([&mut selection.wildcard]) {
+            rule.ignores_case = true;
+        }
         Ok(Self {
-            selection: Selection::new(
-                rules(&config.include_tables)?,
-                rules(&config.exclude_tables)?,
-                config.topic_routing.as_deref().unwrap_or(topic),
-            )?,
+            selection,
             database: config.database.clone(),
         })
     }

@@ -317,10 +317,14 @@ impl Dispatcher<'_> {
             self.registry.unhide(&table);
         }
         self.registry.start(catalog.unfit())?;
-        let exists = |name: &String| catalog.tables.values().any(|it| it.names().contains(name));
+        let wildcard = &filter.selection.wildcard;
+        let exists = |name: &String| {
+            let mut tables = catalog.tables.values();
+            tables.any(|it| wildcard.is_among(name, &it.names()))
+        };
         self.registry
             .schema_history
-            .check_wildcard(&filter.selection.wildcard, exists)?;
+            .check_wildcard(wildcard, exists)?;
         // A source that resumes will find the `DROP` in the binlog and publish a `truncate`, so only one that
         // skips the binlog reports missing tables.
         if self.progress.skips_log {

@@ -13,6 +13,7 @@ use crate::error::Failure;
 use crate::source::event::Origin;
 use crate::source::registry::Problems;
 use crate::source::rule::Rule;
+use crate::source::schema_history::unlisted_rename;
 use crate::source::table::{Change, Table};
 use crate::source::table_state::{Event, TableState};
 
@@ -96,21 +97,7 @@ impl Dispatcher<'_> {
                     "the statement that ends at {} is not known to keep its rows",
                     origin.position
                 )),
-                // If another column takes the hidden column's name, the next copy would publish its
-                // values.
-                Effect::ColumnRenamed { name, from, to } => {
-                    if self
-                        .rule(name)
-                        .is_some_and(|rule| rule.is_bypassed_by_rename(from, to))
-                    {
-                        self.registry
-                            .schema_history
-                            .note_name(&name.to_string(), to);
-                        return Err(Failure::Permanent(format!(
-                            "the masked or excluded column {from:?} of {name} was renamed to {to:?}: add that to column_masks or exclude_columns"
-                        )));
-                    }
-                }
+                Effect::ColumnRenamed { name, from, to } => self.check_rename(name, from, to)?,
                 Effect::ColumnsChanged { name, .. } | Effect::Rewritten(name) => {
                     self.invalidate_if_captured(name, "DDL has changed its rows");
                 }
@@ -179,6 +166,25 @@ impl Dispatcher<'_> {
             }
         }
         Ok(names.iter().map(Name::to_string).collect())
+    }
+
+    /// Fails if a column that is not published gets a name that is, because the next copy would publish its
+    /// values.
+    fn check_rename(&mut self, name: &Name, from: &String, to: &String) -> Result<(), Failure> {
+        let Some(rule) = self.rule(name).filter(|it| !it.shows(from) && it.shows(to)) else {
+            return Ok(());
+        };
+        let table = rule.name();
+        for column in [from, to] {
+            self.registry.schema_history.note_name(&table, column);
+        }
+        Err(Failure::Permanent(if rule.hides(from) {
+            format!(
+                "the masked or excluded column {from:?} of {table} was renamed to {to:?}: add that to column_masks or exclude_columns"
+            )
+        } else {
+            unlisted_rename(&table, from, to)
+        }))
     }
 
     fn invalidate_if_captured(&mut self, name: &Name, cause: &str) {

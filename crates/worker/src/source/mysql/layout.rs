@@ -10,7 +10,7 @@ use super::captured::{CapturedTable, integer_type};
 use super::server::Server;
 use crate::column_type::ColumnType;
 use crate::source::rule::Rule;
-use crate::source::schema_history::{SchemaHistory, without_ids};
+use crate::source::schema_history::{EffectiveRule, SchemaHistory, without_ids};
 use crate::source::table::{Cell, Row, Table};
 
 /// The `row_end` values that mark a current row in a system-versioned table, by MariaDB version and
@@ -81,7 +81,7 @@ impl Layout {
             names.push(column.name.clone());
         }
         let key_names: Vec<_> = key.iter().map(|index| names[*index].clone()).collect();
-        let effective = schema_history.effective_rule(rule, &without_ids(&names));
+        let effective = effective_rule(rule.clone(), &names, captured, schema_history);
         let table = Table::from_log(effective, topic, &names, &key_names);
         Self {
             name: rule.name(),
@@ -130,6 +130,29 @@ impl Layout {
             .collect::<Result<_>>()
             .map(Some)
     }
+}
+
+/// The rule for changes with the columns `logged`. Only the catalog says which of them are generated.
+fn effective_rule(
+    mut rule: Rule,
+    logged: &[String],
+    captured: Option<&CapturedTable>,
+    schema_history: &mut SchemaHistory,
+) -> EffectiveRule {
+    let table = rule.name();
+    let current = captured.map(CapturedTable::names).unwrap_or_default();
+    let gone = logged.iter().filter(|it| !current.contains(it));
+    let doubtful: Vec<_> = gone
+        .filter(|it| schema_history.may_be_computed(&table, it))
+        .collect();
+    let columns = without_ids(logged);
+    let inputs = captured.map(CapturedTable::inputs).unwrap_or_default();
+    schema_history.exclude_computed(&mut rule, &columns, &inputs);
+    let mut effective = schema_history.effective_rule(&rule, &columns);
+    for column in doubtful {
+        schema_history.withhold(&mut effective, column);
+    }
+    effective
 }
 
 /// The column's type. It must equal the type that the catalog gives to copied rows.

@@ -139,9 +139,10 @@ impl CatalogSnapshot {
     }
 
     /// Turns the tables whose rules do not fit into problems, and leaves out those that inherit such a rule.
+    /// Also makes the rules exclude the columns that are computed from hidden ones.
     pub(crate) fn check_rules(&mut self, schema_history: &SchemaHistory) {
         let mut refused = BTreeSet::new();
-        self.tables.retain(
+        self.tables.retain_mut(
             |CapturedTable {
                  rule, description, ..
              }| {
@@ -152,7 +153,9 @@ impl CatalogSnapshot {
                 {
                     return false;
                 }
-                let Err(error) = schema_history.check(rule, &description.columns_with_ids()) else {
+                let columns = description.columns_with_ids();
+                schema_history.exclude_computed(rule, &columns, &description.inputs());
+                let Err(error) = schema_history.check(rule, &columns) else {
                     return true;
                 };
                 if description.is_published {

@@ -10,6 +10,7 @@ use postgres_protocol::message::backend::DataRowBody;
 
 use super::connection::{LOCK_NOT_AVAILABLE, cells, sqlstate};
 use super::description::{Description, describe};
+use super::logged_rule::effective_rule;
 use super::login::LazyConnection;
 use super::lookup::{Lookup, PAUSE};
 use super::pgoutput::{Lsn, Relation};
@@ -18,8 +19,7 @@ use super::types;
 use crate::error::{Failure, TableFailure};
 use crate::source::event::Origin;
 use crate::source::publisher::Publisher;
-use crate::source::rule::{Rule, Visibility};
-use crate::source::schema_history::{EffectiveRule, without_ids};
+use crate::source::rule::Visibility;
 use crate::source::table::record_count;
 use crate::source::table::{Cell, Change, Table};
 
@@ -236,7 +236,7 @@ impl Changes {
             }
             (key, _) => key.to_vec(),
         };
-        let effective = self.effective_rule(&rule, &relation, tables).await?;
+        let effective = effective_rule(&mut self.session, rule, &relation, tables).await?;
         let rule = effective.rule.clone();
         tables.columns_seen_at.insert(name.clone(), position);
         let topic = config.selection.topic(&config.database, &rule);
@@ -256,29 +256,6 @@ impl Changes {
             relation,
             table,
         }))
-    }
-
-    async fn effective_rule(
-        &mut self,
-        rule: &Rule,
-        relation: &Relation,
-        tables: &mut Tables<'_>,
-    ) -> Result<EffectiveRule> {
-        let mut columns = without_ids(&relation.columns);
-        // Only the catalog shows that a hidden column has taken the name of a dropped one.
-        if tables
-            .registry
-            .schema_history
-            .lacks_hidden(&rule.name(), &columns)
-            && let Some(current) = self.describe(relation.oid, tables).await?
-        {
-            let current = current.columns_with_ids().into_iter();
-            columns.extend(current.filter(|(name, _)| relation.columns.contains(name)));
-        }
-        Ok(tables
-            .registry
-            .schema_history
-            .effective_rule(rule, &columns))
     }
 
     async fn describe(&mut self, oid: u32, tables: &Tables<'_>) -> Result<Option<Description>> {

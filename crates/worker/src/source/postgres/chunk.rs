@@ -272,10 +272,15 @@ pub(crate) fn column_list(columns: &[String], is_needed: impl Fn(usize) -> bool)
     list.join(", ")
 }
 
-/// The `FROM` and `WHERE` clauses for a table. More conditions can be appended.
+/// The `FROM` and `WHERE` clauses for a table. More conditions can be appended. They select no row once the
+/// table's columns have exchanged names, which [`is_current`] then reports.
 pub(crate) fn from_clause(table: &Description) -> String {
     let filter = table.row_filter.as_deref().unwrap_or("true");
-    format!("FROM {} WHERE ({filter})", table.sql_name())
+    let is_current = table.names_are_current();
+    format!(
+        "FROM {} WHERE (SELECT {is_current}) AND ({filter})",
+        table.sql_name()
+    )
 }
 
 /// The highest key of the table, or `None` if it has no rows.

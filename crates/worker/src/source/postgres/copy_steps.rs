@@ -86,16 +86,23 @@ pub(crate) async fn next_rows(
     Ok((rows, bytes))
 }
 
-/// Whether the name still means this table, no column was added, and no file was replaced since the
-/// snapshot. `pg_relation_filenode` and `to_regclass` see the present, and `pg_class` the snapshot.
+/// Whether the name still means this table, no column was added or has taken another's name, no generated column
+/// was altered, and no file was replaced since the snapshot. `pg_relation_filenode` and `to_regclass` see the
+/// present, and `pg_class` the snapshot.
 pub(crate) async fn is_current(connection: &mut Connection, table: &Description) -> Result<bool> {
+    let versions: Vec<_> = (table.attributes.iter().map(|it| it.version.to_string())).collect();
     let sql = format!(
         "SELECT bool_or(oid = {oid} AND oid = to_regclass({name}) AND relnatts = {columns})
             AND bool_and(relkind <> 'r' OR relfilenode = pg_relation_filenode(oid) IS TRUE)
+            AND {names_are_current}
+            AND NOT EXISTS(SELECT FROM pg_attribute a WHERE attrelid = {oid} AND attgenerated <> ''
+                AND a.xmin::text::int8 <> ALL(ARRAY[{versions}]::int8[]))
         FROM pg_class WHERE oid = ANY({oids})",
         oid = table.oid,
         name = escape_literal(&table.qualified_name()),
         columns = table.last_column,
+        names_are_current = table.names_are_current(),
+        versions = versions.join(", "),
         oids = table.oids()
     );
     Ok(connection.execute(&sql).await? == ["t"])

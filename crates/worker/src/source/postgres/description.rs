@@ -1,5 +1,7 @@
 //! What the catalog says about a table.
 
+use std::collections::BTreeSet;
+
 use anyhow::Result;
 use postgres_protocol::escape::{escape_identifier, escape_literal};
 use serde::Deserialize;
@@ -7,6 +9,7 @@ use serde::Deserialize;
 use super::config::Config;
 use super::connection::Connection;
 use crate::json_array::serialize_as_array;
+use crate::source::rule::Inputs;
 use crate::source::schema_history::{ColumnId, Columns};
 
 /// A table's OID, which survives a rename, with the name that it had when it was read.
@@ -60,7 +63,9 @@ pub(crate) struct Attribute {
     pub(crate) version: u32,
     /// `s` for stored, `v` for virtual, or empty.
     pub(crate) generated: String,
-    /// Logical replication sends the column.
+    /// The columns that a generated column is computed from.
+    pub(crate) inputs: BTreeSet<String>,
+    /// Logical replication sends the column, or will once the source has published the table.
     pub(crate) is_sent: bool,
     pub(crate) is_in_key: bool,
     /// Rows that are older than the column have its default, which the WAL does not show.
@@ -134,6 +139,31 @@ impl Description {
             .collect()
     }
 
+    pub(crate) fn inputs(&self) -> Inputs {
+        let entry = |it: &Attribute| (it.name.clone(), it.inputs.clone());
+        self.sent().map(entry).collect()
+    }
+
+    /// An SQL condition that no column has taken the name of another since this description was read. A query
+    /// could otherwise read hidden values under a published name. The function sees the present, whatever the
+    /// transaction's snapshot is, and before PostgreSQL 14 it fails for a dropped table.
+    pub(crate) fn names_are_current(&self) -> String {
+        let columns = self.attributes.iter();
+        let numbers: Vec<_> = columns.clone().map(|it| it.number.to_string()).collect();
+        let names: Vec<_> = columns.map(|it| escape_literal(&it.name)).collect();
+        format!(
+            "CASE WHEN to_regclass({table}) = {oid}::oid THEN NOT EXISTS(
+                SELECT FROM unnest(ARRAY[{numbers}]::int[], ARRAY[{names}]::text[]) described(number, name),
+                    pg_identify_object_as_address('pg_class'::regclass, {oid}::oid, described.number) present
+                WHERE present.object_names[3] <> described.name
+                    AND present.object_names[3] = ANY(ARRAY[{names}]::text[])) END",
+            table = escape_literal(&self.qualified_name()),
+            oid = self.oid,
+            numbers = numbers.join(", "),
+            names = names.join(", ")
+        )
+    }
+
     pub(crate) fn attribute(&self, name: &str) -> Option<&Attribute> {
         self.attributes.iter().find(|column| column.name == name)
     }
@@ -148,6 +178,14 @@ impl Description {
         format!("'{{{}}}'::oid[]", oids.join(","))
     }
 }
+
+/// The query for [`Attribute::inputs`] of `a`. It finds none before PostgreSQL 15, which is harmless, because
+/// generated columns are sent only from version 18 on.
+pub(super) const INPUTS: &str = "SELECT input.attname FROM pg_attrdef expression
+    JOIN pg_depend d ON (d.classid, d.objid, d.refclassid, d.refobjid)
+        = ('pg_attrdef'::regclass, expression.oid, 'pg_class'::regclass, adrelid)
+    JOIN pg_attribute input ON (input.attrelid, input.attnum) = (adrelid, d.refobjsubid)
+    WHERE a.attgenerated <> '' AND (adrelid, adnum) = (a.attrelid, a.attnum) AND input.attnum <> adnum";
 
 /// The query for [`Attribute::type_versions`] of `a`. It looks into arrays, domains, composite types, ranges
 /// and multiranges. Types with an OID below 16384 are built in, and never change.
@@ -192,6 +230,7 @@ pub(crate) async fn describe(
                     'version', a.xmin::text::int8, 'generated', attgenerated::text,
                     'is_sent', coalesce(p.entry -> 'attnames' ? attname, attgenerated = '')
                         AND (attgenerated = '' OR {version} >= 18),
+                    'inputs', ARRAY({INPUTS}),
                     'is_in_key', attnum = ANY((k.indkey::int2[])[0:k.indnkeyatts - 1]) IS TRUE,
                     'type_versions', ARRAY({TYPE_VERSIONS}),
                     'labels', ARRAY(SELECT enumlabel FROM pg_enum WHERE enumtypid = atttypid),

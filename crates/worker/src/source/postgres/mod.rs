@@ -18,6 +18,7 @@ mod feedback;
 mod initial_only;
 mod keyless;
 mod locks;
+mod logged_rule;
 mod login;
 mod lookup;
 mod pgoutput;

@@ -14,6 +14,9 @@ use super::description::{Description, describe};
 /// the user has chosen which tables may leave the database.
 const FOLLOWS_SCHEMAS: &str = "rivven-worker adds new tables";
 
+/// The first major version that can send generated columns.
+pub(super) const SENDS_GENERATED_SINCE: u32 = 18;
+
 /// Whether the source has captured tables before.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Run {
@@ -87,7 +90,10 @@ pub(crate) fn identity_problem(
     let column = table.attributes.iter().find(|column| {
         let is_sent = column.is_sent || (column.generated == "s" && sends_generated);
         let is_in_identity = is_full || column.is_in_key;
-        version >= 18 && !column.generated.is_empty() && is_in_identity && !is_sent
+        version >= SENDS_GENERATED_SINCE
+            && !column.generated.is_empty()
+            && is_in_identity
+            && !is_sent
     })?;
     let remedy = if column.generated == "s" {
         "give the publication the parameter publish_generated_columns = stored"

@@ -56,7 +56,7 @@ pub(super) fn masking(table: &str, columns: &[&str]) -> Value {
 }
 
 impl Case<'_> {
-    async fn start_with_mask(&self) -> Worker {
+    pub(super) async fn start_with_mask(&self) -> Worker {
         self.sql("CREATE TABLE @t (id int PRIMARY KEY, v text, email text); INSERT INTO @t VALUES (1, 'a', 'classified')").await;
         let worker = self.start(&masking("@t", &["email"]));
         self.verify(&worker, 0).await;
@@ -78,7 +78,7 @@ impl Case<'_> {
         self.verify(worker, 0).await;
     }
 
-    async fn while_stopped(&self, worker: &mut Worker, statements: &str) {
+    pub(super) async fn while_stopped(&self, worker: &mut Worker, statements: &str) {
         assert_eq!(worker.process.terminate().await, Some(0));
         self.sql(statements).await;
     }
@@ -325,9 +325,9 @@ async fn whole(case: Case<'_>) {
             .contains("whole_u: not compared")
     );
 
-    case.edit(&mut worker, &masking("*", &["V"])).await;
+    case.edit(&mut worker, &masking("*", &["w"])).await;
     worker
-        .assert_error("in", "unhealthy", "no captured table has a column \"V\"")
+        .assert_error("in", "unhealthy", "no captured table has a column \"w\"")
         .await;
     case.edit(&mut worker, &masking("*", &["v"])).await;
     assert!(case.verify(&worker, 0).await.contains("whole_u"));

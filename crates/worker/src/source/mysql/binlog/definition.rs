@@ -11,6 +11,8 @@ use super::tokens::{self, Token, Tokens};
 pub(crate) struct Definition {
     /// By name. `None` for a generated column, and for one with an unknown attribute.
     columns: BTreeMap<String, Option<Column>>,
+    /// The names in the expression of each generated column.
+    inputs: BTreeMap<String, BTreeSet<String>>,
     /// What a column gets if it names no character set.
     collation: Collation,
     primary_key: BTreeSet<String>,
@@ -32,6 +34,8 @@ impl Definition {
             if let Some(Token::Quoted(name)) = entry.0.first() {
                 let column = Column::parse(entry, 0, true);
                 definition.columns.insert(name.clone(), column);
+                let inputs = expression_names(entry).map(|it| (name.clone(), it));
+                definition.inputs.extend(inputs);
             } else if entry.starts_with("PRIMARY") {
                 definition.primary_key.extend(indexed_columns(entry));
             } else if entry.starts_with("UNIQUE") {
@@ -45,6 +49,11 @@ impl Definition {
             return Self::default();
         }
         definition
+    }
+
+    /// The columns that a generated column is computed from, if they are known.
+    pub(crate) fn inputs(&self, column: &str) -> Option<&BTreeSet<String>> {
+        self.inputs.get(column)
     }
 
     /// Whether a table with this definition is known to have the same records after the change.
@@ -116,6 +125,16 @@ fn keeps_values(old: &Column, new: &Column) -> bool {
         && (old.may_refuse_nulls() || !new.may_refuse_nulls())
         // It gives numbers to the rows that have 0.
         && (old.is_auto_increment || !new.is_auto_increment)
+}
+
+/// The names in the expression of a generated column. The server quotes each of them.
+fn expression_names(mut column: Tokens<'_>) -> Option<BTreeSet<String>> {
+    column.until("AS");
+    let name = |token: &Token| match token {
+        Token::Quoted(name) => Some(name.clone()),
+        _ => None,
+    };
+    Some(column.parentheses()?.0.iter().filter_map(name).collect())
 }
 
 fn indexed_columns(mut index: Tokens<'_>) -> impl Iterator<Item = String> {

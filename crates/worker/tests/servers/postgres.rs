@@ -3,6 +3,7 @@
 mod copies;
 mod ddl;
 mod failover;
+mod publications;
 mod rows;
 mod servers;
 

@@ -33,6 +33,14 @@ pub(crate) struct CapturedTable {
 /// The OIDs of the tables that the source has captured before, by name.
 pub(crate) type KnownOids = BTreeMap<String, u32>;
 
+/// What the source remembers of earlier catalog snapshots.
+#[derive(Default)]
+pub(crate) struct Known {
+    pub(crate) oids: KnownOids,
+    /// See [`CatalogSnapshot::removed`].
+    pub(crate) removed: BTreeSet<u32>,
+}
+
 /// The result of reading the catalog once.
 #[derive(Default)]
 pub(crate) struct CatalogSnapshot {
@@ -49,6 +57,9 @@ pub(crate) struct CatalogSnapshot {
     pub(crate) unfit: Problems,
     /// The tables that the settings ask for, but that only the user may add to the publication.
     pub(crate) left_out: Problems,
+    /// The OIDs of the tables that somebody has removed from the publication. The source adds such a table
+    /// again only if `tables` lists it.
+    pub(crate) removed: BTreeSet<u32>,
     /// The OIDs and names of the tables of `exclude_tables`.
     pub(crate) excluded: BTreeSet<TableRef>,
     /// The server's major version.
@@ -61,14 +72,14 @@ impl CatalogSnapshot {
     pub(crate) async fn take(
         connection: &mut Connection,
         config: &Config,
-        known: &KnownOids,
+        known: &Known,
     ) -> Result<Self> {
         let before = Snapshot::take(connection).await?.flushed;
         let publication = publication::find(connection, config).await?;
         // Whether the source may add every table of its schemas to the publication.
         let takes_all = match &publication {
-            Some(publication) => publication.follows_schemas && !config.schemas.is_empty(),
-            None => known.is_empty(),
+            Some(it) => it.follows_database || (it.follows_schemas && !config.schemas.is_empty()),
+            None => known.oids.is_empty(),
         };
         // Whether the user expects every table of those schemas, so that a missing one is reported.
         let asks_for_all =
@@ -90,6 +101,7 @@ impl CatalogSnapshot {
         let described = describe(connection, config, &condition(config)).await?;
         let published = described.iter().filter(|it| it.is_published);
         let published: BTreeSet<_> = published.map(|it| it.oid).collect();
+        catalog.removed = &known.removed - &published;
         for description in described {
             let Some(rule) = selection.rule(&description.schema, &description.name) else {
                 let name = format!("{}.{}", description.schema, description.name);
@@ -100,12 +112,18 @@ impl CatalogSnapshot {
                 continue;
             };
             let name = rule.name();
-            // A table that the user has removed from the publication is not added again.
             let is_recreated = known
+                .oids
                 .get(&name)
                 .is_some_and(|oid| *oid != description.oid || catalog.publication.is_none());
             let is_listed = catalog.problems.remove(&name).is_some();
-            if !(is_listed || description.is_published || is_recreated || takes_all) {
+            let is_missing = !is_listed && !description.is_published;
+            let was_published = || known.oids.values().any(|oid| *oid == description.oid);
+            if is_missing && catalog.publication.is_some() && was_published() {
+                catalog.removed.insert(description.oid);
+            }
+            let is_removed = catalog.removed.contains(&description.oid);
+            if is_missing && (is_removed || !(is_recreated || takes_all)) {
                 // The user may publish the partitions of a table under their own names.
                 if asks_for_all
                     && !description
@@ -113,9 +131,11 @@ impl CatalogSnapshot {
                         .iter()
                         .any(|it| published.contains(&it.oid))
                 {
-                    let checked = catalog.check(&description, config);
-                    let problem = checked
-                        .map_or_else(|it| it.to_string(), |()| publication::left_out(config));
+                    let problem = match catalog.check(&description, config) {
+                        _ if is_removed => publication::removed(config),
+                        Ok(()) => publication::left_out(config),
+                        Err(error) => error.to_string(),
+                    };
                     catalog.left_out.insert(name, problem);
                 }
                 continue;
@@ -158,10 +178,14 @@ impl CatalogSnapshot {
                 let Err(error) = schema_history.check(rule, &columns) else {
                     return true;
                 };
+                let problem = match publication::unsent_generated(rule, description) {
+                    Some(limit) => format!("{error}; {limit}"),
+                    None => error.to_string(),
+                };
                 if description.is_published {
-                    self.unfit.insert(rule.name(), error.to_string());
+                    self.unfit.insert(rule.name(), problem.clone());
                 }
-                self.problems.insert(rule.name(), error.to_string());
+                self.problems.insert(rule.name(), problem);
                 refused.insert(rule.name());
                 false
             },
@@ -187,6 +211,17 @@ impl CatalogSnapshot {
             }
         }
         Ok(())
+    }
+
+    /// For a source without checkpoints, which cannot tell a new table from one that somebody has removed from
+    /// a publication of the whole database. Counts each table as removed that an earlier source would have added.
+    pub(crate) fn count_missing_as_removed(&mut self, config: &Config) {
+        let publication = self.publication.as_ref();
+        if config.selection.rules.is_empty() && publication.is_some_and(|it| it.follows_database) {
+            let missing = self.unpublished().map(|it| &it.description);
+            let missing = missing.filter(|it| self.check(it, config).is_ok());
+            self.removed = missing.map(|it| it.oid).collect();
+        }
     }
 
     pub(crate) fn unpublished(&self) -> impl Iterator<Item = &CapturedTable> {
@@ -315,7 +350,7 @@ pub(crate) async fn captured(
         connection,
         status,
         config,
-        &KnownOids::new(),
+        &Known::default(),
         &SchemaHistory::default(),
     )
     .await?;
@@ -335,7 +370,7 @@ pub(crate) async fn captured(
 pub(crate) async fn read_when_unlocked(
     connection: &mut Connection,
     config: &Config,
-    known: &KnownOids,
+    known: &Known,
     seconds: u32,
 ) -> Result<CatalogSnapshot> {
     for second in 0..seconds {
@@ -358,7 +393,7 @@ async fn read_at_startup(
     connection: &mut Connection,
     status: &Status,
     config: &Config,
-    known: &KnownOids,
+    known: &Known,
     schema_history: &SchemaHistory,
 ) -> Result<CatalogSnapshot> {
     let mut catalog = read_when_unlocked(connection, config, known, WAIT_WITHOUT_LIMIT).await?;
@@ -383,7 +418,7 @@ async fn read_at_startup(
     existing.extend(catalog.excluded.iter().map(|it| it.name.clone()));
     let names = selection.excluded.iter().map(Rule::name);
     let misspelled: Vec<_> = names.filter(|name| !existing.contains(name)).collect();
-    check_exclusions(status, &misspelled, !known.is_empty()).map(|()| catalog)
+    check_exclusions(status, &misspelled, !known.oids.is_empty()).map(|()| catalog)
 }
 
 /// Adds the tables that are required at startup to the publication, and also returns their OIDs. It fails
@@ -392,16 +427,16 @@ pub(crate) async fn prepare(
     connection: &mut Connection,
     status: &Status,
     config: &Config,
-    known: &KnownOids,
+    known: &Known,
     schema_history: &SchemaHistory,
 ) -> Result<(CatalogSnapshot, Vec<u32>)> {
     let catalog = read_at_startup(connection, status, config, known, schema_history).await?;
-    let run = if known.is_empty() {
+    let run = if known.oids.is_empty() {
         Run::First
     } else {
         Run::Later
     };
-    // A new table of `schemas` is added to the publication shortly after.
+    // Without `tables`, a new table is added to the publication shortly after.
     let is_required = !config.selection.rules.is_empty() || catalog.publication.is_none();
     let missing = catalog
         .unpublished()

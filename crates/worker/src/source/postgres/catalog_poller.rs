@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Error, Result};
 use tokio::sync::mpsc::Sender;
 
-use super::catalog::{CatalogSnapshot, KnownOids};
+use super::catalog::{CatalogSnapshot, Known};
 use super::config::Config;
 use super::connection::{LOCK_NOT_AVAILABLE, sqlstate};
 use super::login::LazyConnection;
@@ -41,7 +41,7 @@ struct Unpublished {
 pub(crate) struct CatalogPoller<'a> {
     config: &'a Config,
     session: LazyConnection,
-    known: KnownOids,
+    known: Known,
     /// The transactions that had ended at the last catalog snapshot.
     last_ended: Option<EndedTransactions>,
     /// The tables to add to the publication, by OID.
@@ -49,7 +49,7 @@ pub(crate) struct CatalogPoller<'a> {
 }
 
 impl<'a> CatalogPoller<'a> {
-    pub(crate) fn new(config: &'a Config, known: KnownOids) -> Self {
+    pub(crate) fn new(config: &'a Config, known: Known) -> Self {
         Self {
             config,
             session: LazyConnection::default(),
@@ -113,7 +113,7 @@ impl<'a> CatalogPoller<'a> {
             // The publication is new, so no user can have removed the tables that it still lacks.
             if catalog.publication.is_none() {
                 for table in &catalog.tables {
-                    self.known.insert(table.rule.name(), INVALID_OID);
+                    self.known.oids.insert(table.rule.name(), INVALID_OID);
                 }
             }
             catalog = self.catalog().await?;
@@ -122,13 +122,14 @@ impl<'a> CatalogPoller<'a> {
             let name = table.rule.name();
             let description = &table.description;
             if description.is_published {
-                self.known.insert(name, description.oid);
+                self.known.oids.insert(name, description.oid);
             } else if let Some(entry) = self.unpublished.get(&description.oid)
                 && let Some(problem) = &entry.problem
             {
                 catalog.problems.insert(name, problem.clone());
             }
         }
+        self.known.removed.clone_from(&catalog.removed);
         permit.send(catalog);
         self.last_ended = ended;
         Ok(())
@@ -139,7 +140,7 @@ impl<'a> CatalogPoller<'a> {
         let mut catalog = CatalogSnapshot::take(connection, self.config, &self.known).await?;
         // A listed table that has become unlogged is already reported as missing.
         if self.config.selection.rules.is_empty() {
-            catalog.add_unlogged(connection, &self.known).await?;
+            catalog.add_unlogged(connection, &self.known.oids).await?;
         }
         Ok(catalog)
     }

@@ -8,6 +8,7 @@ use serde::Deserialize;
 
 use super::config::Config;
 use super::connection::Connection;
+use super::publication::SENDS_GENERATED_SINCE;
 use crate::json_array::serialize_as_array;
 use crate::source::rule::Inputs;
 use crate::source::schema_history::{ColumnId, Columns};
@@ -222,14 +223,18 @@ pub(crate) async fn describe(
         "WITH p AS MATERIALIZED (
             SELECT oid, schemaname, tablename, to_jsonb(t) AS entry
             FROM pg_publication_tables t JOIN pg_publication USING (pubname)
-            WHERE pubname = {publication})
+            WHERE pubname = {publication}),
+        generated AS MATERIALIZED (
+            SELECT bool_and(to_jsonb(own) ->> 'pubgencols' = 's') IS NOT FALSE AS is_sent
+            FROM pg_publication own WHERE pubname = {publication})
         SELECT c.oid::int8, n.nspname AS schema, c.relname AS name, c.relnatts AS last_column,
             ARRAY(SELECT json_build_object('name', attname, 'number', attnum,
                     'type_oid', atttypid::int8, 'modifier', atttypmod,
                     'sql_type', format_type(atttypid, atttypmod), 'collation', attcollation::int8,
                     'version', a.xmin::text::int8, 'generated', attgenerated::text,
-                    'is_sent', coalesce(p.entry -> 'attnames' ? attname, attgenerated = '')
-                        AND (attgenerated = '' OR {version} >= 18),
+                    'is_sent', coalesce(p.entry -> 'attnames' ? attname,
+                            attgenerated = '' OR (attgenerated = 's' AND (TABLE generated)))
+                        AND (attgenerated = '' OR {version} >= {SENDS_GENERATED_SINCE}),
                     'inputs', ARRAY({INPUTS}),
                     'is_in_key', attnum = ANY((k.indkey::int2[])[0:k.indnkeyatts - 1]) IS TRUE,
                     'type_versions', ARRAY({TYPE_VERSIONS}),

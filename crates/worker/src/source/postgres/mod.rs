@@ -38,9 +38,10 @@ mod verify;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use self::catalog::Known;
 use self::config::Config;
 use self::connection::{Connection, Purpose};
-use self::progress::{Progress, Shared};
+use self::progress::{Progress, Shared, State};
 use self::tables::Tables;
 use super::cdc::{Cdc, ProcessState};
 use super::checkpoint::Checkpoints;
@@ -128,15 +129,20 @@ impl Postgres {
         ];
         existing_name::report(&context.status, &names);
         slot::require_primary(&mut connection).await?;
-        let mut checkpoints = Checkpoints::open(context, &self.cdc).await?;
+        let mut checkpoints = Checkpoints::<State>::open(context, &self.cdc).await?;
         checkpoints.store_rules(&config.selection).await?;
-        let newest = checkpoints.newest().await?.unwrap_or_default();
+        let newest = checkpoints.newest().await?;
+        let has_checkpoint = newest.is_some();
+        let newest = newest.unwrap_or_default();
         let baselines = checkpoints.attachment(&newest).await?.unwrap_or_default();
-        let known = tables::known(&baselines);
+        let known = Known {
+            oids: tables::known(&baselines),
+            removed: newest.state.removed,
+        };
         let mut schema_history = checkpoints.newest_schema_history().await?;
         tables::add_legacy_columns(&mut schema_history, &baselines);
         // The publication comes first, because a slot cannot decode changes that are older than it.
-        let (catalog, added) = catalog::prepare(
+        let (mut catalog, added) = catalog::prepare(
             &mut connection,
             &context.status,
             config,
@@ -144,6 +150,9 @@ impl Postgres {
             &schema_history,
         )
         .await?;
+        if !has_checkpoint && added.is_empty() {
+            catalog.count_missing_as_removed(config);
+        }
         publisher.database = server::database_id(&mut connection, config).await?;
         let mut progress = Progress::load(
             &self.shared,
@@ -167,7 +176,7 @@ impl Postgres {
         let mut tables = Tables::new(context, config, progress, registry, baselines);
         tables.begin(catalog)?;
         if has_started_over && config.snapshot.mode == SnapshotMode::Never {
-            for name in known.keys() {
+            for name in known.oids.keys() {
                 tables.registry.invalidate(
                     name,
                     "the source may have skipped changes, and made no copy",

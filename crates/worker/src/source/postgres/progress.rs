@@ -39,6 +39,9 @@ pub(crate) struct State {
     /// The OIDs of the excluded tables, each with its entry in `exclude_tables`.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) excluded: BTreeSet<TableRef>,
+    /// The OIDs of the tables that somebody has removed from the publication.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) removed: BTreeSet<u32>,
     /// The end of the last transaction or copy that had records. Other transactions do not move
     /// it, so that an idle source writes no checkpoints.
     pub(crate) position: Option<Lsn>,

@@ -9,10 +9,13 @@ use serde::Deserialize;
 use super::config::Config;
 use super::connection::Connection;
 use super::description::{Description, describe};
+use crate::source::rule::Rule;
 
 /// New tables of `schemas` are added only to a publication with this comment. In any other publication,
 /// the user has chosen which tables may leave the database.
 const FOLLOWS_SCHEMAS: &str = "rivven-worker adds new tables";
+/// With this comment, new tables are added even if `schemas` is not set.
+const FOLLOWS_DATABASE: &str = "rivven-worker adds new tables of all schemas";
 
 /// The first major version that can send generated columns.
 pub(super) const SENDS_GENERATED_SINCE: u32 = 18;
@@ -31,7 +34,9 @@ pub(crate) struct Publication {
     pub(crate) version: String,
     /// The kinds of changes that the publication omits.
     pub(crate) omits: String,
+    /// It has one of the two comments.
     pub(crate) follows_schemas: bool,
+    pub(crate) follows_database: bool,
     /// It has updates or deletes, which need a replica identity.
     pub(crate) needs_identity: bool,
     is_via_root: bool,
@@ -61,9 +66,10 @@ pub(crate) async fn find(
             concat_ws(', ', CASE WHEN NOT pubinsert THEN 'insert' END,
                 CASE WHEN NOT pubupdate THEN 'update' END, CASE WHEN NOT pubdelete THEN 'delete' END,
                 CASE WHEN NOT pubtruncate THEN 'truncate' END) AS omits,
-            (obj_description(oid, 'pg_publication') = '{FOLLOWS_SCHEMAS}') IS TRUE AS follows_schemas,
+            (comment IN ('{FOLLOWS_SCHEMAS}', '{FOLLOWS_DATABASE}')) IS TRUE AS follows_schemas,
+            (comment = '{FOLLOWS_DATABASE}') IS TRUE AS follows_database,
             (to_jsonb(p) ->> 'pubgencols' = 's') IS TRUE AS sends_generated
-        FROM pg_publication p WHERE pubname = {}",
+        FROM pg_publication p, obj_description(oid, 'pg_publication') comment WHERE pubname = {}",
         escape_literal(&config.publication_name)
     );
     Ok(connection.select(&sql).await?.pop())
@@ -130,18 +136,43 @@ pub(crate) fn check(
 /// The problem of a table that the settings ask for, but that the source must not add to the publication.
 pub(crate) fn left_out(config: &Config) -> String {
     let name = escape_identifier(&config.publication_name);
-    let remedy = if config.schemas.is_empty() {
-        "set schemas".to_owned()
-    } else {
-        format!("run `COMMENT ON PUBLICATION {name} IS '{FOLLOWS_SCHEMAS}'`")
-    };
+    let comment = comment(config);
     format!(
-        "the publication {name} lacks the table: add it to that or to exclude_tables, or {remedy} to let the source add all tables"
+        "the publication {name} lacks the table: add it to that or to exclude_tables, or run `COMMENT ON PUBLICATION {name} IS '{comment}'` to let the source add all tables"
     )
 }
 
+/// The problem of a table that somebody has taken out of the publication.
+pub(crate) fn removed(config: &Config) -> String {
+    let name = escape_identifier(&config.publication_name);
+    format!(
+        "the table was removed from the publication {name}, so the source does not add it: add it to that or to exclude_tables"
+    )
+}
+
+/// The comment that lets the source add the tables that these settings select.
+fn comment(config: &Config) -> &'static str {
+    if config.schemas.is_empty() && config.selection.rules.is_empty() {
+        FOLLOWS_DATABASE
+    } else {
+        FOLLOWS_SCHEMAS
+    }
+}
+
+/// Says why a column that the rule names is not sent, if it is a generated one.
+pub(crate) fn unsent_generated(rule: &Rule, table: &Description) -> Option<String> {
+    let mut named = rule.named().filter_map(|name| table.attribute(name));
+    let column = named.find(|it| !it.is_sent && !it.generated.is_empty())?;
+    Some(format!(
+        "PostgreSQL sends the generated column {:?} only from version {SENDS_GENERATED_SINCE} on, if it is stored and the publication has publish_generated_columns = stored",
+        column.name
+    ))
+}
+
 /// Adds all of the tables or none, and creates the publication if it is missing. Only in the first run does a
-/// new publication get [`FOLLOWS_SCHEMAS`], because a later one may replace one that the user has made.
+/// new publication get its [`comment`], because a later one may replace one that the user has made.
+///
+/// No table gets a column list, which would make the application's updates fail under `REPLICA IDENTITY FULL`.
 pub(crate) async fn add(
     connection: &mut Connection,
     config: &Config,
@@ -151,14 +182,17 @@ pub(crate) async fn add(
     let names: Vec<_> = tables.iter().map(|table| table.sql_name()).collect();
     let publication = escape_identifier(&config.publication_name);
     let names = names.join(", ");
-    let create = format!(
-        "CREATE PUBLICATION {publication} FOR TABLE {names} WITH (publish_via_partition_root)"
-    );
+    let mut parameters = "publish_via_partition_root".to_owned();
+    if connection.version >= SENDS_GENERATED_SINCE {
+        parameters += ", publish_generated_columns = stored";
+    }
+    let create = format!("CREATE PUBLICATION {publication} FOR TABLE {names} WITH ({parameters})");
     let existing = find(connection, config).await?;
     let sql = match existing {
         Some(_) => format!("ALTER PUBLICATION {publication} ADD TABLE {names}"),
         None if run == Run::First => {
-            format!("{create}; COMMENT ON PUBLICATION {publication} IS '{FOLLOWS_SCHEMAS}'")
+            let comment = comment(config);
+            format!("{create}; COMMENT ON PUBLICATION {publication} IS '{comment}'")
         }
         None => create,
     };

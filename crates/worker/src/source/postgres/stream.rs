@@ -11,7 +11,7 @@ use postgres_protocol::escape::escape_identifier;
 use tokio::sync::mpsc::{self, Receiver};
 use tokio::time::{Instant, sleep_until};
 
-use super::catalog::CatalogSnapshot;
+use super::catalog::{CatalogSnapshot, Known};
 use super::catalog_poller::CatalogPoller;
 use super::changes::Scope;
 use super::changes::{Changes, OUT_OF_ORDER, Transaction};
@@ -65,7 +65,11 @@ pub(crate) async fn run(tables: Tables<'_>, publisher: &mut Publisher) -> Result
     copier.report(&tables);
     let connection = open(&tables).await?;
     let feedback = Feedback::new(connection.writer.clone());
-    let poller = CatalogPoller::new(config, tables::known(&tables.baselines));
+    let known = Known {
+        oids: tables::known(&tables.baselines),
+        removed: tables.progress.current.state.removed.clone(),
+    };
+    let poller = CatalogPoller::new(config, known);
     let (sender, catalogs) = mpsc::channel(1);
     let mut stream = Stream {
         connection,

@@ -122,9 +122,12 @@ impl<'a> Tables<'a> {
         Ok(())
     }
 
-    /// Remembers the excluded tables by OID, because one that is renamed to `…_backup` must stay excluded.
+    /// Remembers the excluded and the removed tables by OID, because one that is renamed to `…_backup` must
+    /// stay out.
     fn note_exclusions(&mut self, catalog: &CatalogSnapshot) {
-        let excluded = &mut self.progress.current.state.excluded;
+        let state = &mut self.progress.current.state;
+        state.removed.clone_from(&catalog.removed);
+        let excluded = &mut state.excluded;
         excluded.retain(|TableRef { oid, name }| {
             self.config
                 .selection

@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use postgres_protocol::escape::escape_literal;
 
 use super::Postgres;
-use super::catalog::{self, CapturedTable, KnownOids};
+use super::catalog::{self, CapturedTable, Known};
 use super::connection::{Connection, Purpose, cells};
 use super::description::{Description, describe};
 use super::locks::wait_for_ddl;
@@ -53,7 +53,7 @@ impl Database for Postgres {
         let mut catalog = catalog::read_when_unlocked(
             &mut connection,
             &self.config,
-            &KnownOids::new(),
+            &Known::default(),
             LOCK_WAIT_SECS,
         )
         .await?;

@@ -5,7 +5,7 @@ use serde_json::json;
 
 use super::copies::hold;
 use crate::support::broker::Broker;
-use crate::support::cdc::{Cdc, is_stale, waits_for, warns};
+use crate::support::cdc::{Cdc, waits_for, warns};
 use crate::support::certificate::Certificate;
 use crate::support::postgres::{PASSWORD, Postgres, default_programs, programs_of_18};
 use crate::support::process::until;
@@ -163,6 +163,7 @@ mod long {
                 database: Postgres::start_with(programs_of_18(), Certificate::new(), &schema).await,
             };
             let database = &cdc.database;
+            database.sql("CREATE PUBLICATION rivven_pub");
             for table in ["stored", "virtual"] {
                 let worker = cdc.worker(&json!([table]), &json!({}));
                 worker
@@ -172,7 +173,7 @@ mod long {
             }
 
             database.sql(&format!(
-        "{TABLE} CREATE PUBLICATION rivven_pub WITH (publish_generated_columns = stored);
+        "{TABLE} ALTER PUBLICATION rivven_pub SET (publish_generated_columns = stored);
         CREATE USER hurried SUPERUSER PASSWORD $q${PASSWORD}$q$;
         ALTER USER hurried SET transaction_timeout = 1000; ALTER USER hurried SET statement_timeout = 1000;
         CREATE TABLE go (step int)"
@@ -190,9 +191,9 @@ mod long {
                 "t"
             );
             // This version skips the changes without an error.
-            database.sql("DROP PUBLICATION rivven_pub; DELETE FROM t");
+            database.sql("DROP PUBLICATION rivven_pub; DELETE FROM t; UPDATE stored SET id = 4");
             cdc.converges("t").await;
-            is_stale(&worker, "public.stored", "publish_generated_columns").await;
+            cdc.converges("stored").await;
             assert_eq!(worker.process.terminate().await, Some(0));
 
             database.sql("SELECT pg_create_logical_replication_slot('earlier', 'pgoutput')");

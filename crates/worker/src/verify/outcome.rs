@@ -62,9 +62,20 @@ impl Outcome {
         let is_certain = self.is_keyed && (extra > 0 || (!self.has_partial_rows && different > 0));
         match (&self.interruption, self.unusable, &self.expired_partition) {
             (Some(why), ..) => unknown(format!("{why}. Run verify again when no DDL runs")),
-            (_, Some(Unusable::NoOldRows), _) => unknown(format!(
-                "its key is masked or excluded, and its updates and deletes lack the old row: set REPLICA IDENTITY FULL, and run `{copy}`"
-            )),
+            (_, Some(Unusable::NoOldRows), _) => {
+                // Only the source knows whether `REPLICA IDENTITY FULL` would make the application's updates fail.
+                let remedy = cause.map_or_else(
+                    || {
+                        format!(
+                            "publish the key, or run `{copy}` if the table logs old rows by now"
+                        )
+                    },
+                    str::to_owned,
+                );
+                unknown(format!(
+                    "its key is masked or excluded, and its updates and deletes lack the old row: {remedy}"
+                ))
+            }
             (_, Some(Unusable::OtherKey), _) => {
                 unknown(format!("some records lack its present key: run `{copy}`"))
             }

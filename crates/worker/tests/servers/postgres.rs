@@ -3,6 +3,7 @@
 mod copies;
 mod ddl;
 mod failover;
+mod hidden_keys;
 mod publications;
 mod rows;
 mod servers;
@@ -104,7 +105,8 @@ async fn records_have_the_values_of_the_captured_tables() {
 async fn the_source_reports_an_error_instead_of_leaking_or_losing_data() {
     let broker = Broker::start().await;
     let database = Postgres::start(
-        "CREATE TABLE users (email text PRIMARY KEY, photo text); CREATE TABLE keyless (n int)",
+        "CREATE TABLE users (email text PRIMARY KEY, photo text); ALTER TABLE users REPLICA IDENTITY FULL;
+        CREATE TABLE keyless (n int)",
     )
     .await;
     let masking = |column: &str| {

@@ -265,6 +265,7 @@ mod long {
         CREATE TABLE guests (LIKE people INCLUDING ALL);
         ALTER TABLE visits REPLICA IDENTITY FULL;
         ALTER TABLE people REPLICA IDENTITY FULL;
+        ALTER TABLE guests REPLICA IDENTITY FULL;
         INSERT INTO people VALUES ('secret1', 'Oslo'), ('secret2', 'Oslo');
         INSERT INTO guests TABLE people",
     )
@@ -345,8 +346,8 @@ mod long {
         expect(&worker, &["gests"], 2, &["captures no table gests"]).await;
         repair(&worker, &text, "public.orders").await;
 
-        database.sql("DELETE FROM guests WHERE email = 'secret1'");
-        expect(&worker, &["guests"], 2, &["set REPLICA IDENTITY FULL"]).await;
+        database.sql("ALTER TABLE guests REPLICA IDENTITY DEFAULT; DELETE FROM guests WHERE email = 'secret1'");
+        expect(&worker, &["guests"], 2, &["lack the old row"]).await;
 
         writes_in_flight_are_no_difference(&database, &worker).await;
         a_source_that_is_behind_is_reported(&database, &worker).await;

@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::catalog::{CapturedTable, CatalogSnapshot};
 use super::description::{Attribute, Description, Leaf};
+use super::hidden_key;
 use super::pgoutput::Lsn;
 use super::snapshot::Snapshot;
 use crate::json_array::serialize_as_array;
@@ -98,6 +99,9 @@ pub(crate) struct Baseline {
     /// Older worker versions set this for a blocked table. It is only read.
     #[serde(default, skip_serializing)]
     pub(crate) has_problem: bool,
+    /// The table's key is hidden, and it had an update or a delete without its old row.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) lacks_old_rows: bool,
     /// Columns and partitions seen only in the stream so far, with the position where each first
     /// appeared.
     new_columns: BTreeMap<String, Lsn>,
@@ -241,6 +245,8 @@ impl Baseline {
         catalog: &CatalogSnapshot,
     ) -> Option<String> {
         let old = std::mem::replace(self, Self::new(table, catalog));
+        self.lacks_old_rows =
+            old.lacks_old_rows && hidden_key::problem(&table.rule, &table.description).is_some();
         let cause = old.compare(self, table, catalog.lsn_before);
         if cause.is_none() {
             for name in old.columns.into_keys() {

@@ -11,6 +11,7 @@ use super::config::Config;
 use super::connection::{Connection, LOCK_NOT_AVAILABLE, sqlstate};
 use super::description::TableRef;
 use super::description::{Description, describe};
+use super::hidden_key;
 use super::pgoutput::Lsn;
 use super::publication::Run;
 use super::publication::{self, Publication};
@@ -18,7 +19,7 @@ use super::snapshot::Snapshot;
 use crate::source::registry::{self, Problems};
 use crate::source::rule::Rule;
 use crate::source::schema_history::SchemaHistory;
-use crate::source::selection::check_exclusions;
+use crate::source::selection::{SnapshotMode, check_exclusions};
 use crate::status::Status;
 
 const WAIT_WITHOUT_LIMIT: u32 = u32::MAX;
@@ -160,7 +161,13 @@ impl CatalogSnapshot {
 
     /// Turns the tables whose rules do not fit into problems, and leaves out those that inherit such a rule.
     /// Also makes the rules exclude the columns that are computed from hidden ones.
-    pub(crate) fn check_rules(&mut self, schema_history: &SchemaHistory) {
+    ///
+    /// A table that `is_new` to the stream is also refused if readers could not apply its updates and deletes.
+    pub(crate) fn check_rules(
+        &mut self,
+        schema_history: &SchemaHistory,
+        is_new: impl Fn(&str) -> bool,
+    ) {
         let mut refused = BTreeSet::new();
         self.tables.retain_mut(
             |CapturedTable {
@@ -176,7 +183,13 @@ impl CatalogSnapshot {
                 let columns = description.columns_with_ids();
                 schema_history.exclude_computed(rule, &columns, &description.inputs());
                 let Err(error) = schema_history.check(rule, &columns) else {
-                    return true;
+                    let problem = hidden_key::problem(rule, description);
+                    let Some(problem) = problem.filter(|_| is_new(&rule.name())) else {
+                        return true;
+                    };
+                    self.problems.insert(rule.name(), problem);
+                    refused.insert(rule.name());
+                    return false;
                 };
                 let problem = match publication::unsent_generated(rule, description) {
                     Some(limit) => format!("{error}; {limit}"),
@@ -404,7 +417,9 @@ async fn read_at_startup(
             .any(|it| it.description.columns.contains(name))
     };
     schema_history.check_wildcard(&config.selection.wildcard, exists)?;
-    catalog.check_rules(schema_history);
+    // The mode `initial_only` publishes no updates and deletes.
+    let streams = config.snapshot.mode != SnapshotMode::InitialOnly;
+    catalog.check_rules(schema_history, |it| streams && !known.oids.contains_key(it));
     let selection = &config.selection;
     if selection.excluded.is_empty() || !selection.rules.is_empty() {
         return Ok(catalog);
@@ -455,7 +470,7 @@ pub(crate) async fn prepare(
     if !missing.is_empty() {
         let added = missing.iter().map(|table| table.oid).collect();
         let mut catalog = read_when_unlocked(connection, config, known, WAIT_WITHOUT_LIMIT).await?;
-        catalog.check_rules(schema_history);
+        catalog.check_rules(schema_history, |it| !known.oids.contains_key(it));
         return Ok((catalog, added));
     }
     // A source that has run must go on even without a table, or its slot would fill the disk.

@@ -10,6 +10,7 @@ use postgres_protocol::message::backend::DataRowBody;
 
 use super::connection::{LOCK_NOT_AVAILABLE, cells, sqlstate};
 use super::description::{Description, describe};
+use super::hidden_key;
 use super::logged_rule::effective_rule;
 use super::login::LazyConnection;
 use super::lookup::{Lookup, PAUSE};
@@ -54,6 +55,8 @@ struct StreamedTable {
     name: String,
     relation: Relation,
     table: Table,
+    /// The table has a key, but records lack a part of it.
+    hides_key: bool,
 }
 
 /// A table whose rows come from its partitions.
@@ -238,6 +241,10 @@ impl Changes {
         };
         let effective = effective_rule(&mut self.session, rule, &relation, tables).await?;
         let rule = effective.rule.clone();
+        // Changes whose key is only possibly hidden are skipped, and a copy follows.
+        let hides_key = key
+            .iter()
+            .any(|it| !rule.shows(it) && !effective.possibly_hidden.contains(it));
         tables.columns_seen_at.insert(name.clone(), position);
         let topic = config.selection.topic(&config.database, &rule);
         let mut table = Table::from_log(effective, topic, &relation.columns, &key);
@@ -255,6 +262,7 @@ impl Changes {
             name,
             relation,
             table,
+            hides_key,
         }))
     }
 
@@ -335,7 +343,11 @@ impl Changes {
                 .as_ref()
                 .is_some_and(|copy| copy.sees(transaction.xid));
         }
-        if is_in_copy || is_hidden {
+        let logs_only_key = !streamed.relation.key.is_empty();
+        if is_in_copy
+            || is_hidden
+            || (streamed.hides_key && !hidden_key::admit(name, &change, logs_only_key, tables))
+        {
             // Another run may publish this change, so skip its numbers to keep later ones the same.
             transaction.origin.sequence += record_count(changes_key);
             return Ok(());

@@ -37,6 +37,8 @@ pub(crate) struct Description {
     pub(crate) key: Vec<String>,
     /// Two rows can have the same key until their transaction commits.
     pub(crate) is_key_deferrable: bool,
+    /// With `REPLICA IDENTITY FULL`, no publication would make the application's updates and deletes fail.
+    pub(crate) allows_full: bool,
     pub(crate) row_filter: Option<String>,
     pub(crate) is_partitioned: bool,
     pub(crate) is_published: bool,
@@ -202,6 +204,28 @@ const TYPE_VERSIONS: &str = "WITH RECURSIVE used(id) AS (
             WHERE attrelid = typrelid AND attnum > 0 ORDER BY attnum)::text)
         FROM pg_type WHERE oid = ANY(ARRAY(TABLE used)) AND typtype = 'c'";
 
+/// The condition under which PostgreSQL would refuse updates of `c` with `REPLICA IDENTITY FULL`: a publication
+/// has a column list for it, or does not send one of its generated columns. The source's own counts even if it
+/// lacks the table so far.
+fn forbids_full(version: u32) -> String {
+    let entries =
+        "pg_publication_rel r WHERE prpubid = q.oid AND prrelid = ANY(tree.oids || c.oid)";
+    let any_publication = "SELECT FROM pg_publication q WHERE (pubupdate OR pubdelete)";
+    let has_list = format!(
+        "EXISTS({any_publication} AND EXISTS(SELECT FROM {entries} AND to_jsonb(r) ->> 'prattrs' IS NOT NULL))"
+    );
+    if version < SENDS_GENERATED_SINCE {
+        return has_list;
+    }
+    format!(
+        "{has_list} OR EXISTS(SELECT FROM pg_attribute WHERE attrelid = c.oid AND attgenerated <> ''
+            AND (attgenerated <> 's' OR NOT (TABLE generated)
+                OR EXISTS({any_publication} AND pubgencols <> 's' AND (puballtables
+                    OR EXISTS(SELECT FROM {entries})
+                    OR EXISTS(SELECT FROM pg_publication_namespace WHERE (pnpubid, pnnspid) = (q.oid, n.oid))))))"
+    )
+}
+
 /// Describes the tables that meet a condition on `c`, their `pg_class`, and `n`, their namespace.
 ///
 /// `to_jsonb` reads the columns that exist only since PostgreSQL 15. `pg_partition_tree` is not
@@ -219,6 +243,7 @@ pub(crate) async fn describe(
     } else {
         "NULL"
     };
+    let forbids_full = forbids_full(version);
     let sql = format!(
         "WITH p AS MATERIALIZED (
             SELECT oid, schemaname, tablename, to_jsonb(t) AS entry
@@ -246,6 +271,7 @@ pub(crate) async fn describe(
                 JOIN pg_attribute ON (attrelid, attnum) = (c.oid, number)
                 WHERE place <= k.indnkeyatts ORDER BY place) AS key,
             k.indimmediate IS FALSE AS is_key_deferrable,
+            NOT ({forbids_full}) AS allows_full,
             p.entry ->> 'rowfilter' AS row_filter,
             c.relkind = 'p' AS is_partitioned,
             p.oid IS NOT NULL AS is_published,

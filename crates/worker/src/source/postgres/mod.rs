@@ -15,6 +15,7 @@ mod copier;
 mod copy_steps;
 mod description;
 mod feedback;
+mod hidden_key;
 mod initial_only;
 mod keyless;
 mod locks;

@@ -8,6 +8,7 @@ use super::baseline::Baseline;
 use super::catalog::{CapturedTable, CatalogSnapshot, KnownOids};
 use super::config::Config;
 use super::description::TableRef;
+use super::hidden_key;
 use super::pgoutput::Lsn;
 use super::progress::{Progress, State};
 use crate::context::Context;
@@ -198,7 +199,9 @@ impl<'a> Tables<'a> {
 
     /// Applies a catalog snapshot. The stream must have passed it, so that it has shown each `TRUNCATE`.
     pub(crate) fn apply(&mut self, mut catalog: CatalogSnapshot) {
-        catalog.check_rules(&self.registry.schema_history);
+        catalog.check_rules(&self.registry.schema_history, |name| {
+            !self.baselines.contains_key(name)
+        });
         // A table that is about to be published keeps its baseline, and so does one with a problem.
         self.forget_all_but(&catalog.names());
         self.note_exclusions(&catalog);
@@ -223,6 +226,14 @@ impl<'a> Tables<'a> {
             self.capture(table, &catalog);
             if let Some(capture_gap) = capture_gap(table, &usable, &catalog) {
                 problems.entry(name.clone()).or_insert(capture_gap);
+            }
+            if self
+                .baselines
+                .get(&name)
+                .is_some_and(|it| it.lacks_old_rows)
+                && let Some(problem) = hidden_key::problem(&table.rule, &table.description)
+            {
+                problems.entry(name).or_insert(problem);
             }
         }
         let tables = tables.into_iter();

@@ -58,7 +58,7 @@ impl Database for Postgres {
         )
         .await?;
         let mut checkpoints = Checkpoints::<State>::open(context, &self.cdc).await?;
-        catalog.check_rules(&checkpoints.newest_schema_history().await?);
+        catalog.check_rules(&checkpoints.newest_schema_history().await?, |_| false);
         let problems = catalog.all_problems(&self.config);
         catalog
             .tables

@@ -35,7 +35,7 @@ async fn a_copy_resumes_at_its_last_chunk_without_missing_rows_whose_key_changed
         INSERT INTO t SELECT 'old', n, name, CASE WHEN n = 1 THEN {LARGE} END
             FROM generate_series(1, 40) n, unnest(ARRAY['a', 'B''\', 'c', 'D']) name;
         UPDATE t SET v = repeat('x', 9000000) WHERE (name, n) = ('c', 2);
-        CREATE TABLE users (email text PRIMARY KEY, v text);
+        CREATE TABLE users (email text PRIMARY KEY, v text); ALTER TABLE users REPLICA IDENTITY FULL;
         INSERT INTO users SELECT 'private' || n + 100, '' FROM generate_series(1, 99) n;
         INSERT INTO users VALUES ('private999', repeat('x', 9000000))"#
     ))

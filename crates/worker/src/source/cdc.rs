@@ -20,11 +20,20 @@ pub(crate) struct Cdc {
     pub(super) selection: u32,
     pub(super) mode: SnapshotMode,
     pub(super) skip_failing_tables: bool,
-    pub(super) include_types: bool,
+    /// The setting. [`Self::has_types`] has its default.
+    pub(super) include_types: Option<bool>,
     pub(super) connect_timeout_secs: u64,
     /// How long the source makes the database keep the changes that it has published.
     pub(super) replay_window_secs: u64,
     pub(super) process: ProcessState,
+}
+
+impl Cdc {
+    /// Whether records have types and the markers of copies. `earlier` is what the newest checkpoint says, if
+    /// there is one. A source keeps its form by default, because another form needs a copy of every table.
+    pub(super) fn has_types(&self, earlier: Option<bool>) -> bool {
+        self.include_types.or(earlier).unwrap_or(true)
+    }
 }
 
 /// What a source keeps when it restarts after an error, also if the broker has lost checkpoints.

@@ -63,6 +63,8 @@ pub(crate) struct TableRegistry<'a> {
     copying: BTreeSet<String>,
     pub(crate) capture_settings: SettingsByTable,
     pub(crate) schema_history: SchemaHistory,
+    /// Records have types and the markers of copies.
+    pub(crate) has_types: bool,
     /// The checkpoint is from a worker version without capture settings, which may have captured any table.
     pub(super) has_legacy_checkpoint: bool,
     /// The time of the last copy that the newest checkpoint includes.
@@ -83,6 +85,7 @@ impl<'a> TableRegistry<'a> {
             last_copy: None,
             capture_settings: SettingsByTable::new(),
             schema_history: SchemaHistory::default(),
+            has_types: source.has_types(None),
             restarted: BTreeSet::new(),
         }
     }
@@ -320,7 +323,7 @@ impl<'a> TableRegistry<'a> {
                 .and_then(|it| it.partitions),
             topic,
             rule: rule.clone(),
-            has_types: self.source.include_types,
+            has_types: self.has_types,
             hides_related: true,
             is_deselected: false,
             is_implicit: rule.is_implicit,

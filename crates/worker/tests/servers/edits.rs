@@ -168,6 +168,7 @@ mod hidden;
 mod migrations;
 mod names;
 mod topics;
+mod types;
 
 #[tokio::test]
 async fn a_postgres_source_follows_its_settings_and_lists_tables_with_problems() {

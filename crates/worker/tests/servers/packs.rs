@@ -69,6 +69,8 @@ async fn packs_hold_the_changes_of_a_plain_topic_in_their_partitions_and_order()
         source["config"]["slot_name"] = json!(name);
         source["config"]["publication_name"] = json!(name);
         source["config"]["pack_changes"] = json!(name != "plain");
+        // The end marker of an empty table has the time of its copy, which differs between the sources.
+        source["config"]["include_types"] = json!(false);
         Worker::source(&broker, &source)
     });
     for worker in &workers {

@@ -38,6 +38,8 @@ async fn records_have_the_values_of_the_captured_tables() {
     source["config"]["topic_routing"] = json!("t.{table}");
     source["config"]["publication_name"] = json!(r#"It's "a\b""#);
     source["config"]["tls"] = json!({ "ca_cert": database.certificate.pem() });
+    // Otherwise each empty table would begin with the `truncate` that marks the end of its copy.
+    source["config"]["include_types"] = json!(false);
     broker.create("t.parts", 2).await;
     let worker = Worker::source(&broker, &source);
     worker.processed("in", 2).await;
@@ -143,7 +145,8 @@ async fn the_source_reports_an_error_instead_of_leaking_or_losing_data() {
     let worker = Worker::source(&broker, &masking("email"));
     database.published().await;
     database.sql("INSERT INTO users VALUES ('private 1')");
-    worker.processed("in", 1).await;
+    // The first record marks the end of the empty table's copy.
+    worker.processed("in", 2).await;
     database.sql("ALTER TABLE users RENAME email TO mail; INSERT INTO users VALUES ('private 2')");
     worker
         .assert_error("in", "failed", "has no column \"email\"")
@@ -169,7 +172,7 @@ async fn the_source_reports_an_error_instead_of_leaking_or_losing_data() {
     source["config"]["tables"][0]["exclude_columns"] = json!(["photo"]);
     let _worker = Worker::source(&broker, &source);
     assert_eq!(
-        broker.changes(TOPIC, 3).await[2],
+        broker.changes(TOPIC, 4).await[3],
         json!(["insert", { "mail": "*" }])
     );
     assert!(!format!("{:?}", broker.records(TOPIC).await).contains("private"));
@@ -210,7 +213,7 @@ async fn listed_columns_hide_a_masked_column_whose_name_is_reused() {
     database.sql("INSERT INTO users VALUES (1, 'private 1', 'private 2')");
     database.published().await;
     let row = json!(["insert", { "id": "1", "email": "*" }]);
-    assert!(broker.changes(TOPIC, 1).await.contains(&row));
+    assert!(broker.changes(TOPIC, 2).await.contains(&row));
     assert!(!format!("{:?}", broker.records(TOPIC).await).contains("private"));
 }
 

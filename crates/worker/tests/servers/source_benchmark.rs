@@ -122,7 +122,7 @@ fn rows_or(default: u32) -> u32 {
     std::env::var("RIVVEN_BENCHMARK_ROWS").map_or(default, |rows| rows.parse().unwrap())
 }
 
-/// Creates a table and its topic, and returns their source.
+/// Creates a table and its topic, and returns their source. `RIVVEN_BENCHMARK_TYPES` sets `include_types`.
 async fn prepare(broker: &Broker, database: &Postgres, table: &str, partitions: u32) -> Value {
     database.sql(&format!("CREATE TABLE {table} {COLUMNS}"));
     broker.create(table, partitions).await;
@@ -130,6 +130,9 @@ async fn prepare(broker: &Broker, database: &Postgres, table: &str, partitions: 
     source["topic"] = json!(table);
     source["config"]["slot_name"] = json!(table);
     source["config"]["publication_name"] = json!(table);
+    if let Ok(has_types) = std::env::var("RIVVEN_BENCHMARK_TYPES") {
+        source["config"]["include_types"] = json!(has_types.parse::<bool>().unwrap());
+    }
     source
 }
 

@@ -45,6 +45,7 @@ pub(crate) struct Checkpoints<'a, T> {
     /// The tables that the source captures now.
     own: OwnTables,
     hidden_columns: HiddenByTable,
+    has_types: bool,
     intervals: Intervals,
     due: Instant,
 }
@@ -63,6 +64,7 @@ impl<'a, T: Clone + Default + PartialEq + Serialize + DeserializeOwned> Checkpoi
             startup: Startup::default(),
             own: OwnTables::default(),
             hidden_columns: HiddenByTable::default(),
+            has_types: source.has_types(None),
             intervals: Intervals::new(),
             due: Instant::now() + FIRST_INTERVAL,
         })
@@ -142,9 +144,10 @@ impl<'a, T: Clone + Default + PartialEq + Serialize + DeserializeOwned> Checkpoi
             .await?;
         (self.saved, self.requests_end) = search.finish();
         self.own.clone_from(self.startup.own());
-        if let Some(saved) = &self.saved {
-            self.hidden_columns
-                .clone_from(&saved.checkpoint.hidden_columns);
+        if let Some(Saved { checkpoint, .. }) = &self.saved {
+            self.hidden_columns.clone_from(&checkpoint.hidden_columns);
+            let had_types = had_types(&mut self.topic, checkpoint).await?;
+            self.has_types = self.source.has_types(Some(had_types));
         }
         Ok(start)
     }
@@ -176,6 +179,7 @@ impl<'a, T: Clone + Default + PartialEq + Serialize + DeserializeOwned> Checkpoi
     /// caller adds the states of the tables.
     pub(crate) async fn registry(&mut self, start: &Checkpoint<T>) -> Result<TableRegistry<'a>> {
         let mut registry = TableRegistry::new(self.context, self.source);
+        registry.has_types = self.has_types;
         // A source that starts over still has to report the tables that it does not copy.
         if let Some(Saved {
             checkpoint: newest, ..
@@ -327,6 +331,7 @@ impl<'a, T: Clone + Default + PartialEq + Serialize + DeserializeOwned> Checkpoi
         checkpoint.last_records = publisher.last_records.clone().unwrap_or_default();
         checkpoint.last_copy = checkpoint.last_copy.max(self.source.process.copies.last());
         checkpoint.hidden_columns.clone_from(&self.hidden_columns);
+        checkpoint.has_types = Some(self.has_types);
         checkpoint.replay_window_secs = self.source.replay_window_secs;
     }
 
@@ -373,6 +378,19 @@ impl<'a, T: Clone + Default + PartialEq + Serialize + DeserializeOwned> Checkpoi
         }
         self.save(&mut checkpoint, publisher).await.map(drop)
     }
+}
+
+/// Whether the source published types when it wrote this checkpoint.
+async fn had_types<T>(topic: &mut Topic, checkpoint: &Checkpoint<T>) -> Result<bool> {
+    if let Some(has_types) = checkpoint.has_types {
+        return Ok(has_types);
+    }
+    let mut attachments = Attachments::default();
+    let settings = attachments.load(topic, checkpoint, Kind::CaptureSettings);
+    let settings: SettingsByTable = settings.await?.unwrap_or_default();
+    Ok(settings
+        .values()
+        .any(|it| it.has_types && !it.is_deselected))
 }
 
 /// Derives the schema history for a checkpoint of a worker version that stored none.

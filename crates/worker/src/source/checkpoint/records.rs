@@ -67,6 +67,9 @@ pub(crate) struct Checkpoint<T> {
     /// Tells the operator to keep older checkpoints for at least this long.
     #[serde(default)]
     pub(super) replay_window_secs: u64,
+    /// Whether records have types. In a checkpoint without this field, only the capture settings say so.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) has_types: Option<bool>,
     /// What the source captured when it wrote the checkpoint.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) source: Option<SourceId>,

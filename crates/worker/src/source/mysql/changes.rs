@@ -153,7 +153,7 @@ impl Dispatcher<'_> {
                 self.filter.topic(&rule),
                 captured,
                 &mut self.registry.schema_history,
-                self.config.include_types,
+                self.registry.has_types,
             )
         });
         let mapped = MappedTable {

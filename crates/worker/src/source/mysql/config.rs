@@ -38,8 +38,7 @@ pub(crate) struct Config {
     topic_routing: Option<String>,
     #[serde(default)]
     pub(crate) snapshot: Snapshot,
-    #[serde(default)]
-    pub(crate) include_types: bool,
+    pub(crate) include_types: Option<bool>,
 }
 
 impl Config {

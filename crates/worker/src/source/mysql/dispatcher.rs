@@ -123,7 +123,7 @@ impl Dispatcher<'_> {
         let captured = self.catalog.tables.get(name)?;
         let topic = self.filter.topic(&captured.rule);
         let mut table = captured.table(topic);
-        if self.config.include_types {
+        if self.registry.has_types {
             table = table.with_types(captured.types());
         }
         captured.problem.is_none().then_some((captured, table))

@@ -228,7 +228,7 @@ impl Dispatcher<'_> {
         let captured = self.catalog.tables.get(&table);
         if self.rule(name).is_some() && captured.is_none_or(|it| it.problem.is_none()) {
             // Only a copy tells readers the columns of an empty table, and that they have all of it.
-            let event = if self.config.include_types {
+            let event = if self.registry.has_types {
                 Event::Found
             } else {
                 Event::Created

@@ -248,7 +248,7 @@ impl Changes {
         tables.columns_seen_at.insert(name.clone(), position);
         let topic = config.selection.topic(&config.database, &rule);
         let mut table = Table::from_log(effective, topic, &relation.columns, &key);
-        if config.include_types {
+        if tables.registry.has_types {
             let connection = self.session.get(config).await?;
             table = table.with_types(types::resolve(connection, &relation.types).await?);
         }

@@ -54,6 +54,7 @@ pub(crate) struct Request<'a> {
     pub(crate) table: &'a CapturedTable,
     pub(crate) cursor: Option<&'a Cursor>,
     pub(crate) limit: &'a mut ChunkLimit,
+    pub(crate) has_types: bool,
     /// The copy's last record must have `metadata.copy.end`, so the last chunk needs a row unless the table
     /// is empty.
     pub(crate) is_marked: bool,
@@ -97,7 +98,7 @@ async fn read_in_transaction(
 ) -> Result<Read, CopyFailure> {
     let connection = session.get(config).await?;
     let description = &request.table.description;
-    let table = layout(connection, config, request.table).await?;
+    let table = layout(connection, request.table, request.has_types).await?;
     copy_steps::begin(connection, request.shared_snapshot).await?;
     let snapshot = Snapshot::take(connection).await?;
     if let Some(xid) = request.after.iter().find(|xid| !snapshot.sees(**xid)) {
@@ -241,14 +242,14 @@ impl Chunk {
 
 async fn layout(
     connection: &mut Connection,
-    config: &Config,
     table: &CapturedTable,
+    has_types: bool,
 ) -> Result<Table> {
     let description = &table.description;
     let columns = &description.columns;
     let topic = table.topic.clone();
     let layout = Table::new(&table.rule, topic, columns, &description.key);
-    if !config.include_types {
+    if !has_types {
         return Ok(layout);
     }
     let kinds = description.sent().map(|it| TypeId {

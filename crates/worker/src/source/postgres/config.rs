@@ -46,8 +46,7 @@ pub(crate) struct Config {
     pub(crate) topic_routing: Option<String>,
     #[serde(default)]
     pub(crate) snapshot: Snapshot,
-    #[serde(default)]
-    pub(crate) include_types: bool,
+    pub(crate) include_types: Option<bool>,
     #[serde(default = "number::<900>")]
     pub(crate) replay_window_secs: u64,
     #[serde(default = "number::<{ 512 << 20 }>")]

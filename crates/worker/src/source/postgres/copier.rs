@@ -368,6 +368,7 @@ impl Job {
                 table: &tables.captured[&self.name],
                 cursor: pending.and_then(|pending| pending.cursor.as_ref()),
                 limit: &mut self.limit,
+                has_types: tables.registry.has_types,
                 is_marked: pending.is_some_and(|pending| pending.id.is_some()),
                 after: &self.required,
                 shared_snapshot: None,

@@ -38,6 +38,7 @@ fn source_failure(name: &str, failure: CopyFailure) -> Failure {
 pub(crate) async fn copy(
     context: &Context,
     config: &Config,
+    has_types: bool,
     publisher: &mut Publisher,
 ) -> Result<(), Failure> {
     let mut snapshot_holder = Connection::open(config, Purpose::Queries).await?;
@@ -75,7 +76,8 @@ pub(crate) async fn copy(
                 table,
                 cursor: cursor.as_ref(),
                 limit: &mut limit,
-                is_marked: config.include_types,
+                has_types,
+                is_marked: has_types,
                 after: &[],
                 shared_snapshot: Some(&shared),
             };

@@ -197,7 +197,8 @@ impl Connector for Postgres {
         context.status.lock().log_position = None;
         let mut publisher = Publisher::open_checked(context, &self.cdc.target).await?;
         if self.is_finite() {
-            let copy = initial_only::copy(context, &self.config, &mut publisher);
+            let has_types = self.cdc.has_types(None);
+            let copy = initial_only::copy(context, &self.config, has_types, &mut publisher);
             let copied = context.stop.run_until_cancelled(copy).await;
             return copied.unwrap_or(Ok(()));
         }

@@ -178,7 +178,8 @@ async fn unlisted(case: Case<'_>) {
 
 async fn listed(case: Case<'_>) {
     let (worker, topic) = case.tidy_up(&json!(["@t", "@u"])).await;
-    // The table is back, so its records count again.
+    // The table is back, so its records count again. Its copy must end first, or would replace them.
+    case.verify(&worker, 0).await;
     case.delete_topic(&topic).await;
     worker.process.logs(LOSS).await;
 }

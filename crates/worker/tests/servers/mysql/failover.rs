@@ -43,7 +43,7 @@ async fn fails_over(flavor: Flavor) {
     case.sql("INSERT INTO keyless VALUES (2)").await;
     case.assert_equal(&worker, "keyless").await;
     assert_eq!(case.history("t").await, "Iuiu");
-    assert_eq!(case.history("keyless").await, "iii");
+    assert_eq!(case.history("keyless").await, "Tiii");
     assert!(place(&case.sorted("t").await[3]).0.starts_with('~'));
     assert_eq!(worker.process.terminate().await, Some(0));
 

@@ -230,7 +230,9 @@ async fn harmless_ddl(case: Case<'_>) {
     );
 }
 
-async fn new_tables(case: Case<'_>) {
+async fn new_tables(mut case: Case<'_>) {
+    // With types, each new table also gets a copy.
+    case.config["include_types"] = json!(false);
     let mut worker = case.capture(TABLE).await;
     case.sql("CREATE TABLE u LIKE t; INSERT INTO u VALUES (5, 'e'); CREATE TABLE w SELECT * FROM u; RENAME TABLE t TO tmp, u TO t, tmp TO moved").await;
     case.assert_equal(&worker, "t").await;

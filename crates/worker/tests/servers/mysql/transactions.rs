@@ -39,11 +39,11 @@ async fn compressed(mut case: Case<'_>) {
     ))
     .await;
     case.assert_equal(&worker, "t").await;
-    assert_eq!(case.history("t").await, "tiiuud");
+    assert_eq!(case.history("t").await, "Ttiiuud");
     // The copy is at the position of those changes.
     case.request_copy(&mut worker, "t").await;
     assert_eq!(case.assert_equal(&worker, "t").await["errors_count"], 0);
-    assert_eq!(case.history("t").await, "tiiuudTI");
+    assert_eq!(case.history("t").await, "TtiiuudTI");
 }
 
 async fn rolled_back(case: Case<'_>) {
@@ -93,7 +93,8 @@ async fn larger_than_memory(mut case: Case<'_>) {
     .await;
     assert_eq!(case.idle(&worker).await["errors_count"], 0);
     let id = |event: &serde_json::Value| event["data"]["id"].as_str().unwrap().parse().unwrap();
-    let ids: BTreeSet<u32> = case.sorted("t").await.iter().map(id).collect();
+    // The first record marks the end of the empty table's copy.
+    let ids: BTreeSet<u32> = case.sorted("t").await[1..].iter().map(id).collect();
     assert_eq!(ids, (1..=10).chain(21..=30).collect());
 }
 

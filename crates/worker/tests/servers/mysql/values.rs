@@ -111,7 +111,6 @@ async fn types(mut case: Case<'_>) {
         names.push(name);
     }
     types.extend([json!(["email", "text"]), json!(["nothing", "int32"])]);
-    case.config["include_types"] = json!(true);
     case.config["include_tables"] =
         json!([{ "table": "a`b", "exclude_columns": ["card"], "column_masks": { "email": "*" } }]);
     case.sql(&format!(
@@ -208,7 +207,7 @@ async fn large_row_elsewhere(mut case: Case<'_>) {
     )
     .await;
     assert_eq!(case.idle(&worker).await["errors_count"], 0);
-    assert_eq!(case.sorted("t").await[0]["data"], json!({ "id": "1" }));
+    assert_eq!(case.sorted("t").await[1]["data"], json!({ "id": "1" }));
 }
 
 async fn limits_for_clients(case: Case<'_>) {
@@ -333,7 +332,7 @@ async fn hash_of_masked_value(mut case: Case<'_>) {
     case.sql("INSERT INTO t VALUES (2, 'b@example.org')").await;
     case.idle(&worker).await;
     assert_eq!(
-        case.sorted("t").await[0]["data"],
+        case.sorted("t").await[1]["data"],
         json!({ "id": "2", "email": "***" })
     );
 }

@@ -282,7 +282,9 @@ mod long {
         cdc.converges_to("hidden", "SELECT v FROM hidden").await;
         // This table's only copy had no `truncate`, so duplicated rows would remain.
         let rows = cdc.database.sql("SELECT count(*) FROM added");
-        assert_eq!(sorted(&cdc.events("added").await).len().to_string(), rows);
+        let mut inserts = cdc.events("added").await;
+        inserts.retain(|it| it["event_type"] == "insert");
+        assert_eq!(sorted(&inserts).len().to_string(), rows);
     }
 
     #[tokio::test]

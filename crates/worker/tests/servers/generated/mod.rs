@@ -62,7 +62,8 @@ async fn campaign(engine: Engine) {
             "the first copies must replace the rows"
         );
         if depth::is_long() {
-            run.alter_in_every_form(engine).await;
+            let forms = grammar::shuffled(&mut run.rng, engine);
+            run.alter_in_forms(forms).await;
         }
         for round in 0..depth::size(1, 6, 12) {
             println!("round {round}");
@@ -81,6 +82,14 @@ async fn campaign(engine: Engine) {
             run.import_tablespace().await;
         }
     }
+}
+
+/// A sample of the forms that only the long campaign runs in full.
+async fn alter_computed_values(engine: Engine) {
+    let mut run = Run::start(engine, rivven_test_support::seed::seed(1)).await;
+    run.check().await;
+    let forms = grammar::with_computed_values(&mut run.rng, engine);
+    run.alter_in_forms(forms).await;
 }
 
 struct Run {
@@ -263,8 +272,8 @@ impl Run {
             .collect()
     }
 
-    async fn alter_in_every_form(&mut self, engine: Engine) {
-        self.forms = grammar::shuffled(&mut self.rng, engine);
+    async fn alter_in_forms(&mut self, forms: Vec<&'static str>) {
+        self.forms = forms;
         while !self.forms.is_empty() {
             for index in 0..TABLES.min(self.forms.len()) {
                 self.alter(index).await;
@@ -470,9 +479,19 @@ async fn mariadb() {
     campaign(Engine::Mariadb).await;
 }
 
+#[tokio::test]
+async fn mariadb_with_generated_columns_time_zones_and_modes() {
+    alter_computed_values(Engine::Mariadb).await;
+}
+
 mod long {
     mod with_mysql {
-        use crate::generated::{Engine, campaign};
+        use crate::generated::{Engine, alter_computed_values, campaign};
+
+        #[tokio::test]
+        async fn mysql_with_generated_columns_time_zones_and_modes() {
+            alter_computed_values(Engine::Mysql).await;
+        }
 
         #[tokio::test]
         async fn mysql() {

@@ -27,6 +27,7 @@ impl Run {
                 println!("stop the worker");
                 assert_eq!(self.worker.process.terminate().await, Some(0));
             }
+            Step::Compare => self.check().await,
             Step::Start => {
                 self.worker.process.restart();
                 self.check().await;

@@ -34,7 +34,7 @@ pub(crate) struct Metadata<'a> {
     pub(crate) position: String,
     pub(crate) sequence: i64,
     pub(crate) transaction_id: Option<String>,
-    /// A hash that identifies the database. Older worker versions did not write it.
+    /// A hash that identifies the database. Stored records may lack it.
     pub(crate) database: Option<String>,
     /// The record comes from a copy of the table, and not from the log.
     #[serde(default)]

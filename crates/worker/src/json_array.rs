@@ -1,6 +1,6 @@
 //! Stored formats have JSON arrays where the code has structs with named fields.
 
-/// Implements `Serialize` for a struct as an array, which is what earlier worker versions read.
+/// Implements `Serialize` for a struct as an array, which is its form in checkpoints.
 ///
 /// A derived `Deserialize` reads such an array in the order of the declaration, so list the fields in that
 /// order, and never change it.

@@ -13,10 +13,7 @@ use super::schema_history::Columns;
 pub(crate) type SettingsByTable = BTreeMap<String, CaptureSettings>;
 
 #[derive(Clone, Serialize, Deserialize)]
-#[expect(
-    clippy::struct_excessive_bools,
-    reason = "earlier worker versions read this form"
-)]
+#[expect(clippy::struct_excessive_bools, reason = "checkpoints store this form")]
 pub(crate) struct CaptureSettings {
     pub(crate) topic: String,
     pub(crate) rule: Rule,

@@ -62,7 +62,7 @@ impl HiddenByTable {
 #[serde(untagged)]
 enum Stored {
     Sets(Vec<StoredSet>),
-    /// The form of worker version 0.1.5. It is only read.
+    /// The form of a checkpoint's field `hidden_columns`. It is only read.
     ByName(BTreeMap<String, Names>),
 }
 

@@ -31,7 +31,7 @@ const DROPPED: &str = "it was dropped, renamed or unpublished, and readers keep 
 /// What keeps tables from being captured, by their `stream` names.
 pub(crate) type Problems = BTreeMap<String, String>;
 
-/// The states in a checkpoint, in the form that earlier worker versions read and write.
+/// The states as a checkpoint stores them: one map for each of their parts.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct StoredStates {
@@ -65,7 +65,7 @@ pub(crate) struct TableRegistry<'a> {
     pub(crate) schema_history: SchemaHistory,
     /// Records have types and the markers of copies.
     pub(crate) has_types: bool,
-    /// The checkpoint is from a worker version without capture settings, which may have captured any table.
+    /// The checkpoint has no capture settings, so any table may have been captured.
     pub(super) has_legacy_checkpoint: bool,
     /// The time of the last copy that the newest checkpoint includes.
     pub(super) last_copy: Option<i64>,

@@ -242,13 +242,13 @@ pub(crate) struct SchemaHistory {
     /// After [`Self::add_hidden`], a table that the source has not seen since is listed under its [`TableHash`].
     #[serde(flatten)]
     tables: BTreeMap<String, TableHistory>,
-    /// No table has this name, and earlier worker versions read the entry as an empty history.
+    /// It is stored among the tables, under a name that no table has.
     #[serde(rename = "*", skip_serializing_if = "Option::is_none")]
     lost_history: Option<LostHistory>,
 }
 
 impl SchemaHistory {
-    /// For a checkpoint of an earlier worker version, which kept a rule only if all its names matched.
+    /// For a checkpoint without `histories`, whose capture settings have a rule only if all its names matched.
     pub(crate) fn from_legacy_rules<'a>(rules: impl Iterator<Item = &'a Rule>) -> Self {
         let entry = |rule: &Rule| {
             let history = TableHistory {
@@ -313,7 +313,7 @@ impl SchemaHistory {
         }
     }
 
-    /// Completes [`Self::from_legacy_rules`] with the columns that such a worker has published.
+    /// Completes [`Self::from_legacy_rules`] with the columns that the baselines of such a checkpoint have.
     pub(crate) fn add_legacy_columns(&mut self, table: &str, columns: &Columns) {
         self.identify(table);
         let all = self

@@ -44,7 +44,7 @@ impl Attachments {
 
     /// Sets a value, and returns whether it has changed.
     pub(super) fn set(&mut self, kind: Kind, value: &impl Serialize) -> Result<bool> {
-        // Wrapped in a list, so that an older worker version does not parse it as a checkpoint.
+        // Wrapped in a list, so that it never parses as a checkpoint, which is an object.
         let json = Bytes::from(serde_json::to_vec(&[value])?);
         let is_new = self.values.get(&kind).is_none_or(|it| it.json != json);
         if is_new {

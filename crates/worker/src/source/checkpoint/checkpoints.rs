@@ -393,7 +393,7 @@ async fn had_types<T>(topic: &mut Topic, checkpoint: &Checkpoint<T>) -> Result<b
         .any(|it| it.has_types && !it.is_deselected))
 }
 
-/// Derives the schema history for a checkpoint of a worker version that stored none.
+/// Derives the schema history for a checkpoint without `histories`.
 fn legacy_schema_history(capture_settings: &SettingsByTable) -> SchemaHistory {
     SchemaHistory::from_legacy_rules(capture_settings.values().map(|it| &it.rule))
 }

@@ -23,7 +23,7 @@ pub(super) const ATTACHMENT: &str = "attachment";
 pub(super) const RULES: &str = "rules";
 
 /// The stored form of a checkpoint. `T` is the part that depends on the database, such as the position in its
-/// log. Older worker versions wrote only that part, so every other field has a default.
+/// log. A stored checkpoint may have only that part, so every other field has a default.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Checkpoint<T> {
     #[serde(flatten)]
@@ -50,12 +50,11 @@ pub(crate) struct Checkpoint<T> {
     schema_history: Option<u64>,
     /// For a source that has lost that history. The rule for all tables does not tell which of them had a column.
     ///
-    /// Worker version 0.1.5 wrote `hidden_columns`, and could not read a checkpoint with the present form under
-    /// that name.
+    /// Under the name `hidden_columns`, it lists the columns by the name of each table.
     #[serde(rename = "hidden_sets", alias = "hidden_columns")]
     #[serde(default, skip_serializing_if = "HiddenByTable::is_empty")]
     pub(super) hidden_columns: HiddenByTable,
-    /// The CRC-32 of the three attachments. Older worker versions wrote none.
+    /// The CRC-32 of the three attachments. A stored checkpoint may lack them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     checksums: Option<[u32; 3]>,
     /// The offset that the source expected this record to get. A request can have taken it first.
@@ -104,7 +103,7 @@ impl<T> Checkpoint<T> {
         T: DeserializeOwned,
     {
         let mut checkpoint: Self = serde_json::from_slice(&record.value).ok()?;
-        // Older worker versions wrote no offset, but their `requests_end` is never after the record.
+        // A checkpoint may lack `offset`, but its `requests_end` is never after the record.
         let lowest = checkpoint.requests_end.unwrap_or(0).max(record.offset);
         let expected = checkpoint.offset.unwrap_or(lowest);
         checkpoint.shift = record.offset.wrapping_sub(expected).cast_signed();

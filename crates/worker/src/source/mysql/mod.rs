@@ -73,7 +73,7 @@ impl Mysql {
         let filter = Filter::new(&config, &target.topic)?;
         let mode = config.snapshot.mode;
         let cdc = Cdc {
-            // 1001 was the default `server_id` of older worker versions.
+            // Without `server_id`, the name of the checkpoint topic is derived from 1001.
             identity: format!("{}\0{}", target.topic, config.server_id.unwrap_or(1001)),
             target,
             selection: filter.selection.fingerprint(config.database.as_slice()),

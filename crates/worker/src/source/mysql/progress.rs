@@ -336,11 +336,11 @@ impl<'a> Progress<'a> {
         self.checkpoints.as_mut().is_some_and(Checkpoints::take_due)
     }
 
-    /// Reads the states of the tables from a checkpoint of any worker version.
+    /// Reads the states of the tables from a checkpoint in any stored form.
     fn load_tables(&mut self, registry: &mut TableRegistry<'_>) {
         let state = &mut self.state;
         let mut stored = state.copies.clone();
-        // Older versions finished a copy in any snapshot mode.
+        // A checkpoint without capture settings does not mark requests, so its copies run in any snapshot mode.
         for copy in stored.pending.values_mut() {
             copy.is_requested |= registry.has_legacy_checkpoint;
         }

@@ -11,7 +11,7 @@ use super::server::Position;
 use super::transaction::BinlogRange;
 use crate::source::registry::StoredStates;
 
-/// MySQL's part of a checkpoint. Older worker versions wrote only `server`, `position` and `copied`.
+/// MySQL's part of a checkpoint. A stored one may have only `server`, `position` and `copied`.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct State {
     pub(super) server: String,
@@ -21,13 +21,13 @@ pub(super) struct State {
     pub(super) copied: BTreeSet<String>,
     #[serde(default)]
     pub(super) copies: StoredStates,
-    /// When an older worker version would have copied each stale table. It is only read.
+    /// When each stale table is copied, in a checkpoint without `copies.repairs`. It is only read.
     #[serde(default, skip_serializing)]
     pub(super) repairs: BTreeMap<String, DateTime<Utc>>,
     /// Names that an excluded table was renamed to.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(super) hidden: BTreeSet<String>,
-    /// The tables that an older worker version has found missing in the binlog. It is only read.
+    /// The tables that are missing in the binlog, in a checkpoint whose `copies` lack them. It is only read.
     #[serde(default, skip_serializing)]
     pub(super) unlogged: BTreeSet<String>,
     /// An event that identifies the log file of `position`.
@@ -42,7 +42,7 @@ pub(super) struct State {
     /// The XA transactions that wait for their commit, by their IDs.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) prepared: BTreeMap<String, Prepared>,
-    /// Older worker versions published an XA transaction when it was prepared. After such a checkpoint,
+    /// In a checkpoint without this field, prepared XA transactions are already published. After it,
     /// a commit that has no entry in `prepared` needs no records.
     #[serde(rename = "began_with_prepared", default)]
     pub(super) tracks_prepared: bool,

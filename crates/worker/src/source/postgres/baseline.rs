@@ -96,7 +96,7 @@ pub(crate) struct Baseline {
     /// The transaction that put the table into its schema.
     #[serde(rename = "placement", default)]
     schema_xmin: Option<u32>,
-    /// Older worker versions set this for a blocked table. It is only read.
+    /// Marks a blocked table where the checkpoint's `copies` do not. It is only read.
     #[serde(default, skip_serializing)]
     pub(crate) has_problem: bool,
     /// The table's key is hidden, and it had an update or a delete without its old row.

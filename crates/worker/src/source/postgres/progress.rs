@@ -24,7 +24,7 @@ use crate::source::event::Generation;
 use crate::source::publisher::Publisher;
 use crate::source::registry::StoredStates;
 
-/// PostgreSQL's part of a checkpoint. Older worker versions wrote neither `position` nor `server`.
+/// PostgreSQL's part of a checkpoint. A stored one may have neither `position` nor `server`.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct State {
     /// False in the checkpoint that a source writes before it creates a new slot.
@@ -33,7 +33,7 @@ pub(crate) struct State {
     pub(crate) copied: BTreeSet<u32>,
     #[serde(default)]
     pub(crate) copies: StoredStates,
-    /// The copies that the user had requested from an older worker version. It is only read.
+    /// The requested copies, in a checkpoint whose `copies` lack `is_requested`. It is only read.
     #[serde(default, skip_serializing)]
     pub(crate) requested: BTreeSet<String>,
     /// The OIDs of the excluded tables, each with its entry in `exclude_tables`.
@@ -262,7 +262,7 @@ fn check_resume(
         return loss(&format!("the slot {slot} was dropped or invalidated"));
     };
     let Some((position, origin)) = state.position.zip(state.server.as_ref()) else {
-        // Older worker versions confirmed each change at once, and saved no position to compare with.
+        // A checkpoint without a position relies on a slot to which each change was confirmed at once.
         return if is_rebuilt || is_from_window(confirmed) {
             loss("the broker is back at an earlier state")
         } else {

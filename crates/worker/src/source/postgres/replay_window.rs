@@ -42,8 +42,8 @@ impl Signature {
     }
 }
 
-/// Whether a [`ReplayWindow`] confirmed this position. The server and older worker versions use even
-/// positions.
+/// Whether a [`ReplayWindow`] confirmed this position. The server's own positions are even, and so are
+/// those that were confirmed for a checkpoint without `position`.
 pub(crate) fn is_from_window(position: Lsn) -> bool {
     position.0 % 2 == 1
 }

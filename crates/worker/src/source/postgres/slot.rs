@@ -130,7 +130,7 @@ async fn report_waiting(context: &Context, config: &Config, tables: &[CapturedTa
     }
 }
 
-/// Lets standbys synchronize a slot that an older worker version created.
+/// Lets standbys synchronize a slot that was created without `failover`.
 pub(crate) async fn allow_failover(config: &Config) {
     let alter = async {
         let mut connection = Connection::open(config, Purpose::Replication).await?;

@@ -52,7 +52,7 @@ pub(crate) fn known(baselines: &Baselines) -> KnownOids {
     baselines.iter().map(entry).collect()
 }
 
-/// Adds the columns that an earlier worker version has noted only in its baselines.
+/// Adds the columns that a checkpoint without a schema history has only in its baselines.
 pub(crate) fn add_legacy_columns(schema_history: &mut SchemaHistory, baselines: &Baselines) {
     for (name, baseline) in baselines {
         schema_history.add_legacy_columns(name, &baseline.published());
@@ -353,7 +353,7 @@ impl<'a> Tables<'a> {
     }
 }
 
-/// Reads the states of the tables from a checkpoint of any worker version.
+/// Reads the states of the tables from a checkpoint in any stored form.
 fn load(
     registry: &mut TableRegistry<'_>,
     state: &mut State,
@@ -363,7 +363,7 @@ fn load(
     let mut stored = state.copies.clone();
     for (name, copy) in &mut stored.pending {
         copy.is_requested |= state.requested.remove(name);
-        // Older versions listed a table as stale until the end of the copy that repaired it.
+        // Without an entry in `repairs`, `stale` lists a table until the end of the copy that repairs it.
         if !stored.repairs.contains_key(name) {
             copy.repairs = stored.stale.remove(name).or(copy.repairs.take());
         }
@@ -371,7 +371,7 @@ fn load(
     for (name, _) in baselines.iter().filter(|(_, it)| it.has_problem) {
         stored.block(name, "it is not fully captured");
     }
-    // The oldest versions kept only OIDs. A table that was renamed has been copied only under its old name.
+    // A checkpoint without baselines has only OIDs. A renamed table has been copied only under its old name.
     let mut oids = known(baselines);
     let taken: BTreeSet<_> = oids.values().copied().collect();
     for table in catalog

@@ -6,6 +6,7 @@ use serde_json::Value;
 
 use super::binlog::effect::Name;
 use crate::config::number;
+use crate::source::existing_name::ExistingName;
 use crate::source::rule::Rule;
 use crate::source::selection::{Selection, Snapshot, parse_rules};
 use crate::tls::Tls;
@@ -20,7 +21,7 @@ pub(crate) struct Config {
     port: Option<u16>,
     #[serde(default, deserialize_with = "trim::optional")]
     pub(crate) database: Option<String>,
-    pub(crate) user: String,
+    pub(crate) user: ExistingName,
     pub(crate) password: Option<String>,
     #[serde(default)]
     pub(crate) tls: Tls,
@@ -37,8 +38,7 @@ pub(crate) struct Config {
     topic_routing: Option<String>,
     #[serde(default)]
     pub(crate) snapshot: Snapshot,
-    #[serde(default)]
-    pub(crate) include_types: bool,
+    pub(crate) include_types: Option<bool>,
 }
 
 impl Config {
@@ -56,12 +56,16 @@ pub(crate) struct Filter {
 impl Filter {
     pub(crate) fn new(config: &Config, topic: &str) -> Result<Self> {
         let rules = |entries| parse_rules(entries, config.database.as_deref());
+        let mut selection = Selection::new(
+            rules(&config.include_tables)?,
+            rules(&config.exclude_tables)?,
+            config.topic_routing.as_deref().unwrap_or(topic),
+        )?;
+        for rule in selection.rules.iter_mut().chain([&mut selection.wildcard]) {
+            rule.ignores_case = true;
+        }
         Ok(Self {
-            selection: Selection::new(
-                rules(&config.include_tables)?,
-                rules(&config.exclude_tables)?,
-                config.topic_routing.as_deref().unwrap_or(topic),
-            )?,
+            selection,
             database: config.database.clone(),
         })
     }

@@ -11,6 +11,7 @@ use super::config::Config;
 use super::connection::{Connection, LOCK_NOT_AVAILABLE, sqlstate};
 use super::description::TableRef;
 use super::description::{Description, describe};
+use super::hidden_key;
 use super::pgoutput::Lsn;
 use super::publication::Run;
 use super::publication::{self, Publication};
@@ -18,7 +19,7 @@ use super::snapshot::Snapshot;
 use crate::source::registry::{self, Problems};
 use crate::source::rule::Rule;
 use crate::source::schema_history::SchemaHistory;
-use crate::source::selection::check_exclusions;
+use crate::source::selection::{SnapshotMode, check_exclusions};
 use crate::status::Status;
 
 const WAIT_WITHOUT_LIMIT: u32 = u32::MAX;
@@ -32,6 +33,14 @@ pub(crate) struct CapturedTable {
 
 /// The OIDs of the tables that the source has captured before, by name.
 pub(crate) type KnownOids = BTreeMap<String, u32>;
+
+/// What the source remembers of earlier catalog snapshots.
+#[derive(Default)]
+pub(crate) struct Known {
+    pub(crate) oids: KnownOids,
+    /// See [`CatalogSnapshot::removed`].
+    pub(crate) removed: BTreeSet<u32>,
+}
 
 /// The result of reading the catalog once.
 #[derive(Default)]
@@ -49,6 +58,9 @@ pub(crate) struct CatalogSnapshot {
     pub(crate) unfit: Problems,
     /// The tables that the settings ask for, but that only the user may add to the publication.
     pub(crate) left_out: Problems,
+    /// The OIDs of the tables that somebody has removed from the publication. The source adds such a table
+    /// again only if `tables` lists it.
+    pub(crate) removed: BTreeSet<u32>,
     /// The OIDs and names of the tables of `exclude_tables`.
     pub(crate) excluded: BTreeSet<TableRef>,
     /// The server's major version.
@@ -61,14 +73,14 @@ impl CatalogSnapshot {
     pub(crate) async fn take(
         connection: &mut Connection,
         config: &Config,
-        known: &KnownOids,
+        known: &Known,
     ) -> Result<Self> {
         let before = Snapshot::take(connection).await?.flushed;
         let publication = publication::find(connection, config).await?;
         // Whether the source may add every table of its schemas to the publication.
         let takes_all = match &publication {
-            Some(publication) => publication.follows_schemas && !config.schemas.is_empty(),
-            None => known.is_empty(),
+            Some(it) => it.follows_database || (it.follows_schemas && !config.schemas.is_empty()),
+            None => known.oids.is_empty(),
         };
         // Whether the user expects every table of those schemas, so that a missing one is reported.
         let asks_for_all =
@@ -90,6 +102,7 @@ impl CatalogSnapshot {
         let described = describe(connection, config, &condition(config)).await?;
         let published = described.iter().filter(|it| it.is_published);
         let published: BTreeSet<_> = published.map(|it| it.oid).collect();
+        catalog.removed = &known.removed - &published;
         for description in described {
             let Some(rule) = selection.rule(&description.schema, &description.name) else {
                 let name = format!("{}.{}", description.schema, description.name);
@@ -100,12 +113,18 @@ impl CatalogSnapshot {
                 continue;
             };
             let name = rule.name();
-            // A table that the user has removed from the publication is not added again.
             let is_recreated = known
+                .oids
                 .get(&name)
                 .is_some_and(|oid| *oid != description.oid || catalog.publication.is_none());
             let is_listed = catalog.problems.remove(&name).is_some();
-            if !(is_listed || description.is_published || is_recreated || takes_all) {
+            let is_missing = !is_listed && !description.is_published;
+            let was_published = || known.oids.values().any(|oid| *oid == description.oid);
+            if is_missing && catalog.publication.is_some() && was_published() {
+                catalog.removed.insert(description.oid);
+            }
+            let is_removed = catalog.removed.contains(&description.oid);
+            if is_missing && (is_removed || !(is_recreated || takes_all)) {
                 // The user may publish the partitions of a table under their own names.
                 if asks_for_all
                     && !description
@@ -113,9 +132,11 @@ impl CatalogSnapshot {
                         .iter()
                         .any(|it| published.contains(&it.oid))
                 {
-                    let checked = catalog.check(&description, config);
-                    let problem = checked
-                        .map_or_else(|it| it.to_string(), |()| publication::left_out(config));
+                    let problem = match catalog.check(&description, config) {
+                        _ if is_removed => publication::removed(config),
+                        Ok(()) => publication::left_out(config),
+                        Err(error) => error.to_string(),
+                    };
                     catalog.left_out.insert(name, problem);
                 }
                 continue;
@@ -139,9 +160,16 @@ impl CatalogSnapshot {
     }
 
     /// Turns the tables whose rules do not fit into problems, and leaves out those that inherit such a rule.
-    pub(crate) fn check_rules(&mut self, schema_history: &SchemaHistory) {
+    /// Also makes the rules exclude the columns that are computed from hidden ones.
+    ///
+    /// A table that `is_new` to the stream is also refused if readers could not apply its updates and deletes.
+    pub(crate) fn check_rules(
+        &mut self,
+        schema_history: &SchemaHistory,
+        is_new: impl Fn(&str) -> bool,
+    ) {
         let mut refused = BTreeSet::new();
-        self.tables.retain(
+        self.tables.retain_mut(
             |CapturedTable {
                  rule, description, ..
              }| {
@@ -152,13 +180,25 @@ impl CatalogSnapshot {
                 {
                     return false;
                 }
-                let Err(error) = schema_history.check(rule, &description.columns_with_ids()) else {
-                    return true;
+                let columns = description.columns_with_ids();
+                schema_history.exclude_computed(rule, &columns, &description.inputs());
+                let Err(error) = schema_history.check(rule, &columns) else {
+                    let problem = hidden_key::problem(rule, description);
+                    let Some(problem) = problem.filter(|_| is_new(&rule.name())) else {
+                        return true;
+                    };
+                    self.problems.insert(rule.name(), problem);
+                    refused.insert(rule.name());
+                    return false;
+                };
+                let problem = match publication::unsent_generated(rule, description) {
+                    Some(limit) => format!("{error}; {limit}"),
+                    None => error.to_string(),
                 };
                 if description.is_published {
-                    self.unfit.insert(rule.name(), error.to_string());
+                    self.unfit.insert(rule.name(), problem.clone());
                 }
-                self.problems.insert(rule.name(), error.to_string());
+                self.problems.insert(rule.name(), problem);
                 refused.insert(rule.name());
                 false
             },
@@ -184,6 +224,17 @@ impl CatalogSnapshot {
             }
         }
         Ok(())
+    }
+
+    /// For a source without checkpoints, which cannot tell a new table from one that somebody has removed from
+    /// a publication of the whole database. Counts each table as removed that an earlier source would have added.
+    pub(crate) fn count_missing_as_removed(&mut self, config: &Config) {
+        let publication = self.publication.as_ref();
+        if config.selection.rules.is_empty() && publication.is_some_and(|it| it.follows_database) {
+            let missing = self.unpublished().map(|it| &it.description);
+            let missing = missing.filter(|it| self.check(it, config).is_ok());
+            self.removed = missing.map(|it| it.oid).collect();
+        }
     }
 
     pub(crate) fn unpublished(&self) -> impl Iterator<Item = &CapturedTable> {
@@ -312,7 +363,7 @@ pub(crate) async fn captured(
         connection,
         status,
         config,
-        &KnownOids::new(),
+        &Known::default(),
         &SchemaHistory::default(),
     )
     .await?;
@@ -332,7 +383,7 @@ pub(crate) async fn captured(
 pub(crate) async fn read_when_unlocked(
     connection: &mut Connection,
     config: &Config,
-    known: &KnownOids,
+    known: &Known,
     seconds: u32,
 ) -> Result<CatalogSnapshot> {
     for second in 0..seconds {
@@ -355,7 +406,7 @@ async fn read_at_startup(
     connection: &mut Connection,
     status: &Status,
     config: &Config,
-    known: &KnownOids,
+    known: &Known,
     schema_history: &SchemaHistory,
 ) -> Result<CatalogSnapshot> {
     let mut catalog = read_when_unlocked(connection, config, known, WAIT_WITHOUT_LIMIT).await?;
@@ -366,7 +417,9 @@ async fn read_at_startup(
             .any(|it| it.description.columns.contains(name))
     };
     schema_history.check_wildcard(&config.selection.wildcard, exists)?;
-    catalog.check_rules(schema_history);
+    // The mode `initial_only` publishes no updates and deletes.
+    let streams = config.snapshot.mode != SnapshotMode::InitialOnly;
+    catalog.check_rules(schema_history, |it| streams && !known.oids.contains_key(it));
     let selection = &config.selection;
     if selection.excluded.is_empty() || !selection.rules.is_empty() {
         return Ok(catalog);
@@ -380,7 +433,7 @@ async fn read_at_startup(
     existing.extend(catalog.excluded.iter().map(|it| it.name.clone()));
     let names = selection.excluded.iter().map(Rule::name);
     let misspelled: Vec<_> = names.filter(|name| !existing.contains(name)).collect();
-    check_exclusions(status, &misspelled, !known.is_empty()).map(|()| catalog)
+    check_exclusions(status, &misspelled, !known.oids.is_empty()).map(|()| catalog)
 }
 
 /// Adds the tables that are required at startup to the publication, and also returns their OIDs. It fails
@@ -389,16 +442,16 @@ pub(crate) async fn prepare(
     connection: &mut Connection,
     status: &Status,
     config: &Config,
-    known: &KnownOids,
+    known: &Known,
     schema_history: &SchemaHistory,
 ) -> Result<(CatalogSnapshot, Vec<u32>)> {
     let catalog = read_at_startup(connection, status, config, known, schema_history).await?;
-    let run = if known.is_empty() {
+    let run = if known.oids.is_empty() {
         Run::First
     } else {
         Run::Later
     };
-    // A new table of `schemas` is added to the publication shortly after.
+    // Without `tables`, a new table is added to the publication shortly after.
     let is_required = !config.selection.rules.is_empty() || catalog.publication.is_none();
     let missing = catalog
         .unpublished()
@@ -417,7 +470,7 @@ pub(crate) async fn prepare(
     if !missing.is_empty() {
         let added = missing.iter().map(|table| table.oid).collect();
         let mut catalog = read_when_unlocked(connection, config, known, WAIT_WITHOUT_LIMIT).await?;
-        catalog.check_rules(schema_history);
+        catalog.check_rules(schema_history, |it| !known.oids.contains_key(it));
         return Ok((catalog, added));
     }
     // A source that has run must go on even without a table, or its slot would fill the disk.

@@ -1,12 +1,16 @@
 //! What the catalog says about a table.
 
+use std::collections::BTreeSet;
+
 use anyhow::Result;
 use postgres_protocol::escape::{escape_identifier, escape_literal};
 use serde::Deserialize;
 
 use super::config::Config;
 use super::connection::Connection;
+use super::publication::SENDS_GENERATED_SINCE;
 use crate::json_array::serialize_as_array;
+use crate::source::rule::Inputs;
 use crate::source::schema_history::{ColumnId, Columns};
 
 /// A table's OID, which survives a rename, with the name that it had when it was read.
@@ -33,6 +37,8 @@ pub(crate) struct Description {
     pub(crate) key: Vec<String>,
     /// Two rows can have the same key until their transaction commits.
     pub(crate) is_key_deferrable: bool,
+    /// With `REPLICA IDENTITY FULL`, no publication would make the application's updates and deletes fail.
+    pub(crate) allows_full: bool,
     pub(crate) row_filter: Option<String>,
     pub(crate) is_partitioned: bool,
     pub(crate) is_published: bool,
@@ -60,7 +66,9 @@ pub(crate) struct Attribute {
     pub(crate) version: u32,
     /// `s` for stored, `v` for virtual, or empty.
     pub(crate) generated: String,
-    /// Logical replication sends the column.
+    /// The columns that a generated column is computed from.
+    pub(crate) inputs: BTreeSet<String>,
+    /// Logical replication sends the column, or will once the source has published the table.
     pub(crate) is_sent: bool,
     pub(crate) is_in_key: bool,
     /// Rows that are older than the column have its default, which the WAL does not show.
@@ -134,6 +142,31 @@ impl Description {
             .collect()
     }
 
+    pub(crate) fn inputs(&self) -> Inputs {
+        let entry = |it: &Attribute| (it.name.clone(), it.inputs.clone());
+        self.sent().map(entry).collect()
+    }
+
+    /// An SQL condition that no column has taken the name of another since this description was read. A query
+    /// could otherwise read hidden values under a published name. The function sees the present, whatever the
+    /// transaction's snapshot is, and before PostgreSQL 14 it fails for a dropped table.
+    pub(crate) fn names_are_current(&self) -> String {
+        let columns = self.attributes.iter();
+        let numbers: Vec<_> = columns.clone().map(|it| it.number.to_string()).collect();
+        let names: Vec<_> = columns.map(|it| escape_literal(&it.name)).collect();
+        format!(
+            "CASE WHEN to_regclass({table}) = {oid}::oid THEN NOT EXISTS(
+                SELECT FROM unnest(ARRAY[{numbers}]::int[], ARRAY[{names}]::text[]) described(number, name),
+                    pg_identify_object_as_address('pg_class'::regclass, {oid}::oid, described.number) present
+                WHERE present.object_names[3] <> described.name
+                    AND present.object_names[3] = ANY(ARRAY[{names}]::text[])) END",
+            table = escape_literal(&self.qualified_name()),
+            oid = self.oid,
+            numbers = numbers.join(", "),
+            names = names.join(", ")
+        )
+    }
+
     pub(crate) fn attribute(&self, name: &str) -> Option<&Attribute> {
         self.attributes.iter().find(|column| column.name == name)
     }
@@ -149,6 +182,14 @@ impl Description {
     }
 }
 
+/// The query for [`Attribute::inputs`] of `a`. It finds none before PostgreSQL 15, which is harmless, because
+/// generated columns are sent only from version 18 on.
+pub(super) const INPUTS: &str = "SELECT input.attname FROM pg_attrdef expression
+    JOIN pg_depend d ON (d.classid, d.objid, d.refclassid, d.refobjid)
+        = ('pg_attrdef'::regclass, expression.oid, 'pg_class'::regclass, adrelid)
+    JOIN pg_attribute input ON (input.attrelid, input.attnum) = (adrelid, d.refobjsubid)
+    WHERE a.attgenerated <> '' AND (adrelid, adnum) = (a.attrelid, a.attnum) AND input.attnum <> adnum";
+
 /// The query for [`Attribute::type_versions`] of `a`. It looks into arrays, domains, composite types, ranges
 /// and multiranges. Types with an OID below 16384 are built in, and never change.
 const TYPE_VERSIONS: &str = "WITH RECURSIVE used(id) AS (
@@ -162,6 +203,28 @@ const TYPE_VERSIONS: &str = "WITH RECURSIVE used(id) AS (
     UNION ALL SELECT json_build_array(oid::int8, ARRAY(SELECT attisdropped FROM pg_attribute
             WHERE attrelid = typrelid AND attnum > 0 ORDER BY attnum)::text)
         FROM pg_type WHERE oid = ANY(ARRAY(TABLE used)) AND typtype = 'c'";
+
+/// The condition under which PostgreSQL would refuse updates of `c` with `REPLICA IDENTITY FULL`: a publication
+/// has a column list for it, or does not send one of its generated columns. The source's own counts even if it
+/// lacks the table so far.
+fn forbids_full(version: u32) -> String {
+    let entries =
+        "pg_publication_rel r WHERE prpubid = q.oid AND prrelid = ANY(tree.oids || c.oid)";
+    let any_publication = "SELECT FROM pg_publication q WHERE (pubupdate OR pubdelete)";
+    let has_list = format!(
+        "EXISTS({any_publication} AND EXISTS(SELECT FROM {entries} AND to_jsonb(r) ->> 'prattrs' IS NOT NULL))"
+    );
+    if version < SENDS_GENERATED_SINCE {
+        return has_list;
+    }
+    format!(
+        "{has_list} OR EXISTS(SELECT FROM pg_attribute WHERE attrelid = c.oid AND attgenerated <> ''
+            AND (attgenerated <> 's' OR NOT (TABLE generated)
+                OR EXISTS({any_publication} AND pubgencols <> 's' AND (puballtables
+                    OR EXISTS(SELECT FROM {entries})
+                    OR EXISTS(SELECT FROM pg_publication_namespace WHERE (pnpubid, pnnspid) = (q.oid, n.oid))))))"
+    )
+}
 
 /// Describes the tables that meet a condition on `c`, their `pg_class`, and `n`, their namespace.
 ///
@@ -180,18 +243,24 @@ pub(crate) async fn describe(
     } else {
         "NULL"
     };
+    let forbids_full = forbids_full(version);
     let sql = format!(
         "WITH p AS MATERIALIZED (
             SELECT oid, schemaname, tablename, to_jsonb(t) AS entry
             FROM pg_publication_tables t JOIN pg_publication USING (pubname)
-            WHERE pubname = {publication})
+            WHERE pubname = {publication}),
+        generated AS MATERIALIZED (
+            SELECT bool_and(to_jsonb(own) ->> 'pubgencols' = 's') IS NOT FALSE AS is_sent
+            FROM pg_publication own WHERE pubname = {publication})
         SELECT c.oid::int8, n.nspname AS schema, c.relname AS name, c.relnatts AS last_column,
             ARRAY(SELECT json_build_object('name', attname, 'number', attnum,
                     'type_oid', atttypid::int8, 'modifier', atttypmod,
                     'sql_type', format_type(atttypid, atttypmod), 'collation', attcollation::int8,
                     'version', a.xmin::text::int8, 'generated', attgenerated::text,
-                    'is_sent', coalesce(p.entry -> 'attnames' ? attname, attgenerated = '')
-                        AND (attgenerated = '' OR {version} >= 18),
+                    'is_sent', coalesce(p.entry -> 'attnames' ? attname,
+                            attgenerated = '' OR (attgenerated = 's' AND (TABLE generated)))
+                        AND (attgenerated = '' OR {version} >= {SENDS_GENERATED_SINCE}),
+                    'inputs', ARRAY({INPUTS}),
                     'is_in_key', attnum = ANY((k.indkey::int2[])[0:k.indnkeyatts - 1]) IS TRUE,
                     'type_versions', ARRAY({TYPE_VERSIONS}),
                     'labels', ARRAY(SELECT enumlabel FROM pg_enum WHERE enumtypid = atttypid),
@@ -202,6 +271,7 @@ pub(crate) async fn describe(
                 JOIN pg_attribute ON (attrelid, attnum) = (c.oid, number)
                 WHERE place <= k.indnkeyatts ORDER BY place) AS key,
             k.indimmediate IS FALSE AS is_key_deferrable,
+            NOT ({forbids_full}) AS allows_full,
             p.entry ->> 'rowfilter' AS row_filter,
             c.relkind = 'p' AS is_partitioned,
             p.oid IS NOT NULL AS is_published,

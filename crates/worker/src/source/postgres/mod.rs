@@ -15,9 +15,11 @@ mod copier;
 mod copy_steps;
 mod description;
 mod feedback;
+mod hidden_key;
 mod initial_only;
 mod keyless;
 mod locks;
+mod logged_rule;
 mod login;
 mod lookup;
 mod pgoutput;
@@ -37,12 +39,14 @@ mod verify;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use self::catalog::Known;
 use self::config::Config;
 use self::connection::{Connection, Purpose};
-use self::progress::{Progress, Shared};
+use self::progress::{Progress, Shared, State};
 use self::tables::Tables;
 use super::cdc::{Cdc, ProcessState};
 use super::checkpoint::Checkpoints;
+use super::existing_name;
 use super::publisher::{Publisher, Target};
 use super::selection::{Selection, SnapshotMode, parse_rules};
 use super::watchdog;
@@ -77,7 +81,12 @@ impl Postgres {
             config.topic_routing.as_ref().unwrap_or(&target.topic),
         )?;
         let cdc = Cdc {
-            identity: [&*target.topic, &config.database, &config.slot_name].join("\0"),
+            identity: [
+                &*target.topic,
+                config.database.untrimmed(),
+                &config.slot_name,
+            ]
+            .join("\0"),
             target,
             selection: config.selection.fingerprint(&config.schemas),
             mode: config.snapshot.mode,
@@ -114,16 +123,27 @@ impl Postgres {
     ) -> Result<Tables<'a>> {
         let config = &self.config;
 
+        let names = [
+            ("user", &config.user),
+            ("database", &config.database),
+            ("publication_name", &config.publication_name),
+        ];
+        existing_name::report(&context.status, &names);
         slot::require_primary(&mut connection).await?;
-        let mut checkpoints = Checkpoints::open(context, &self.cdc).await?;
+        let mut checkpoints = Checkpoints::<State>::open(context, &self.cdc).await?;
         checkpoints.store_rules(&config.selection).await?;
-        let newest = checkpoints.newest().await?.unwrap_or_default();
+        let newest = checkpoints.newest().await?;
+        let has_checkpoint = newest.is_some();
+        let newest = newest.unwrap_or_default();
         let baselines = checkpoints.attachment(&newest).await?.unwrap_or_default();
-        let known = tables::known(&baselines);
+        let known = Known {
+            oids: tables::known(&baselines),
+            removed: newest.state.removed,
+        };
         let mut schema_history = checkpoints.newest_schema_history().await?;
         tables::add_legacy_columns(&mut schema_history, &baselines);
         // The publication comes first, because a slot cannot decode changes that are older than it.
-        let (catalog, added) = catalog::prepare(
+        let (mut catalog, added) = catalog::prepare(
             &mut connection,
             &context.status,
             config,
@@ -131,6 +151,9 @@ impl Postgres {
             &schema_history,
         )
         .await?;
+        if !has_checkpoint && added.is_empty() {
+            catalog.count_missing_as_removed(config);
+        }
         publisher.database = server::database_id(&mut connection, config).await?;
         let mut progress = Progress::load(
             &self.shared,
@@ -154,7 +177,7 @@ impl Postgres {
         let mut tables = Tables::new(context, config, progress, registry, baselines);
         tables.begin(catalog)?;
         if has_started_over && config.snapshot.mode == SnapshotMode::Never {
-            for name in known.keys() {
+            for name in known.oids.keys() {
                 tables.registry.invalidate(
                     name,
                     "the source may have skipped changes, and made no copy",
@@ -174,7 +197,8 @@ impl Connector for Postgres {
         context.status.lock().log_position = None;
         let mut publisher = Publisher::open_checked(context, &self.cdc.target).await?;
         if self.is_finite() {
-            let copy = initial_only::copy(context, &self.config, &mut publisher);
+            let has_types = self.cdc.has_types(None);
+            let copy = initial_only::copy(context, &self.config, has_types, &mut publisher);
             let copied = context.stop.run_until_cancelled(copy).await;
             return copied.unwrap_or(Ok(()));
         }

@@ -8,8 +8,10 @@ use async_trait::async_trait;
 use rivven_protocol::MessageData;
 
 use super::delivery::Delivery;
+use super::entry::Entry;
 use crate::broker::Partition;
 use crate::context::Context;
+use crate::status::StaleTable;
 
 /// Consecutive records of one partition.
 pub(crate) struct Batch {
@@ -90,6 +92,10 @@ pub(crate) trait Committer: Send + Sync {
 pub(crate) trait RowLookup: Send + Sync {
     /// Counts the changes of which the destination has neither the result nor a later one. It writes nothing.
     async fn count_missing(&self, topic: &str, changes: &[MessageData]) -> Result<usize>;
+
+    /// Does the work that no batch triggers, and returns the tables that it finds stale. It is called every few
+    /// seconds beside the delivery, and can be cancelled.
+    async fn monitor(&self, context: &Context, entry: &Entry) -> Vec<StaleTable>;
 }
 
 /// Where a sink writes. The runner does the reading, the retries, the dead letters and the commits.
@@ -110,6 +116,12 @@ pub(crate) trait Destination: Send + Sync {
         None
     }
 
+    /// Whether the destination applies a truncate as it arrives, so that no earlier record of another partition
+    /// may follow it. This needs batches that are written one at a time.
+    fn needs_truncates_in_order(&self) -> bool {
+        false
+    }
+
     /// Tests whether the destination works while `suspect` keeps failing, with a harmless request of the same
     /// kind. `previous` is the record before the batch. No later record may be sent, because of the order.
     async fn probe(
@@ -118,6 +130,11 @@ pub(crate) trait Destination: Send + Sync {
         _suspect: &MessageData,
         _previous: Option<&MessageData>,
     ) -> Result<bool> {
+        Ok(false)
+    }
+
+    /// Whether the prefix or index has data. It is true too if the login may not find that out.
+    async fn may_be_in_use(&self) -> Result<bool> {
         Ok(false)
     }
 

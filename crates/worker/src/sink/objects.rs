@@ -10,6 +10,7 @@ use async_trait::async_trait;
 use futures::{StreamExt, TryStreamExt, stream};
 use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt};
+use rivven_bucket::Fault;
 use serde::Deserialize;
 use tokio::sync::mpsc;
 
@@ -20,6 +21,7 @@ use super::stores::{self, Azure, Gcs, Provider, S3};
 use super::tables::{self, MergeSettings, NewObject, Tables, TextType};
 use crate::broker::{Partition, is_name_character};
 use crate::config::number;
+use crate::trim;
 
 const CONCURRENT_BATCHES: usize = 3;
 const CONCURRENT_UPLOADS_OF_A_BATCH: usize = 4;
@@ -28,7 +30,7 @@ const MERGE_INTERVAL_SECS: u64 = 3600;
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Config {
-    #[serde(alias = "container")]
+    #[serde(alias = "container", deserialize_with = "trim::text")]
     bucket: String,
     #[serde(default)]
     prefix: String,
@@ -50,6 +52,8 @@ pub(crate) struct Config {
     delete_merged: bool,
     #[serde(default)]
     text_types: BTreeSet<TextType>,
+    #[serde(default)]
+    allow_unfit: bool,
     ca_cert: Option<String>,
     s3: Option<S3>,
     gcs: Option<Gcs>,
@@ -96,7 +100,7 @@ impl Encoder {
                     (groups, Cow::Owned(others))
                 }
             };
-            for group in groups {
+            for mut group in groups {
                 let content = group.encode(self.compression)?;
                 let (path, summary) = group.locate(&folder, *index, self.partitioning)?;
                 send(Object {
@@ -197,6 +201,10 @@ impl Objects {
             has_tables && interval > 0 || config.text_types.is_empty(),
             "text_types applies to merged tables: set layout to tables and merge_interval_secs to more than 0, or remove it"
         );
+        ensure!(
+            has_tables || !config.allow_unfit,
+            "allow_unfit applies to tables: set layout to tables, or remove it"
+        );
         let merging = (interval > 0).then_some(MergeSettings {
             interval: Duration::from_secs(interval),
             deletes: config.delete_merged,
@@ -213,6 +221,7 @@ impl Objects {
                     url,
                     merging,
                     config.text_types,
+                    config.allow_unfit,
                 )
             }),
             store,
@@ -265,6 +274,15 @@ impl Destination for Objects {
 
     fn committer(&self) -> Option<&dyn Committer> {
         Some(self.tables.as_ref()?)
+    }
+
+    async fn may_be_in_use(&self) -> Result<bool> {
+        let first = self.store.list(Some(&self.encoder.prefix)).try_next().await;
+        match first.map_err(stores::explain) {
+            Ok(object) => Ok(object.is_some()),
+            Err(error) if Fault::of(&error) == Some(Fault::Forbidden) => Ok(true),
+            Err(error) => Err(error.context(format!("cannot list objects; check {}", self.remedy))),
+        }
     }
 
     fn warnings(&self) -> Vec<String> {

@@ -31,7 +31,7 @@ const DROPPED: &str = "it was dropped, renamed or unpublished, and readers keep 
 /// What keeps tables from being captured, by their `stream` names.
 pub(crate) type Problems = BTreeMap<String, String>;
 
-/// The states in a checkpoint, in the form that earlier worker versions read and write.
+/// The states as a checkpoint stores them: one map for each of their parts.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct StoredStates {
@@ -63,7 +63,9 @@ pub(crate) struct TableRegistry<'a> {
     copying: BTreeSet<String>,
     pub(crate) capture_settings: SettingsByTable,
     pub(crate) schema_history: SchemaHistory,
-    /// The checkpoint is from a worker version without capture settings, which may have captured any table.
+    /// Records have types and the markers of copies.
+    pub(crate) has_types: bool,
+    /// The checkpoint has no capture settings, so any table may have been captured.
     pub(super) has_legacy_checkpoint: bool,
     /// The time of the last copy that the newest checkpoint includes.
     pub(super) last_copy: Option<i64>,
@@ -83,6 +85,7 @@ impl<'a> TableRegistry<'a> {
             last_copy: None,
             capture_settings: SettingsByTable::new(),
             schema_history: SchemaHistory::default(),
+            has_types: source.has_types(None),
             restarted: BTreeSet::new(),
         }
     }
@@ -320,7 +323,8 @@ impl<'a> TableRegistry<'a> {
                 .and_then(|it| it.partitions),
             topic,
             rule: rule.clone(),
-            has_types: self.source.include_types,
+            has_types: self.has_types,
+            hides_related: true,
             is_deselected: false,
             is_implicit: rule.is_implicit,
             removal_cause: None,
@@ -329,7 +333,12 @@ impl<'a> TableRegistry<'a> {
         };
         if let Some(cause) = old.and_then(|old| settings.difference(old, columns)) {
             settings.is_edited = true;
-            self.invalidate(table, &cause);
+            // A copy of a large table can take hours, so it must not begin merely because the worker is new.
+            if old.is_some_and(|old| settings.is_upgrade_of(old)) {
+                self.mark_stale(table, &cause, Repair::OnRequest);
+            } else {
+                self.invalidate(table, &cause);
+            }
         }
         self.capture_settings.insert(table.clone(), settings);
         self.schema_history.note_catalog(rule, columns);
@@ -352,8 +361,9 @@ impl<'a> TableRegistry<'a> {
     /// Call this when the stream has passed the moment at which the table had `columns`. Copies the table if
     /// an earlier rule has hidden values that are now wanted. Returns whether cached rules are outdated.
     pub(crate) fn retire_old_rules(&mut self, rule: &Rule, columns: &Columns) -> bool {
-        let has_changed = self.schema_history.retire_old_rules(rule, columns);
+        let mut has_changed = self.schema_history.retire_old_rules(rule, columns);
         if let Some(column) = self.schema_history.take_withheld(rule, columns).first() {
+            has_changed = true;
             let cause = format!("an earlier rule has hidden values of its column {column}");
             self.invalidate(&rule.name(), &cause);
         }

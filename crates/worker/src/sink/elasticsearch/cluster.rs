@@ -1,17 +1,25 @@
 //! Requests to the nodes of a cluster.
 
+use std::fmt::{self, Display, Formatter};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use anyhow::{Context, Result, anyhow, bail};
 use bytes::Bytes;
-use reqwest::{Client, Method, StatusCode, Url};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use reqwest::{Method, StatusCode, Url};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::http;
+use crate::http::{self, Client};
 
 /// An error can quote the largest value of its document more than once.
 const MAX_RESPONSE_BYTES: usize = 40 << 20;
+/// The characters that are escaped in a path. `Url` itself would drop a line break from the name of an index.
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'_')
+    .remove(b'-')
+    .remove(b'.')
+    .remove(b'*');
 
 pub(super) struct Cluster {
     client: Client,
@@ -25,6 +33,41 @@ pub(super) struct Request<'a> {
     pub(super) path: &'a [&'a str],
     pub(super) query: &'a [(&'a str, &'a str)],
     pub(super) body: Bytes,
+}
+
+/// The context of the error for a request that the cluster has answered with a failure.
+#[derive(Debug)]
+pub(super) struct Refusal {
+    path: String,
+    status: StatusCode,
+    /// The type of the error, if the response names one.
+    kind: Option<String>,
+}
+
+impl Refusal {
+    /// Whether the login lacks a privilege, or a gateway in front of the cluster does not pass such requests.
+    pub(super) fn is_denial(&self) -> bool {
+        match self.status {
+            StatusCode::FORBIDDEN => self.kind.as_deref() != Some("cluster_block_exception"),
+            StatusCode::NOT_FOUND | StatusCode::METHOD_NOT_ALLOWED => self.kind.is_none(),
+            _ => false,
+        }
+    }
+
+    /// Whether the cluster does not allow the index to be created by name.
+    pub(super) fn is_invalid_creation(&self, index: &str) -> bool {
+        self.path == index && self.kind.as_deref() == Some("illegal_argument_exception")
+    }
+}
+
+impl Display for Refusal {
+    fn fmt(&self, formatter: &mut Formatter<'_>) -> fmt::Result {
+        write!(formatter, "the request to /{} failed", self.path)?;
+        match &self.kind {
+            Some(kind) => write!(formatter, " ({kind})"),
+            None => Ok(()),
+        }
+    }
 }
 
 impl<'a> Request<'a> {
@@ -101,9 +144,12 @@ impl Cluster {
         request: &Request<'_>,
         expected: &[u16],
     ) -> Result<Result<T, StatusCode>> {
-        if let Ok(mut path) = url.path_segments_mut() {
-            path.pop_if_empty().extend(request.path);
+        let mut full_path = url.path().trim_end_matches('/').to_owned();
+        for segment in request.path {
+            full_path.push('/');
+            full_path.extend(utf8_percent_encode(segment, ESCAPED));
         }
+        url.set_path(&full_path);
         if !request.query.is_empty() {
             url.query_pairs_mut().extend_pairs(request.query);
         }
@@ -120,15 +166,13 @@ impl Cluster {
             return Ok(Err(status));
         }
         let remedy = "check urls, the login and its privileges, and the cluster";
-        let failure = http::failure(&response, "Elasticsearch", remedy);
+        let failure = self.client.failure(&response, "Elasticsearch", remedy);
         let body = http::body(response, MAX_RESPONSE_BYTES).await;
         if !status.is_success() {
             // Omit the reason, because it can quote a document.
             let body: Value = serde_json::from_slice(&body.unwrap_or_default()).unwrap_or_default();
-            return Err(failure.context(match body["error"]["type"].as_str() {
-                Some(kind) => format!("the request to /{path} failed ({kind})"),
-                None => format!("the request to /{path} failed"),
-            }));
+            let kind = body["error"]["type"].as_str().map(str::to_owned);
+            return Err(failure.context(Refusal { path, status, kind }));
         }
         let answer = serde_json::from_slice(&body?).ok();
         answer.map(Ok).with_context(|| {

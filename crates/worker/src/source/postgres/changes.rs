@@ -10,6 +10,8 @@ use postgres_protocol::message::backend::DataRowBody;
 
 use super::connection::{LOCK_NOT_AVAILABLE, cells, sqlstate};
 use super::description::{Description, describe};
+use super::hidden_key;
+use super::logged_rule::effective_rule;
 use super::login::LazyConnection;
 use super::lookup::{Lookup, PAUSE};
 use super::pgoutput::{Lsn, Relation};
@@ -18,8 +20,7 @@ use super::types;
 use crate::error::{Failure, TableFailure};
 use crate::source::event::Origin;
 use crate::source::publisher::Publisher;
-use crate::source::rule::{Rule, Visibility};
-use crate::source::schema_history::{EffectiveRule, without_ids};
+use crate::source::rule::Visibility;
 use crate::source::table::record_count;
 use crate::source::table::{Cell, Change, Table};
 
@@ -54,6 +55,8 @@ struct StreamedTable {
     name: String,
     relation: Relation,
     table: Table,
+    /// The table has a key, but records lack a part of it.
+    hides_key: bool,
 }
 
 /// A table whose rows come from its partitions.
@@ -236,12 +239,16 @@ impl Changes {
             }
             (key, _) => key.to_vec(),
         };
-        let effective = self.effective_rule(&rule, &relation, tables).await?;
+        let effective = effective_rule(&mut self.session, rule, &relation, tables).await?;
         let rule = effective.rule.clone();
+        // Changes whose key is only possibly hidden are skipped, and a copy follows.
+        let hides_key = key
+            .iter()
+            .any(|it| !rule.shows(it) && !effective.possibly_hidden.contains(it));
         tables.columns_seen_at.insert(name.clone(), position);
         let topic = config.selection.topic(&config.database, &rule);
         let mut table = Table::from_log(effective, topic, &relation.columns, &key);
-        if config.include_types {
+        if tables.registry.has_types {
             let connection = self.session.get(config).await?;
             table = table.with_types(types::resolve(connection, &relation.types).await?);
         }
@@ -255,30 +262,8 @@ impl Changes {
             name,
             relation,
             table,
+            hides_key,
         }))
-    }
-
-    async fn effective_rule(
-        &mut self,
-        rule: &Rule,
-        relation: &Relation,
-        tables: &mut Tables<'_>,
-    ) -> Result<EffectiveRule> {
-        let mut columns = without_ids(&relation.columns);
-        // Only the catalog shows that a hidden column has taken the name of a dropped one.
-        if tables
-            .registry
-            .schema_history
-            .lacks_hidden(&rule.name(), &columns)
-            && let Some(current) = self.describe(relation.oid, tables).await?
-        {
-            let current = current.columns_with_ids().into_iter();
-            columns.extend(current.filter(|(name, _)| relation.columns.contains(name)));
-        }
-        Ok(tables
-            .registry
-            .schema_history
-            .effective_rule(rule, &columns))
     }
 
     async fn describe(&mut self, oid: u32, tables: &Tables<'_>) -> Result<Option<Description>> {
@@ -358,7 +343,11 @@ impl Changes {
                 .as_ref()
                 .is_some_and(|copy| copy.sees(transaction.xid));
         }
-        if is_in_copy || is_hidden {
+        let logs_only_key = !streamed.relation.key.is_empty();
+        if is_in_copy
+            || is_hidden
+            || (streamed.hides_key && !hidden_key::admit(name, &change, logs_only_key, tables))
+        {
             // Another run may publish this change, so skip its numbers to keep later ones the same.
             transaction.origin.sequence += record_count(changes_key);
             return Ok(());

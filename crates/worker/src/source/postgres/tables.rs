@@ -8,6 +8,7 @@ use super::baseline::Baseline;
 use super::catalog::{CapturedTable, CatalogSnapshot, KnownOids};
 use super::config::Config;
 use super::description::TableRef;
+use super::hidden_key;
 use super::pgoutput::Lsn;
 use super::progress::{Progress, State};
 use crate::context::Context;
@@ -51,7 +52,7 @@ pub(crate) fn known(baselines: &Baselines) -> KnownOids {
     baselines.iter().map(entry).collect()
 }
 
-/// Adds the columns that an earlier worker version has noted only in its baselines.
+/// Adds the columns that a checkpoint without a schema history has only in its baselines.
 pub(crate) fn add_legacy_columns(schema_history: &mut SchemaHistory, baselines: &Baselines) {
     for (name, baseline) in baselines {
         schema_history.add_legacy_columns(name, &baseline.published());
@@ -122,9 +123,12 @@ impl<'a> Tables<'a> {
         Ok(())
     }
 
-    /// Remembers the excluded tables by OID, because one that is renamed to `…_backup` must stay excluded.
+    /// Remembers the excluded and the removed tables by OID, because one that is renamed to `…_backup` must
+    /// stay out.
     fn note_exclusions(&mut self, catalog: &CatalogSnapshot) {
-        let excluded = &mut self.progress.current.state.excluded;
+        let state = &mut self.progress.current.state;
+        state.removed.clone_from(&catalog.removed);
+        let excluded = &mut state.excluded;
         excluded.retain(|TableRef { oid, name }| {
             self.config
                 .selection
@@ -195,7 +199,9 @@ impl<'a> Tables<'a> {
 
     /// Applies a catalog snapshot. The stream must have passed it, so that it has shown each `TRUNCATE`.
     pub(crate) fn apply(&mut self, mut catalog: CatalogSnapshot) {
-        catalog.check_rules(&self.registry.schema_history);
+        catalog.check_rules(&self.registry.schema_history, |name| {
+            !self.baselines.contains_key(name)
+        });
         // A table that is about to be published keeps its baseline, and so does one with a problem.
         self.forget_all_but(&catalog.names());
         self.note_exclusions(&catalog);
@@ -220,6 +226,14 @@ impl<'a> Tables<'a> {
             self.capture(table, &catalog);
             if let Some(capture_gap) = capture_gap(table, &usable, &catalog) {
                 problems.entry(name.clone()).or_insert(capture_gap);
+            }
+            if self
+                .baselines
+                .get(&name)
+                .is_some_and(|it| it.lacks_old_rows)
+                && let Some(problem) = hidden_key::problem(&table.rule, &table.description)
+            {
+                problems.entry(name).or_insert(problem);
             }
         }
         let tables = tables.into_iter();
@@ -339,7 +353,7 @@ impl<'a> Tables<'a> {
     }
 }
 
-/// Reads the states of the tables from a checkpoint of any worker version.
+/// Reads the states of the tables from a checkpoint in any stored form.
 fn load(
     registry: &mut TableRegistry<'_>,
     state: &mut State,
@@ -349,7 +363,7 @@ fn load(
     let mut stored = state.copies.clone();
     for (name, copy) in &mut stored.pending {
         copy.is_requested |= state.requested.remove(name);
-        // Older versions listed a table as stale until the end of the copy that repaired it.
+        // Without an entry in `repairs`, `stale` lists a table until the end of the copy that repairs it.
         if !stored.repairs.contains_key(name) {
             copy.repairs = stored.stale.remove(name).or(copy.repairs.take());
         }
@@ -357,7 +371,7 @@ fn load(
     for (name, _) in baselines.iter().filter(|(_, it)| it.has_problem) {
         stored.block(name, "it is not fully captured");
     }
-    // The oldest versions kept only OIDs. A table that was renamed has been copied only under its old name.
+    // A checkpoint without baselines has only OIDs. A renamed table has been copied only under its old name.
     let mut oids = known(baselines);
     let taken: BTreeSet<_> = oids.values().copied().collect();
     for table in catalog

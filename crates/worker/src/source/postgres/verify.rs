@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use postgres_protocol::escape::escape_literal;
 
 use super::Postgres;
-use super::catalog::{self, CapturedTable, KnownOids};
+use super::catalog::{self, CapturedTable, Known};
 use super::connection::{Connection, Purpose, cells};
 use super::description::{Description, describe};
 use super::locks::wait_for_ddl;
@@ -53,12 +53,12 @@ impl Database for Postgres {
         let mut catalog = catalog::read_when_unlocked(
             &mut connection,
             &self.config,
-            &KnownOids::new(),
+            &Known::default(),
             LOCK_WAIT_SECS,
         )
         .await?;
         let mut checkpoints = Checkpoints::<State>::open(context, &self.cdc).await?;
-        catalog.check_rules(&checkpoints.newest_schema_history().await?);
+        catalog.check_rules(&checkpoints.newest_schema_history().await?, |_| false);
         let problems = catalog.all_problems(&self.config);
         catalog
             .tables

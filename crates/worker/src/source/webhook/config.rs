@@ -11,7 +11,9 @@ use rustls::ServerConfig;
 use serde::Deserialize;
 use tokio_rustls::TlsAcceptor;
 
+use crate::source::publisher::MAX_RECORD_BYTES;
 use crate::tls::read;
+use crate::trim::trim;
 
 #[derive(Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -29,7 +31,7 @@ pub(crate) struct Config {
     /// The header whose value becomes the record's key.
     pub(super) key_header: Option<String>,
     pub(super) keep_headers: Vec<String>,
-    /// Whether gzip bodies are unpacked. If unset they are not, and a compressed body causes a warning.
+    /// Whether gzip bodies are unpacked. They are if it is unset, but only `true` refuses other encodings.
     pub(super) decompress: Option<bool>,
     pub(super) challenge: Option<Challenger>,
     /// The token that Meta sends with its challenge.
@@ -59,7 +61,7 @@ impl Default for Config {
             decompress: None,
             challenge: None,
             verify_token: None,
-            max_body_bytes: 1 << 20,
+            max_body_bytes: MAX_RECORD_BYTES,
             max_connections: 256,
             requests_per_second: 1000,
             read_timeout_ms: 10_000,
@@ -137,7 +139,7 @@ impl Tls {
 }
 
 pub(super) fn header_name(setting: &str, name: &str) -> Result<HeaderName> {
-    HeaderName::try_from(name).with_context(|| {
+    HeaderName::try_from(trim(name)).with_context(|| {
         format!("{setting} is not the name of a header: remove spaces and special characters")
     })
 }

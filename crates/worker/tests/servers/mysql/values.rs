@@ -35,7 +35,10 @@ varchar(9) CHARSET cp1251 | 'да' | да | text
 char(9) CHARSET utf16 | '😀a' | 😀a | text
 text CHARSET utf32 | '😀' | 😀 | text
 varchar(9) CHARSET gbk | '中文' | 中文 | text
-varchar(9) CHARSET sjis | '日本' | 日本 | text
+varchar(9) CHARSET sjis | '日本ｱa〜−¢' | 日本ｱa〜−¢ | text
+varchar(9) CHARSET big5 | 'ランチa漢堡' | ランチa漢堡 | text
+varchar(9) CHARSET ujis | '日本ｱa〜丂' | 日本ｱa〜丂 | text
+varchar(9) CHARSET gb2312 | '中文a・―' | 中文a・― | text
 varchar(9) CHARSET euckr | '한' | 한 | text
 text | '日本' | 日本 | text
 char(100) | 'a' | a | text
@@ -108,7 +111,6 @@ async fn types(mut case: Case<'_>) {
         names.push(name);
     }
     types.extend([json!(["email", "text"]), json!(["nothing", "int32"])]);
-    case.config["include_types"] = json!(true);
     case.config["include_tables"] =
         json!([{ "table": "a`b", "exclude_columns": ["card"], "column_masks": { "email": "*" } }]);
     case.sql(&format!(
@@ -205,7 +207,7 @@ async fn large_row_elsewhere(mut case: Case<'_>) {
     )
     .await;
     assert_eq!(case.idle(&worker).await["errors_count"], 0);
-    assert_eq!(case.sorted("t").await[0]["data"], json!({ "id": "1" }));
+    assert_eq!(case.sorted("t").await[1]["data"], json!({ "id": "1" }));
 }
 
 async fn limits_for_clients(case: Case<'_>) {
@@ -330,7 +332,7 @@ async fn hash_of_masked_value(mut case: Case<'_>) {
     case.sql("INSERT INTO t VALUES (2, 'b@example.org')").await;
     case.idle(&worker).await;
     assert_eq!(
-        case.sorted("t").await[0]["data"],
+        case.sorted("t").await[1]["data"],
         json!({ "id": "2", "email": "***" })
     );
 }

@@ -287,7 +287,8 @@ async fn logged_statements(case: Case<'_>) {
         case.sql(write).await;
         case.assert_equal(&worker, "t").await;
     }
-    assert_eq!(case.history("other").await, "");
+    // That is the end of its first copy.
+    assert_eq!(case.history("other").await, "T");
     case.sql("SET binlog_format = STATEMENT; DELETE FROM t WHERE id = 1")
         .await;
     is_repaired(&case, &worker, "t").await;
@@ -326,7 +327,8 @@ async fn foreign_keys(mut case: Case<'_>) {
         is_repaired(&case, &worker, "leaf").await;
         case.assert_rows("twig").await;
     }
-    assert_eq!(case.history("strict").await, "");
+    // That is the end of its first copy.
+    assert_eq!(case.history("strict").await, "T");
 }
 
 async fn cascades_do_not_flood(case: Case<'_>) {

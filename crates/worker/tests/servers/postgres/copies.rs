@@ -69,6 +69,9 @@ async fn a_copy_resumes_at_its_last_chunk_without_missing_rows_whose_key_changed
     // Simulate a kill between publishing the chunks and saving their checkpoint.
     worker.process.kill();
     cdc.broker.put_back(&earlier, &state_topic()).await;
+    // The whole old row would be too large to publish.
+    cdc.database
+        .sql("ALTER TABLE users REPLICA IDENTITY DEFAULT");
     cdc.database.sql("DELETE FROM users WHERE v <> ''; DELETE FROM t WHERE n = 8; UPDATE t SET n = -n WHERE name = 'c'");
     worker.process.restart();
     cdc.database.published().await;

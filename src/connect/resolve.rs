@@ -17,7 +17,7 @@ use crate::shared::pod_check::fields_that_change;
 /// The fields of a spec that a rollback puts back.
 pub(super) type Settings = Map<String, Value>;
 
-/// It is recorded only if it is set, so that the records of earlier releases stay as they are.
+/// It is recorded only if it is set, so that a stored record without this field stays as it is.
 const POD_TEMPLATE: &str = "podTemplate";
 
 pub(super) fn settings(spec: &RivvenConnectSpec) -> Settings {
@@ -138,7 +138,7 @@ impl Workload for WorkerPods<'_> {
     }
 
     fn hash(&self, revision: &Revision) -> String {
-        // An earlier release recorded fewer fields, and its halted rollout must stay halted.
+        // A stored record may have fewer fields, and its halted rollout must stay halted.
         let mut settings = revision.settings.clone();
         settings.retain(|field, _| self.recorded.contains_key(field) || field == POD_TEMPLATE);
         compare::hash(&json!([settings, self.restarted_at]))

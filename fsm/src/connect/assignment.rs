@@ -12,7 +12,7 @@ pub struct Assignment {
     pub replicas: u32,
     /// Where the connectors are now.
     pub current: Runs,
-    /// Without an edit, a complete placement stays even if it is uneven, as that of an earlier release can be.
+    /// Without an edit, a stored placement that is complete stays, even if it is uneven.
     pub is_edited: bool,
     /// The connectors that move last, because only their worker's Secret has their accepted values.
     pub kept: BTreeSet<Connector>,

@@ -76,7 +76,7 @@ pub(super) fn unmatched_sinks(connect: &RivvenConnect) -> BTreeSet<Connector> {
         (Some(reason), _) => {
             reason == Reason::TopicMissing.as_str() && has_only_patterns(&sink.name)
         }
-        // Earlier releases wrote no reason.
+        // A stored status may have the message without a `reason`.
         (None, Some(message)) => message.starts_with("topics: no topic matches"),
         (None, None) => false,
     };

@@ -62,9 +62,9 @@ pub struct RivvenConnectSpec {
     )]
     pub version: String,
     /// The worker image. A tag or a digest in this field overrides `version`. The value `bundled` runs `rivven-worker`
-    /// from the operator's own image. A new RivvenConnect gets `bundled` instead of the default if the released worker
-    /// would refuse its connectors or lose records. An image named `rivven-worker`, in any registry, is configured like
-    /// the bundled worker.
+    /// from the operator's own image. For a new RivvenConnect, the default means `bundled`, unless a connector exists
+    /// only in the released worker: see docs/reference/worker.md#the-default-image. An image named `rivven-worker`, in
+    /// any registry, is configured like the bundled worker.
     #[serde(default = "image")]
     #[schemars(
         length(min = 1, max = 255),
@@ -401,7 +401,7 @@ pub struct RivvenConnectStatus {
     /// What the operator waits for.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub blocked_by: Vec<BlockedBy>,
-    /// Losses and risks that wait for `kubectl rivven confirm`. Older operators do not write this list.
+    /// Losses and risks that wait for `kubectl rivven confirm`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub confirmations: Option<Vec<Confirmation>>,
     /// A copy of the annotations that the operator needs, in case the object is replaced.

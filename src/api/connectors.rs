@@ -67,6 +67,9 @@ pub struct SourceConnector {
     /// Generates records.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub datagen: Option<Datagen>,
+    /// See [`SourceConnector::unknown_field`].
+    #[serde(flatten)]
+    pub unknown: Map<String, Value>,
 }
 
 /// A connector that reads from topics.
@@ -99,8 +102,8 @@ pub struct SinkConnector {
     #[serde(default = "yes")]
     pub enabled: bool,
     /// Where to start without a committed offset.
-    #[serde(default)]
-    pub start_offset: StartOffset,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub start_offset: Option<StartOffset>,
     /// The time for `startOffset: timestamp`, such as `2026-01-05T10:00:00Z` (RFC 3339).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 64))]
@@ -163,6 +166,9 @@ pub struct Table {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 500))]
     pub column_masks: BTreeMap<String, String>,
+    /// See [`SourceConnector::unknown_field`].
+    #[serde(flatten)]
+    pub unknown: Map<String, Value>,
 }
 
 /// The topic of a source.
@@ -203,6 +209,9 @@ pub struct PostgresCdc {
     #[schemars(length(max = 500))]
     #[x_kube(merge_strategy = ListMerge::Atomic)]
     pub tables: Vec<Table>,
+    /// See [`SourceConnector::unknown_field`].
+    #[serde(flatten)]
+    pub unknown: Map<String, Value>,
 }
 
 /// `MySQL` change data capture.
@@ -220,6 +229,9 @@ pub struct MysqlCdc {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 500))]
     pub tables: Vec<Table>,
+    /// See [`SourceConnector::unknown_field`].
+    #[serde(flatten)]
+    pub unknown: Map<String, Value>,
 }
 
 /// Whether the source takes an initial snapshot of the existing rows.
@@ -352,14 +364,15 @@ pub struct HttpSink {
     pub batch_size: Option<u32>,
 }
 
-/// Where a sink starts without a committed offset.
+/// Where a sink starts without a committed offset. Default: `earliest`. A sink that runs with `latest` keeps that
+/// value if you remove the field.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum StartOffset {
     /// At the end.
-    #[default]
     Latest,
     /// At the beginning.
+    #[default]
     Earliest,
     /// At `startTime`.
     Timestamp,
@@ -384,6 +397,26 @@ defaults! {
 }
 
 impl SourceConnector {
+    /// Returns the path of the first field that the schema does not define.
+    ///
+    /// The schema preserves such fields wherever they could be a misspelled mask or list of tables. Otherwise
+    /// Kubernetes would drop them for clients such as Helm 3, and the source would publish what they hide.
+    pub(crate) fn unknown_field(&self) -> Option<String> {
+        let first_in = |path: &str, unknown: &Map<String, Value>, tables: &[Table]| {
+            let own = unknown.keys().next().map(|name| format!("{path}{name}"));
+            own.or_else(|| {
+                tables.iter().enumerate().find_map(|(index, table)| {
+                    let name = table.unknown.keys().next()?;
+                    Some(format!("{path}tables[{index}].{name}"))
+                })
+            })
+        };
+        let (postgres, mysql) = (self.postgres_cdc.as_ref(), self.mysql_cdc.as_ref());
+        first_in("", &self.unknown, &self.tables)
+            .or_else(|| postgres.and_then(|it| first_in("postgresCdc.", &it.unknown, &it.tables)))
+            .or_else(|| mysql.and_then(|it| first_in("mysqlCdc.", &it.unknown, &it.tables)))
+    }
+
     /// Returns `tables`, or else those of the connector's own block.
     pub(crate) fn captured_tables(&self) -> &[Table] {
         match (&self.postgres_cdc, &self.mysql_cdc) {

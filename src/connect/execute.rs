@@ -190,7 +190,7 @@ async fn start_sinks(
             continue;
         };
         let group = &sink.consumer_group;
-        let is_latest = sink.start_offset == StartOffset::Latest;
+        let is_latest = sink.start_offset == Some(StartOffset::Latest);
         let needs_offsets = is_latest && view.starts.needs_offsets(group);
         let has_own_time = view.starts.of_worker(subscription(sink)) > view.findings.created;
         let topics = if needs_offsets || (is_latest && has_own_time) {
@@ -200,7 +200,7 @@ async fn start_sinks(
         };
         let start = |topic: &str, committed| match (sink.start_offset, start_time(sink)) {
             (_, Ok(Some(time))) => Start::At(time.timestamp_millis()),
-            (StartOffset::Latest, _) => {
+            (Some(StartOffset::Latest), _) => {
                 let since = view.starts.of_topic(group, topic, committed);
                 since.map_or(Start::Latest, |it| Start::At(it.timestamp_millis()))
             }

@@ -1,6 +1,7 @@
 //! RivvenConnect objects, with the real operator on the Kubernetes model: no connector runs twice while
 //! workers scale, secret values stay in Secrets, and a failing connector does not affect the others.
 
+pub(crate) mod defaults;
 mod edits;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -377,7 +378,9 @@ mod long {
     async fn topics_are_created_first_and_patterns_match_new_topics() {
         let mut world = World::<Fleet>::started();
         let source = json!({ "name": "a", "connector": "datagen", "topic": "t-a", "topicConfig": { "partitions": 4 } });
-        begun(&mut world, json!({ "sources": [source] })).await;
+        // The bundled worker would match the pattern itself.
+        let spec = json!({ "image": "rivven-worker", "sources": [source] });
+        begun(&mut world, spec).await;
         assert_eq!(world.fleet.writes(), ["create t-a 4"]);
         assert_eq!(world.fleet.topics()["t-a"].partitions, 4);
         let files = |world: &World<Fleet>| {

@@ -5,6 +5,8 @@ use serde_json::{Value, json};
 use crate::support::connects::CONNECTS;
 use crate::support::{CLUSTERS, TOPICS, World, connect, one_of_each, topic_of_x};
 
+/// For this worker, the operator matches patterns and commits the offsets in new topics.
+const RELEASED: &str = "ghcr.io/hupe1980/rivven-connect:0.0.22";
 const CHECKPOINT: &str = "rivven-connect-state.db.1";
 /// 2001-09-09T01:46:40Z
 const LONG_AGO: i64 = 1_000_000_000_000;
@@ -102,7 +104,7 @@ mod long {
         spec["sinks"] = json!([sink("latest", "t")]);
         apply(&world, spec.clone()).await;
         world.apply(topic_of_x("t.later", &compacted));
-        let mut other = connect(&json!({ "sinks": [sink("earliest", "t")] }));
+        let mut other = connect(&json!({ "image": RELEASED, "sinks": [sink("earliest", "t")] }));
         other["metadata"]["name"] = json!("other");
         world.apply(other);
         let is_refused = async |expected: bool| {
@@ -159,7 +161,8 @@ mod long {
     async fn added_sink_starting_at_latest_gets_all_records_of_its_first_matching_topic() {
         let world = one_of_each().await;
         let source = json!({ "name": "a", "connector": "datagen", "topic": "t" });
-        let spec = json!({ "sources": [source], "sinks": [sink("latest", "new.*")] });
+        let spec =
+            json!({ "image": RELEASED, "sources": [source], "sinks": [sink("latest", "new.*")] });
         apply(&world, spec).await;
         assert_eq!(
             world.status(CONNECTS, "p")["connectors"][1]["state"],

@@ -76,7 +76,9 @@ async fn sinks_that_lose_records_on_the_released_worker_cause_a_warning() {
         ("f", "stdout", "earliest"),
     ]
     .map(sink);
-    world.apply(connect(&json!({ "version": "0.0.22", "sinks": sinks })));
+    world.apply(connect(
+        &json!({ "image": "ghcr.io/hupe1980/rivven-connect:0.0.22", "sinks": sinks }),
+    ));
     world.settle().await.unwrap();
     let reported = || condition(&world.status(CONNECTS, "p"), "SinksReliable");
     let message = reported()["message"].to_string();

@@ -408,6 +408,14 @@ fn unsupported_connector_settings_are_refused_by_name() {
             "port is not a number",
         ),
         (
+            of_source(
+                json!({ "connector": "postgres-cdc" }),
+                Some(&secret(&[("port", "5432\n")])),
+            ),
+            ConnectorRefused,
+            "remove the line break",
+        ),
+        (
             of_source(json!({ "topicRouting": "{table}" }), None),
             ConnectorRefused,
             "topicRouting",

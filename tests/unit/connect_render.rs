@@ -81,7 +81,7 @@ fn datagen_to_stdout_with_defaults() {
             "clusterRef": { "name": "c" },
             "version": "0.0.22",
             "sources": [{ "name": "gen", "connector": "datagen", "topic": "events", "datagen": { "eventsPerSecond": 10 } }],
-            "sinks": [{ "name": "out", "connector": "stdout", "topics": ["events"], "consumerGroup": "g" }],
+            "sinks": [{ "name": "out", "connector": "stdout", "topics": ["events"], "consumerGroup": "g", "startOffset": "latest" }],
         }),
         1,
         &SecretData::new(),

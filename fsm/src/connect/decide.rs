@@ -9,7 +9,7 @@ use super::connector::Connector;
 use super::deletion;
 use super::observation::{Object, Observation, RequestedConnector, Topics, Worker};
 use super::placement::is_job;
-use super::state::{ConnectorState, State, awaits_topic, states};
+use super::state::{ConnectorState, State, only_waits, states};
 use super::workers::{blocked_by, fault};
 use crate::decision::Blocked;
 use crate::facts::Cluster;
@@ -386,11 +386,11 @@ fn connectors_accepted(observed: &Observation, intent: &Intent<Step>) -> Finding
     };
     let connectors = observed.requested.connectors.iter();
     let mut refusals = connectors.filter_map(|it| it.refusal.as_ref());
-    if refusals
-        .clone()
-        .all(|it| awaits_topic(it, Some(intent.phase)))
+    let waits = |it| only_waits(it, Some(intent.phase));
+    if let Some(first) = refusals.clone().next()
+        && refusals.clone().all(waits)
     {
-        return Finding::state(kind, ConditionStatus::Unknown, Reason::TopicMissing, seen);
+        return Finding::state(kind, ConditionStatus::Unknown, first.reason, seen);
     }
     let refusal = Finding::state(kind, false, Reason::ConnectorRefused, seen);
     if refusals.any(|it| crate::status::Reason::from(it.reason).needs_person()) {

@@ -31,7 +31,7 @@ mod validation;
 mod workers;
 
 pub use assignment::Assignment;
-pub use bundled::is_bundled_by_default;
+pub use bundled::{Candidate, DefaultWorker, Obstacle};
 pub use connector::{Connector, Role};
 pub use decide::ASK_AGAIN;
 pub use deletion::RELEASE_AFTER;

@@ -62,10 +62,12 @@ impl Rollout {
             .as_ref()
             .filter(|it| it.reason != Reason::RolloutHalted);
         let mut pods = observed.workers.iter().flat_map(|worker| &worker.pods);
+        let connectors = observed.requested.connectors.iter();
+        let mut refused = connectors.filter_map(|it| it.refusal.as_ref());
+        let awaits_image = refused.any(|it| it.reason == Reason::CheckingPod);
+        let has_rest = awaits_image || !by_spec.steps.is_empty();
         let intent = match check {
-            Some(check)
-                if !is_urgent && !by_spec.steps.is_empty() && pods.any(|it| it.pod.is_up()) =>
-            {
+            Some(check) if !is_urgent && has_rest && pods.any(|it| it.pod.is_up()) => {
                 Intent::waiting(Phase::Upgrading.if_served(observed.recorded), check.clone())
                     .with_findings(by_spec.findings)
             }

@@ -87,7 +87,7 @@ fn state(observed: &Observation, wanted: &RequestedConnector, worker: Option<u32
         return State::Completed;
     }
     match (&wanted.refusal, worker) {
-        (Some(refusal), None) if awaits_topic(refusal, observed.recorded) => {
+        (Some(refusal), None) if only_waits(refusal, observed.recorded) => {
             State::Waiting(refusal.message.clone())
         }
         (Some(refusal), None) => State::Refused(refusal.clone()),
@@ -100,9 +100,11 @@ fn state(observed: &Observation, wanted: &RequestedConnector, worker: Option<u32
     }
 }
 
-/// Whether a connector only waits for its topic, because a new connect is usually created together with its topics.
-pub(super) fn awaits_topic(refusal: &Cause, phase: Option<Phase>) -> bool {
-    refusal.reason == Reason::TopicMissing && !phase.is_some_and(Phase::has_served)
+/// Whether a refused connector only waits: for the check of a new image, or for its topic, because a new connect is
+/// usually created together with its topics.
+pub(super) fn only_waits(refusal: &Cause, phase: Option<Phase>) -> bool {
+    refusal.reason == Reason::CheckingPod
+        || (refusal.reason == Reason::TopicMissing && !phase.is_some_and(Phase::has_served))
 }
 
 fn what_it_waits_for(observed: &Observation, id: &Connector) -> String {

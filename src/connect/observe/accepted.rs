@@ -14,8 +14,9 @@ use super::secrets::stored_secret;
 use super::view::{ConnectView, sink_id, unmatched_sinks};
 use super::workers::{Existing, recorded_runs, running};
 use crate::annotations::{self, Annotation, Annotations, Json};
-use crate::api::connectors::{SinkConnector, SourceConnector};
+use crate::api::connectors::{SinkConnector, SourceConnector, StartOffset};
 use crate::api::{RivvenConnect, RivvenConnectSpec};
+use crate::connect::render::connector_type::ConnectorType;
 use crate::connect::render::noted;
 use crate::connect::render::text::unescaped;
 use crate::connect::render::translate::{SecretData, key_of_variable, variable};
@@ -40,22 +41,26 @@ struct Record {
     times: Times,
 }
 
-/// The part of that record that is no field of a spec. Earlier releases ignore it.
+/// The part of that record that is no field of a spec. A stored record may lack it.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Times {
     patterns_since: PatternTimes,
+    generation_at_upgrade: Option<i64>,
 }
 
 #[derive(Default)]
 pub(super) struct Accepted {
     /// The live ConfigMap, which may be somebody else's.
     pub config_map: Option<Value>,
-    /// `None`: the connect is new, or an earlier release has written its ConfigMap.
+    /// `None`: the connect is new, or its ConfigMap has no `accepted.json`.
     pub spec: Option<Box<RivvenConnectSpec>>,
     pub placement: Runs,
     pub slots: Vec<Slot>,
     pub pattern_times: PatternTimes,
+    /// The generation that the connect had when its record first got this field, or 0 if it always had the field.
+    /// Only a later generation is an edit, so that an upgrade of the operator alone switches no worker.
+    pub generation_at_upgrade: i64,
     /// The connectors of the workers that are deployed with another file than the ConfigMap has.
     pub outdated: BTreeSet<Connector>,
     /// Why the workers' Secrets are unknown.
@@ -93,6 +98,13 @@ impl<'a> Entry<'a> {
         }
     }
 
+    pub(super) fn connector_type(self) -> ConnectorType<'a> {
+        match self {
+            Self::Source(source) => ConnectorType::of_source(source),
+            Self::Sink(sink) => ConnectorType::of_sink(sink),
+        }
+    }
+
     pub(super) const fn secret(self) -> Option<&'a String> {
         match self {
             Self::Source(source) => source.config_secret_ref.as_ref(),
@@ -126,6 +138,10 @@ impl Accepted {
         accepted.outdated = existing.without_file(&files);
         let record = files.get(names::ACCEPTED_KEY);
         let times: Option<Times> = record.and_then(|it| serde_json::from_str(it).ok());
+        let generation = times.as_ref().and_then(|it| it.generation_at_upgrade);
+        accepted.generation_at_upgrade = generation
+            .or(connect.metadata.generation)
+            .unwrap_or_default();
         accepted.pattern_times =
             accepted.complete_times(times.map(|it| it.patterns_since), connect);
         accepted
@@ -195,6 +211,20 @@ impl Accepted {
         Entry::of(self.spec.as_ref()?, id)
     }
 
+    /// Gives a `startOffset` to each sink that has none.
+    ///
+    /// A stored `latest` may be a default that the API server has written, which `kubectl replace` or a change to
+    /// server-side apply removes. That must not change an accepted sink. `timestamp` is never a default.
+    pub(super) fn complete_start_offsets(&self, spec: &mut RivvenConnectSpec) {
+        for sink in &mut spec.sinks {
+            let accepted = self.entry(&sink_id(sink)).and_then(Entry::sink);
+            let kept = accepted
+                .and_then(|it| it.start_offset)
+                .filter(|it| *it == StartOffset::Latest);
+            sink.start_offset.get_or_insert(kept.unwrap_or_default());
+        }
+    }
+
     /// Returns the content that a connector's Secret had when it was accepted, if a worker still has it.
     pub(super) fn values(&self, id: &Connector) -> Option<SecretData> {
         let prefix = variable(id, "");
@@ -226,7 +256,7 @@ impl Accepted {
 }
 
 /// Adds the spec in force, the times of its patterns and the slots to the desired ConfigMap.
-pub(super) fn record(view: &mut ConnectView, slots: &Vec<Slot>) {
+pub(super) fn record(accepted: &Accepted, view: &mut ConnectView, slots: &Vec<Slot>) {
     let Some(desired) = view.desired.get_mut(&Object::ConfigMap) else {
         return;
     };
@@ -234,6 +264,7 @@ pub(super) fn record(view: &mut ConnectView, slots: &Vec<Slot>) {
         spec: normalized(view.in_force.spec.clone()),
         times: Times {
             patterns_since: view.starts.next.clone(),
+            generation_at_upgrade: Some(accepted.generation_at_upgrade),
         },
     };
     object::edit(desired, |map: &mut ConfigMap| {

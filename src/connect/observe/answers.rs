@@ -44,6 +44,7 @@ impl<'a> Answers<'a> {
             ..self.connect.clone()
         };
         connect.spec.paused = self.connect.spec.paused;
+        self.scope.resolve_bundled(&mut connect.spec);
         Some(admission::selected(&self.scope, &connect, selection))
     }
 }

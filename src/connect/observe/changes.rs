@@ -134,7 +134,8 @@ fn can_mask(source: &SourceConnector) -> bool {
 }
 
 fn may_hide_more(before: &SourceConnector, after: &SourceConnector) -> bool {
-    !shows_as_much(before.captured_tables(), after.captured_tables())
+    after.unknown_field().is_some()
+        || !shows_as_much(before.captured_tables(), after.captured_tables())
         || changed_keys(before, after).any(|key| !HIDE_NOTHING.contains(&key))
 }
 

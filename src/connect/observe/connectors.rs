@@ -63,7 +63,9 @@ impl Checks<'_> {
             let Some(entry) = Entry::of(spec, &id) else {
                 continue;
             };
-            let translated = match (forbidden.remove(&id), entry) {
+            let (worker, accepted) = (self.scope.worker, self.scope.accepted);
+            let safety = worker.check(&spec.image, accepted, &id, entry.connector_type());
+            let translated = match (forbidden.remove(&id).or(safety.err()), entry) {
                 (Some(refusal), _) => Err(refusal),
                 (None, Entry::Source(source)) => self.source(&id, source, &rules, &claims),
                 (None, Entry::Sink(sink)) => self.sink(&id, sink, &rules, &mut outcome.reads),

@@ -100,7 +100,7 @@ pub(super) async fn add_desired(
 /// The validation must not get these times: until they are stored, each reconcile would replace its Job.
 fn add_start_times(starts: &Starts, checked: &mut Checked) {
     for sink in &checked.connect.spec.sinks {
-        if sink.start_offset == StartOffset::Latest
+        if sink.start_offset == Some(StartOffset::Latest)
             && let Some(since) = starts.of_worker(subscription(sink))
             && let Some(translated) = checked.outcome.translated.get_mut(&sink_id(sink))
         {
@@ -136,6 +136,7 @@ fn place(
 async fn add_advice(scope: &Scope<'_>, topics: &BTreeSet<String>, view: &mut ConnectView) {
     view.findings.ignored_topic_configs = advice::ignored_topic_configs(scope.observer, view).await;
     let (caches, connect, findings) = (&scope.observer.caches, &view.in_force, &mut view.findings);
+    findings.unreliable_sinks = render::risks::losses(&connect.spec);
     findings.unexpiring_topics = advice::unexpiring_topics(caches, connect, topics).await;
     let dead_letters = advice::dead_letters(caches, connect).await;
     findings.matched_dead_letters = dead_letters.matched;

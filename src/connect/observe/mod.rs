@@ -41,6 +41,7 @@ use rivven_fsm::connect::choice::{Spec, check_and_choose};
 
 use self::accepted::Accepted;
 use self::answers::Answers;
+use self::bundled::RequestedWorker;
 use self::scope::Scope;
 use self::spec::Draft;
 use self::workers::cached_workers;
@@ -59,12 +60,15 @@ pub(crate) async fn observe_connect(
     let mut accepted = Accepted::cached(&observer.caches, connect, existing);
     let failure = accepted.read_secrets(&observer.reader, key).await.err();
     accepted.unreadable = failure.as_ref().map(unreadable::describe);
+    let worker = &RequestedWorker::of(observer, connect, existing, &accepted);
     let scope = Scope {
         observer,
         now,
         existing,
         accepted: &accepted,
+        worker,
     };
+    let connect = &*with_defaults(&scope, connect);
 
     let requested = Box::pin(Draft::begin(scope, Cow::Borrowed(connect), Spec::Requested)).await;
     let facts = &Box::pin(changes::facts(scope, connect, &requested)).await;
@@ -78,4 +82,13 @@ pub(crate) async fn observe_connect(
     let choice = Box::pin(check_and_choose(facts, &mut answers)).await;
 
     answers.into_view(choice)
+}
+
+/// Returns the connect with the defaults that depend on what it already runs, which no schema can have.
+fn with_defaults(scope: &Scope<'_>, connect: &RivvenConnect) -> Box<RivvenConnect> {
+    let mut connect = Box::new(connect.clone());
+    scope.accepted.complete_start_offsets(&mut connect.spec);
+    scope.worker.complete_image(&mut connect.spec);
+    scope.resolve_bundled(&mut connect.spec);
+    connect
 }

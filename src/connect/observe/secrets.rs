@@ -14,6 +14,7 @@ use super::matching::MAX_CONFIG_MAP_BYTES;
 use super::unreadable;
 use super::view::{ConnectView, WorkerSecret};
 use crate::api::RivvenConnect;
+use crate::connect::render::text::trimmed;
 use crate::connect::render::translate::SecretData;
 use crate::connect::render::{self, File};
 use crate::k8s::error::ObserveError;
@@ -373,7 +374,7 @@ pub(super) fn secret_values<'a>(
     };
     let data = secrets.flat_map(|data| data.iter());
     let mut values: Vec<String> = data
-        .filter_map(|(key, value)| Some((key, std::str::from_utf8(value).ok()?.trim())))
+        .filter_map(|(key, value)| Some((key, trimmed(std::str::from_utf8(value).ok()?))))
         .filter(|(key, value)| !is_public(key, value))
         .map(|(_, value)| value.to_owned())
         .filter(|value| value.chars().count() >= 4)

@@ -12,6 +12,7 @@ use super::workers::running;
 use crate::annotations::{self, Annotations};
 use crate::api::RivvenConnect;
 use crate::api::connectors::{SnapshotMode, SourceConnector};
+use crate::connect::render::text::trimmed;
 use crate::connect::render::translate::SecretData;
 use crate::k8s::caches::Caches;
 use crate::k8s::key::ObjectKey;
@@ -58,7 +59,7 @@ impl<'a> Claims<'a> {
         if !claims.wanted.is_empty() && connect.spec.replicas > 0 {
             claims.rivals = rivals(&scope.observer.caches, connect);
         }
-        // An earlier release has recorded no slots, although its sources read them.
+        // The sources of such a connect read their slots, although none is recorded.
         if is_unrecorded(scope) {
             claims.rivals.clear();
         }
@@ -89,7 +90,7 @@ impl<'a> Claims<'a> {
     }
 }
 
-/// Whether an earlier release has written the ConfigMap.
+/// Whether the ConfigMap has neither `accepted.json` nor the annotation with the slots.
 const fn is_unrecorded(scope: &Scope<'_>) -> bool {
     let accepted = scope.accepted;
     accepted.config_map.is_some() && accepted.spec.is_none() && accepted.slots.is_empty()
@@ -198,12 +199,13 @@ fn slot_of(
     if source.connector != "postgres-cdc" || ends {
         return None;
     }
-    let in_secret = |key: &str| Some(String::from_utf8_lossy(secret?.get(key)?).trim().to_owned());
+    let in_secret = |key: &str| Some(String::from_utf8_lossy(secret?.get(key)?).into_owned());
     let setting = |key: &str| {
         let text = |it: &Value| it.as_str().map_or_else(|| it.to_string(), str::to_owned);
-        in_secret(key).or_else(|| source.config.get(key).map(text))
+        let value = in_secret(key).or_else(|| source.config.get(key).map(text))?;
+        Some(trimmed(&value).to_owned())
     };
-    let name = setting("slot_name").or_else(|| cdc?.slot_name.clone());
+    let name = setting("slot_name").or_else(|| Some(trimmed(cdc?.slot_name.as_ref()?).to_owned()));
     let name = name.unwrap_or_else(|| DEFAULT_SLOT.to_owned());
     let [host, port, database] = ["host", "port", "database"].map(setting);
     let database = address(

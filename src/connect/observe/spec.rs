@@ -25,8 +25,8 @@ use super::secrets::{Secrets, connector_secrets, expire_secrets, redact_output, 
 use super::view::{ConnectView, enabled_connectors, sink_id};
 use super::workers::{observe_workers, running};
 use super::{
-    accepted, bundled, certificate, groups, rollout, slots, tables, transport, unreadable,
-    validation, webhooks,
+    accepted, certificate, groups, rollout, slots, tables, transport, unreadable, validation,
+    webhooks,
 };
 use crate::annotations::{self, Annotations};
 use crate::api::{RivvenConnect, RivvenConnectSpec};
@@ -71,8 +71,6 @@ impl<'a> Draft<'a> {
     }
 
     fn new(scope: Scope<'a>, connect: Cow<'a, RivvenConnect>) -> Box<Self> {
-        let bundled = bundled::resolve(scope.observer, &connect, scope.existing);
-        let connect = bundled.map_or(connect, |it| Cow::Owned(*it));
         Box::new(Self {
             view: initial_view(&scope, &connect),
             scope,
@@ -197,7 +195,7 @@ impl<'a> Draft<'a> {
         drop((secrets, kept, values));
 
         let slots = slots::report(scope, connect, view);
-        accepted::record(view, &slots);
+        accepted::record(scope.accepted, view, &slots);
         // Without the desired objects, no pod is known to have the settings in force.
         if let Some(pods) = self.pods.take()
             && view.desired.contains_key(&Object::ConfigMap)

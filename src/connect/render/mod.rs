@@ -1,5 +1,6 @@
 //! Renders the objects of a connect.
 
+pub(super) mod connector_type;
 pub(super) mod image;
 mod input;
 pub(super) mod login;

@@ -2,7 +2,8 @@
 
 use serde_json::Value;
 
-use super::image::{LAST_TESTED, RELEASED_IMAGE, is_newer, name};
+use super::connector_type::ConnectorType;
+use super::image::{LAST_TESTED, has_released_name, is_newer};
 use super::translate::is_credential;
 use crate::api::RivvenConnectSpec;
 use crate::api::connectors::SinkConnector;
@@ -32,10 +33,9 @@ pub(crate) fn credentials(spec: &RivvenConnectSpec) -> Vec<String> {
     found
 }
 
-/// Names the sinks for which the released worker loses records. Ignores the registry of the image,
-/// because it may be a mirror.
+/// Names the sinks for which the released worker loses records.
 pub(crate) fn losses(spec: &RivvenConnectSpec) -> Vec<String> {
-    if name(&spec.image) != name(RELEASED_IMAGE) || is_newer(&spec.image, &spec.version) {
+    if !has_released_name(&spec.image) || is_newer(&spec.image, &spec.version) {
         return Vec::new();
     }
     let loss = |has: fn(&SinkConnector) -> bool, what: &str| {
@@ -50,16 +50,11 @@ pub(crate) fn losses(spec: &RivvenConnectSpec) -> Vec<String> {
     };
     let losses = [
         loss(
-            |sink| {
-                matches!(
-                    sink.connector.as_str(),
-                    "s3" | "gcs" | "azure-blob" | "object-storage"
-                )
-            },
+            |sink| ConnectorType::of_sink(sink).is_bucket_sink(),
             "overwrites its own objects, and commits the offsets of the lost records",
         ),
         loss(
-            |sink| matches!(sink.connector.as_str(), "http" | "http-webhook"),
+            |sink| ConnectorType::of_sink(sink).is_http_sink(),
             "skips records while the receiver is unavailable",
         ),
         loss(

@@ -7,9 +7,10 @@ use rivven_fsm::connect::{Connector, Role};
 use rivven_fsm::{Cause, Reason};
 use serde_json::{Map, Value, json};
 
+use super::connector_type::ConnectorType;
 pub use super::image::RELEASED_IMAGE;
 use super::image::{LAST_TESTED, USE_SHIPPED, is_newer, is_released, is_shipped};
-use super::text::{Node, escaped};
+use super::text::{Node, escaped, trimmed};
 use super::{tables, webhook};
 use crate::api::RivvenConnectSpec;
 use crate::api::connect::BUNDLED;
@@ -50,51 +51,6 @@ impl Translated {
     }
 }
 
-/// The connectors of the released worker (0.0.22), built with all features.
-const SOURCES: &[&str] = &[
-    "datagen",
-    "http",
-    "kafka",
-    "mqtt",
-    "mysql-cdc",
-    "postgres-cdc",
-    "pubsub",
-    "rdbc-source",
-    "sqlserver-cdc",
-    "sqs",
-];
-const SINKS: &[&str] = &[
-    "azure-blob",
-    "bigquery",
-    "clickhouse",
-    "databricks",
-    "delta-lake",
-    "gcs",
-    "http-webhook",
-    "iceberg",
-    "kafka",
-    "object-storage",
-    "pinecone",
-    "qdrant",
-    "rdbc-sink",
-    "redshift",
-    "s3",
-    "s3-vectors",
-    "snowflake",
-    "sqs",
-    "stdout",
-];
-/// The connectors of `rivven-worker`.
-const SHIPPED_SOURCES: &[&str] = &["datagen", "http", "mysql-cdc", "postgres-cdc", "webhook"];
-const SHIPPED_SINKS: &[&str] = &[
-    "azure",
-    "azure-blob",
-    "elasticsearch",
-    "gcs",
-    "http-webhook",
-    "s3",
-    "stdout",
-];
 const NUMERIC_KEYS: &[&str] = &["port", "server_id"];
 const MAX_SECRET_KEY_LEN: usize = 253;
 /// The suffixes of credential keys, in lower case and without separators.
@@ -130,7 +86,14 @@ pub fn source(
     image: &str,
     secret: Option<&SecretData>,
 ) -> Result<Translated, Cause> {
-    check_known(&source.connector, [SOURCES, SHIPPED_SOURCES], image)?;
+    if let Some(field) = source.unknown_field() {
+        return Err(refusal(format!(
+            "{field:.100}: unknown field; correct or remove it. `kubectl explain rivvenconnect.spec.sources --recursive` lists the fields"
+        )));
+    }
+    ConnectorType::of_source(source)
+        .check(image)
+        .map_err(refusal)?;
     let id = Connector {
         role: Role::Source,
         name: source.name.clone(),
@@ -227,8 +190,9 @@ pub fn sink(
     topics: &[String],
     secret: Option<&SecretData>,
 ) -> Result<Translated, Cause> {
-    let connector = sink_connector(sink);
-    check_known(connector, [SINKS, SHIPPED_SINKS], image)?;
+    let connector_type = ConnectorType::of_sink(sink);
+    connector_type.check(image).map_err(refusal)?;
+    let connector = connector_type.name;
     let id = Connector {
         role: Role::Sink,
         name: sink.name.clone(),
@@ -244,7 +208,7 @@ pub fn sink(
         Some(time) if shipped => json!({ "timestamp": time }),
         // The operator commits the offsets. The released worker would use that of partition 0 for all.
         Some(_) => json!(StartOffset::Earliest),
-        None => json!(sink.start_offset),
+        None => json!(sink.start_offset.unwrap_or_default()),
     };
     let mut entry: Node = json!({
         "connector": connector,
@@ -314,7 +278,7 @@ fn secret_path<'a>(connector: &str, shipped: bool, key: &'a str) -> Vec<&'a str>
 /// Returns the time at which a sink with `startOffset: timestamp` starts.
 pub(crate) fn start_time(sink: &SinkConnector) -> Result<Option<DateTime<Utc>>, Cause> {
     const FORM: &str = "a time with its zone, such as 2026-01-05T10:00:00Z";
-    match (sink.start_offset, &sink.start_time) {
+    match (sink.start_offset.unwrap_or_default(), &sink.start_time) {
         (StartOffset::Timestamp, Some(time)) => DateTime::parse_from_rfc3339(time.trim())
             .map(|time| Some(time.to_utc()))
             .map_err(|_| refusal(format!("startTime: {time:?} is not {FORM}"))),
@@ -400,54 +364,6 @@ pub fn unsupported(spec: &RivvenConnectSpec) -> Vec<String> {
     vec![format!(
         "tls: the released worker ({LAST_TESTED}) crashes at its first TLS connection; {USE_SHIPPED}, or remove tls"
     )]
-}
-
-/// Returns true if `rivven-worker` has all connectors of a spec, and the released worker would refuse
-/// one or lose records with it.
-pub(crate) fn needs_shipped(spec: &RivvenConnectSpec, cluster_has_tls: bool) -> bool {
-    let mut sources = spec.sources.iter().filter(|source| source.enabled);
-    let mut sinks = spec.sinks.iter().filter(|sink| sink.enabled);
-    let has_source = |source: &SourceConnector| SHIPPED_SOURCES.contains(&&*source.connector);
-    let has_sink = |sink: &SinkConnector| SHIPPED_SINKS.contains(&sink_connector(sink));
-    let has_all = sources.clone().all(has_source) && sinks.clone().all(has_sink);
-    let needs_it = |source: &SourceConnector| {
-        source.connector.ends_with("-cdc")
-            || source.connector == webhook::CONNECTOR
-            || source.config.contains_key("ordering")
-    };
-    has_all
-        && (spec.tls.enabled
-            || cluster_has_tls
-            || sources.any(needs_it)
-            || sinks.any(|sink| sink.connector != "stdout" || sink.dead_letter_topic.is_some()))
-}
-
-/// The worker's `http` sink has no headers or retries. The documented one is `http-webhook`.
-fn sink_connector(sink: &SinkConnector) -> &str {
-    match sink.connector.as_str() {
-        "http" => "http-webhook",
-        other => other,
-    }
-}
-
-fn check_known(
-    connector: &str,
-    [released, shipped]: [&[&str]; 2],
-    image: &str,
-) -> Result<(), Cause> {
-    let all = if is_shipped(image) { shipped } else { released };
-    if all.contains(&connector) || !(is_shipped(image) || is_released(image)) {
-        return Ok(());
-    }
-    let remedy = if shipped.contains(&connector) {
-        format!("To run it, {USE_SHIPPED}")
-    } else {
-        "An image of your own may have others".to_owned()
-    };
-    Err(refusal(format!(
-        "connector: the worker has no {connector}; it has {}. {remedy}",
-        all.join(", ")
-    )))
 }
 
 fn source_fields(source: &SourceConnector, typed: &mut Map<String, Value>) -> Result<(), Cause> {
@@ -591,8 +507,13 @@ fn config<'a>(
         let path = path(key);
         let bare = path.last().is_some_and(|last| NUMERIC_KEYS.contains(last));
         if bare && value.parse::<u32>().is_err() {
+            let hint = if trimmed(value) == value {
+                ""
+            } else {
+                "; remove the line break, white space or byte-order mark around it"
+            };
             return Err(refusal(format!(
-                "configSecretRef: the value of {key} is not a number"
+                "configSecretRef: the value of {key} is not a number{hint}"
             )));
         }
         let name = variable(id, key);

@@ -254,7 +254,8 @@ async fn a_connect_that_asks_for_tls_needs_no_ca_and_never_falls_back_to_plainte
 async fn a_new_connect_gets_a_worker_with_tls_and_an_older_one_is_told_to() {
     let ca = Ca::new("ca");
     let world = started(&ca, &json!({})).await;
-    world.apply(pipeline(&json!({})));
+    let released = json!({ "image": "ghcr.io/hupe1980/rivven-connect:0.0.22" });
+    world.apply(pipeline(&released));
     world.pass(10).await;
     restart_for(&world, &from_secret()).await;
     assert_eq!(of_worker(&world, "default"), None);

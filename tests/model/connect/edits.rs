@@ -30,7 +30,7 @@ fn pipeline() -> Value {
             { "name": "db", "connector": "postgres-cdc", "topic": "cdc.all", "configSecretRef": "login" },
             { "name": "hook", "connector": "webhook", "topic": "hooks", "configSecretRef": "hook" },
         ],
-        "sinks": [{ "name": "out", "connector": "stdout", "topics": ["cdc.*"], "consumerGroup": "g" }],
+        "sinks": [{ "name": "out", "connector": "stdout", "topics": ["cdc.*"], "consumerGroup": "g", "startOffset": "latest" }],
     })
 }
 

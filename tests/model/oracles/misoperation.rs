@@ -307,7 +307,7 @@ mod long {
     async fn every_connect_property_can_be_changed_and_reverted() {
         let spec = json!({
             "sources": [{ "name": "a", "connector": "datagen", "topic": "t-a", "datagen": { "eventsPerSecond": 5 } }],
-            "sinks": [{ "name": "out", "connector": "stdout", "topics": ["t-a"], "consumerGroup": "g" }],
+            "sinks": [{ "name": "out", "connector": "stdout", "topics": ["t-a"], "consumerGroup": "g", "startOffset": "earliest" }],
         });
         every::<RivvenConnect, RivvenConnectSpec>(13, CONNECT, connect(&spec)).await;
     }

@@ -403,12 +403,9 @@ async fn enabling_tls_plans_one_restart_and_lists_the_affected_clients() {
 #[tokio::test(start_paused = true)]
 async fn only_a_connect_that_cannot_follow_its_broker_must_change_for_tls() {
     let (world, terminal) = at_rest::<Fleet>(&json!({ "replicas": 1, "version": "0.0.22" })).await;
-    // The operator chooses the bundled worker for `ordering`.
-    for (name, config) in [
-        ("released", json!({})),
-        ("chosen", json!({ "ordering": "key" })),
-    ] {
-        let source = json!({ "name": "a", "connector": "datagen", "topic": "t", "config": config });
+    // The operator chooses the released worker only for a connector that the bundled one lacks.
+    for (name, connector) in [("released", "mqtt"), ("chosen", "datagen")] {
+        let source = json!({ "name": "a", "connector": connector, "topic": "t" });
         let mut connect = crate::support::connect(&json!({ "sources": [source] }));
         connect["metadata"]["name"] = json!(name);
         world.apply_and_settle(connect).await;

@@ -7,8 +7,6 @@ metadata:
 spec:
   clusterRef:
     name: quickstart
-  # The worker in the operator's own image.
-  image: bundled
   sources:
     - name: clicks
       connector: datagen

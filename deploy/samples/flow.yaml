@@ -7,8 +7,6 @@ metadata:
 spec:
   clusterRef:
     name: quickstart
-  # The worker in the operator's own image.
-  image: bundled
   sources:
     - name: shop
       connector: datagen
@@ -21,7 +19,6 @@ spec:
       connector: stdout
       topics: [generated-orders]
       consumerGroup: log
-      startOffset: earliest
       stdout:
         format: json
 ---

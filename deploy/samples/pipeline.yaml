@@ -7,8 +7,6 @@ metadata:
 spec:
   clusterRef:
     name: quickstart
-  # The worker in the operator's own image.
-  image: bundled
   networkPolicy:
     # The namespace of Prometheus. Other pods cannot reach the workers.
     monitoringFrom: [monitoring]
@@ -19,8 +17,6 @@ spec:
       # Keys: host, database, user, password; optionally port.
       configSecretRef: postgres-credentials
       config:
-        # The sink needs the types of the columns.
-        include_types: true
         # Keeps the order of each row's changes, not of a whole partition, which is much faster.
         ordering: row
       postgresCdc:
@@ -38,7 +34,6 @@ spec:
       connector: s3
       topics: [cdc.events]
       consumerGroup: s3-archiver
-      startOffset: earliest
       # Keys: access_key_id, secret_access_key; optionally region and endpoint.
       configSecretRef: s3-credentials
       config:

@@ -65,7 +65,6 @@ metadata:
 spec:
   clusterRef:
     name: events
-  image: bundled
   tls:
     enabled: true
     issuerRef:
@@ -83,7 +82,6 @@ spec:
       connector: stdout
       topics: [payments]
       consumerGroup: log
-      startOffset: earliest
 ---
 # The CA, which needs cert-manager. Leave these three objects out if you have an Issuer rivven-ca already.
 apiVersion: cert-manager.io/v1

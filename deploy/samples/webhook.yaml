@@ -9,8 +9,6 @@ metadata:
 spec:
   clusterRef:
     name: quickstart
-  # The worker in the operator's own image.
-  image: bundled
   sources:
     - name: events
       connector: webhook
@@ -19,7 +17,6 @@ spec:
       config:
         # A port of the Service rivven-connect-hooks. Each webhook source needs its own.
         port: 8090
-        max_body_bytes: 1048576
   resources:
     requests:
       cpu: 50m

@@ -1012,12 +1012,7 @@ spec:
                 x-kubernetes-list-type: map
               image:
                 default: ghcr.io/hupe1980/rivven-connect
-                description: >-
-                  The worker image. A tag or a digest in this field overrides `version`. The
-                  value `bundled` runs `rivven-worker` from the operator's own image. A new
-                  RivvenConnect gets `bundled` instead of the default if the released worker would refuse its
-                  connectors or lose records. An image named `rivven-worker`, in any registry, is
-                  configured like the bundled worker.
+                description: "The worker image. A tag or a digest in this field overrides `version`. The value `bundled` runs `rivven-worker` from the operator's own image. For a new RivvenConnect, the default means `bundled`, unless a connector exists only in the released worker: see docs/reference/worker.md#the-default-image. An image named `rivven-worker`, in any registry, is configured like the bundled worker."
                 maxLength: 255
                 minLength: 1
                 pattern: ^[a-zA-Z0-9][a-zA-Z0-9._:@/-]*$
@@ -1582,12 +1577,12 @@ spec:
                       - bucket
                       type: object
                     startOffset:
-                      default: latest
-                      description: Where to start without a committed offset.
+                      description: "Where a sink starts without a committed offset. Default: `earliest`. A sink that runs with `latest` keeps that value if you remove the field."
                       enum:
                       - latest
                       - earliest
                       - timestamp
+                      nullable: true
                       type: string
                     startTime:
                       description: "The time for `startOffset: timestamp`, such as `2026-01-05T10:00:00Z` (RFC 3339)."
@@ -1783,9 +1778,11 @@ spec:
                             required:
                             - table
                             type: object
+                            x-kubernetes-preserve-unknown-fields: true
                           maxItems: 500
                           type: array
                       type: object
+                      x-kubernetes-preserve-unknown-fields: true
                     name:
                       description: Unique name among the sources.
                       maxLength: 63
@@ -1867,10 +1864,12 @@ spec:
                             required:
                             - table
                             type: object
+                            x-kubernetes-preserve-unknown-fields: true
                           maxItems: 500
                           type: array
                           x-kubernetes-list-type: atomic
                       type: object
+                      x-kubernetes-preserve-unknown-fields: true
                     tables:
                       description: Tables to capture.
                       items:
@@ -1914,6 +1913,7 @@ spec:
                         required:
                         - table
                         type: object
+                        x-kubernetes-preserve-unknown-fields: true
                       maxItems: 500
                       type: array
                     topic:
@@ -1951,6 +1951,7 @@ spec:
                   - name
                   - topic
                   type: object
+                  x-kubernetes-preserve-unknown-fields: true
                   x-kubernetes-validations:
                   - message: tables may be given in the source or in postgresCdc, not in both
                     rule: "!has(self.tables) || self.tables.size() == 0 || !has(self.postgresCdc) || !has(self.postgresCdc.tables) || self.postgresCdc.tables.size() == 0"
@@ -2283,9 +2284,7 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               confirmations:
-                description: >-
-                  Losses and risks that wait for `kubectl rivven confirm`. Older operators do not
-                  write this list.
+                description: Losses and risks that wait for `kubectl rivven confirm`.
                 items:
                   description: A loss or a risk that is reported until a person confirms it.
                   properties:

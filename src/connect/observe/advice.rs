@@ -4,12 +4,13 @@ use std::collections::BTreeSet;
 
 use chrono::{DateTime, Utc};
 use rivven_fsm::connect::Subscription;
+use rivven_fsm::retention::Scope;
 use rivven_fsm::topic::Cluster;
 
 use super::topics::topic_owner;
 use super::view::ConnectView;
 use crate::api::connectors::SourceConnector;
-use crate::api::{DeleteExpired, RivvenConnect};
+use crate::api::RivvenConnect;
 use crate::connect::render::translate::start_time;
 use crate::k8s::caches::Caches;
 use crate::k8s::key::ObjectKey;
@@ -70,9 +71,8 @@ pub(super) async fn unexpiring_topics(
 ) -> Vec<String> {
     let (spec, mut found) = (&connect.spec, Vec::new());
     let cluster = spec.cluster_ref.target(ObjectKey::of(connect).namespace);
-    let scope = Some(DeleteExpired::ManagedTopics);
     if !caches.is_cluster(cluster.0, cluster.1, |it| {
-        it.spec.storage.delete_expired == scope
+        it.retention_scope(&it.spec) == Some(Scope::Managed)
     }) {
         return found;
     }

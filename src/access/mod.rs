@@ -105,14 +105,16 @@ async fn deliver(
     }
     let desired = desired::secret(ctx, cluster, access).await?;
 
-    let mut delivery = Delivery::default();
-    delivery.is_written = desired.is_written(&observer.memory, key.uid, access);
-    delivery.proxy = access.proxy;
-    delivery.waited = access
-        .waiting_since
-        .map(|at| at.elapsed())
-        .unwrap_or_default();
-    delivery.refreshed = access.refreshed_at.map(|at| at.elapsed());
+    let mut delivery = Delivery {
+        is_written: desired.is_written(&observer.memory, key.uid, access),
+        proxy: access.proxy,
+        waited: access
+            .waiting_since
+            .map(|at| at.elapsed())
+            .unwrap_or_default(),
+        refreshed: access.refreshed_at.map(|at| at.elapsed()),
+        ..Delivery::default()
+    };
     if delivery.is_overdue() {
         access.problems.push(format!(
             "the proxy has not confirmed the newest logins and rules: see kubectl logs {} -c {}",

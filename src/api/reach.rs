@@ -53,11 +53,12 @@ impl Reach {
     }
 
     pub(crate) fn network(self) -> Network {
-        let mut network = Network::default();
-        network.clients = self.clients;
-        network.has_external_access = self.external.is_some();
-        network.has_ingress = self.ingress.is_some();
-        network
+        Network {
+            clients: self.clients,
+            has_external_access: self.external.is_some(),
+            has_ingress: self.ingress.is_some(),
+            ..Network::default()
+        }
     }
 
     /// Gives a spec the `newer` policy, and of its own access only what `network` has.

@@ -42,13 +42,15 @@ pub(super) async fn observe(
             .map_err(|_| "its pod does not answer on port 9191"),
         None => Err("no pod of its Deployment runs"),
     };
-    let mut follower = Follower::default();
-    follower.pod = explain_attempt(
-        &observer.reader,
-        &observer.memory,
-        newest.map(AsRef::as_ref),
-    )
-    .await;
+    let mut follower = Follower {
+        pod: explain_attempt(
+            &observer.reader,
+            &observer.memory,
+            newest.map(AsRef::as_ref),
+        )
+        .await,
+        ..Follower::default()
+    };
     observer.memory.update(key.uid, |state| {
         let progress = state.follower.get_or_insert_with(|| {
             Box::new(FollowerProgress {

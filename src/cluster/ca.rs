@@ -144,11 +144,13 @@ pub(super) fn read_certificate(data: &Texts) -> Option<(Issued, BTreeSet<String>
     .ok()?;
     let certificate = parse(&read.shown).into_iter().next()?;
     let fields = certificate.tbs_certificate();
-    let mut issued = Issued::default();
-    issued.issuer = id_in(fields.issuer())?;
-    issued.trusted = ids(&read.authorities);
-    issued.begins = date(fields.validity().not_before);
-    issued.expires = date(fields.validity().not_after);
+    let mut issued = Issued {
+        issuer: id_in(fields.issuer())?,
+        trusted: ids(&read.authorities),
+        begins: date(fields.validity().not_before),
+        expires: date(fields.validity().not_after),
+        ..Issued::default()
+    };
     Some((issued, issued_names(&read.shown)?))
 }
 

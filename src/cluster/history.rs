@@ -16,12 +16,13 @@ const PROVEN: Annotation<Json<Revision>> = annotations::PROVEN_SPEC.holding();
 
 pub(super) fn read(object: &ObjectMeta) -> History {
     let is_valid = |revision: &Revision| is_within_limits(&revision.spec);
-    let mut history = History::default();
-    history.accepted = object.load(ACCEPTED).filter(is_valid);
-    history.proven = object.load(PROVEN).filter(is_valid);
-    history.halt = object.load(annotations::HALTED);
-    history.upgrade_from = object.load(annotations::UPGRADE_FROM);
-    history
+    History {
+        accepted: object.load(ACCEPTED).filter(is_valid),
+        proven: object.load(PROVEN).filter(is_valid),
+        halt: object.load(annotations::HALTED),
+        upgrade_from: object.load(annotations::UPGRADE_FROM),
+        ..History::default()
+    }
 }
 
 pub(super) fn write(object: &mut ObjectMeta, history: &History) {
@@ -82,8 +83,10 @@ mod tests {
     /// Returns the history after `revision` was in force.
     fn after(revision: &Revision) -> History {
         let mut set = ObjectMeta::default();
-        let mut history = History::default();
-        history.accepted = Some(revision.clone());
+        let mut history = History {
+            accepted: Some(revision.clone()),
+            ..History::default()
+        };
         write(&mut set, &history);
         read(&set)
     }

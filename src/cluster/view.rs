@@ -288,12 +288,14 @@ fn observe_operations(
     mut brokers: Vec<fsm::Broker>,
 ) -> (Vec<fsm::Broker>, fsm::Operations) {
     let live = pods.live;
-    let mut operations = fsm::Operations::default();
-    operations.disk = disk::observe(observer, live, &pods.reports.credentials, &mut brokers);
-    operations.provisioning = volumes::provisioning(&observer.caches, live, spec);
-    operations.urgent_restarts = urgent_restarts(&observer.caches, live, &brokers);
-    operations.changes_version = changes_version(live);
-    operations.stopped = live.cluster.spec.stopped;
+    let mut operations = fsm::Operations {
+        disk: disk::observe(observer, live, &pods.reports.credentials, &mut brokers),
+        provisioning: volumes::provisioning(&observer.caches, live, spec),
+        urgent_restarts: urgent_restarts(&observer.caches, live, &brokers),
+        changes_version: changes_version(live),
+        stopped: live.cluster.spec.stopped,
+        ..fsm::Operations::default()
+    };
     if let Some(before) = &live.history.accepted
         && !before.capabilities().clustering
     {

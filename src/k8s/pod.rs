@@ -392,13 +392,15 @@ pub(crate) fn claim_condition_since(
 /// Returns the error or the pending file system resize that an expansion waits for.
 pub(crate) fn stall(claim: &PersistentVolumeClaim) -> Option<fsm::Stall> {
     let condition = pending_resize(claim).or_else(|| resize_error(claim))?;
-    let mut stall = fsm::Stall::default();
-    stall.since = condition
-        .last_transition_time
-        .as_ref()
-        .map(time)
-        .unwrap_or_default();
-    stall.needs_mount = condition.type_ != "ControllerResizeError";
+    let mut stall = fsm::Stall {
+        since: condition
+            .last_transition_time
+            .as_ref()
+            .map(time)
+            .unwrap_or_default(),
+        needs_mount: condition.type_ != "ControllerResizeError",
+        ..fsm::Stall::default()
+    };
     Some(stall)
 }
 

@@ -230,11 +230,13 @@ pub(super) fn log_name(kind: Kind, meta: &ObjectMeta) -> String {
 /// Clusters of other namespaces are not listed, because the object's readers may not see them.
 pub(super) fn subject<'a>(ctx: &Context, object: &'a impl Reconciler) -> Subject<'a> {
     let [own, name, uid] = identity(object.meta());
-    let mut subject = Subject::default();
-    subject.key = (own, name);
-    subject.now = ctx.now();
-    subject.is_orphaning =
-        object.meta().deletion_timestamp.is_some() && is_orphaning(&ctx.observer.memory, uid);
+    let mut subject = Subject {
+        key: (own, name),
+        now: ctx.now(),
+        is_orphaning: object.meta().deletion_timestamp.is_some()
+            && is_orphaning(&ctx.observer.memory, uid),
+        ..Subject::default()
+    };
     let refused = ctx.observer.memory.get(uid, |state| {
         let refused = state.refused_steps.iter();
         Some(

@@ -46,14 +46,16 @@ impl Reconciler for RivvenRestore {
     async fn observe(&self, ctx: &Context, _: Pass) -> Result<Observed, ObserveError> {
         let (observer, spec) = (&ctx.observer, &self.spec);
         let (view, missed) = observe_restore(observer, self, ctx.now()).await?;
-        let mut findings = Findings::default();
-        findings.job = find_risks(
-            &observer.caches,
-            &observer.settings,
-            self,
-            &spec.inherited_metadata,
-            &spec.source,
-        );
+        let mut findings = Findings {
+            job: find_risks(
+                &observer.caches,
+                &observer.settings,
+                self,
+                &spec.inherited_metadata,
+                &spec.source,
+            ),
+            ..Findings::default()
+        };
         let key = ObjectKey::of(self);
         let jobs = jobs_of(&observer.caches, key.namespace, key.uid);
         findings.job.missing_pod = missing_pod(observer, self, names::RESTORE, &jobs).await;

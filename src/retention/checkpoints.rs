@@ -97,20 +97,24 @@ async fn with_attachments(
     let Ok(stored) = serde_json::from_slice::<Stored>(&record.value) else {
         return Ok(None);
     };
-    let mut checkpoint = Checkpoint::default();
-    checkpoint.offset = record.offset;
-    checkpoint.at = record.timestamp;
-    checkpoint.replay_window = stored.replay_window_secs.map(Duration::from_secs);
-    checkpoint.requests_end = stored.requests_end;
+    let mut checkpoint = Checkpoint {
+        offset: record.offset,
+        at: record.timestamp,
+        replay_window: stored.replay_window_secs.map(Duration::from_secs),
+        requests_end: stored.requests_end,
+        ..Checkpoint::default()
+    };
     let offsets = [stored.attachment, stored.recipes, stored.histories];
     for (index, offset) in offsets.into_iter().enumerate() {
         let Some(offset) = offset else { continue };
         let found = records.at(offset).await?;
         let found = found.filter(|it| has_key(it, "attachment"));
-        let mut attachment = Attachment::default();
-        attachment.offset = offset;
-        attachment.expected = stored.checksums.map(|all| all[index]);
-        attachment.found = found.map(|it| crc32fast::hash(&it.value));
+        let mut attachment = Attachment {
+            offset,
+            expected: stored.checksums.map(|all| all[index]),
+            found: found.map(|it| crc32fast::hash(&it.value)),
+            ..Attachment::default()
+        };
         checkpoint.attachments.push(attachment);
     }
     Ok(Some(checkpoint))

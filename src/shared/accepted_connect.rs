@@ -74,14 +74,15 @@ pub(crate) fn subscription(sink: &SinkConnector) -> Subscription<'_> {
 }
 
 fn sink_facts<'a>(sink: &'a SinkConnector, accepted: &'a RivvenConnectSpec) -> ConnectorFacts<'a> {
-    let mut facts = ConnectorFacts::default();
-    facts.requested = Some(subscription(sink));
-    facts.accepted = accepted
-        .sinks
-        .iter()
-        .find(|it| it.name == sink.name)
-        .map(subscription);
-    facts
+    ConnectorFacts {
+        requested: Some(subscription(sink)),
+        accepted: accepted
+            .sinks
+            .iter()
+            .find(|it| it.name == sink.name)
+            .map(subscription),
+        ..ConnectorFacts::default()
+    }
 }
 
 /// Returns [`overlaid`] for the cached record. `None`: the connect's own spec is in force, or none is.

@@ -74,14 +74,15 @@ pub(crate) fn find_risks(
     inherited: &InheritedMetadata,
     archive: &Destination,
 ) -> ArchiveJob {
-    let mut job = ArchiveJob::default();
-    job.on_broker_volume = archive.claim_name.as_ref().and_then(|name| {
-        let claim = caches.claims.get(&object.namespace()?, name)?;
-        claim.labels().get(names::CLUSTER_UID)?;
-        Some(format!("claimName: {name} is the volume of a broker"))
-    });
-    job.not_allowed = settings.allowed.refused_of_metadata(inherited);
-    job
+    ArchiveJob {
+        on_broker_volume: archive.claim_name.as_ref().and_then(|name| {
+            let claim = caches.claims.get(&object.namespace()?, name)?;
+            claim.labels().get(names::CLUSTER_UID)?;
+            Some(format!("claimName: {name} is the volume of a broker"))
+        }),
+        not_allowed: settings.allowed.refused_of_metadata(inherited),
+        ..ArchiveJob::default()
+    }
 }
 
 /// Explains why one of `jobs` has no pod, or the Deployment whose `label` names the backup.

@@ -53,16 +53,17 @@ pub(crate) fn circumstances(
         .map(String::as_str);
     let features = as_reported(capabilities(""), "", versions, overrides);
     let summary = summary(cluster);
-    let mut seen = Circumstances::default();
-    seen.is_current = caches.cluster(key.namespace, key.name).is_ok();
-    seen.scope = scope;
-    seen.serves = summary.permissions.is_some_and(Permissions::allows_changes);
-    seen.brokers_enforce = !needs_operator_retention(&features);
-    seen.is_deleted = cluster.metadata.deletion_timestamp.is_some();
-    seen.is_paused = cluster.spec.paused;
-    seen.has_open_loss = summary.has_open_loss();
-    seen.awaits_confirmation = cluster.annotations().has(annotations::RESTORED);
-    seen
+    Circumstances {
+        is_current: caches.cluster(key.namespace, key.name).is_ok(),
+        scope,
+        serves: summary.permissions.is_some_and(Permissions::allows_changes),
+        brokers_enforce: !needs_operator_retention(&features),
+        is_deleted: cluster.metadata.deletion_timestamp.is_some(),
+        is_paused: cluster.spec.paused,
+        has_open_loss: summary.has_open_loss(),
+        awaits_confirmation: cluster.annotations().has(annotations::RESTORED),
+        ..Circumstances::default()
+    }
 }
 
 /// Returns why retention waits for a backup or a sink: for one topic, or for all.

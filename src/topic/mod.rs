@@ -52,13 +52,15 @@ impl Reconciler for RivvenTopic {
         let (observer, [namespace, ..]) = (&ctx.observer, identity(&self.metadata));
         let (view, rival) = observe_topic(observer, self, pass.phase).await;
         let topic = Some(view.observation.requested.topic.as_str());
-        let mut findings = Findings::default();
-        findings.hold = cluster_uid(&observer.caches, namespace, &self.spec.cluster_ref)
-            .and_then(|uid| hold(&observer.memory, self, (&uid, topic), ctx.now()));
-        findings.created_at = self.metadata.creation_timestamp.as_ref().map(pod::time);
-        findings.rival = rival;
-        findings.withheld = withheld(&observer.caches, self);
-        findings.ignored_settings = ignored::settings(&observer.caches, self);
+        let mut findings = Findings {
+            hold: cluster_uid(&observer.caches, namespace, &self.spec.cluster_ref)
+                .and_then(|uid| hold(&observer.memory, self, (&uid, topic), ctx.now())),
+            created_at: self.metadata.creation_timestamp.as_ref().map(pod::time),
+            rival,
+            withheld: withheld(&observer.caches, self),
+            ignored_settings: ignored::settings(&observer.caches, self),
+            ..Findings::default()
+        };
         retention::observe(&observer.caches, self, &mut findings);
         findings.rules = access_rules(observer, self, &view.observation).await;
         Ok(Observed { view, findings })

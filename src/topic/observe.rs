@@ -250,10 +250,12 @@ fn unlisted(caches: &Caches, broker: &BrokerAddress, topic: &str) -> fsm::Report
 }
 
 fn adoption(topic: &RivvenTopic, cluster: Option<&RivvenCluster>) -> Adoption {
-    let mut seen = Adoption::default();
-    seen.is_requested = topic.annotations().load(annotations::ADOPT_TOPIC);
-    seen.has_had_topic = topic.annotations().has(annotations::TOPIC_MARK);
-    seen.created_at = topic.metadata.creation_timestamp.as_ref().map(pod::time);
+    let mut seen = Adoption {
+        is_requested: topic.annotations().load(annotations::ADOPT_TOPIC),
+        has_had_topic: topic.annotations().has(annotations::TOPIC_MARK),
+        created_at: topic.metadata.creation_timestamp.as_ref().map(pod::time),
+        ..Adoption::default()
+    };
     if let Some(cluster) = cluster {
         seen.is_in_cluster_namespace = cluster.metadata.namespace == topic.metadata.namespace;
         seen.adoptable_topics = cluster

@@ -45,7 +45,7 @@ Three more rules apply:
   restart like any other stop.
 ";
 
-fn restart_causes() -> Result<String, Box<dyn Error>> {
+fn restart_causes() -> String {
     let mut text = RESTARTS.to_owned();
     for cause in RESTART_CAUSES {
         let restarts = if cause.is_sufficient {
@@ -65,7 +65,7 @@ fn restart_causes() -> Result<String, Box<dyn Error>> {
             "| {when} | {restarts} | {part} | {waits} | {guards} |"
         );
     }
-    Ok(text + AFTER_RESTARTS)
+    text + AFTER_RESTARTS
 }
 
 /// Names the guards that apply, or those that do not if they are fewer.
@@ -85,7 +85,7 @@ fn guards_of(cause: &RestartCause) -> String {
 }
 
 pub fn page() -> Result<String, Box<dyn Error>> {
-    let mut text = format!("{NOTE}{INTRODUCTION}{}", restart_causes()?);
+    let mut text = format!("{NOTE}{INTRODUCTION}{}", restart_causes());
     for group in Kind::ALL.into_iter().flat_map(groups) {
         let _ = write!(
             text,

@@ -65,7 +65,7 @@ fn set<B: Served>(world: &World<B>) -> Value {
 }
 
 /// Returns the operator's effective writes, except those to the RivvenCluster and the one that closes its
-/// NetworkPolicy, which `clients` tests.
+/// `NetworkPolicy`, which `clients` tests.
 fn written<B: Served>(world: &World<B>) -> Vec<String> {
     let writes =
         world.log().effective().writes().only(|entry| {

@@ -31,8 +31,10 @@ fn rendered(spec: Value, runs: u32, secrets: &SecretData) -> Vec<Value> {
     let run = translated
         .iter()
         .map(|(id, connector)| (id, connector.ends));
-    let mut assignment = Assignment::default();
-    assignment.replicas = runs;
+    let mut assignment = Assignment {
+        replicas: runs,
+        ..Assignment::default()
+    };
     let placement = assignment.place(run, &BTreeMap::new(), false);
     let tls = spec.tls.enabled.then(|| {
         BTreeSet::from([

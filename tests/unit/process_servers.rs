@@ -488,8 +488,10 @@ fn everything_counted() -> Metrics {
         },
     );
     metrics.brokers("a", "x", vec![(0, 2)], Some(1));
-    let mut validity = Validity::default();
-    validity.expires = Some(DateTime::UNIX_EPOCH);
+    let mut validity = Validity {
+        expires: Some(DateTime::UNIX_EPOCH),
+        ..Validity::default()
+    };
     metrics.certificate("a", "x", Some(&validity));
     let mut lags = Lags::default();
     lags.add("billing", vec![TopicLag::default()]);

@@ -57,10 +57,12 @@ fn a_pod_passes_only_if_it_is_admitted_and_its_job_shows_no_fault() {
             (DryRun::Failed(text()), Some(CheckingPod)),
             (DryRun::Refused(text()), Some(PodCheckFailed)),
         ] {
-            let mut check = PodCheck::default();
-            check.fields = vec![field.to_owned()];
-            check.dry_run = dry_run;
-            check.job = Some(state.clone());
+            let mut check = PodCheck {
+                fields: vec![field.to_owned()],
+                dry_run,
+                job: Some(state.clone()),
+                ..PodCheck::default()
+            };
             let refusal = check.refusal(now());
             assert_eq!(refusal.as_ref().map(|it| it.reason), expected, "{check:?}");
             assert!(refusal.is_none_or(|it| it.message.starts_with(field)));
@@ -117,8 +119,10 @@ fn a_job_without_room_tries_the_node_of_the_broker_again_every_five_minutes() {
 
 #[test]
 fn a_clock_that_was_ahead_does_not_delay_the_next_try_of_the_node_of_the_broker() {
-    let mut trial = Trial::default();
-    trial.own_node_full_at = Some(now() + TimeDelta::days(30));
+    let mut trial = Trial {
+        own_node_full_at: Some(now() + TimeDelta::days(30)),
+        ..Trial::default()
+    };
     assert_eq!(trial.next(now()), Room::OwnNode);
 }
 
@@ -153,8 +157,10 @@ fn a_generation_has_the_features_of_its_release_and_no_later_ones() {
                 .eq(Generation::all().skip(index + 1))
         );
         assert_eq!(generation.is_first(), index == 0);
-        let mut variant = Variant::default();
-        variant.generation = generation;
+        let mut variant = Variant {
+            generation,
+            ..Variant::default()
+        };
         assert!(!variant.is_of_a_newer_operator());
     }
 }

@@ -20,8 +20,10 @@ fn place<'a>(
     may_run: &Runs,
     unsettled: bool,
 ) -> Placement {
-    let mut assignment = Assignment::default();
-    assignment.replicas = replicas;
+    let mut assignment = Assignment {
+        replicas,
+        ..Assignment::default()
+    };
     assignment.place(connectors, may_run, unsettled)
 }
 

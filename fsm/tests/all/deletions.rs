@@ -375,10 +375,12 @@ fn the_status_advises_to_delete_a_foreign_claim() {
 #[test]
 fn the_status_advises_to_delete_records_from_a_full_disk() {
     only_without(|[awaits_backup, is_compacted, is_internal, frees_little]| {
-        let mut files = TopicFiles::default();
-        files.topic = if is_internal { "_schemas" } else { "orders" }.to_owned();
-        files.is_compacted = is_compacted;
-        files.closed_bytes = if frees_little { 10 } else { 11 };
+        let mut files = TopicFiles {
+            topic: if is_internal { "_schemas" } else { "orders" }.to_owned(),
+            is_compacted,
+            closed_bytes: if frees_little { 10 } else { 11 },
+            ..TopicFiles::default()
+        };
         let mut operations = Operations::default();
         let disk = operations.disk.get_or_insert_default();
         disk.is_full = true;
@@ -388,16 +390,18 @@ fn the_status_advises_to_delete_records_from_a_full_disk() {
             percent: 100,
         });
         disk.contents.largest.push(files);
-        let mut findings = Findings::default();
-        findings.hold = awaits_backup.then(|| Cause::new(Reason::WaitingForBackup, text()));
-        findings.retention = Some(Enforcement {
-            is_turned_off: false,
-            scope: Some(Scope::Managed),
-            segment_bytes: 1,
-            volume_bytes: 1000,
-            fewest_bytes: None,
-            failure: None,
-        });
+        let mut findings = Findings {
+            hold: awaits_backup.then(|| Cause::new(Reason::WaitingForBackup, text())),
+            retention: Some(Enforcement {
+                is_turned_off: false,
+                scope: Some(Scope::Managed),
+                segment_bytes: 1,
+                volume_bytes: 1000,
+                fewest_bytes: None,
+                failure: None,
+            }),
+            ..Findings::default()
+        };
         decide(&single(State::Well), &operations, &findings, false)
             .status()
             .message()

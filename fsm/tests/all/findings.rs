@@ -138,8 +138,10 @@ fn no_warning_changes_what_the_other_kinds_may_do() {
 #[test]
 fn retention_is_reported_as_enforced_exactly_when_it_may_delete() {
     for bits in 0..32 {
-        let mut it = Circumstances::default();
-        it.scope = Some(Scope::All);
+        let mut it = Circumstances {
+            scope: Some(Scope::All),
+            ..Circumstances::default()
+        };
         [
             it.is_current,
             it.serves,
@@ -174,8 +176,10 @@ fn retention_is_reported_as_enforced_exactly_when_it_may_delete() {
 
 #[test]
 fn a_backup_reports_each_fact_from_its_threshold_on() {
-    let mut subject = Subject::default();
-    subject.now = now();
+    let mut subject = Subject {
+        now: now(),
+        ..Subject::default()
+    };
     assert_thresholds(OF_BACKUP, |fact| {
         let mut findings = backup::Findings::default();
         fact(&mut findings);

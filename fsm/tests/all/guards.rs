@@ -596,9 +596,11 @@ fn every_guard_on_the_next_pod_holds_the_stop() {
         (None, DryRun::Failed(text())),
     ];
     let cases = cases.map(|(certificate_problem, dry_run)| {
-        let mut next = Successor::default();
-        next.certificate_problem = certificate_problem;
-        next.dry_run = dry_run;
+        let mut next = Successor {
+            certificate_problem,
+            dry_run,
+            ..Successor::default()
+        };
         (Reason::EvictionHeld, next)
     });
     assert_every_guard_matters(

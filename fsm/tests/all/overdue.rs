@@ -11,8 +11,10 @@ use crate::common::now;
 
 #[test]
 fn only_recent_progress_excuses_two_intervals_without_a_backup() {
-    let mut subject = Subject::default();
-    subject.now = now();
+    let mut subject = Subject {
+        now: now(),
+        ..Subject::default()
+    };
     for (since_success, since_progress, reason) in [
         (5, None, Reason::AsWanted),
         (11, None, Reason::BackupOverdue),
@@ -22,8 +24,10 @@ fn only_recent_progress_excuses_two_intervals_without_a_backup() {
         let since = now() - Duration::from_mins(since_success);
         let mut deadline = Deadline::after(since, "*/5 * * * *", "Etc/UTC").unwrap();
         deadline.since_progress = since_progress.map(Duration::from_mins);
-        let mut findings = Findings::default();
-        findings.deadline = Some(deadline);
+        let mut findings = Findings {
+            deadline: Some(deadline),
+            ..Findings::default()
+        };
         assert_eq!(
             Input::new(&subject, &a_backup(|_| {}), &findings)
                 .decision()

@@ -42,9 +42,11 @@ impl World {
         match step {
             CommonStep::CreateCa => {
                 self.created += 1;
-                let mut ca = Ca::default();
-                ca.id = self.created.to_string();
-                ca.expires = self.now + CA_LIFETIME;
+                let mut ca = Ca {
+                    id: self.created.to_string(),
+                    expires: self.now + CA_LIFETIME,
+                    ..Ca::default()
+                };
                 own.cas.push(ca);
                 own.ca_secret.presence = Presence::Current;
             }

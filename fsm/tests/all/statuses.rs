@@ -12,10 +12,11 @@ use crate::sequences::connect::with_sources;
 use crate::sequences::workers::connector;
 
 fn subject() -> Subject<'static> {
-    let mut subject = Subject::default();
-    subject.key = ("shop", "orders");
-    subject.now = now();
-    subject
+    Subject {
+        key: ("shop", "orders"),
+        now: now(),
+        ..Subject::default()
+    }
 }
 
 /// A cluster with a warning, whose spec is refused with this `text`.
@@ -25,9 +26,11 @@ fn refused_cluster(text: &str, losses: &[String]) -> Status {
         admission: Admission::Kept(vec![refusal]),
         ..crate::common::cluster(&[State::Well])
     };
-    let mut findings = cluster::Findings::default();
-    findings.lost_in_rebuilds = losses.to_vec();
-    findings.connection_limit = Some("many".to_owned());
+    let mut findings = cluster::Findings {
+        lost_in_rebuilds: losses.to_vec(),
+        connection_limit: Some("many".to_owned()),
+        ..cluster::Findings::default()
+    };
     let decision = cluster::Input::new(&observed, &Operations::default(), None, now())
         .with_findings(&subject(), &findings)
         .decision();
@@ -109,8 +112,10 @@ fn failed_backup(attempt: Pod, findings: &backup::Findings) -> Status {
 
 #[test]
 fn a_failing_backup_still_reports_lost_records_however_long_its_error_is() {
-    let mut findings = backup::Findings::default();
-    findings.protected = vec!["p1".to_owned()];
+    let mut findings = backup::Findings {
+        protected: vec!["p1".to_owned()],
+        ..backup::Findings::default()
+    };
     let status = failed_backup(failed_attempt(1, 0), &findings);
     assert_eq!(status.reason(), Reason::BackupFailed);
     assert!(status.message().chars().count() < 4096);
@@ -168,8 +173,10 @@ fn a_restart_excuses_only_a_connector_that_it_can_explain() {
     let status = |recorded, minutes, has_other_cause| {
         let mut observed = observed.clone();
         observed.recorded = Some(recorded);
-        let mut findings = connect::Findings::default();
-        findings.newest_broker = Some(restarted_broker());
+        let mut findings = connect::Findings {
+            newest_broker: Some(restarted_broker()),
+            ..connect::Findings::default()
+        };
         let error = findings.last_errors.entry(id.clone()).or_default();
         error.at = Some(now() - TimeDelta::minutes(minutes));
         error.has_other_cause = has_other_cause;

@@ -61,15 +61,17 @@ pub(super) async fn of_change(
         |pod: &&Template| compare_job(Some(&job(pod)), live, key.uid) == Some(Presence::Current);
     let current = [&beside, &whole, &least].into_iter().find(is_live);
     let hash = beside.hash();
-    let mut trial = Trial::default();
-    trial.live = current.map(|it| {
-        if *it == beside {
-            Room::OwnNode
-        } else {
-            Room::AnyNode
-        }
-    });
-    trial.is_unschedulable = live.is_some_and(|it| is_unschedulable(observer, key, it));
+    let mut trial = Trial {
+        live: current.map(|it| {
+            if *it == beside {
+                Room::OwnNode
+            } else {
+                Room::AnyNode
+            }
+        }),
+        is_unschedulable: live.is_some_and(|it| is_unschedulable(observer, key, it)),
+        ..Trial::default()
+    };
     let room = observer.memory.update(key.uid, |state| {
         let remembered = state.own_node_full.take().filter(|it| it.0 == hash);
         trial.own_node_full_at = remembered.map(|it| it.1);

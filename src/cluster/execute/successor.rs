@@ -35,8 +35,10 @@ pub(super) async fn ensure_successor_can_start(
         cache: ReadCache::default(),
         plan_only: false,
     };
-    let mut successor = Successor::default();
-    successor.certificate_problem = certificate_problem(&reader, view, &set).await;
+    let mut successor = Successor {
+        certificate_problem: certificate_problem(&reader, view, &set).await,
+        ..Successor::default()
+    };
     if !pod_check::is_skipped(cluster) {
         successor.dry_run = admission(&reader, ObjectKey::of(cluster), &set).await;
     }

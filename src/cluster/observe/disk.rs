@@ -93,37 +93,40 @@ fn add_usage(claim: &mut fsm::Claim, figures: Figures, is_shared: bool, is_corre
 }
 
 fn contents(files: Contents, compaction: Compaction) -> fsm::Contents {
-    let mut contents = fsm::Contents::default();
-    contents.restart_makes_room = files.restart_makes_room;
-    contents.largest = files.largest.into_iter().map(topic_files).collect();
-    contents.compaction_limits = compaction
-        .limited
-        .into_iter()
-        .map(compaction_limit)
-        .collect();
-    contents
+    fsm::Contents {
+        restart_makes_room: files.restart_makes_room,
+        largest: files.largest.into_iter().map(topic_files).collect(),
+        compaction_limits: compaction
+            .limited
+            .into_iter()
+            .map(compaction_limit)
+            .collect(),
+        ..fsm::Contents::default()
+    }
 }
 
 fn topic_files(reported: TopicSize) -> fsm::TopicFiles {
-    let mut files = fsm::TopicFiles::default();
-    files.topic = reported.topic;
-    files.bytes = reported.bytes;
-    files.closed_bytes = reported.closed_bytes;
-    files.closable_bytes = reported.closable_bytes;
-    files.is_compacted = reported.compacted;
-    files.is_deleted = reported.deleted;
-    files
+    fsm::TopicFiles {
+        topic: reported.topic,
+        bytes: reported.bytes,
+        closed_bytes: reported.closed_bytes,
+        closable_bytes: reported.closable_bytes,
+        is_compacted: reported.compacted,
+        is_deleted: reported.deleted,
+        ..fsm::TopicFiles::default()
+    }
 }
 
 fn compaction_limit(reported: Limited) -> fsm::CompactionLimit {
-    let mut limit = fsm::CompactionLimit::default();
-    limit.topic = reported.topic;
-    limit.is_withheld = reported.withheld;
-    limit.need = match reported.cause {
-        Cause::AbandonedCopy => fsm::CompactionNeed::Restart,
-        Cause::Memory => fsm::CompactionNeed::Memory(reported.needed_memory_bytes),
-        Cause::Space => fsm::CompactionNeed::Space(reported.needed_free_bytes),
-        _ => fsm::CompactionNeed::Unknown,
-    };
-    limit
+    fsm::CompactionLimit {
+        topic: reported.topic,
+        is_withheld: reported.withheld,
+        need: match reported.cause {
+            Cause::AbandonedCopy => fsm::CompactionNeed::Restart,
+            Cause::Memory => fsm::CompactionNeed::Memory(reported.needed_memory_bytes),
+            Cause::Space => fsm::CompactionNeed::Space(reported.needed_free_bytes),
+            _ => fsm::CompactionNeed::Unknown,
+        },
+        ..fsm::CompactionLimit::default()
+    }
 }

@@ -47,11 +47,13 @@ async fn report(
         .as_ref()
         .filter(|it| it.bound && it.capacity < Some(it.requested))?;
     let live = observer.caches.claims.get(cluster.namespace, &claim.name)?;
-    let mut report = ResizeReport::default();
-    report.pending_since = pod::claim_condition_since(&live, "FileSystemResizePending");
-    report.node_error = pod::node_error(&live).map(str::to_owned);
-    report.pod_refreshed_at = broker_pod(&observer.caches, cluster, broker.ordinal)
-        .and_then(|it| it.annotations().load(ACCESS_REFRESHED_AT)?.parse().ok());
+    let mut report = ResizeReport {
+        pending_since: pod::claim_condition_since(&live, "FileSystemResizePending"),
+        node_error: pod::node_error(&live).map(str::to_owned),
+        pod_refreshed_at: broker_pod(&observer.caches, cluster, broker.ordinal)
+            .and_then(|it| it.annotations().load(ACCESS_REFRESHED_AT)?.parse().ok()),
+        ..ResizeReport::default()
+    };
     let asked_at = claim
         .asked_at
         .filter(|_| claim.asked == Some(claim.requested));

@@ -14,14 +14,16 @@ use crate::reconcile::Reconciler;
 
 pub(crate) fn observe(caches: &Caches, cluster: &RivvenCluster) -> Namespaces {
     let allowed = &cluster.spec.allowed_namespaces;
-    let mut found = Namespaces::default();
-    found.recorded = recorded_users(cluster);
-    found.unwatched = caches.unwatched_users(cluster);
-    found.unwatched_entries = allowed
-        .iter()
-        .filter(|it| !caches.progress.is_watched(it))
-        .cloned()
-        .collect();
+    let mut found = Namespaces {
+        recorded: recorded_users(cluster),
+        unwatched: caches.unwatched_users(cluster),
+        unwatched_entries: allowed
+            .iter()
+            .filter(|it| !caches.progress.is_watched(it))
+            .cloned()
+            .collect(),
+        ..Namespaces::default()
+    };
     if caches.is_live() {
         // No restart depends on the record, so none must wait for lists of all the teams' objects.
         found.using.clone_from(&found.recorded);

@@ -113,33 +113,34 @@ fn open_files(
     let segment_bytes = accepted.spec.config.segment_bytes();
     // Each partition has one segment that is not full.
     let when_full = seen.storage_bytes / segment_bytes.max(1) + load.partitions;
-    let mut files = OpenFiles::default();
-    files.limit = counted.map(|it| it.limit);
-    files.segments = counted.map_or(0, |it| it.segments).max(when_full);
-    files.connections = load.connections;
-    files.closed = counted.and_then(Files::describe_closed);
-    files.not_raised = if !accepted
-        .with_generation(Generation::NEWEST)
-        .needs()
-        .launcher
-    {
-        Some(format!(
-            "the operator raises that limit only for an image named rivvend with version {NEWEST}"
-        ))
-    } else if accepted.optional_image(Optional::Launcher).is_none() {
-        let why = accepted
-            .variant
-            .omitted_because
-            .as_ref()
-            .map(|why| format!(" ({why})"));
-        Some(format!(
-            "its pod lacks the launcher that raises that limit{}, until it is restarted",
-            why.unwrap_or_default()
-        ))
-    } else {
-        None
-    };
-    files
+    OpenFiles {
+        limit: counted.map(|it| it.limit),
+        segments: counted.map_or(0, |it| it.segments).max(when_full),
+        connections: load.connections,
+        closed: counted.and_then(Files::describe_closed),
+        not_raised: if !accepted
+            .with_generation(Generation::NEWEST)
+            .needs()
+            .launcher
+        {
+            Some(format!(
+                "the operator raises that limit only for an image named rivvend with version {NEWEST}"
+            ))
+        } else if accepted.optional_image(Optional::Launcher).is_none() {
+            let why = accepted
+                .variant
+                .omitted_because
+                .as_ref()
+                .map(|why| format!(" ({why})"));
+            Some(format!(
+                "its pod lacks the launcher that raises that limit{}, until it is restarted",
+                why.unwrap_or_default()
+            ))
+        } else {
+            None
+        },
+        ..OpenFiles::default()
+    }
 }
 
 fn add_check_result(

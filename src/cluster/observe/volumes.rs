@@ -142,17 +142,18 @@ pub(crate) fn provisioning(
     live: &LiveCluster<'_>,
     spec: &RivvenClusterSpec,
 ) -> fsm::Provisioning {
-    let mut found = fsm::Provisioning::default();
-    found.has_other_class = live.own_set().is_some_and(|set| {
-        stateful_set::storage_class(set).unwrap_or_default() != spec.storage.storage_class_name
-    });
-    found.is_edited = live.may_correct_storage && is_storage_edited(&live.running().spec, spec);
-    found.unprovisioned = own_claims(caches, live.key)
-        .iter()
-        .filter(|it| pod::is_unprovisioned(it))
-        .filter_map(|it| Some((it.name_any(), it.resource_version()?)))
-        .collect();
-    found
+    fsm::Provisioning {
+        has_other_class: live.own_set().is_some_and(|set| {
+            stateful_set::storage_class(set).unwrap_or_default() != spec.storage.storage_class_name
+        }),
+        is_edited: live.may_correct_storage && is_storage_edited(&live.running().spec, spec),
+        unprovisioned: own_claims(caches, live.key)
+            .iter()
+            .filter(|it| pod::is_unprovisioned(it))
+            .filter_map(|it| Some((it.name_any(), it.resource_version()?)))
+            .collect(),
+        ..fsm::Provisioning::default()
+    }
 }
 
 /// Returns the claims that wait for a volume to be provisioned.

@@ -53,12 +53,14 @@ pub(crate) fn resolve(
     }
     let held = owner.recorded(HELD);
     let is_same = |other: &Revision| (&other.spec.tls, &other.spec.auth) == (&spec.tls, &spec.auth);
-    let mut opening = Opening::default();
-    opening.is_written = is_same(accepted);
-    opening.is_rolled_out = is_rolled_out;
-    opening.has_run = is_same(has_run);
-    opening.is_held = held.is_some();
-    opening.proxy = in_force.has_proxy().then(|| proxy(known, owner, in_force));
+    let mut opening = Opening {
+        is_written: is_same(accepted),
+        is_rolled_out,
+        has_run: is_same(has_run),
+        is_held: held.is_some(),
+        proxy: in_force.has_proxy().then(|| proxy(known, owner, in_force)),
+        ..Opening::default()
+    };
     access.is_pending = opening.awaits_restart();
     if !opening.is_allowed() {
         let wanted = Reach::of(spec);
@@ -95,11 +97,12 @@ fn proxy(known: Known<'_>, owner: &LiveCluster<'_>, in_force: &Revision) -> Chec
 }
 
 fn checks(tls: &TlsSpec, has_logins: bool) -> ClientChecks {
-    let mut checks = ClientChecks::default();
-    checks.has_tls = tls.enabled;
-    checks.client_ca.clone_from(&tls.client_ca_secret_name);
-    checks.has_logins = has_logins;
-    checks
+    ClientChecks {
+        has_tls: tls.enabled,
+        client_ca: tls.client_ca_secret_name.clone(),
+        has_logins,
+        ..ClientChecks::default()
+    }
 }
 
 fn policy(is_audited: bool, has_rules: bool) -> Logins {

@@ -234,9 +234,11 @@ pub(super) fn validity(
     read: Option<&Certificate>,
     now: DateTime<Utc>,
 ) -> Validity {
-    let mut validity = Validity::default();
-    validity.secret = tls.secret(cluster).unwrap_or_default();
-    validity.is_issued = tls.issuer_ref.is_some();
+    let mut validity = Validity {
+        secret: tls.secret(cluster).unwrap_or_default(),
+        is_issued: tls.issuer_ref.is_some(),
+        ..Validity::default()
+    };
     if let Some(certificate) = read.filter(|it| it.shown == material.shown) {
         validity.ca_expires = certificate.expiry.ca;
         validity.client_ca_expires = certificate.expiry.client_ca;

@@ -88,30 +88,32 @@ pub(crate) fn facts<'a>(
     now: DateTime<Utc>,
 ) -> Facts<'a> {
     let requested = &live.requested;
-    let mut facts = Facts::default();
-    facts.now = now;
-    facts.image = known.settings.backup_image.as_deref();
-    facts.set = live.stateful_set.as_ref();
-    facts.brokers = brokers;
-    facts.lacks_pod = live.lacks_pod;
-    facts.has_aborted_records = live.has_aborted_records;
-    facts.checks_nothing = live.deletion().is_some();
-    facts.was_refused_before_upgrade = was_refused_before_upgrade(live.cluster);
-    facts.skips_pod_check = pod_check::is_skipped(live.cluster);
-    facts.skipped_image = live
-        .cluster
-        .annotations()
-        .load(annotations::SKIP_IMAGE_CHECK)
-        .map(String::as_str);
-    facts.skips_check_of = live
-        .cluster
-        .annotations()
-        .load(annotations::SKIP_VOLUME_CHECK)
-        .map(String::as_str);
-    facts.is_version_unknown = requested.spec.replicas > 1
-        && capabilities::is_unknown(requested.spec.release())
-        && requested.overrides.is_none()
-        && !live.cluster.spec.paused;
+    let mut facts = Facts {
+        now,
+        image: known.settings.backup_image.as_deref(),
+        set: live.stateful_set.as_ref(),
+        brokers,
+        lacks_pod: live.lacks_pod,
+        has_aborted_records: live.has_aborted_records,
+        checks_nothing: live.deletion().is_some(),
+        was_refused_before_upgrade: was_refused_before_upgrade(live.cluster),
+        skips_pod_check: pod_check::is_skipped(live.cluster),
+        skipped_image: live
+            .cluster
+            .annotations()
+            .load(annotations::SKIP_IMAGE_CHECK)
+            .map(String::as_str),
+        skips_check_of: live
+            .cluster
+            .annotations()
+            .load(annotations::SKIP_VOLUME_CHECK)
+            .map(String::as_str),
+        is_version_unknown: requested.spec.replicas > 1
+            && capabilities::is_unknown(requested.spec.release())
+            && requested.overrides.is_none()
+            && !live.cluster.spec.paused,
+        ..Facts::default()
+    };
     if let Some(first) = &live.first_pod {
         // The cause of an omission is recorded in an annotation.
         let container = |name| {

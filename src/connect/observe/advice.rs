@@ -9,8 +9,8 @@ use rivven_fsm::topic::Cluster;
 
 use super::topics::topic_owner;
 use super::view::ConnectView;
-use crate::api::connectors::SourceConnector;
 use crate::api::RivvenConnect;
+use crate::api::connectors::SourceConnector;
 use crate::connect::render::translate::start_time;
 use crate::k8s::caches::Caches;
 use crate::k8s::key::ObjectKey;

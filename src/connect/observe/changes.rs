@@ -56,11 +56,13 @@ pub(super) async fn facts<'a>(
     requested: &Draft<'_>,
 ) -> Facts<'a> {
     let (spec, namespace) = (&connect.spec, ObjectKey::of(connect).namespace);
-    let mut facts = Facts::default();
-    facts.replicas = spec.replicas;
-    facts.generation = connect.metadata.generation.unwrap_or_default();
-    facts.confirmed_move = connect.annotations().load(annotations::CONFIRM_MOVE);
-    facts.can_validate = requested.has_own_worker() && !pod_check::is_skipped(connect);
+    let mut facts = Facts {
+        replicas: spec.replicas,
+        generation: connect.metadata.generation.unwrap_or_default(),
+        confirmed_move: connect.annotations().load(annotations::CONFIRM_MOVE),
+        can_validate: requested.has_own_worker() && !pod_check::is_skipped(connect),
+        ..Facts::default()
+    };
     for sink in spec.sinks.iter().filter(|it| !it.enabled) {
         facts.disabled_groups.insert(&sink.consumer_group);
     }
@@ -78,16 +80,18 @@ pub(super) async fn facts<'a>(
     for id in ids {
         tokio::task::yield_now().await;
         let entry = Entry::of(spec, &id);
-        let mut connector = ConnectorFacts::default();
-        connector.change = change(&scope, connect, &id, &requested.secrets).await;
-        connector.may_lack_mask = scope.accepted.outdated.contains(&id)
-            && matches!(entry, Some(Entry::Source(source)) if can_mask(source));
-        connector.accepted = scope
-            .accepted
-            .entry(&id)
-            .and_then(Entry::sink)
-            .map(subscription);
-        connector.requested = entry.and_then(Entry::sink).map(subscription);
+        let mut connector = ConnectorFacts {
+            change: change(&scope, connect, &id, &requested.secrets).await,
+            may_lack_mask: scope.accepted.outdated.contains(&id)
+                && matches!(entry, Some(Entry::Source(source)) if can_mask(source)),
+            accepted: scope
+                .accepted
+                .entry(&id)
+                .and_then(Entry::sink)
+                .map(subscription),
+            requested: entry.and_then(Entry::sink).map(subscription),
+            ..ConnectorFacts::default()
+        };
         facts.connectors.insert(id, connector);
     }
     facts

@@ -115,11 +115,13 @@ fn place(
     checked: &Checked,
     config_map: Option<&Value>,
 ) -> Placement {
-    let mut assignment = Assignment::default();
-    assignment.replicas = checked.connect.spec.replicas;
-    assignment.current.clone_from(&scope.accepted.placement);
-    assignment.is_edited = scope.accepted.differs_from(&checked.connect.spec);
-    assignment.kept = checked.kept.keys().cloned().collect();
+    let mut assignment = Assignment {
+        replicas: checked.connect.spec.replicas,
+        current: scope.accepted.placement.clone(),
+        is_edited: scope.accepted.differs_from(&checked.connect.spec),
+        kept: checked.kept.keys().cloned().collect(),
+        ..Assignment::default()
+    };
     let connectors = checked
         .outcome
         .translated

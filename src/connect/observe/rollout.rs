@@ -100,10 +100,12 @@ pub(super) async fn choose(
     let history = attempt::history(&pods, Revision::of(proven), &requested, attempt);
     let was_tried = history.halt.is_some() || history.accepted != history.proven;
     let running = existing.any_pod();
-    let mut facts = Facts::default();
-    facts.now = now;
-    facts.lacks_pod = running.is_none() && was_tried && connect.spec.replicas > 0;
-    facts.checks_nothing = running.is_none() || pod_check::is_skipped(connect);
+    let mut facts = Facts {
+        now,
+        lacks_pod: running.is_none() && was_tried && connect.spec.replicas > 0,
+        checks_nothing: running.is_none() || pod_check::is_skipped(connect),
+        ..Facts::default()
+    };
     let mut checks = WorkerChecks {
         observer,
         pods: &pods,
@@ -200,19 +202,20 @@ impl SettingsInForce {
         connect: &RivvenConnect,
     ) -> choice::Transport {
         let cluster = Transport::of(scope.observer, self.applied_to(connect)).unwrap_or_default();
-        let mut facts = choice::Transport::default();
-        facts.is_requested = connect.spec.tls.enabled;
-        facts.is_accepted = scope
-            .accepted
-            .spec
-            .as_ref()
-            .is_some_and(|it| it.tls.enabled);
-        facts.is_planned = cluster.is_planned;
-        facts.is_served = cluster.served.is_some();
-        facts.needs_no_setting = cluster.needs_no_setting();
-        facts.has_last_settings = self.record.tls.is_some();
-        facts.has_insisted = self.record.insists;
-        facts
+        choice::Transport {
+            is_requested: connect.spec.tls.enabled,
+            is_accepted: scope
+                .accepted
+                .spec
+                .as_ref()
+                .is_some_and(|it| it.tls.enabled),
+            is_planned: cluster.is_planned,
+            is_served: cluster.served.is_some(),
+            needs_no_setting: cluster.needs_no_setting(),
+            has_last_settings: self.record.tls.is_some(),
+            has_insisted: self.record.insists,
+            ..choice::Transport::default()
+        }
     }
 
     pub(super) fn set_tls(&mut self, connect: &RivvenConnect, tls: Tls) {

@@ -340,9 +340,11 @@ fn initial_view(scope: &Scope<'_>, connect: &RivvenConnect) -> ConnectView {
         unmonitored: false,
         lags: BTreeMap::new(),
     };
-    let mut findings = fsm::Findings::default();
-    findings.unreliable_sinks = render::risks::losses(spec);
-    findings.created = connect.metadata.creation_timestamp.as_ref().map(pod::time);
+    let mut findings = fsm::Findings {
+        unreliable_sinks: render::risks::losses(spec),
+        created: connect.metadata.creation_timestamp.as_ref().map(pod::time),
+        ..fsm::Findings::default()
+    };
     findings
         .edit
         .unreadable

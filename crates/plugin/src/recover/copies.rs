@@ -99,7 +99,7 @@ pub async fn list(server: &Server, name: &str) -> Result<ExitCode> {
             "{these} Each may have records that the others lack, so compare their times before you choose."
         )
     })?;
-    for copy in ranking.copies.iter().filter_map(|it| copies.describe(*it)) {
+    for copy in ranking.copies.iter().map(|it| copies.describe(*it)) {
         let [title, age, loses, command] =
             [copy.title, copy.age, copy.loses, copy.command].map(|it| plain(&it));
         say(&format!(
@@ -191,15 +191,15 @@ impl Copies<'_> {
         ))
     }
 
-    fn describe(&self, source: Source) -> Option<Description> {
-        Some(match source {
+    fn describe(&self, source: Source) -> Description {
+        match source {
             Source::Volume(index) => match &self.evidence.volumes[index] {
                 present if present.is_present => self.present(present),
                 other => self.other_volume(other),
             },
             Source::Newest(index) => self.newest(index),
             Source::BeforeLoss(index, until) => self.before_loss(index, until),
-        })
+        }
     }
 
     fn present(&self, volume: &KnownVolume) -> Description {

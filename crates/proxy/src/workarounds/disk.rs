@@ -167,8 +167,10 @@ impl Disk {
             return None;
         }
         let largest = volume.largest(REPORTED_TOPICS).into_iter();
-        let mut contents = Contents::default();
-        contents.topic_bytes = volume.sum(|it| it.bytes);
+        let mut contents = Contents {
+            topic_bytes: volume.sum(|it| it.bytes),
+            ..Contents::default()
+        };
         let topics = volume.topics.iter();
         let in_use = topics.filter(|(name, it)| !it.is_deleted && !canary::is_reserved(name));
         contents.partitions = in_use.map(|(_, it)| it.partitions.len() as u64).sum();

@@ -28,9 +28,11 @@ impl Case {
     /// A broker that serves on the requested spec. Every check passes.
     pub fn serving() -> Self {
         let world = Run::<Cluster>::after(&[RELEASED, SETTLE]).world;
-        let mut facts = Facts::default();
-        facts.now = world.objects.seen_at;
-        facts.image = Some("1");
+        let mut facts = Facts {
+            now: world.objects.seen_at,
+            image: Some("1"),
+            ..Facts::default()
+        };
         Self {
             world,
             facts,
@@ -108,8 +110,10 @@ impl Case {
     }
 
     pub fn choice(&self) -> Choice<Spec> {
-        let mut answers = Answers::default();
-        answers.lacks_reference = Some(self.lacks_reference);
+        let mut answers = Answers {
+            lacks_reference: Some(self.lacks_reference),
+            ..Answers::default()
+        };
         answers.job.get_or_insert_default().state = Some(self.job.clone());
         let Cluster { history, spec, .. } = &self.world;
         loop {

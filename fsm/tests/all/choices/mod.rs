@@ -42,10 +42,12 @@ fn only_the_image_of_a_first_spec_is_asked_for_its_version() {
     for (cluster, is_first) in [(&new_cluster_of_three(), true), (&running, false)] {
         for set in [None, running.objects.stateful_set.as_ref()] {
             for (is_unknown, checks_nothing) in [(true, false), (true, true), (false, false)] {
-                let mut facts = Facts::default();
-                facts.set = set;
-                facts.is_version_unknown = is_unknown;
-                facts.checks_nothing = checks_nothing;
+                let mut facts = Facts {
+                    set,
+                    is_version_unknown: is_unknown,
+                    checks_nothing,
+                    ..Facts::default()
+                };
                 let ask = choice(cluster, &facts, &Answers::default()).err();
                 assert_eq!(
                     matches!(ask.as_deref(), Some(Ask::Version(_))),
@@ -59,16 +61,20 @@ fn only_the_image_of_a_first_spec_is_asked_for_its_version() {
 
 #[test]
 fn new_brokers_get_the_newest_pod_unless_their_image_cannot_form_a_cluster() {
-    let mut facts = Facts::default();
-    facts.is_version_unknown = true;
+    let mut facts = Facts {
+        is_version_unknown: true,
+        ..Facts::default()
+    };
     for (version, starts) in [
         (ImageVersion::Unknown, true),
         (ImageVersion::Awaited, false),
         (ImageVersion::Known("0.0.22".to_owned()), false),
         (ImageVersion::Known("0.1.0".to_owned()), true),
     ] {
-        let mut answers = Answers::default();
-        answers.version = Some(version.clone());
+        let mut answers = Answers {
+            version: Some(version.clone()),
+            ..Answers::default()
+        };
         let choice = choice(&new_cluster_of_three(), &facts, &answers)
             .ok()
             .unwrap();
@@ -93,9 +99,11 @@ fn a_rollback_is_given_up_only_if_its_pod_cannot_start_and_another_spec_is_reque
     edited.pod.setting += 1;
     cluster.history.proven = Some(proven.clone());
     cluster.history.accepted = Some(edited.clone());
-    let mut facts = Facts::default();
-    facts.lacks_pod = true;
-    facts.checks_nothing = true;
+    let mut facts = Facts {
+        lacks_pod: true,
+        checks_nothing: true,
+        ..Facts::default()
+    };
     for (requested, is_reverted) in [(&proven, true), (&edited, false)] {
         cluster.spec = requested.clone();
         for (lacks_reference, dry_run, may_start) in [
@@ -106,9 +114,11 @@ fn a_rollback_is_given_up_only_if_its_pod_cannot_start_and_another_spec_is_reque
         ] {
             let what =
                 format!("reverted: {is_reverted}, lacks a Secret: {lacks_reference}, {dry_run:?}");
-            let mut answers = Answers::default();
-            answers.lacks_reference = Some(lacks_reference);
-            answers.dry_runs = vec![(proven.clone(), dry_run)];
+            let mut answers = Answers {
+                lacks_reference: Some(lacks_reference),
+                dry_runs: vec![(proven.clone(), dry_run)],
+                ..Answers::default()
+            };
             let choice = choice(&cluster, &facts, &answers).ok().unwrap();
             assert_eq!(choice.can_roll_back, may_start || is_reverted, "{what}");
         }

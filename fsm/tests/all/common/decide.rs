@@ -27,10 +27,11 @@ pub fn decide<O: Observed>(observed: &O, now: DateTime<Utc>) -> Decision<O::Step
 }
 
 pub fn subject(now: DateTime<Utc>) -> Subject<'static> {
-    let mut subject = Subject::default();
-    subject.key = ("default", "x");
-    subject.now = now;
-    subject
+    Subject {
+        key: ("default", "x"),
+        now,
+        ..Subject::default()
+    }
 }
 
 /// Decides for a cluster without predicting later steps, which would slow exhaustive tests.
@@ -120,9 +121,10 @@ impl Observed for connect::Observation {
     type Findings = connect::Findings;
 
     fn no_findings() -> Self::Findings {
-        let mut findings = connect::Findings::default();
-        findings.login = Confirmation::Confirmed;
-        findings
+        connect::Findings {
+            login: Confirmation::Confirmed,
+            ..connect::Findings::default()
+        }
     }
 
     fn decision(&self, findings: &Self::Findings, now: DateTime<Utc>) -> Decision<Self::Step> {

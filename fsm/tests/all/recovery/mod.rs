@@ -255,10 +255,12 @@ fn a_recovery_that_cannot_work_is_refused_before_its_first_change() {
 
 #[test]
 fn a_copied_or_forged_record_does_not_count() {
-    let mut record = Record::default();
-    record.cluster = "own".to_owned();
-    record.request = Request::of_backup(Some("2027-01-03T10:00:00.5Z".to_owned()))
-        .taking_over(Some("a-b@2".to_owned()));
+    let mut record = Record {
+        cluster: "own".to_owned(),
+        request: Request::of_backup(Some("2027-01-03T10:00:00.5Z".to_owned()))
+            .taking_over(Some("a-b@2".to_owned())),
+        ..Record::default()
+    };
     assert!(record.is_valid_for("own") && !record.is_valid_for("copy"));
     record.replaced = Some("a; rm".to_owned());
     assert!(!record.is_valid_for("own"));

@@ -174,9 +174,11 @@ fn archive(until: i64, losses: &[(i64, Option<i64>)]) -> KnownArchive {
 #[test]
 fn the_volume_of_an_earlier_cluster_that_a_person_has_taken_by_mistake_is_below_the_archive() {
     // The second volume is that of the empty start. It was released between the last state and the report of its loss.
-    let mut evidence = Evidence::default();
-    evidence.created_at = Some(at(50));
-    evidence.volumes = vec![volume(0, None), volume(0, Some(60))];
+    let mut evidence = Evidence {
+        created_at: Some(at(50)),
+        volumes: vec![volume(0, None), volume(0, Some(60))],
+        ..Evidence::default()
+    };
     evidence.volumes[0].claimed_at = Some(at(61));
     evidence.archives = vec![archive(70, &[(40, Some(70))])];
     assert_eq!(rank(&evidence).copies[0], Source::BeforeLoss(0, at(40)));
@@ -184,9 +186,11 @@ fn the_volume_of_an_earlier_cluster_that_a_person_has_taken_by_mistake_is_below_
 
 #[test]
 fn a_volume_that_the_archive_refuses_is_below_the_rebuilt_one() {
-    let mut evidence = Evidence::default();
-    evidence.volumes = vec![volume(0, None), volume(20, Some(41))];
-    evidence.archives = vec![archive(40, &[])];
+    let mut evidence = Evidence {
+        volumes: vec![volume(0, None), volume(20, Some(41))],
+        archives: vec![archive(40, &[])],
+        ..Evidence::default()
+    };
     evidence.archives[0].refuses_old_volume = true;
     let expected = [Source::Volume(1), Source::Newest(0), Source::Volume(0)];
     assert_eq!(rank(&evidence).copies, expected);
@@ -197,9 +201,11 @@ fn a_volume_that_the_archive_refuses_is_below_the_rebuilt_one() {
 
 #[test]
 fn the_state_of_a_cluster_that_has_taken_the_archive_comes_last() {
-    let mut evidence = Evidence::default();
-    evidence.volumes = vec![volume(10, None), volume(0, Some(10))];
-    evidence.archives = vec![archive(90, &[(40, Some(50))])];
+    let mut evidence = Evidence {
+        volumes: vec![volume(10, None), volume(0, Some(10))],
+        archives: vec![archive(90, &[(40, Some(50))])],
+        ..Evidence::default()
+    };
     evidence.archives[0].ownership = Ownership::of(true, Some(at(30)), Some(at(0)));
     let expected = [
         Source::Volume(0),
@@ -212,9 +218,11 @@ fn the_state_of_a_cluster_that_has_taken_the_archive_comes_last() {
 
 #[test]
 fn nothing_is_called_the_most_complete_while_a_time_is_unknown() {
-    let mut evidence = Evidence::default();
-    evidence.volumes = vec![volume(0, Some(10))];
-    evidence.archives = vec![archive(40, &[])];
+    let mut evidence = Evidence {
+        volumes: vec![volume(0, Some(10))],
+        archives: vec![archive(40, &[])],
+        ..Evidence::default()
+    };
     assert!(rank(&evidence).is_decided);
     let (mut of_volume, mut of_archive) = (evidence.clone(), evidence);
     (

@@ -22,8 +22,10 @@ fn the_network_opens_once_the_running_proxy_has_each_requested_check() {
     };
     for_all::<8>(|[is_written, is_up, flags @ ..]| {
         let (wanted, running) = flags.split_at(3);
-        let mut opening = Opening::default();
-        opening.is_written = is_written;
+        let mut opening = Opening {
+            is_written,
+            ..Opening::default()
+        };
         let proxy = opening.proxy.get_or_insert_default();
         (proxy.wanted, proxy.running) = (checks(wanted), is_up.then(|| checks(running)));
         let lacks_one = wanted.iter().zip(running).any(|it| it == (&true, &false));
@@ -40,8 +42,10 @@ fn the_network_opens_once_the_current_and_the_next_policy_are_strict_enough() {
         Some(it)
     };
     for [wanted, confirmed, written] in (0..27).map(|n| [n % 3, n / 3 % 3, n / 9]) {
-        let mut opening = Opening::default();
-        opening.is_written = true;
+        let mut opening = Opening {
+            is_written: true,
+            ..Opening::default()
+        };
         let proxy = opening.proxy.get_or_insert_default();
         proxy.running = Some(ClientChecks::default());
         [
@@ -101,8 +105,10 @@ fn rules_count_as_applied_only_if_enforced_and_a_deployment_waits_only_for_requi
             (rules.are_off, rules.are_audited, rules.are_required) =
                 (are_off, are_audited, are_required);
             (rules.confirmation, rules.unknown_principal) = (confirmation, is_unknown.then(text));
-            let mut found = topic::Findings::default();
-            found.rules = Some(rules);
+            let mut found = topic::Findings {
+                rules: Some(rules),
+                ..topic::Findings::default()
+            };
             let decision = a_topic(|_| {}).decision(&found, now());
             let are_enforced = confirmation == Confirmation::Confirmed && !are_off && !are_audited;
             let applied = decision

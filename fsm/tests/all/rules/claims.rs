@@ -228,8 +228,10 @@ fn creating_the_canary_records_it_as_the_own_one() {
             },
             refusal: None,
         });
-        let mut own = Recorded::default();
-        own.created = true;
+        let mut own = Recorded {
+            created: true,
+            ..Recorded::default()
+        };
         let steps = [
             Step::CreateCanary { container: text() },
             Step::RecordCanary(own),

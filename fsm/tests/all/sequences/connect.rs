@@ -314,8 +314,10 @@ impl World for Connect {
         let mut workers = Workers::new(2, &["a", "b", "c", "sink"]);
         workers.o.requested.connectors[3].id.role = Role::Sink;
         workers.ends.insert(connector("d"), 0);
-        let mut findings = Findings::default();
-        findings.login = Confirmation::Confirmed;
+        let mut findings = Findings {
+            login: Confirmation::Confirmed,
+            ..Findings::default()
+        };
         let requested = PodSettings {
             number: 0,
             is_refused: false,

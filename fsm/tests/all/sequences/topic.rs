@@ -460,7 +460,8 @@ impl World for Topic {
 }
 
 fn unconfirmed_rules() -> TopicRules {
-    let mut rules = TopicRules::default();
-    rules.are_required = true;
-    rules
+    TopicRules {
+        are_required: true,
+        ..TopicRules::default()
+    }
 }

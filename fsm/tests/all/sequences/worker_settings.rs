@@ -71,9 +71,10 @@ impl Checks<PodSettings> for CheckJob {
 
     async fn job(&mut self, _: &PodSettings, _: &PodSettings, _: bool) -> JobProgress {
         self.is_needed = true;
-        let mut progress = JobProgress::default();
-        progress.state = self.is_slow.then_some(ImageCheck::Pending);
-        progress
+        JobProgress {
+            state: self.is_slow.then_some(ImageCheck::Pending),
+            ..JobProgress::default()
+        }
     }
 }
 

@@ -163,10 +163,12 @@ impl Workers {
             .map(|w| (w.id.clone(), self.ends.contains_key(&w.id)))
             .collect();
         let run = run.iter().map(|(id, ends)| (id, *ends));
-        let mut assignment = connect::Assignment::default();
-        assignment.replicas = self.o.requested.replicas;
-        assignment.current = self.ledger.clone().unwrap_or_default();
-        assignment.is_edited = true;
+        let mut assignment = connect::Assignment {
+            replicas: self.o.requested.replicas,
+            current: self.ledger.clone().unwrap_or_default(),
+            is_edited: true,
+            ..connect::Assignment::default()
+        };
         self.o.placement = assignment.place(run, &self.may_run(), unsettled);
         let runs = self.o.placement.runs.clone();
         let mut objects = Vec::new();

@@ -76,9 +76,10 @@ fn held_jobs() -> Jobs {
         pod: text(),
         uid: text(),
     };
-    let mut jobs = Jobs::default();
-    jobs.held = vec![failed, succeeded(true), succeeded(false)];
-    jobs
+    Jobs {
+        held: vec![failed, succeeded(true), succeeded(false)],
+        ..Jobs::default()
+    }
 }
 
 impl Busy for cluster::Observation {

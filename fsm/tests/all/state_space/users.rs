@@ -138,8 +138,10 @@ fn a_policy_is_written_within_seconds_whatever_the_proxy_does() {
         Proxy::Behind,
         Proxy::Current,
     ] {
-        let mut delivery = Delivery::default();
-        delivery.proxy = proxy;
+        let mut delivery = Delivery {
+            proxy,
+            ..Delivery::default()
+        };
         while delivery.decide().0 != Some(access::Step::WriteSecret) {
             delivery.waited += delivery.decide().1.unwrap();
             assert!(delivery.waited < Duration::from_secs(5), "{delivery:?}");

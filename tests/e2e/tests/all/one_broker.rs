@@ -3,7 +3,7 @@
 
 use anyhow::{Context, Result, ensure};
 use rivven_e2e::commands::on_call;
-use rivven_e2e::{Place, broker, variable, wait};
+use rivven_e2e::{Place, broker, variable};
 
 use serde_json::json;
 use tokio::process::Command;

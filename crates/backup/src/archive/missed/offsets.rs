@@ -99,10 +99,11 @@ impl Summary {
 
     /// The same as the operator reads it, which has the words for it.
     pub(crate) fn report(&self) -> rivven_fsm::backup::Missed {
-        let mut report = rivven_fsm::backup::Missed::default();
-        report.records = self.records;
-        report.offsets.clone_from(&self.offsets);
-        report.damaged.clone_from(&self.damaged);
-        report
+        rivven_fsm::backup::Missed {
+            records: self.records,
+            offsets: self.offsets.clone(),
+            damaged: self.damaged.clone(),
+            ..rivven_fsm::backup::Missed::default()
+        }
     }
 }

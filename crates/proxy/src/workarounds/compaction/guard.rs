@@ -75,9 +75,11 @@ impl Guard {
 
     pub(crate) fn report(&self) -> Compaction {
         let state = self.state.lock();
-        let mut report = Compaction::default();
-        report.memory_limit_bytes = state.memory_limit;
-        report.limited = state.limited.values().cloned().collect();
+        let mut report = Compaction {
+            memory_limit_bytes: state.memory_limit,
+            limited: state.limited.values().cloned().collect(),
+            ..Compaction::default()
+        };
         for limited in &mut report.limited {
             limited.withheld &= state.told.contains(&limited.topic);
         }

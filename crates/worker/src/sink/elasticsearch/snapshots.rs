@@ -176,13 +176,13 @@ impl Snapshots {
             }
         }
         state.waiting.retain(|table, _| !finished.contains(table));
-        let stale = |(table, waiting): (&Table, &Waiting)| {
+        let if_stuck = |(table, waiting): (&Table, &Waiting)| {
             Some(StaleTable {
                 table: table.name.clone(),
                 cause: waiting.problem?.to_owned(),
             })
         };
-        state.waiting.iter().filter_map(stale).collect()
+        state.waiting.iter().filter_map(if_stuck).collect()
     }
 
     /// Returns true if the table has no deferred truncate any more.

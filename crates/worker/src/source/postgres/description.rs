@@ -23,6 +23,7 @@ pub(crate) struct TableRef {
 serialize_as_array!(TableRef { oid, name });
 
 #[derive(Clone, Deserialize)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(crate) struct Description {
     pub(crate) oid: u32,
     pub(crate) schema: String,

@@ -75,8 +75,8 @@ async fn a_column_with_several_dimensions_or_over_38_digits_is_text() {
     let mut pipeline = Pipeline::start("none").await;
     store_wide(&pipeline, 0..2).await;
     let types = json!([["DECIMAL(38,9)", "DOUBLE[]"]]);
-    let typed = select("DISTINCT typeof(n), typeof(grid)", VIEW, types);
-    pipeline.lake.assert(&[typed]).await;
+    let at_first = select("DISTINCT typeof(n), typeof(grid)", VIEW, types);
+    pipeline.lake.assert(&[at_first]).await;
     pipeline.merge_once().await;
 
     store_wide(&pipeline, 2..5).await;

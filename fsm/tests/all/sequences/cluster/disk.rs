@@ -85,11 +85,10 @@ impl Cluster {
         }
         let mut disk = GuardedDisk::default();
         disk.is_asked_online = self.disk.is_asked_online;
-        disk.stall = self.disk.stalled_since.map(|since| {
-            let mut stall = Stall::default();
-            stall.since = since;
-            stall.needs_mount = self.process(0).expansion.allocated.is_some();
-            stall
+        disk.stall = self.disk.stalled_since.map(|since| Stall {
+            since,
+            needs_mount: self.process(0).expansion.allocated.is_some(),
+            ..Stall::default()
         });
         if self.objects.is_available(0) {
             disk.is_full = self.disk.is_full;

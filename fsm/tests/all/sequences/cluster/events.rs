@@ -172,10 +172,12 @@ impl Cluster {
     }
 
     fn set_logins(&mut self, kind: u32) {
-        let mut logins = Logins::default();
-        logins.is_audited = kind == 1;
-        logins.has_rules = kind > 2;
-        logins.by_certificate = kind == 4;
+        let mut logins = Logins {
+            is_audited: kind == 1,
+            has_rules: kind > 2,
+            by_certificate: kind == 4,
+            ..Logins::default()
+        };
         // The spec would be invalid with `proxyDisabled`.
         let has_proxy =
             !self.spec.candidate.capabilities.clustering && !self.spec.pod.disables_proxy;

@@ -21,10 +21,11 @@ pub struct Access {
 }
 
 fn client_checks(template: Template) -> ClientChecks {
-    let mut checks = ClientChecks::default();
-    checks.has_tls = template.owners.pod.certificate > 0;
-    checks.has_logins = template.owners.has_logins;
-    checks
+    ClientChecks {
+        has_tls: template.owners.pod.certificate > 0,
+        has_logins: template.owners.has_logins,
+        ..ClientChecks::default()
+    }
 }
 
 impl Cluster {
@@ -52,11 +53,14 @@ impl Cluster {
         opening.has_run = is_same(self.history.proven.as_ref().unwrap_or(accepted));
         opening.is_held = self.access.held.is_some();
         if !self.is_clustered() {
-            let mut proxy = CheckingProxy::default();
-            proxy.wanted = client_checks(in_force.template(0));
-            proxy.running = self.running_template().map(client_checks);
-            proxy.wanted_policy = in_force.logins;
-            (proxy.confirmed_policy, proxy.written_policy) = (self.access.policy, accepted.logins);
+            let mut proxy = CheckingProxy {
+                wanted: client_checks(in_force.template(0)),
+                running: self.running_template().map(client_checks),
+                wanted_policy: in_force.logins,
+                confirmed_policy: self.access.policy,
+                written_policy: accepted.logins,
+                ..CheckingProxy::default()
+            };
             opening.proxy = Some(proxy);
         }
         opening

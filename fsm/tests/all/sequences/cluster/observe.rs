@@ -315,8 +315,10 @@ impl change::Checks<Spec> for Answers<'_> {
     }
 
     async fn job(&mut self, before: &Spec, after: &Spec, has_new_image: bool) -> JobProgress {
-        let mut progress = JobProgress::default();
-        progress.state = Some(ImageCheck::Passed);
+        let mut progress = JobProgress {
+            state: Some(ImageCheck::Passed),
+            ..JobProgress::default()
+        };
         if self
             .obstacles
             .fail_job(&before.template(0), &after.template(0), has_new_image)

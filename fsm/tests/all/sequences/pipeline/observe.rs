@@ -62,15 +62,17 @@ impl Pipeline {
     }
 
     fn facts(&self) -> Facts<'_> {
-        let mut facts = Facts::default();
-        facts.replicas = self.spec.replicas;
-        facts.accepted_replicas = self.accepted().map(|it| it.replicas);
-        facts.moves = self.moves();
-        facts.changes_tls = self.accepted().is_some_and(|it| it.tls != self.spec.tls);
-        facts.can_validate = !self.skips_validation;
-        facts.generation = self.generation;
-        facts.confirmed_move = self.confirmed_move;
-        facts.disabled_groups = self.disabled.values().map(|it| it.group).collect();
+        let mut facts = Facts {
+            replicas: self.spec.replicas,
+            accepted_replicas: self.accepted().map(|it| it.replicas),
+            moves: self.moves(),
+            changes_tls: self.accepted().is_some_and(|it| it.tls != self.spec.tls),
+            can_validate: !self.skips_validation,
+            generation: self.generation,
+            confirmed_move: self.confirmed_move,
+            disabled_groups: self.disabled.values().map(|it| it.group).collect(),
+            ..Facts::default()
+        };
         let deployed = self.deployment.as_ref().map(|it| &it.spec);
         let specs = [Some(&self.spec), self.accepted(), deployed];
         let ids: BTreeSet<_> = specs
@@ -80,13 +82,17 @@ impl Pipeline {
             .collect();
         for id in ids {
             let [requested, accepted, deployed] = specs.map(|it| it?.connectors.get(id));
-            let mut connector = ConnectorFacts::default();
-            connector.change = match (accepted, requested) {
-                (_, None) => Change::Removed,
-                (None, _) => Change::Added,
-                (Some(before), Some(after)) if before.masks != after.masks => Change::Restricted,
-                _ if accepted == requested => Change::Unchanged,
-                _ => Change::Edited,
+            let mut connector = ConnectorFacts {
+                change: match (accepted, requested) {
+                    (_, None) => Change::Removed,
+                    (None, _) => Change::Added,
+                    (Some(before), Some(after)) if before.masks != after.masks => {
+                        Change::Restricted
+                    }
+                    _ if accepted == requested => Change::Unchanged,
+                    _ => Change::Edited,
+                },
+                ..ConnectorFacts::default()
             };
             if id.role == Role::Sink {
                 connector.accepted = accepted.map(Entry::subscription);
@@ -247,17 +253,18 @@ impl Answers<'_> {
 impl Checks for Answers<'_> {
     async fn transport(&mut self, selection: &Selection) -> Transport {
         let world = self.world;
-        let mut transport = Transport::default();
-        transport.is_requested = self.spec(selection).tls;
-        transport.is_accepted = world.accepted().is_some_and(|it| it.tls);
-        transport.is_planned = world.tls.is_planned;
-        transport.is_served = world.tls.is_served;
-        transport.has_last_settings = true;
-        transport.has_insisted = world
-            .config_map
-            .as_ref()
-            .is_some_and(|it| it.insists_on_tls);
-        transport
+        Transport {
+            is_requested: self.spec(selection).tls,
+            is_accepted: world.accepted().is_some_and(|it| it.tls),
+            is_planned: world.tls.is_planned,
+            is_served: world.tls.is_served,
+            has_last_settings: true,
+            has_insisted: world
+                .config_map
+                .as_ref()
+                .is_some_and(|it| it.insists_on_tls),
+            ..Transport::default()
+        }
     }
 
     async fn refusals(&mut self, selection: &Selection) -> Option<Refusals> {
@@ -330,8 +337,10 @@ impl Checks for Answers<'_> {
                 completed: false,
             });
         }
-        let mut findings = Findings::default();
-        findings.login = world.login;
+        let mut findings = Findings {
+            login: world.login,
+            ..Findings::default()
+        };
         findings.edit.unreadable = world.faults.is_worker_secret_unreadable.then(text);
         selection.report(&mut observed, &mut findings.edit);
         let mut view = View {

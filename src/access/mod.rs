@@ -105,7 +105,7 @@ async fn deliver(
     }
     let desired = desired::secret(ctx, cluster, access).await?;
 
-    let mut delivery = Delivery {
+    let delivery = Delivery {
         is_written: desired.is_written(&observer.memory, key.uid, access),
         proxy: access.proxy,
         waited: access
@@ -113,7 +113,6 @@ async fn deliver(
             .map(|at| at.elapsed())
             .unwrap_or_default(),
         refreshed: access.refreshed_at.map(|at| at.elapsed()),
-        ..Delivery::default()
     };
     if delivery.is_overdue() {
         access.problems.push(format!(

@@ -57,7 +57,6 @@ impl Reach {
             clients: self.clients,
             has_external_access: self.external.is_some(),
             has_ingress: self.ingress.is_some(),
-            ..Network::default()
         }
     }
 

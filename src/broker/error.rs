@@ -79,7 +79,7 @@ impl Error {
                 Class::NotLeader => "not_leader",
                 Class::DiskFull => "disk_full",
                 Class::Overloaded => "overloaded",
-                _ => "refused",
+                Class::Other => "refused",
             },
         }
     }

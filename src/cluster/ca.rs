@@ -144,7 +144,7 @@ pub(super) fn read_certificate(data: &Texts) -> Option<(Issued, BTreeSet<String>
     .ok()?;
     let certificate = parse(&read.shown).into_iter().next()?;
     let fields = certificate.tbs_certificate();
-    let mut issued = Issued {
+    let issued = Issued {
         issuer: id_in(fields.issuer())?,
         trusted: ids(&read.authorities),
         begins: date(fields.validity().not_before),

@@ -21,7 +21,6 @@ pub(super) fn read(object: &ObjectMeta) -> History {
         proven: object.load(PROVEN).filter(is_valid),
         halt: object.load(annotations::HALTED),
         upgrade_from: object.load(annotations::UPGRADE_FROM),
-        ..History::default()
     }
 }
 
@@ -83,7 +82,7 @@ mod tests {
     /// Returns the history after `revision` was in force.
     fn after(revision: &Revision) -> History {
         let mut set = ObjectMeta::default();
-        let mut history = History {
+        let history = History {
             accepted: Some(revision.clone()),
             ..History::default()
         };

@@ -61,10 +61,9 @@ impl Reconciler for RivvenConnect {
         view.findings.newest_broker =
             newest_broker(caches, view.in_force.spec.cluster_ref.target(namespace));
         for (id, stats) in &view.stats {
-            let mut error = LastError {
+            let error = LastError {
                 at: stats.last_error_at.map(|at| ctx.now() - at.elapsed()),
                 has_other_cause: stats.changes_missing,
-                ..LastError::default()
             };
             view.findings.last_errors.insert(id.clone(), error);
         }

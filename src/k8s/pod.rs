@@ -392,14 +392,13 @@ pub(crate) fn claim_condition_since(
 /// Returns the error or the pending file system resize that an expansion waits for.
 pub(crate) fn stall(claim: &PersistentVolumeClaim) -> Option<fsm::Stall> {
     let condition = pending_resize(claim).or_else(|| resize_error(claim))?;
-    let mut stall = fsm::Stall {
+    let stall = fsm::Stall {
         since: condition
             .last_transition_time
             .as_ref()
             .map(time)
             .unwrap_or_default(),
         needs_mount: condition.type_ != "ControllerResizeError",
-        ..fsm::Stall::default()
     };
     Some(stall)
 }

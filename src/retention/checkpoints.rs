@@ -109,11 +109,10 @@ async fn with_attachments(
         let Some(offset) = offset else { continue };
         let found = records.at(offset).await?;
         let found = found.filter(|it| has_key(it, "attachment"));
-        let mut attachment = Attachment {
+        let attachment = Attachment {
             offset,
             expected: stored.checksums.map(|all| all[index]),
             found: found.map(|it| crc32fast::hash(&it.value)),
-            ..Attachment::default()
         };
         checkpoint.attachments.push(attachment);
     }

@@ -62,7 +62,6 @@ pub(crate) fn circumstances(
         is_paused: cluster.spec.paused,
         has_open_loss: summary.has_open_loss(),
         awaits_confirmation: cluster.annotations().has(annotations::RESTORED),
-        ..Circumstances::default()
     }
 }
 

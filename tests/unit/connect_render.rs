@@ -31,7 +31,7 @@ fn rendered(spec: Value, runs: u32, secrets: &SecretData) -> Vec<Value> {
     let run = translated
         .iter()
         .map(|(id, connector)| (id, connector.ends));
-    let mut assignment = Assignment {
+    let assignment = Assignment {
         replicas: runs,
         ..Assignment::default()
     };

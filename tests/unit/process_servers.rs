@@ -488,7 +488,7 @@ fn everything_counted() -> Metrics {
         },
     );
     metrics.brokers("a", "x", vec![(0, 2)], Some(1));
-    let mut validity = Validity {
+    let validity = Validity {
         expires: Some(DateTime::UNIX_EPOCH),
         ..Validity::default()
     };

@@ -57,7 +57,7 @@ fn a_pod_passes_only_if_it_is_admitted_and_its_job_shows_no_fault() {
             (DryRun::Failed(text()), Some(CheckingPod)),
             (DryRun::Refused(text()), Some(PodCheckFailed)),
         ] {
-            let mut check = PodCheck {
+            let check = PodCheck {
                 fields: vec![field.to_owned()],
                 dry_run,
                 job: Some(state.clone()),
@@ -157,7 +157,7 @@ fn a_generation_has_the_features_of_its_release_and_no_later_ones() {
                 .eq(Generation::all().skip(index + 1))
         );
         assert_eq!(generation.is_first(), index == 0);
-        let mut variant = Variant {
+        let variant = Variant {
             generation,
             ..Variant::default()
         };

@@ -20,7 +20,7 @@ fn place<'a>(
     may_run: &Runs,
     unsettled: bool,
 ) -> Placement {
-    let mut assignment = Assignment {
+    let assignment = Assignment {
         replicas,
         ..Assignment::default()
     };

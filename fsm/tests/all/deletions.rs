@@ -375,7 +375,7 @@ fn the_status_advises_to_delete_a_foreign_claim() {
 #[test]
 fn the_status_advises_to_delete_records_from_a_full_disk() {
     only_without(|[awaits_backup, is_compacted, is_internal, frees_little]| {
-        let mut files = TopicFiles {
+        let files = TopicFiles {
             topic: if is_internal { "_schemas" } else { "orders" }.to_owned(),
             is_compacted,
             closed_bytes: if frees_little { 10 } else { 11 },
@@ -390,7 +390,7 @@ fn the_status_advises_to_delete_records_from_a_full_disk() {
             percent: 100,
         });
         disk.contents.largest.push(files);
-        let mut findings = Findings {
+        let findings = Findings {
             hold: awaits_backup.then(|| Cause::new(Reason::WaitingForBackup, text())),
             retention: Some(Enforcement {
                 is_turned_off: false,

@@ -176,7 +176,7 @@ fn retention_is_reported_as_enforced_exactly_when_it_may_delete() {
 
 #[test]
 fn a_backup_reports_each_fact_from_its_threshold_on() {
-    let mut subject = Subject {
+    let subject = Subject {
         now: now(),
         ..Subject::default()
     };

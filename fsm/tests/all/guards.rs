@@ -596,10 +596,9 @@ fn every_guard_on_the_next_pod_holds_the_stop() {
         (None, DryRun::Failed(text())),
     ];
     let cases = cases.map(|(certificate_problem, dry_run)| {
-        let mut next = Successor {
+        let next = Successor {
             certificate_problem,
             dry_run,
-            ..Successor::default()
         };
         (Reason::EvictionHeld, next)
     });

@@ -11,7 +11,7 @@ use crate::common::now;
 
 #[test]
 fn only_recent_progress_excuses_two_intervals_without_a_backup() {
-    let mut subject = Subject {
+    let subject = Subject {
         now: now(),
         ..Subject::default()
     };
@@ -24,7 +24,7 @@ fn only_recent_progress_excuses_two_intervals_without_a_backup() {
         let since = now() - Duration::from_mins(since_success);
         let mut deadline = Deadline::after(since, "*/5 * * * *", "Etc/UTC").unwrap();
         deadline.since_progress = since_progress.map(Duration::from_mins);
-        let mut findings = Findings {
+        let findings = Findings {
             deadline: Some(deadline),
             ..Findings::default()
         };

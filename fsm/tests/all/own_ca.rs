@@ -42,7 +42,7 @@ impl World {
         match step {
             CommonStep::CreateCa => {
                 self.created += 1;
-                let mut ca = Ca {
+                let ca = Ca {
                     id: self.created.to_string(),
                     expires: self.now + CA_LIFETIME,
                     ..Ca::default()

@@ -26,7 +26,7 @@ fn refused_cluster(text: &str, losses: &[String]) -> Status {
         admission: Admission::Kept(vec![refusal]),
         ..crate::common::cluster(&[State::Well])
     };
-    let mut findings = cluster::Findings {
+    let findings = cluster::Findings {
         lost_in_rebuilds: losses.to_vec(),
         connection_limit: Some("many".to_owned()),
         ..cluster::Findings::default()
@@ -112,7 +112,7 @@ fn failed_backup(attempt: Pod, findings: &backup::Findings) -> Status {
 
 #[test]
 fn a_failing_backup_still_reports_lost_records_however_long_its_error_is() {
-    let mut findings = backup::Findings {
+    let findings = backup::Findings {
         protected: vec!["p1".to_owned()],
         ..backup::Findings::default()
     };

@@ -101,7 +101,6 @@ fn contents(files: Contents, compaction: Compaction) -> fsm::Contents {
             .into_iter()
             .map(compaction_limit)
             .collect(),
-        ..fsm::Contents::default()
     }
 }
 
@@ -113,7 +112,6 @@ fn topic_files(reported: TopicSize) -> fsm::TopicFiles {
         closable_bytes: reported.closable_bytes,
         is_compacted: reported.compacted,
         is_deleted: reported.deleted,
-        ..fsm::TopicFiles::default()
     }
 }
 
@@ -125,8 +123,7 @@ fn compaction_limit(reported: Limited) -> fsm::CompactionLimit {
             Cause::AbandonedCopy => fsm::CompactionNeed::Restart,
             Cause::Memory => fsm::CompactionNeed::Memory(reported.needed_memory_bytes),
             Cause::Space => fsm::CompactionNeed::Space(reported.needed_free_bytes),
-            _ => fsm::CompactionNeed::Unknown,
+            Cause::Unknown => fsm::CompactionNeed::Unknown,
         },
-        ..fsm::CompactionLimit::default()
     }
 }

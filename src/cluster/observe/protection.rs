@@ -139,7 +139,6 @@ fn open_files(
         } else {
             None
         },
-        ..OpenFiles::default()
     }
 }
 

@@ -53,13 +53,12 @@ pub(crate) fn resolve(
     }
     let held = owner.recorded(HELD);
     let is_same = |other: &Revision| (&other.spec.tls, &other.spec.auth) == (&spec.tls, &spec.auth);
-    let mut opening = Opening {
+    let opening = Opening {
         is_written: is_same(accepted),
         is_rolled_out,
         has_run: is_same(has_run),
         is_held: held.is_some(),
         proxy: in_force.has_proxy().then(|| proxy(known, owner, in_force)),
-        ..Opening::default()
     };
     access.is_pending = opening.awaits_restart();
     if !opening.is_allowed() {
@@ -101,7 +100,6 @@ fn checks(tls: &TlsSpec, has_logins: bool) -> ClientChecks {
         has_tls: tls.enabled,
         client_ca: tls.client_ca_secret_name.clone(),
         has_logins,
-        ..ClientChecks::default()
     }
 }
 

@@ -222,11 +222,10 @@ impl Workload for BrokerPods<'_> {
 
     fn logins(&self, revision: &Revision) -> Option<Logins> {
         let auth = &revision.spec.auth;
-        let mut logins = Logins {
+        let logins = Logins {
             by_certificate: auth.mechanism == Some(AuthMechanism::Mtls),
             has_rules: auth.has_rules(),
             is_audited: auth.is_audited(),
-            ..Logins::default()
         };
         auth.needs_logins().then_some(logins)
     }

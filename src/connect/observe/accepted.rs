@@ -203,7 +203,7 @@ impl Accepted {
         match settings {
             Settings::Requested => Entry::of(requested, id),
             Settings::Accepted => self.entry(id),
-            _ => None,
+            Settings::Stopped => None,
         }
     }
 

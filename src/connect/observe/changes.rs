@@ -80,7 +80,7 @@ pub(super) async fn facts<'a>(
     for id in ids {
         tokio::task::yield_now().await;
         let entry = Entry::of(spec, &id);
-        let mut connector = ConnectorFacts {
+        let connector = ConnectorFacts {
             change: change(&scope, connect, &id, &requested.secrets).await,
             may_lack_mask: scope.accepted.outdated.contains(&id)
                 && matches!(entry, Some(Entry::Source(source)) if can_mask(source)),
@@ -90,7 +90,6 @@ pub(super) async fn facts<'a>(
                 .and_then(Entry::sink)
                 .map(subscription),
             requested: entry.and_then(Entry::sink).map(subscription),
-            ..ConnectorFacts::default()
         };
         facts.connectors.insert(id, connector);
     }

@@ -115,12 +115,11 @@ fn place(
     checked: &Checked,
     config_map: Option<&Value>,
 ) -> Placement {
-    let mut assignment = Assignment {
+    let assignment = Assignment {
         replicas: checked.connect.spec.replicas,
         current: scope.accepted.placement.clone(),
         is_edited: scope.accepted.differs_from(&checked.connect.spec),
         kept: checked.kept.keys().cloned().collect(),
-        ..Assignment::default()
     };
     let connectors = checked
         .outcome

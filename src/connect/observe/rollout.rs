@@ -100,7 +100,7 @@ pub(super) async fn choose(
     let history = attempt::history(&pods, Revision::of(proven), &requested, attempt);
     let was_tried = history.halt.is_some() || history.accepted != history.proven;
     let running = existing.any_pod();
-    let mut facts = Facts {
+    let facts = Facts {
         now,
         lacks_pod: running.is_none() && was_tried && connect.spec.replicas > 0,
         checks_nothing: running.is_none() || pod_check::is_skipped(connect),
@@ -214,7 +214,6 @@ impl SettingsInForce {
             needs_no_setting: cluster.needs_no_setting(),
             has_last_settings: self.record.tls.is_some(),
             has_insisted: self.record.insists,
-            ..choice::Transport::default()
         }
     }
 

@@ -103,7 +103,7 @@ impl Upgrade {
                 let (readable, _) = self.world.fleet.read(name, partition);
                 assert_eq!(
                     readable,
-                    Vec::from_iter(offsets.clone()),
+                    offsets.clone().collect::<Vec<_>>(),
                     "records of {name}"
                 );
             }

@@ -337,7 +337,7 @@ impl Copies<'_> {
             _ if self.running_owners[index] => {
                 format!(", which belongs to {owner} in this Kubernetes")
             }
-            _ => format!(
+            Ownership::Foreign => format!(
                 ", which belongs to {owner} (an earlier cluster, or one that runs elsewhere)"
             ),
         };

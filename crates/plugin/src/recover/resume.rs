@@ -43,7 +43,7 @@ pub async fn resume(server: &Server, name: &str) -> Result<Resumed, Error> {
                 }
             }
             // The running command was faster. It may have begun a take-over, which only its own record shows.
-            _ => match replaced.as_ref().filter(|(_, new)| *new == record) {
+            Abandonment::Refuse => match replaced.as_ref().filter(|(_, new)| *new == record) {
                 Some((original, _)) => {
                     write_record(server, cluster, original).await?;
                 }

@@ -28,7 +28,7 @@ impl Case {
     /// A broker that serves on the requested spec. Every check passes.
     pub fn serving() -> Self {
         let world = Run::<Cluster>::after(&[RELEASED, SETTLE]).world;
-        let mut facts = Facts {
+        let facts = Facts {
             now: world.objects.seen_at,
             image: Some("1"),
             ..Facts::default()

@@ -42,7 +42,7 @@ fn only_the_image_of_a_first_spec_is_asked_for_its_version() {
     for (cluster, is_first) in [(&new_cluster_of_three(), true), (&running, false)] {
         for set in [None, running.objects.stateful_set.as_ref()] {
             for (is_unknown, checks_nothing) in [(true, false), (true, true), (false, false)] {
-                let mut facts = Facts {
+                let facts = Facts {
                     set,
                     is_version_unknown: is_unknown,
                     checks_nothing,
@@ -61,7 +61,7 @@ fn only_the_image_of_a_first_spec_is_asked_for_its_version() {
 
 #[test]
 fn new_brokers_get_the_newest_pod_unless_their_image_cannot_form_a_cluster() {
-    let mut facts = Facts {
+    let facts = Facts {
         is_version_unknown: true,
         ..Facts::default()
     };
@@ -71,7 +71,7 @@ fn new_brokers_get_the_newest_pod_unless_their_image_cannot_form_a_cluster() {
         (ImageVersion::Known("0.0.22".to_owned()), false),
         (ImageVersion::Known("0.1.0".to_owned()), true),
     ] {
-        let mut answers = Answers {
+        let answers = Answers {
             version: Some(version.clone()),
             ..Answers::default()
         };
@@ -99,7 +99,7 @@ fn a_rollback_is_given_up_only_if_its_pod_cannot_start_and_another_spec_is_reque
     edited.pod.setting += 1;
     cluster.history.proven = Some(proven.clone());
     cluster.history.accepted = Some(edited.clone());
-    let mut facts = Facts {
+    let facts = Facts {
         lacks_pod: true,
         checks_nothing: true,
         ..Facts::default()
@@ -114,7 +114,7 @@ fn a_rollback_is_given_up_only_if_its_pod_cannot_start_and_another_spec_is_reque
         ] {
             let what =
                 format!("reverted: {is_reverted}, lacks a Secret: {lacks_reference}, {dry_run:?}");
-            let mut answers = Answers {
+            let answers = Answers {
                 lacks_reference: Some(lacks_reference),
                 dry_runs: vec![(proven.clone(), dry_run)],
                 ..Answers::default()

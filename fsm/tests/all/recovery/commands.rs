@@ -205,7 +205,9 @@ impl Race {
                 (after.world.record, after.is_abandoned) = (None, true);
                 after.world.set_paused(false);
             }
-            _ => after.world.record = after.replaced.take().or(after.world.record),
+            Abandonment::Refuse => {
+                after.world.record = after.replaced.take().or(after.world.record)
+            }
         }
         after
     }
@@ -261,11 +263,11 @@ fn a_repeated_command_retries_a_failed_rebuild_once() {
         if let Next::Run(step) = next(&request, &world.observe(&request)) {
             world.execute(&request, &step);
         }
-        ACTORS.into_iter().for_each(|act| {
+        for act in ACTORS.into_iter() {
             if world.job != Present {
                 act(&mut world);
             }
-        });
+        }
     }
     let mut seen = world.observe(&request);
     seen.is_job_backing_off = true;

@@ -307,7 +307,7 @@ impl History {
                 let protected = self.protected.iter().find(|it| it.loss.until == until);
                 protected.map_or(self.saved.0, |it| it.records)
             }
-            _ => self.saved.0,
+            Source::Newest(_) => self.saved.0,
         }
     }
 }

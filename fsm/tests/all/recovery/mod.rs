@@ -94,7 +94,7 @@ fn run(world: &mut World, request: &Request) -> (Vec<Step>, Option<Obstacle>) {
             }
             Next::Stop(obstacle) => return (steps, Some(obstacle)),
             Next::End => return (steps, None),
-            _ => {
+            Next::Wait(_) => {
                 for act in ACTORS {
                     act(world);
                 }

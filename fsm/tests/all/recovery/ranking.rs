@@ -218,7 +218,7 @@ fn the_state_of_a_cluster_that_has_taken_the_archive_comes_last() {
 
 #[test]
 fn nothing_is_called_the_most_complete_while_a_time_is_unknown() {
-    let mut evidence = Evidence {
+    let evidence = Evidence {
         volumes: vec![volume(0, Some(10))],
         archives: vec![archive(40, &[])],
         ..Evidence::default()

@@ -105,7 +105,7 @@ fn rules_count_as_applied_only_if_enforced_and_a_deployment_waits_only_for_requi
             (rules.are_off, rules.are_audited, rules.are_required) =
                 (are_off, are_audited, are_required);
             (rules.confirmation, rules.unknown_principal) = (confirmation, is_unknown.then(text));
-            let mut found = topic::Findings {
+            let found = topic::Findings {
                 rules: Some(rules),
                 ..topic::Findings::default()
             };

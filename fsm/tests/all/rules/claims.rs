@@ -228,7 +228,7 @@ fn creating_the_canary_records_it_as_the_own_one() {
             },
             refusal: None,
         });
-        let mut own = Recorded {
+        let own = Recorded {
             created: true,
             ..Recorded::default()
         };

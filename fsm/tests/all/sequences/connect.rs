@@ -314,7 +314,7 @@ impl World for Connect {
         let mut workers = Workers::new(2, &["a", "b", "c", "sink"]);
         workers.o.requested.connectors[3].id.role = Role::Sink;
         workers.ends.insert(connector("d"), 0);
-        let mut findings = Findings {
+        let findings = Findings {
             login: Confirmation::Confirmed,
             ..Findings::default()
         };

@@ -163,7 +163,7 @@ impl Workers {
             .map(|w| (w.id.clone(), self.ends.contains_key(&w.id)))
             .collect();
         let run = run.iter().map(|(id, ends)| (id, *ends));
-        let mut assignment = connect::Assignment {
+        let assignment = connect::Assignment {
             replicas: self.o.requested.replicas,
             current: self.ledger.clone().unwrap_or_default(),
             is_edited: true,

@@ -62,7 +62,7 @@ pub fn holds<O: Busy>(
 fn common_steps<S>(decision: &Decision<S>) -> impl Iterator<Item = &CommonStep> {
     decision.steps().iter().filter_map(|step| match step {
         AnyStep::Common(step) => Some(step),
-        _ => None,
+        AnyStep::Own(_) => None,
     })
 }
 

@@ -78,7 +78,6 @@ impl Guard {
         let mut report = Compaction {
             memory_limit_bytes: state.memory_limit,
             limited: state.limited.values().cloned().collect(),
-            ..Compaction::default()
         };
         for limited in &mut report.limited {
             limited.withheld &= state.told.contains(&limited.topic);

@@ -32,7 +32,7 @@ fn edit(mut record: BatchRecord, edit: impl FnOnce(&mut Value)) -> BatchRecord {
 fn marked(record: BatchRecord, begin: u64) -> BatchRecord {
     let first: Value = serde_json::from_slice(&truncate("", begin).value).unwrap();
     edit(record, |it| {
-        it["metadata"]["copy"] = first["metadata"].clone()
+        it["metadata"]["copy"] = first["metadata"].clone();
     })
 }
 

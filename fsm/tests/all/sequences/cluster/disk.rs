@@ -88,7 +88,6 @@ impl Cluster {
         disk.stall = self.disk.stalled_since.map(|since| Stall {
             since,
             needs_mount: self.process(0).expansion.allocated.is_some(),
-            ..Stall::default()
         });
         if self.objects.is_available(0) {
             disk.is_full = self.disk.is_full;

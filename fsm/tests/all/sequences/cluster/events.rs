@@ -172,11 +172,10 @@ impl Cluster {
     }
 
     fn set_logins(&mut self, kind: u32) {
-        let mut logins = Logins {
+        let logins = Logins {
             is_audited: kind == 1,
             has_rules: kind > 2,
             by_certificate: kind == 4,
-            ..Logins::default()
         };
         // The spec would be invalid with `proxyDisabled`.
         let has_proxy =

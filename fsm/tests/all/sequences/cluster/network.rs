@@ -53,13 +53,12 @@ impl Cluster {
         opening.has_run = is_same(self.history.proven.as_ref().unwrap_or(accepted));
         opening.is_held = self.access.held.is_some();
         if !self.is_clustered() {
-            let mut proxy = CheckingProxy {
+            let proxy = CheckingProxy {
                 wanted: client_checks(in_force.template(0)),
                 running: self.running_template().map(client_checks),
                 wanted_policy: in_force.logins,
                 confirmed_policy: self.access.policy,
                 written_policy: accepted.logins,
-                ..CheckingProxy::default()
             };
             opening.proxy = Some(proxy);
         }

@@ -161,10 +161,9 @@ impl Cluster {
     }
 
     pub fn check_eviction(&self, n: u32, checks: &mut Checks) {
-        let mut budget = LiveBudget {
+        let budget = LiveBudget {
             is_closed: self.is_budget_closed(),
             blocks_drains: self.max_unavailable == Some(0),
-            ..LiveBudget::default()
         };
         let is_deleted = budget.is_bypassed(&self.objects, &self.operations, n);
         // While the budget is open, only an eviction keeps a drain from taking a second broker.

@@ -341,7 +341,7 @@ impl Workload for BrokerPods<'_> {
             Part::Monitoring => target.pod.has_metrics = newer.pod.has_metrics,
             Part::Network => target.network = newer.network.clone(),
             Part::Replicas => requested.replicas = newer.candidate.requested.replicas,
-            _ => {}
+            Part::DisruptionBudget => {}
         }
     }
 

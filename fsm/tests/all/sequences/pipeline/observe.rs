@@ -177,7 +177,7 @@ impl Answers<'_> {
         match settings {
             Settings::Requested => Some(&self.world.spec.connectors[id]),
             Settings::Accepted => Some(&self.world.accepted()?.connectors[id]),
-            _ => None,
+            Settings::Stopped => None,
         }
     }
 

@@ -17,7 +17,6 @@ adoptTopics: false
 users: {}
 
 # The cluster's connectors: RivvenConnect specs, keyed by name, without clusterRef.
-# For the worker in the operator's own image, set `image: bundled` in each.
 connects: {}
 
 # `helm test` writes a record to a temporary topic and reads it back, with the operator's image.

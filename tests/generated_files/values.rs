@@ -121,7 +121,8 @@ fn plain(schema: &Value) -> Value {
         };
         plain.insert(key.clone(), value);
     }
-    if plain.contains_key("properties") && !is("x-kubernetes-preserve-unknown-fields") {
+    // An object with properties preserves unknown fields only so that the operator can refuse them.
+    if plain.contains_key("properties") {
         plain.insert("additionalProperties".to_owned(), json!(false));
     }
     if is("x-kubernetes-int-or-string") {

@@ -255,8 +255,8 @@ async fn a_switch_that_is_rolled_back_leaves_the_added_sink_stopped() {
     let status = world.status(CONNECTS, "p");
     let accepted = condition(&status, "SpecAccepted");
     assert_eq!(accepted["reason"], "RolloutHalted", "{status:#}");
-    let states = ["a", "b"].map(|it| text(&connector(&world, it)["state"]));
-    assert_eq!(states, ["Running", "Waiting"]);
+    let shown = ["a", "b"].map(|it| text(&connector(&world, it)["state"]));
+    assert_eq!(shown, ["Running", "Waiting"]);
 }
 
 #[cfg(feature = "long")]

@@ -248,7 +248,7 @@ async fn the_canary_topic_causes_no_api_request_and_is_hidden_from_sinks_and_top
     assert_eq!(world.fleet.read(&name, 0).0, [1000]);
 
     world.apply(topic_of_x("t", &json!({ "topicName": name })));
-    world.apply(connect(&json!({ "sinks": [{ "name": "s", "connector": "stdout", "consumerGroup": "g", "topics": ["*"] }] })));
+    world.apply(connect(&json!({ "image": "rivven-worker", "sinks": [{ "name": "s", "connector": "stdout", "consumerGroup": "g", "topics": ["*"] }] })));
     world.pass(300).await;
     assert_eq!(world.status(TOPICS, "t")["reason"], "InvalidSpec");
     assert!(

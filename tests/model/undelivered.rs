@@ -36,7 +36,7 @@ async fn pass(world: &World, minutes: u64) {
 }
 
 fn sink(name: &str, group: &str, topic: &str) -> Value {
-    json!({ "name": name, "connector": "stdout", "topics": [topic], "consumerGroup": group })
+    json!({ "name": name, "connector": "stdout", "topics": [topic], "consumerGroup": group, "startOffset": "latest" })
 }
 
 async fn with_sink() -> World {

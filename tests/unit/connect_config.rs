@@ -335,10 +335,9 @@ fn unsupported_connector_settings_are_refused_by_name() {
         extend(&mut whole, &fields);
         of_source(whole, Some(&login))
     };
-    let table = |fields: Value| {
-        let mut table = json!({ "table": "x" });
-        extend(&mut table, &fields);
-        pg(json!({ "tables": [table] }))
+    let table = |mut fields: Value| {
+        fields["table"] = json!("x");
+        pg(json!({ "tables": [fields] }))
     };
     for (outcome, reason, named) in [
         (

@@ -7,6 +7,7 @@ use super::connector::Connector;
 
 /// An enabled connector of the requested spec.
 #[derive(Clone, Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct Candidate {
     pub id: Connector,
     /// The bundled worker has its type.

@@ -594,9 +594,10 @@ pub async fn one_of_each() -> World {
         &json!({ "replicas": 1, "version": "0.0.22", "storage": storage }),
     ));
     world.apply(topic("orders", &json!({ "clusterRef": { "name": "x" } })));
-    world.apply(connect(
-        &json!({ "sources": [{ "name": "a", "connector": "datagen", "topic": "t" }] }),
-    ));
+    // The bundled worker would end like the Jobs, because it has their image.
+    let released = "ghcr.io/hupe1980/rivven-connect:latest";
+    let source = json!({ "name": "a", "connector": "datagen", "topic": "t" });
+    world.apply(connect(&json!({ "image": released, "sources": [source] })));
     world.apply(backup(
         &json!({ "schedule": "0 3 * * *", "timeZone": "Asia/Tokyo" }),
     ));

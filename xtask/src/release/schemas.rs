@@ -64,7 +64,8 @@ fn convert(schema: &mut Value) {
             }
         }
     }
-    if schema["properties"].is_object() && schema["x-kubernetes-preserve-unknown-fields"] != true {
+    // An object with properties preserves unknown fields only so that the operator can refuse them.
+    if schema["properties"].is_object() {
         schema["additionalProperties"] = json!(false);
     }
     let Some(keywords) = schema.as_object_mut() else {

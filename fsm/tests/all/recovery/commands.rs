@@ -206,7 +206,7 @@ impl Race {
                 after.world.set_paused(false);
             }
             Abandonment::Refuse => {
-                after.world.record = after.replaced.take().or(after.world.record)
+                after.world.record = after.replaced.take().or(after.world.record);
             }
         }
         after
@@ -263,7 +263,7 @@ fn a_repeated_command_retries_a_failed_rebuild_once() {
         if let Next::Run(step) = next(&request, &world.observe(&request)) {
             world.execute(&request, &step);
         }
-        for act in ACTORS.into_iter() {
+        for act in ACTORS {
             if world.job != Present {
                 act(&mut world);
             }

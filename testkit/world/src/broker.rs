@@ -977,7 +977,7 @@ async fn http(fleet: std::sync::Weak<Inner>, mut stream: DuplexStream, address: 
         } else if pod["metadata"]["labels"]["app.kubernetes.io/component"] == "follower" {
             follower(&fleet)
         } else if head.starts_with(b"GET /proxy/status ") {
-            fleet.proxy.status(&fleet.sim).unwrap_or_default()
+            fleet.proxy.status(&fleet.sim, &pod).unwrap_or_default()
         } else if head.starts_with(b"GET /health ") {
             json!({
                 "proxy": fleet.proxy.health(&fleet.sim, &pod, json!(fleet.reports.lock().unwrap().get("proxy"))),
@@ -1040,11 +1040,7 @@ async fn binary(
     container: String,
 ) {
     let pod = fleet.upgrade().and_then(|fleet| fleet.pod(address));
-    let mut login = pod.and_then(|pod| {
-        pod["metadata"]["annotations"]
-            .get("rivven.io/logins")
-            .map(|_| Login::default())
-    });
+    let mut login = pod.and_then(|pod| Login::to(&pod));
     while let Ok(length) = stream.read_u32().await {
         let mut frame = vec![0; length as usize];
         if stream.read_exact(&mut frame).await.is_err() {

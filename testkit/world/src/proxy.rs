@@ -1,5 +1,6 @@
 //! A fake of the proxy that checks logins and guards the disk, and of the kubelet that mounts its policy.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -24,10 +25,11 @@ struct Mounted {
     policy: Arc<Policy>,
 }
 
-/// The proxy of the cluster `x`.
+/// The proxy of the cluster `x`. It also checks the logins of the other clusters in that namespace.
 #[derive(Default)]
 pub struct Proxy {
-    mounted: Mutex<Option<Mounted>>,
+    /// By the name of the cluster.
+    mounted: Mutex<BTreeMap<String, Mounted>>,
     /// While this is set, the kubelet refreshes nothing.
     pub is_frozen: Mutex<bool>,
     /// It stands for the proxy of an earlier release, which knows no audit of rules and takes no list of topics.
@@ -56,9 +58,27 @@ pub struct Disk {
 /// The login of one connection.
 #[derive(Default)]
 pub struct Login {
+    cluster: String,
     name: String,
     exchanged: String,
     is_done: bool,
+}
+
+impl Login {
+    /// Begins a connection to the proxy in this pod, if that checks logins.
+    pub fn to(pod: &Value) -> Option<Self> {
+        pod["metadata"]["annotations"].get("rivven.io/logins")?;
+        Some(Self {
+            cluster: cluster_of(pod).to_owned(),
+            ..Self::default()
+        })
+    }
+}
+
+fn cluster_of(pod: &Value) -> &str {
+    pod["metadata"]["labels"]["rivven.io/cluster"]
+        .as_str()
+        .unwrap_or("x")
 }
 
 pub fn decoded(base64: &Value) -> Option<Vec<u8>> {
@@ -73,26 +93,33 @@ fn encoded(bytes: &[u8]) -> String {
 impl Proxy {
     /// Returns the policy in force and its hash, if the broker's pod has a proxy that checks logins.
     pub fn policy(&self, sim: &Sim) -> Option<(Arc<Policy>, String)> {
-        let metadata = &sim.shared("pods", "default", "rivven-x-0")?["metadata"];
+        self.policy_of(sim, "x")
+    }
+
+    fn policy_of(&self, sim: &Sim, cluster: &str) -> Option<(Arc<Policy>, String)> {
+        let metadata = &sim.shared("pods", "default", &format!("rivven-{cluster}-0"))?["metadata"];
         metadata["annotations"].get("rivven.io/logins")?;
         let pod = json!([metadata["uid"], metadata["annotations"]]);
         let mut mounted = self.mounted.lock().unwrap();
         let is_due = |it: &Mounted| it.pod != pod || it.at.elapsed() >= KUBELET_SYNC;
-        if mounted.as_ref().is_none_or(is_due)
+        if mounted.get(cluster).is_none_or(is_due)
             && !*self.is_frozen.lock().unwrap()
-            && let Some(secret) = sim.get("secrets", "default", "rivven-x-access")
+            && let Some(secret) = sim.get("secrets", "default", &format!("rivven-{cluster}-access"))
             && let Some(file) = decoded(&secret["data"]["access.json"])
             && let Ok(policy) = serde_json::from_slice(&file)
         {
             let (at, hash, policy) = (Instant::now(), hash(&file), Arc::new(policy));
-            *mounted = Some(Mounted {
-                pod,
-                at,
-                hash,
-                policy,
-            });
+            mounted.insert(
+                cluster.to_owned(),
+                Mounted {
+                    pod,
+                    at,
+                    hash,
+                    policy,
+                },
+            );
         }
-        let mounted = mounted.as_ref();
+        let mounted = mounted.get(cluster);
         Some(
             mounted
                 .map(|it| (it.policy.clone(), it.hash.clone()))
@@ -139,9 +166,9 @@ impl Proxy {
     }
 
     /// Returns the answer of `/proxy/status`.
-    pub fn status(&self, sim: &Sim) -> Option<String> {
+    pub fn status(&self, sim: &Sim, pod: &Value) -> Option<String> {
         let mut status = self.tls.status(sim);
-        if let Some((policy, hash)) = self.policy(sim) {
+        if let Some((policy, hash)) = self.policy_of(sim, cluster_of(pod)) {
             let status = status.get_or_insert_with(|| json!({ "files": "" }));
             let audits_rules = policy.audit_rules && !*self.is_old.lock().unwrap();
             status["access"] =
@@ -167,7 +194,7 @@ impl Proxy {
 
     /// Returns the response to a request that does not reach the broker.
     pub fn intercept(&self, sim: &Sim, login: &mut Login, request: &Request) -> Option<Response> {
-        let (policy, _) = self.policy(sim)?;
+        let (policy, _) = self.policy_of(sim, &login.cluster)?;
         let passwords = |name: &str| policy.users.get(name).map_or(&[][..], |it| &it.passwords);
         Some(match request {
             Request::ScramClientFirst { message } => {

@@ -26,7 +26,7 @@ enum Form {
 #[derive(Deserialize)]
 struct Index {
     mappings: Mapping,
-    settings: BTreeMap<String, IgnoredAny>,
+    settings: BTreeMap<String, Value>,
     data_stream: Option<String>,
 }
 

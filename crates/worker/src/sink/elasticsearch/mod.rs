@@ -24,7 +24,7 @@ use anyhow::{Result, bail, ensure};
 use async_trait::async_trait;
 use rivven_protocol::MessageData;
 use serde::Deserialize;
-use serde::de::IgnoredAny;
+use serde_json::Value;
 
 use self::change::{Change, Effect, TableEvent};
 use self::cluster::{Cluster, Refusal, Request};
@@ -255,7 +255,7 @@ impl Destination for Elasticsearch {
         let path = [pattern.as_str(), "_mapping"];
         let request = Request::get(&path);
         // Status 400 means that no index can have such a name.
-        let indices: Result<Result<HashMap<String, IgnoredAny>, _>> =
+        let indices: Result<Result<HashMap<String, Value>, _>> =
             self.cluster.send_expecting(&request, &[400, 404]).await;
         match indices {
             Err(error) if error.downcast_ref().is_some_and(Refusal::is_denial) => Ok(true),

@@ -89,7 +89,7 @@ impl Cluster {
                 let found: Vec<_> = indices
                     .filter(|(name, _)| matches(pattern, name))
                     .map(|(_, index)| index.act(action, body.clone()))
-                    .flat_map(|answer| answer["hits"]["hits"].as_array().cloned())
+                    .filter_map(|answer| answer["hits"]["hits"].as_array().cloned())
                     .collect();
                 return (200, json!({ "hits": { "hits": found.concat() } }));
             }

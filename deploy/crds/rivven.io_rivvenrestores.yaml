@@ -947,7 +947,7 @@ spec:
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
               point:
-                description: "The name of a restore point, or a time, which selects the newest restore point at that time. Default: the newest saved records."
+                description: "The name of a restore point, or a time, which selects the newest restore point at that time. Default: the newest saved records, unless the archive has an unconfirmed loss."
                 maxLength: 64
                 minLength: 1
                 nullable: true

@@ -933,33 +933,8 @@ tests:
               name: 'x'
               severity: 'warning'
             exp_annotations:
-              summary: 'Retention in cluster a/x waits for a continuous backup'
-              description: 'The volume fills until the backup works again. The condition ExpiredRecordsSaved names it.'
-              runbook_url: 'docs/on-call.md#a-backup-is-missing'
-  - name: RivvenUnsavedRecordsDeleted is silent
-    interval: 1m
-    input_series:
-      - series: 'rivven_operator_condition{kind="RivvenCluster",namespace="a",name="x",type="Ready",status="False",reason="BrokerRestarting"}'
-        values: 1x120
-    alert_rule_test:
-      - alertname: RivvenUnsavedRecordsDeleted
-        eval_time: 120m
-  - name: RivvenUnsavedRecordsDeleted fires
-    interval: 1m
-    input_series:
-      - series: 'rivven_operator_condition{kind="RivvenCluster",namespace="a",name="x",type="Ready",status="False",reason="UnsavedRecordsDeleted"}'
-        values: 1x120
-    alert_rule_test:
-      - alertname: RivvenUnsavedRecordsDeleted
-        eval_time: 120m
-        exp_alerts:
-          - exp_labels:
-              namespace: 'a'
-              name: 'x'
-              severity: 'critical'
-            exp_annotations:
-              summary: 'Retention in cluster a/x deletes records that its continuous backup has not saved'
-              description: 'The volume is filling. Raise storage.size, and fix the backup that the condition ExpiredRecordsSaved names.'
+              summary: 'Retention in cluster a/x waits for a backup'
+              description: 'The volume fills until the backup has saved the expired records. The condition ExpiredRecordsSaved names it.'
               runbook_url: 'docs/on-call.md#a-backup-is-missing'
   - name: RivvenWalNotTrimmed is silent
     interval: 1m

@@ -928,10 +928,11 @@ spec:
                     nullable: true
                     type: string
                   mode:
-                    description: "What the proxy of a released broker (0.0.22) does with a request that lacks a login or a permission. Default: `Enforce`. To turn on logins for a running cluster, you must set this field explicitly."
+                    description: "What the proxy of a released broker (0.0.22) does with a request that lacks a login or a permission. Default: `Enforce`, which refuses it. `Audit` reports and serves it, also without a login. `AuditRules` requires the login, and only reports a missing permission. To turn on logins for a running cluster, you must set this field explicitly."
                     enum:
                     - Enforce
                     - Audit
+                    - AuditRules
                     nullable: true
                     type: string
                   rbac:
@@ -949,7 +950,11 @@ spec:
                         pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                         type: string
                       enabled:
-                        description: Allow only what the `acls` of topics and the groups and roles of users grant.
+                        description: >-
+                          Allow only what the `acls` of topics and the groups and roles of users grant.
+                          Unset follows `auth.enabled`, but acts as false if release 0.1.6 or earlier
+                          created the cluster.
+                        nullable: true
                         type: boolean
                       names:
                         additionalProperties:
@@ -996,7 +1001,6 @@ spec:
                   logLevel: info
                   logRetentionBytes: -1
                   logRetentionHours: 168
-                  logSegmentBytes: 1073741824
                   maxConnectionsPerIp: 100
                   maxRequestBytes: 10485760
                   minInsyncReplicas: 1
@@ -1004,14 +1008,18 @@ spec:
                 properties:
                   defaultPartitions:
                     default: 3
-                    description: "Number of partitions of a topic that a client creates without specifying one. A RivvenTopic does not inherit this: set its `partitions`."
+                    description: >-
+                      Number of partitions of a new topic, unless its RivvenTopic or the client that
+                      creates it asks for another.
                     format: uint32
                     maximum: 1000.0
                     minimum: 1.0
                     type: integer
                   defaultReplicationFactor:
                     default: 1
-                    description: "Replication factor of a topic that a client creates without specifying one. A RivvenTopic does not inherit this: set its `replicationFactor`."
+                    description: >-
+                      Replication factor of a new topic, unless its RivvenTopic or the client that
+                      creates it asks for another.
                     format: uint32
                     maximum: 99.0
                     minimum: 1.0
@@ -1038,19 +1046,20 @@ spec:
                     type: integer
                   logRetentionHours:
                     default: 168
-                    description: "How long records are kept, in hours, in topics without a RivvenTopic. A RivvenTopic does not inherit this: it keeps records for seven days unless you set its `config.retentionMs`. The released broker (0.0.22) does not enforce retention itself: see `storage.deleteExpired`."
+                    description: >-
+                      How long records are kept, in hours, unless a RivvenTopic sets its own
+                      `config.retentionMs`. With the released broker (0.0.22), `storage.deleteExpired` says in
+                      which topics records are deleted.
                     format: uint32
                     maximum: 876000.0
                     minimum: 1.0
                     type: integer
                   logSegmentBytes:
-                    default: 1073741824
-                    description: >-
-                      Size of a segment file in bytes. Space is freed only when a whole segment has
-                      expired, so use at most 1/16 of the volume size.
+                    description: "Size of a segment file in bytes. Space is freed only when a whole segment has expired, so use at most 1/16 of the volume size. Unset keeps the size in force. A new cluster gets one that suits `storage.size`: 128 MiB for 10Gi, and at most 1 GiB."
                     format: int64
                     maximum: 9007199254740991.0
                     minimum: 1024.0
+                    nullable: true
                     type: integer
                   maxConnectionsPerIp:
                     default: 100
@@ -1068,7 +1077,9 @@ spec:
                     type: integer
                   minInsyncReplicas:
                     default: 1
-                    description: "Replicas that must be in sync for a write to be acknowledged, in topics without a RivvenTopic. A RivvenTopic does not inherit this: set its `config.minInsyncReplicas`."
+                    description: >-
+                      Replicas that must be in sync for a write to be acknowledged, unless a
+                      RivvenTopic sets its own `config.minInsyncReplicas`.
                     format: uint32
                     maximum: 99.0
                     minimum: 1.0
@@ -1166,7 +1177,9 @@ spec:
                 description: >-
                   Access for clients outside the Kubernetes cluster. Each broker gets a Service
                   `rivven-{name}-{ordinal}-ext`, for the client port only. Configure clients with
-                  the addresses in `status.brokers[].external`.
+                  the addresses in `status.brokers[].external`. The Services lead to the brokers only
+                  if the spec has logins, client certificates, `loadBalancerSourceRanges`,
+                  `networkPolicy.clientsFrom` or `withoutLogin`.
                 nullable: true
                 properties:
                   annotations:
@@ -1192,7 +1205,7 @@ spec:
                     - NodePort
                     type: string
                   withoutLogin:
-                    description: "Confirms that access without authentication is intended: anyone who can reach the addresses can read and delete every record. Without this confirmation or authentication, the condition `ClientsRestricted` is False."
+                    description: "Confirms that access without authentication is intended: anyone who can reach the addresses can read and delete every record."
                     type: boolean
                 required:
                 - type
@@ -1234,10 +1247,9 @@ spec:
               ingress:
                 description: >-
                   Ingress for the HTTP API and the dashboard. The Ingress controller's namespace
-                  must be in `networkPolicy.ingressFrom`. Requests that change state need the token
-                  in Secret `rivven-{name}-auth`; health, metrics and the dashboard page are open
-                  to anyone who can reach the host. Producers and consumers need `externalAccess`
-                  instead.
+                  must be in `networkPolicy.ingressFrom`. Everything but the dashboard's empty page
+                  and the proxy's state needs the token in Secret `rivven-{name}-auth`. Producers
+                  and consumers need `externalAccess` instead.
                 nullable: true
                 properties:
                   annotations:
@@ -1402,9 +1414,9 @@ spec:
                   clientsFrom:
                     description: >-
                       Namespaces that may reach the client port, in addition to the cluster's own and
-                      `allowedNamespaces`; `*` allows all. If this field is unset, a cluster admits
-                      all clients when it has `externalAccess` or lacks the annotation
-                      `rivven.io/clients`. If this field is set, external clients need a `NetworkPolicy` of your own.
+                      `allowedNamespaces`; `*` allows all. If this field is unset, a cluster whose
+                      `externalAccess` is open admits all clients. If this field is set, external clients
+                      need a `NetworkPolicy` of your own.
                     items:
                       maxLength: 63
                       minLength: 1
@@ -1505,7 +1517,7 @@ spec:
                   later.
                 type: boolean
               replicas:
-                default: 3
+                default: 1
                 description: Number of brokers. Must be 1 with released brokers (up to 0.0.22).
                 format: uint32
                 maximum: 99.0
@@ -1663,7 +1675,7 @@ spec:
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
                   point:
-                    description: "The name of a restore point, or a time, which selects the newest restore point at that time. Default: the newest saved records."
+                    description: "The name of a restore point, or a time, which selects the newest restore point at that time. Default: the newest saved records, unless the archive has an unconfirmed loss."
                     maxLength: 64
                     minLength: 1
                     nullable: true
@@ -1797,7 +1809,8 @@ spec:
                   proxyEnforcesMaxMessageBytes:
                     description: >-
                       The proxy enforces a topic's `config.maxMessageBytes`, if the topic sets a
-                      value other than the default.
+                      value other than the default. Only a cluster that release 0.1.6 or earlier created
+                      needs this setting.
                     type: boolean
                   proxyRefusesTransactions:
                     description: The proxy refuses transactions.
@@ -2086,10 +2099,11 @@ spec:
                     - max
                     type: object
                   deleteExpired:
-                    description: "The topics whose expired records the operator deletes, for brokers that do not enforce retention (0.0.22). If unset, nothing is deleted and the volume fills. `ManagedTopics` covers topics with a RivvenTopic, using its `config.retentionMs` and `config.retentionBytes`. `AllTopics` also covers all other topics, using the cluster's `config.logRetentionHours` and `config.logRetentionBytes`. Settings that a client made for those other topics, such as `cleanup.policy: compact`, are lost when the broker restarts. Disk space is freed only in complete segments: see `config.logSegmentBytes`. Both values also delete the old checkpoints of CDC sources."
+                    description: "The topics whose expired records the operator deletes, for brokers that do not enforce retention (0.0.22). `ManagedTopics` covers topics with a RivvenTopic, using its `config.retentionMs` and `config.retentionBytes`. `AllTopics` also covers all other topics, using the cluster's `config.logRetentionHours` and `config.logRetentionBytes`. Settings that a client made for those other topics, such as `cleanup.policy: compact`, are lost when the broker restarts. Both values also delete the old checkpoints of CDC sources. With `Never`, the volume fills. Unset acts as `ManagedTopics`, and also waits for scheduled backups. But unset acts as `Never` if the volume was restored or adopted, or if release 0.1.6 or earlier created the cluster."
                     enum:
                     - ManagedTopics
                     - AllTopics
+                    - Never
                     nullable: true
                     type: string
                   rebuild:

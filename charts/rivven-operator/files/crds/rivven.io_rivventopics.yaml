@@ -53,7 +53,7 @@ spec:
             description: A topic of a RivvenCluster.
             properties:
               acls:
-                description: "Access rules. No effect unless the cluster sets `auth.enabled` and `auth.rbac.enabled`: see the condition `AclsApplied`."
+                description: "Access rules. No effect unless the cluster has logins and rules: see the condition `AclsApplied`."
                 items:
                   description: Who may do what with a topic.
                   properties:
@@ -106,23 +106,22 @@ spec:
                 type: object
               config:
                 default:
-                  cleanupPolicy: delete
                   compressionType: lz4
                   maxMessageBytes: 1048576
-                  minInsyncReplicas: 1
                   retentionBytes: -1
-                  retentionMs: 604800000
                   segmentBytes: 1073741824
                 description: Configuration of the topic.
                 properties:
                   cleanupPolicy:
-                    default: delete
-                    description: What happens to old records.
+                    description: >-
+                      What happens to old records. Unset acts as `delete`. To adopt a compacted
+                      topic, you must set this field.
                     enum:
                     - delete
                     - compact
                     - delete,compact
                     - compact,delete
+                    nullable: true
                     type: string
                   compressionType:
                     default: lz4
@@ -140,21 +139,22 @@ spec:
                   maxMessageBytes:
                     default: 1048576
                     description: >-
-                      Largest record batch in bytes. No effect on Rivven 0.0.22, unless the cluster
-                      sets `sidecars.proxyEnforcesMaxMessageBytes` and this value differs from the
-                      default.
+                      Largest record batch in bytes. No effect on Rivven 0.0.22 while it has the
+                      default value. The proxy enforces any other, but a cluster that release 0.1.6 or
+                      earlier created needs `sidecars.proxyEnforcesMaxMessageBytes`.
                     format: int64
                     maximum: 9007199254740991.0
                     minimum: 1.0
                     type: integer
                   minInsyncReplicas:
-                    default: 1
                     description: >-
-                      How many replicas must be in sync for a write to be acknowledged. No effect on
-                      Rivven 0.0.22, which has one replica.
+                      How many replicas must be in sync for a write to be acknowledged. Unset follows
+                      the cluster's `config.minInsyncReplicas`. No effect on Rivven 0.0.22, which has
+                      one replica.
                     format: int32
                     maximum: 99.0
                     minimum: 1.0
+                    nullable: true
                     type: integer
                   retentionBytes:
                     default: -1
@@ -164,11 +164,13 @@ spec:
                     minimum: -1.0
                     type: integer
                   retentionMs:
-                    default: 604800000
-                    description: How long records are kept, in milliseconds; -1 is forever.
+                    description: >-
+                      How long records are kept, in milliseconds; -1 is forever. Unset follows the
+                      cluster's `config.logRetentionHours`, but an adopted topic then keeps all records.
                     format: int64
                     maximum: 9007199254740991.0
                     minimum: -1.0
+                    nullable: true
                     type: integer
                   segmentBytes:
                     default: 1073741824
@@ -186,18 +188,23 @@ spec:
                   over.
                 type: boolean
               partitions:
-                default: 1
-                description: Number of partitions. May grow, never shrink.
+                description: >-
+                  Number of partitions. May grow, never shrink. If it is unset, a new topic gets
+                  the cluster's `config.defaultPartitions`, and an existing topic keeps its
+                  partitions.
                 format: uint32
                 maximum: 1000.0
                 minimum: 1.0
+                nullable: true
                 type: integer
               replicationFactor:
-                default: 1
-                description: Replicas of each partition.
+                description: >-
+                  Replicas of each partition. If it is unset, a new topic gets the cluster's
+                  `config.defaultReplicationFactor`.
                 format: uint32
                 maximum: 99.0
                 minimum: 1.0
+                nullable: true
                 type: integer
               topicLabels:
                 additionalProperties:
@@ -226,7 +233,7 @@ spec:
                 has(self.topicName) == has(oldSelf.topicName) && (!has(self.topicName) ||
                 self.topicName == oldSelf.topicName)
             - message: "config.minInsyncReplicas must not be greater than replicationFactor: no write could ever succeed"
-              rule: "!has(self.config) || !has(self.config.minInsyncReplicas) || self.config.minInsyncReplicas <= self.replicationFactor"
+              rule: "!has(self.replicationFactor) || !has(self.config) || !has(self.config.minInsyncReplicas) || self.config.minInsyncReplicas <= self.replicationFactor"
           status:
             default:
               observedGeneration: -1

@@ -10,10 +10,10 @@ use postgres_protocol::message::backend::DataRowBody;
 
 use super::connection::{LOCK_NOT_AVAILABLE, cells, sqlstate};
 use super::description::{Description, describe};
-use super::hidden_key;
 use super::logged_rule::effective_rule;
 use super::login::LazyConnection;
 use super::lookup::{Lookup, PAUSE};
+use super::old_rows;
 use super::pgoutput::{Lsn, Relation};
 use super::tables::Tables;
 use super::types;
@@ -346,7 +346,7 @@ impl Changes {
         let logs_only_key = !streamed.relation.key.is_empty();
         if is_in_copy
             || is_hidden
-            || (streamed.hides_key && !hidden_key::admit(name, &change, logs_only_key, tables))
+            || (streamed.hides_key && !old_rows::admit(name, &change, logs_only_key, tables))
         {
             // Another run may publish this change, so skip its numbers to keep later ones the same.
             transaction.origin.sequence += record_count(changes_key);

@@ -8,10 +8,12 @@ use serde::Deserialize;
 
 use super::config::Config;
 use super::connection::Connection;
-use super::publication::SENDS_GENERATED_SINCE;
 use crate::json_array::serialize_as_array;
 use crate::source::rule::Inputs;
 use crate::source::schema_history::{ColumnId, Columns};
+
+/// The first major version that can send generated columns.
+pub(super) const SENDS_GENERATED_SINCE: u32 = 18;
 
 /// A table's OID, which survives a rename, with the name that it had when it was read.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Deserialize)]

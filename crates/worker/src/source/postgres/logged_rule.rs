@@ -8,10 +8,9 @@ use std::collections::BTreeSet;
 use anyhow::Result;
 use serde::Deserialize;
 
-use super::description::INPUTS;
+use super::description::{INPUTS, SENDS_GENERATED_SINCE};
 use super::login::LazyConnection;
 use super::pgoutput::Relation;
-use super::publication::SENDS_GENERATED_SINCE;
 use super::tables::Tables;
 use crate::source::rule::{Inputs, Rule};
 use crate::source::schema_history::{ColumnId, EffectiveRule, without_ids};

@@ -22,6 +22,7 @@ mod locks;
 mod logged_rule;
 mod login;
 mod lookup;
+mod old_rows;
 mod pgoutput;
 mod probe;
 mod progress;

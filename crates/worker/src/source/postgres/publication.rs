@@ -8,7 +8,7 @@ use serde::Deserialize;
 
 use super::config::Config;
 use super::connection::Connection;
-use super::description::{Description, describe};
+use super::description::{Description, SENDS_GENERATED_SINCE, describe};
 use crate::source::rule::Rule;
 
 /// New tables of `schemas` are added only to a publication with this comment. In any other publication,
@@ -16,9 +16,6 @@ use crate::source::rule::Rule;
 const FOLLOWS_SCHEMAS: &str = "rivven-worker adds new tables";
 /// With this comment, new tables are added even if `schemas` is not set.
 const FOLLOWS_DATABASE: &str = "rivven-worker adds new tables of all schemas";
-
-/// The first major version that can send generated columns.
-pub(super) const SENDS_GENERATED_SINCE: u32 = 18;
 
 /// Whether the source has captured tables before.
 #[derive(Clone, Copy, PartialEq)]

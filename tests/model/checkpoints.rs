@@ -54,7 +54,9 @@ fn delete_expired(world: &World) {
 
 #[tokio::test(start_paused = true)]
 async fn checkpoints_expire_below_all_that_the_oldest_one_to_keep_needs() {
-    let world: World = World::with_ready(released()).await;
+    let mut cluster = released();
+    cluster["spec"]["storage"]["deleteExpired"] = json!("Never");
+    let world: World = World::with_ready(cluster).await;
     let cases = [
         ("busy", json!({}), 6),
         ("window", json!({ "replay_window_secs": 72 * 3600 }), 3),

@@ -90,7 +90,7 @@ async fn the_phase_is_unaffected_by_a_pause_or_by_a_change_that_needs_no_restart
     reports(&world, "Paused").await;
     assert_eq!(
         message(&world),
-        "reconciliation is paused; 1 of 1 broker ready; warnings: SegmentsTooLarge"
+        "reconciliation is paused; 1 of 1 broker ready"
     );
     change(
         &world,

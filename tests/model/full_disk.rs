@@ -182,7 +182,7 @@ async fn a_full_disk_names_its_largest_topics_and_only_what_makes_room() {
     report_contents(&world, json!({ "restartMakesRoom": true })).await;
     assert_message(&status(&world), "kubectl rivven restart x -n default --now");
 
-    change(&world, &json!({ "storage": { "deleteExpired": null } }));
+    change(&world, &json!({ "storage": { "deleteExpired": "Never" } }));
     with(closed).await;
     assert_message(&status(&world), "or set storage.deleteExpired");
 

@@ -57,7 +57,8 @@ async fn with_clients(ca: &Ca) -> World {
             .then(|| Behaviour::EndsWith(0, saved.to_string()))
     });
     world.apply(of_team(pipeline(&json!({ "image": "bundled" }))));
-    world.apply(pipeline(&json!({})));
+    let released = json!({ "image": "ghcr.io/hupe1980/rivven-connect:0.0.22" });
+    world.apply(pipeline(&released));
     world.apply(of_team(user("app", &json!({}))));
     world.apply(backup(
         &json!({ "schedule": "0 3 1 7 *", "continuous": {} }),

@@ -6,7 +6,7 @@ use crate::level::few;
 use crate::support::broker::{Fleet, NONSENSE, Nonsense};
 use crate::support::cluster::Clustered;
 use crate::support::play::{CLUSTERED, Operation, TOPICS_CHANGE, but_for_restarts, differ_nowhere};
-use crate::support::{CLAIMS, SETS, Served, World};
+use crate::support::{CLAIMS, SETS, Served, World, condition, until};
 
 /// The HTTP paths and client protocol requests that the operator queries before it restarts a broker.
 const QUESTIONS: [&str; 8] = [
@@ -143,6 +143,10 @@ async fn nonsense_from_the_only_broker_stops_nothing_and_is_not_taken_for_a_loss
         world.sim.restart_containers("default", "rivven-x-0");
         world.pass(60).await;
         assert!(world.fleet.stop_garbling() > 0, "{what}: never asked");
+        until(world, "retention that works again", |it| {
+            condition(it, "RetentionEnforced")["status"] == "True"
+        })
+        .await;
         operation
             .done(world)
             .await

@@ -248,7 +248,8 @@ async fn resume_says_that_it_cancels_nothing_once_the_volume_is_replaced() {
         json!({ "cluster": world.uid(CLUSTERS, "x"), "replaced": "old", "switched": true });
     world.annotate(CLUSTERS, "x", RECOVERY, Some(&record.to_string()));
     let resumed = piped(&Terminal::at(&world.sim), "resume x");
-    resumed.assert(0, &["This cancels nothing", "--volume old"]);
+    resumed.assert_printed(0, "This cancels nothing");
+    resumed.assert_printed(0, "--volume old");
 }
 
 #[tokio::test(start_paused = true)]
@@ -267,7 +268,7 @@ async fn each_backup_can_rebuild_a_lost_volume_although_the_spec_names_none() {
     let terminal = Terminal::at(&world.sim);
     piped(&terminal, "recover x --from-backup").assert_error("choose one with --backup");
     let planned = piped(&terminal, "recover x --from-backup --backup nightly");
-    planned.assert(1, &["request a rebuild", "nightly"]);
+    planned.assert_printed(1, "request a rebuild from backup nightly");
 }
 
 #[tokio::test(start_paused = true)]

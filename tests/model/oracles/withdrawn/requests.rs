@@ -146,7 +146,7 @@ pub const REQUESTS: &[Request] = &[
     },
     Request {
         name: "retention that is turned off",
-        withdraw: |world| change(world, &json!({ "storage": { "deleteExpired": null } })),
+        withdraw: |world| change(world, &json!({ "storage": { "deleteExpired": "Never" } })),
         withdrawn_in: "rivvenclusters",
         ..EXPIRY
     },

@@ -4,11 +4,11 @@ use std::net::SocketAddrV4;
 use std::ops::Range;
 use std::time::Duration;
 
-use anyhow::{Result, bail};
+use anyhow::Result;
 use rivven_broker_client::Partition;
-use rivven_protocol::{Request, Response};
+use rivven_protocol::Request;
 
-use super::requests::Deletions;
+use super::requests::{Deletions, bounds};
 use super::store::Start;
 use crate::upstream::{self, Upstream};
 use crate::version::Version;
@@ -137,19 +137,5 @@ impl Deletions {
             has_forgotten |= self.repeat(&partitions[*next], &mut broker).await?;
         }
         Ok(())
-    }
-}
-
-/// `None`: the partition does not exist.
-pub(super) async fn bounds(of: &Partition, broker: &mut Upstream) -> Result<Option<Range<u64>>> {
-    let request = Request::GetOffsetBounds {
-        topic: of.topic.clone(),
-        partition: of.index,
-    };
-    match broker.insist(&request).await? {
-        Response::OffsetBounds { earliest, latest } => Ok(Some(earliest..latest)),
-        // The broker has other words for a missing partition than for a missing topic.
-        Response::Error { message } if message.contains("not found") => Ok(None),
-        other => bail!("the broker does not describe a partition: {other:?}"),
     }
 }

@@ -4,6 +4,7 @@
 //! the operator notices, so the operator names these *managed* topics in advance.
 
 use std::collections::HashSet;
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -182,7 +183,7 @@ async fn ends(name: &str, broker: &mut Upstream) -> Result<Starts> {
             topic: topic(),
             index,
         };
-        if let Some(bounds) = super::repeat::bounds(&partition, broker).await?
+        if let Some(bounds) = bounds(&partition, broker).await?
             && bounds.end > 0
         {
             ends.insert(
@@ -195,4 +196,18 @@ async fn ends(name: &str, broker: &mut Upstream) -> Result<Starts> {
         }
     }
     Ok(ends)
+}
+
+/// `None`: the partition does not exist.
+pub(super) async fn bounds(of: &Partition, broker: &mut Upstream) -> Result<Option<Range<u64>>> {
+    let request = Request::GetOffsetBounds {
+        topic: of.topic.clone(),
+        partition: of.index,
+    };
+    match broker.insist(&request).await? {
+        Response::OffsetBounds { earliest, latest } => Ok(Some(earliest..latest)),
+        // The broker has other words for a missing partition than for a missing topic.
+        Response::Error { message } if message.contains("not found") => Ok(None),
+        other => bail!("the broker does not describe a partition: {other:?}"),
+    }
 }

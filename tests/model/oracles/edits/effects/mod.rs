@@ -43,6 +43,7 @@ const EXCEPTIONS: &[&str] = &[
     "*/restart-now=*",
     "*/skip-image-check=*",
     "*/skip-pod-check=true",
+    "*/skip-volume-check=*",
     "off: /backup rivven.io/take-over-archive=*",
     "working: /cluster rivven.io/adoptable-topics=*",
     "stopped: /cluster rivven.io/adoptable-topics=*",

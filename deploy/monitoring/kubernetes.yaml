@@ -346,17 +346,6 @@ spec:
           for: 5m
           labels:
             severity: warning
-        - alert: RivvenUnsavedRecordsDeleted
-          annotations:
-            description: The volume is filling. Raise storage.size, and fix the backup that
-              the condition ExpiredRecordsSaved names.
-            runbook_url: docs/on-call.md#a-backup-is-missing
-            summary: Retention in cluster {{ $labels.namespace }}/{{ $labels.name }} deletes
-              records that its continuous backup has not saved
-          expr: max by (namespace, name) (max_over_time((rivven_operator_condition{kind="RivvenCluster",reason=~"UnsavedRecordsDeleted"})[2m:15s]))
-          for: 0m
-          labels:
-            severity: critical
         - alert: RivvenWalNotTrimmed
           annotations:
             description: The broker may not start again after a kill. The condition WalTrimmed
@@ -434,7 +423,7 @@ spec:
             runbook_url: docs/on-call.md#something-is-not-ready
             summary: '{{ $labels.kind }} {{ $labels.namespace }}/{{ $labels.name }} reports
               {{ $labels.reason }}'
-          expr: max by (kind, namespace, name, reason) (label_replace(label_join(max_over_time((rivven_operator_reason{severity="critical",reason!~"DiskFull|MembershipLost|RecordsGone|RecordsMissing|UnsavedRecordsDeleted|VolumeClaimDeleted|WriteFailed|WritesRefused"}
+          expr: max by (kind, namespace, name, reason) (label_replace(label_join(max_over_time((rivven_operator_reason{severity="critical",reason!~"DiskFull|MembershipLost|RecordsGone|RecordsMissing|VolumeClaimDeleted|WriteFailed|WritesRefused"}
             unless on (kind, namespace, name, reason) rivven_operator_condition{type=~"ArchiveComplete|RecordsDelivered|VolumeIntact"})[2m:15s]),
             "object", "", "name"), "name", "*", "kind", "RivvenTopic"))
           for: 0m
@@ -606,11 +595,11 @@ spec:
             severity: warning
         - alert: RivvenRetentionWaits
           annotations:
-            description: The volume fills until the backup works again. The condition ExpiredRecordsSaved
-              names it.
+            description: The volume fills until the backup has saved the expired records. The
+              condition ExpiredRecordsSaved names it.
             runbook_url: docs/on-call.md#a-backup-is-missing
             summary: Retention in cluster {{ $labels.namespace }}/{{ $labels.name }} waits for
-              a continuous backup
+              a backup
           expr: max by (namespace, name) (max_over_time((rivven_operator_condition{kind="RivvenCluster",reason=~"WaitingForBackup"})[5m:15s])
             unless on (namespace, name) (object:rivven_cluster_alerting:max{kind="RivvenCluster",cause=~"BrokerDown"}
             unless on (namespace, name) ALERTS{alertname="RivvenRetentionWaits"}))
@@ -663,8 +652,6 @@ spec:
             or (rivven_operator_condition{type=~"ConnectorsHealthy"}) and on (namespace, name)
             ALERTS{alertstate="firing",alertname=~"RivvenConnectorWarning"} or (rivven_operator_condition{kind="RivvenCluster",reason=~"WaitingForBackup"})
             and on (namespace, name) ALERTS{alertstate="firing",alertname=~"RivvenRetentionWaits"}
-            or (rivven_operator_condition{kind="RivvenCluster",reason=~"UnsavedRecordsDeleted"})
-            and on (namespace, name) ALERTS{alertstate="firing",alertname=~"RivvenUnsavedRecordsDeleted"}
             or (rivven_operator_condition{type=~"WalTrimmed"}) and on (namespace, name) ALERTS{alertstate="firing",alertname=~"RivvenWalNotTrimmed"}
             or (rivven_operator_condition{type=~"VolumeIntact"}) and on (namespace, name) ALERTS{alertstate="firing",alertname=~"RivvenVolumeDamaged"}
             or (rivven_operator_condition{kind="RivvenCluster",reason=~"ClientsUnprotected|VolumeUnchecked"})
@@ -672,7 +659,7 @@ spec:
             or (rivven_operator_condition{type=~"FilesAvailable|TransactionsAvailable"}) and
             on (namespace, name) ALERTS{alertstate="firing",alertname=~"RivvenBrokerNearLimit"}
             or (rivven_operator_reason{kind="RivvenCluster",reason="Paused"}) and on (namespace,
-            name) ALERTS{alertstate="firing",alertname=~"RivvenPaused"} or (rivven_operator_reason{severity="critical",reason!~"DiskFull|MembershipLost|RecordsGone|RecordsMissing|UnsavedRecordsDeleted|VolumeClaimDeleted|WriteFailed|WritesRefused"}
+            name) ALERTS{alertstate="firing",alertname=~"RivvenPaused"} or (rivven_operator_reason{severity="critical",reason!~"DiskFull|MembershipLost|RecordsGone|RecordsMissing|VolumeClaimDeleted|WriteFailed|WritesRefused"}
             unless on (kind, namespace, name, reason) rivven_operator_condition{type=~"ArchiveComplete|RecordsDelivered|VolumeIntact"})
             and on (namespace, name) ALERTS{alertstate="firing",alertname=~"RivvenRecordsAtRisk"}))
           record: reason:rivven_explained:max
@@ -779,13 +766,13 @@ spec:
             runbook_url: docs/on-call.md#something-is-not-ready
             summary: '{{ $labels.kind }} {{ $labels.namespace }}/{{ $labels.name }} reports
               {{ $labels.reason }}'
-          expr: max by (kind, namespace, name, reason) (label_replace(label_join(max_over_time(((rivven_operator_reason{severity="warning",reason!~"BackupOverdue|ChangesMissing|ClientsUnprotected|ConnectorFailing|DiskFull|MembershipLost|Paused|RecordsGone|RecordsMissing|UnsavedRecordsDeleted|VolumeClaimDeleted|VolumeFiguresMissing|VolumeUnchecked|WaitingForBackup|WriteFailed|WritesRefused"}
+          expr: max by (kind, namespace, name, reason) (label_replace(label_join(max_over_time(((rivven_operator_reason{severity="warning",reason!~"BackupOverdue|ChangesMissing|ClientsUnprotected|ConnectorFailing|DiskFull|MembershipLost|Paused|RecordsGone|RecordsMissing|VolumeClaimDeleted|VolumeFiguresMissing|VolumeUnchecked|WaitingForBackup|WriteFailed|WritesRefused"}
             unless on (kind, namespace, name, reason) rivven_operator_condition{type=~"ArchiveComplete|CertificateValid|ConnectorsHealthy|ConsumerGroupsDistinct|FilesAvailable|RecordsDelivered|RecordsLost|SinksKeepUp|SpecAccepted|TablesInSync|TransactionsAvailable|VolumeIntact|WalTrimmed"}
             unless on (kind, namespace, name) rivven_operator_object_phase{kind!="RivvenRestore",phase=~"Pending|Provisioning"}
             unless on (kind, namespace, name, reason) (rivven_operator_condition{type="Ready"}
             and on (kind, namespace, name) rivven_operator_object_phase{kind!="RivvenRestore",phase=~"Degraded"}))
             and on (kind, namespace, name) count_over_time(max_over_time((max by (kind, namespace,
-            name) (rivven_operator_reason{severity="warning",reason!~"BackupOverdue|ChangesMissing|ClientsUnprotected|ConnectorFailing|DiskFull|MembershipLost|Paused|RecordsGone|RecordsMissing|UnsavedRecordsDeleted|VolumeClaimDeleted|VolumeFiguresMissing|VolumeUnchecked|WaitingForBackup|WriteFailed|WritesRefused"}
+            name) (rivven_operator_reason{severity="warning",reason!~"BackupOverdue|ChangesMissing|ClientsUnprotected|ConnectorFailing|DiskFull|MembershipLost|Paused|RecordsGone|RecordsMissing|VolumeClaimDeleted|VolumeFiguresMissing|VolumeUnchecked|WaitingForBackup|WriteFailed|WritesRefused"}
             unless on (kind, namespace, name, reason) rivven_operator_condition{type=~"ArchiveComplete|CertificateValid|ConnectorsHealthy|ConsumerGroupsDistinct|FilesAvailable|RecordsDelivered|RecordsLost|SinksKeepUp|SpecAccepted|TablesInSync|TransactionsAvailable|VolumeIntact|WalTrimmed"}
             unless on (kind, namespace, name) rivven_operator_object_phase{kind!="RivvenRestore",phase=~"Pending|Provisioning"}
             unless on (kind, namespace, name, reason) (rivven_operator_condition{type="Ready"}
@@ -802,13 +789,13 @@ spec:
             runbook_url: docs/on-call.md#something-is-not-ready
             summary: '{{ $labels.kind }} {{ $labels.namespace }}/{{ $labels.name }} reports
               {{ $labels.reason }}'
-          expr: max by (kind, namespace, name, reason) (label_replace(label_join(max_over_time(((rivven_operator_reason{severity="info",reason!~"BackupOverdue|ChangesMissing|ClientsUnprotected|ConnectorFailing|DiskFull|MembershipLost|Paused|RecordsGone|RecordsMissing|UnsavedRecordsDeleted|VolumeClaimDeleted|VolumeFiguresMissing|VolumeUnchecked|WaitingForBackup|WriteFailed|WritesRefused"}
+          expr: max by (kind, namespace, name, reason) (label_replace(label_join(max_over_time(((rivven_operator_reason{severity="info",reason!~"BackupOverdue|ChangesMissing|ClientsUnprotected|ConnectorFailing|DiskFull|MembershipLost|Paused|RecordsGone|RecordsMissing|VolumeClaimDeleted|VolumeFiguresMissing|VolumeUnchecked|WaitingForBackup|WriteFailed|WritesRefused"}
             unless on (kind, namespace, name, reason) rivven_operator_condition{type=~"ArchiveComplete|CertificateValid|ConnectorsHealthy|ConsumerGroupsDistinct|FilesAvailable|RecordsDelivered|RecordsLost|RestartAdvised|RetentionEnforced|SinksKeepUp|SpecAccepted|TablesInSync|TransactionsAvailable|VolumeIntact|WalTrimmed"}
             unless on (kind, namespace, name) rivven_operator_object_phase{kind!="RivvenRestore",phase=~"Pending|Provisioning"}
             unless on (kind, namespace, name, reason) (rivven_operator_condition{type="Ready"}
             and on (kind, namespace, name) rivven_operator_object_phase{kind!="RivvenRestore",phase=~"Degraded"}))
             and on (kind, namespace, name) count_over_time(max_over_time((max by (kind, namespace,
-            name) (rivven_operator_reason{severity="info",reason!~"BackupOverdue|ChangesMissing|ClientsUnprotected|ConnectorFailing|DiskFull|MembershipLost|Paused|RecordsGone|RecordsMissing|UnsavedRecordsDeleted|VolumeClaimDeleted|VolumeFiguresMissing|VolumeUnchecked|WaitingForBackup|WriteFailed|WritesRefused"}
+            name) (rivven_operator_reason{severity="info",reason!~"BackupOverdue|ChangesMissing|ClientsUnprotected|ConnectorFailing|DiskFull|MembershipLost|Paused|RecordsGone|RecordsMissing|VolumeClaimDeleted|VolumeFiguresMissing|VolumeUnchecked|WaitingForBackup|WriteFailed|WritesRefused"}
             unless on (kind, namespace, name, reason) rivven_operator_condition{type=~"ArchiveComplete|CertificateValid|ConnectorsHealthy|ConsumerGroupsDistinct|FilesAvailable|RecordsDelivered|RecordsLost|RestartAdvised|RetentionEnforced|SinksKeepUp|SpecAccepted|TablesInSync|TransactionsAvailable|VolumeIntact|WalTrimmed"}
             unless on (kind, namespace, name) rivven_operator_object_phase{kind!="RivvenRestore",phase=~"Pending|Provisioning"}
             unless on (kind, namespace, name, reason) (rivven_operator_condition{type="Ready"}
@@ -828,9 +815,9 @@ spec:
             summary: No Rivven operator is active, or Prometheus cannot scrape it
           expr: max(:rivven_operator_absent:max and (:rivven_operator_absent:max offset 10m
             and count_over_time(:rivven_operator_absent:max[10m:1m]) >= 10 or absent(max_over_time((rivven_operator_leader
-            == 1)[2m:15s])) and on () max_over_time(ALERTS{alertstate="firing",alertname=~"RivvenBackupGaps|RivvenDiskAlmostFull|RivvenDiskFullSoon|RivvenNodeDown|RivvenPartitionOffline|RivvenRecordsAtRisk|RivvenRecordsGone|RivvenRecordsNotSaved|RivvenSinkLostRecords|RivvenUnsavedRecordsDeleted|RivvenVolumeClaimDeleted|RivvenVolumeDamaged|RivvenWritesRefused"}[3m]))
+            == 1)[2m:15s])) and on () max_over_time(ALERTS{alertstate="firing",alertname=~"RivvenBackupGaps|RivvenDiskAlmostFull|RivvenDiskFullSoon|RivvenNodeDown|RivvenPartitionOffline|RivvenRecordsAtRisk|RivvenRecordsGone|RivvenRecordsNotSaved|RivvenSinkLostRecords|RivvenVolumeClaimDeleted|RivvenVolumeDamaged|RivvenWritesRefused"}[3m]))
             or (:rivven_operator_absent:max or max_over_time(:rivven_operator_absent:max[10m])
-            and on () (ALERTS{alertstate="pending",alertname=~"RivvenBackupGaps|RivvenDiskAlmostFull|RivvenDiskFullSoon|RivvenNodeDown|RivvenPartitionOffline|RivvenRecordsAtRisk|RivvenRecordsGone|RivvenRecordsNotSaved|RivvenSinkLostRecords|RivvenUnsavedRecordsDeleted|RivvenVolumeClaimDeleted|RivvenVolumeDamaged|RivvenWritesRefused"}
+            and on () (ALERTS{alertstate="pending",alertname=~"RivvenBackupGaps|RivvenDiskAlmostFull|RivvenDiskFullSoon|RivvenNodeDown|RivvenPartitionOffline|RivvenRecordsAtRisk|RivvenRecordsGone|RivvenRecordsNotSaved|RivvenSinkLostRecords|RivvenVolumeClaimDeleted|RivvenVolumeDamaged|RivvenWritesRefused"}
             or (((max by (namespace, name, broker) (rivven_broker_volume_used_bytes) / (max
             by (namespace, name, broker) (rivven_broker_volume_used_bytes) + (min by (namespace,
             name, broker) (rivven_broker_volume_writable_bytes or rivven_broker_volume_capacity_bytes
@@ -839,7 +826,7 @@ spec:
             - rivven_broker_volume_used_bytes))[10m:1m], 1800) < 0 and (max by (namespace, name,
             broker) (rivven_broker_volume_used_bytes) / (max by (namespace, name, broker) (rivven_broker_volume_used_bytes)
             + (min by (namespace, name, broker) (rivven_broker_volume_writable_bytes or rivven_broker_volume_capacity_bytes
-            - rivven_broker_volume_used_bytes)))) > 0.6 < 1)) unless on () ALERTS{alertstate="firing",alertname=~"RivvenBackupGaps|RivvenDiskAlmostFull|RivvenDiskFullSoon|RivvenNodeDown|RivvenPartitionOffline|RivvenRecordsAtRisk|RivvenRecordsGone|RivvenRecordsNotSaved|RivvenSinkLostRecords|RivvenUnsavedRecordsDeleted|RivvenVolumeClaimDeleted|RivvenVolumeDamaged|RivvenWritesRefused"}))
+            - rivven_broker_volume_used_bytes)))) > 0.6 < 1)) unless on () ALERTS{alertstate="firing",alertname=~"RivvenBackupGaps|RivvenDiskAlmostFull|RivvenDiskFullSoon|RivvenNodeDown|RivvenPartitionOffline|RivvenRecordsAtRisk|RivvenRecordsGone|RivvenRecordsNotSaved|RivvenSinkLostRecords|RivvenVolumeClaimDeleted|RivvenVolumeDamaged|RivvenWritesRefused"}))
             and on () ALERTS{alertstate="firing",alertname=~"RivvenOperatorDown"})
           for: 0m
           labels:

@@ -36,8 +36,12 @@ fn the_worker_accepts_every_typed_field_that_the_operator_writes() {
     for role in ["sources", "sinks"] {
         for connector in spec[role].as_array_mut().unwrap() {
             connector["name"] = connector["connector"].clone();
-            connector["consumerGroup"] = connector["connector"].clone();
-            (connector["topic"], connector["topics"]) = (json!("t"), json!(["t"]));
+            if role == "sources" {
+                connector["topic"] = json!("t");
+            } else {
+                connector["consumerGroup"] = connector["connector"].clone();
+                connector["topics"] = json!(["t"]);
+            }
         }
     }
     let worker = Path::new(env!("CARGO_BIN_EXE_rivven-worker"));

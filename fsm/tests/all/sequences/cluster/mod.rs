@@ -25,8 +25,8 @@ use rivven_fsm::cluster::canary::Canary;
 use rivven_fsm::cluster::plan::rollout::Restart;
 use rivven_fsm::cluster::plan::{Facts, formation, objects, scaling};
 use rivven_fsm::cluster::{
-    Broker, Candidate, Findings, Input, Object, Observation, Operations, Plan, PodResize, Presence,
-    Step, effects,
+    Broker, Candidate, Exposure, Findings, Input, Object, Observation, Operations, Plan, PodResize,
+    Presence, Step, effects,
 };
 use rivven_fsm::reconcile::{CommonStep, Decision};
 use rivven_fsm::status::{self, Status};
@@ -412,6 +412,7 @@ impl World for Cluster {
         let (seen, operations) = (&mut self.objects, &mut self.operations);
         seen.paused = false;
         seen.certificate = None;
+        seen.exposure.take_if(|it| *it == Exposure::Blocked);
         (seen.windows, seen.min_ready) = (Vec::new(), Duration::ZERO);
         (operations.stopped, operations.certificate) = (false, None);
         operations.without_resizer.clear();

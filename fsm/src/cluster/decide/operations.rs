@@ -132,9 +132,13 @@ fn rebuild(facts: &Facts<'_>, by_spec: &Intent<Step>) -> Option<Intent<Step>> {
         plan => plan,
     };
     let rebuilding = follow(observed, Phase::Degraded, plan);
-    let Some(step) = rebuild::protect(facts).filter(|_| !observed.paused) else {
+    let step = rebuild::protect(facts).filter(|_| !observed.paused);
+    // Otherwise a new cluster would be Ready while its first StatefulSet is deleted, and then Upgrading.
+    let is_first_set_deleted = observed.recorded == Some(Phase::Provisioning)
+        && observed.stateful_set.as_ref().is_some_and(|it| it.deleting);
+    if step.is_none() && !is_first_set_deleted {
         return rebuilding;
-    };
+    }
     let intent = match rebuilding {
         Some(rebuilding) => rebuilding,
         None if by_spec.reason() == Reason::AsWanted => Intent {
@@ -151,7 +155,7 @@ fn rebuild(facts: &Facts<'_>, by_spec: &Intent<Step>) -> Option<Intent<Step>> {
         },
         None => by_spec.clone(),
     };
-    Some(intent.postponed().with_steps([step]).progressing(true))
+    Some(intent.postponed().with_steps(step).progressing(true))
 }
 
 /// The operations before this one report their state during a pause too, but return no step.

@@ -132,7 +132,9 @@ async fn an_out_of_cluster_operator_reaches_brokers_through_the_api_server() -> 
         .stderr(log)
         .kill_on_drop(true)
         .spawn()?;
-    place.cluster("o", json!({})).await?;
+    // This operator has no `--backup-image`.
+    let without_proxy = json!({ "sidecars": { "proxyDisabled": true } });
+    place.cluster("o", without_proxy).await?;
     place.topic("t", "o", json!({})).await?;
     place.topic_is("t", Phase::Ready).await?;
     place.delete::<RivvenTopic>("t").await?;

@@ -138,13 +138,15 @@ async fn autoscale(place: &Place) -> Result<()> {
 
     place.change("x", json!({ "paused": true })).await?;
     place.cluster_reports("x", "Paused").await?;
-    wait::until("three pods have an address", || async {
-        let all = endpoints(place, "rivven-x-headless").await?;
-        Ok((all.len() == 3).then_some(()))
+    wait::until("three pods", || async {
+        Ok((place.pods("x").await?.len() == 3).then_some(()))
     })
     .await?;
-    let served = endpoints(place, "rivven-x").await?;
-    ensure!(served == ["rivven-x-0"], "clients reach {served:?}");
+    // The other two get no volume, and so never start.
+    for service in ["rivven-x", "rivven-x-headless"] {
+        let served = endpoints(place, service).await?;
+        ensure!(served == ["rivven-x-0"], "{service} leads to {served:?}");
+    }
 
     place.delete::<HorizontalPodAutoscaler>("rivven").await?;
     place.change("x", json!({ "paused": false })).await?;

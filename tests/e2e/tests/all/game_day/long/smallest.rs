@@ -67,7 +67,9 @@ impl<'a> Day<'a> {
     /// Returns the cluster's message.
     async fn is_held(&mut self) -> Result<String> {
         self.place
-            .shell("kubectl wait rivvencluster/main --for=jsonpath={.status.confirmations[0].reason}=VolumeLost --timeout=5m")
+            .shell(
+                "kubectl wait rivvencluster/main --for=condition=RecordsPresent=False --timeout=5m",
+            )
             .await?;
         ensure!(!self.publish().await?, "a broker serves");
         self.person.status("VolumeLost").await

@@ -244,7 +244,7 @@ async fn retention_stops_waiting_for_a_sink_without_room_or_once_it_is_disabled(
         |world| {
             world.edit(CONNECTS, "p", |it| {
                 it["spec"]["sinks"][0]["enabled"] = json!(false);
-            })
+            });
         },
     ];
     for end in ends {

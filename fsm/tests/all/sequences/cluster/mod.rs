@@ -481,6 +481,7 @@ impl World for Cluster {
             || self.objects.finalizer != before.objects.finalizer
             || self.objects.formed != before.objects.formed
             || self.objects.paused != before.objects.paused
+            || self.objects.exposure != before.objects.exposure
             || self.objects.adopt_volumes != before.objects.adopt_volumes
             || self.objects.windows != before.objects.windows
             || self.objects.min_ready != before.objects.min_ready

@@ -417,9 +417,11 @@ groups:
           description: 'Run `kubectl rivven status --namespace {{ $labels.namespace }}` for the cause and the remedy.'
           runbook_url: 'docs/on-call.md#something-is-not-ready'
       - record: ':rivven_operator_absent:max'
-        expr: 'max_over_time((absent(rivven_operator_leader == 1))[2m:15s])'
+        expr: 'max_over_time((absent(rivven_operator_leader{namespace=~".*"} == 1))[2m:15s])'
+        labels:
+          namespace: rivven-system
       - alert: RivvenOperatorDown
-        expr: 'max(:rivven_operator_absent:max and (:rivven_operator_absent:max offset 10m and count_over_time(:rivven_operator_absent:max[10m:1m]) >= 10 or absent(max_over_time((rivven_operator_leader == 1)[2m:15s])) and on () max_over_time(ALERTS{alertstate="firing",alertname=~"RivvenBackupGaps|RivvenDiskAlmostFull|RivvenDiskFullSoon|RivvenNodeDown|RivvenPartitionOffline|RivvenRecordsAtRisk|RivvenRecordsGone|RivvenRecordsNotSaved|RivvenSinkLostRecords|RivvenVolumeClaimDeleted|RivvenVolumeDamaged|RivvenWritesRefused"}[3m])) or (:rivven_operator_absent:max or max_over_time(:rivven_operator_absent:max[10m]) and on () (ALERTS{alertstate="pending",alertname=~"RivvenBackupGaps|RivvenDiskAlmostFull|RivvenDiskFullSoon|RivvenNodeDown|RivvenPartitionOffline|RivvenRecordsAtRisk|RivvenRecordsGone|RivvenRecordsNotSaved|RivvenSinkLostRecords|RivvenVolumeClaimDeleted|RivvenVolumeDamaged|RivvenWritesRefused"} or (((max by (namespace, name, broker) (rivven_broker_volume_used_bytes) / (max by (namespace, name, broker) (rivven_broker_volume_used_bytes) + (min by (namespace, name, broker) (rivven_broker_volume_writable_bytes or rivven_broker_volume_capacity_bytes - rivven_broker_volume_used_bytes)))) > 0.95) or (predict_linear((min by (namespace, name, broker) (rivven_broker_volume_writable_bytes or rivven_broker_volume_capacity_bytes - rivven_broker_volume_used_bytes))[10m:1m], 1800) < 0 and (max by (namespace, name, broker) (rivven_broker_volume_used_bytes) / (max by (namespace, name, broker) (rivven_broker_volume_used_bytes) + (min by (namespace, name, broker) (rivven_broker_volume_writable_bytes or rivven_broker_volume_capacity_bytes - rivven_broker_volume_used_bytes)))) > 0.6 < 1)) unless on () ALERTS{alertstate="firing",alertname=~"RivvenBackupGaps|RivvenDiskAlmostFull|RivvenDiskFullSoon|RivvenNodeDown|RivvenPartitionOffline|RivvenRecordsAtRisk|RivvenRecordsGone|RivvenRecordsNotSaved|RivvenSinkLostRecords|RivvenVolumeClaimDeleted|RivvenVolumeDamaged|RivvenWritesRefused"})) and on () ALERTS{alertstate="firing",alertname=~"RivvenOperatorDown"})'
+        expr: 'max(:rivven_operator_absent:max{namespace=~".*"} and on () (:rivven_operator_absent:max{namespace=~".*"} offset 10m and count_over_time(:rivven_operator_absent:max{namespace=~".*"}[10m:1m]) >= 10 or absent(max_over_time((rivven_operator_leader{namespace=~".*"} == 1)[2m:15s])) and on () max_over_time(ALERTS{alertstate="firing",alertname=~"RivvenBackupGaps|RivvenDiskAlmostFull|RivvenDiskFullSoon|RivvenNodeDown|RivvenPartitionOffline|RivvenRecordsAtRisk|RivvenRecordsGone|RivvenRecordsNotSaved|RivvenSinkLostRecords|RivvenVolumeClaimDeleted|RivvenVolumeDamaged|RivvenWritesRefused"}[3m])) or (:rivven_operator_absent:max{namespace=~".*"} or max_over_time(:rivven_operator_absent:max{namespace=~".*"}[10m]) and on () (ALERTS{alertstate="pending",alertname=~"RivvenBackupGaps|RivvenDiskAlmostFull|RivvenDiskFullSoon|RivvenNodeDown|RivvenPartitionOffline|RivvenRecordsAtRisk|RivvenRecordsGone|RivvenRecordsNotSaved|RivvenSinkLostRecords|RivvenVolumeClaimDeleted|RivvenVolumeDamaged|RivvenWritesRefused"} or (((max by (namespace, name, broker) (rivven_broker_volume_used_bytes) / (max by (namespace, name, broker) (rivven_broker_volume_used_bytes) + (min by (namespace, name, broker) (rivven_broker_volume_writable_bytes or rivven_broker_volume_capacity_bytes - rivven_broker_volume_used_bytes)))) > 0.95) or (predict_linear((min by (namespace, name, broker) (rivven_broker_volume_writable_bytes or rivven_broker_volume_capacity_bytes - rivven_broker_volume_used_bytes))[10m:1m], 1800) < 0 and (max by (namespace, name, broker) (rivven_broker_volume_used_bytes) / (max by (namespace, name, broker) (rivven_broker_volume_used_bytes) + (min by (namespace, name, broker) (rivven_broker_volume_writable_bytes or rivven_broker_volume_capacity_bytes - rivven_broker_volume_used_bytes)))) > 0.6 < 1)) unless on () ALERTS{alertstate="firing",alertname=~"RivvenBackupGaps|RivvenDiskAlmostFull|RivvenDiskFullSoon|RivvenNodeDown|RivvenPartitionOffline|RivvenRecordsAtRisk|RivvenRecordsGone|RivvenRecordsNotSaved|RivvenSinkLostRecords|RivvenVolumeClaimDeleted|RivvenVolumeDamaged|RivvenWritesRefused"})) and on () ALERTS{alertstate="firing",alertname="RivvenOperatorDown",namespace=~".*"})'
         for: 0m
         labels:
           severity: critical
@@ -440,7 +442,7 @@ groups:
           description: 'Work that depends on them is on hold. A permission is missing, or the API server does not answer.'
           runbook_url: 'docs/on-call.md#the-operator-is-down'
       - alert: RivvenOperatorFailing
-        expr: 'max by (kind, category) (max_over_time((sum by (kind, category) (increase(rivven_operator_reconcile_errors_total{category!="conflict"}[30m])) > 10)[5m:15s]))'
+        expr: 'max by (kind, category) (max_over_time((sum by (kind, category) (increase(rivven_operator_reconcile_errors_total{namespace=~".*",category!="conflict"}[30m])) > 10)[5m:15s]))'
         for: 15m
         labels:
           severity: warning
@@ -450,7 +452,7 @@ groups:
           description: 'It retries automatically. Its log names the objects and the errors.'
           runbook_url: 'docs/on-call.md#the-operator-is-down'
       - alert: RivvenOperatorBug
-        expr: 'max by (kind, from, to) (max_over_time((rivven_operator_illegal_transitions_total > 0)[2m:15s]))'
+        expr: 'max by (kind, from, to) (max_over_time((rivven_operator_illegal_transitions_total{namespace=~".*"} > 0)[2m:15s]))'
         for: 0m
         labels:
           severity: info

@@ -83,7 +83,8 @@ fn monitoring() -> Result<String> {
         );
         all.push_str(&rendered(&["--set", &value, "--show-only", &template])?);
     }
-    Ok(all)
+    // Unlike a Helm release, these manifests do not know in which namespace the operator runs.
+    Ok(all.replace(r#"namespace=~"rivven-system|""#, r#"namespace=~".*""#))
 }
 
 /// Renders the operator as plain manifests: the chart with its defaults, and the namespace that

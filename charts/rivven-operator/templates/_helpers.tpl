@@ -18,7 +18,7 @@
 
 {{- define "rivven-operator.selectorLabels" -}}
 app.kubernetes.io/name: {{ include "rivven-operator.name" . }}
-app.kubernetes.io/instance: {{ .Release.Name }}
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
 app.kubernetes.io/component: operator
 {{- end }}
 

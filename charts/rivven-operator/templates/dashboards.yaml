@@ -7,7 +7,7 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: {{ include "rivven-operator.fullname" $ }}-{{ base $file | trimSuffix ".json" | trimPrefix "rivven-" }}-dashboard
-  namespace: {{ $.Release.Namespace }}
+  namespace: {{ $.Release.Namespace | quote }}
   labels:
     {{- include "rivven-operator.labels" $ | nindent 4 }}
     {{- toYaml $labels | nindent 4 }}

@@ -3,7 +3,7 @@ apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
   name: {{ include "rivven-operator.fullname" . }}
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "rivven-operator.labels" . | nindent 4 }}
 spec:
@@ -23,7 +23,7 @@ spec:
         # helm test
         - podSelector:
             matchLabels:
-              app.kubernetes.io/instance: {{ $.Release.Name }}
+              app.kubernetes.io/instance: {{ $.Release.Name | quote }}
               app.kubernetes.io/component: test
       {{- end }}
 {{- end }}

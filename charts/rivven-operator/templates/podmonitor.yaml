@@ -9,7 +9,7 @@ apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:
   name: {{ include "rivven-operator.fullname" $ }}-{{ .component }}s
-  namespace: {{ $.Release.Namespace }}
+  namespace: {{ $.Release.Namespace | quote }}
   labels:
     {{- include "rivven-operator.labels" $ | nindent 4 }}
     {{- with $monitor.labels }}

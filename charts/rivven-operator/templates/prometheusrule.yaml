@@ -6,7 +6,7 @@ apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
   name: {{ include "rivven-operator.fullname" $ }}
-  namespace: {{ $.Release.Namespace }}
+  namespace: {{ $.Release.Namespace | quote }}
   labels:
     {{- include "rivven-operator.labels" $ | nindent 4 }}
     {{- with .labels }}
@@ -25,6 +25,8 @@ spec:
         {{- if and .labels .labels.namespace }}
         {{- $_ := set .labels "namespace" $.Release.Namespace }}
         {{- end }}
+        {{- /* A scrape job may set no namespace. */}}
+        {{- $_ := set . "expr" (replace `namespace=~".*"` (printf `namespace=~"%s|"` $.Release.Namespace) .expr) }}
         - {{ toYaml . | nindent 10 | trim }}
         {{- end }}
         {{- end }}

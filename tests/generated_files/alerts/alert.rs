@@ -6,7 +6,7 @@ use rivven_fsm::status::{ConditionType, Reason, Severity};
 /// The page that alerts link to.
 pub const MANUAL: &str = "docs/on-call.md";
 /// The namespace of the plain manifests. The chart replaces it by that of its release.
-const OPERATOR_NAMESPACE: &str = "rivven-system";
+pub const OPERATOR_NAMESPACE: &str = "rivven-system";
 
 pub struct Alert {
     pub name: &'static str,

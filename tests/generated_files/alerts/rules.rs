@@ -5,7 +5,7 @@ use std::fmt::Write;
 use rivven_fsm::Kind;
 use rivven_fsm::status::{Reason, Severity};
 
-use super::alert::{Alert, Scope, Trigger};
+use super::alert::{Alert, OPERATOR_NAMESPACE, Scope, Trigger};
 use super::faults::{OBJECT, any_of, fault};
 use super::promtool::{NOTE, quoted};
 use super::silences::{CAUSES, Cause, Report, SAME_FAULT, causes_of, disk_alerts_above};
@@ -17,6 +17,8 @@ const AFFECTED: &str = "object:rivven_cluster_alerting:max";
 const EXPLAINED: &str = "reason:rivven_explained:max";
 /// The recorded series that exists while no operator is active.
 const NO_OPERATOR: &str = ":rivven_operator_absent:max";
+/// Selects the series about the operator itself. The chart narrows it to its own release.
+const OWN: &str = r#"namespace=~".*""#;
 /// The series that say what is wrong with an object.
 const REPORTS: &str = r#"__name__=~"rivven_operator_(blocked|condition|reason)""#;
 /// The minutes of a recovery, or without a scrape, that start no timer again.
@@ -48,6 +50,7 @@ pub fn file() -> String {
         record(EXPLAINED, &explained()),
         rules(general),
         record(NO_OPERATOR, &no_operator),
+        format!("        labels:\n          namespace: {OPERATOR_NAMESPACE}\n"),
         rules(successor),
         "  - name: rivven-operator\n    rules:\n".to_owned(),
         rules(of_operator),
@@ -250,13 +253,14 @@ fn succession(alert: &Alert) -> String {
         .filter(|it| it.severity == Severity::Critical);
     let names = any_of(of_clusters.clone().map(|it| it.name));
     let critical = |state: &str| format!(r#"ALERTS{{alertstate="{state}",alertname=~"{names}"}}"#);
+    let absent = format!("{NO_OPERATOR}{{{OWN}}}");
     // A new Prometheus has no series of the operator either, so only the time that it has recorded counts.
     let has_waited = format!(
-        "{NO_OPERATOR} offset {minutes}m and count_over_time({NO_OPERATOR}[{minutes}m:1m]) >= {minutes}"
+        "{absent} offset {minutes}m and count_over_time({absent}[{minutes}m:1m]) >= {minutes}"
     );
     let takes_over = format!(
         "absent({}) and on () max_over_time({}[{}m])",
-        recently("rivven_operator_leader == 1", SHORT_GAP),
+        recently(&format!("rivven_operator_leader{{{OWN}}} == 1"), SHORT_GAP),
         critical("firing"),
         SHORT_GAP + 1,
     );
@@ -267,13 +271,12 @@ fn succession(alert: &Alert) -> String {
         .collect::<Vec<_>>()
         .join(" or ");
     let hands_back = format!(
-        "max_over_time({NO_OPERATOR}[{minutes}m]) and on () ({} or ({timed}) unless on () {})",
+        "max_over_time({absent}[{minutes}m]) and on () ({} or ({timed}) unless on () {})",
         critical("pending"),
         critical("firing"),
     );
     format!(
-        "max({NO_OPERATOR} and ({has_waited} or {takes_over}) or ({NO_OPERATOR} or {hands_back}) and on () {})",
-        firing([name])
+        r#"max({absent} and on () ({has_waited} or {takes_over}) or ({absent} or {hands_back}) and on () ALERTS{{alertstate="firing",alertname="{name}",{OWN}}})"#
     )
 }
 

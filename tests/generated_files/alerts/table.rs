@@ -645,6 +645,7 @@ pub const OF_CLUSTERS: &[Alert] = &[
     },
 ];
 
+/// The chart replaces `namespace=~".*"`, so that each release alerts about its own operator.
 pub const OF_OPERATOR: &[Alert] = &[
     Alert {
         name: "RivvenOperatorDown",
@@ -652,7 +653,7 @@ pub const OF_OPERATOR: &[Alert] = &[
         scope: Successor,
         by: "",
         when: Query {
-            expr: "absent(rivven_operator_leader == 1)",
+            expr: r#"absent(rivven_operator_leader{namespace=~".*"} == 1)"#,
             // These cases are evaluated only once an hour, so `incidents.rs` checks how long it waits.
             fires: &[
                 "rivven_operator_leader 0",
@@ -686,7 +687,7 @@ pub const OF_OPERATOR: &[Alert] = &[
         scope: Unrelated,
         by: "kind, category",
         when: Query {
-            expr: r#"sum by (kind, category) (increase(rivven_operator_reconcile_errors_total{category!="conflict"}[30m])) > 10"#,
+            expr: r#"sum by (kind, category) (increase(rivven_operator_reconcile_errors_total{namespace=~".*",category!="conflict"}[30m])) > 10"#,
             fires: &[
                 r#"rivven_operator_reconcile_errors_total{kind="RivvenCluster",category="kubernetes"} 0+1"#,
             ],
@@ -705,7 +706,7 @@ pub const OF_OPERATOR: &[Alert] = &[
         scope: Unrelated,
         by: "kind, from, to",
         when: Query {
-            expr: "rivven_operator_illegal_transitions_total > 0",
+            expr: r#"rivven_operator_illegal_transitions_total{namespace=~".*"} > 0"#,
             fires: &[
                 r#"rivven_operator_illegal_transitions_total{kind="RivvenTopic",from="Ready",to="Pending"} 1"#,
             ],

@@ -4,10 +4,10 @@ apiVersion: v1
 kind: Pod
 metadata:
   name: {{ include "rivven-operator.fullname" . }}-test
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ .Release.Namespace | quote }}
   labels:
     app.kubernetes.io/name: {{ include "rivven-operator.name" . }}
-    app.kubernetes.io/instance: {{ .Release.Name }}
+    app.kubernetes.io/instance: {{ .Release.Name | quote }}
     app.kubernetes.io/component: test
     {{- with .Values.commonLabels }}
     {{- toYaml . | nindent 4 }}

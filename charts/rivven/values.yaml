@@ -2,6 +2,8 @@
 nameOverride: ""
 # Annotations of the RivvenCluster, such as rivven.io/adopt-volumes.
 annotations: {}
+# Labels of every object of the chart. For the pods, set cluster.inheritedMetadata.
+commonLabels: {}
 
 # The spec of the RivvenCluster, passed through unchanged. For fields and defaults:
 # kubectl explain rivvencluster.spec
@@ -18,6 +20,9 @@ users: {}
 
 # The cluster's connectors: RivvenConnect specs, keyed by name, without clusterRef.
 connects: {}
+
+# The cluster's backups: RivvenBackup specs, keyed by name, without clusterRef.
+backups: {}
 
 # `helm test` writes a record to a temporary topic and reads it back, with the operator's image.
 test:

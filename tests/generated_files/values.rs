@@ -35,7 +35,7 @@ pub fn schema(helpers: &str) -> Result<String, Box<dyn Error>> {
         );
     }
     // The chart sets `clusterRef` itself.
-    for kind in ["RivvenTopic", "RivvenConnect", "RivvenUser"] {
+    for kind in ["RivvenTopic", "RivvenConnect", "RivvenUser", "RivvenBackup"] {
         let spec = specs.get_mut(kind).ok_or("a kind")?;
         spec["properties"]
             .as_object_mut()
@@ -55,11 +55,13 @@ pub fn schema(helpers: &str) -> Result<String, Box<dyn Error>> {
         "enabled": switch,
         "nameOverride": { "type": "string", "maxLength": 45, "pattern": "^([a-z0-9]([-a-z0-9]*[a-z0-9])?)?$" },
         "annotations": texts,
+        "commonLabels": texts,
         "cluster": spec("RivvenCluster")?,
         "topics": { "type": "object", "additionalProperties": spec("RivvenTopic")? },
         "adoptTopics": switch,
         "users": { "type": "object", "additionalProperties": spec("RivvenUser")? },
         "connects": { "type": "object", "additionalProperties": spec("RivvenConnect")? },
+        "backups": { "type": "object", "additionalProperties": spec("RivvenBackup")? },
         "test": group(json!({
             "image": group(json!({
                 "repository": { "type": "string", "minLength": 1 },

@@ -3,10 +3,9 @@
 {{- end }}
 
 {{- define "rivven.labels" -}}
-app.kubernetes.io/part-of: rivven
-app.kubernetes.io/instance: {{ .Release.Name }}
-app.kubernetes.io/managed-by: {{ .Release.Service }}
-helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
+{{- $own := dict "app.kubernetes.io/part-of" "rivven" "app.kubernetes.io/instance" .Release.Name "app.kubernetes.io/managed-by" .Release.Service }}
+{{- $_ := set $own "helm.sh/chart" (printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_") }}
+{{- merge $own (.Values.commonLabels | default dict) | toYaml }}
 {{- end }}
 
 {{/*
@@ -107,13 +106,17 @@ adoptTopics has no effect: it needs topics
 {{/* What refers to the cluster: one object for each name. */}}
 {{- define "rivven.members" -}}
 {{- range $name, $spec := .all }}
+{{- if or (gt (len $name) 253) (not (regexMatch `^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$` $name)) }}
+{{- $hint := ternary (printf ", and set topicName: %s in its spec" (quote $name)) "" (eq $.kind "RivvenTopic") }}
+{{- fail (printf "%s cannot be the name of a %s: use a key of a-z, 0-9, '-' and '.'%s" (quote $name) $.kind $hint) }}
+{{- end }}
 {{- include "rivven.failIfTerminating" (dict "top" $.top "kind" $.kind "name" $name) }}
 ---
 apiVersion: rivven.io/v1alpha1
 kind: {{ $.kind }}
 metadata:
-  name: {{ $name }}
-  namespace: {{ $.top.Release.Namespace }}
+  name: {{ $name | quote }}
+  namespace: {{ $.top.Release.Namespace | quote }}
   labels:
     {{- include "rivven.labels" $.top | nindent 4 }}
   {{- if $.adopts }}
@@ -122,7 +125,7 @@ metadata:
   {{- end }}
 spec:
   clusterRef:
-    name: {{ include "rivven.name" $.top }}
+    name: {{ include "rivven.name" $.top | quote }}
   {{- with $spec }}
   {{- toYaml . | nindent 2 }}
   {{- end }}

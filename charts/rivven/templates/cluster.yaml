@@ -2,8 +2,8 @@
 apiVersion: rivven.io/v1alpha1
 kind: RivvenCluster
 metadata:
-  name: {{ include "rivven.name" . }}
-  namespace: {{ .Release.Namespace }}
+  name: {{ include "rivven.name" . | quote }}
+  namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "rivven.labels" . | nindent 4 }}
   {{- with .Values.annotations }}

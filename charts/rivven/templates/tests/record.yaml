@@ -27,7 +27,7 @@ apiVersion: rivven.io/v1alpha1
 kind: RivvenUser
 metadata:
   name: {{ $name }}-helm-test
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "rivven.labels" . | nindent 4 }}
   annotations:
@@ -45,7 +45,7 @@ apiVersion: v1
 kind: Pod
 metadata:
   name: {{ $name }}-test
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "rivven.labels" . | nindent 4 }}
   annotations:

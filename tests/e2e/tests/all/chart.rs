@@ -72,7 +72,8 @@ fn example(path: &str) -> Value {
     match path.rsplit('.').next().unwrap_or_default() {
         "enabled" | "adoptTopics" => json!(true),
         "affinity" => json!({ "nodeAffinity": {} }),
-        "annotations" | "issuerRef" => json!({ "name": "a" }),
+        "annotations" | "commonLabels" | "issuerRef" => json!({ "name": "a" }),
+        "backups" => json!({ "a": { "destination": { "url": "s3://a/b" } } }),
         "cluster" => json!({ "replicas": 1 }),
         "connects" | "topics" | "users" => json!({ "a": {} }),
         "mechanism" => json!("scram"),
@@ -123,6 +124,49 @@ async fn each_value_changes_an_object_or_is_named_also_beside_a_switch_that_is_o
     );
     refused.sort();
     assert_eq!(refused, ["mtls.enabled", "service.port", "service.type"]);
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_chart_can_express_the_recommended_sample_and_explains_an_invalid_key() -> Result<()> {
+    let sample = std::fs::read_to_string(format!(
+        "{}/../../deploy/samples/recommended.yaml",
+        chart()?
+    ))?;
+    let sample: Vec<Value> = serde_saphyr::from_multiple(&sample)?;
+    let mut values = json!({ "nameOverride": "main", "commonLabels": { "team": "7" }, "topics": { "2024": {} } });
+    for object in &sample {
+        let (name, mut spec) = (
+            object["metadata"]["name"].as_str().context("a name")?,
+            object["spec"].clone(),
+        );
+        let kind = object["kind"]
+            .as_str()
+            .context("a kind")?
+            .replace("Rivven", "")
+            .to_lowercase();
+        match spec.as_object_mut().and_then(|it| it.remove("clusterRef")) {
+            Some(_) => values[format!("{kind}s")][name] = spec,
+            None => values[kind] = spec,
+        }
+    }
+    let objects: Vec<Value> =
+        serde_saphyr::from_multiple(&rendered(&values, &["--skip-tests"]).await?)?;
+    let essence = |it: &Value| json!([it["kind"], it["metadata"]["name"], it["spec"]]);
+    for wanted in sample.iter().map(essence) {
+        ensure!(
+            objects.iter().any(|it| essence(it) == wanted),
+            "not rendered: {wanted}"
+        );
+    }
+    for metadata in objects.iter().map(|it| &it["metadata"]) {
+        ensure!(
+            metadata["name"].is_string() && metadata["labels"]["team"] == "7",
+            "{metadata}"
+        );
+    }
+    let invalid = rendered(&json!({ "topics": { "order_events": {} } }), &[]).await;
+    ensure!(invalid.is_err_and(|it| format!("{it:#}").contains("set topicName")));
     Ok(())
 }
 

@@ -1,0 +1,1 @@
+{{- include "rivven.members" (dict "top" . "kind" "RivvenBackup" "all" .Values.backups) }}

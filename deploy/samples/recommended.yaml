@@ -13,8 +13,8 @@ spec:
     size: 50Gi
     # The released broker deletes no old records by itself.
     deleteExpired: ManagedTopics
-    # A lost volume is written again from the backup once you confirm that. Until the first backup has
-    # succeeded, the cluster warns with RebuildImpossible.
+    # A lost volume is written again from the backup once you confirm that. That is possible as soon as the
+    # first backup has succeeded.
     # For the local disk of a node, add `onNodeLoss`: docs/repair/rebuild.md.
     rebuild:
       backupRef:

@@ -20,6 +20,7 @@ pub struct Validity {
     pub problem: Option<String>,
     /// An issuer renews the certificate, so an upcoming expiry is normal.
     pub is_issued: bool,
+    pub begins: Option<DateTime<Utc>>,
     pub expires: Option<DateTime<Utc>>,
     /// The earliest expiry of the CAs in its chain.
     pub ca_expires: Option<DateTime<Utc>>,
@@ -59,9 +60,17 @@ impl Validity {
                 format!("Secret {secret} does not exist, so no new pod can start; create it again");
             return Some(Cause::new(Reason::PrerequisiteMissing, message));
         }
-        let watched = &dates[usize::from(self.is_issued)..];
+        let watched = &dates[usize::from(self.is_renewed_on_time(now))..];
         first_before(watched, now + WARNING, "expires")
             .map(|message| Cause::new(Reason::CertificateEnding, message))
+    }
+
+    /// cert-manager renews a certificate when a third of its lifetime is left. Half of that third is its allowance.
+    fn is_renewed_on_time(&self, now: DateTime<Utc>) -> bool {
+        let is_overdue = |(begins, expires): (DateTime<Utc>, DateTime<Utc>)| {
+            expires - now < (expires - begins) / 6
+        };
+        self.is_issued && !self.begins.zip(self.expires).is_some_and(is_overdue)
     }
 
     /// No watch reports an expiry, so a near one needs a reconcile. The periodic resync catches a later one.

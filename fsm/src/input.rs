@@ -1,11 +1,14 @@
 //! The input of a decision about a topic, connect, backup, restore or user.
 
-use chrono::{DateTime, Utc};
+use chrono::{DateTime, TimeDelta, Utc};
 
 use crate::facts::Cluster;
 use crate::reason::{Cause, Reason};
 use crate::reconcile::{CommonStep, Intent};
-use crate::status::{Finding, Ignored};
+use crate::status::{ConditionType, Finding, Ignored};
+
+/// How long a first certificate or a first backup may take without a Warning.
+const PATIENCE: TimeDelta = TimeDelta::minutes(10);
 
 /// Everything that a decision depends on. Each kind has an alias of this type, with a method `decision`.
 #[derive(Debug)]
@@ -39,6 +42,8 @@ pub struct Subject<'a> {
     pub is_orphaning: bool,
     /// The settings that the object itself shows to have no effect.
     pub ignored: Vec<Ignored>,
+    /// The types of the conditions that the stored status has as False, and since when.
+    pub false_since: Vec<(&'a str, DateTime<Utc>)>,
 }
 
 impl Subject<'_> {
@@ -60,8 +65,15 @@ impl Subject<'_> {
 }
 
 impl<S> Intent<S> {
-    /// Adds the name of the object, and its ignored settings.
+    /// Adds the name of the object and its ignored settings, and marks what it has awaited for too long.
     pub fn about(mut self, subject: &Subject<'_>) -> Self {
+        for finding in &mut self.findings {
+            let kind = finding.awaited_in().map(ConditionType::as_str);
+            let mut conditions = subject.false_since.iter();
+            if conditions.any(|(it, since)| Some(*it) == kind && subject.now - *since > PATIENCE) {
+                finding.make_overdue(PATIENCE.num_minutes());
+            }
+        }
         let (_, name) = subject.key;
         self.name = (!name.is_empty()).then(|| name.to_owned());
         self.with_ignored(&subject.ignored)

@@ -87,6 +87,7 @@ pub mod recovery;
 pub mod restore;
 pub mod retention;
 pub mod schedule;
+pub mod shell;
 pub mod status;
 pub mod topic;
 pub mod user;

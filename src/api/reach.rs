@@ -93,10 +93,33 @@ impl Reach {
     }
 }
 
+fn canonical(range: IpNet) -> IpNet {
+    let range = range.trunc();
+    let address = range.addr().to_canonical();
+    // A mapped address loses the first 96 bits of its prefix.
+    let lost_bits = if address == range.addr() { 0 } else { 96 };
+    IpNet::new(address, range.prefix_len() - lost_bits).unwrap_or(range)
+}
+
 impl ExternalAccessSpec {
+    /// Returns the same ranges without host bits, leading zeros and mapped addresses, which Kubernetes 1.36 refuses.
+    pub(crate) fn canonical_source_ranges(&self) -> Vec<String> {
+        let ranges = self.load_balancer_source_ranges.iter();
+        ranges
+            .map(|text| {
+                text.parse()
+                    .map_or_else(|_| text.clone(), |it| canonical(it).to_string())
+            })
+            .collect()
+    }
+
     fn restricts_addresses(&self) -> bool {
         let ranges = &self.load_balancer_source_ranges;
-        let is_narrow = |range: &String| range.parse::<IpNet>().is_ok_and(|it| it.prefix_len() > 0);
+        let is_narrow = |range: &String| {
+            range
+                .parse::<IpNet>()
+                .is_ok_and(|it| canonical(it).prefix_len() > 0)
+        };
         !ranges.is_empty() && ranges.iter().all(is_narrow)
     }
 }

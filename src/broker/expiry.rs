@@ -4,10 +4,13 @@ use chrono::{DateTime, Utc};
 use rustls::pki_types::CertificateDer;
 use x509_cert::Certificate;
 use x509_cert::der::Decode;
+use x509_cert::time::Time;
 
 /// When a certificate and its CAs expire. `None`: there is no such certificate.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Expiry {
+    /// When the certificate itself becomes valid.
+    pub begins: Option<DateTime<Utc>>,
     pub certificate: Option<DateTime<Utc>>,
     pub ca: Option<DateTime<Utc>>,
     pub client_ca: Option<DateTime<Utc>>,
@@ -34,6 +37,9 @@ impl Expiry {
                 .max()
         });
         Self {
+            begins: chain
+                .first()
+                .and_then(|it| date(it.tbs_certificate().validity().not_before)),
             certificate: chain.first().and_then(end),
             ca: issuers.min(),
             client_ca: parse(clients).iter().filter_map(end).max(),
@@ -47,10 +53,10 @@ fn parse(certificates: &[CertificateDer<'_>]) -> Vec<Certificate> {
 }
 
 fn end(certificate: &Certificate) -> Option<DateTime<Utc>> {
-    let since = certificate
-        .tbs_certificate()
-        .validity()
-        .not_after
-        .to_unix_duration();
+    date(certificate.tbs_certificate().validity().not_after)
+}
+
+fn date(time: Time) -> Option<DateTime<Utc>> {
+    let since = time.to_unix_duration();
     DateTime::from_timestamp(since.as_secs().try_into().ok()?, 0)
 }

@@ -314,10 +314,14 @@ fn observe_operations(
         if let Some(resizable) = &desired.resizable
             && let Some(current) = stateful_set::update_revision(own)
         {
-            let set = object::typed(set);
-            let set = resize::as_admitted(&set, own);
+            let desired = object::typed(set);
+            let set = resize::as_admitted(&desired, own);
             (brokers, operations.resizes) =
                 resizable.compare(observer.known(), live.key, set, current, brokers);
+            if !resize::is_written(stateful_set::template(&desired), own) {
+                let upcoming = resizable.upcoming(observer.known(), live.key, set, &brokers);
+                operations.resizes.extend(upcoming);
+            }
         }
     }
     (brokers, operations)

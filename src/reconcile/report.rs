@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
+use chrono::{DateTime, Utc};
 use k8s_openapi::api::core::v1::ObjectReference;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, ObjectMeta};
 use kube::{Resource, ResourceExt};
 use rivven_fsm::cluster::Permissions;
 use rivven_fsm::reconcile::{CommonStep, Decision};
@@ -110,7 +111,7 @@ pub(super) async fn write<K: Reconciler>(
     }
     // The Event of the step that adds the finalizer says the same.
     let has_event = changes_phase
-        && (from, decided.phase(), decided.reason()) != (None, Phase::Pending, Reason::Applying);
+        && (from, decided.phase(), decided.cause()) != (None, Phase::Pending, Reason::Applying);
     let (warnings, group) = (
         reported.warnings(decided, has_event),
         K::event_group(observed),
@@ -235,6 +236,7 @@ pub(super) fn subject<'a>(ctx: &Context, object: &'a impl Reconciler) -> Subject
         now: ctx.now(),
         is_orphaning: object.meta().deletion_timestamp.is_some()
             && is_orphaning(&ctx.observer.memory, uid),
+        false_since: false_since(object.conditions()),
         ..Subject::default()
     };
     let refused = ctx.observer.memory.get(uid, |state| {
@@ -265,4 +267,14 @@ pub(super) fn subject<'a>(ctx: &Context, object: &'a impl Reconciler) -> Subject
     );
     subject.missing_cluster = Some(message);
     subject
+}
+
+fn false_since(conditions: &[Condition]) -> Vec<(&str, DateTime<Utc>)> {
+    let unmet = conditions.iter().filter(|it| it.status == "False");
+    unmet
+        .filter_map(|it| {
+            let since = DateTime::from_timestamp(it.last_transition_time.0.as_second(), 0)?;
+            Some((it.type_.as_str(), since))
+        })
+        .collect()
 }

@@ -1,4 +1,4 @@
-//! Chooses the Warning Events for a new status, so that each refusal gets exactly one.
+//! Chooses the Warning Events for a new status, so that each refusal and each coming outage gets exactly one.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition as WrittenCondition;
 use rivven_fsm::Phase;
@@ -25,9 +25,10 @@ pub(super) struct Warnings {
 impl Reported {
     /// Returns the Warnings for what is new in `status`. `has_transition`: a change of phase gets an Event too.
     pub(super) fn warnings(&self, status: &Status, has_transition: bool) -> Warnings {
-        let conditions = status.conditions().iter();
-        let new_conditions = conditions
-            .filter(|it| it.kind.has_event() && self.message_of(it.kind) != Some(&it.message));
+        let new_conditions = status.conditions_with_event().filter(|it| {
+            self.written(it.kind)
+                .is_none_or(|old| old.message != it.message)
+        });
         let mut warnings = Warnings {
             of_transition: has_trouble(status),
             others: new_conditions
@@ -60,23 +61,28 @@ impl Reported {
     }
 
     fn lacks(&self, finding: &Finding) -> bool {
-        let reported = match finding.condition() {
-            Some(condition) => self.message_of(condition.kind),
-            None => Some(&self.message),
+        let Some(condition) = finding.condition() else {
+            return !self.message.contains(finding.summary());
         };
-        reported.is_none_or(|it| !it.contains(finding.summary()))
+        self.written(condition.kind).is_none_or(|written| {
+            // The figures of a coming outage change as it comes nearer.
+            let is_same = finding.ends_in_outage() && written.reason == finding.reason().as_str();
+            !is_same && !written.message.contains(finding.summary())
+        })
     }
 
-    fn message_of(&self, kind: ConditionType) -> Option<&String> {
-        let mut conditions = self.conditions.iter();
-        Some(&conditions.find(|it| it.type_ == kind.as_str())?.message)
+    fn written(&self, kind: ConditionType) -> Option<&WrittenCondition> {
+        self.conditions.iter().find(|it| it.type_ == kind.as_str())
     }
 }
 
 /// Whether the object is Degraded or Stalled for another cause than a refusal, which has its own Warning.
 pub(crate) fn has_trouble(status: &Status) -> bool {
     let is_refusal = |message: &str| {
-        let mut refusals = status.announced().iter().filter(|it| !is_waiting(it));
+        let mut refusals = status
+            .announced()
+            .iter()
+            .filter(|it| it.is_refusal() && !is_waiting(it));
         refusals.any(|it| message.starts_with(it.summary().trim_end_matches('.')))
     };
     let degraded = status

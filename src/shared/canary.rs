@@ -1,7 +1,6 @@
 //! Checks the canary topic of a cluster, also for the objects that refer to the cluster.
 
 use kube::ResourceExt;
-use rivven_fsm::Reason;
 use rivven_fsm::cluster::canary::{self, State, Topic};
 use serde::{Deserialize, Serialize};
 
@@ -33,16 +32,6 @@ pub(crate) fn recorded(cluster: &RivvenCluster) -> State {
     let annotation = cluster.annotations().load(RECORD);
     let own = annotation.filter(|annotation| annotation.cluster == cluster.metadata.uid);
     own.map(|annotation| annotation.state).unwrap_or_default()
-}
-
-pub(crate) fn has_reason(cluster: &RivvenCluster, reasons: &[Reason]) -> bool {
-    let reported = cluster
-        .status
-        .as_ref()
-        .and_then(|status| status.reason.as_deref());
-    reasons
-        .iter()
-        .any(|reason| reported == Some(reason.as_str()))
 }
 
 /// Returns the canary topic on the running broker. Returns `None` if the broker itself checks logins,

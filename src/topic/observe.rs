@@ -277,7 +277,7 @@ pub(super) fn withheld(caches: &Caches, topic: &RivvenTopic) -> Option<Cause> {
     let found = caches.clusters.get(cluster_ns, cluster)?;
     let cluster = found.0.as_ref().ok().filter(|it| allows(it, namespace))?;
     tenants::is_withheld(caches, cluster, namespace, &name)
-        .then(|| tenants::refusal(cluster, namespace, "topic", &name))
+        .then(|| tenants::refusal_of_topic(cluster, namespace, &name))
 }
 
 /// Returns the state of a topic's ACLs, if it has some and a proxy checks logins. The state of that

@@ -230,7 +230,7 @@ async fn copies_and_stale_tables_are_reported_without_idle_writes() {
     assert_eq!(status["phase"], "Ready");
     assert_eq!(status["reason"], "TablesStale");
     let stale = condition(&status, "TablesInSync");
-    let finding = r"table shop.it's of source db differs from its topic ([redacted] replaced it): unless that names another remedy, run `kubectl rivven copy -n default p db 'shop.it'\''s'`";
+    let finding = r#"table shop.it's of source db differs from its topic ([redacted] replaced it): unless that names another remedy, run `kubectl rivven copy -n default p db "shop.it's"`"#;
     assert_eq!(stale["status"], "False");
     assert!(
         stale["message"].as_str().unwrap().starts_with(finding),

@@ -191,7 +191,10 @@ async fn topics_do_not_wait_for_a_blocked_auto_expansion() {
         let spec = json!({ "replicas": 1, "version": "0.0.22", "sidecars": { "proxyDisabled": true }, "storage": storage, "maintenanceWindows": windows });
         let (world, kubelet, _) = serving::<Fleet>(&spec).await;
         kubelet.fill("data-rivven-x-0", 9 * GIB / 10);
-        until(&world, why, |status| status["reason"] == why).await;
+        until(&world, why, |status| {
+            condition(status, "Ready")["reason"] == why
+        })
+        .await;
         world.apply_and_settle(topic_of_x("a", &json!({}))).await;
         let made = world.get(TOPICS, "a");
         assert_eq!(made["status"]["phase"], "Ready", "{why}: {made:#}");

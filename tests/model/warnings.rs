@@ -51,6 +51,11 @@ async fn source_ranges_follow_the_spec_and_foreign_ones_are_kept() {
     );
     assert_eq!(after(json!({ FIELD: ["203.0.113.7"] })).await, ranges);
     assert_eq!(status(&world)["reason"], "InvalidSpec");
+    let sloppy = ["203.0.113.7/24", "::ffff:192.0.2.0/120", "2001:DB8::1/32"];
+    let canonical = json!(["203.0.113.0/24", "192.0.2.0/24", "2001:db8::/32"]);
+    assert_eq!(after(json!({ FIELD: sloppy })).await, canonical);
+    after(json!({ FIELD: ["010.0.0.0/8"] })).await;
+    assert_eq!(status(&world)["reason"], "InvalidSpec");
     assert!(after(json!({ FIELD: null })).await.is_null());
     world.edit("services", "rivven-x-0-ext", |service| {
         service["spec"][FIELD] = ranges.clone();

@@ -45,6 +45,7 @@ const BROKER: Layers = &[
 ];
 
 const FSM: Layers = &[
+    &["shell"],
     &[
         "lag", "pattern", "phase", "recovery", "schedule", "versions",
     ],

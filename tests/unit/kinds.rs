@@ -13,7 +13,7 @@ const LISTS: &[(&str, &str, &str, &[Kind])] = &[
     ("charts/rivven-operator/templates/admission-policy.yaml", "apiGroups: [rivven.io]", "- ", &[]),
     ("charts/rivven-operator/templates/roles.yaml", "\"view\"", "\n", &[]),
     ("charts/rivven-operator/templates/roles.yaml", "\"edit\"", "\n", &[Cluster]),
-    ("charts/rivven/README.md", "this chart contains only", ".", &[Backup, Restore]),
+    ("charts/rivven/README.md", "The chart contains only", ".", &[Restore]),
     ("deploy/argocd/argocd-cm.yaml", "\ndata:", "\n\n", &[]),
     ("docs/protect/restore.md", "that your specs name, then", ".", &[Restore]),
     ("docs/dev/state.md", "`rivven.io/finalizer` to", ".", &[Backup, Restore]),

@@ -85,6 +85,7 @@ fn three_brokers_that_are_one_cluster() {
 #[test]
 fn brokers_that_serve_tls_by_a_certificate_that_is_issued() {
     let certificate = Material {
+        server_name: None,
         hash: "0123".to_owned(),
         authorities: "AUTHORITIES\n".to_owned(),
         shown: "CERTIFICATE\n".to_owned(),

@@ -1,7 +1,5 @@
 //! Arguments that several commands share.
 
-use std::time::Duration;
-
 use chrono::{DateTime, SecondsFormat};
 use clap::{Args, ValueEnum};
 
@@ -54,20 +52,4 @@ pub enum Format {
 pub fn time(text: &str) -> Result<String, &'static str> {
     let time = DateTime::parse_from_rfc3339(text).or(Err("write it like 2026-01-31T12:00:00Z"))?;
     Ok(time.to_utc().to_rfc3339_opts(SecondsFormat::AutoSi, true))
-}
-
-/// Parses numbers of seconds, minutes, hours or days, such as `1h30m`.
-pub fn duration(text: &str) -> Result<Duration, &'static str> {
-    let part = |part: &str| {
-        let parse = |(unit, seconds)| {
-            Some(Duration::from_secs(seconds) * part.strip_suffix(unit)?.parse::<u32>().ok()?)
-        };
-        [('s', 1), ('m', 60), ('h', 3600), ('d', 86_400)]
-            .into_iter()
-            .find_map(parse)
-    };
-    text.split_inclusive(char::is_alphabetic)
-        .try_fold(Duration::ZERO, |sum, text| sum.checked_add(part(text)?))
-        .filter(|duration| !duration.is_zero())
-        .ok_or("write it like 90s, 30m or 2h")
 }

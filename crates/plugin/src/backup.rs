@@ -12,6 +12,7 @@ use k8s_openapi::api::batch::v1::{CronJob, Job};
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::{Api, DeleteParams, ListParams, LogParams, PostParams};
 use kube::{Resource, ResourceExt};
+use rivven_fsm::shell;
 use rivven_operator::api::{Phase, RivvenBackup, RivvenRestore};
 use rivven_operator::names;
 use serde_json::{Value, json};
@@ -147,7 +148,8 @@ pub async fn now(args: &BackupArgs, target: &Target) -> Result<ExitCode, Error> 
             .as_str()
             .unwrap_or_default();
         return Err(Error::Usage(format!(
-            "{cluster} is stopped; run: kubectl rivven start {cluster}"
+            "{cluster} is stopped; run: kubectl rivven start {}",
+            shell::last_argument(cluster)
         )));
     }
     let cron_jobs = server.api::<CronJob>();

@@ -2,6 +2,7 @@
 //! annotation, and the operator does the rest.
 
 use std::process::ExitCode;
+use std::time::{Duration, Instant};
 
 use chrono::{SecondsFormat, Utc};
 use clap::Args;
@@ -9,13 +10,18 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
 use rivven_fsm::Reason;
 use rivven_operator::api::{RivvenCluster, RivvenClusterSpec};
+use rivven_operator::k8s::pod;
 use rivven_operator::names;
 use serde_json::{Value, json};
 
 use crate::args::NameArgs;
+use crate::duration;
 use crate::server::{Error, Server, Target, name_of};
-use crate::text::say;
+use crate::text::{plain, say};
 use crate::{brokers, recover};
+
+/// How often `restart --wait` polls.
+const POLL: Duration = Duration::from_secs(1);
 
 /// What to restart.
 #[derive(Clone, Debug, Args)]
@@ -29,6 +35,12 @@ pub struct RestartArgs {
     /// Wait for no window, and for no single broker to answer.
     #[arg(long)]
     now: bool,
+    /// End when the new pods are ready.
+    #[arg(long)]
+    wait: bool,
+    /// How long to wait.
+    #[arg(long, value_name = "TIME", value_parser = duration::parse, default_value = "15m", requires = "wait")]
+    timeout: Duration,
 }
 
 /// Switches a field of the spec on or off, and returns the cluster with that change.
@@ -95,6 +107,15 @@ pub async fn restart(args: &RestartArgs, target: &Target) -> Result<ExitCode, Er
             "{name} is stopped; run: kubectl rivven start {name}"
         )));
     }
+    // Before the request, so that a pod that restarts at once does not count as an old one.
+    let mut old = Vec::new();
+    if args.wait {
+        old = brokers::pods(&server, Some(&server.namespace), Some(name)).await?;
+        old.retain(|pod| {
+            args.broker
+                .is_none_or(|it| pod.name_any() == names::pod(name, it))
+        });
+    }
     let outlook = if let Some(ordinal) = args.broker {
         let pod = brokers::pod(&server, name, ordinal).await?;
         // The UID limits the patch to this pod: its replacement needs no restart.
@@ -117,7 +138,41 @@ pub async fn restart(args: &RestartArgs, target: &Target) -> Result<ExitCode, Er
             "A healthy broker waits: {opening}.\nTo restart it at once, run this command again with --now."
         ))?;
     }
+    if args.wait {
+        return wait_for_restart(&server, args, &old).await;
+    }
     what_follows(&cluster)
+}
+
+/// Waits until each of the `old` pods has a successor that is ready.
+async fn wait_for_restart(
+    server: &Server,
+    args: &RestartArgs,
+    old: &[Pod],
+) -> Result<ExitCode, Error> {
+    let (name, began) = (&args.name, Instant::now());
+    loop {
+        let pods = brokers::pods(server, Some(&server.namespace), Some(name)).await?;
+        let is_replaced = |old: &Pod| {
+            let successor = pods.iter().find(|it| it.name_any() == old.name_any());
+            successor.is_some_and(|it| it.uid() != old.uid() && pod::facts(it).is_up())
+        };
+        if !pods.is_empty() && old.iter().all(is_replaced) {
+            say("The restart has finished.")?;
+            return Ok(ExitCode::SUCCESS);
+        }
+        let cluster = server.cluster(name).await?;
+        let is_held = cluster["spec"]["paused"] == true || cluster["spec"]["stopped"] == true;
+        if is_held || began.elapsed() >= args.timeout {
+            let message = plain(cluster["status"]["message"].as_str().unwrap_or_default());
+            say(&format!(
+                "The restart has not finished, and stays requested: {message}"
+            ))?;
+            what_follows(&cluster)?;
+            return Ok(ExitCode::FAILURE);
+        }
+        tokio::time::sleep(POLL).await;
+    }
 }
 
 /// Says what becomes of a restart while a broker does not answer the operator.

@@ -10,6 +10,7 @@ mod commands;
 mod complete;
 mod confirm;
 mod dashboard;
+mod duration;
 mod help;
 mod interrupt;
 mod kubeconfig;
@@ -35,6 +36,7 @@ mod tls;
 mod top;
 mod topics;
 mod upstream;
+mod version;
 
 use std::process::ExitCode;
 
@@ -128,6 +130,9 @@ enum Command {
     #[command(after_help = "Exit code: 0 if the change can be applied, 1 if not, 2 if unknown.")]
     Plan(PlanArgs),
     /// Restart all brokers, or one, with the checks of a rollout.
+    #[command(
+        after_help = "Exit code: 0 if it is requested or done, 1 if --wait ends early, 2 if refused."
+    )]
     Restart(RestartArgs),
     /// Pause reconciliation of a cluster; its status is still updated.
     Pause(NameArgs),
@@ -176,6 +181,8 @@ enum Command {
         after_help = "Put it into your PATH as kubectl_complete-rivven, and make it executable."
     )]
     Completion,
+    /// Show the versions of the plugin and of the operator.
+    Version(version::VersionArgs),
 }
 
 fn main() -> ExitCode {
@@ -240,5 +247,6 @@ async fn run() -> Result<ExitCode, Error> {
         Command::Copy(args) => Box::pin(sources::copy(&args, &cli.target)).await,
         Command::Restore(args) => Box::pin(backup::restore(&args, &cli.target)).await,
         Command::Completion => complete::script(),
+        Command::Version(args) => version::run(&args, &cli.target).await,
     }
 }

@@ -8,8 +8,9 @@ use http::StatusCode;
 use kube::ResourceExt;
 use rivven_broker_client::access::{Mode, Refusal};
 
-use crate::args::{self, ClusterArgs, Format};
+use crate::args::{ClusterArgs, Format};
 use crate::brokers;
+use crate::duration;
 use crate::server::{Error, Server, Target};
 use crate::text::{self, Cell, age, plain};
 use crate::upstream::Upstream;
@@ -20,7 +21,7 @@ pub struct RefusalsArgs {
     #[command(flatten)]
     cluster: ClusterArgs,
     /// Only those that recurred within this time, such as 30m.
-    #[arg(long, value_name = "TIME", value_parser = args::duration)]
+    #[arg(long, value_name = "TIME", value_parser = duration::parse)]
     since: Option<std::time::Duration>,
     /// Output format.
     #[arg(short, long, value_enum, value_name = "FORMAT")]

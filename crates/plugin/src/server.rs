@@ -8,7 +8,7 @@ use clap::Args;
 use futures::future::join_all;
 use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::apps::v1::StatefulSet;
-use k8s_openapi::api::core::v1::ConfigMap;
+use k8s_openapi::api::core::v1::{ConfigMap, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::api::{GetParams, ListParams, Patch, PatchParams};
 use kube::core::{DynamicObject, Request, Resource};
@@ -20,7 +20,7 @@ use rivven_operator::names;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::{kubeconfig, name};
+use crate::{duration, kubeconfig, name};
 
 /// The connect timeout. It is short because a user waits at the terminal.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -55,6 +55,32 @@ pub struct Target {
         help_heading = "Where"
     )]
     pub namespace: Option<String>,
+    /// Kubernetes user to impersonate.
+    #[arg(
+        long = "as",
+        global = true,
+        value_name = "USER",
+        help_heading = "Where"
+    )]
+    pub impersonate: Option<String>,
+    /// Kubernetes group to impersonate.
+    #[arg(
+        long,
+        global = true,
+        value_name = "NAME",
+        requires = "impersonate",
+        help_heading = "Where"
+    )]
+    pub as_group: Vec<String>,
+    /// How long the API server may be silent.
+    #[arg(long, global = true, value_name = "TIME", value_parser = request_timeout, help_heading = "Where")]
+    pub request_timeout: Option<Duration>,
+}
+
+/// As for kubectl, a number without a unit means seconds.
+fn request_timeout(text: &str) -> Result<Duration, &'static str> {
+    let seconds = text.parse::<u32>().map(|it| Duration::from_secs(it.into()));
+    seconds.or_else(|_| duration::parse(text))
 }
 
 /// Why a command failed.
@@ -215,6 +241,15 @@ impl Server {
         let config = kubeconfig::load(target.kubeconfig.as_deref(), target.context.as_deref());
         let mut config = config.await.map_err(Error::Config)?;
         config.connect_timeout = Some(PATIENCE);
+        // As for kubectl, zero sets no limit.
+        if let Some(limit) = target.request_timeout.filter(|it| !it.is_zero()) {
+            config.connect_timeout = Some(limit.min(PATIENCE));
+            (config.read_timeout, config.write_timeout) = (Some(limit), Some(limit));
+        }
+        if let Some(user) = &target.impersonate {
+            config.auth_info.impersonate = Some(user.clone());
+            config.auth_info.impersonate_groups = Some(target.as_group.clone());
+        }
         let namespace = target
             .namespace
             .clone()
@@ -235,6 +270,13 @@ impl Server {
         params: &ListParams,
     ) -> Result<Vec<Value>, kube::Error> {
         self.list_at(&K::url_path(&(), namespace), params).await
+    }
+
+    /// Lists the pods of all operators.
+    pub async fn operator_pods(&self) -> Result<Vec<Value>, kube::Error> {
+        let (key, value) = names::OPERATOR;
+        let params = ListParams::default().labels(&format!("{key}={value}"));
+        self.list::<Pod>(None, &params).await
     }
 
     /// Lists each of [`DEPENDENTS`].

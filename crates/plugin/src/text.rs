@@ -147,7 +147,7 @@ pub fn wrapped(first: &str, text: &str, width: usize) -> String {
             append(unit, unit.width(), "");
             continue;
         }
-        let mut words = unit.split_whitespace();
+        let mut words = commands::words(unit);
         append(words.next().unwrap_or_default(), unit.width(), "");
         words.for_each(|word| append(word, word.width() + 2, " \\"));
     }

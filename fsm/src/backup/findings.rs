@@ -137,7 +137,6 @@ fn suspension() -> Finding {
     let seen = "no more backups run, because spec.suspend is set";
     Finding::new(Reason::BackupSuspended, seen)
         .with_action("to save newer records, set it to false")
-        .risk()
 }
 
 impl Findings {

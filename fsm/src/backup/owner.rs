@@ -3,6 +3,7 @@
 use chrono::{DateTime, Utc};
 use serde::{Deserialize, Serialize};
 
+use crate::shell;
 use crate::status::{Finding, Reason};
 
 /// `rivven-backup` reports it beside its error.
@@ -29,7 +30,10 @@ impl Owner {
 
     /// Reports that it has taken the archive of a backup whose cluster still has its records.
     pub(super) fn has_taken(&self, (namespace, backup): (&str, &str)) -> Finding {
-        let (uid, cluster) = (&self.uid, self.cluster.as_deref().unwrap_or_default());
+        let (uid, cluster) = (
+            shell::word(&self.uid),
+            self.cluster.as_deref().unwrap_or_default(),
+        );
         let seen = format!(
             "nothing is saved, because another cluster, {cluster}, has taken the archive over; this backup's own cluster has all its records"
         );

@@ -8,8 +8,9 @@ pub const BROKERS: Duration = Duration::from_millis(500);
 pub const PREREQUISITE: Duration = Duration::from_secs(10);
 /// While a certificate is being issued.
 pub const CERTIFICATE_ISSUED: Duration = Duration::from_secs(2);
-/// While a certificate is in use: its Secret may hold a renewed one.
-pub const CERTIFICATE_RENEWED: Duration = Duration::from_mins(1);
+/// While a certificate is in use: its Secret may hold a renewed one. The proxy serves it without
+/// the operator, so clients may already fail when the operator learns of a new CA or name.
+pub const CERTIFICATE_RENEWED: Duration = Duration::from_secs(20);
 /// While the API server or the storage refuses a larger volume.
 pub const EXPANSION: Duration = Duration::from_mins(1);
 /// While the node of a single broker has failed. Nodes and volumes are not watched.

@@ -122,7 +122,7 @@ impl Rollout {
 fn certificate_findings(problem: Cause, cause: &Finding) -> Vec<Finding> {
     if problem.reason != Reason::CertificateInvalid {
         let kind = ConditionType::CertificateValid;
-        vec![Finding::state(kind, false, problem.reason, problem.message)]
+        vec![Finding::state(kind, false, problem.reason, problem.message).ending_in_outage()]
     } else if cause.reason() == Reason::ConnectorFailing {
         vec![
             Finding::from(problem).fault(),

@@ -3,6 +3,8 @@
 use chrono::{DateTime, SecondsFormat, Utc};
 use serde::{Deserialize, Serialize};
 
+use crate::shell;
+
 /// The flags of the command.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -47,8 +49,9 @@ impl Request {
 
     /// The command line for the `cluster`, which may include a flag for its namespace.
     pub fn command(&self, cluster: &str) -> String {
-        let flag =
-            |name: &str, value: &Option<String>| Some(format!("--{name} {}", value.as_ref()?));
+        let flag = |name: &str, value: &Option<String>| {
+            Some(format!("--{name} {}", shell::word(value.as_ref()?)))
+        };
         let source = flag("volume", &self.volume).unwrap_or_else(|| "--from-backup".to_owned());
         let mut words = vec![format!("kubectl rivven recover {cluster}"), source];
         words.extend(flag("backup", &self.backup));
@@ -81,8 +84,8 @@ impl Record {
         self.switched && !has_claim && !is_rebuild_requested
     }
 
-    /// An annotation that was copied with a manifest does not count. Nor does one that somebody has filled with shell
-    /// syntax, because its values become a command that people paste.
+    /// An annotation that was copied with a manifest does not count. Nor does one whose values are no names or
+    /// times, because they become parts of requests to the API server.
     pub fn is_valid_for(&self, cluster_uid: &str) -> bool {
         let request = &self.request;
         let values = [

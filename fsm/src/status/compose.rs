@@ -5,6 +5,7 @@ use super::finding::{Condition, Effect, Finding};
 use super::ignored::{self, Ignored};
 use super::message::message;
 use super::reasons::{Rank, Reason};
+use super::row;
 use crate::phase::{IllegalTransition, Kind, Phase};
 
 /// A step that will follow if nothing else changes.
@@ -43,12 +44,15 @@ pub struct Status {
     /// The phase that the object is on its way to.
     target: Phase,
     illegal_transition: Option<IllegalTransition>,
+    cause: Reason,
     reason: Reason,
     message: String,
     conditions: Vec<Condition>,
     blocked_by: Vec<Finding>,
     unconfirmed: Vec<Finding>,
     announced: Vec<Finding>,
+    /// The conditions whose problem correct use has too, for a while.
+    awaited: Vec<ConditionType>,
     plan: Vec<Planned>,
 }
 
@@ -78,12 +82,7 @@ impl Status {
         let transition = of.kind.table().next_hop(of.recorded, target);
         let phase = transition.unwrap_or(current);
 
-        // `kubectl get` shows no condition, so an object at risk is not `AsWanted`.
-        let risk = findings.first().filter(|it| it.rank >= Rank::Risk);
-        let reason = match risk {
-            Some(risk) if headline.reason == Reason::AsWanted => risk.reason,
-            _ => headline.reason,
-        };
+        let shown = row::shown(headline, &findings, target);
 
         let mut conditions = conditions_of(&findings);
         let is_degraded = target == Phase::Degraded || failure.is_some();
@@ -107,17 +106,18 @@ impl Status {
             .iter()
             .copied()
             .filter(|it| it.confirmation.is_some());
-        let announced = findings.iter().copied().filter(|it| it.is_announced());
         Self {
             phase,
             target,
             illegal_transition: transition.err(),
-            reason,
-            message: message(headline, &findings, target == Phase::Ready),
+            cause: headline.reason,
+            reason: shown.reason,
+            message: message(headline, shown, &findings, target == Phase::Ready),
             conditions,
             blocked_by: outages.chain(&of.blocked_by).cloned().collect(),
             unconfirmed: unconfirmed.cloned().collect(),
-            announced: announced.cloned().collect(),
+            announced: announced(&findings),
+            awaited: findings.iter().filter_map(|it| it.awaited_in()).collect(),
             plan: of.plan.clone(),
         }
     }
@@ -132,6 +132,12 @@ impl Status {
         self.illegal_transition
     }
 
+    /// Why the object has its phase. It is the reason of the condition `Ready`.
+    pub const fn cause(&self) -> Reason {
+        self.cause
+    }
+
+    /// What a person must act on first, or else the [cause](Self::cause).
     pub const fn reason(&self) -> Reason {
         self.reason
     }
@@ -159,8 +165,13 @@ impl Status {
         &self.unconfirmed
     }
 
-    /// The findings that get a Warning Event when they appear: refusals, which have a condition, and some notes,
-    /// which are only in the message.
+    /// The conditions that get a Warning Event for each new message.
+    pub fn conditions_with_event(&self) -> impl Iterator<Item = &Condition> {
+        let conditions = self.conditions.iter();
+        conditions.filter(|it| it.kind.has_event() && !self.awaited.contains(&it.kind))
+    }
+
+    /// The findings that get a Warning Event when they appear: refusals, coming outages and some notes.
     pub fn announced(&self) -> &[Finding] {
         &self.announced
     }
@@ -189,6 +200,20 @@ pub(crate) const fn phase_after_failure(kind: Kind, phase: Phase) -> Phase {
         (_, Phase::Pending | Phase::Terminating) | (Kind::Cluster, Phase::Provisioning) => phase,
         _ => Phase::Degraded,
     }
+}
+
+/// A deleted Secret is both a refusal and a coming outage, and gets only the Warning of the refusal.
+fn announced(findings: &[&Finding]) -> Vec<Finding> {
+    let is_refused = |reason| {
+        findings
+            .iter()
+            .any(|it| it.is_refusal() && it.reason == reason)
+    };
+    let announced = findings.iter().copied().filter(|it| it.is_announced());
+    announced
+        .filter(|it| !(it.ends_in_outage() && is_refused(it.reason)))
+        .cloned()
+        .collect()
 }
 
 /// Returns one condition of each type. The most urgent problem gives its status and its reason, and the
@@ -261,7 +286,9 @@ fn unfinished(
     headline: &Finding,
     findings: &[&Finding],
 ) -> Option<Condition> {
-    let refusal = findings.iter().find(|it| it.rank == Rank::Refusal);
+    let refusal = findings
+        .iter()
+        .find(|it| matches!(it.rank, Rank::Refusal | Rank::Check));
     let unmet = findings.iter().find(|it| it.is_unmet);
     let is_ready = phase == Phase::Ready;
     match refusal {

@@ -1,6 +1,7 @@
 //! How a person confirms a finding, such as a loss, so that it is no longer reported.
 
 use crate::phase::Kind;
+use crate::shell;
 
 /// The change of an annotation that confirms a finding.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -43,7 +44,7 @@ impl Confirmation {
     pub(crate) fn command(&self, kind: Kind, (namespace, name): (&str, &str)) -> String {
         let resource = kind.as_str().to_lowercase();
         let change = match &self.id {
-            Some(id) => format!("--overwrite {}={id}", self.annotation),
+            Some(id) => format!("--overwrite {}={}", self.annotation, shell::word(id)),
             None => format!("{}-", self.annotation),
         };
         format!("kubectl annotate {resource} {name} -n {namespace} {change}")

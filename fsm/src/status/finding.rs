@@ -56,6 +56,8 @@ pub struct Finding {
     pub(super) is_unmet: bool,
     /// See [`Self::with_event`].
     has_event: bool,
+    /// See [`Self::awaited`]. It has the rank that applies once the wait is overdue.
+    awaited: Option<Rank>,
     on: Option<String>,
 }
 
@@ -77,6 +79,7 @@ impl Finding {
             needs_person: reason.needs_person(),
             is_unmet: false,
             has_event: false,
+            awaited: None,
             on: None,
         }
     }
@@ -125,12 +128,20 @@ impl Finding {
     /// The condition `SpecAccepted`.
     pub(crate) fn of_spec(refusal: Option<Self>) -> Self {
         let kind = ConditionType::SpecAccepted;
-        match refusal {
-            None => Self::state(kind, true, Reason::Accepted, "the spec is in force"),
-            Some(refusal) => Self {
-                rank: Rank::Refusal,
-                ..refusal.in_condition(kind)
+        let Some(refusal) = refusal else {
+            return Self::state(kind, true, Reason::Accepted, "the spec is in force");
+        };
+        let refusal = Self {
+            rank: Rank::Refusal,
+            ..refusal.in_condition(kind)
+        };
+        match refusal.reason {
+            Reason::CheckingImage | Reason::CheckingPod => Self {
+                rank: Rank::Check,
+                ..refusal
             },
+            Reason::CertificateNotIssued => refusal.awaited(),
+            _ => refusal,
         }
     }
 
@@ -164,13 +175,38 @@ impl Finding {
         self
     }
 
-    /// Gives a note a Warning Event when it appears in the message.
+    /// Gives it a Warning Event when it appears.
     pub(crate) const fn with_event(mut self) -> Self {
         self.has_event = true;
         self
     }
 
-    /// Makes it the reason of a Ready object, although that is not so for its reason in general.
+    /// Says that an outage follows unless a person acts.
+    pub(crate) const fn ending_in_outage(self) -> Self {
+        self.risk().with_event()
+    }
+
+    /// Says that correct use has this problem for a while, so that it gets a Warning Event only if it lasts.
+    pub(crate) fn awaited(mut self) -> Self {
+        self.awaited = Some(self.rank);
+        self.rank = self.rank.min(Rank::Check);
+        self
+    }
+
+    /// The condition that reports it, while it is [awaited](Self::awaited).
+    pub(crate) fn awaited_in(&self) -> Option<ConditionType> {
+        self.awaited.and(self.condition_type)
+    }
+
+    /// Ends the patience with an awaited finding. The new text has the status written, which emits the Warning.
+    pub(crate) fn make_overdue(&mut self, minutes: i64) {
+        if let Some(rank) = self.awaited.take() {
+            self.rank = rank;
+            self.seen = format!("{}, after more than {minutes} minutes", self.seen);
+        }
+    }
+
+    /// Gives it the rank [`Rank::Risk`], although its reason has another in general.
     pub(crate) const fn risk(mut self) -> Self {
         self.rank = Rank::Risk;
         self
@@ -257,15 +293,22 @@ impl Finding {
 
     /// Whether it gets a Warning Event when it appears, as every refusal of a spec or of a part of it does.
     pub(super) fn is_announced(&self) -> bool {
-        let is_refusal = match self.condition_type {
-            // Valid edits pass through these checks too.
-            _ if matches!(self.reason, Reason::CheckingImage | Reason::CheckingPod) => false,
+        self.awaited.is_none() && (self.is_refusal() || self.has_event)
+    }
+
+    /// Whether it refuses the spec, or a part of it.
+    pub fn is_refusal(&self) -> bool {
+        match self.condition_type {
             Some(ConditionType::ConnectorsAccepted | ConditionType::AclsApplied) => {
                 self.needs_person && self.condition_status == Some(ConditionStatus::False)
             }
             _ => self.rank == Rank::Refusal,
-        };
-        is_refusal || self.has_event
+        }
+    }
+
+    /// Whether it was [marked](Self::ending_in_outage) as a coming outage.
+    pub fn ends_in_outage(&self) -> bool {
+        self.has_event && self.rank == Rank::Risk
     }
 
     pub(super) const fn is_fault(&self) -> bool {

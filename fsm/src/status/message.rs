@@ -9,9 +9,14 @@ use super::reasons::{Rank, Reason};
 /// a loss or the action out of the message.
 const ROOM: usize = 3400;
 
-/// `headline` explains the phase. The `findings` are sorted by urgency.
-pub(super) fn message(headline: &Finding, findings: &[&Finding], is_ready: bool) -> String {
-    let mut facts = facts(headline, findings, is_ready);
+/// `headline` explains the phase, and `shown` gives the reason. The `findings` are sorted by urgency.
+pub(super) fn message(
+    headline: &Finding,
+    shown: &Finding,
+    findings: &[&Finding],
+    is_ready: bool,
+) -> String {
+    let mut facts = facts(headline, shown, findings, is_ready);
     let mut warnings = findings.to_vec();
     warnings
         .retain(|it| it.rank >= Rank::Advice && facts.iter().all(|fact| fact.reason != it.reason));
@@ -21,7 +26,7 @@ pub(super) fn message(headline: &Finding, findings: &[&Finding], is_ready: bool)
     // The text of a guard or planner that needs a person ends with its own action. Only what is urgent too may
     // follow it, and the other warnings are left to their conditions.
     let lead = facts.first().copied().unwrap_or(headline);
-    let is_of_planner = lead == headline || lead.rank == Rank::Refusal;
+    let is_of_planner = lead == headline || matches!(lead.rank, Rank::Refusal | Rank::Check);
     if is_of_planner && lead.action.is_none() && (lead.needs_person || lead.is_fault()) {
         facts.retain(|it| it.reason != Reason::AsWanted);
         warnings.retain(|it| it.rank >= Rank::Refusal);
@@ -38,14 +43,24 @@ pub(super) fn message(headline: &Finding, findings: &[&Finding], is_ready: bool)
 }
 
 /// Returns what the message describes, in order, and each thing once.
-fn facts<'a>(headline: &'a Finding, findings: &[&'a Finding], is_ready: bool) -> Vec<&'a Finding> {
-    let least = if is_ready { Rank::Notice } else { Rank::Loss };
+fn facts<'a>(
+    headline: &'a Finding,
+    shown: &'a Finding,
+    findings: &[&'a Finding],
+    is_ready: bool,
+) -> Vec<&'a Finding> {
+    let least = if is_ready {
+        Rank::Notice
+    } else {
+        Rank::Refusal
+    };
     let is_healthy = headline.reason == Reason::AsWanted;
     let mut facts = if is_healthy {
         Vec::new()
     } else {
-        vec![headline]
+        vec![shown, headline]
     };
+    facts.dedup();
     for finding in findings {
         let is_required = finding.confirmation.is_some() || finding.effect != Effect::None;
         let is_new = if is_required {

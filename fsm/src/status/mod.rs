@@ -10,6 +10,7 @@ mod finding;
 mod ignored;
 mod message;
 mod reasons;
+mod row;
 pub(crate) mod subset;
 
 pub(crate) use compose::Assessment;

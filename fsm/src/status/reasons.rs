@@ -16,11 +16,15 @@ pub(crate) enum Rank {
     Advice,
     /// The message of a Ready object describes it.
     Notice,
-    /// From here on, it also becomes the reason of a Ready object.
+    /// The spec waits for a check that valid edits pass too. From here on, it also becomes the reason of an object that
+    /// is otherwise as wanted.
+    Check,
+    /// It can do harm, or ends in an outage unless a person acts. From here on, it also replaces a reason that only
+    /// waits or reports progress.
     Risk,
-    /// The spec is not in force.
+    /// The spec is not in force. From here on, the message describes it in every phase.
     Refusal,
-    /// Records were lost. From here on, the message describes it in every phase.
+    /// Records were lost.
     Loss,
     /// The object does only a part of its work.
     Failure,
@@ -217,9 +221,9 @@ reasons! {
     /// Brokers with the new certificate and brokers with the old one would not trust each other.
     Warning: CertificateNotTrusted needs person => "Rotate the CA in three rollouts: add the new CA to `ca.crt`, then change the certificate, then remove the old CA. Or stop all brokers with `stopped: true`, and start them again.",
     /// The certificate was requested and has not been issued yet.
-    Warning: CertificateNotIssued => "See `kubectl describe certificate`: the issuer may be missing, or may have denied the request. A public CA needs `tls.dnsNames` and `tls.onlyDnsNames`.",
+    Warning: CertificateNotIssued [Risk] => "See `kubectl describe certificate`: the issuer may be missing, or may have denied the request. A public CA needs `tls.dnsNames` and `tls.onlyDnsNames`.",
     /// A certificate or its CA expires within two weeks.
-    Warning: CertificateEnding [Advice, CertificateValid] => "Put a newer certificate into the Secret that the spec names.",
+    Warning: CertificateEnding [Risk, CertificateValid] => "Put a newer certificate into the Secret that the spec names.",
     /// TLS between brokers cannot be turned on or off in a running cluster.
     Warning: TlsSwitchRefused needs person => "Set `tls.enabled` back, or create a new cluster with the setting that you need.",
     /// Something the spec refers to is missing.
@@ -326,7 +330,7 @@ reasons! {
     NoAlert: BrokerRestarting => "Wait; the next broker follows when this one is back.",
 
     /// The referenced cluster does not exist.
-    Warning: ClusterNotFound => "Create the RivvenCluster, or correct `clusterRef`.",
+    Warning: ClusterNotFound => "Create the RivvenCluster, or correct `clusterRef`. Where `clusterRef` cannot change, delete this object and create it again.",
     /// The referenced cluster is not Ready.
     NoAlert: ClusterNotReady => "Wait; this object continues when its RivvenCluster is Ready. The cluster's status says what it waits for.",
     /// The referenced cluster is being deleted.
@@ -337,10 +341,10 @@ reasons! {
     /// retention deletes none of its records.
     Warning: TopicConflict needs person => "Delete the object that is refused, which leaves the topic as it is. Deleting the managing object can delete the topic and its records, if that object sets `deleteOnRemove`.",
     /// A topic with this name exists and was not created by this object.
-    Warning: TopicExists needs person => "Set the annotation `rivven.io/adopt: \"true\"` to manage it, or choose another `topicName`. For a compacted topic, also set `config.cleanupPolicy`.",
+    Warning: TopicExists needs person => "Set the annotation `rivven.io/adopt: \"true\"` to manage it, or create this object again with another `topicName`. For a compacted topic, also set `config.cleanupPolicy`.",
     /// A topic with this name exists. This object is outside the cluster's namespace, so it needs permission to adopt
     /// the topic.
-    Warning: AdoptionNotAllowed needs person => "Name the topic in the annotation `rivven.io/adoptable-topics` of the RivvenCluster, or choose another `topicName`.",
+    Warning: AdoptionNotAllowed needs person => "Name the topic in the annotation `rivven.io/adoptable-topics` of the RivvenCluster, or create this object again with another `topicName`.",
     /// The topic is being created.
     NoAlert: TopicCreating => "Wait.",
     /// The released broker kept the records of a deleted topic with the same name. The operator is deleting those
@@ -376,7 +380,7 @@ reasons! {
     /// The last backup has gaps: the broker assigned offsets to records and then lost those records.
     Critical: RecordsMissing => "See docs/on-call.md#records-are-lost. The next backup without new gaps is Ready again.",
     /// The backup is suspended by `spec.suspend`, so it saves no new records.
-    Warning: BackupSuspended needs person => "Set `spec.suspend` to false.",
+    Warning: BackupSuspended needs person [Risk] => "Set `spec.suspend` to false.",
     /// Workers are starting.
     NoAlert: WorkersStarting => "Wait; `kubectl get pods` shows their progress. The condition changes when one fails.",
     /// Workers are being added or removed.
@@ -448,7 +452,7 @@ reasons! {
     /// The released worker loses records with this sink or setting.
     Info: SinkLosesRecords [Advice, SinksReliable] => "Keep the records in their topics, and see docs/pipelines/connectors.md#sinks-that-lose-records.",
     /// A sink is so far behind that retention may soon delete records that it has not delivered.
-    Warning: SinkBehindRetention [Notice, SinksKeepUp] => "Fix or start the sink, or raise the topic's retention. Remove a sink that you no longer need. See docs/on-call.md#a-sink-loses-records.",
+    Warning: SinkBehindRetention [Risk, SinksKeepUp] => "Fix or start the sink, or raise the topic's retention. Remove a sink that you no longer need. See docs/on-call.md#a-sink-loses-records.",
     /// Retention deleted records that a sink had not delivered.
     Critical: UndeliveredRecordsDeleted [Loss, RecordsDelivered] => "If you can, deliver the records from a backup or from their source. Then run `kubectl rivven confirm`, or delete the annotation `rivven.io/undelivered` of the RivvenConnect. See docs/on-call.md#a-sink-loses-records.",
     /// A CDC source has stopped, because the database has discarded changes that had not reached the topic.
@@ -521,7 +525,7 @@ reasons! {
     /// The proxy serves requests that lack a login or a permission, and only logs and counts them.
     Info: AuditMode [Notice, ClientsRestricted] => "When `kubectl rivven refusals` lists no new requests, set `auth.mode: Enforce`.",
     /// The cluster does not allow the object's namespace to use this topic name or consumer group name.
-    Warning: NameNotAllowed needs person => "Use a name that begins with `NAMESPACE.`, or add the name to `auth.rbac.names` of the RivvenCluster.",
+    Warning: NameNotAllowed needs person => "Use a name that begins with `NAMESPACE.`, or add the name to `auth.rbac.names` of the RivvenCluster. To change the `topicName` of a RivvenTopic, delete the object and create it again.",
     /// Some logins, roles or rules have not reached the proxy, which keeps the previous ones.
     Warning: AccessNotApplied [Risk, AccessApplied] => "Correct what the message names. See docs/run/logins.md#when-something-fails.",
     /// The node of the only broker does not report to Kubernetes. The broker may still run there.
@@ -576,7 +580,7 @@ reasons! {
     Warning: CompactionUnguarded [Notice, CompactionSafe] => "Until the broker has a current proxy, keep each partition well below the broker's memory limit, and keep disk space free for one segment. See docs/run/topics.md#compaction.",
     /// `clusterRef` has changed. The sources are stopped, while the sinks deliver the records that remain in the
     /// previous cluster.
-    Warning: SinksDraining => "Wait, or set `clusterRef` back. To leave the records undelivered, run `kubectl rivven confirm`. See docs/pipelines/edits.md#move-to-another-cluster.",
+    Warning: SinksDraining [Risk] => "Wait, or set `clusterRef` back. To leave the records undelivered, run `kubectl rivven confirm`. See docs/pipelines/edits.md#move-to-another-cluster.",
     /// A source's `topicConfig` has no effect, because its topic exists with other settings.
     Info: TopicConfigIgnored [Advice, TopicConfigApplied] => "`topicConfig` applies only when the topic is created. Remove `topicConfig`, and change the topic with a RivvenTopic.",
     /// A connector writes to a topic whose records never expire, because no RivvenTopic manages it.
@@ -591,8 +595,8 @@ reasons! {
     /// The Secret with the CA that the operator created for this cluster is gone or damaged.
     Warning: CaLost [Risk, CertificateValid] => "Restore that Secret. Otherwise remove the annotation `rivven.io/ca` to get a new CA, which all clients must then trust: docs/run/tls.md#a-secret-is-lost.",
     /// The CA of the brokers or of their clients was replaced in one step, with no period in which both CAs were
-    /// trusted.
-    Warning: CaReplaced [Risk, CertificateValid] => "Give clients the new CA, or a certificate that it has signed. Then remove the annotation `rivven.io/ca-replaced`. To change a CA without an outage, see docs/run/tls.md#change-the-certificate-authority.",
+    /// trusted. Or a renewed certificate lacks the server name that clients verify.
+    Warning: CaReplaced [Risk, CertificateValid] => "Give clients the new CA, a certificate that it has signed, or the new server name. Then remove the annotation `rivven.io/ca-replaced`. To change a CA without an outage, see docs/run/tls.md#change-the-certificate-authority.",
     /// A protection is configured but has no effect, usually because its section of the spec lacks `enabled: true`.
     Warning: ProtectionOff [Risk, SettingsApplied] => "Provide what the message names. If you do not want the protection, remove its settings.",
     /// A field or an annotation is accepted, but has no effect.

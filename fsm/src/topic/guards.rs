@@ -123,7 +123,7 @@ fn exists_and_is_not_ours(observed: &Observation) -> Option<String> {
     }
     if !observed.adopt {
         return Some(format!(
-            "topic {topic} exists and was not created by this object: set the annotation rivven.io/adopt: \"true\" to manage it, or choose another topicName; until then, its config and acls are not in force"
+            "topic {topic} exists and was not created by this object: set the annotation rivven.io/adopt: \"true\" to manage it, or create this object again with another topicName; until then, its config and acls are not in force"
         ));
     }
     // The default, `delete`, would let the newest record of a key expire.

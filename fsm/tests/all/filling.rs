@@ -358,9 +358,10 @@ fn offline_auto_expansion_stops_brokers_only_in_a_window_and_after_a_dry_run() {
     );
     let closed = noted(|o| o.windows = vec![never()]);
     assert_eq!(
-        (closed.status().reason(), closed.steps().len()),
+        (closed.status().cause(), closed.steps().len()),
         (Reason::OutsideMaintenanceWindow, 0)
     );
+    assert_eq!(closed.status().reason(), Reason::VolumesFilling);
 }
 
 /// With actors in any order, no volume grows because of outdated usage or beyond the maximum, and none

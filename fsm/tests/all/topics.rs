@@ -68,7 +68,12 @@ fn topic_with_a_refused_change_stays_ready_and_is_still_reconciled() {
         // A configuration change is still applied.
         o.requested.config = requested("1");
         let decision = decide(&o, now());
-        assert_status(&decision, Phase::Upgrading, Reason::ConfigAltering);
+        let status = decision.status();
+        assert_eq!(
+            (status.phase(), status.cause()),
+            (Phase::Upgrading, Reason::ConfigAltering)
+        );
+        assert_ne!(status.reason(), status.cause(), "the row shows the refusal");
         assert_eq!(
             decision.own(),
             [topic::Step::Configure {

@@ -7,6 +7,7 @@ use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim, Pod};
 use kube::{Resource, ResourceExt};
 use rivven_fsm::cluster::rebuild::{NO_VOLUME, Stage};
 use rivven_fsm::cluster::{self as fsm, Object};
+use rivven_fsm::status::ConditionType;
 use rivven_fsm::{Phase, Reason};
 
 use super::live::{cached_config_map, cached_object};
@@ -193,7 +194,9 @@ fn is_first_attempt(caches: &Caches, cluster: &RivvenCluster) -> bool {
     let key = ObjectKey::of(cluster);
     let is_new = match cluster.phase() {
         None => true,
-        Some(Phase::Pending) => canary::has_reason(cluster, &[Reason::Applying]),
+        Some(Phase::Pending) => cluster.conditions().iter().any(|it| {
+            it.type_ == ConditionType::Ready.as_str() && it.reason == Reason::Applying.as_str()
+        }),
         Some(_) => false,
     };
     // These write to a volume before the StatefulSet is created, and a foreign one may use it.

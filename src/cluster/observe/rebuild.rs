@@ -77,7 +77,10 @@ pub(crate) fn observe(
         }
         let found = caches.backups.get(key.namespace, &name);
         match found.as_ref().map(|found| &found.0) {
-            None => Err(format!("RivvenBackup {name} does not exist")),
+            None => {
+                rebuild.awaits_backup = true;
+                Err(format!("RivvenBackup {name} does not exist"))
+            }
             Some(Err(_)) => Err(format!("RivvenBackup {name} is malformed")),
             Some(Ok(backup)) if backup.spec.cluster_ref.name != key.name => {
                 Err(format!("RivvenBackup {name} saves another cluster"))
@@ -85,7 +88,12 @@ pub(crate) fn observe(
             Some(Ok(backup)) => {
                 rebuild.shortfalls = shortfalls(backup, now);
                 rebuild.shortfalls.extend(fault(live, backup, now));
-                source(known, live, backup, now)
+                // After a loss only the archive counts: its RivvenBackup may have been created again since.
+                if !live.rebuild.lacks_volume() && LastBackup::of(backup, now).is_none() {
+                    rebuild.awaits_backup = true;
+                    return Err(format!("RivvenBackup {name} has not succeeded yet"));
+                }
+                source(known, live, backup)
             }
         }
     });
@@ -235,13 +243,8 @@ fn source(
     known: Known<'_>,
     live: &LiveCluster<'_>,
     backup: &RivvenBackup,
-    now: DateTime<Utc>,
 ) -> Result<Source, String> {
     let name = backup.name_any();
-    // After a loss only the archive counts: its RivvenBackup may have been created again since.
-    if !live.rebuild.lacks_volume() && LastBackup::of(backup, now).is_none() {
-        return Err(format!("RivvenBackup {name} has not succeeded yet"));
-    }
     let until = live
         .cluster
         .annotations()

@@ -38,6 +38,8 @@ pub struct Input<'a> {
 /// The public parts of a certificate. The private key stays in its Secret.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Material {
+    /// The name that clients were told to verify. `None`: the certificate decides.
+    pub server_name: Option<String>,
     /// A change triggers a rolling restart, because brokers load their certificate at startup.
     pub hash: String,
     /// The CA certificates that brokers trust, as PEM.

@@ -308,7 +308,7 @@ fn service_monitor(input: &Input<'_>, server_name: Option<String>) -> Value {
 fn external_service(input: &Input<'_>, access: &ExternalAccessSpec, ordinal: u32) -> Service {
     let mut metadata = metadata(input, &names::external_service(input.name, ordinal));
     annotate(&mut metadata, &access.annotations);
-    let ranges = non_empty(&access.load_balancer_source_ranges);
+    let ranges = non_empty(&access.canonical_source_ranges());
     if ranges.is_some() {
         metadata.store(annotations::SOURCE_RANGES, "spec");
     }

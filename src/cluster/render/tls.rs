@@ -90,6 +90,9 @@ pub(crate) fn certificate_secret(input: &Input<'_>) -> Value {
 /// Returns the name that clients verify. All brokers have one certificate, so that of the first will do.
 pub(super) fn server_name(input: &Input<'_>, certificate: Option<&Material>) -> String {
     let internal = names::host(input.name, input.namespace, 0, input.domain);
+    if let Some(kept) = certificate.and_then(|it| it.server_name.clone()) {
+        return kept;
+    }
     match certificate.and_then(|it| it.presented(false)) {
         Some(certificate) => certificate.server_name(&internal),
         None => internal,
@@ -116,6 +119,7 @@ pub(super) fn files(input: &Input<'_>, certificate: &Material) -> BTreeMap<Strin
 pub(crate) fn published(map: &ConfigMap) -> Option<Material> {
     let text = |key: &str| map.data.as_ref()?.get(key).cloned();
     Some(Material {
+        server_name: text(names::SERVER_NAME_KEY),
         hash: String::new(),
         authorities: text(names::AUTHORITIES_KEY)?,
         shown: text(names::CERTIFICATE_KEY)?,

@@ -220,6 +220,7 @@ pub(super) fn material(certificate: &Certificate, has_proxy: bool) -> Material {
         &certificate.authorities
     };
     Material {
+        server_name: None,
         hash: certificate.hash.clone(),
         authorities: authorities.clone(),
         shown: certificate.shown.clone(),
@@ -244,7 +245,7 @@ pub(super) fn validity(
         validity.client_ca_expires = certificate.expiry.client_ca;
     }
     if let Some(presented) = material.presented(tls.is_mutual()) {
-        validity.expires = presented.expires();
+        (validity.begins, validity.expires) = (presented.begins(), presented.expires());
         let problem = if presented.has_expired(now) {
             Some("a certificate in tls.crt has expired; renew it".to_owned())
         } else {

@@ -138,6 +138,31 @@ impl Resizable {
         }
         (brokers, resizes)
     }
+
+    /// Returns the resizes that follow once the `desired` StatefulSet is written, so that a plan does not take that
+    /// write for a restart.
+    pub(crate) fn upcoming(
+        &self,
+        known: Known<'_>,
+        key: ObjectKey<'_>,
+        desired: &StatefulSet,
+        brokers: &[Broker],
+    ) -> Vec<(u32, PodResize)> {
+        let wanted = sizes(desired);
+        let resize = |broker: &Broker| {
+            let live = broker_pod(known.caches, key, broker.ordinal)?;
+            let pod = pod::facts(&live);
+            match progress(&live, &wanted) {
+                Progress::Resizing(resize)
+                    if pod.is_up() && self.revisions.contains(&pod.revision) =>
+                {
+                    Some((broker.ordinal, resize))
+                }
+                _ => None,
+            }
+        };
+        brokers.iter().filter_map(resize).collect()
+    }
 }
 
 enum Progress {
@@ -180,7 +205,7 @@ fn progress(live: &Pod, wanted: &ResourceRequirements) -> Progress {
         }
         // Below its current use, the kernel would kill the broker outside of any maintenance window.
         let shrinks = limit(wanted).is_some() && limit(wanted) < limit(actual);
-        return if shrinks {
+        return if shrinks || changes_qos_class(live, wanted) {
             Progress::NeedsRestart
         } else {
             Progress::Resizing(PodResize::Needed)
@@ -201,6 +226,27 @@ fn progress(live: &Pod, wanted: &ResourceRequirements) -> Progress {
         None if has_kubelet_finished(live) => Progress::Done,
         None => Progress::Resizing(PodResize::InProgress),
     }
+}
+
+/// Kubernetes resizes no pod into or out of the class Guaranteed.
+fn changes_qos_class(live: &Pod, wanted: &ResourceRequirements) -> bool {
+    let is_guaranteed = |of: &ResourceRequirements| {
+        RESOURCES.iter().all(|name| {
+            let size =
+                |all: &Option<BTreeMap<String, Quantity>>| nanos(&all.as_ref()?.get(*name)?.0);
+            size(&of.limits).is_some()
+                && size(&of.requests).or(size(&of.limits)) == size(&of.limits)
+        })
+    };
+    let specs = live.spec.iter();
+    let containers = specs.flat_map(|it| {
+        it.containers
+            .iter()
+            .chain(it.init_containers.iter().flatten())
+    });
+    let mut others = containers.filter(|it| it.name != names::CONTAINER);
+    others.all(|it| it.resources.as_ref().is_some_and(is_guaranteed))
+        && is_guaranteed(&resources(live)) != is_guaranteed(wanted)
 }
 
 fn has_kubelet_finished(live: &Pod) -> bool {
@@ -224,7 +270,7 @@ pub(crate) fn as_admitted<'a>(desired: &'a StatefulSet, live: &'a StatefulSet) -
 }
 
 /// Returns whether the pod template of `live` was written from this one.
-fn is_written(template: Option<&PodTemplateSpec>, live: &StatefulSet) -> bool {
+pub(crate) fn is_written(template: Option<&PodTemplateSpec>, live: &StatefulSet) -> bool {
     live.metadata.load(annotations::TEMPLATE) == Some(&compare::hash(&json!(template)))
 }
 

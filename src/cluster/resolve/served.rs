@@ -69,10 +69,20 @@ impl Served {
             _ => {}
         }
         let settings = served.outdated.as_ref().unwrap_or(&in_force.tls);
-        let is_replaced = served
-            .material
-            .as_ref()
-            .is_some_and(|it| is_ca_replaced(pods, settings, it, now));
+        let mut is_replaced = false;
+        if let Some((old, new)) = published(live, settings).zip(served.material.as_mut()) {
+            let internal = names::host(
+                live.key.name,
+                live.key.namespace,
+                0,
+                &pods.known.settings.domain,
+            );
+            let name = old.server_name.as_ref().unwrap_or(&internal);
+            // Clients get a new name only after the broker serves the new certificate, so the old name stays if it can.
+            let loses_name = covers(&old, name) && !covers(new, name);
+            new.server_name = old.server_name.clone().filter(|_| covers(new, name));
+            is_replaced = loses_name || is_ca_replaced(&old, new, settings, &internal, now);
+        }
         served.unrecorded_replacement = live
             .own_map()
             .and_then(|it| it.annotations().load(annotations::CA_REPLACED))
@@ -214,32 +224,29 @@ fn published(live: &LiveCluster<'_>, settings: &TlsSpec) -> Option<Material> {
     render::tls::published(map).filter(|_| source == settings.resolved(live.key.name))
 }
 
+fn covers(certificate: &Material, name: &str) -> bool {
+    certificate
+        .presented(false)
+        .is_some_and(|it| it.covers(name))
+}
+
 /// Whether a change of the Secrets has locked out clients that could connect before. An edit of the spec
 /// does not count, and neither does the operator's CA, which is replaced at once only after a confirmation.
 fn is_ca_replaced(
-    pods: &BrokerPods<'_>,
-    settings: &TlsSpec,
+    old: &Material,
     new: &Material,
+    settings: &TlsSpec,
+    internal: &str,
     now: DateTime<Utc>,
 ) -> bool {
-    let key = pods.live.key;
-    let is_changed = |old: &Material| {
-        old.authorities != new.authorities && ca::ids(&old.authorities) == ca::ids(&new.authorities)
-    };
-    let Some(old) = published(pods.live, settings).filter(is_changed) else {
+    if old.authorities == new.authorities || ca::ids(&old.authorities) != ca::ids(&new.authorities)
+    {
         return false;
-    };
-    let [before, after] = [&old, new].map(|it| ca::public_keys(&it.authorities));
+    }
+    let [before, after] = [old, new].map(|it| ca::public_keys(&it.authorities));
     let has_swapped_cas = !before.is_subset(&after) && !after.is_subset(&before);
-    let internal = names::host(key.name, key.namespace, 0, &pods.known.settings.domain);
     let is_distrusted = new.presented(false).is_some_and(|it| {
-        disbelief(
-            &old.authorities,
-            &new.shown,
-            &it.server_name(&internal),
-            now,
-        )
-        .is_some()
+        disbelief(&old.authorities, &new.shown, &it.server_name(internal), now).is_some()
     });
     is_distrusted || (settings.is_mutual() && has_swapped_cas)
 }

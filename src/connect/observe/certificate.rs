@@ -73,7 +73,8 @@ fn check(
         (Some(certificate), Some(key)) => {
             let mutual = brokers.presented().filter(|_| brokers.is_mutual());
             let expiry = check_client(certificate, key, mutual.as_ref(), now)?;
-            (validity.expires, validity.ca_expires) = (expiry.certificate, expiry.ca);
+            (validity.begins, validity.expires) = (expiry.begins, expiry.certificate);
+            validity.ca_expires = expiry.ca;
         }
         (None, None) if !brokers.is_mutual() => {}
         _ => return Err("a client certificate needs both tls.crt and tls.key".to_owned()),

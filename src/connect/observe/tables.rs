@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use rivven_fsm::connect::{Connector, Role, StaleTables};
+use rivven_fsm::shell;
 
 use super::view::{ConnectView, sink_id, source_id};
 use crate::api::RivvenConnect;
@@ -90,8 +91,9 @@ pub(crate) fn with_commands(connect: &RivvenConnect, view: &ConnectView) -> Stal
                 continue;
             }
             let command = format!(
-                "kubectl rivven copy -n {namespace} {name} {connector} {}",
-                shell_word(table)
+                "kubectl rivven copy -n {namespace} {name} {} {}",
+                shell::word(connector),
+                shell::last_argument(table)
             );
             all.add(connector, table, cause, &command);
         }
@@ -123,14 +125,4 @@ fn comparisons(view: &ConnectView, verdict: Verdict) -> impl Iterator<Item = Str
             id.name, found.message
         ))
     })
-}
-
-/// Whoever can create a table chooses its name, and a person pastes the command into a shell.
-fn shell_word(text: &str) -> String {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '.');
-    if text.chars().all(is_plain) {
-        return text.to_owned();
-    }
-    let end_of_flags = if text.starts_with('-') { "-- " } else { "" };
-    format!("{end_of_flags}'{}'", text.replace('\'', r"'\''"))
 }

@@ -3,6 +3,7 @@
 use k8s_openapi::api::core::v1::{Container, PodSpec, PodTemplateSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use rivven_fsm::connect::{Role, is_job};
+use rivven_fsm::shell;
 
 use super::input::{CONFIG_DIR, File, Input, TLS_DIR, ports};
 use super::tls::WorkerTls;
@@ -23,8 +24,9 @@ const CONFIG_VOLUME: &str = "config";
 /// has the configuration and its variables.
 pub(crate) fn start_over_command(namespace: &str, pod: &str, source: &str) -> String {
     format!(
-        "kubectl exec -n {namespace} {pod} -c {} -- {WORKER} -c {CONFIG_DIR}/connect.yaml start-over {source}",
-        names::CONTAINER
+        "kubectl exec -n {namespace} {pod} -c {} -- {WORKER} -c {CONFIG_DIR}/connect.yaml start-over {}",
+        names::CONTAINER,
+        shell::last_argument(source)
     )
 }
 

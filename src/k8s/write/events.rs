@@ -54,17 +54,17 @@ impl Executor {
         } else {
             EventType::Normal
         };
+        // A normal change of phase is named after its cause, and not after a risk that was there before it.
+        let reason = match status.cause() {
+            cause if !is_warning && cause != Reason::AsWanted => cause,
+            _ => status.reason(),
+        };
         let from = from.map_or("new", Phase::as_str);
         let note = format!("{from} -> {}: {}", status.phase(), status.message());
         self.emit(
             object,
             group,
-            event(
-                type_,
-                status.reason().as_str(),
-                status.phase().as_str(),
-                note,
-            ),
+            event(type_, reason.as_str(), status.phase().as_str(), note),
         )
         .await;
     }
@@ -201,11 +201,7 @@ impl Executor {
         series: Option<EventSeries>,
     ) -> Result<String, kube::Error> {
         let now = Timestamp::now();
-        let name = format!(
-            "{}.{:x}",
-            about.name.as_deref().unwrap_or_default(),
-            now.as_nanosecond()
-        );
+        let name = event_name(about.name.as_deref().unwrap_or_default(), now);
         let reporter = &self.reporter;
         let event = v1::Event {
             metadata: ObjectMeta {
@@ -265,6 +261,16 @@ impl Executor {
     }
 }
 
+/// An object's name may have all the 253 characters that an Event's name can have, so it is shortened.
+fn event_name(object: &str, now: Timestamp) -> String {
+    let prefix = format!("{object:.236}");
+    format!(
+        "{}.{:x}",
+        prefix.trim_end_matches(['-', '.']),
+        now.as_nanosecond()
+    )
+}
+
 fn uid(of: &ObjectReference) -> String {
     of.uid.clone().unwrap_or_default()
 }
@@ -308,6 +314,15 @@ fn truncated(mut note: String) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_event_of_an_object_with_the_longest_name_has_a_valid_name() {
+        let name = event_name(
+            &format!("{}-{}", "a".repeat(235), "b".repeat(17)),
+            Timestamp::now(),
+        );
+        assert!(name.len() <= 253 && !name.contains("-."), "{name}");
+    }
 
     #[test]
     fn a_long_note_is_cut_at_a_character_and_within_the_limit() {

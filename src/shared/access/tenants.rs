@@ -53,7 +53,14 @@ pub(crate) fn refusal(cluster: &RivvenCluster, namespace: &str, kind: &str, name
     let given = cluster.spec.auth.rbac.names.get(namespace);
     let given = given.map_or_else(|| format!("{namespace}.*"), |all| all.join(", "));
     let message = format!(
-        "{kind} {name} is not among the names that the cluster gives namespace {namespace} ({given:.200}): rename it, or add it to auth.rbac.names of the RivvenCluster"
+        "{kind} {name} is not among the names that the cluster gives namespace {namespace} ({given:.200}): use one of those names, or add this one to auth.rbac.names of the RivvenCluster"
     );
     Cause::new(Reason::NameNotAllowed, message)
+}
+
+/// The same for a `RivvenTopic`, whose name at the broker is immutable.
+pub(crate) fn refusal_of_topic(cluster: &RivvenCluster, namespace: &str, name: &str) -> Cause {
+    let Cause { reason, message } = refusal(cluster, namespace, "topic", name);
+    let how = "topicName cannot change, so another name needs a new RivvenTopic";
+    Cause::new(reason, format!("{message}; {how}"))
 }

@@ -60,7 +60,7 @@ pub(crate) fn observe(access: &Access, cluster: &RivvenCluster, topic: &RivvenTo
             Cause::new(Reason::InvalidSpec, message)
         })
     } else {
-        Some(tenants::refusal(cluster, namespace, "topic", &name))
+        Some(tenants::refusal_of_topic(cluster, namespace, &name))
     };
     let is_confirmed = policy.and_then(|it| it.topics.get(&name)) == Some(&grants(acls));
     rules.confirmation = access.confirmation(&format!("topic:{name}"), is_confirmed);

@@ -12,6 +12,7 @@ pub mod broker;
 pub mod budget;
 pub mod cluster;
 pub mod connects;
+pub mod examples;
 pub mod kubelet;
 mod objects;
 pub mod play;

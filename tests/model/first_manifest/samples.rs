@@ -2,15 +2,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
+use std::time::Duration;
 
 use rivven_fsm::Kind;
-use rivven_fsm::status::ConditionType;
+use rivven_fsm::status::{ConditionType, Reason, Severity};
 use rivven_sim::Behaviour;
 use rivven_test_support::certificates::Ca;
 use serde_json::{Value, json};
 
 use crate::support::kubelet::Kubelet;
-use crate::support::{EVENTS, World, condition, items, text};
+use crate::support::{
+    EVENTS, World, change, cluster, condition, items, pods, released, restarted, text,
+};
 use crate::tls::install_certificate_kind;
 
 const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy/samples");
@@ -105,11 +108,6 @@ fn is_unhealthy(condition: &Value) -> bool {
 fn warnings(world: &World) -> Vec<Value> {
     let mut warnings = world.list(EVENTS);
     warnings.retain(|event| event["type"] == "Warning");
-    // A new cluster cannot be rebuilt until its first backup. The conditions show whether that has ended.
-    warnings.retain(|event| {
-        event["reason"] != "RebuildImpossible"
-            || !text(&event["note"]).contains("has not succeeded yet")
-    });
     for kind in Kind::ALL {
         let resource = format!("{kind}s.rivven.io").to_lowercase();
         for status in world.each(&resource, "/status") {
@@ -173,6 +171,61 @@ fn refusals(world: &World) -> BTreeSet<String> {
         .collect()
 }
 
+/// Returns each row that has shown a risk instead of the reason for its phase.
+fn risks(world: &World) -> BTreeSet<String> {
+    let history = world.sim.history();
+    let objects = history.iter().filter_map(|it| it.after.as_ref());
+    let shows_risk = |status: &Value| {
+        let reason = status["reason"].as_str().and_then(Reason::from_code);
+        reason.is_some_and(|it| it.severity() != Severity::NoAlert)
+            && status["reason"] != condition(status, "Ready")["reason"]
+    };
+    objects
+        .filter(|it| text(&it["kind"]).starts_with("Rivven") && shows_risk(&it["status"]))
+        .map(|it| format!("{}: {}", it["status"]["reason"], it["status"]["message"]))
+        .collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn turning_tls_on_and_a_user_without_logins_give_no_warning() {
+    let world: World = World::with_ready(released()).await;
+    world.change(
+        "RivvenUser",
+        "app",
+        &json!({ "clusterRef": { "name": "x" } }),
+    );
+    world.settle().await.unwrap();
+    let before = pods(&world);
+    change(&world, &json!({ "tls": { "enabled": true } }));
+    restarted(&world, &before).await;
+    world.settle().await.unwrap();
+    let mut events = world.list(EVENTS);
+    events.retain(|it| it["type"] == "Warning");
+    assert!(events.is_empty(), "{events:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_certificate_or_a_backup_that_never_comes_gets_one_warning() {
+    for (reason, spec) in [
+        (
+            "CertificateNotIssued",
+            json!({ "tls": { "enabled": true, "issuerRef": { "name": "none" } } }),
+        ),
+        (
+            "RebuildImpossible",
+            json!({ "storage": { "rebuild": { "backupRef": { "name": "none" } } } }),
+        ),
+    ] {
+        let world: World = World::with_resync(Duration::from_hours(2));
+        install_certificate_kind(&world);
+        world.apply(cluster(&spec));
+        world.pass(9 * 60).await;
+        assert_eq!(world.warnings(reason), 0, "{reason}");
+        world.pass(4 * 60).await;
+        assert_eq!(world.warnings(reason), 1, "{reason}");
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn each_of_our_samples_ends_without_a_warning() {
     let files = our_samples();
@@ -182,12 +235,15 @@ async fn each_of_our_samples_ends_without_a_warning() {
         let world = with_prerequisites(&file);
         for object in objects(&file) {
             apply(&world, object);
+            // `kubectl apply` sends one object after another, and the operator is faster.
+            world.pass(1).await;
         }
         // Retention and the measurement of lag report later than the objects become Ready.
         world.pass(70).await;
         world.settle().await.unwrap();
         found.extend(detours(&world).iter().map(|it| format!("{file}: {it}")));
         found.extend(refusals(&world).iter().map(|it| format!("{file}: {it}")));
+        found.extend(risks(&world).iter().map(|it| format!("{file}: {it}")));
         found.extend(warnings(&world).iter().map(|it| format!("{file}: {it}")));
     }
     assert!(found.is_empty(), "{}", found.join("\n"));

@@ -20,7 +20,10 @@ async fn an_expiry_is_an_outage_and_restarts_the_broker_only_onto_a_valid_certif
     world.sim.advance(89 * DAY);
     close_windows(&world).await;
     change(&world, &json!({ "config": { "logLevel": "debug" } }));
-    until_reason(&world, "OutsideMaintenanceWindow").await;
+    until(&world, "a wait for the window", |status| {
+        condition(status, "Ready")["reason"] == "OutsideMaintenanceWindow"
+    })
+    .await;
     let pod = pods(&world);
 
     world.sim.advance(DAY);
@@ -36,6 +39,45 @@ async fn an_expiry_is_an_outage_and_restarts_the_broker_only_onto_a_valid_certif
 
     switch(&world, own_ca()).await;
     assert_eq!(refusal(&world, HOST), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_coming_expiry_is_the_reason_also_during_a_wait_and_gets_one_warning() {
+    let world = serving(&Ca::new("ca")).await;
+    world.sim.advance(80 * DAY);
+    world.pass(90).await;
+    assert_phase(&status(&world), "Ready", "CertificateEnding");
+    close_windows(&world).await;
+    change(&world, &json!({ "config": { "logLevel": "debug" } }));
+    world.pass(90).await;
+    assert_phase(&status(&world), "Upgrading", "CertificateEnding");
+    assert_condition(
+        &condition(&status(&world), "Ready"),
+        "False",
+        "OutsideMaintenanceWindow",
+    );
+    assert_eq!(world.warnings("CertificateEnding"), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_certificate_of_an_issuer_is_reported_only_when_its_renewal_is_overdue() {
+    let world = running().await;
+    install_certificate_kind(&world);
+    let valid = world.sim.now().timestamp() - 60..(world.sim.now() + 12 * DAY).timestamp();
+    world.secret(
+        "rivven-x-tls",
+        &Ca::new("ca").issue_valid(&[PODS], valid).data(),
+    );
+    switch(
+        &world,
+        json!({ "enabled": true, "issuerRef": { "name": "ca" } }),
+    )
+    .await;
+    for (days, reason) in [(9, "AsWanted"), (2, "CertificateEnding")] {
+        world.sim.advance(days * DAY);
+        world.pass(90).await;
+        assert_phase(&status(&world), "Ready", reason);
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]

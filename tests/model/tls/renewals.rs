@@ -34,8 +34,8 @@ async fn a_public_certificate_is_requested_and_verified_by_its_own_name() {
     renewed(&world, before).await;
     assert_eq!(requested()["dnsNames"][5], PUBLIC);
     assert_eq!(
-        (published(&world).get("server-name"), pods(&world)),
-        (None, pod)
+        (published(&world)["server-name"].take(), pods(&world)),
+        (json!(PUBLIC), pod)
     );
 }
 
@@ -57,7 +57,9 @@ async fn a_proxy_that_is_too_old_for_a_public_name_is_reported_and_replaced_by_a
     assert_eq!(published(&world), before);
 
     world.annotate(CLUSTERS, "x", "rivven.io/restarted-at", Some("now"));
-    restarted(&world, &pod).await;
+    // Clients have verified the internal name so far.
+    until_reason(&world, "CaReplaced").await;
+    assert_ne!(pods(&world), pod);
     assert_eq!(published(&world)["server-name"], PUBLIC);
 }
 
@@ -88,6 +90,26 @@ async fn a_ca_that_is_replaced_without_an_overlap_is_reported_until_that_is_ackn
     .await;
     world.secret("clients", &[("ca.crt", &second.pem())]);
     until_reason(&world, "CaReplaced").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_renewal_keeps_the_server_name_or_is_reported_like_a_replaced_ca() {
+    let (world, ca) = (running().await, Ca::new("ca"));
+    world.secret("brokers", &ca.issue(&[PUBLIC]).data());
+    switch(&world, of_secret("brokers")).await;
+    let renew = async |names: &[&str]| {
+        let before = served(&world);
+        world.secret("brokers", &ca.issue(names).data());
+        renewed(&world, before).await;
+        published(&world)["server-name"].clone()
+    };
+    for names in [["first.example.com", PUBLIC], [PODS, PUBLIC]] {
+        assert_eq!(renew(&names).await, PUBLIC);
+        assert_phase(&status(&world), "Ready", "AsWanted");
+    }
+    assert_eq!(renew(&["other.example.com"]).await, "other.example.com");
+    assert_phase(&status(&world), "Ready", "CaReplaced");
+    assert_eq!(world.warnings("CaReplaced"), 1);
 }
 
 #[tokio::test(start_paused = true)]

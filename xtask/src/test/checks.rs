@@ -112,6 +112,9 @@ fn monitoring() -> Result<Tally> {
     if rendered.contains("namespace: rivven-system") {
         bail!("an alert of the chart lacks the namespace of its release");
     }
+    if !rendered.contains(r#"rivven_operator_leader{namespace=~"elsewhere|"}"#) {
+        bail!("the chart's alerts do not select the operator of their release");
+    }
     let path = format!("{}:{}", prometheus.display(), std::env::var("PATH")?);
     for command in &commands {
         program("bash")

@@ -5,6 +5,7 @@ use std::io::Write;
 use std::path::PathBuf;
 
 use anyhow::{Context, Result};
+use rivven_fsm::shell;
 use serde::Serialize;
 use serde_json::Value;
 
@@ -71,6 +72,7 @@ pub(super) async fn losses(archive: &Archive, protected: &[String]) -> Result<St
     let mut text = String::new();
     for point in protected {
         let cause = loss::cause(archive, point).await?;
+        let point = shell::word(point);
         write!(
             text,
             "\nPROTECTED: the broker has lost records of restore point {point} ({cause}). Restore what you need, then annotate the RivvenBackup rivven.io/confirm-loss={point} (without the operator: `rivven-backup confirm-loss --source URL --point {point}`)"
@@ -83,7 +85,7 @@ pub(super) async fn losses(archive: &Archive, protected: &[String]) -> Result<St
 pub(super) fn missed(missed: Option<&Summary>) -> String {
     let open = missed.filter(|missed| missed.records > 0);
     open.map_or_else(String::new, |missed| {
-        let id = missed.id.as_deref().unwrap_or_default();
+        let id = shell::word(missed.id.as_deref().unwrap_or_default());
         let report = missed.report();
         format!(
             "\nMISSED: {}; {}, then annotate the RivvenBackup rivven.io/confirm-gaps={id} (without the operator: `rivven-backup confirm-loss --source URL --gap {id}`)",

@@ -160,6 +160,11 @@ impl Presented {
         host.unwrap_or_else(|| internal.to_owned())
     }
 
+    /// When the certificate itself becomes valid.
+    pub fn begins(&self) -> Option<DateTime<Utc>> {
+        fields::not_before(self.chain.first()?).map(fields::date)
+    }
+
     /// When the certificate itself expires.
     pub fn expires(&self) -> Option<DateTime<Utc>> {
         fields::not_after(self.chain.first()?).map(fields::date)

@@ -9,6 +9,7 @@ use clap::Args;
 use kube::api::ListParams;
 use kube::core::{DynamicObject, Resource};
 use rivven_fsm::Kind;
+use rivven_fsm::shell;
 use rivven_operator::api::resource;
 use serde_json::{Value, json};
 
@@ -123,7 +124,7 @@ fn entry(stored: &Value, pending: &Pending) -> String {
     let namespace = plain(stored["metadata"]["namespace"].as_str().unwrap_or_default());
     let command = format!(
         "kubectl rivven confirm {object} {reason} --id {}",
-        pending.id
+        shell::word(&pending.id)
     );
     [
         wrapped("", &format!("{object} in {namespace}: {reason}"), width()),

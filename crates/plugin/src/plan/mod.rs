@@ -182,6 +182,9 @@ async fn plan(server: &Server, target: &Target, changed: &Value) -> Result<Plan,
     );
     let mut operations = sight.operations;
     text.push_str(&caveats(&operations));
+    if !operations.resizes.is_empty() && !can_resize(server).await? {
+        operations.resizes.clear();
+    }
     operations.same_template = template_before.is_none_or(|before| before == sight.template);
     let is_stopping = is_stopping(&sight.observation);
     let mut outcome = forecast::simulate(&sight.observation, &operations, now);
@@ -214,7 +217,7 @@ async fn plan(server: &Server, target: &Target, changed: &Value) -> Result<Plan,
         before.is_none(),
         clustering && before.is_some(),
     ));
-    let good = is_carried_out(&outcome);
+    let good = is_carried_out(&outcome) && operations.kept_size.is_none();
     Ok(Plan { text, good })
 }
 
@@ -238,13 +241,19 @@ fn refused(refusals: &[Cause], of_guards: &[Finding], is_new: bool) -> String {
 
 fn caveats(operations: &Operations) -> String {
     let lines = [
-        ("  Stays     ", &operations.kept_size),
+        ("  Refused   ", &operations.kept_size),
         ("  Loses     ", &operations.lost_safeguards),
     ];
     lines
         .into_iter()
         .filter_map(|(title, text)| Some(wrapped(title, &plain(text.as_ref()?), width())))
         .collect()
+}
+
+/// Whether Kubernetes resizes a running pod, as it does from 1.33 on.
+async fn can_resize(server: &Server) -> Result<bool, Error> {
+    let served = server.client.list_core_api_resources("v1").await?;
+    Ok(served.resources.iter().any(|it| it.name == "pods/resize"))
 }
 
 /// Returns the stored object, or a new one, with the file applied.
@@ -414,7 +423,7 @@ fn narrated(name: &str, outcome: &Forecast, is_new: bool, is_stopping: bool) -> 
     if !is_carried_out(outcome) {
         let status = outcome.end.status();
         let first = status.blocked_by().first();
-        let reason = first.map_or(status.reason(), Finding::reason);
+        let reason = first.map_or(status.cause(), Finding::reason);
         let message = first.map_or_else(|| status.message().to_owned(), Finding::text);
         text.push_str(&wrapped("  Blocked   ", &plain(&message), width()));
         text.push_str(&remedy(&reason.remedy_for(name)));

@@ -1,6 +1,7 @@
 //! Describes the plan of a recovery, its steps, and what keeps it from going on.
 
 use rivven_fsm::recovery::{Object, Obstacle, Presence, Record, Request, Source, Step, rank, time};
+use rivven_fsm::shell;
 use rivven_operator::names;
 use serde_json::{Value, json};
 
@@ -232,6 +233,7 @@ pub fn several_brokers(name: &str) -> String {
 }
 
 pub fn taint(node: &str) -> String {
+    let node = shell::word(node);
     format!(
         "if its machine is off, declare it dead: kubectl taint node {node} node.kubernetes.io/out-of-service=nodeshutdown:NoExecute"
     )

@@ -7,6 +7,7 @@ use chrono::{DateTime, SecondsFormat};
 use kube::api::ListParams;
 use rivven_fsm::Reason;
 use rivven_fsm::recovery::{Command, Obstacle, Request};
+use rivven_fsm::shell;
 use rivven_operator::api::RivvenTopic;
 use rivven_operator::names::TOPIC_MADE_AT;
 use serde_json::Value;
@@ -239,6 +240,7 @@ fn describe_backups(view: &View<'_>) -> String {
         let command = if view.backup() == Some(backup) {
             taking_over(view, Some(owner.clone()))
         } else {
+            let owner = shell::word(&owner);
             format!("kubectl annotate rivvenbackup {name} --overwrite {TAKE_OVER}={owner}")
         };
         format!(

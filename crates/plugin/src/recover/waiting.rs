@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep};
 
 use super::messages::{object, status, taint};
 use super::observe::{View, text};
-use crate::server::name_of;
+use crate::server::{condition, name_of};
 use crate::text::{plain, say};
 
 /// How long Kubernetes, the operator or a backup may show no progress.
@@ -78,9 +78,9 @@ fn is_retrying(view: &View<'_>) -> bool {
 }
 
 fn limit(view: &View<'_>, wait: Wait) -> Duration {
-    let reports = |reason: Reason| {
-        view.seen.is_status_current && view.cluster["status"]["reason"] == reason.as_str()
-    };
+    // `status.reason` may name a risk instead of the progress.
+    let cause = condition(&view.cluster, "Ready", "False").filter(|_| view.seen.is_status_current);
+    let reports = |reason: Reason| cause.is_some_and(|it| it["reason"] == reason.as_str());
     match wait {
         Wait::Deletion(Object::Pod) => {
             let grace = view.pod["metadata"]["deletionGracePeriodSeconds"].as_u64();

@@ -23,7 +23,7 @@ use crate::interrupt;
 use crate::rehearsal::LAST_REHEARSAL;
 use crate::server::{Error, Server, Target, name_of, typed};
 use crate::text::count;
-use crate::{args, backup, name};
+use crate::{backup, duration, name};
 use temporary::{Compared, Temporary, Verdict, report};
 
 const CREATE_TIMEOUT: Duration = Duration::from_mins(1);
@@ -40,7 +40,7 @@ pub struct RehearseArgs {
     #[arg(long, value_name = "NAME", value_parser = name::object)]
     backup: Option<String>,
     /// When to give up, such as 90s or 30m.
-    #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = args::duration)]
+    #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = duration::parse)]
     timeout: Duration,
 }
 

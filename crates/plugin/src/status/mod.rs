@@ -12,10 +12,7 @@ use std::time::Duration;
 
 use chrono::Utc;
 use clap::{Args, ValueEnum};
-use k8s_openapi::api::core::v1::Pod;
-use kube::api::ListParams;
 use rivven_fsm::Kind;
-use rivven_operator::names;
 
 use crate::server::{Error, Server, Target};
 use crate::text;
@@ -142,12 +139,6 @@ async fn look(
 
 /// The state of the operator's pods. `Unknown` if the user may not list pods in all namespaces.
 async fn operator(server: &Server) -> Operator {
-    let (key, value) = names::OPERATOR;
-    let pods = server
-        .list::<Pod>(
-            None,
-            &ListParams::default().labels(&format!("{key}={value}")),
-        )
-        .await;
+    let pods = server.operator_pods().await;
     pods.map_or(Operator::Unknown, |pods| Operator::of(&pods))
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use chrono::{DateTime, Utc};
+use rivven_fsm::Kind;
 use rivven_fsm::status::{ConditionType, Reason};
 use rivven_operator::api::{BrokerStatus, RivvenClusterStatus, VolumeStatus};
 use serde::Serialize;
@@ -481,7 +482,7 @@ fn by_cluster(kind: &'static str, objects: &[Value]) -> BTreeMap<(String, String
         }
         let (advice, refused): (Vec<_>, Vec<_>) = attention(object, &Why::default())
             .into_iter()
-            .partition(is_advice);
+            .partition(|it| is_advice(kind, it));
         // An object whose change was partly refused is still Ready with its previous settings.
         let worst = if phase.as_deref() == Some("Ready") && is_seen(object) {
             refused.into_iter().reduce(|mut first, next| {
@@ -509,9 +510,13 @@ fn by_cluster(kind: &'static str, objects: &[Value]) -> BTreeMap<(String, String
 }
 
 /// These describe settings, while the object itself works as it should.
-fn is_advice(why: &Why) -> bool {
-    matches!(
-        Reason::from_code(&why.reason),
-        Some(Reason::TopicNeverExpires | Reason::TopicConfigIgnored | Reason::SettingIgnored)
-    )
+fn is_advice(kind: &str, why: &Why) -> bool {
+    match Reason::from_code(&why.reason) {
+        Some(Reason::TopicNeverExpires | Reason::TopicConfigIgnored | Reason::SettingIgnored) => {
+            true
+        }
+        // Without logins, a user still tells its application how to connect. A topic's rules would protect nothing.
+        Some(Reason::AuthenticationOff) => kind == Kind::User.as_str(),
+        _ => false,
+    }
 }

@@ -18,7 +18,7 @@ use self::view::Watcher;
 use crate::server::{Error, Target};
 use crate::topics::access::ClusterAccessArgs;
 use crate::topics::tunnel::{self, Purpose};
-use crate::{args, interrupt, text};
+use crate::{duration, interrupt, text};
 
 /// Switches to the terminal's second screen and hides the cursor, and back.
 const ENTER: &str = "\x1b[?1049h\x1b[?25l";
@@ -31,7 +31,7 @@ const CLEAR_BELOW: &str = "\x1b[J";
 #[derive(Clone, Debug, Args)]
 pub struct TopArgs {
     /// The time between two measurements.
-    #[arg(long, value_name = "TIME", value_parser = args::duration, default_value = "2s")]
+    #[arg(long, value_name = "TIME", value_parser = duration::parse, default_value = "2s")]
     interval: Duration,
     #[command(flatten)]
     access: ClusterAccessArgs,

@@ -109,9 +109,6 @@ pub async fn commits(broker: &mut Broker, only: Option<&str>) -> Result<BTreeMap
     for (group, mut commits) in named {
         match offsets(broker, &group).await {
             Err(error) if error.is::<Denied>() && only.is_none() => continue,
-            // The broker knows a group only from its first commit on.
-            Err(error) if matches!(error.downcast_ref(), Some(Refused(why)) if why.starts_with("Consumer group")) =>
-                {}
             offsets => commits.extend(offsets?),
         }
         all.insert(group, commits);
@@ -175,12 +172,19 @@ pub async fn groups(broker: &mut Broker, only: Option<&str>) -> Result<Vec<Strin
     }
 }
 
+/// The commits of a group. The broker knows a group only from its first commit on, so a new one has none.
 pub async fn offsets(broker: &mut Broker, group: &str) -> Result<Commits> {
     let request = Request::DescribeGroup {
         consumer_group: group.to_owned(),
     };
-    let Response::GroupDescription { offsets, .. } = broker.request(None, request).await? else {
-        bail!(UNEXPECTED)
+    let offsets = match broker.request(None, request).await {
+        Ok(Response::GroupDescription { offsets, .. }) => offsets,
+        Ok(_) => bail!(UNEXPECTED),
+        Err(error) if matches!(error.downcast_ref(), Some(Refused(why)) if why.starts_with("Consumer group")) =>
+        {
+            return Ok(Commits::new());
+        }
+        Err(error) => return Err(error),
     };
     Ok(offsets
         .into_iter()

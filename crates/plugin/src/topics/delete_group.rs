@@ -10,7 +10,7 @@ use rivven_protocol::Request;
 use super::access::AccessArgs;
 use super::sinks::Sinks;
 use super::{catalog, groups, tunnel};
-use crate::args;
+use crate::duration;
 use crate::server::{Error, Target};
 use crate::text::{self, plain, say};
 
@@ -20,7 +20,7 @@ pub struct DeleteGroupArgs {
     /// The consumer group.
     group: String,
     /// How long to watch for commits.
-    #[arg(long, value_name = "TIME", value_parser = args::duration, default_value = "6s")]
+    #[arg(long, value_name = "TIME", value_parser = duration::parse, default_value = "6s")]
     watch: Duration,
     /// Do not ask.
     #[arg(short, long)]

@@ -1,5 +1,6 @@
 //! Records as lines of text or JSON.
 
+use std::collections::BTreeMap;
 use std::io::{self, Write};
 
 use anyhow::{Context, Result, bail};
@@ -80,7 +81,12 @@ pub fn from_json(line: &[u8], warnings: &mut Warnings) -> Result<BatchRecord> {
         value: Option<String>,
         value_base64: Option<String>,
         headers: Option<Vec<IgnoredAny>>,
+        #[serde(flatten)]
+        others: BTreeMap<String, IgnoredAny>,
     }
+    const OF_POSITION: [&str; 5] = ["topic", "partition", "offset", "timestamp", "index"];
+    const REMEDY: &str =
+        "--json reads what `consume --json` writes, so omit it to publish each line as it is";
     let bytes = |name, text: Option<String>, base64: Option<String>| match (text, base64) {
         (text, None) => Ok(text.map(Bytes::from)),
         (None, Some(base64)) => {
@@ -97,13 +103,21 @@ pub fn from_json(line: &[u8], warnings: &mut Warnings) -> Result<BatchRecord> {
         bail!("it is UTF-16; convert the input with iconv -f UTF-16 -t UTF-8");
     }
     let line: Line = serde_json::from_slice(line.strip_prefix(BYTE_ORDER_MARK).unwrap_or(line))?;
+    if let Some(field) = line
+        .others
+        .keys()
+        .find(|it| !OF_POSITION.contains(&it.as_str()))
+    {
+        bail!("its field {field:.100} would be dropped: {REMEDY}");
+    }
     if line.headers.is_some_and(|headers| !headers.is_empty()) {
         warnings.warn("headers are dropped, because the broker's protocol cannot publish them");
     }
     Ok(BatchRecord {
         key: bytes("key", line.key, line.key_base64)?,
         // An empty value would delete its key from a compacted topic, so it is no default.
-        value: bytes("value", line.value, line.value_base64)?.context("it has no value")?,
+        value: bytes("value", line.value, line.value_base64)?
+            .with_context(|| format!("it has no value: {REMEDY}"))?,
     })
 }
 

@@ -7,7 +7,7 @@ use chrono::{DateTime, TimeDelta, Utc};
 use rivven_broker_client::Partition;
 
 use super::tunnel::Broker;
-use crate::args;
+use crate::duration;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Position {
@@ -58,7 +58,7 @@ impl Position {
 
 /// Parses a time in RFC 3339, a date in UTC, or an age.
 fn time(text: &str) -> Option<DateTime<Utc>> {
-    match args::duration(text) {
+    match duration::parse(text) {
         Ok(age) => Utc::now().checked_sub_signed(TimeDelta::from_std(age).ok()?),
         Err(_) => text
             .parse()

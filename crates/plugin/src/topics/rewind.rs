@@ -3,18 +3,19 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 use clap::Args;
 use rivven_broker_client::COMMITS_PER_FLUSH;
 use rivven_fsm::lag::Commits;
+use rivven_fsm::shell;
 
 use super::access::AccessArgs;
 use super::catalog::{self, Standing};
 use super::position::Position;
 use super::sinks::Sinks;
 use super::tunnel::{self, Broker, Purpose};
-use crate::args;
-use crate::server::{Error, Target, existing};
+use crate::duration;
+use crate::server::{Error, Target};
 use crate::text::{self, Cell, count, plain, say};
 
 /// Which group to move, and where.
@@ -25,7 +26,7 @@ pub struct RewindArgs {
     /// start, end, an offset, a time, or an age like 30m.
     #[arg(long, value_name = "POSITION", value_parser = Position::parse)]
     to: Position,
-    /// Only these topics, separated by commas.
+    /// Only these topics, as a,b. A new group needs them.
     #[arg(short, long, alias = "topic", value_delimiter = ',')]
     topics: Vec<String>,
     /// Only this partition.
@@ -33,7 +34,7 @@ pub struct RewindArgs {
     partition: Option<u32>,
     /// How long to watch for commits.
     // The published consumer commits every five seconds.
-    #[arg(long, value_name = "TIME", value_parser = args::duration, default_value = "6s")]
+    #[arg(long, value_name = "TIME", value_parser = duration::parse, default_value = "6s")]
     watch: Duration,
     /// Only show the move, also while the group is used.
     #[arg(long)]
@@ -70,8 +71,14 @@ pub async fn run(args: &RewindArgs, target: &Target) -> Result<ExitCode> {
     };
     let broker = &mut tunnel::connect(&args.access, target, purpose).await?;
     broker.transport.end_before_open_transactions();
-    catalog::groups(broker, Some(group)).await?;
+    if args.topics.is_empty() {
+        let known = catalog::groups(broker, Some(group)).await;
+        known.map_err(|error| anyhow!("{error:#}; to position a new group, name its --topics"))?;
+    }
     let offsets = catalog::offsets(broker, group).await?;
+    if offsets.is_empty() {
+        say(&format!("{} is a new group.", plain(group))).map_err(Error::Output)?;
+    }
     if args.dry_run {
         show(&plan(broker, args, &offsets).await?).map_err(Error::Output)?;
         return Ok(ExitCode::SUCCESS);
@@ -113,16 +120,14 @@ pub async fn run(args: &RewindArgs, target: &Target) -> Result<ExitCode> {
 
 async fn plan(broker: &mut Broker, args: &RewindArgs, offsets: &Commits) -> Result<Vec<Move>> {
     let group = &args.group;
-    let topics: Vec<_> = offsets.keys().map(String::as_str).collect();
+    let mut offsets = offsets.clone();
     for topic in &args.topics {
-        ensure!(
-            offsets.contains_key(topic),
-            "{group} reads no topic {topic}; {}",
-            existing(&topics)
-        );
+        // It fails for a topic that does not exist.
+        catalog::partitions(broker, topic, None).await?;
+        offsets.entry(topic.clone()).or_default();
     }
     let mut moves = Vec::new();
-    for from in catalog::standings(broker, offsets).await? {
+    for from in catalog::standings(broker, &offsets).await? {
         if (args.topics.is_empty() || args.topics.contains(&from.partition.topic))
             && args
                 .partition
@@ -138,7 +143,8 @@ async fn plan(broker: &mut Broker, args: &RewindArgs, offsets: &Commits) -> Resu
     }
     ensure!(
         !moves.is_empty(),
-        "{group} reads no such partition; see: kubectl rivven groups {group}"
+        "{group} reads no such partition; see: kubectl rivven groups {}",
+        shell::last_argument(group)
     );
     Ok(moves)
 }

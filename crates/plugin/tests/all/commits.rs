@@ -127,7 +127,13 @@ async fn commit(
         &text(&patches[0]["metadata"]["annotations"][LAST_APPLIED]),
     );
     let (plan, pod) = (terminal.run("plan -f x.yaml"), serving(world));
-    assert!(plan.code < 2 && !plan.out.contains("Refused"), "{plan:?}");
+    // A revert cannot shrink a volume again, and the rest of it applies.
+    let refusals = plan.out.matches("Refused").count();
+    let of_size = plan
+        .out
+        .matches("Refused   storage.size was reduced")
+        .count();
+    assert!(plan.code < 2 && refusals == of_size, "{plan:?}");
     let (open, then) = (
         granted | &observed_openings(world),
         status(world)["message"].take(),

@@ -21,6 +21,7 @@ mod logs;
 mod names;
 mod nodes;
 mod plan;
+mod plan_oracle;
 mod proxy;
 mod raft;
 mod readme;

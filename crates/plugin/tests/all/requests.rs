@@ -1,10 +1,13 @@
 //! Commands that send a request to the operator: `stop`, `start`, `rebuild` and `restore`.
 
+use std::net::TcpListener;
+use std::time::{Duration, Instant};
+
 use serde_json::json;
 
 use crate::status::{model, put, put_cluster, with_status};
-use crate::support::{CLUSTERS, backup, cluster};
-use crate::terminal::{Terminal, USER};
+use crate::support::{CLUSTERS, World, backup, cluster, pods, released, restarted};
+use crate::terminal::{Terminal, USER, request_head};
 
 #[test]
 fn stop_and_start_commands_toggle_spec_stopped() {
@@ -144,4 +147,65 @@ fn a_rebuild_names_the_topics_that_its_backup_leaves_out() {
     Terminal::at(&sim)
         .run("rebuild x")
         .assert(0, &["Warning: payments"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn restart_waits_for_the_new_pod_or_says_why_it_has_not_come() {
+    let world: World = World::with_ready(released()).await;
+    let (terminal, before) = (Terminal::at(&world.sim), pods(&world));
+    // The operator does not run while this test waits for a command.
+    terminal
+        .run("restart x --broker 0 --wait --timeout 1s")
+        .assert(1, &["has not finished, and stays requested"]);
+    restarted(&world, &before).await;
+
+    let before = pods(&world);
+    let mut command = terminal.start("restart x --wait");
+    let began = Instant::now();
+    while world.get(CLUSTERS, "x")["metadata"]["annotations"]["rivven.io/restarted-at"].is_null() {
+        assert!(
+            began.elapsed() < Duration::from_mins(1),
+            "no restart is requested"
+        );
+        std::thread::yield_now();
+    }
+    restarted(&world, &before).await;
+    command.finish().assert(0, &["The restart has finished"]);
+}
+
+#[test]
+fn version_names_the_plugin_and_the_operator() {
+    let terminal = Terminal::at(&model());
+    let version = env!("CARGO_PKG_VERSION");
+    terminal
+        .run("version")
+        .assert(0, &[version, "Operator: operator in kube-system"]);
+    terminal.forbid(&["/api/v1/pods"]);
+    terminal
+        .run("version")
+        .assert(0, &["you may not list its pods"]);
+    terminal
+        .run("version --client --context nowhere")
+        .assert(0, &[version]);
+}
+
+#[test]
+fn requests_impersonate_a_user_and_end_after_their_timeout() {
+    let terminal = Terminal::at(&model());
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    let config = std::fs::read_to_string(terminal.kubeconfig()).unwrap();
+    let address = silent.local_addr().unwrap().to_string();
+    terminal.file(
+        "silent",
+        &config.replace(&terminal.server.to_string(), &address),
+    );
+    let mut command =
+        terminal.start("pause x --kubeconfig silent --as ada --as-group team --request-timeout 1");
+    let (stream, _) = silent.accept().unwrap();
+    let head = request_head(&stream).to_lowercase();
+    assert!(
+        head.contains("impersonate-user: ada") && head.contains("impersonate-group: team"),
+        "{head}"
+    );
+    assert_eq!(command.finish().code, 2);
 }

@@ -503,3 +503,19 @@ mod benchmark {
         );
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_user_of_a_cluster_without_logins_is_healthy() {
+    let world: crate::support::World =
+        crate::support::World::with_ready(crate::support::released()).await;
+    operator(&world.sim);
+    world.change(
+        "RivvenUser",
+        "app",
+        &json!({ "clusterRef": { "name": "x" } }),
+    );
+    world.settle().await.unwrap();
+    Terminal::at(&world.sim)
+        .run("status")
+        .assert(0, &["Users 1 app:"]);
+}

@@ -204,6 +204,9 @@ async fn json_is_copied_exactly_and_text_warns_once() {
             ))
             .assert_error("line 2 is not a record");
     }
+    site.terminal
+        .shell(r#"echo '{"sensor":"boiler","value":"19.9"}' | kubectl rivven produce orders -J"#)
+        .assert_error("its field sensor would be dropped: --json reads");
     let records = site.records();
     assert_eq!(records.len(), 8);
     for (record, line) in records.iter().zip(lines.iter().cycle()) {
@@ -513,6 +516,19 @@ async fn a_group_moves_only_after_a_yes() {
     assert_eq!(site.committed().await, 3);
     site.shell("echo y | kubectl rivven rewind billing --to 1 --watch 1s");
     assert_eq!(site.committed().await, 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_group_is_positioned_in_the_topics_that_are_named() {
+    let mut site = Site::new(1).await;
+    site.shell("seq 5 | kubectl rivven produce orders");
+    let rewind = |flags: &str| {
+        site.terminal
+            .run(&format!("rewind billing --to end -y --watch 1s {flags}"))
+    };
+    rewind("").assert_error("to position a new group, name its --topics");
+    rewind("-t orders").assert(0, &["billing is a new group", "skips 5", "Moved"]);
+    assert_eq!(site.committed().await, 5);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,5 +1,7 @@
 //! Formats the repair commands that error messages suggest to the user.
 
+use rivven_fsm::shell::{last_argument, word};
+
 use crate::context::Context;
 
 pub(crate) fn start_over(context: &Context) -> String {
@@ -7,13 +9,7 @@ pub(crate) fn start_over(context: &Context) -> String {
 }
 
 pub(crate) fn copy(context: &Context, table: &str) -> String {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '.');
-    let command = command(context, "copy");
-    if table.chars().all(is_plain) {
-        format!("{command} {table}")
-    } else {
-        format!("{command} '{}'", table.replace('\'', r"'\''"))
-    }
+    format!("{} {}", command(context, "copy"), last_argument(table))
 }
 
 fn command(context: &Context, verb: &str) -> String {
@@ -21,9 +17,9 @@ fn command(context: &Context, verb: &str) -> String {
     format!(
         "{}{} -c {} {verb} {}",
         exec_prefix().unwrap_or_default(),
-        program.display(),
-        context.config.path.display(),
-        context.status.name
+        word(&program.to_string_lossy()),
+        word(&context.config.path.to_string_lossy()),
+        word(&context.status.name)
     )
 }
 

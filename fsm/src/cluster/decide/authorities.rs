@@ -29,13 +29,14 @@ pub fn warnings(observed: &Observation, tls: &Tls) -> Vec<Finding> {
 }
 
 fn replaced_ca(tls: &Tls) -> Option<Finding> {
-    let seen = "a CA was replaced without an overlap, so clients that still rely on the previous one cannot connect";
+    let seen = "a CA or the server name was replaced without an overlap, so clients that still rely on the previous one cannot connect";
     let is_reported = tls.is_ca_replaced || tls.ca_replaced_at.is_some();
     let confirmation = tls
         .ca_replaced_at
         .map(|_| Confirmation::delete(Confirmation::CA_REPLACED));
     Some(
         Finding::warning(Reason::CaReplaced, is_reported.then_some(seen))?
+            .ending_in_outage()
             .confirmed_by(confirmation),
     )
 }

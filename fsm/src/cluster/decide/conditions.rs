@@ -84,7 +84,14 @@ fn certificate_valid(facts: &Facts<'_>) -> Option<Finding> {
     let problem = unusable_certificate(facts.observed).or_else(|| near_expiry(certificate, facts));
     let kind = ConditionType::CertificateValid;
     Some(match problem {
-        Some(Cause { reason, message }) => Finding::state(kind, false, reason, message),
+        Some(Cause { reason, message }) => {
+            let finding = Finding::state(kind, false, reason, message);
+            match reason {
+                Reason::CertificateEnding => finding.ending_in_outage(),
+                Reason::CertificateNotIssued => finding.with_event().awaited(),
+                _ => finding,
+            }
+        }
         None => Finding::state(
             kind,
             true,

@@ -5,6 +5,7 @@ use crate::cluster::facts::rebuild::Stage;
 use crate::cluster::plan::Facts;
 use crate::cluster::plan::rebuild::is_blank;
 use crate::recovery::{Request, time};
+use crate::shell;
 use crate::status::{Finding, Reason};
 
 /// For a broker that has started without its records.
@@ -71,7 +72,7 @@ pub fn restore(facts: &Facts<'_>) -> String {
             ("all that was saved", backup, option)
         }
         (None, Some((backup, point))) => {
-            let option = format!("--point {point}");
+            let option = format!("--point {}", shell::word(point));
             ("the newest restore point from", backup, option)
         }
         (None, None) => {

@@ -84,7 +84,13 @@ impl Findings {
                 .and(kept_records(self.kept_records, cluster)),
             self.hold.as_ref().map(hold_finding),
             // Rebuilds.
-            Finding::warning(Reason::RebuildImpossible, &rebuild.backup_problem),
+            Finding::warning(Reason::RebuildImpossible, &rebuild.backup_problem).map(|it| {
+                if rebuild.awaits_backup {
+                    it.awaited()
+                } else {
+                    it
+                }
+            }),
             Finding::warning(Reason::RebuildIncomplete, &rebuild.shortfalls),
             self.short_rebuild_delay(),
             Finding::warning(Reason::VolumeUnprotected, &rebuild.refused_replacement),

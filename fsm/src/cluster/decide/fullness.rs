@@ -3,7 +3,7 @@
 use chrono::{DateTime, SecondsFormat, Utc};
 
 use crate::cluster::facts::volume::PERCENT_STEP;
-use crate::cluster::facts::{Broker, GuardedDisk, Observation, Usage};
+use crate::cluster::facts::{Broker, Claim, GuardedDisk, Observation, Usage};
 use crate::cluster::plan::storage::{self, Policy};
 use crate::status::{ConditionStatus, ConditionType, Finding, Reason};
 
@@ -25,7 +25,12 @@ pub fn volumes_filling(observed: &Observation, policy: &Policy) -> Option<Findin
             reason.remedy(),
             next_growth(observed, policy)
         );
-        return Some(Finding::new(reason, seen).with_summary(message));
+        let finding = Finding::new(reason, seen).with_summary(message);
+        return Some(if grows_by_itself(observed, policy) {
+            finding
+        } else {
+            finding.ending_in_outage()
+        });
     }
     if observed.claims().all(|claim| claim.usage == Usage::NotRead) {
         return None;
@@ -106,6 +111,13 @@ pub fn how_to_add_space(observed: &Observation, disk: &GuardedDisk) -> &'static 
     } else {
         "raise storage.size"
     }
+}
+
+/// Whether the volumes get more space without a person, and without a wait for a maintenance window.
+fn grows_by_itself(observed: &Observation, policy: &Policy) -> bool {
+    let is_too_small = |claim: &Claim| claim.capacity.is_some_and(|it| it < observed.storage_bytes);
+    let may_grow = observed.auto_expand.is_some() && !is_at_maximum(observed);
+    policy.is_online() && (may_grow || observed.claims().any(is_too_small))
 }
 
 fn is_at_maximum(observed: &Observation) -> bool {

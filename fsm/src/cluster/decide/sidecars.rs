@@ -71,5 +71,6 @@ fn certificate(facts: &Facts<'_>, phase: Phase, reason: Reason) -> Option<Findin
         let seen = format!("new clients cannot connect, because {}", cause.message);
         return Some(Finding::new(cause.reason, seen).outage());
     }
-    Some(Finding::from(cause).in_condition(ConditionType::CertificateValid))
+    let finding = Finding::from(cause).in_condition(ConditionType::CertificateValid);
+    Some(finding.ending_in_outage())
 }

@@ -50,6 +50,8 @@ pub struct Rebuild {
     pub creates_placeholders: bool,
     /// Why the backup cannot be used.
     pub backup_problem: Option<String>,
+    /// The problem is only that the backup does not exist or has not succeeded, as right after both were applied.
+    pub awaits_backup: bool,
     /// What a rebuild from the backup would not bring back.
     pub shortfalls: Vec<String>,
     /// A pod may still add records to the archive.

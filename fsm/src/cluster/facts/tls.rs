@@ -13,7 +13,7 @@ pub struct Tls {
     pub expired_pods: BTreeSet<String>,
     /// The spec in force has a valid certificate, or needs none.
     pub next_pod_can_serve: bool,
-    /// The served CAs are not those that were published so far, and there was no overlap.
+    /// The served CAs or the server name are not those that were published so far, and there was no overlap.
     pub is_ca_replaced: bool,
     /// When that last happened, until a person acknowledges it.
     pub ca_replaced_at: Option<DateTime<Utc>>,

@@ -91,7 +91,11 @@ pub fn obstacle(own: &OwnCa) -> Option<Finding> {
         own.ca_secret.name
     );
     let finding = Finding::warning(Reason::CaLost, is_lost(own).then_some(seen))?;
-    Some(finding.confirmed_by(Confirmation::delete(Confirmation::CA)))
+    Some(
+        finding
+            .ending_in_outage()
+            .confirmed_by(Confirmation::delete(Confirmation::CA)),
+    )
 }
 
 fn secrets(own: &OwnCa) -> impl Iterator<Item = &OwnSecret> {

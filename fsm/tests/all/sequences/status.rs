@@ -63,9 +63,13 @@ fn has_condition_with_command(finding: &Finding, status: &Status) -> bool {
     };
     let has_own_condition =
         with_reason().any(|it| it.needs_attention() && it.kind != ConditionType::Ready);
-    let assignment = finding
-        .confirmation()
-        .and_then(|it| Some(format!("{}={}", it.annotation, it.id.as_ref()?)));
+    let assignment = finding.confirmation().and_then(|it| {
+        Some(format!(
+            "{}={}",
+            it.annotation,
+            rivven_fsm::shell::word(it.id.as_ref()?)
+        ))
+    });
     let names_id = assignment.is_none_or(|text| with_reason().any(|it| it.message.contains(&text)));
     has_own_condition && names_id
 }

@@ -91,7 +91,7 @@ fn check(o: &Observation, canary: &Canary) {
     });
     if d.status().reason() != Reason::VolumeClaimDeleted {
         holds(
-            (d.status().reason() == Reason::RecordsGone) == gone,
+            (d.status().cause() == Reason::RecordsGone) == gone,
             "a loss is reported, and nothing else as one",
         );
         holds(

@@ -128,7 +128,7 @@ fn check(input: &Input<'_>, canary: &Canary, plain: &[Step]) -> Decision<Step> {
     );
     if !at_risk && d.status().reason() != Reason::Stopped {
         holds(
-            (d.status().reason() == Reason::RecordsGone) == gone,
+            (d.status().cause() == Reason::RecordsGone) == gone,
             "a loss is reported",
         );
         holds(

@@ -1,24 +1,11 @@
 //! Generates edits. The specs of an installation are one value, with the keys `cluster`, `connect` and `topic`.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::LazyLock;
-
 use rivven_operator::api::crds;
 use rivven_test_support::commits::draw;
-use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::installation::KINDS;
-
-#[derive(Deserialize)]
-pub struct Catalog {
-    pub examples: BTreeMap<String, Value>,
-    /// A JSON pointer, and its wrong value.
-    pub wrong: Vec<(String, Value)>,
-}
-
-pub static CATALOG: LazyLock<Catalog> =
-    LazyLock::new(|| serde_saphyr::from_str(include_str!("examples.yaml")).unwrap());
+use crate::support::examples::{CATALOG, differing, set};
 
 /// The API server refuses an edit of these.
 pub const IMMUTABLE: [&str; 2] = ["/topic/clusterRef", "/topic/topicName"];
@@ -96,30 +83,6 @@ pub fn generate(seed: u64, count: usize) -> Vec<Edit> {
         history.push(edit);
     }
     history
-}
-
-/// Returns the pointers of all fields that differ, at every depth. A list is one field.
-fn differing(path: &str, left: &Value, right: &Value) -> Vec<String> {
-    let objects = [left, right].into_iter().filter_map(Value::as_object);
-    let keys: BTreeSet<_> = objects.flat_map(|it| it.keys()).collect();
-    let mut fields = Vec::new();
-    for key in keys.into_iter().filter(|key| left[key] != right[key]) {
-        let field = format!("{path}/{key}");
-        fields.extend(differing(&field, &left[key], &right[key]));
-        fields.push(field);
-    }
-    fields
-}
-
-/// Sets a field, or removes it if `value` is null.
-pub fn set(specs: &mut Value, path: &str, value: &Value) {
-    let (parent, name) = path.rsplit_once('/').unwrap();
-    if !value.is_null() {
-        let field = path.split('/').skip(1).fold(specs, |at, key| &mut at[key]);
-        *field = value.clone();
-    } else if let Some(Value::Object(fields)) = specs.pointer_mut(parent) {
-        fields.remove(name);
-    }
 }
 
 /// Returns the fields of a schema that none of `values` has.

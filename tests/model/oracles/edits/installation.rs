@@ -1,28 +1,17 @@
 //! A cluster, a connect and a topic, in a model that has everything that the examples refer to.
 
-use std::sync::LazyLock;
 use std::time::Duration;
 
-use rivven_sim::{Behaviour, Kind, VolumeBehaviour};
-use rivven_test_support::certificates::{Ca, Secret};
+use rivven_sim::VolumeBehaviour;
 use serde_json::{Value, json};
 
 use crate::support::broker::Fleet;
-use crate::support::play::{CLUSTER, CONNECT, Stocked, Subject, TOPIC, crashes_if_fatal};
+use crate::support::examples::provide;
+use crate::support::play::{CLUSTER, CONNECT, Stocked, Subject, TOPIC};
 use crate::support::{CLUSTERS, SETS, World, status};
 
 pub const KINDS: [(&str, Subject); 3] =
     [("cluster", CLUSTER), ("connect", CONNECT), ("topic", TOPIC)];
-
-/// Those of the broker and of a worker. All installations share them, because pods have their hashes.
-static CERTIFICATES: LazyLock<[Secret; 2]> = LazyLock::new(|| {
-    let ca = Ca::new("ca");
-    let broker = [
-        "*.rivven-x-headless.default.svc.cluster.local",
-        "rivven-x.default.svc.cluster.local",
-    ];
-    [ca.issue(&broker), ca.issue(&["worker"])].map(|it| it.trusting(&ca.pem()))
-});
 
 /// Installs these specs, and writes records. Fails if they are not accepted and rolled out.
 pub async fn install(specs: &Value) -> Result<World, String> {
@@ -38,48 +27,6 @@ pub async fn install(specs: &Value) -> Result<World, String> {
     // A broker without the proxy stops for an expansion.
     world.sim.volumes(VolumeBehaviour::default());
     Ok(world)
-}
-
-pub fn provide(world: &World) {
-    for (group, plural, kind) in [
-        ("monitoring.coreos.com", "servicemonitors", "ServiceMonitor"),
-        ("cert-manager.io", "certificates", "Certificate"),
-    ] {
-        world.sim.serve(Kind::custom(group, "v1", plural, kind));
-    }
-    let [broker, worker] = &*CERTIFICATES;
-    for (name, certificate) in [
-        ("tls", broker),
-        ("rivven-x-tls", broker),
-        ("client", worker),
-        ("rivven-connect-p-tls", worker),
-    ] {
-        world.secret(name, &certificate.data());
-    }
-    world.secret("pull", &[]);
-    world.secret("users", &[("users.yaml", "users: {}")]);
-    world.secret(
-        "database",
-        &["host", "database", "user", "password"].map(|key| (key, "shop")),
-    );
-    world.secret(
-        "bucket",
-        &[("access_key_id", "a"), ("secret_access_key", "b")],
-    );
-    world.apply(
-        json!({ "apiVersion": "v1", "kind": "ServiceAccount", "metadata": { "name": "own" } }),
-    );
-    world.apply(json!({
-        "apiVersion": "v1", "kind": "ConfigMap", "metadata": { "name": "roles" }, "data": { "rbac.yaml": "roles: {}" },
-    }));
-    world.behave(|pod| (pod["spec"]["restartPolicy"] == "OnFailure").then_some(Behaviour::Ends));
-    world.behave(crashes_if_fatal);
-    world.behave(|pod| {
-        let image = pod["spec"]["containers"][0]["image"].as_str()?;
-        image
-            .contains("missing")
-            .then_some(Behaviour::ImagePullFails)
-    });
 }
 
 /// Creates the objects, or replaces their specs.

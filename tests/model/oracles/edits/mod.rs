@@ -12,12 +12,13 @@ use rivven_operator::api::quantity::bytes;
 use rivven_test_support::commits::seeds;
 use serde_json::{Value, json};
 
-use self::history::{CATALOG, generate, set};
+use self::history::generate;
 use self::installation::{apply, install, rolled_out};
 use super::placement::differences_but_for_placement;
 use crate::level::sampled;
 use crate::support::broker::Fleet;
 use crate::support::connects::active_twice;
+use crate::support::examples::{CATALOG, set};
 use crate::support::play::{Stocked, but_for_restarts};
 use crate::support::proxy::decoded;
 use crate::support::{CLUSTERS, World, text, until};

@@ -3,6 +3,7 @@
 
 mod installation;
 mod mistakes;
+mod states;
 mod visibility;
 
 use rivven_fsm::pattern::matches;

@@ -22,7 +22,7 @@ pub struct Seen {
 }
 
 /// Returns the condition that says that the spec, or a part of it, is refused.
-fn refusal(status: &Value) -> Option<&Value> {
+pub fn refusal(status: &Value) -> Option<&Value> {
     let is_refusal = |it: &&Value| match it["type"].as_str() {
         Some("SpecAccepted" | "ConnectorsAccepted") => it["status"] == "False",
         Some("AclsApplied") => it["reason"] == "InvalidSpec",
@@ -61,6 +61,11 @@ impl Seen {
         // Other Warnings are about other facts, such as the failed pod before a rollback.
         let reasons =
             [&refusal["reason"], &condition(&status, "Ready")["reason"]].map(Value::clone);
+        self.check_warning(&now, &reasons, field)
+    }
+
+    /// Checks that the edit has given one Warning with one of these reasons.
+    pub fn check_warning(&self, now: &Self, reasons: &[Value], field: &str) -> Result<(), String> {
         let warnings: Vec<String> = (now.warnings.iter())
             .filter(|(key, it)| !self.warnings.contains_key(key) && reasons.contains(&it["reason"]))
             .map(|(_, it)| text(&it["note"]))

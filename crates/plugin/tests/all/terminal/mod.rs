@@ -15,6 +15,7 @@ use std::io::{BufRead, BufReader, Read, Write, read_to_string};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use http_body_util::BodyExt;
@@ -56,6 +57,8 @@ pub struct Terminal {
     logs: Logs,
     /// The path prefixes that this user may not read.
     forbidden: Arc<Mutex<Vec<String>>>,
+    /// Whether the API server lists the subresource `pods/resize`.
+    resizes: Arc<AtomicBool>,
     /// The server ends when this is dropped.
     running: tokio::sync::oneshot::Sender<()>,
 }
@@ -131,6 +134,13 @@ pub fn request_head(stream: impl Read) -> String {
         .collect()
 }
 
+fn core_resources(can_resize: bool) -> serde_json::Value {
+    let name = if can_resize { "pods/resize" } else { "pods" };
+    let resource =
+        json!({ "name": name, "singularName": "", "kind": "Pod", "namespaced": true, "verbs": [] });
+    json!({ "groupVersion": "v1", "resources": [resource] })
+}
+
 impl Terminal {
     /// Serves the simulated API on a local port, in its own thread because a test may block on a command.
     pub fn at(sim: &Sim) -> Self {
@@ -144,6 +154,8 @@ impl Terminal {
         let (logged, closed) = (logs.clone(), forbidden.clone());
         let forwarded = Arc::<Mutex<BTreeMap<String, SocketAddr>>>::default();
         let target = forwarded.clone();
+        let resizes = Arc::new(AtomicBool::new(true));
+        let can_resize = resizes.clone();
         let (running, mut dropped) = tokio::sync::oneshot::channel();
         std::thread::spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread()
@@ -161,7 +173,7 @@ impl Terminal {
                     };
                     let (client, logged, closed) = (client.clone(), logged.clone(), closed.clone());
                     stream.set_nodelay(true).unwrap();
-                    let target = target.clone();
+                    let (target, can_resize) = (target.clone(), can_resize.clone());
                     let answer = service_fn(move |request: http::Request<Incoming>| {
                         let client = client.clone();
                         let path = request.uri().path().to_owned();
@@ -177,7 +189,11 @@ impl Terminal {
                         let find = |key: &str| target.lock().unwrap().get(key).copied();
                         let target = pod.and_then(|pod| find(&format!("{pod}:{port}")).or(find(pod)));
                         let is_closed = closed.lock().unwrap().iter().any(|closed| path.starts_with(closed));
+                        let discovery = (path == "/api/v1").then(|| core_resources(can_resize.load(Ordering::Relaxed)));
                         async move {
+                            if let Some(list) = discovery {
+                                return Ok(http::Response::new(Body::from(list.to_string().into_bytes())));
+                            }
                             if is_closed {
                                 let refusal = json!({ "kind": "Status", "status": "Failure", "code": 403, "reason": "Forbidden", "message": format!("{path} is forbidden") });
                                 let body = Body::from(refusal.to_string().into_bytes());
@@ -223,8 +239,14 @@ impl Terminal {
             forwarded,
             logs,
             forbidden,
+            resizes,
             running,
         }
+    }
+
+    /// Makes the API server look like one before Kubernetes 1.33.
+    pub fn serve_no_resize(&self) {
+        self.resizes.store(false, Ordering::Relaxed);
     }
 
     /// Sets a pod's log. `lines` includes the kubelet's timestamps.

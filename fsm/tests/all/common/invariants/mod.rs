@@ -79,7 +79,7 @@ pub fn cluster_holds(o: &Observation, d: &Decision<Step>) -> Result<(), String> 
     // No watch reports that a broker becomes healthy if its pod stayed ready the whole time.
     let unheard = |b: &Broker| !well(b) && b.pod.as_ref().is_some_and(Pod::is_up);
     let held = refused
-        || d.status().reason() == Reason::WaitingForDeletion
+        || d.status().cause() == Reason::WaitingForDeletion
         || (o.paused && o.stateful_set.is_none());
     if o.deletion.is_none() && !held && d.steps().is_empty() && in_range().any(unheard) {
         hold!(

@@ -188,7 +188,7 @@ pub fn failures_hold<S: HasRules>(
             "the failure of {step:?} leads to {failed:?}"
         );
         hold!(
-            failed.reason() == step.rules().failure && failed.message().contains(error),
+            failed.cause() == step.rules().failure && failed.message().contains(error),
             "the failure of {step:?} is not reported: {failed:?}"
         );
         hold!(

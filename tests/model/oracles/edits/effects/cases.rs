@@ -10,8 +10,9 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::super::ONLY_GROW;
-use super::super::history::{CATALOG, IMMUTABLE, WHOLE, unset};
+use super::super::history::{IMMUTABLE, WHOLE, unset};
 use super::installation::{KINDS, subject};
+use crate::support::examples::CATALOG;
 
 #[derive(Deserialize)]
 struct Additions {

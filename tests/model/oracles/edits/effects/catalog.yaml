@@ -1,4 +1,4 @@
-# What `effects` tries besides the examples and the wrong edits in `../examples.yaml`.
+# What `effects` tries besides the examples and the wrong edits in `testkit/world/src/examples.yaml`.
 
 # The other three kinds, by the example that they belong to. Together they set every field.
 examples:

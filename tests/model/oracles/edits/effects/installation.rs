@@ -6,7 +6,7 @@ use std::time::Duration;
 use rivven_sim::Behaviour;
 use serde_json::{Value, json};
 
-use super::super::installation::provide;
+use crate::support::examples::provide;
 use crate::support::play::{CLUSTER, CONNECT, Subject, TOPIC};
 use crate::support::{BACKUPS, World, topic_of_x};
 

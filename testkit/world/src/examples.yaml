@@ -51,6 +51,7 @@ examples:
       replicas: 1
       version: 0.0.22
       allowedNamespaces: [team]
+      namespaceQuotas: { team: { produceBytesPerSecond: 1048576, consumeBytesPerSecond: 2097152 } }
       auth:
         enabled: true
         mechanism: scram

@@ -1,6 +1,7 @@
 //! The access policy that the operator writes and the proxy enforces, and the proxy's reports on it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::num::NonZeroU64;
 
 use rivven_fsm::pattern::matches;
 use serde::{Deserialize, Serialize};
@@ -73,7 +74,31 @@ pub struct Policy {
     /// Without `rules`, what they would refuse is reported. An older proxy ignores this field.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub audit_rules: bool,
+    /// The quota that all logins of a guest namespace share.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub namespaces: BTreeMap<String, Quota>,
 }
+
+/// Whether records go to the broker or come from it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Direction {
+    Produce,
+    Consume,
+}
+
+impl Direction {
+    /// The name in metrics and messages.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Produce => "produce",
+            Self::Consume => "consume",
+        }
+    }
+}
+
+/// The bytes a second in each direction that has a limit.
+pub type Quota = BTreeMap<Direction, NonZeroU64>;
 
 /// A login, and the rights that it has besides [`Policy::topics`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -90,6 +115,12 @@ pub struct User {
     /// Rights by consumer group pattern.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub groups: Grants,
+    /// The login's own quota.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub quota: Quota,
+    /// The entry of [`Policy::namespaces`] that also limits the login.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub namespace: Option<String>,
 }
 
 impl Policy {
@@ -156,6 +187,9 @@ pub struct Status {
         skip_serializing_if = "std::ops::Not::not"
     )]
     pub audit_rules: bool,
+    /// The proxy enforces quotas. An older one ignores them.
+    #[serde(default)]
+    pub quotas: bool,
 }
 
 /// An element of `GET /proxy/refusals`: requests that were refused, or in audit mode would be.

@@ -32,6 +32,7 @@ use crate::broker::{self, MAX_BUFFER, OWN_SOURCE};
 use crate::certificates::{self, Current};
 use crate::listener::{self, Connection, HANDSHAKE_TIMEOUT};
 use crate::metrics::{DiskSizes, Metrics};
+use crate::quotas::Quotas;
 use crate::shutdown::Shutdown;
 use crate::version::Version;
 use crate::workarounds::Workarounds;
@@ -61,6 +62,7 @@ struct Status {
 }
 
 pub(crate) struct HttpPort {
+    pub(crate) quotas: Option<Arc<Quotas>>,
     pub(crate) broker: SocketAddrV4,
     pub(crate) broker_http: SocketAddrV4,
     pub(crate) addresses: Arc<Addresses>,
@@ -233,6 +235,9 @@ impl HttpPort {
             health["proxy"] = workarounds.health();
             if let Some(address) = self.addresses.limited(Instant::now()) {
                 health["proxy"]["limitedAddress"] = json!(address);
+            }
+            if let Some(quotas) = &self.quotas {
+                health["proxy"]["limitedLogins"] = json!(quotas.limited());
             }
             // The operator takes this field as a promise that the disk is protected.
             if let Some(disk) = workarounds.disk_health().await

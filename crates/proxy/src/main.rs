@@ -16,6 +16,7 @@ mod inspect;
 mod listener;
 mod log;
 mod metrics;
+mod quotas;
 mod random;
 mod relay;
 mod shutdown;
@@ -47,6 +48,7 @@ use crate::files::Paths;
 use crate::http::HttpPort;
 use crate::inspect::{Advertised, Inspector};
 use crate::metrics::Metrics;
+use crate::quotas::Quotas;
 use crate::shutdown::Shutdown;
 use crate::version::Version;
 use crate::workarounds::Workarounds;
@@ -181,12 +183,15 @@ async fn serve(
     };
     let workarounds = inspects.then(load).transpose()?.map(Arc::new);
     let maintenance = workarounds.clone().map(|it| watchers.spawn(it.maintain()));
+    let quotas = |(gate, workarounds)| Arc::new(Quotas::new(gate, metrics.clone(), workarounds));
+    let quotas = gate.clone().zip(workarounds.clone()).map(quotas);
     let inspector = |workarounds| {
         Inspector::new(
             arguments.max_request_bytes,
             arguments.advertise,
             metrics.clone(),
             workarounds,
+            quotas.clone(),
         )
     };
     let token = std::env::var("RIVVEN_CLUSTER_AUTH_TOKEN").ok();
@@ -202,6 +207,7 @@ async fn serve(
         shutdown: shutdown.clone(),
     });
     let http = Arc::new(HttpPort {
+        quotas,
         broker: arguments.broker,
         broker_http: arguments.broker_http,
         addresses,

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use rivven_broker_client::access::{Refusal, Status};
+use rivven_broker_client::access::{Policy, Refusal, Status};
 use tokio::sync::watch;
 
 use super::failures::Failures;
@@ -32,7 +32,14 @@ impl Gate {
     }
 
     pub(crate) fn status(&self) -> Status {
-        self.in_force().status.clone()
+        Status {
+            quotas: true,
+            ..self.in_force().status.clone()
+        }
+    }
+
+    pub(crate) fn policy(&self) -> Arc<Policy> {
+        self.policies.borrow().policy.clone()
     }
 
     pub(crate) fn refusals(&self) -> Vec<Refusal> {

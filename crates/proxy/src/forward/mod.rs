@@ -16,7 +16,7 @@ use futures::future::{Either, ready};
 use tokio::net::TcpStream;
 use tokio::signal::unix::Signal;
 use tokio::task::JoinSet;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 use tracing::info;
 
 use self::link::{Connector, LastHandshake};
@@ -34,6 +34,9 @@ pub(crate) struct Arguments {
     /// With 0, connections end with the broker's.
     #[arg(long, value_name = "N", default_value_t = 25)]
     hold_seconds: u32,
+    /// Exits when no client has been connected for this long.
+    #[arg(long, value_name = "N")]
+    exit_when_idle_seconds: Option<u32>,
     #[command(flatten)]
     target: Target,
 }
@@ -53,6 +56,9 @@ pub(crate) async fn run(arguments: Arguments, mut terminate: Signal) -> Result<(
     let hold = Duration::from_secs(arguments.hold_seconds.into());
     let connector = Arc::new(Connector::new(arguments.target, hold));
     let budget = Budget::in_forwarder();
+    let patience = arguments
+        .exit_when_idle_seconds
+        .map(|it| Duration::from_secs(it.into()));
     let (mut connections, mut is_stopping) = (JoinSet::new(), false);
     // It accepts to the end, because a client may need a new connection to finish its work.
     while !(is_stopping && connections.is_empty()) {
@@ -66,6 +72,10 @@ pub(crate) async fn run(arguments: Arguments, mut terminate: Signal) -> Result<(
                 });
             }
             Some(_) = connections.join_next() => {}
+            () = sleep(patience.unwrap_or_default()), if patience.is_some() && connections.is_empty() => {
+                info!("no client is connected: exiting");
+                is_stopping = true;
+            }
             _ = terminate.recv() => {
                 info!("received SIGTERM: serving until all connections are closed");
                 is_stopping = true;

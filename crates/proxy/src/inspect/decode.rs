@@ -5,6 +5,7 @@
 
 use anyhow::{Context, Result, ensure};
 use postcard::de_flavors::{Flavor, Slice};
+use rivven_broker_client::access::Direction;
 use rivven_protocol::{MAX_LIST_LEN, MAX_NAME_LEN, Request, WireFormat};
 use serde::Deserialize;
 use sha2::{Digest, Sha256};
@@ -24,6 +25,7 @@ const BYTES_PER_VALUE: usize = 24;
 
 // Requests are numbered by their position in `Request`.
 const PUBLISH: u32 = 4;
+const CONSUME: u32 = 5;
 const IDEMPOTENT_PUBLISH: u32 = 20;
 const TRANSACTIONAL_PUBLISH: u32 = 23;
 const PUBLISH_BATCH: u32 = 38;
@@ -70,13 +72,24 @@ fn take_name<'a>(bytes: &mut &'a [u8]) -> Result<&'a str> {
 
 /// Whether the frame is a request with records and a producer id, even if it is malformed.
 pub(super) fn has_producer(frame: &[u8]) -> bool {
-    let kind = frame
-        .get(HEADER..)
-        .and_then(|mut rest| take(&mut rest).ok());
     matches!(
-        kind,
+        kind(frame),
         Some(IDEMPOTENT_PUBLISH | TRANSACTIONAL_PUBLISH | IDEMPOTENT_PUBLISH_BATCH)
-    ) && frame[LENGTH] == WireFormat::Postcard.as_byte()
+    )
+}
+
+/// Returns `None` for a request that neither publishes nor fetches records.
+pub(super) fn direction(frame: &[u8]) -> Option<Direction> {
+    match kind(frame)? {
+        CONSUME => Some(Direction::Consume),
+        PUBLISH | PUBLISH_BATCH => Some(Direction::Produce),
+        _ => has_producer(frame).then_some(Direction::Produce),
+    }
+}
+
+fn kind(frame: &[u8]) -> Option<u32> {
+    let kind = take(&mut frame.get(HEADER..)?).ok();
+    kind.filter(|_| frame[LENGTH] == WireFormat::Postcard.as_byte())
 }
 
 /// Reads the first [`HEAD`] bytes of a frame.

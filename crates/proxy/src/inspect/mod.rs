@@ -12,6 +12,7 @@ mod refused;
 mod session;
 mod shared;
 mod tally;
+mod throttle;
 mod topics;
 
 pub(crate) use answers::Advertised;

@@ -20,6 +20,7 @@ use super::publish::{Publishing, check_end};
 use super::refused::Refused;
 use super::shared::{Inspector, Outcome};
 use super::tally::Tally;
+use super::throttle::{IDLE, Throttle};
 use super::topics::{self, reserved_name};
 use crate::access::{Caller, Identity, LOGIN_REQUIRED, Need, needs};
 use crate::budget::in_time;
@@ -30,8 +31,6 @@ use crate::shutdown::Running;
 use crate::upstream::Upstream;
 use crate::workarounds::{Assignment, Fetch, Page, Peer, Workarounds, managed_topics};
 
-/// Well before the broker's default timeout, whose close could cross a request.
-const IDLE: Duration = Duration::from_secs(20);
 /// The broker keeps the memory of a connection's largest request.
 const MAX_BYTES_KEPT: usize = 1 << 20;
 const MAX_BYTES_BEFORE_LOGIN: usize = 4 * 1024;
@@ -64,6 +63,7 @@ pub(crate) struct Session<'a, S> {
     peer: Peer,
     assignment: Assignment,
     progress: Progress,
+    throttle: Throttle,
     /// The client is a forwarder that has got an offer, and no notice yet.
     awaits_notice: bool,
 }
@@ -81,6 +81,7 @@ impl<'a, S: Stream> Session<'a, S> {
             peer: Peer::Application,
             assignment: Assignment::default(),
             progress: Progress::default(),
+            throttle: Throttle::default(),
             awaits_notice: false,
         }
     }
@@ -136,10 +137,15 @@ impl<'a, S: Stream> Session<'a, S> {
             }
             let size = broker.while_open(self.next()).await?;
             self.check_size(size).await?;
+            self.throttle
+                .begin(self.inspector, self.identity, self.client.buffered(), size);
+            // Before the timer, because the alerts take a slow request for a slow broker.
+            self.throttle.wait(&mut broker, &mut running).await?;
             let timer = self.start_timer();
             self.progress.begin_request();
             let outcome = Box::pin(self.dispatch(&mut broker)).await?;
             let sent = self.respond(outcome, timer, &mut broker).await?;
+            self.throttle.finish(&self.traffic, sent);
             self.count(&self.identity.caller(), size, sent);
             // A revocation may have waited for that answer, and the next request may be buffered already.
             self.identity.check_login()?;
@@ -430,9 +436,9 @@ impl<'a, S: Stream> Session<'a, S> {
                 isolation_level,
                 max_wait_ms,
             } => Plan::Consume(Fetch {
+                count: self.throttle.shorten(&topic, max_messages),
                 partition: Partition { topic, index },
                 offset,
-                count: max_messages,
                 isolation_level,
                 wait: Duration::from_millis(max_wait_ms.unwrap_or(0)),
                 correlation: self.correlation,

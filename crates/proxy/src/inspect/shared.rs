@@ -10,6 +10,7 @@ use super::topics::Topics;
 use crate::access::ProducerIds;
 use crate::budget::Budget;
 use crate::metrics::{Ending, Metrics};
+use crate::quotas::Quotas;
 use crate::workarounds::{Page, Workarounds};
 
 pub(crate) struct Inspector {
@@ -21,6 +22,8 @@ pub(crate) struct Inspector {
     pub(super) requests: Budget,
     pub(super) answers: Budget,
     pub(super) workarounds: Arc<Workarounds>,
+    /// `None` without logins.
+    pub(super) quotas: Option<Arc<Quotas>>,
 }
 
 impl Inspector {
@@ -29,12 +32,14 @@ impl Inspector {
         advertised: Option<Advertised>,
         metrics: Arc<Metrics>,
         workarounds: Arc<Workarounds>,
+        quotas: Option<Arc<Quotas>>,
     ) -> Result<Self> {
         Ok(Self {
             max_request_bytes,
             advertised,
             metrics,
             workarounds,
+            quotas,
             producers: ProducerIds::new()?,
             topics: Topics::default(),
             requests: Budget::in_proxy(),

@@ -5,7 +5,7 @@
 
 use std::fmt;
 
-use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet};
+use prometheus_client::encoding::{DescriptorEncoder, EncodeGaugeValue, EncodeLabelSet};
 use prometheus_client::metrics::MetricType;
 
 /// The label beyond a limit. No topic and no login can have this name.
@@ -31,7 +31,7 @@ impl Series {
     pub(super) fn labelled(
         &self,
         encoder: &mut DescriptorEncoder,
-        rows: impl Iterator<Item = (impl EncodeLabelSet, u64)>,
+        rows: impl Iterator<Item = (impl EncodeLabelSet, impl EncodeGaugeValue)>,
     ) -> fmt::Result {
         let mut series = encoder.encode_descriptor(self.0, self.1, None, self.kind())?;
         for (labels, value) in rows {

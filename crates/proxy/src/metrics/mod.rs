@@ -1,5 +1,6 @@
 //! What the proxy counts. The number of series is bounded, however many topics and users clients name.
 
+mod delays;
 mod encoding;
 mod names;
 mod operations;

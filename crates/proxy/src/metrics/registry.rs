@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 use std::time::Instant;
 
 use anyhow::Result;
@@ -11,7 +12,9 @@ use prometheus_client::encoding::{DescriptorEncoder, text};
 use prometheus_client::metrics::counter::Counter as Total;
 use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::registry::Registry;
+use rivven_broker_client::access::Direction;
 
+use super::delays::Delays;
 use super::encoding::Series;
 use super::operations::Operations;
 use super::scrape::{Chunks, Scrapes};
@@ -46,6 +49,7 @@ pub(crate) struct Metrics {
     pub(crate) operations: Operations,
     connections: Gauge,
     users: Mutex<Users>,
+    delays: Mutex<Delays>,
     topics: Mutex<Topics>,
     scrapes: Scrapes,
 }
@@ -70,6 +74,10 @@ impl Metrics {
     ) {
         let user = user.unwrap_or_default();
         self.users.lock().add(user, topic, is_known, amounts);
+    }
+
+    pub(crate) fn add_delay(&self, user: &str, direction: Direction, delay: Duration) {
+        self.delays.lock().add(user, direction, delay);
     }
 
     pub(crate) fn add_traffic(&self, traffic: Traffic) {
@@ -109,6 +117,7 @@ impl Collector for Metrics {
             series.single(&mut encoder, value)?;
         }
         self.users.lock().encode(&mut encoder)?;
+        self.delays.lock().encode(&mut encoder)?;
         self.topics.lock().encode(&mut encoder)?;
         self.operations.encode(&mut encoder)
     }

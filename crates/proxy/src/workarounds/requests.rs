@@ -102,6 +102,11 @@ impl Workarounds {
         })
     }
 
+    /// A delay by a quota does not count against the deadline of a transaction.
+    pub(crate) fn extend_transactions(&self, client: &str, delay: Duration) {
+        self.transactions.extend(client, delay);
+    }
+
     /// What the operator reports about the proxy.
     pub(crate) fn health(&self) -> Value {
         let mut losses = self.reads.gaps.skips.list(Instant::now());

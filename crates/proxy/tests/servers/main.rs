@@ -17,6 +17,7 @@ mod metrics;
 mod policies;
 mod producers;
 mod published;
+mod quotas;
 mod reads;
 mod refused;
 mod restarts;

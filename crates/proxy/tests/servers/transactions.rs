@@ -13,7 +13,7 @@ use crate::support::pod::Pod;
 
 const JOURNAL: &str = "state/transactions.jsonl";
 
-fn request(kind: &str, producer: u64, timeout_ms: Option<u64>) -> Request {
+pub(crate) fn request(kind: &str, producer: u64, timeout_ms: Option<u64>) -> Request {
     let fields = serde_json::json!({"txn_id": "job", "producer_id": producer, "producer_epoch": 0, "timeout_ms": timeout_ms});
     serde_json::from_value(serde_json::json!({format!("{kind}Transaction"): fields})).unwrap()
 }

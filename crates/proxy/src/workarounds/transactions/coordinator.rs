@@ -120,6 +120,7 @@ impl Transactions {
                     name: txn_id.clone(),
                     client,
                     deadline: Instant::now() + timeout.min(MAX_TIMEOUT),
+                    extended: Duration::ZERO,
                     offsets: BTreeMap::new(),
                     refused: Vec::new(),
                 };
@@ -273,12 +274,24 @@ impl Transactions {
         }
     }
 
+    /// Gives the open transactions of a client the time for which its quota has delayed it.
+    ///
+    /// A producer's id follows its records, so the delay of a request cannot be tied to one transaction. The limit
+    /// keeps an abandoned transaction of a login that is always limited from holding back its readers for good.
+    pub(crate) fn extend(&self, client: &str, delay: Duration) {
+        let mut ledger = self.journal.ledger();
+        let open = ledger.open.values_mut().filter_map(|it| it.terms.as_mut());
+        for terms in open.filter(|it| it.client == client) {
+            terms.extended = (terms.extended + delay).min(MAX_TIMEOUT);
+        }
+    }
+
     pub(crate) async fn expire(&self, producers: &Producers) {
         let open: Vec<_> = self.journal.ledger().open.keys().copied().collect();
         let overdue = |producer| {
             let ledger = self.journal.ledger();
             let terms = ledger.open.get(&producer)?.terms.as_ref()?;
-            (terms.deadline < Instant::now()).then(|| terms.client.clone())
+            (terms.deadline + terms.extended < Instant::now()).then(|| terms.client.clone())
         };
         for producer in open.into_iter().filter(|it| overdue(*it).is_some()) {
             let _locked = producers.lock(producer).await;

@@ -56,6 +56,8 @@ pub(super) struct Terms {
     pub(super) name: String,
     pub(super) client: String,
     pub(super) deadline: Instant,
+    /// The time that does not count against the deadline.
+    pub(super) extended: std::time::Duration,
     /// By group, topic and partition.
     pub(super) offsets: BTreeMap<(String, String, u32), u64>,
     /// The fingerprints of records that were refused, and not stored since.

@@ -138,7 +138,8 @@ impl Pod {
         let content = policy.to_string();
         self.write("access.json", &content);
         let hash = access::hash(content.as_bytes());
-        let expected = json!({"policy": hash, "mode": policy["mode"], "error": null});
+        let expected =
+            json!({"policy": hash, "mode": policy["mode"], "error": null, "quotas": true});
         eventually("the policy", async || {
             self.status().await["access"] == expected
         })

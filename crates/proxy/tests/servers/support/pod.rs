@@ -102,7 +102,9 @@ impl Pod {
         } else {
             self.listen.to_string()
         };
-        let mut command = Command::new(env!("CARGO_BIN_EXE_rivven-proxy"));
+        let program = std::env::var_os("RIVVEN_PROXY");
+        let mut command =
+            Command::new(program.unwrap_or(env!("CARGO_BIN_EXE_rivven-proxy").into()));
         command
             .env_clear()
             .current_dir(&self.root)

@@ -157,6 +157,7 @@ pub(crate) struct CollectedAcls {
 
 /// The logins and rules of a cluster, as they are written and as its proxy has confirmed them.
 #[derive(Clone, Default)]
+#[allow(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(crate) struct Access {
     /// The access Secret without its content, if it exists.
     pub live: Option<Arc<Value>>,
@@ -169,6 +170,8 @@ pub(crate) struct Access {
     pub proxy: Proxy,
     /// The proxy says that it audits the rules. An older one ignores that setting.
     pub audits_rules: bool,
+    /// The last proxy that has answered is too old for quotas.
+    pub lacks_quotas: bool,
     pub waiting_since: Option<Instant>,
     pub refreshed_at: Option<Instant>,
     /// What does not fit into the Secret, as `user:LOGIN` and `topic:NAME`.

@@ -1406,6 +1406,33 @@ spec:
                 maximum: 3600.0
                 minimum: 0.0
                 type: integer
+              namespaceQuotas:
+                additionalProperties:
+                  description: >-
+                    The bytes a second that may be produced and consumed. The proxy delays requests
+                    above a limit, and refuses none.
+                  properties:
+                    consumeBytesPerSecond:
+                      description: "The bytes a second of fetched records. Default: no limit."
+                      format: uint64
+                      maximum: 9007199254740991.0
+                      minimum: 1024.0
+                      nullable: true
+                      type: integer
+                    produceBytesPerSecond:
+                      description: "The bytes a second of publish requests. Default: no limit."
+                      format: uint64
+                      maximum: 9007199254740991.0
+                      minimum: 1024.0
+                      nullable: true
+                      type: integer
+                  type: object
+                description: >-
+                  The quota that the users and connectors of another namespace share, by the name
+                  of that namespace. The entry `*` gives each namespace without an entry a quota
+                  of its own. Needs logins.
+                maxProperties: 256
+                type: object
               networkPolicy:
                 default:
                   enabled: true

@@ -5,10 +5,10 @@ apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:
   name: rivven-operator
-  namespace: rivven-system
+  namespace: "rivven-system"
   labels:
     app.kubernetes.io/name: rivven-operator
-    app.kubernetes.io/instance: rivven-operator
+    app.kubernetes.io/instance: "rivven-operator"
     app.kubernetes.io/component: operator
     app.kubernetes.io/version: "0.1.6"
     app.kubernetes.io/part-of: rivven
@@ -18,7 +18,7 @@ spec:
   selector:
     matchLabels:
       app.kubernetes.io/name: rivven-operator
-      app.kubernetes.io/instance: rivven-operator
+      app.kubernetes.io/instance: "rivven-operator"
       app.kubernetes.io/component: operator
   endpoints:
     - port: metrics
@@ -34,10 +34,10 @@ apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:
   name: rivven-operator-brokers
-  namespace: rivven-system
+  namespace: "rivven-system"
   labels:
     app.kubernetes.io/name: rivven-operator
-    app.kubernetes.io/instance: rivven-operator
+    app.kubernetes.io/instance: "rivven-operator"
     app.kubernetes.io/component: operator
     app.kubernetes.io/version: "0.1.6"
     app.kubernetes.io/part-of: rivven
@@ -70,10 +70,10 @@ apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:
   name: rivven-operator-workers
-  namespace: rivven-system
+  namespace: "rivven-system"
   labels:
     app.kubernetes.io/name: rivven-operator
-    app.kubernetes.io/instance: rivven-operator
+    app.kubernetes.io/instance: "rivven-operator"
     app.kubernetes.io/component: operator
     app.kubernetes.io/version: "0.1.6"
     app.kubernetes.io/part-of: rivven
@@ -101,10 +101,10 @@ apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
   name: rivven-operator
-  namespace: rivven-system
+  namespace: "rivven-system"
   labels:
     app.kubernetes.io/name: rivven-operator
-    app.kubernetes.io/instance: rivven-operator
+    app.kubernetes.io/instance: "rivven-operator"
     app.kubernetes.io/component: operator
     app.kubernetes.io/version: "0.1.6"
     app.kubernetes.io/part-of: rivven
@@ -805,7 +805,10 @@ spec:
           for: 0m
           labels:
             severity: info
-        - expr: max_over_time((absent(rivven_operator_leader == 1))[2m:15s])
+        - expr: max_over_time((absent(rivven_operator_leader{namespace=~".*"} ==
+            1))[2m:15s])
+          labels:
+            namespace: rivven-system
           record: :rivven_operator_absent:max
         - alert: RivvenOperatorDown
           annotations:
@@ -813,10 +816,11 @@ spec:
               can fire. Check the operator pods.
             runbook_url: docs/on-call.md#the-operator-is-down
             summary: No Rivven operator is active, or Prometheus cannot scrape it
-          expr: max(:rivven_operator_absent:max and (:rivven_operator_absent:max offset 10m
-            and count_over_time(:rivven_operator_absent:max[10m:1m]) >= 10 or absent(max_over_time((rivven_operator_leader
+          expr: max(:rivven_operator_absent:max{namespace=~".*"} and on () (:rivven_operator_absent:max{namespace=~".*"}
+            offset 10m and count_over_time(:rivven_operator_absent:max{namespace=~".*"}[10m:1m])
+            >= 10 or absent(max_over_time((rivven_operator_leader{namespace=~".*"}
             == 1)[2m:15s])) and on () max_over_time(ALERTS{alertstate="firing",alertname=~"RivvenBackupGaps|RivvenDiskAlmostFull|RivvenDiskFullSoon|RivvenNodeDown|RivvenPartitionOffline|RivvenRecordsAtRisk|RivvenRecordsGone|RivvenRecordsNotSaved|RivvenSinkLostRecords|RivvenVolumeClaimDeleted|RivvenVolumeDamaged|RivvenWritesRefused"}[3m]))
-            or (:rivven_operator_absent:max or max_over_time(:rivven_operator_absent:max[10m])
+            or (:rivven_operator_absent:max{namespace=~".*"} or max_over_time(:rivven_operator_absent:max{namespace=~".*"}[10m])
             and on () (ALERTS{alertstate="pending",alertname=~"RivvenBackupGaps|RivvenDiskAlmostFull|RivvenDiskFullSoon|RivvenNodeDown|RivvenPartitionOffline|RivvenRecordsAtRisk|RivvenRecordsGone|RivvenRecordsNotSaved|RivvenSinkLostRecords|RivvenVolumeClaimDeleted|RivvenVolumeDamaged|RivvenWritesRefused"}
             or (((max by (namespace, name, broker) (rivven_broker_volume_used_bytes) / (max
             by (namespace, name, broker) (rivven_broker_volume_used_bytes) + (min by (namespace,
@@ -827,7 +831,7 @@ spec:
             broker) (rivven_broker_volume_used_bytes) / (max by (namespace, name, broker) (rivven_broker_volume_used_bytes)
             + (min by (namespace, name, broker) (rivven_broker_volume_writable_bytes or rivven_broker_volume_capacity_bytes
             - rivven_broker_volume_used_bytes)))) > 0.6 < 1)) unless on () ALERTS{alertstate="firing",alertname=~"RivvenBackupGaps|RivvenDiskAlmostFull|RivvenDiskFullSoon|RivvenNodeDown|RivvenPartitionOffline|RivvenRecordsAtRisk|RivvenRecordsGone|RivvenRecordsNotSaved|RivvenSinkLostRecords|RivvenVolumeClaimDeleted|RivvenVolumeDamaged|RivvenWritesRefused"}))
-            and on () ALERTS{alertstate="firing",alertname=~"RivvenOperatorDown"})
+            and on () ALERTS{alertstate="firing",alertname="RivvenOperatorDown",namespace=~".*"})
           for: 0m
           labels:
             namespace: rivven-system
@@ -851,7 +855,7 @@ spec:
             runbook_url: docs/on-call.md#the-operator-is-down
             summary: 'The Rivven operator keeps failing to reconcile {{ $labels.kind }} objects:
               {{ $labels.category }}'
-          expr: max by (kind, category) (max_over_time((sum by (kind, category) (increase(rivven_operator_reconcile_errors_total{category!="conflict"}[30m]))
+          expr: max by (kind, category) (max_over_time((sum by (kind, category) (increase(rivven_operator_reconcile_errors_total{namespace=~".*",category!="conflict"}[30m]))
             > 10)[5m:15s]))
           for: 15m
           labels:
@@ -863,7 +867,7 @@ spec:
             runbook_url: docs/on-call.md#the-operator-is-down
             summary: The Rivven operator refused a phase transition of a {{ $labels.kind }}
               from {{ $labels.from }} to {{ $labels.to }}
-          expr: max by (kind, from, to) (max_over_time((rivven_operator_illegal_transitions_total
+          expr: max by (kind, from, to) (max_over_time((rivven_operator_illegal_transitions_total{namespace=~".*"}
             > 0)[2m:15s]))
           for: 0m
           labels:

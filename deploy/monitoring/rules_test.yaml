@@ -1449,6 +1449,8 @@ tests:
         values: 0+1x120
       - series: 'rivven_proxy_connections{namespace="a",name="a",pod="a"}'
         values: 1x120
+      - series: 'rivven_proxy_quota_delay_seconds_total{namespace="a",name="a",pod="a",user="a",direction="a"}'
+        values: 0+1x120
       - series: 'rivven_proxy_broker_up{namespace="a",name="a",pod="a"}'
         values: 1x120
       - series: 'rivven_proxy_topic_disk_bytes{namespace="a",name="a",pod="a",topic="a"}'
@@ -1574,6 +1576,12 @@ tests:
         eval_time: 120m
         exp_samples: [{ labels: '{}', value: 1 }]
       - expr: 'topk(20, sum without (topic) (max by (namespace, name, user, topic) (((rivven_proxy_request_bytes_total{namespace=~".*",name=~"another"} * 1000 / 300000 and count_over_time(rivven_proxy_request_bytes_total{namespace=~".*",name=~"another"}[5m]) < on (job, instance, pod) group_left () max by (job, instance, pod) (count_over_time(rivven_proxy_connections{namespace=~".*",name=~"another"}[5m]))) or rate(rivven_proxy_request_bytes_total{namespace=~".*",name=~"another"}[5m])))))'
+        eval_time: 120m
+        exp_samples: []
+      - expr: 'group(max by (namespace, name, user, direction) (rate(rivven_proxy_quota_delay_seconds_total{namespace=~".*",name=~"a"}[5m])) > 0 or on (namespace, name) 0 * max by (namespace, name) (rivven_proxy_connections{namespace=~".*",name=~"a"}))'
+        eval_time: 120m
+        exp_samples: [{ labels: '{}', value: 1 }]
+      - expr: 'max by (namespace, name, user, direction) (rate(rivven_proxy_quota_delay_seconds_total{namespace=~".*",name=~"another"}[5m])) > 0 or on (namespace, name) 0 * max by (namespace, name) (rivven_proxy_connections{namespace=~".*",name=~"another"})'
         eval_time: 120m
         exp_samples: []
       - expr: 'group(topk(20, max by (namespace, name, group) (rivven_consumer_lag_records{namespace=~".*",name=~"a"})))'

@@ -12,10 +12,10 @@ apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: rivven-operator
-  namespace: rivven-system
+  namespace: "rivven-system"
   labels:
     app.kubernetes.io/name: rivven-operator
-    app.kubernetes.io/instance: rivven-operator
+    app.kubernetes.io/instance: "rivven-operator"
     app.kubernetes.io/component: operator
     app.kubernetes.io/version: "0.1.6"
     app.kubernetes.io/part-of: rivven
@@ -30,7 +30,7 @@ metadata:
   name: rivven-operator
   labels:
     app.kubernetes.io/name: rivven-operator
-    app.kubernetes.io/instance: rivven-operator
+    app.kubernetes.io/instance: "rivven-operator"
     app.kubernetes.io/component: operator
     app.kubernetes.io/version: "0.1.6"
     app.kubernetes.io/part-of: rivven
@@ -126,7 +126,7 @@ metadata:
   name: rivven-operator
   labels:
     app.kubernetes.io/name: rivven-operator
-    app.kubernetes.io/instance: rivven-operator
+    app.kubernetes.io/instance: "rivven-operator"
     app.kubernetes.io/component: operator
     app.kubernetes.io/version: "0.1.6"
     app.kubernetes.io/part-of: rivven
@@ -139,17 +139,17 @@ roleRef:
 subjects:
   - kind: ServiceAccount
     name: rivven-operator
-    namespace: rivven-system
+    namespace: "rivven-system"
 ---
 # Source: rivven-operator/templates/leader-election.yaml
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
   name: rivven-operator-leader-election
-  namespace: rivven-system
+  namespace: "rivven-system"
   labels:
     app.kubernetes.io/name: rivven-operator
-    app.kubernetes.io/instance: rivven-operator
+    app.kubernetes.io/instance: "rivven-operator"
     app.kubernetes.io/component: operator
     app.kubernetes.io/version: "0.1.6"
     app.kubernetes.io/part-of: rivven
@@ -170,10 +170,10 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
   name: rivven-operator-leader-election
-  namespace: rivven-system
+  namespace: "rivven-system"
   labels:
     app.kubernetes.io/name: rivven-operator
-    app.kubernetes.io/instance: rivven-operator
+    app.kubernetes.io/instance: "rivven-operator"
     app.kubernetes.io/component: operator
     app.kubernetes.io/version: "0.1.6"
     app.kubernetes.io/part-of: rivven
@@ -186,17 +186,17 @@ roleRef:
 subjects:
   - kind: ServiceAccount
     name: rivven-operator
-    namespace: rivven-system
+    namespace: "rivven-system"
 ---
 # Source: rivven-operator/templates/service.yaml
 apiVersion: v1
 kind: Service
 metadata:
   name: rivven-operator-metrics
-  namespace: rivven-system
+  namespace: "rivven-system"
   labels:
     app.kubernetes.io/name: rivven-operator
-    app.kubernetes.io/instance: rivven-operator
+    app.kubernetes.io/instance: "rivven-operator"
     app.kubernetes.io/component: operator
     app.kubernetes.io/version: "0.1.6"
     app.kubernetes.io/part-of: rivven
@@ -207,7 +207,7 @@ spec:
   ipFamilyPolicy: SingleStack
   selector:
     app.kubernetes.io/name: rivven-operator
-    app.kubernetes.io/instance: rivven-operator
+    app.kubernetes.io/instance: "rivven-operator"
     app.kubernetes.io/component: operator
   ports:
     - name: metrics
@@ -219,10 +219,10 @@ apiVersion: apps/v1
 kind: Deployment
 metadata:
   name: rivven-operator
-  namespace: rivven-system
+  namespace: "rivven-system"
   labels:
     app.kubernetes.io/name: rivven-operator
-    app.kubernetes.io/instance: rivven-operator
+    app.kubernetes.io/instance: "rivven-operator"
     app.kubernetes.io/component: operator
     app.kubernetes.io/version: "0.1.6"
     app.kubernetes.io/part-of: rivven
@@ -239,7 +239,7 @@ spec:
   selector:
     matchLabels:
       app.kubernetes.io/name: rivven-operator
-      app.kubernetes.io/instance: rivven-operator
+      app.kubernetes.io/instance: "rivven-operator"
       app.kubernetes.io/component: operator
   template:
     metadata:
@@ -337,7 +337,7 @@ metadata:
   name: rivven-view
   labels:
     app.kubernetes.io/name: rivven-operator
-    app.kubernetes.io/instance: rivven-operator
+    app.kubernetes.io/instance: "rivven-operator"
     app.kubernetes.io/component: operator
     app.kubernetes.io/version: "0.1.6"
     app.kubernetes.io/part-of: rivven
@@ -356,7 +356,7 @@ metadata:
   name: rivven-edit
   labels:
     app.kubernetes.io/name: rivven-operator
-    app.kubernetes.io/instance: rivven-operator
+    app.kubernetes.io/instance: "rivven-operator"
     app.kubernetes.io/component: operator
     app.kubernetes.io/version: "0.1.6"
     app.kubernetes.io/part-of: rivven
@@ -375,7 +375,7 @@ metadata:
   name: rivven-admin
   labels:
     app.kubernetes.io/name: rivven-operator
-    app.kubernetes.io/instance: rivven-operator
+    app.kubernetes.io/instance: "rivven-operator"
     app.kubernetes.io/component: operator
     app.kubernetes.io/version: "0.1.6"
     app.kubernetes.io/part-of: rivven

@@ -82,7 +82,12 @@ pub(crate) async fn reconcile(
 /// Returns what the statuses of other objects depend on.
 fn outcome(access: &Access) -> impl PartialEq {
     let hashes = [&access.written, &access.confirmed].map(|it| it.as_ref().map(|it| &it.hash));
-    (hashes, &access.problems, &access.left_out)
+    (
+        hashes,
+        &access.problems,
+        &access.left_out,
+        access.lacks_quotas,
+    )
 }
 
 async fn deliver(

@@ -23,7 +23,7 @@ use crate::shared::access::certificates::TakenNames;
 use crate::shared::access::logins::{self, Client, ROUNDS};
 use crate::shared::access::roles::{ROLES_KEY, Roles};
 use crate::shared::access::state::{OPERATOR, SEED_KEY, password};
-use crate::shared::access::{tenants, topics};
+use crate::shared::access::{quotas, tenants, topics};
 use crate::shared::acls::drop_largest;
 use crate::shared::cluster_ref::allows;
 use crate::shared::topic_owner::manages_topic;
@@ -293,7 +293,20 @@ impl<'a> Collector<'a> {
             [SEED_KEY, ROLES_KEY, names::USERS_KEY].contains(&key.as_str())
                 || self.users.contains_key(&key.replacen('.', ":", 1))
         });
-        let mut room = ROOM.saturating_sub(self.data.values().map(String::len).sum());
+        for (namespace, user) in self
+            .users
+            .values_mut()
+            .chain(self.certificates.values_mut())
+        {
+            let quota = quotas::of_namespace(self.cluster, namespace);
+            user.namespace = quota.map(|_| namespace.clone());
+            policy
+                .namespaces
+                .extend(quota.map(|it| (namespace.clone(), quotas::limits(it))));
+        }
+        let of_quotas = serde_json::to_vec(&policy.namespaces).map_or(0, |it| it.len());
+        let mut room =
+            ROOM.saturating_sub(of_quotas + self.data.values().map(String::len).sum::<usize>());
         let requested = measure("user", &self.users).chain(measure("topic", &self.topics));
         access.left_out = fit(requested, &mut room).into_iter().collect();
         // No spec asks for these groups, so they must not displace a login or a rule.

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::common::{BlockedBy, ClusterRef, Phase, defaults};
 use super::metadata::InheritedMetadata;
+use super::quota::Quota;
 
 /// A login for the clients of a RivvenCluster.
 #[derive(CustomResource, Clone, Debug, PartialEq, Serialize, Deserialize, KubeSchema)]
@@ -53,6 +54,9 @@ pub struct RivvenUserSpec {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16), inner(length(min = 1, max = 63)))]
     pub roles: Vec<String>,
+    /// Limits the traffic of this login, over all its connections. The cluster's `namespaceQuotas` apply too.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub quota: Option<Quota>,
     /// Labels and annotations of the user's Secret. In the cluster's namespace, the Secret also gets the cluster's
     /// `inheritedMetadata`.
     #[serde(default, skip_serializing_if = "InheritedMetadata::is_empty")]
@@ -103,6 +107,22 @@ pub struct RivvenUserStatus {
     /// that clients must verify.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret_name: Option<String>,
+    /// The rights that the broker's proxy has confirmed for the login. If the cluster enforces no rules, or the user is
+    /// an administrator, the only resource is `*`. At most 200 resources are listed.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub rights: Vec<GrantedRights>,
+    /// The user's own quota, if it is in force.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub quota: Option<Quota>,
+    /// The quota in force that the login shares with its namespace.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub namespace_quota: Option<Quota>,
+    /// The image that has the forwarder, which `kubectl rivven` starts for a user outside the cluster's namespace.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub forwarder_image: Option<String>,
+    /// Whether clients also need a certificate, which the user's Secret does not have.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub needs_client_certificate: bool,
     /// Current conditions: see docs/reference/conditions.md.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["type".into()]))]
@@ -110,4 +130,13 @@ pub struct RivvenUserStatus {
     /// What the operator waits for.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub blocked_by: Vec<BlockedBy>,
+}
+
+/// What a login may do with some topics or consumer groups.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
+pub struct GrantedRights {
+    /// `topic:NAME` or `group:NAME`, where `*` matches any text, or `*` for everything.
+    pub resource: String,
+    /// `Read`, `Write`, `Create`, `Delete`, `Alter` or `Describe`. Each includes `Describe`.
+    pub operations: Vec<String>,
 }

@@ -13,10 +13,13 @@ use crate::api::{DeleteExpired, RivvenCluster, RivvenClusterSpec};
 use crate::k8s::caches::Caches;
 use crate::k8s::key::ObjectKey;
 use crate::names;
+use crate::observer::Observer;
 use crate::shared::accepted_spec::needs_operator_retention;
+use crate::shared::access::quotas;
+use crate::shared::cluster_ref::allows;
 
 pub(super) fn settings(
-    caches: &Caches,
+    observer: &Observer,
     cluster: &RivvenCluster,
     view: &ClusterView,
 ) -> Vec<Ignored> {
@@ -30,13 +33,32 @@ pub(super) fn settings(
         of_retention_by_age(cluster, seen),
         of_retention(spec, seen),
         advice_if(
-            spec.restore_from.is_some() && seen.restore.is_none() && began_empty(caches, cluster),
+            spec.restore_from.is_some()
+                && seen.restore.is_none()
+                && began_empty(&observer.caches, cluster),
             "restoreFrom",
             "a new cluster without a volume",
         ),
         while_stopped(cluster, view),
+        of_quotas(observer, cluster),
     ];
     all.into_iter().flatten().collect()
+}
+
+fn of_quotas(observer: &Observer, cluster: &RivvenCluster) -> Option<Ignored> {
+    let (all, own) = (
+        &cluster.spec.namespace_quotas,
+        ObjectKey::of(cluster).namespace,
+    );
+    let has_guest = |name: &str| match name {
+        names::EVERY_NAMESPACE => !cluster.spec.allowed_namespaces.is_empty(),
+        name => name != own && allows(cluster, name),
+    };
+    let unused = all.keys().filter(|it| !has_guest(it));
+    let unused = unused.map(|it| format!("namespaceQuotas.{it:.63}"));
+    let fields = Vec::from_iter((!all.is_empty()).then_some("namespaceQuotas"));
+    quotas::unenforced(observer, cluster, fields)
+        .or_else(|| Ignored::advice(unused, "another namespace that is in allowedNamespaces"))
 }
 
 /// Once a restore is confirmed, its only trace is that the claim is older than the StatefulSet.

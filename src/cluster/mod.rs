@@ -155,7 +155,7 @@ impl Reconciler for RivvenCluster {
         findings.node_loss_delay = view.operations.rebuild.on_node_loss;
         let claim_patches = claim_metadata::patches(caches, key, seen);
         findings.unlabelled_claims = claim_patches.keys().cloned().collect();
-        findings.ignored = ignored::settings(caches, self, &view);
+        findings.ignored = ignored::settings(observer, self, &view);
         Ok(Observed {
             view,
             canary,

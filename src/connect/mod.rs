@@ -51,6 +51,10 @@ impl Reconciler for RivvenConnect {
         view.findings.stale_tables = tables::with_commands(self, &view);
         let reported = tables::warnings(&view);
         view.findings.connector_warnings.splice(0..0, reported);
+        let delayed = observe::quota::warnings(&ctx.observer, self, &view);
+        view.findings
+            .connector_warnings
+            .extend(delayed.into_iter().flatten());
         view.findings.credentials_in_spec = risks::credentials(&self.spec);
         let caches = &ctx.observer.caches;
         let [namespace, _, uid] = identity(&self.metadata);

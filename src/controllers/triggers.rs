@@ -62,7 +62,11 @@ impl Triggers {
             ),
             cluster.annotations().has(annotations::RESTORED),
             cluster.annotations().load(annotations::USED_BY),
-            (&cluster.spec.allowed_namespaces, &cluster.spec.auth),
+            (
+                &cluster.spec.allowed_namespaces,
+                &cluster.spec.namespace_quotas,
+                &cluster.spec.auth,
+            ),
             cluster.spec.tls.enabled,
             (
                 cluster.retention_scope(&cluster.spec),

@@ -1,6 +1,7 @@
 //! Reconciles a `RivvenUser`. It writes the user's Secret; `crate::access` sends the login to the proxy.
 
 mod execute;
+mod in_force;
 mod observe;
 mod secret;
 
@@ -50,6 +51,11 @@ impl Reconciler for RivvenUser {
             observed_generation: self.metadata.generation,
             username: Some(view.observation.login.clone()),
             secret_name: (view.passwords.as_ref()).map(|_| names::user_secret(&self.name_any())),
+            rights: view.in_force.rights.clone(),
+            quota: view.in_force.quota,
+            namespace_quota: view.in_force.namespace_quota,
+            forwarder_image: view.in_force.forwarder_image.clone(),
+            needs_client_certificate: view.in_force.needs_client_certificate,
             conditions: new_conditions(self, decided, now),
             blocked_by: BlockedBy::list(decided.blocked_by()),
         }

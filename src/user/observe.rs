@@ -16,6 +16,7 @@ use rivven_fsm::{Cause, Reason};
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 
+use super::in_force::InForce;
 use super::secret::{self, Passwords};
 use crate::annotations::{self, Annotations};
 use crate::api::{InheritedMetadata, RivvenCluster, RivvenUser};
@@ -32,7 +33,7 @@ use crate::observer::Observer;
 use crate::reconcile::Context;
 use crate::shared::accepted_spec::inherited_metadata;
 use crate::shared::access::roles::Roles;
-use crate::shared::access::{logins, state};
+use crate::shared::access::{logins, quotas, state};
 use crate::shared::broker_tls::broker_tls;
 use crate::shared::cluster_ref::resolve_cluster;
 use crate::shared::credentials::read_text;
@@ -54,6 +55,7 @@ pub(crate) struct UserView {
     /// The current password in the cluster's policy, which outlives a deleted Secret.
     pub(super) in_use: Option<Verifier>,
     pub(super) inherited: InheritedMetadata,
+    pub(super) in_force: InForce,
 }
 
 struct LiveSecret {
@@ -80,6 +82,7 @@ pub(super) async fn observe(ctx: &Context, user: &RivvenUser) -> Result<UserView
         followed: None,
         in_use: None,
         inherited: InheritedMetadata::default(),
+        in_force: InForce::default(),
     };
     let (namespace, name) = reference.target(key.namespace);
     let found = caches.clusters.get(namespace, name);
@@ -115,6 +118,12 @@ pub(super) async fn observe(ctx: &Context, user: &RivvenUser) -> Result<UserView
             let memory = &ctx.observer.memory;
             memory.update(key.uid, |it| it.passwords = Some(passwords.hashes()));
         }
+        view.in_force = InForce::of(&ctx.observer, user, cluster, access.as_deref());
+        let shared = quotas::of_namespace(cluster, key.namespace)
+            .map(|_| "namespaceQuotas of the RivvenCluster");
+        let fields = user.spec.quota.map(|_| "quota").into_iter().chain(shared);
+        let unenforced = quotas::unenforced(&ctx.observer, cluster, fields.collect());
+        view.observation.ignored.extend(unenforced);
         if let Some(access) = access {
             add_proxy(ctx, user, (cluster, &access), &mut view);
         }
@@ -399,6 +408,8 @@ fn add_proxy(
         return;
     };
     desired.passwords = passwords.hashes();
+    let namespace = ObjectKey::of(user).namespace;
+    desired.namespace = quotas::of_namespace(cluster, namespace).map(|_| namespace.to_owned());
     seen.confirmation = access.confirms(&seen.login, |confirmed| *confirmed == desired);
     if written.and_then(|it| it.policy.users.get(&seen.login)) != Some(&desired) {
         ctx.access_inputs.send(name_of(&cluster.metadata));

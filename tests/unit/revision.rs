@@ -103,6 +103,10 @@ fn fields() -> Vec<(&'static str, Value)> {
             json!([{ "schedule": "0 2 * * *", "durationMinutes": 60 }]),
         ),
         ("allowedNamespaces", json!(["*"])),
+        (
+            "namespaceQuotas",
+            json!({ "*": { "produceBytesPerSecond": 1024 } }),
+        ),
         ("networkPolicy.enabled", json!(false)),
         ("networkPolicy.clientsFrom", json!(["team-b"])),
         ("networkPolicy.ingressFrom", json!(["ingress-nginx"])),

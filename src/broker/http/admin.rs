@@ -1,8 +1,10 @@
 //! The HTTP API. Health and version are public; cluster administration requires a token.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use hyper::StatusCode;
+use rivven_broker_client::access::Direction;
 use rivven_broker_client::disk;
 use rivven_fsm::cluster::AbortedRanges;
 use rivven_fsm::retention::Millis;
@@ -58,6 +60,8 @@ pub(crate) struct ProxyHealth {
     pub loss_ids: Vec<String>,
     /// A client address that has recently lost a connection to `maxConnectionsPerIp`.
     pub limited_address: Option<std::net::IpAddr>,
+    /// The logins that a quota has recently delayed.
+    pub limited_logins: BTreeMap<String, BTreeSet<Direction>>,
     /// The proxy wants to know which topics have a `RivvenTopic`.
     pub takes_managed_topics: bool,
     /// `None`: the proxy does not guard the disk.

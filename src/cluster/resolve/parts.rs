@@ -27,6 +27,7 @@ pub(super) fn copy(target: &mut RivvenClusterSpec, newer: &RivvenClusterSpec, pa
             target
                 .allowed_namespaces
                 .clone_from(&newer.allowed_namespaces);
+            target.namespace_quotas.clone_from(&newer.namespace_quotas);
             target.network_policy.clone_from(&newer.network_policy);
             target.external_access.clone_from(&newer.external_access);
             target.ingress.clone_from(&newer.ingress);

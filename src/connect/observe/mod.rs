@@ -17,6 +17,7 @@ mod leftovers;
 mod login;
 mod matching;
 mod objects;
+pub(super) mod quota;
 mod restart;
 mod rollout;
 mod scope;

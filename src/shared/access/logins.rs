@@ -9,7 +9,7 @@ use rivven_fsm::{Cause, Reason};
 use sha2::{Digest, Sha256};
 
 use super::roles::{Roles, grant};
-use super::{state, tenants};
+use super::{quotas, state, tenants};
 use crate::api::backup::TopicChoice;
 use crate::api::connectors::{SinkConnector, SourceConnector};
 use crate::api::{RivvenBackup, RivvenCluster, RivvenConnect, RivvenRestore, RivvenUser};
@@ -58,6 +58,7 @@ pub(crate) fn user_rights(
 ) -> (User, Vec<Cause>) {
     let (namespace, spec) = (ObjectKey::of(object).namespace, &object.spec);
     let (mut user, mut refusals) = (User::default(), Vec::new());
+    user.quota = quotas::limits(spec.quota.unwrap_or_default());
     let own_group = [of_user(object)];
     for group in spec.groups.as_deref().unwrap_or(&own_group) {
         if tenants::is_given(cluster, namespace, group) {

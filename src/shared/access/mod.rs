@@ -3,6 +3,7 @@
 
 pub(crate) mod certificates;
 pub(crate) mod logins;
+pub(crate) mod quotas;
 pub(crate) mod roles;
 pub(crate) mod state;
 pub(crate) mod tenants;

@@ -167,6 +167,7 @@ pub(crate) async fn ask_proxy(
         return true;
     };
     access.audits_rules = status.access.as_ref().is_some_and(|it| it.audit_rules);
+    access.lacks_quotas = status.access.as_ref().is_some_and(|it| !it.quotas);
     let in_force = status.access.and_then(|status| status.policy);
     let is_in_force = |it: &Option<Arc<AccessSecret>>| {
         it.as_ref()

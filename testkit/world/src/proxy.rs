@@ -28,6 +28,8 @@ struct Mounted {
 /// The proxy of the cluster `x`. It also checks the logins of the other clusters in that namespace.
 #[derive(Default)]
 pub struct Proxy {
+    /// The directions in which a quota delays each login.
+    pub limited_logins: Mutex<serde_json::Map<String, Value>>,
     /// By the name of the cluster.
     mounted: Mutex<BTreeMap<String, Mounted>>,
     /// While this is set, the kubelet refreshes nothing.
@@ -140,6 +142,7 @@ impl Proxy {
             return report;
         }
         report["takesManagedTopics"] = json!(!*self.is_old.lock().unwrap());
+        report["limitedLogins"] = json!(*self.limited_logins.lock().unwrap());
         report["disk"] = json!({ "ioError": self.io_error(pod) });
         let disk = self.disk.lock().unwrap();
         let is_current = !pod["metadata"]["annotations"]["rivven.io/compaction-guard"].is_null();
@@ -170,9 +173,9 @@ impl Proxy {
         let mut status = self.tls.status(sim);
         if let Some((policy, hash)) = self.policy_of(sim, cluster_of(pod)) {
             let status = status.get_or_insert_with(|| json!({ "files": "" }));
-            let audits_rules = policy.audit_rules && !*self.is_old.lock().unwrap();
-            status["access"] =
-                json!({ "policy": hash, "mode": policy.mode, "auditRules": audits_rules });
+            let is_current = !*self.is_old.lock().unwrap();
+            let audits_rules = policy.audit_rules && is_current;
+            status["access"] = json!({ "policy": hash, "mode": policy.mode, "auditRules": audits_rules, "quotas": is_current });
         }
         status.as_ref().map(Value::to_string)
     }

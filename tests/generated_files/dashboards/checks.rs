@@ -20,6 +20,10 @@ const OF_PODS: &[(&str, &[&str])] = &[
         &["operation", "le"],
     ),
     ("rivven_proxy_connections", &[]),
+    (
+        "rivven_proxy_quota_delay_seconds_total",
+        &["user", "direction"],
+    ),
     ("rivven_proxy_broker_up", &[]),
     ("rivven_proxy_topic_disk_bytes", &["topic"]),
     ("rivven_connect_uptime_seconds", &[]),

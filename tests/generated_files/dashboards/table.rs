@@ -102,6 +102,14 @@ pub const DASHBOARDS: &[Dashboard] = &[
                         shows: Lines("Bps", "{{namespace}}/{{name}} {{user}}"),
                         query: "topk(20, sum without (topic) (max by (namespace, name, user, topic) ($rate_from_zero(rivven_proxy_request_bytes_total{$chosen}))))",
                     },
+                    Panel {
+                        title: "Time that a quota delays a user",
+                        shows: Lines(
+                            "percentunit",
+                            "{{namespace}}/{{name}} {{user}} {{direction}}",
+                        ),
+                        query: "max by (namespace, name, user, direction) (rate(rivven_proxy_quota_delay_seconds_total{$chosen}[$__rate_interval])) > 0 or on (namespace, name) 0 * max by (namespace, name) (rivven_proxy_connections{$chosen})",
+                    },
                 ],
             },
             Row {

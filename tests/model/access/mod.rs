@@ -5,6 +5,7 @@ mod clients;
 mod commits;
 mod defaults;
 mod in_force;
+mod quotas;
 mod rules;
 mod secret_reads;
 mod tls;

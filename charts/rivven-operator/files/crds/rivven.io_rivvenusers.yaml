@@ -125,6 +125,27 @@ spec:
                 required:
                 - name
                 type: object
+              quota:
+                description: >-
+                  Limits the traffic of this login, over all its connections. The cluster's
+                  `namespaceQuotas` apply too.
+                nullable: true
+                properties:
+                  consumeBytesPerSecond:
+                    description: "The bytes a second of fetched records. Default: no limit."
+                    format: uint64
+                    maximum: 9007199254740991.0
+                    minimum: 1024.0
+                    nullable: true
+                    type: integer
+                  produceBytesPerSecond:
+                    description: "The bytes a second of publish requests. Default: no limit."
+                    format: uint64
+                    maximum: 9007199254740991.0
+                    minimum: 1024.0
+                    nullable: true
+                    type: integer
+                type: object
               roles:
                 description: "`admin`, `producer`, `consumer`, `read-only`, or roles from the cluster's `auth.rbac.configMapName`. Only users in the cluster's namespace can have roles."
                 items:
@@ -227,10 +248,38 @@ spec:
                 x-kubernetes-list-map-keys:
                 - type
                 x-kubernetes-list-type: map
+              forwarderImage:
+                description: >-
+                  The image that has the forwarder, which `kubectl rivven` starts for a user
+                  outside the cluster's namespace.
+                nullable: true
+                type: string
               message:
                 description: Human-readable explanation of the phase.
                 nullable: true
                 type: string
+              namespaceQuota:
+                description: The quota in force that the login shares with its namespace.
+                nullable: true
+                properties:
+                  consumeBytesPerSecond:
+                    description: "The bytes a second of fetched records. Default: no limit."
+                    format: uint64
+                    maximum: 9007199254740991.0
+                    minimum: 1024.0
+                    nullable: true
+                    type: integer
+                  produceBytesPerSecond:
+                    description: "The bytes a second of publish requests. Default: no limit."
+                    format: uint64
+                    maximum: 9007199254740991.0
+                    minimum: 1024.0
+                    nullable: true
+                    type: integer
+                type: object
+              needsClientCertificate:
+                description: Whether clients also need a certificate, which the user's Secret does not have.
+                type: boolean
               observedGeneration:
                 description: The generation of the spec that this status describes.
                 format: int64
@@ -250,10 +299,50 @@ spec:
                 - Terminating
                 nullable: true
                 type: string
+              quota:
+                description: The user's own quota, if it is in force.
+                nullable: true
+                properties:
+                  consumeBytesPerSecond:
+                    description: "The bytes a second of fetched records. Default: no limit."
+                    format: uint64
+                    maximum: 9007199254740991.0
+                    minimum: 1024.0
+                    nullable: true
+                    type: integer
+                  produceBytesPerSecond:
+                    description: "The bytes a second of publish requests. Default: no limit."
+                    format: uint64
+                    maximum: 9007199254740991.0
+                    minimum: 1024.0
+                    nullable: true
+                    type: integer
+                type: object
               reason:
                 description: Machine-readable reason for the phase.
                 nullable: true
                 type: string
+              rights:
+                description: >-
+                  The rights that the broker's proxy has confirmed for the login. If the cluster
+                  enforces no rules, or the user is an administrator, the only resource is `*`. At
+                  most 200 resources are listed.
+                items:
+                  description: What a login may do with some topics or consumer groups.
+                  properties:
+                    operations:
+                      description: "`Read`, `Write`, `Create`, `Delete`, `Alter` or `Describe`. Each includes `Describe`."
+                      items:
+                        type: string
+                      type: array
+                    resource:
+                      description: "`topic:NAME` or `group:NAME`, where `*` matches any text, or `*` for everything."
+                      type: string
+                  required:
+                  - operations
+                  - resource
+                  type: object
+                type: array
               secretName:
                 description: >-
                   Name of the user's Secret, once it exists. The Secret has `username`,

@@ -3,6 +3,7 @@
 use chrono::{DateTime, SecondsFormat};
 use clap::{Args, ValueEnum};
 
+use crate::guest;
 use crate::server::{Error, Server, name_of};
 
 /// Which cluster.
@@ -25,7 +26,7 @@ impl ClusterArgs {
     pub async fn name(&self, server: &Server) -> Result<String, Error> {
         match &self.name {
             Some(name) => Ok(name.clone()),
-            None => Ok(name_of(&server.only_cluster("name a cluster").await?).to_owned()),
+            None => Ok(name_of(&guest::only_cluster(server, "name a cluster").await?).to_owned()),
         }
     }
 }

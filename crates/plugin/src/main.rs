@@ -11,6 +11,7 @@ mod complete;
 mod confirm;
 mod dashboard;
 mod duration;
+mod guest;
 mod help;
 mod interrupt;
 mod kubeconfig;
@@ -190,7 +191,11 @@ fn main() -> ExitCode {
         .enable_all()
         .build();
     let outcome = match runtime {
-        Ok(runtime) => runtime.block_on(run()),
+        Ok(runtime) => runtime.block_on(async {
+            let outcome = run().await;
+            topics::forwarder::delete_all().await;
+            outcome
+        }),
         Err(error) => Err(Error::Usage(error.to_string())),
     };
     outcome.unwrap_or_else(|error| {

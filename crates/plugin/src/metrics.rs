@@ -1,6 +1,7 @@
 //! The metrics of a broker's proxy.
 
 use std::collections::BTreeMap;
+use std::str::FromStr;
 
 use anyhow::{Result, ensure};
 
@@ -32,18 +33,26 @@ impl Metrics {
     pub fn by(&self, name: &str, label: &str) -> BTreeMap<&str, u64> {
         let mut sums = BTreeMap::<_, u64>::new();
         for (labels, value) in self.samples(name) {
-            let mut pairs = labels
-                .split(['{', ',', '}'])
-                .filter_map(|it| it.split_once('='));
-            if let Some((_, text)) = pairs.find(|(name, _)| *name == label) {
-                let sum = sums.entry(text.trim_matches('"')).or_default();
+            if let Some(text) = label_of(labels, label) {
+                let sum = sums.entry(text).or_default();
                 *sum = sum.saturating_add(value);
             }
         }
         sums
     }
 
-    fn samples(&self, name: &str) -> impl Iterator<Item = (&str, u64)> {
+    /// The seconds for which quotas have delayed each login, by a name such as `app (produce)`.
+    pub fn delays(&self) -> BTreeMap<String, f64> {
+        let samples = self.samples("quota_delay_seconds_total");
+        samples
+            .filter_map(|(labels, seconds)| {
+                let (user, direction) = (label_of(labels, "user")?, label_of(labels, "direction")?);
+                Some((format!("{user} ({direction})"), seconds))
+            })
+            .collect()
+    }
+
+    fn samples<T: FromStr>(&self, name: &str) -> impl Iterator<Item = (&str, T)> {
         self.0.lines().filter_map(move |line| {
             let rest = line.strip_prefix("rivven_proxy_")?.strip_prefix(name)?;
             let (labels, value) = rest.rsplit_once(' ')?;
@@ -51,4 +60,11 @@ impl Metrics {
                 .then_some((labels, value.parse().ok()?))
         })
     }
+}
+
+fn label_of<'a>(labels: &'a str, name: &str) -> Option<&'a str> {
+    let mut pairs = labels
+        .split(['{', ',', '}'])
+        .filter_map(|it| it.split_once('='));
+    Some(pairs.find(|(key, _)| *key == name)?.1.trim_matches('"'))
 }

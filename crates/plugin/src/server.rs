@@ -406,21 +406,6 @@ impl Server {
             .swap_remove(0))
     }
 
-    /// The only cluster of the namespace. If there are several, the error begins with `advice`.
-    pub async fn only_cluster(&self, advice: &str) -> Result<Value, Error> {
-        match &mut self.clusters(Some(&self.namespace), None).await?[..] {
-            [only] => Ok(only.take()),
-            [] => Err(Error::Usage(format!(
-                "No Rivven cluster found in namespace {}; name another one with -n.",
-                self.namespace
-            ))),
-            several => {
-                let names: Vec<_> = several.iter().map(name_of).collect();
-                Err(Error::Usage(format!("{advice}; {}", existing(&names))))
-            }
-        }
-    }
-
     /// The last spec of a cluster that the operator accepted, if any.
     pub async fn accepted(
         &self,

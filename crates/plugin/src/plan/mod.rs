@@ -252,8 +252,8 @@ fn caveats(operations: &Operations) -> String {
 
 /// Whether Kubernetes resizes a running pod, as it does from 1.33 on.
 async fn can_resize(server: &Server) -> Result<bool, Error> {
-    let served = server.client.list_core_api_resources("v1").await?;
-    Ok(served.resources.iter().any(|it| it.name == "pods/resize"))
+    let core = server.client.list_core_api_resources("v1").await?;
+    Ok(core.resources.iter().any(|it| it.name == "pods/resize"))
 }
 
 /// Returns the stored object, or a new one, with the file applied.

@@ -1,5 +1,6 @@
 //! `kubectl rivven status`: the state of clusters, its cause, and what to do.
 
+mod guest;
 pub mod overview;
 mod pasteable;
 pub mod screen;
@@ -133,6 +134,8 @@ async fn look(
     let mut overview = Overview::of(operator, &clusters?, dependents);
     if name.is_some() {
         overview.others.clear();
+    } else if let Some(namespace) = namespace {
+        overview.as_guest = guest::objects(namespace, dependents);
     }
     Ok(overview)
 }

@@ -9,6 +9,7 @@ use rivven_operator::api::{BrokerStatus, RivvenClusterStatus, VolumeStatus};
 use serde::Serialize;
 use serde_json::Value;
 
+use super::guest::GuestObject;
 use super::severity::{self, CLUSTER_STOPPED, STOPPED, Severity};
 use super::why::Why;
 use crate::rehearsal::last_rehearsal;
@@ -25,6 +26,9 @@ pub struct Overview {
     pub clusters: Vec<Cluster>,
     /// Topics, connects, backups, restores and users whose cluster is not in `clusters`.
     pub others: Vec<Dependent>,
+    /// All objects of the namespace whose cluster is in another one.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub as_guest: Vec<GuestObject>,
 }
 
 /// The state of the operator's pods.
@@ -253,6 +257,7 @@ impl Overview {
             operator,
             clusters,
             others,
+            as_guest: Vec::new(),
         }
     }
 

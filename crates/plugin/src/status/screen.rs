@@ -6,6 +6,7 @@ use std::fmt::Write;
 use anstyle::{AnsiColor, Style};
 use chrono::{DateTime, Utc};
 
+use super::guest;
 use super::overview::{Broker, Cluster, Dependent, Dependents, Operator, Overview};
 use super::severity::Severity;
 use super::why::Why;
@@ -64,9 +65,18 @@ pub fn draw(
         Operator::Ready | Operator::Unknown => String::new(),
     };
     match overview.clusters.as_slice() {
-        [] => screen.push_str(&no_cluster(namespace)),
+        [] if overview.as_guest.is_empty() => screen.push_str(&no_cluster(namespace)),
+        [] => {}
         [one] => screen.push_str(&in_full(one, now, width)),
         many => screen.push_str(&in_brief(many, now, width, wide)),
+    }
+    if !overview.as_guest.is_empty() {
+        let gap = if overview.clusters.is_empty() {
+            ""
+        } else {
+            "\n"
+        };
+        let _ = write!(screen, "{gap}{}", guest::draw(&overview.as_guest, width));
     }
     if !overview.others.is_empty() {
         let _ = write!(screen, "\n{STRONG}Of other clusters{STRONG:#}\n");

@@ -39,8 +39,11 @@ pub struct TopArgs {
 
 /// Refreshes a terminal until Ctrl-C. A pipe gets one screen with all rows.
 pub async fn run(args: &TopArgs, target: &Target) -> Result<ExitCode> {
-    let mut watcher =
-        Watcher::new(tunnel::connect(&args.access.merged(), target, Purpose::Read).await?);
+    let broker = tunnel::connect(&args.access.merged(), target, Purpose::Read).await?;
+    if let Some(user) = &broker.transport.access.guest {
+        return Err(crate::guest::needs_more(user).into());
+    }
+    let mut watcher = Watcher::new(broker);
     if !stdout().is_terminal() {
         // A rate needs two measurements.
         watcher.look().await;

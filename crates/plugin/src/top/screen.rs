@@ -67,6 +67,12 @@ fn summary(view: &View, width: usize) -> String {
     ] {
         text.push_str(&wrapped(title, &plain(&or_unknown(value)), width));
     }
+    if !traffic.limited.is_empty() {
+        let limited = traffic.limited.iter();
+        let limited =
+            limited.map(|(login, share)| format!("{login} {:.0}% of the time", share * 100.0));
+        text.push_str(&wrapped("Limited  ", &plain(&list(limited)), width));
+    }
     // The later problems mostly have the same cause.
     if let Some(problem) = view.problems.first() {
         text.push_str(&wrapped("Problem  ", &plain(problem), width));

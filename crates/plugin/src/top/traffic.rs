@@ -31,6 +31,8 @@ pub struct Traffic {
     pub bytes_out: Option<Rates>,
     /// Failed requests, by outcome.
     pub errors: Option<Rates>,
+    /// The logins that a quota delays, each with its share of the time.
+    pub limited: Rates,
 }
 
 pub struct Disk {
@@ -79,6 +81,15 @@ impl History {
         if let Some(errors) = &mut errors {
             errors.retain(|outcome, rate| *rate > 0.0 && !ROUTINE.contains(&outcome.as_str()));
         }
+        let mut limited = Rates::new();
+        if let Some((then, earlier)) = &last {
+            let before = earlier.delays();
+            for (login, seconds) in metrics.delays() {
+                let increase = seconds - before.get(&login).copied().unwrap_or_default();
+                limited.insert(login, (increase / (now - *then).as_secs_f64()).min(1.0));
+            }
+            limited.retain(|_, share| *share > 0.0);
+        }
         let sizes = metrics.by("topic_disk_bytes", "topic").into_iter();
         let traffic = Traffic {
             connections,
@@ -91,6 +102,7 @@ impl History {
             bytes_in: rates("record_bytes_in_total", "topic"),
             bytes_out: rates("record_bytes_out_total", "topic"),
             errors,
+            limited,
         };
         self.last = Some((now, metrics));
         traffic
@@ -114,6 +126,27 @@ impl History {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_login_is_limited_while_its_delay_grows() {
+        let scrape = |seconds: f64| {
+            let series =
+                r#"rivven_proxy_quota_delay_seconds_total{user="app",direction="produce"}"#;
+            Metrics(format!("rivven_proxy_connections 1\n{series} {seconds:?}"))
+        };
+        let (mut history, began) = (History::default(), Instant::now());
+        let mut limited = |second, delay| {
+            history
+                .add(began + Duration::from_secs(second), scrape(delay))
+                .limited
+        };
+        assert!(limited(0, 7.5).is_empty());
+        assert_eq!(
+            limited(2, 8.5),
+            Rates::from([("app (produce)".to_owned(), 0.5)])
+        );
+        assert!(limited(4, 8.5).is_empty());
+    }
 
     #[test]
     fn rates_need_two_scrapes_and_outlast_a_restart_of_the_proxy() {

@@ -11,11 +11,11 @@ use rivven_broker_client::Login;
 use rivven_broker_client::tls::Identity;
 use rivven_operator::api::RivvenUser;
 use rivven_operator::names;
-use serde_json::Value;
+use serde_json::{Value, json};
 
-use crate::name;
 use crate::server::{Error, Server, Target, existing, invalid, name_of};
 use crate::text::complain;
+use crate::{guest, name};
 
 /// Which cluster, and as whom.
 #[derive(Clone, Debug, Args)]
@@ -63,7 +63,10 @@ pub struct Dependents {
 /// A cluster, and the caller's credentials for it.
 pub struct Access {
     pub server: Server,
+    /// A guest knows only its namespace and its name.
     pub cluster: Value,
+    /// The RivvenUser of a caller outside the cluster's namespace, as whom a forwarder logs in.
+    pub guest: Option<Value>,
     pub login: Option<Login>,
     pub identity: Option<Identity>,
 }
@@ -71,9 +74,19 @@ pub struct Access {
 impl Access {
     pub async fn find(args: &AccessArgs, target: &Target) -> Result<Self> {
         let server = Server::connect(target).await?;
+        if let Some(user) = guest_user(&server, args).await? {
+            let (namespace, name) = guest::cluster_of(&user);
+            return Ok(Self {
+                server,
+                cluster: json!({ "metadata": { "namespace": namespace, "name": name } }),
+                guest: Some(user),
+                login: None,
+                identity: None,
+            });
+        }
         let cluster = match &args.cluster {
             Some(name) => server.cluster(name).await?,
-            None => server.only_cluster("name a cluster with --cluster").await?,
+            None => guest::only_cluster(&server, "name a cluster with --cluster").await?,
         };
         let identity = match (&args.tls_cert, &args.tls_key) {
             (Some(certificate), Some(key)) => {
@@ -84,6 +97,7 @@ impl Access {
         let mut access = Self {
             server,
             cluster,
+            guest: None,
             login: None,
             identity,
         };
@@ -99,14 +113,11 @@ impl Access {
 
     /// Whether the `clusterRef` of an object names the cluster.
     pub fn is_cluster_of(&self, object: &Value) -> bool {
-        let reference = &object["spec"]["clusterRef"];
-        let namespace = reference
-            .get("namespace")
-            .unwrap_or(&object["metadata"]["namespace"]);
-        reference["name"] == self.cluster_name() && *namespace == self.server.namespace
+        let (namespace, name) = guest::cluster_of(object);
+        name == self.cluster_name() && self.cluster["metadata"]["namespace"] == namespace
     }
 
-    /// Lists a kind in the cluster's namespace, and in those that it allows.
+    /// Lists a kind in the current namespace, and in those that the cluster is known to allow.
     pub async fn dependents<K: Resource<DynamicType = ()>>(&self) -> Result<Dependents, Error> {
         let all = ListParams::default();
         let list = |namespace| self.server.list::<K>(namespace, &all);
@@ -211,6 +222,38 @@ impl Access {
             format!("Secret {secret}"),
         ))
     }
+}
+
+/// Returns the user as whom a guest acts. `None`: the flags mean a cluster of the current namespace.
+async fn guest_user(server: &Server, args: &AccessArgs) -> Result<Option<Value>> {
+    let is_cluster = |name: &str| args.cluster.as_ref().is_none_or(|it| it == name);
+    let mut users = guest::users(server).await?;
+    users.retain(|it| is_cluster(guest::cluster_of(it).1));
+    if users.is_empty() {
+        return Ok(None);
+    }
+    let own_prefix = format!("{}/", server.namespace);
+    let chosen = args
+        .user
+        .as_deref()
+        .map(|it| it.strip_prefix(&own_prefix).unwrap_or(it));
+    if let Some(user) = users.iter().find(|it| Some(name_of(it)) == chosen) {
+        return Ok(Some(user.clone()));
+    }
+    let clusters = server.clusters(Some(&server.namespace), None).await?;
+    if clusters.iter().any(|it| is_cluster(name_of(it))) {
+        return Ok(None);
+    }
+    // A guest has no roles, so this default never is an administrator.
+    if let (None, [only]) = (chosen, &users[..]) {
+        return Ok(Some(only.clone()));
+    }
+    let names: Vec<_> = users.iter().map(name_of).collect();
+    bail!(
+        "name a RivvenUser of namespace {} with --user; {}",
+        server.namespace,
+        existing(&names)
+    )
 }
 
 fn is_administrator(user: &Value) -> bool {

@@ -73,6 +73,9 @@ async fn listing(access: &Access) -> Option<Logs> {
         earliest: u64,
         latest: u64,
     }
+    if access.guest.is_some() {
+        return None;
+    }
     let broker = Upstream::find(&access.server, access.cluster_name(), 0)
         .await
         .ok()?;
@@ -220,7 +223,7 @@ fn unknown(broker: &Broker, kind: &str, name: &str, mut others: Vec<String>) -> 
         )
     });
     let access = &broker.transport.access;
-    let scope = if access.login.is_some() || access.identity.is_some() {
+    let scope = if access.guest.is_some() || access.login.is_some() || access.identity.is_some() {
         " on which this user has a right"
     } else {
         ""

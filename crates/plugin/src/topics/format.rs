@@ -1,6 +1,5 @@
 //! Records as lines of text or JSON.
 
-use std::collections::BTreeMap;
 use std::io::{self, Write};
 
 use anyhow::{Context, Result, bail};
@@ -82,7 +81,7 @@ pub fn from_json(line: &[u8], warnings: &mut Warnings) -> Result<BatchRecord> {
         value_base64: Option<String>,
         headers: Option<Vec<IgnoredAny>>,
         #[serde(flatten)]
-        others: BTreeMap<String, IgnoredAny>,
+        others: serde_json::Map<String, serde_json::Value>,
     }
     const OF_POSITION: [&str; 5] = ["topic", "partition", "offset", "timestamp", "index"];
     const REMEDY: &str =

@@ -20,7 +20,7 @@ use super::catalog;
 use super::tunnel::{self, Broker, Purpose};
 use crate::args::Format;
 use crate::metrics::Metrics;
-use crate::server::{Error, Target, name_of, typed};
+use crate::server::{Error, Target, condition, name_of, typed};
 use crate::text::{self, Cell, UNKNOWN, bytes, complain, plain};
 
 const TOPICS_PER_REQUEST: usize = 1000;
@@ -47,6 +47,11 @@ struct Row {
     bytes: Option<u64>,
     retention_ms: Option<i64>,
     retention_bytes: Option<i64>,
+    #[serde(
+        rename = "retentionUnknown",
+        skip_serializing_if = "std::ops::Not::not"
+    )]
+    is_retention_unknown: bool,
     compacted: bool,
     object: Option<String>,
 }
@@ -57,24 +62,32 @@ pub async fn run(args: &TopicsArgs, target: &Target) -> Result<ExitCode> {
     let logs = catalog::logs(&mut broker).await?;
     let mut configs = configs(&mut broker, &logs.keys().cloned().collect::<Vec<_>>()).await?;
     let access = &broker.transport.access;
-    let metrics = Metrics::scrape(&access.server, access.cluster_name()).await;
-    let metrics = metrics
-        .inspect_err(|error| complain(&format!("the sizes are unknown: {error:#}")))
-        .unwrap_or_default();
+    // A guest may read neither the metrics nor the cluster, whose spec says which retention is enforced.
+    let (mut metrics, mut cluster) = (Metrics::default(), None);
+    if access.guest.is_none() {
+        metrics = Metrics::scrape(&access.server, access.cluster_name())
+            .await
+            .inspect_err(|error| complain(&format!("the sizes are unknown: {error:#}")))
+            .unwrap_or_default();
+        let stored = typed(&access.cluster)?;
+        let spec = access.server.accepted(&stored).await?;
+        cluster = Some((spec.unwrap_or_else(|| stored.spec.clone()), stored));
+    }
     let sizes = metrics.by("topic_disk_bytes", "topic");
     let objects = objects(access).await?;
-    let cluster = typed(&access.cluster)?;
-    let spec = access
-        .server
-        .accepted(&cluster)
-        .await?
-        .unwrap_or_else(|| cluster.spec.clone());
 
     let mut rows = Vec::new();
     for (topic, logs) in logs {
         let config = configs.remove(&topic).unwrap_or_default();
         let object = objects.get(&topic);
-        let limits = retention(access, (&cluster, &spec), &topic, &config, object);
+        let limits = match &cluster {
+            Some((spec, cluster)) => {
+                Some(retention(access, (cluster, spec), &topic, &config, object))
+            }
+            None => object.and_then(|it| retention_for_guest(&topic, &config, it)),
+        };
+        let is_retention_unknown = limits.is_none();
+        let limits = limits.unwrap_or(Kept::ALL);
         let records = logs.iter().map(|log| lag::of_partition(log, None));
         rows.push(Row {
             partitions: logs.len(),
@@ -82,6 +95,7 @@ pub async fn run(args: &TopicsArgs, target: &Target) -> Result<ExitCode> {
             bytes: sizes.get(topic.as_str()).copied(),
             retention_ms: Some(limits.time).filter(|it| *it != NO_LIMIT),
             retention_bytes: Some(limits.bytes).filter(|it| *it != NO_LIMIT),
+            is_retention_unknown,
             compacted: config
                 .get("cleanup.policy")
                 .is_some_and(|it| it.contains("compact")),
@@ -195,6 +209,16 @@ fn retention(
     released.map_or(limits, |it| it.longest(limits))
 }
 
+/// The limits of a guest's own topic. Its conditions say if nobody enforces them, but only if its spec sets them.
+fn retention_for_guest(topic: &str, config: &Config, object: &Value) -> Option<Kept> {
+    let is_in_force = object["spec"]["config"]["retentionMs"].is_number()
+        && condition(object, "Ready", "True").is_some()
+        && ["SettingsApplied", "RetentionEnforced"]
+            .iter()
+            .all(|it| condition(object, it, "False").is_none());
+    is_in_force.then(|| kept(topic, Owner::Managed(config), Scope::All, Kept::ALL))
+}
+
 /// Formats a time in the largest unit that keeps it exact.
 fn exact(millis: i64) -> String {
     let units = [(24 * HOUR, "d"), (HOUR, "h"), (60_000, "m"), (1000, "s")];
@@ -207,6 +231,7 @@ fn exact(millis: i64) -> String {
 
 fn cells(row: &Row) -> Vec<Cell> {
     let limits = [
+        row.is_retention_unknown.then(|| UNKNOWN.to_owned()),
         row.retention_ms.map(exact),
         row.retention_bytes.map(|it| bytes(it.unsigned_abs())),
         row.compacted.then(|| "compact".to_owned()),

@@ -5,6 +5,7 @@ pub mod catalog;
 pub mod consume;
 pub mod delete_group;
 mod format;
+pub mod forwarder;
 pub mod groups;
 pub mod list;
 mod position;

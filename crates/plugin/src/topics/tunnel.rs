@@ -14,9 +14,11 @@ use rivven_protocol::{Request, Response};
 use tokio::time::timeout;
 
 use super::access::{Access, AccessArgs};
+use super::forwarder::Forwarder;
 use crate::brokers;
 use crate::port_forward::{self, NotForwarded};
 use crate::server::{Error, Target, existing, name_of};
+use crate::text::UNKNOWN;
 use crate::tls::Tls;
 
 /// The broker syncs each record of a batch, and a search by time reads whole segments.
@@ -41,6 +43,8 @@ pub struct Tunnel {
     /// The broker that gets a request unless a leader is known.
     first: u32,
     client_id: &'static str,
+    /// Only a guest uses it.
+    forwarder: Forwarder,
 }
 
 /// What a command does with the broker.
@@ -55,12 +59,17 @@ pub enum Purpose {
 pub async fn connect(args: &AccessArgs, target: &Target, purpose: Purpose) -> Result<Broker> {
     let mut access = Access::find(args, target).await?;
     let cluster = access.cluster_name();
-    let pods = brokers::pods(
-        &access.server,
-        Some(&access.server.namespace),
-        Some(cluster),
-    )
-    .await?;
+    let pods = match access.guest {
+        Some(_) => Vec::new(),
+        None => {
+            brokers::pods(
+                &access.server,
+                Some(&access.server.namespace),
+                Some(cluster),
+            )
+            .await?
+        }
+    };
     let ready = pods.iter().find(|pod| is_ready(pod));
     let first = ready
         .and_then(|pod| names::ordinal(cluster, &pod.name_any()))
@@ -74,6 +83,7 @@ pub async fn connect(args: &AccessArgs, target: &Target, purpose: Purpose) -> Re
         client_id: OWN_ID,
         leaders: HashMap::new(),
         first,
+        forwarder: Forwarder::default(),
     }))
 }
 
@@ -167,12 +177,33 @@ impl Tunnel {
     async fn exchange(&mut self, ordinal: u32, request: &Request) -> Result<Response> {
         let mut connection = match self.connections.remove(&ordinal) {
             Some(connection) => connection,
+            None if let Some(user) = &self.access.guest => {
+                let pod = Box::pin(self.forwarder.pod(&self.access.server, user)).await?;
+                let connection =
+                    Box::pin(connect_to(&self.access, &pod, None, self.client_id)).await;
+                self.explained(ordinal, connection).await?
+            }
             None => Box::pin(open(&self.access, ordinal, self.client_id)).await?,
         };
         let response = connection.exchange(request, TIMEOUT).await;
-        let response = response.map_err(|error| explained(&self.access, ordinal, &error))?;
+        let response = self.explained(ordinal, response).await?;
         self.connections.insert(ordinal, connection);
         Ok(response)
+    }
+
+    /// Adds what to do to the failure of a connection.
+    async fn explained<T>(&self, ordinal: u32, result: Result<T>) -> Result<T> {
+        match result {
+            Ok(value) => Ok(value),
+            Err(error) if self.access.guest.is_some() => {
+                let log = self.forwarder.last_words(&self.access.server).await;
+                bail!(
+                    "the connection through the forwarder failed ({error:#}); its log ends with: {}; see: kubectl rivven status",
+                    log.as_deref().unwrap_or(UNKNOWN)
+                )
+            }
+            Err(error) => Err(explained(&self.access, ordinal, &error)),
+        }
     }
 }
 
@@ -186,16 +217,8 @@ async fn open(access: &Access, ordinal: u32, client_id: &str) -> Result<Connecti
         access.identity.as_ref(),
     )
     .await?;
-    let (pods, name) = (server.api(), pod.name_any());
-    let handshake = port_forward::open(&pods, &name, CLIENT_PORT, |stream| async {
-        match tls {
-            Some(tls) => Connection::through(tls.start(stream).await?, client_id, TIMEOUT).await,
-            None => Connection::through(stream, client_id, TIMEOUT).await,
-        }
-    });
-    let mut connection = timeout(TIMEOUT, Box::pin(handshake))
+    let mut connection = connect_to(access, &pod.name_any(), tls, client_id)
         .await
-        .unwrap_or_else(|_| Err(anyhow!("timed out")))
         .map_err(|error| explained(access, ordinal, &error))?;
     // A user has a password on every cluster, but a broker without logins refuses it.
     if let Some(login) = &access.login
@@ -206,7 +229,25 @@ async fn open(access: &Access, ordinal: u32, client_id: &str) -> Result<Connecti
     Ok(connection)
 }
 
-/// Adds what to do to the failure of a connection.
+async fn connect_to(
+    access: &Access,
+    pod: &str,
+    tls: Option<Tls>,
+    client_id: &str,
+) -> Result<Connection> {
+    let pods = access.server.api();
+    let handshake = port_forward::open(&pods, pod, CLIENT_PORT, |stream| async {
+        match tls {
+            Some(tls) => Connection::through(tls.start(stream).await?, client_id, TIMEOUT).await,
+            None => Connection::through(stream, client_id, TIMEOUT).await,
+        }
+    });
+    timeout(TIMEOUT, Box::pin(handshake))
+        .await
+        .unwrap_or_else(|_| Err(anyhow!("timed out")))
+}
+
+/// Adds what to do to the failure of a connection to a broker's pod.
 fn explained(access: &Access, ordinal: u32, error: &anyhow::Error) -> anyhow::Error {
     let cluster = access.cluster_name();
     let pod = names::pod(cluster, ordinal);

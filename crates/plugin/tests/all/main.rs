@@ -16,6 +16,7 @@ mod commits;
 mod confirm;
 mod dashboard;
 mod documents;
+mod guests;
 mod logins;
 mod logs;
 mod names;

@@ -8,6 +8,7 @@ mod backups;
 mod chart;
 mod external;
 mod game_day;
+mod guests;
 mod http_server;
 mod life;
 mod lifecycle;

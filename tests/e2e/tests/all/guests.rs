@@ -1,0 +1,143 @@
+//! Two teams share a broker. Each has only the role `edit` in its own namespace, which enforces restricted pods.
+
+use anyhow::{Result, ensure};
+use k8s_openapi::api::batch::v1::Job;
+use rivven_e2e::commands::blocks;
+use rivven_e2e::{Place, wait};
+use serde_json::json;
+
+const PAGE: &str = "docs/run/teams.md";
+
+struct Guest(Place);
+
+impl Guest {
+    async fn new(name: &str) -> Result<Self> {
+        let place = Place::bare(name, "restricted").await?;
+        let binding = r#"kubectl create rolebinding team --clusterrole=edit --user="$NAMESPACE""#;
+        place.shell(binding).await?;
+        Ok(Self(place))
+    }
+
+    /// Runs commands with the team's own identity. `billing` stands for its namespace, as in the manual.
+    async fn shell(&self, commands: &str) -> Result<String> {
+        const AS_TEAM: &str =
+            r#"team() { command=$1; shift; kubectl "$command" --as "$NAMESPACE" "$@"; }"#;
+        let commands = commands
+            .replace("kubectl ", "team ")
+            .replace("billing", &self.0.namespace);
+        self.0.shell(&format!("{AS_TEAM}\n{commands}")).await
+    }
+
+    async fn prints(&self, commands: &str, part: &str) -> Result<String> {
+        let printed = self.shell(commands).await?;
+        let words = printed.split_whitespace().collect::<Vec<_>>().join(" ");
+        ensure!(
+            words.contains(&part.replace("billing", &self.0.namespace)),
+            "{commands}: {printed}"
+        );
+        Ok(printed)
+    }
+
+    /// Creates the team's objects and uses them, as the manual says.
+    async fn onboard(&self, owner: &Place) -> Result<String> {
+        let [create, work] = blocks(PAGE, "Work as a guest")?;
+        self.shell(&create.replace(
+            "namespace: brokers",
+            &format!("namespace: {}", owner.namespace),
+        ))
+        .await?;
+        self.shell(&work).await
+    }
+
+    async fn has_no_forwarder(&self) -> Result<()> {
+        wait::until("the end of the forwarders", || async {
+            let jobs = self
+                .0
+                .select::<Job>("app.kubernetes.io/name=rivven-forwarder")
+                .await?;
+            Ok(jobs.is_empty().then_some(()))
+        })
+        .await
+    }
+}
+
+#[tokio::test]
+async fn each_guest_serves_itself_and_sees_nothing_of_the_other() -> Result<()> {
+    let owner = Place::new("brokers").await?;
+    let (first, second) = (Guest::new("first").await?, Guest::new("second").await?);
+    let spec = json!({
+        "allowedNamespaces": [first.0.namespace, second.0.namespace],
+        "namespaceQuotas": { "*": { "produceBytesPerSecond": 65536 } },
+        "tls": { "enabled": true },
+        "auth": { "enabled": true, "mechanism": "scram" },
+    });
+    owner.cluster("shared", spec).await?;
+    owner.ready_cluster("shared").await?;
+    let printed = tokio::try_join!(first.onboard(&owner), second.onboard(&owner))?;
+    for (guest, printed, other) in [(&first, printed.0, &second), (&second, printed.1, &first)] {
+        let words = printed.split_whitespace().collect::<Vec<_>>().join(" ");
+        let own = &guest.0.namespace;
+        for part in [
+            format!("Read, Write topic:{own}.invoices"),
+            "Namespace produces up to 64.0Ki/s".to_owned(),
+            format!("{own}.invoices 1 1 unknown 7d invoices"),
+            format!("{own}.app {own}.invoices 0 0 1 1 0"),
+            "19.90".to_owned(),
+        ] {
+            ensure!(words.contains(&part), "{part} is not in {printed}");
+        }
+        ensure!(!printed.contains(&other.0.namespace), "{printed}");
+        guest.has_no_forwarder().await?;
+    }
+
+    let (other, home) = (&second.0.namespace, &owner.namespace);
+    for (command, error) in [
+        (
+            format!("rivven consume {other}.invoices"),
+            "on which this user has a right; there is billing.invoices",
+        ),
+        (
+            format!("rivven groups {other}.app"),
+            "on which this user has a right; there is billing.app",
+        ),
+        (
+            "rivven top".to_owned(),
+            "This command needs permissions in the cluster's namespace",
+        ),
+        (
+            format!("port-forward -n {home} pod/rivven-shared-0 9092"),
+            "forbidden",
+        ),
+    ] {
+        first.prints(&format!("! kubectl {command}"), error).await?;
+    }
+
+    let sink = json!({ "name": "out", "connector": "stdout", "topics": ["billing.invoices"], "consumerGroup": "billing.app" });
+    let connect = json!({
+        "apiVersion": "rivven.io/v1alpha1", "kind": "RivvenConnect", "metadata": { "name": "p" },
+        "spec": { "clusterRef": { "name": "shared", "namespace": home }, "sinks": [sink] },
+    });
+    let rewind = format!(
+        "kubectl apply -f - <<<'{connect}'; ! kubectl rivven rewind billing.app --to start --yes"
+    );
+    first.prints(&rewind, "scale rivvenconnect p").await?;
+
+    // Four seconds' allowance, of which one is saved up.
+    second
+        .shell("head -c 262144 /dev/zero | tr '\\0' x | kubectl rivven produce billing.invoices")
+        .await?;
+    let metrics = owner.http("pod/rivven-shared-0", 9090, "/metrics").await?;
+    let delay = format!(
+        r#"rivven_proxy_quota_delay_seconds_total{{user="{other}.app",direction="produce"}}"#
+    );
+    ensure!(metrics.contains(&delay), "{metrics}");
+
+    let killed = r#"exec 3< <(exec "$RIVVEN_E2E_PLUGIN" -n "$NAMESPACE" --as "$NAMESPACE" consume billing.invoices -f)
+        read -r <&3; kill -9 $!; kubectl get jobs"#;
+    second.prints(killed, "rivven-forwarder-").await?;
+    second.has_no_forwarder().await?;
+    for place in [first.0, second.0, owner] {
+        place.done().await?;
+    }
+    Ok(())
+}

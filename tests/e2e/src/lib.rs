@@ -79,11 +79,16 @@ impl Place {
 
     /// Like [`Self::new`], with these chart values.
     pub async fn with_operator(name: &str, values: &[&str]) -> Result<Self> {
+        Self::with_guests(name, &[], values).await
+    }
+
+    /// Like [`Self::with_operator`], and the operator also watches the namespaces of `guests`.
+    pub async fn with_guests(name: &str, guests: &[&str], values: &[&str]) -> Result<Self> {
         let mut place = Self::bare(name, "restricted").await?;
+        let watched = [&[place.namespace.as_str()], guests].concat().join(",");
         // The operator gets its own namespace, because it must outlive the resources it finalizes.
         let beside = Self::bare(&format!("{name}-operator"), "restricted").await?;
-        place.own =
-            Some(Operator::of(&place.client, &place.namespace, beside.namespace, values).await?);
+        place.own = Some(Operator::of(&place.client, &watched, beside.namespace, values).await?);
         Ok(place)
     }
 

@@ -4,6 +4,7 @@ use anyhow::{Result, ensure};
 use k8s_openapi::api::batch::v1::Job;
 use rivven_e2e::commands::blocks;
 use rivven_e2e::{Place, wait};
+use rivven_operator::api::Phase;
 use serde_json::json;
 
 const PAGE: &str = "docs/run/teams.md";
@@ -63,16 +64,17 @@ impl Guest {
 
 #[tokio::test]
 async fn each_guest_serves_itself_and_sees_nothing_of_the_other() -> Result<()> {
-    let owner = Place::new("brokers").await?;
     let (first, second) = (Guest::new("first").await?, Guest::new("second").await?);
+    let guests = [first.0.namespace.as_str(), second.0.namespace.as_str()];
+    let owner = Place::with_guests("brokers", &guests, &[]).await?;
     let spec = json!({
-        "allowedNamespaces": [first.0.namespace, second.0.namespace],
+        "allowedNamespaces": guests,
         "namespaceQuotas": { "*": { "produceBytesPerSecond": 65536 } },
         "tls": { "enabled": true },
         "auth": { "enabled": true, "mechanism": "scram" },
     });
     owner.cluster("shared", spec).await?;
-    owner.ready_cluster("shared").await?;
+    owner.cluster_is("shared", Phase::Ready).await?;
     let printed = tokio::try_join!(first.onboard(&owner), second.onboard(&owner))?;
     for (guest, printed, other) in [(&first, printed.0, &second), (&second, printed.1, &first)] {
         let words = printed.split_whitespace().collect::<Vec<_>>().join(" ");
@@ -136,7 +138,14 @@ async fn each_guest_serves_itself_and_sees_nothing_of_the_other() -> Result<()> 
         read -r <&3; kill -9 $!; kubectl get jobs"#;
     second.prints(killed, "rivven-forwarder-").await?;
     second.has_no_forwarder().await?;
-    for place in [first.0, second.0, owner] {
+    // Only the owner's operator removes the finalizers of the guests' objects.
+    for guest in [&first, &second] {
+        let kinds = "rivvenconnects,rivventopics,rivvenusers";
+        guest
+            .shell(&format!("kubectl delete {kinds} --all --timeout=2m"))
+            .await?;
+    }
+    for place in [owner, first.0, second.0] {
         place.done().await?;
     }
     Ok(())

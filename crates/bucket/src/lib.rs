@@ -59,6 +59,8 @@ pub fn google(
         builder = builder.with_base_url(url.trim_end_matches('/'));
     }
     builder
+        // A batch needs Google's JSON API, which a custom endpoint may lack. All else uses the XML API.
+        .with_disable_bulk_delete(true)
         .with_http_connector(Connector::new(options, None))
         .build()
 }

@@ -13,6 +13,7 @@ examples:
       groups: [billing]
       inheritedMetadata: &metadata { labels: { app: b }, annotations: { note: b } }
       passwordSecretRef: { name: bucket, key: secret_access_key }
+      quota: { produceBytesPerSecond: 1048576, consumeBytesPerSecond: 2097152 }
       roles: [producer]
       rotationGraceSeconds: 60
     backup:

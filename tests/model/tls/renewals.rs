@@ -55,11 +55,14 @@ async fn a_proxy_that_is_too_old_for_a_public_name_is_reported_and_replaced_by_a
     until_reason(&world, "CertificateInvalid").await;
     assert_message(&validity(&world), "the running proxy is too old");
     assert_eq!(published(&world), before);
+    assert_eq!(world.warnings("CaReplaced"), 0);
 
     world.annotate(CLUSTERS, "x", "rivven.io/restarted-at", Some("now"));
+    let is_restarted =
+        |status: &Value| !pods(&world).contains(&pod[0]) && status["phase"] == "Ready";
+    until(&world, "restarted", is_restarted).await;
     // Clients have verified the internal name so far.
-    until_reason(&world, "CaReplaced").await;
-    assert_ne!(pods(&world), pod);
+    assert_phase(&status(&world), "Ready", "CaReplaced");
     assert_eq!(published(&world)["server-name"], PUBLIC);
 }
 

@@ -9,6 +9,10 @@ use serde_json::json;
 
 const PAGE: &str = "docs/run/teams.md";
 
+/// Prints the chart's roles under names of this test, because a test's own operator is installed without them.
+const ROLES: &str = r#""$RIVVEN_E2E_HELM" template charts/rivven-operator --show-only templates/roles.yaml |
+    sed "s/^  name: rivven-/  name: $NAMESPACE-/""#;
+
 struct Guest(Place);
 
 impl Guest {
@@ -41,6 +45,12 @@ impl Guest {
 
     /// Creates the team's objects and uses them, as the manual says.
     async fn onboard(&self, owner: &Place) -> Result<String> {
+        wait::until("the aggregation of the chart's roles", || async {
+            let check =
+                "kubectl auth can-i create rivvenusers && kubectl auth can-i watch rivvenusers";
+            Ok(self.shell(check).await.ok())
+        })
+        .await?;
         let [create, work] = blocks(PAGE, "Work as a guest")?;
         self.shell(&create.replace(
             "namespace: brokers",
@@ -67,6 +77,9 @@ async fn each_guest_serves_itself_and_sees_nothing_of_the_other() -> Result<()> 
     let (first, second) = (Guest::new("first").await?, Guest::new("second").await?);
     let guests = [first.0.namespace.as_str(), second.0.namespace.as_str()];
     let owner = Place::with_guests("brokers", &guests, &[]).await?;
+    owner
+        .shell(&format!("{ROLES} | kubectl create -f -"))
+        .await?;
     let spec = json!({
         "allowedNamespaces": guests,
         "namespaceQuotas": { "*": { "produceBytesPerSecond": 65536 } },
@@ -145,6 +158,9 @@ async fn each_guest_serves_itself_and_sees_nothing_of_the_other() -> Result<()> 
             .shell(&format!("kubectl delete {kinds} --all --timeout=2m"))
             .await?;
     }
+    owner
+        .shell(&format!("{ROLES} | kubectl delete -f -"))
+        .await?;
     for place in [owner, first.0, second.0] {
         place.done().await?;
     }

@@ -17,7 +17,8 @@ async fn every_manifest_of_the_manual_passes_strict_validation() {
             Ok(stored) => objections(&stored),
             Err(refusal) => vec![refusal],
         };
-        if object["spec"]["auth"]["mechanism"] == "scram" && object["spec"]["version"] == "0.0.22" {
+        let is_released = matches!(object["spec"]["version"].as_str(), None | Some("0.0.22"));
+        if object["spec"]["auth"]["mechanism"] == "scram" && is_released {
             // The proxy checks these logins, and `objections` knows only what the broker can do.
             found.retain(|it| !it.starts_with("BrokerCannotAuthenticate"));
         }

@@ -18,14 +18,18 @@ mod lag;
 mod memory;
 pub mod names;
 mod observer;
+pub mod offline;
 pub mod process;
 mod reconcile;
 mod restore;
 mod retention;
 mod shared;
+#[cfg(test)]
+#[path = "../tests/unit/stored_json_private.rs"]
+mod stored_json;
 mod topic;
 mod user;
 
 pub use k8s::write::executor::{Executor, MayWrite};
 pub use observer::Observer;
-pub use rivven_fsm as fsm;
+pub use shared::evidence;

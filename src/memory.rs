@@ -16,9 +16,9 @@ use parking_lot::Mutex;
 use rivven_broker_client::access::Policy;
 use rivven_broker_client::scram::Verifier;
 use rivven_fsm::access::Proxy;
-use rivven_fsm::cluster::{Claim, Object, RejectedRequest};
+use rivven_fsm::cluster::Object;
 use rivven_fsm::connect::NewTopic;
-use rivven_fsm::reconcile::CommonStep;
+use rivven_fsm::facts::{Claim, RejectedRequest};
 use rivven_fsm::retention::{Holds, Risks, Schedule};
 use serde_json::Value;
 use tokio::time::Instant;
@@ -58,8 +58,8 @@ pub(crate) struct State {
     pub unreadable_since: BTreeMap<Reads, Instant>,
     /// It is being deleted with `--cascade=orphan`.
     pub is_orphaning: bool,
-    /// The steps that block nothing, and that the API server has refused.
-    pub refused_steps: Vec<(CommonStep, Rejection)>,
+    /// The ids of the background steps that the API server has refused.
+    pub refused_steps: Vec<(String, Rejection)>,
     /// The time of the retry after a panic, and the delay before it.
     pub panic_retry: Option<(Instant, Duration)>,
 
@@ -77,7 +77,7 @@ pub(crate) struct State {
     /// The Events of its claims and pods that await an expansion, by their uid, and when they were read.
     pub resize_events: BTreeMap<String, (Instant, Events)>,
     /// The hash of the Job that restores its volume, and the last attempt of such a Job that was replaced.
-    pub restore_failure: Option<(String, Box<rivven_fsm::cluster::Pod>)>,
+    pub restore_failure: Option<(String, Box<rivven_fsm::facts::Pod>)>,
     pub acls: Option<Arc<CollectedAcls>>,
     /// The topics of connectors that its brokers refused to create.
     pub rejected_topics: BTreeMap<NewTopic, Rejection>,

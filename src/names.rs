@@ -19,33 +19,17 @@ pub const MANAGED_BY: (&str, &str) = ("app.kubernetes.io/managed-by", "rivven-op
 pub const OPERATOR: (&str, &str) = ("rivven.io/operator", "true");
 /// Annotation of the StatefulSet: the spec that is in force, as JSON.
 pub const ACCEPTED_SPEC: &str = annotations::ACCEPTED_SPEC.key;
-/// Annotation of the StatefulSet: the last spec with which all brokers were healthy, as JSON.
-pub const PROVEN_SPEC: &str = annotations::PROVEN_SPEC.key;
-/// Annotation of the StatefulSet: which template's rollout was halted, and why, as JSON.
-pub const HALTED: &str = annotations::HALTED.key;
 /// Annotation of a cluster: changing its value triggers a rolling restart.
 pub const RESTARTED_AT: &str = annotations::RESTARTED_AT.key;
 /// Annotation of a pod: requests an orderly restart of its broker.
 pub const RESTART: &str = annotations::RESTART.key;
-/// Annotation of a cluster: a version to accept even if it is older or skips a minor release.
-pub const FORCE_VERSION: &str = annotations::FORCE_VERSION.key;
 /// Annotation of a cluster, with the value of [`RESTARTED_AT`], or of a pod that has [`RESTART`]:
 /// this restart ignores maintenance windows.
 pub const RESTART_NOW: &str = annotations::RESTART_NOW.key;
-/// Annotation of a claim: the size in bytes that the operator last requested.
-pub const ASKED: &str = annotations::ASKED.key;
-/// Annotation of a claim: the time of that request.
-pub const ASKED_AT: &str = annotations::ASKED_AT.key;
-/// Annotation of a claim: the target size in bytes when the cluster's volumes were auto-expanded.
-pub const GROWS_TO: &str = annotations::GROWS_TO.key;
 /// Finalizer of every kind.
 pub const FINALIZER: &str = "rivven.io/finalizer";
 /// Annotation of a cluster: its own uid, set once its brokers have formed a cluster.
 pub const FORMED: &str = annotations::FORMED.key;
-/// Annotation of a cluster: the replica reassignments in progress.
-pub const MOVES: &str = annotations::MOVES.key;
-/// Annotation of a claim: the time since which its departing broker has held no replica.
-pub const EMPTY_SINCE: &str = annotations::EMPTY_SINCE.key;
 /// Annotation of a claim: the backup that it was created for, until the restore completes.
 pub const RESTORING: &str = annotations::RESTORING.key;
 /// Annotation of a cluster: allows it to adopt the volumes of a deleted cluster.
@@ -57,8 +41,6 @@ pub const TOPIC_MARK: &str = annotations::TOPIC_MARK.key;
 pub const TOPIC_MADE_AT: &str = annotations::TOPIC_MADE_AT.key;
 /// Annotation of a topic: allows it to adopt a topic that it did not create.
 pub const ADOPT_TOPIC: &str = annotations::ADOPT_TOPIC.key;
-/// Annotation of a cluster: the only topics that other namespaces may adopt, comma-separated.
-pub const ADOPTABLE_TOPICS: &str = annotations::ADOPTABLE_TOPICS.key;
 /// Annotation of an object: its annotations from the spec, so that removed ones can be pruned.
 pub const ANNOTATIONS: &str = annotations::ANNOTATIONS.key;
 /// Annotation of an object: its labels from the spec, so that removed ones can be pruned.
@@ -77,9 +59,9 @@ pub const USERNAME_KEY: &str = "username";
 /// See [`USERNAME_KEY`].
 pub const PASSWORD_KEY: &str = "password";
 /// Key in the ConfigMap: the access rules of all topics.
-pub const ACLS_KEY: &str = "acls.yaml";
+pub(crate) const ACLS_KEY: &str = "acls.yaml";
 /// Key in the ConfigMap: `true` if no broker may start on a blank volume.
-pub const EXPECTS_RECORDS_KEY: &str = "expects-records";
+pub(crate) const EXPECTS_RECORDS_KEY: &str = "expects-records";
 /// Key of the admin token in Secret `rivven-{name}-auth`.
 pub const TOKEN_KEY: &str = "token";
 /// Annotation of a broker's pod: the hash of the certificate that it was started with.
@@ -139,25 +121,17 @@ pub const CONNECT: &str = "rivven.io/connect";
 pub const WORKER: &str = "rivven.io/worker";
 /// Annotation of a worker's pod: which connectors it runs.
 pub const CONNECTORS: &str = annotations::CONNECTORS.key;
-/// Annotation of a worker's pod: the hash of its template. Annotation of a workload: the hash of
-/// the desired pod template at the last write.
-pub const TEMPLATE: &str = annotations::TEMPLATE.key;
-/// Annotation of a workload: the labels and annotations that its pod template has from the spec.
-pub const POD_METADATA: &str = annotations::POD_METADATA.key;
 /// Annotation of a worker's pod: salted hash of the secrets that it takes from the environment.
 pub const SECRETS: &str = annotations::SECRETS.key;
 /// Annotation of a connect's ConfigMap, the ledger: which worker may run which connectors, as JSON.
 pub const PLACEMENT: &str = annotations::PLACEMENT.key;
-/// Annotation of the ConfigMap of a cluster or a connect: the unwatched objects that were created,
-/// so that they can be deleted when they are no longer desired.
-pub const UNWATCHED: &str = annotations::UNWATCHED.key;
 /// Annotation of a cluster's ConfigMap: third-party changes to the StatefulSet, kept as JSON while
 /// it is recreated.
 pub const REPLACED: &str = annotations::REPLACED.key;
 /// Annotation of a worker's Job: the hash of its source's spec.
 pub const SOURCE: &str = annotations::SOURCE.key;
 /// Key in a worker's Secret: the salt for the hash of the variables. Not a variable itself.
-pub const SALT_KEY: &str = "salt";
+pub(crate) const SALT_KEY: &str = "salt";
 
 /// Label: the backup an object belongs to.
 pub const BACKUP: &str = "rivven.io/backup";
@@ -171,10 +145,6 @@ pub(crate) const NO_RECORDS: &str = " (no records)";
 pub(crate) const WITHOUT: &str = " without ";
 /// Label: the restore an object belongs to.
 pub const RESTORE: &str = "rivven.io/restore";
-/// Annotation of a restore: its result, as JSON.
-pub const LAST_RESTORE: &str = annotations::LAST_RESTORE.key;
-/// Annotation of a backup's CronJob: the time at which its schedule was set.
-pub const SINCE: &str = annotations::SINCE.key;
 
 /// Client protocol.
 pub const CLIENT_PORT: u16 = 9292;
@@ -185,7 +155,7 @@ pub const API_PORT: u16 = 9090;
 /// Progress of a backup or a restore, over HTTP.
 pub const PROGRESS_PORT: u16 = 9191;
 /// The tunnel of an Istio ambient mesh.
-pub const ISTIO_TUNNEL_PORT: u16 = 15008;
+pub(crate) const ISTIO_TUNNEL_PORT: u16 = 15008;
 
 /// StatefulSet, and the prefix of the cluster's other names.
 pub fn stateful_set(cluster: &str) -> String {
@@ -227,7 +197,7 @@ pub(crate) fn image_check(cluster: &str) -> String {
 }
 
 /// Service for clients.
-pub fn client_service(cluster: &str) -> String {
+pub(crate) fn client_service(cluster: &str) -> String {
     stateful_set(cluster)
 }
 
@@ -252,7 +222,7 @@ pub fn config_map(cluster: &str) -> String {
 }
 
 /// Disruption budget.
-pub fn disruption_budget(cluster: &str) -> String {
+pub(crate) fn disruption_budget(cluster: &str) -> String {
     format!("rivven-{cluster}-pdb")
 }
 
@@ -336,7 +306,7 @@ pub fn certificate_secret(cluster: &str) -> String {
 }
 
 /// Returns true if `object` names a watched object of the cluster, which has at most 99 brokers.
-pub fn is_of_cluster(cluster: &str, object: &str) -> bool {
+pub(crate) fn is_of_cluster(cluster: &str, object: &str) -> bool {
     let external = external_ordinal(cluster, object)
         .is_some_and(|nth| nth < 99 && external_service(cluster, nth) == object);
     external
@@ -382,7 +352,7 @@ pub fn api_url(cluster: &str, namespace: &str, ordinal: u32, domain: &str, tls: 
 }
 
 /// Returns the ordinal of the cluster's broker that has this API URL, if any.
-pub fn ordinal_at(cluster: &str, namespace: &str, url: &str, domain: &str) -> Option<u32> {
+pub(crate) fn ordinal_at(cluster: &str, namespace: &str, url: &str, domain: &str) -> Option<u32> {
     let (scheme, rest) = url.split_once("://")?;
     let found = ordinal(cluster, rest.split(['.', ':']).next()?)?;
     (api_url(cluster, namespace, found, domain, scheme == "https") == url).then_some(found)
@@ -421,7 +391,7 @@ pub fn labels(cluster: &str) -> BTreeMap<String, String> {
 }
 
 /// Labels of the Job that writes a backup to the volume of a cluster, and of its pods.
-pub fn restore_labels(cluster: &str) -> BTreeMap<String, String> {
+pub(crate) fn restore_labels(cluster: &str) -> BTreeMap<String, String> {
     owned(
         select("rivven-backup", cluster, "restore"),
         CLUSTER,
@@ -464,7 +434,7 @@ pub fn is_worker(connect: &str, name: &str) -> bool {
 }
 
 /// Returns true if `object` names a watched object of the connect.
-pub fn is_of_connect(connect: &str, object: &str) -> bool {
+pub(crate) fn is_of_connect(connect: &str, object: &str) -> bool {
     let nth = object
         .strip_prefix(&self::connect(connect))
         .and_then(|rest| rest.strip_prefix("-w")?.parse().ok());
@@ -513,7 +483,7 @@ pub fn connect_selector(connect: &str) -> BTreeMap<String, String> {
 }
 
 /// Labels of every object of a connect.
-pub fn connect_labels(connect: &str) -> BTreeMap<String, String> {
+pub(crate) fn connect_labels(connect: &str) -> BTreeMap<String, String> {
     owned(connect_selector(connect), CONNECT, connect)
 }
 
@@ -538,7 +508,7 @@ pub fn publish(restore: &str) -> String {
 }
 
 /// Labels of that Job and of its pods.
-pub fn publish_labels(restore: &str) -> BTreeMap<String, String> {
+pub(crate) fn publish_labels(restore: &str) -> BTreeMap<String, String> {
     owned(
         select("rivven-backup", restore, "publish"),
         RESTORE,

@@ -145,7 +145,7 @@ impl Observer {
     /// Reads no Secrets, for a program that only plans. Those that a spec names are assumed to be
     /// usable, and the operator's own to be as the operator left it.
     #[must_use]
-    pub fn plan_only(mut self) -> Self {
+    pub(crate) fn plan_only(mut self) -> Self {
         self.reader.plan_only = true;
         // It does not know the limits of the installation.
         self.with_pod_templates(true, vec!["*".to_owned()])
@@ -224,10 +224,5 @@ impl Observer {
             settings: &self.settings,
             plan_only: self.reader.plan_only,
         }
-    }
-
-    /// Returns the watch caches.
-    pub const fn caches(&self) -> &Caches {
-        &self.caches
     }
 }

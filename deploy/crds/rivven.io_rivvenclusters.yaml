@@ -952,8 +952,8 @@ spec:
                       enabled:
                         description: >-
                           Allow only what the `acls` of topics and the groups and roles of users grant.
-                          Unset follows `auth.enabled`, but acts as false if release 0.1.6 or earlier
-                          created the cluster.
+                          Unset follows `auth.enabled`, but acts as false if the cluster lacks the
+                          annotation `rivven.io/new-defaults`.
                         nullable: true
                         type: boolean
                       names:
@@ -1836,8 +1836,8 @@ spec:
                   proxyEnforcesMaxMessageBytes:
                     description: >-
                       The proxy enforces a topic's `config.maxMessageBytes`, if the topic sets a
-                      value other than the default. Only a cluster that release 0.1.6 or earlier created
-                      needs this setting.
+                      value other than the default. Only a cluster without the annotation
+                      `rivven.io/new-defaults` needs this setting.
                     type: boolean
                   proxyRefusesTransactions:
                     description: The proxy refuses transactions.
@@ -2126,7 +2126,7 @@ spec:
                     - max
                     type: object
                   deleteExpired:
-                    description: "The topics whose expired records the operator deletes, for brokers that do not enforce retention (0.0.22). `ManagedTopics` covers topics with a RivvenTopic, using its `config.retentionMs` and `config.retentionBytes`. `AllTopics` also covers all other topics, using the cluster's `config.logRetentionHours` and `config.logRetentionBytes`. Settings that a client made for those other topics, such as `cleanup.policy: compact`, are lost when the broker restarts. Both values also delete the old checkpoints of CDC sources. With `Never`, the volume fills. Unset acts as `ManagedTopics`, and also waits for scheduled backups. But unset acts as `Never` if the volume was restored or adopted, or if release 0.1.6 or earlier created the cluster."
+                    description: "The topics whose expired records the operator deletes, for brokers that do not enforce retention (0.0.22). `ManagedTopics` covers topics with a RivvenTopic, using its `config.retentionMs` and `config.retentionBytes`. `AllTopics` also covers all other topics, using the cluster's `config.logRetentionHours` and `config.logRetentionBytes`. Settings that a client made for those other topics, such as `cleanup.policy: compact`, are lost when the broker restarts. Both values also delete the old checkpoints of CDC sources. With `Never`, the volume fills. Unset acts as `ManagedTopics`, and also waits for scheduled backups. But unset acts as `Never` if the volume was restored or adopted, or if the cluster lacks the annotation `rivven.io/new-defaults`."
                     enum:
                     - ManagedTopics
                     - AllTopics

@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use crate::guard::is_on;
-use crate::reason::{Cause, Reason};
-use crate::status::{ConditionType, Finding};
+use crate::reconcile::Group;
+use crate::status::{Cause, ConditionType, Finding, Reason};
 
 /// The pause before an object whose steps wait for its login is reconciled again.
 pub(crate) const LOGIN_POLL: Duration = Duration::from_secs(1);
@@ -72,7 +71,7 @@ impl Delivery {
 
 /// Whether the proxy has a login, or the rules of a topic, as they are desired.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Confirmation {
+pub enum PolicySync {
     #[default]
     Pending,
     /// The policy has no room for them.
@@ -80,7 +79,7 @@ pub enum Confirmation {
     Confirmed,
 }
 
-impl Confirmation {
+impl PolicySync {
     /// Returns why `what` is not in force.
     pub(crate) fn obstacle(self, what: &str) -> Option<Cause> {
         match self {
@@ -102,7 +101,7 @@ impl Confirmation {
     /// first, so that none of its pods is refused.
     pub(crate) fn missing_login(self) -> Option<Finding> {
         let obstacle = self.obstacle("the login of this object")?;
-        is_on::<Self>(obstacle.reason).then(|| obstacle.into())
+        Group::Login.is_on(obstacle.reason).then(|| obstacle.into())
     }
 }
 
@@ -115,7 +114,7 @@ pub struct TopicRules {
     pub are_audited: bool,
     /// Why some or all of the rules are not sent to the proxy.
     pub refusal: Option<Cause>,
-    pub confirmation: Confirmation,
+    pub confirmation: PolicySync,
     /// The cluster's spec asks for enforced rules, so clients are locked out until these are in force.
     pub are_required: bool,
     /// Describes a principal that matches no login.
@@ -144,7 +143,9 @@ impl TopicRules {
     }
 
     pub(crate) fn finding(&self) -> Finding {
-        let Cause { reason, message } = self.cause();
+        let Cause {
+            reason, message, ..
+        } = self.cause();
         let finding = Finding::state(
             ConditionType::AclsApplied,
             reason == Reason::AsWanted,
@@ -157,7 +158,7 @@ impl TopicRules {
             Reason::PrerequisiteMissing => finding.risk(),
             // Its owner may believe that the topic is protected.
             _ if !self.are_required => finding.risk(),
-            Reason::TooManyAcls => finding.unmet().needing_person(),
+            Reason::TooManyAcls => finding.unmet().needing_user_action(),
             _ => finding.unmet(),
         }
     }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use chrono::{DateTime, TimeDelta, Utc};
 
-use crate::reason::{Cause, Reason};
+use crate::status::{Cause, Reason};
 
 /// An expiry within this time is reported.
 const WARNING: TimeDelta = TimeDelta::days(14);
@@ -74,7 +74,7 @@ impl Validity {
     }
 
     /// No watch reports an expiry, so a near one needs a reconcile. The periodic resync catches a later one.
-    pub(crate) fn look_again(&self, now: DateTime<Utc>) -> Option<Duration> {
+    pub(crate) fn requeue_after(&self, now: DateTime<Utc>) -> Option<Duration> {
         let remaining = self.expires? - now;
         let wait = (remaining + TimeDelta::seconds(1)).to_std().ok();
         wait.filter(|_| remaining < TimeDelta::minutes(5))

@@ -1,6 +1,6 @@
 //! The state machines of the Rivven operator.
 //!
-//! A kind's `Input` goes in, and a [`reconcile::Decision`] comes out. Nothing here uses Kubernetes, a socket,
+//! A kind's `Observation` goes in, and a [`reconcile::Decision`] comes out. Nothing here uses Kubernetes, a socket,
 //! a clock or a random number; `now` is an argument. The operator writes the decision's status and runs its
 //! steps, and the next observation shows whether they took effect.
 //!
@@ -9,12 +9,17 @@
 //! A topic has three partitions. Its spec first asks for six, and then for two.
 //!
 //! ```
-//! use rivven_fsm::status::{ConditionType, Reason};
-//! use rivven_fsm::topic::{Acls, Cluster, Findings, Input, Observation, Reported, RequestedSpec, Step};
-//! use rivven_fsm::{ConditionStatus, Phase, Subject};
+//! use rivven_fsm::Phase;
+//! use rivven_fsm::facts::Cluster;
+//! use rivven_fsm::reconcile::Meta;
+//! use rivven_fsm::status::{ConditionStatus, ConditionType, Reason};
+//! use rivven_fsm::topic::{self, Acls, Observation, Owners, Reported, RequestedSpec, Retention, Step};
 //!
 //! let mut observed = Observation {
-//!     recorded: Some(Phase::Ready),
+//!     meta: Meta { last_phase: Some(Phase::Ready), ..Meta::default() },
+//!     created_at: None,
+//!     deletion: None,
+//!     finalizer: true,
 //!     requested: RequestedSpec {
 //!         topic: "orders".into(),
 //!         partitions: 6,
@@ -22,28 +27,27 @@
 //!         config: [].into(),
 //!         problems: vec![],
 //!     },
-//!     reported: Reported::Present { partitions: 3, replication: None, config: [].into() },
+//!     ignored: vec![],
 //!     cluster: Cluster::Ready { uid: "cluster-uid".into(), replicates: false, brokers: 1 },
+//!     withheld: None,
 //!     // This object has created the topic, and no other object claims it.
-//!     mark: Some("cluster-uid".into()),
-//!     finalizer: true,
-//!     deletion: None,
+//!     owners: Owners { owned_on_cluster: Some("cluster-uid".into()), ..Owners::default() },
 //!     adopt: false,
 //!     adoptable: true,
-//!     older: None,
-//!     heir: None,
 //!     unread: None,
+//!     reported: Reported::Present { partitions: 3, replication: None, config: [].into() },
 //!     acls: Acls::None,
+//!     rules: None,
+//!     retention: Retention::default(),
 //! };
-//! let (subject, findings) = (Subject::default(), Findings::default());
 //!
-//! let decision = Input::new(&subject, &observed, &findings).decision();
+//! let decision = topic::decide(&observed);
 //! assert_eq!(decision.status().phase(), Phase::Scaling);
-//! assert!(decision.own_steps().eq(&[Step::Grow { partitions: 6 }]));
+//! assert_eq!(decision.steps(), [Step::Grow { partitions: 6 }]);
 //!
 //! // A guard refuses to remove partitions, and the topic stays in use.
 //! observed.requested.partitions = 2;
-//! let decision = Input::new(&subject, &observed, &findings).decision();
+//! let decision = topic::decide(&observed);
 //! assert!(decision.steps().is_empty());
 //! assert_eq!(decision.status().phase(), Phase::Ready);
 //! let accepted = decision.status().condition(ConditionType::SpecAccepted).unwrap();
@@ -55,8 +59,8 @@
 //!
 //! | For | See |
 //! |---|---|
-//! | the `Input` and the `Step` of a kind | [`cluster`], [`topic`], [`user`], [`connect`], [`backup`], [`restore`] |
-//! | the result, and how its steps are run | [`reconcile::Decision`], [`reconcile::Rules`] |
+//! | the `Observation` and the `Step` of a kind | [`cluster`], [`topic`], [`user`], [`connect`], [`backup`], [`restore`] |
+//! | the result, and how its steps are run | [`reconcile::Decision`], [`reconcile::StepPolicy`] |
 //! | what is reported | [`status::Status`], [`status::Reason`], [`status::ConditionType`] |
 //! | phases and their transitions | [`Phase`], [`TransitionTable`] |
 //! | the checks before a step | [`reconcile::Guard`] |
@@ -64,9 +68,10 @@
 //! | which records may be deleted | [`retention`] |
 //! | the steps of `kubectl rivven recover` | [`recovery`] |
 //!
-//! The [`Reason`] at this root is the subset of [`status::Reason`] that plans and observations hold.
-//!
 //! The crate's README follows one rollout through the code.
+
+// `pub` means that another crate or a test program uses the item.
+#![warn(unreachable_pub)]
 
 pub mod access;
 pub mod backup;
@@ -74,14 +79,10 @@ pub mod certificate;
 pub mod change;
 pub mod cluster;
 pub mod connect;
-pub mod decision;
-mod facts;
-pub mod guard;
-mod input;
+pub mod facts;
 pub mod lag;
 pub mod pattern;
-pub mod phase;
-pub mod reason;
+mod phase;
 pub mod reconcile;
 pub mod recovery;
 pub mod restore;
@@ -89,14 +90,10 @@ pub mod retention;
 pub mod schedule;
 pub mod shell;
 pub mod status;
+pub mod text;
 pub mod topic;
 pub mod user;
 pub mod versions;
 pub mod window;
 
-pub use decision::Blocked;
-pub use facts::{ArchiveJob, Held, Jobs};
-pub use input::{Input, Subject};
 pub use phase::{Edge, IllegalTransition, Kind, Phase, TransitionTable};
-pub use reason::{Cause, Reason};
-pub use status::{ConditionStatus, Planned};

@@ -9,7 +9,20 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 /// An object's place in its lifecycle. The conditions are the contract; the phase summarizes them.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Serialize,
+    Deserialize,
+    strum::IntoStaticStr,
+    strum::Display,
+)]
 pub enum Phase {
     /// Not serving yet, or stopped. The reason names what the object waits for.
     Pending,
@@ -39,22 +52,14 @@ impl Phase {
         Self::Terminating,
     ];
 
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Pending => "Pending",
-            Self::Provisioning => "Provisioning",
-            Self::Ready => "Ready",
-            Self::Scaling => "Scaling",
-            Self::Upgrading => "Upgrading",
-            Self::Degraded => "Degraded",
-            Self::Terminating => "Terminating",
-        }
+    pub fn as_str(self) -> &'static str {
+        self.into()
     }
 
     /// The phase of an object that waits for manual action or a prerequisite. The result is `Pending`
     /// only if the object has not served yet.
-    pub const fn waiting(recorded: Option<Self>) -> Self {
-        match recorded {
+    pub const fn waiting(last_phase: Option<Self>) -> Self {
+        match last_phase {
             Some(Self::Ready | Self::Scaling | Self::Upgrading | Self::Degraded) => Self::Degraded,
             // Terminating is final, whatever else is wrong with the object.
             Some(Self::Terminating) => Self::Terminating,
@@ -64,8 +69,8 @@ impl Phase {
 
     /// The phase during a change. An object that has not served yet stays in `Provisioning`, because
     /// the way from there to any other change would pass through `Ready`.
-    pub(crate) fn if_served(self, recorded: Option<Self>) -> Self {
-        if recorded.is_some_and(Self::has_served) {
+    pub(crate) fn if_served(self, last_phase: Option<Self>) -> Self {
+        if last_phase.is_some_and(Self::has_served) {
             self
         } else {
             Self::Provisioning
@@ -84,12 +89,6 @@ impl Phase {
             self,
             Self::Ready | Self::Scaling | Self::Upgrading | Self::Degraded
         )
-    }
-}
-
-impl fmt::Display for Phase {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.as_str())
     }
 }
 
@@ -179,9 +178,9 @@ impl fmt::Display for IllegalTransition {
 impl TransitionTable {
     /// Returns the recorded phase, or `None` if it is invalid for this kind and so was not written by
     /// the operator.
-    fn known(&self, recorded: Option<Phase>) -> Option<Phase> {
+    fn known(&self, last_phase: Option<Phase>) -> Option<Phase> {
         let leads = |phase: &Phase| self.edges.iter().any(|edge| edge.to == *phase);
-        recorded.filter(|phase| *phase == Phase::Terminating || leads(phase))
+        last_phase.filter(|phase| *phase == Phase::Terminating || leads(phase))
     }
 
     /// Whether the phase may change from `from` to `to` in one step. Staying is always allowed.
@@ -254,7 +253,7 @@ const fn begin(when: &'static str) -> Edge {
 use Phase::{Degraded, Pending, Provisioning, Ready, Scaling, Upgrading};
 
 /// The lifecycle of a `RivvenBackup`.
-pub const BACKUP: TransitionTable = TransitionTable {
+pub(crate) const BACKUP: TransitionTable = TransitionTable {
     kind: Kind::Backup,
     edges: &[
         begin("the object is seen for the first time"),
@@ -278,7 +277,7 @@ pub const BACKUP: TransitionTable = TransitionTable {
 };
 
 /// The lifecycle of a `RivvenCluster`.
-pub const CLUSTER: TransitionTable = TransitionTable {
+pub(crate) const CLUSTER: TransitionTable = TransitionTable {
     kind: Kind::Cluster,
     edges: &[
         begin("the object is seen for the first time"),
@@ -331,7 +330,7 @@ pub const CLUSTER: TransitionTable = TransitionTable {
 };
 
 /// The lifecycle of a `RivvenConnect`.
-pub const CONNECT: TransitionTable = TransitionTable {
+pub(crate) const CONNECT: TransitionTable = TransitionTable {
     kind: Kind::Connect,
     edges: &[
         begin("the object is seen for the first time"),
@@ -375,7 +374,7 @@ pub const CONNECT: TransitionTable = TransitionTable {
 };
 
 /// The lifecycle of a `RivvenRestore`.
-pub const RESTORE: TransitionTable = TransitionTable {
+pub(crate) const RESTORE: TransitionTable = TransitionTable {
     kind: Kind::Restore,
     edges: &[
         begin("the object is seen for the first time"),
@@ -403,7 +402,7 @@ pub const RESTORE: TransitionTable = TransitionTable {
 };
 
 /// The lifecycle of a `RivvenTopic`.
-pub const TOPIC: TransitionTable = TransitionTable {
+pub(crate) const TOPIC: TransitionTable = TransitionTable {
     kind: Kind::Topic,
     edges: &[
         begin("the object is seen for the first time"),

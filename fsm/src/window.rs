@@ -40,7 +40,7 @@ impl Window {
 }
 
 /// The time until a window opens; zero if one is open or there are none. `None`: no window ever opens.
-pub fn opens_in(windows: &[Window], now: DateTime<Utc>) -> Option<Duration> {
+pub(crate) fn opens_in(windows: &[Window], now: DateTime<Utc>) -> Option<Duration> {
     if windows.is_empty() {
         return Some(Duration::ZERO);
     }

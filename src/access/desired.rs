@@ -2,7 +2,7 @@
 //! build it again.
 
 use rivven_broker_client::access::{Mode, Policy, hash};
-use rivven_fsm::cluster::Presence;
+use rivven_fsm::facts::Presence;
 use serde_json::Value;
 
 use super::files;
@@ -52,30 +52,36 @@ pub(super) async fn secret(
         )]
         .into(),
     };
-    let mut policy = Policy::default();
-    match (accepted_auth(caches, key), &written) {
+    let mut policy = match (accepted_auth(caches, key), &written) {
         (Some(auth), _) => {
-            policy.mode = if auth.is_audited() {
-                Mode::Audit
-            } else {
-                Mode::Enforce
-            };
-            policy.audit_rules = auth.has_rules() && auth.audits_rules();
-            policy.rules = auth.has_rules() && !policy.audit_rules;
-            policy.certificates = auth.mechanism == Some(AuthMechanism::Mtls);
             let problems = files::update(ctx, key, &auth, &mut data).await;
             access.lacks_file = !problems.is_empty();
             access.problems.extend(problems);
+            Policy {
+                mode: if auth.is_audited() {
+                    Mode::Audit
+                } else {
+                    Mode::Enforce
+                },
+                rules: auth.has_rules() && !auth.audits_rules(),
+                audit_rules: auth.has_rules() && auth.audits_rules(),
+                certificates: auth.mechanism == Some(AuthMechanism::Mtls),
+                ..Policy::default()
+            }
         }
         // The spec no longer has logins, and the proxy keeps its settings until the restart.
-        (None, Some(written)) => {
-            let before = &written.policy;
-            (policy.mode, policy.rules) = (before.mode, before.rules);
-            policy.audit_rules = before.audit_rules;
-            policy.certificates = before.certificates;
-        }
-        (None, None) => policy.rules = true,
-    }
+        (None, Some(written)) => Policy {
+            mode: written.policy.mode,
+            rules: written.policy.rules,
+            audit_rules: written.policy.audit_rules,
+            certificates: written.policy.certificates,
+            ..Policy::default()
+        },
+        (None, None) => Policy {
+            rules: true,
+            ..Policy::default()
+        },
+    };
     let seed = data.get(SEED_KEY).cloned().unwrap_or_default();
     policy.key = hash(&derive(&seed, "proxy"));
 
@@ -92,13 +98,7 @@ pub(super) async fn secret(
     let data = collector.finish(&mut policy, access);
 
     let inherited = inherited_metadata(caches, key).unwrap_or_default();
-    let owner = Owner {
-        kind: "RivvenCluster",
-        name: key.name,
-        namespace: key.namespace,
-        uid: key.uid,
-        inherited: &inherited,
-    };
+    let owner = Owner::of("RivvenCluster", key, &inherited);
     let metadata = metadata::of(
         &owner,
         &names::access_secret(key.name),

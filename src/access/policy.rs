@@ -318,8 +318,11 @@ impl<'a> Collector<'a> {
             self.problems.push(format!("the logins and rules exceed 1 MiB, so the operator has left out {count} of them, such as {first}"));
         }
 
-        let mut operator = User::default();
-        (operator.admin, operator.passwords) = (true, self.generated(OPERATOR, ""));
+        let operator = User {
+            admin: true,
+            passwords: self.generated(OPERATOR, ""),
+            ..User::default()
+        };
         policy.users = kept("user", self.users, access);
         policy
             .users

@@ -103,7 +103,7 @@ annotations! {
     MOVES: Text = "rivven.io/moves", on "RivvenCluster", Record, copied,
         "replicas that are being moved, at most 16. `{\"orders/3\":\"4->1 of 3\"}`: one of the three replicas of partition 3 of `orders` moves from broker 4 to broker 1";
     NEW_DEFAULTS: Flag = "rivven.io/new-defaults", on "RivvenCluster", Record, copied,
-        "it was created by a release after 0.1.6, and so has the [defaults of a new cluster](../run/clusters.md#defaults)";
+        "it has the [defaults of a new cluster](../run/clusters.md#defaults)";
     PACKED_TOPICS: Json = "rivven.io/packed-topics", on "RivvenCluster", ConfirmedByDeletion, copied,
         "names and patterns of the topics that may hold packed changes, by the namespace of their source";
     REBUILD: Text = "rivven.io/rebuild", on "RivvenCluster", Request,

@@ -12,7 +12,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::backup::{Rebuild, RestoreFrom};
-use super::common::{MetricsSpec, defaults, is_false, is_zero};
+use super::common::{MetricsSpec, default_is_empty_object, defaults, is_false, is_zero};
 use super::metadata::InheritedMetadata;
 use super::pod_template::PodTemplate;
 use super::pods::DisruptionBudget;
@@ -246,7 +246,7 @@ pub struct Sidecars {
     #[serde(default, skip_serializing_if = "is_false")]
     pub proxy_refuses_transactions: bool,
     /// The proxy enforces a topic's `config.maxMessageBytes`, if the topic sets a value other than the default. Only a
-    /// cluster that release 0.1.6 or earlier created needs this setting.
+    /// cluster without the annotation `rivven.io/new-defaults` needs this setting.
     #[serde(default, skip_serializing_if = "is_false")]
     pub proxy_enforces_max_message_bytes: bool,
     /// The proxy, which works around the broker's faults, terminates TLS and checks logins. By default it requests 50m
@@ -339,7 +339,7 @@ pub struct AutoExpand {
 /// `config.logRetentionBytes`. Settings that a client made for those other topics, such as `cleanup.policy: compact`,
 /// are lost when the broker restarts. Both values also delete the old checkpoints of CDC sources. With `Never`, the
 /// volume fills. Unset acts as `ManagedTopics`, and also waits for scheduled backups. But unset acts as `Never` if the
-/// volume was restored or adopted, or if release 0.1.6 or earlier created the cluster.
+/// volume was restored or adopted, or if the cluster lacks the annotation `rivven.io/new-defaults`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum DeleteExpired {
     /// Those that a RivvenTopic manages.
@@ -571,45 +571,4 @@ defaults! {
     time_zone: String = "UTC";
 }
 
-impl Default for StorageSpec {
-    fn default() -> Self {
-        Self {
-            size: size(),
-            storage_class_name: String::new(),
-            reclaim_policy: ReclaimPolicy::Retain,
-            scale_in_policy: scale_in(),
-            delete_expired: None,
-            auto_expand: None,
-            rebuild: None,
-        }
-    }
-}
-
-impl Default for BrokerConfig {
-    fn default() -> Self {
-        Self {
-            default_partitions: default_partitions(),
-            default_replication_factor: default_replication_factor(),
-            min_insync_replicas: min_insync_replicas(),
-            log_retention_hours: log_retention_hours(),
-            log_retention_bytes: log_retention_bytes(),
-            log_segment_bytes: None,
-            max_request_bytes: max_request_bytes(),
-            idle_timeout_seconds: idle_timeout_seconds(),
-            max_connections_per_ip: max_connections_per_ip(),
-            log_level: log_level(),
-        }
-    }
-}
-
-impl Default for NetworkPolicySpec {
-    fn default() -> Self {
-        Self {
-            enabled: true,
-            monitoring_from: Vec::new(),
-            clients_from: None,
-            ingress_from: Vec::new(),
-            istio_ambient: false,
-        }
-    }
-}
+default_is_empty_object!(StorageSpec, BrokerConfig, NetworkPolicySpec);

@@ -14,6 +14,20 @@ macro_rules! defaults {
 }
 pub(crate) use defaults;
 
+/// Implements `Default` as the value of `{}`, so that each field's default is declared once, for serde and the schema.
+/// The type itself must not have `#[serde(default)]`, which would call this function again.
+macro_rules! default_is_empty_object {
+    ($($type:ty),+) => {$(
+        impl Default for $type {
+            #[allow(clippy::expect_used, reason = "no field is required, or the CRDs could not be generated")]
+            fn default() -> Self {
+                serde_json::from_str("{}").expect("every field has a default")
+            }
+        }
+    )+};
+}
+pub(crate) use default_is_empty_object;
+
 /// `skip_serializing_if` for switches that are off.
 #[allow(
     clippy::trivially_copy_pass_by_ref,
@@ -180,16 +194,6 @@ impl BlockedBy {
     }
 }
 
-impl From<&rivven_fsm::Blocked> for BlockedBy {
-    fn from(blocked: &rivven_fsm::Blocked) -> Self {
-        Self {
-            reason: blocked.reason.as_str().to_owned(),
-            on: blocked.on.clone(),
-            message: blocked.message.clone(),
-        }
-    }
-}
-
 /// When an image is pulled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[allow(missing_docs, reason = "Kubernetes' names")]
@@ -231,17 +235,7 @@ defaults! {
     broker_metrics_port: u16 = 9090_u16;
 }
 
-impl Default for MetricsSpec {
-    fn default() -> Self {
-        Self {
-            enabled: true,
-            port: broker_metrics_port(),
-            service_monitor: false,
-            service_monitor_labels: BTreeMap::new(),
-            scrape_interval: None,
-        }
-    }
-}
+default_is_empty_object!(MetricsSpec);
 
 #[cfg(test)]
 mod tests {

@@ -10,7 +10,10 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-use super::common::{BlockedBy, ClusterRef, Confirmation, Phase, PullPolicy, defaults, is_false};
+use super::common::{
+    BlockedBy, ClusterRef, Confirmation, Phase, PullPolicy, default_is_empty_object, defaults,
+    is_false,
+};
 use super::connectors::{SinkConnector, SourceConnector};
 use super::metadata::InheritedMetadata;
 use super::pod_template::PodTemplate;
@@ -175,6 +178,14 @@ pub(crate) fn bundled_image(image: &str) -> Option<&str> {
 }
 
 impl RivvenConnectSpec {
+    pub(crate) fn enabled_sources(&self) -> impl Iterator<Item = &SourceConnector> {
+        self.sources.iter().filter(|it| it.enabled)
+    }
+
+    pub(crate) fn enabled_sinks(&self) -> impl Iterator<Item = &SinkConnector> {
+        self.sinks.iter().filter(|it| it.enabled)
+    }
+
     /// Resolves [`BUNDLED`] to `bundled=IMAGE`. The schema refuses `=`, so no user can name an image
     /// in this way.
     pub(crate) fn set_bundled_image(&mut self, image: &str) {
@@ -315,46 +326,12 @@ defaults! {
     metrics_port: u16 = 9091_u16;
 }
 
-impl Default for ConnectTopicSettings {
-    fn default() -> Self {
-        Self {
-            auto_create: true,
-            default_partitions: 1,
-            default_replication_factor: 1,
-        }
-    }
-}
-
-impl Default for RetrySettings {
-    fn default() -> Self {
-        Self {
-            max_retries: max_retries(),
-            initial_backoff_ms: initial_backoff_ms(),
-            max_backoff_ms: max_backoff_ms(),
-        }
-    }
-}
-
-impl Default for HealthSettings {
-    fn default() -> Self {
-        Self {
-            enabled: true,
-            port: health_port(),
-        }
-    }
-}
-
-impl Default for WorkerMetrics {
-    fn default() -> Self {
-        Self {
-            enabled: true,
-            port: metrics_port(),
-            service_monitor: false,
-            service_monitor_labels: BTreeMap::new(),
-            scrape_interval: None,
-        }
-    }
-}
+default_is_empty_object!(
+    ConnectTopicSettings,
+    RetrySettings,
+    HealthSettings,
+    WorkerMetrics
+);
 
 /// The observed state of a RivvenConnect.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, KubeSchema)]

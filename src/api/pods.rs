@@ -9,7 +9,7 @@ use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::common::{defaults, is_false};
+use super::common::{default_is_empty_object, defaults, is_false};
 use super::metadata::{
     annotation_problems, is_label_key, is_label_value, label_problems, selector_problems,
 };
@@ -32,6 +32,8 @@ pub struct SecurityContextSpec {
     #[serde(default, skip_serializing_if = "is_false")]
     pub assigned_by_platform: bool,
 }
+
+default_is_empty_object!(SecurityContextSpec);
 
 /// The disruption budget of the brokers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -61,16 +63,6 @@ impl DisruptionBudget {
 
 defaults! {
     user: i64 = 65532;
-}
-
-impl Default for SecurityContextSpec {
-    fn default() -> Self {
-        Self {
-            run_as_user: user(),
-            fs_group: user(),
-            assigned_by_platform: false,
-        }
-    }
 }
 
 // A doc comment would replace the description of the spec that includes these fields.

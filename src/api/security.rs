@@ -255,7 +255,7 @@ pub enum AuthMechanism {
 #[serde(rename_all = "camelCase")]
 pub struct RbacSpec {
     /// Allow only what the `acls` of topics and the groups and roles of users grant. Unset follows `auth.enabled`, but
-    /// acts as false if release 0.1.6 or earlier created the cluster.
+    /// acts as false if the cluster lacks the annotation `rivven.io/new-defaults`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub enabled: Option<bool>,
     /// ConfigMap with roles under `rbac.yaml`. For a released broker (0.0.22), the ConfigMap is optional. Later broker

@@ -7,7 +7,7 @@ use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::common::{BlockedBy, ClusterRef, Phase, defaults, is_false};
+use super::common::{BlockedBy, ClusterRef, Phase, default_is_empty_object, defaults, is_false};
 
 /// A topic of a RivvenCluster.
 #[allow(
@@ -130,7 +130,8 @@ pub struct TopicConfig {
     #[schemars(range(min = 1, max = 99))]
     pub min_insync_replicas: Option<i32>,
     /// Largest record batch in bytes. No effect on Rivven 0.0.22 while it has the default value. The proxy enforces any
-    /// other, but a cluster that release 0.1.6 or earlier created needs `sidecars.proxyEnforcesMaxMessageBytes`.
+    /// other, but a cluster without the annotation `rivven.io/new-defaults` needs
+    /// `sidecars.proxyEnforcesMaxMessageBytes`.
     #[serde(default = "max_message_bytes")]
     #[schemars(range(min = 1, max = 9_007_199_254_740_991_i64))]
     pub max_message_bytes: i64,
@@ -149,19 +150,7 @@ impl TopicConfig {
     }
 }
 
-impl Default for TopicConfig {
-    fn default() -> Self {
-        Self {
-            retention_ms: None,
-            retention_bytes: retention_bytes(),
-            segment_bytes: segment_bytes(),
-            cleanup_policy: None,
-            compression_type: CompressionType::default(),
-            min_insync_replicas: None,
-            max_message_bytes: max_message_bytes(),
-        }
-    }
-}
+default_is_empty_object!(TopicConfig);
 
 /// What happens to old records. Unset acts as `delete`. To adopt a compacted topic, you must set this field.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

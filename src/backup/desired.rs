@@ -3,7 +3,7 @@
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt;
 use rivven_fsm::backup::Object;
-use rivven_fsm::cluster::Prerequisite;
+use rivven_fsm::facts::Prerequisite;
 use rivven_fsm::schedule;
 use serde_json::{Value, json};
 
@@ -17,7 +17,6 @@ use crate::k8s::error::ObserveError;
 use crate::k8s::jobs;
 use crate::k8s::key::ObjectKey;
 use crate::observer::Observer;
-use crate::shared::access::logins::Client;
 use crate::shared::archive::archive_prerequisites;
 use crate::shared::archive_job::{record_spec, require_follower_node, set_env, set_take_over};
 use crate::shared::certificate::SECRET_MAX_AGE;
@@ -57,7 +56,7 @@ pub(super) fn must_stop(caches: &Caches, backup: &RivvenBackup) -> bool {
 
 /// What the objects of a backup depend on besides its spec.
 #[derive(Default)]
-pub(crate) struct Store {
+pub(super) struct Store {
     pub(super) prerequisites: Vec<Prerequisite>,
     /// The version of the Secret with its credentials.
     secret_version: Option<String>,
@@ -66,7 +65,7 @@ pub(crate) struct Store {
 }
 
 impl Store {
-    pub(crate) async fn read(
+    pub(super) async fn read(
         observer: &Observer,
         backup: &RivvenBackup,
     ) -> Result<Self, ObserveError> {
@@ -153,28 +152,23 @@ pub(super) fn object(
         set_take_over(pod, owner);
     }
     if object != Object::Follower
-        && observer
-            .caches
-            .is_cluster(input.namespace, &spec.cluster_ref.name, may_lack_records)
+        && observer.caches.is_cluster(
+            input.key.namespace,
+            &spec.cluster_ref.name,
+            may_lack_records,
+        )
     {
         set_env(pod, "RIVVEN_BACKUP_BROKER_DAMAGED", "true");
     }
-    set_env(pod, "RIVVEN_BACKUP_NAME", input.name);
-    cluster_client::add_to_pod(
-        observer,
-        (input.namespace, &spec.cluster_ref.name),
-        &backup.login(),
-        &spec.scheduling,
-        &spec.destination,
-        pod,
-    );
-    voucher::ask(pod, input.uid);
+    set_env(pod, "RIVVEN_BACKUP_NAME", input.key.name);
+    cluster_client::add_to_pod(observer, backup, &spec.scheduling, &spec.destination, pod);
+    voucher::ask(pod, input.key.uid);
     Some(match object {
         Object::Job => {
             if store.is_on_one_node && new_cluster.is_some() {
                 require_follower_node(pod, &spec.destination);
             }
-            let mut job = render::job_with(pod, input);
+            let mut job = render::job(pod, input);
             if let Some(uid) = new_cluster {
                 jobs::add_to_source(&mut job, uid);
             }
@@ -190,7 +184,7 @@ pub(super) fn object(
             if store.is_on_one_node {
                 require_follower_node(pod, &spec.destination);
             }
-            let mut cron_job = render::cron_job_with(pod, input);
+            let mut cron_job = render::cron_job(pod, input);
             record_spec(&mut cron_job.metadata, spec);
             let mut cron_job = json!(cron_job);
             jobs::record_template(&mut cron_job["spec"]["jobTemplate"]);
@@ -201,7 +195,7 @@ pub(super) fn object(
                 // A pod reads its variables only when it starts, so new keys need a new pod.
                 pod.annotate(annotations::STORE_SECRET, version);
             }
-            json!(render::follower_with(pod, input))
+            json!(render::follower(pod, input))
         }
     })
 }

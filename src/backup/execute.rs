@@ -20,24 +20,30 @@ use crate::names;
 use crate::shared::last_backup::LastBackup;
 
 /// Runs one step of a backup, and returns a description of the result.
-pub(crate) async fn backup_step(
+pub(super) async fn step(
     executor: &Executor,
     backup: &mut RivvenBackup,
     view: &BackupView,
     step: &Step,
 ) -> StepResult {
     match step {
-        Step::Note(_) | Step::Apply(_) => executor.ensure_leader()?,
-        Step::Delete { .. } => executor.ensure_sole_leader().await?,
+        Step::Delete { .. } | Step::ReplaceJob { .. } => executor.ensure_sole_leader().await?,
+        _ => executor.ensure_leader()?,
     }
+    let namespace = backup.namespace().unwrap_or_default();
     match step {
-        Step::Note(success) => record_success(executor, backup, success, None).await,
+        Step::RecordResult(success) => {
+            record_success(executor, backup, success, view.last.as_ref()).await
+        }
+        Step::AuthorizePod { pod, uid } => authorize_pod(executor, &namespace, pod, uid).await,
+        Step::ReplaceJob { job, uid } => replace_job(executor, view, job, uid).await,
+        Step::SuspendBackup => suspend(executor, &view.suspension).await,
+        Step::Job(step) => executor.end_job(&namespace, step).await,
         Step::Apply(object) => {
             let (desired, live) = (view.desired.get(object), view.live.get(object));
             executor.write(desired, live, None).await
         }
         Step::Delete { object, uid } => {
-            let namespace = backup.namespace().unwrap_or_default();
             let name = names::backup(&backup.name_any());
             // The object must outlive its pods, so that two backups never write to one archive.
             let policy = Some(PropagationPolicy::Foreground);
@@ -59,13 +65,7 @@ pub(crate) async fn backup_step(
     }
 }
 
-pub(super) async fn vouch(
-    executor: &Executor,
-    namespace: &str,
-    pod: &str,
-    uid: &str,
-) -> StepResult {
-    executor.ensure_leader()?;
+async fn authorize_pod(executor: &Executor, namespace: &str, pod: &str, uid: &str) -> StepResult {
     let metadata = json!({ "uid": uid, "annotations": annotations::VOUCHED_UID.patch(Some(uid)) });
     executor
         .merge::<Pod>(namespace, pod, json!({ "metadata": metadata }))
@@ -74,8 +74,7 @@ pub(super) async fn vouch(
 }
 
 /// Writes the `suspended` forms of a backup's objects.
-pub(super) async fn suspend(executor: &Executor, suspended: &[Value]) -> StepResult {
-    executor.ensure_leader()?;
+async fn suspend(executor: &Executor, suspended: &[Value]) -> StepResult {
     for object in suspended {
         update(executor, object).await?;
     }
@@ -84,13 +83,7 @@ pub(super) async fn suspend(executor: &Executor, suspended: &[Value]) -> StepRes
 
 /// Deletes a scheduled run. Unless the schedule is suspended, it repeats the run with the present
 /// template, which Kubernetes would do only at the next scheduled time.
-pub(super) async fn replace_job(
-    executor: &Executor,
-    view: &BackupView,
-    job: &str,
-    uid: &str,
-) -> StepResult {
-    executor.ensure_sole_leader().await?;
+async fn replace_job(executor: &Executor, view: &BackupView, job: &str, uid: &str) -> StepResult {
     let [desired, live]: [CronJob; 2] = [&view.desired, &view.live].map(|all| {
         all.get(&Object::CronJob)
             .map(object::typed)
@@ -114,13 +107,12 @@ pub(super) async fn replace_job(
 }
 
 /// Records a success, and what else its run has `reported`.
-pub(crate) async fn record_success(
+async fn record_success(
     executor: &Executor,
     backup: &mut RivvenBackup,
     success: &Success,
     reported: Option<&LastBackup>,
 ) -> StepResult {
-    executor.ensure_leader()?;
     let mut last = reported
         .cloned()
         .unwrap_or_else(|| LastBackup::new(backup, success.clone()));

@@ -42,16 +42,11 @@ pub(super) async fn observe(
             .map_err(|_| "its pod does not answer on port 9191"),
         None => Err("no pod of its Deployment runs"),
     };
-    let mut follower = Follower {
-        pod: explain_attempt(
-            &observer.reader,
-            &observer.memory,
-            newest.map(AsRef::as_ref),
-        )
-        .await,
-        ..Follower::default()
-    };
-    observer.memory.update(key.uid, |state| {
+    let pod = newest.map(AsRef::as_ref);
+    let pod = explain_attempt(&observer.reader, &observer.memory, pod).await;
+    let (silence, status) = (status.as_ref().err().copied(), status.as_ref().ok());
+    let is_past = |it: &_| (DateTime::UNIX_EPOCH..now + CLOCK_SKEW).contains(it);
+    let (behind, behind_since, recoverable_until) = observer.memory.update(key.uid, |state| {
         let progress = state.follower.get_or_insert_with(|| {
             Box::new(FollowerProgress {
                 behind: (Instant::now(), Duration::ZERO),
@@ -60,54 +55,57 @@ pub(super) async fn observe(
                 published: None,
             })
         });
-        match status {
-            Ok(status) => {
-                // A new process counts from its start, so a crash loop must not count as progress.
-                if status.recoverable_until.is_some() {
-                    progress.asked_at = now;
-                    progress.behind = (
-                        Instant::now(),
-                        Duration::from_secs(status.behind_seconds.into()),
-                    );
-                }
-                let is_past = |it: &_| (DateTime::UNIX_EPOCH..now + CLOCK_SKEW).contains(it);
-                let until = status.recoverable_until.filter(is_past);
-                if let Some(until) = until
-                    && progress.published.is_none_or(|(at, before)| {
-                        until != before && at.elapsed() >= STATUS_INTERVAL
-                    })
-                {
-                    progress.published = Some((Instant::now(), until));
-                }
-                follower.is_saving = status.recoverable_until.is_some() && status.error.is_none();
-                follower.error = status.error.map(|error| sanitize(&error, &[]));
-                follower.held_back = status.held_back.map(|what| sanitize(&what, &[]));
-                follower.diverged = status.diverged.map(|what| sanitize(&what, &[]));
-                follower.loss_times = status.loss_times;
-                follower.noticed_times = status.noticed_times.unwrap_or_default();
-                follower.owner = status.owner;
-                follower.saving_since = status
-                    .saving_since
-                    .filter(|it| follower.is_saving && is_past(it));
-                follower.missed = status.missed.map(sanitized);
-                follower.superseded = status.superseded.map(|what| sanitize(&what, &[]));
-                follower.left_out = status.left_out.map(|names| sanitize(&names, &[]));
-            }
-            Err(why) => follower.error = Some(why.to_owned()),
+        // A new process counts from its start, so a crash loop must not count as progress.
+        if let Some(status) = status.filter(|it| it.recoverable_until.is_some()) {
+            progress.asked_at = now;
+            progress.behind = (
+                Instant::now(),
+                Duration::from_secs(status.behind_seconds.into()),
+            );
         }
-        follower.behind = progress.behind.1 + progress.behind.0.elapsed();
+        if let Some(until) = status.and_then(|it| it.recoverable_until).filter(is_past)
+            && progress
+                .published
+                .is_none_or(|(at, before)| until != before && at.elapsed() >= STATUS_INTERVAL)
+        {
+            progress.published = Some((Instant::now(), until));
+        }
+        let behind = progress.behind.1 + progress.behind.0.elapsed();
         // Both ends of this difference move, so it would otherwise change the status at every poll.
-        let behind = TimeDelta::from_std(follower.behind).unwrap_or_default();
-        let since = (now - behind).trunc_subsecs(0) - ROUNDING;
+        let since =
+            (now - TimeDelta::from_std(behind).unwrap_or_default()).trunc_subsecs(0) - ROUNDING;
         let is_near = |before: &DateTime<Utc>| {
             (since - *before).num_seconds().unsigned_abs() < STATUS_INTERVAL.as_secs()
         };
-        progress.behind_since = progress
-            .behind_since
-            .filter(|it| is_near(it) && follower.is_behind())
-            .or(follower.is_behind().then_some(since));
-        follower.behind_since = progress.behind_since;
-        follower.recoverable_until = progress.published.map(|(_, until)| until);
+        let since = progress.behind_since.filter(is_near).unwrap_or(since);
+        progress.behind_since = (behind > Follower::BEHIND_AFTER).then_some(since);
+        (
+            behind,
+            progress.behind_since,
+            progress.published.map(|(_, until)| until),
+        )
     });
-    follower
+    let is_saving = status.is_some_and(|it| it.recoverable_until.is_some() && it.error.is_none());
+    let clean = |text: &Option<String>| text.as_ref().map(|it| sanitize(it, &[]));
+    Follower {
+        pod,
+        is_saving,
+        behind,
+        behind_since,
+        held_back: status.and_then(|it| clean(&it.held_back)),
+        error: status.map_or(silence.map(str::to_owned), |it| clean(&it.error)),
+        diverged: status.and_then(|it| clean(&it.diverged)),
+        loss_times: status.and_then(|it| it.loss_times.clone()),
+        noticed_times: status
+            .and_then(|it| it.noticed_times.clone())
+            .unwrap_or_default(),
+        owner: status.and_then(|it| it.owner.clone()),
+        saving_since: status
+            .and_then(|it| it.saving_since)
+            .filter(|it| is_saving && is_past(it)),
+        missed: status.and_then(|it| it.missed.clone()).map(sanitized),
+        left_out: status.and_then(|it| clean(&it.left_out)),
+        superseded: status.and_then(|it| clean(&it.superseded)),
+        recoverable_until,
+    }
 }

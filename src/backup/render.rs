@@ -10,6 +10,7 @@ use crate::annotations::{self, Annotations};
 use crate::api::RivvenBackupSpec;
 use crate::api::backup::Continuous;
 use crate::k8s::jobs;
+use crate::k8s::key::ObjectKey;
 use crate::k8s::metadata::{self, Owner};
 use crate::k8s::pod_spec::{self, Template};
 use crate::names;
@@ -17,12 +18,7 @@ use crate::shared::archive_job::{self, RESULT, Run, job_spec};
 
 /// The input for rendering the objects of a backup.
 pub(super) struct Input<'a> {
-    /// Name of the backup.
-    pub name: &'a str,
-    /// Its namespace.
-    pub namespace: &'a str,
-    /// Its uid: the owner of every object.
-    pub uid: &'a str,
+    pub key: ObjectKey<'a>,
     /// Its spec.
     pub spec: &'a RivvenBackupSpec,
     /// The image that holds `rivven-backup`.
@@ -33,20 +29,14 @@ pub(super) struct Input<'a> {
 
 impl Input<'_> {
     fn metadata(&self) -> ObjectMeta {
-        let owner = Owner {
-            kind: "RivvenBackup",
-            name: self.name,
-            namespace: self.namespace,
-            uid: self.uid,
-            inherited: &self.spec.inherited_metadata,
-        };
-        let name = names::backup(self.name);
-        metadata::of(&owner, &name, &names::backup_labels(self.name))
+        let owner = Owner::of("RivvenBackup", self.key, &self.spec.inherited_metadata);
+        let name = names::backup(self.key.name);
+        metadata::of(&owner, &name, &names::backup_labels(self.key.name))
     }
 }
 
 /// Renders the Job of the first backup.
-pub(super) fn job_with(pod: &Template, input: &Input<'_>) -> Job {
+pub(super) fn job(pod: &Template, input: &Input<'_>) -> Job {
     let mut metadata = input.metadata();
     // The hash covers the spec, except for the fields that affect only the CronJob.
     let hashed = RivvenBackupSpec {
@@ -64,7 +54,7 @@ pub(super) fn job_with(pod: &Template, input: &Input<'_>) -> Job {
 }
 
 /// Renders the CronJob for all later backups, which run even while the operator is down.
-pub(super) fn cron_job_with(pod: &Template, input: &Input<'_>) -> CronJob {
+pub(super) fn cron_job(pod: &Template, input: &Input<'_>) -> CronJob {
     let mut metadata = input.metadata();
     metadata.set_text(annotations::SINCE.key, Some(input.since.to_owned()));
     let spec = CronJobSpec {
@@ -113,7 +103,7 @@ pub(super) fn replacement(cron_job: &CronJob, template: JobTemplateSpec) -> Opti
 }
 
 /// Renders the Deployment of the continuous backup.
-pub(super) fn follower_with(pod: &Template, input: &Input<'_>) -> Deployment {
+pub(super) fn follower(pod: &Template, input: &Input<'_>) -> Deployment {
     Deployment {
         metadata: input.metadata(),
         spec: Some(DeploymentSpec {
@@ -123,7 +113,7 @@ pub(super) fn follower_with(pod: &Template, input: &Input<'_>) -> Deployment {
                 type_: Some("Recreate".into()),
                 rolling_update: None,
             }),
-            selector: pod_spec::selector(names::follower_labels(input.name)),
+            selector: pod_spec::selector(names::follower_labels(input.key.name)),
             template: pod.clone().into(),
             ..Default::default()
         }),
@@ -136,7 +126,7 @@ pub(super) fn follower_pod(input: &Input<'_>, continuous: &Continuous) -> Templa
         "--interval-seconds",
         Some(continuous.interval_seconds.to_string()),
     );
-    let labels = names::follower_labels(input.name);
+    let labels = names::follower_labels(input.key.name);
     let metadata = metadata::of_job_pods(&input.spec.inherited_metadata, &labels);
     let mut pod = run(input, "follow", vec![interval]).pod(metadata);
     pod.spec.restart_policy = Some("Always".into());
@@ -154,7 +144,7 @@ pub(super) fn job_pod(input: &Input<'_>) -> Template {
         ("--keep-days", retention.keep_days.map(number)),
         ("--result", Some(RESULT.to_owned())),
     ];
-    let labels = names::backup_labels(input.name);
+    let labels = names::backup_labels(input.key.name);
     let metadata = metadata::of_job_pods(&input.spec.inherited_metadata, &labels);
     let mut pod = run(input, "create", options).pod(metadata);
     if let Some(limit) = input.spec.read_back_mib_per_day {

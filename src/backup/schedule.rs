@@ -5,19 +5,18 @@ use std::sync::Arc;
 use chrono::{DateTime, Utc};
 use k8s_openapi::api::batch::v1::{CronJob, Job};
 use kube::ResourceExt;
-use rivven_fsm::backup::{Deadline, Observation};
-use rivven_fsm::cluster::MissingPod;
+use rivven_fsm::backup::{Deadline, Runs};
+use rivven_fsm::facts::MissingPod;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::desired::effective_spec;
 use super::render::replacement_name;
 use crate::annotations::{self, Annotations};
-use crate::api::{RivvenBackup, RivvenBackupSpec};
+use crate::api::RivvenBackupSpec;
 use crate::k8s::caches::Caches;
 use crate::k8s::explain::why_no_pod_of_job;
 use crate::k8s::jobs::{has_ended, jobs_of, misses_correction};
-use crate::k8s::key::{ObjectKey, identity};
+use crate::k8s::key::ObjectKey;
 use crate::k8s::ownership::is_controlled;
 use crate::k8s::pod;
 use crate::memory::RunProgress;
@@ -49,7 +48,7 @@ impl Schedule {
         let Some(cron_job) = &self.cron_job else {
             return Vec::new();
         };
-        let [.., uid] = identity(&cron_job.metadata);
+        let uid = ObjectKey::of_meta(&cron_job.metadata).uid;
         let is_outdated = |job: &&Arc<Job>| {
             is_controlled(&job.metadata, uid)
                 && job.name_any() != replacement_name(cron_job)
@@ -84,23 +83,23 @@ impl Schedule {
     pub(super) fn deadline(
         &self,
         observer: &Observer,
-        backup: &RivvenBackup,
-        seen: &Observation,
+        backup: ObjectKey<'_>,
+        spec: &RivvenBackupSpec,
+        runs: &Runs,
         percent: Option<u8>,
     ) -> Option<Deadline> {
-        let spec = effective_spec(&observer.caches, backup);
         let schedule = spec.schedule.as_ref().filter(|_| !spec.suspend)?;
         let began = match &self.cron_job {
             // A schedule that is about to be changed or resumed begins anew.
-            Some(live) if !has_schedule(live, &spec) => return None,
+            Some(live) if !has_schedule(live, spec) => return None,
             Some(live) => live.annotations().load(annotations::SINCE)?,
             // Only the first backup runs before the CronJob exists.
-            None if seen.last().is_some() => return None,
+            None if runs.last().is_some() => return None,
             None => pod::time(&self.jobs.first()?.creation_timestamp()?),
         };
-        let since = seen.last().map_or(began, |it| it.at.max(began));
+        let since = runs.last().map_or(began, |it| it.at.max(began));
         let mut deadline = Deadline::after(since, schedule, &spec.time_zone)?;
-        deadline.since_progress = observer.memory.update(ObjectKey::of(backup).uid, |state| {
+        deadline.since_progress = observer.memory.update(backup.uid, |state| {
             state.run.take_if(|it| it.since != since);
             // Only a new maximum counts, or attempts that keep starting again would seem to advance.
             if let Some(percent) = percent
@@ -128,8 +127,9 @@ impl Schedule {
         let has_job = self.jobs.iter().any(|it| {
             !has_ended(it) || it.creation_timestamp().as_ref().map(pod::time) >= Some(due)
         });
-        let [namespace, _, uid] = identity(&self.cron_job.as_ref().filter(|_| !has_job)?.metadata);
-        let why = why_no_pod_of_job(&observer.reader, &observer.memory, namespace, uid).await;
+        let key = ObjectKey::of_meta(&self.cron_job.as_ref().filter(|_| !has_job)?.metadata);
+        let why =
+            why_no_pod_of_job(&observer.reader, &observer.memory, key.namespace, key.uid).await;
         Some(why.map_or(MissingPod::Expected, |why| MissingPod::Refused { why }))
     }
 }

@@ -2,45 +2,47 @@
 
 use chrono::{DateTime, Utc};
 use kube::ResourceExt;
-use rivven_fsm::backup;
 use rivven_fsm::status::Status;
 
+use super::observe::BackupView;
 use crate::annotations::{self, Annotations};
 use crate::api::{BlockedBy, Confirmation, RivvenBackup, RivvenBackupStatus};
 use crate::k8s::remembered;
 use crate::k8s::write::status::{kubernetes_time, new_conditions, percent};
 use crate::shared::last_backup::CLOCK_SKEW;
 
-/// Builds the status of a backup. `next` is the start time of the next run.
-pub(crate) fn build(
+pub(super) fn build(
     object: &RivvenBackup,
-    seen: &backup::Observation,
-    (next, progress): (Option<DateTime<Utc>>, Option<u8>),
+    view: &BackupView,
     decided: &Status,
     now: DateTime<Utc>,
 ) -> RivvenBackupStatus {
-    let last = seen.last();
-    let last = last.as_ref();
+    let observed = &view.observation;
+    let last = observed.runs.last();
+    let (last, follower) = (last.as_ref(), observed.follower.as_ref());
+    let until = last
+        .map(|last| last.until)
+        .max(observed.archive.recoverable_until);
     RivvenBackupStatus {
         phase: Some(decided.phase().into()),
         reason: Some(decided.reason().as_str().to_owned()),
         message: Some(decided.message().to_owned()),
         observed_generation: object.metadata.generation,
-        progress: progress.map(percent),
+        progress: view.progress.map(percent),
         last_success: last.map(|last| kubernetes_time(last.at)),
-        recoverable_until: last.map(|last| kubernetes_time(last.until)),
-        saving_since: None,
-        archive_owner: None,
-        losses: Vec::new(),
+        recoverable_until: until.map(kubernetes_time),
+        saving_since: follower.and_then(|it| it.saving_since).map(kubernetes_time),
+        archive_owner: view.owner.clone(),
+        losses: view.losses.clone(),
         last_rehearsal: object
             .annotations()
             .load(annotations::LAST_REHEARSAL)
             .filter(|at| (DateTime::UNIX_EPOCH..now + CLOCK_SKEW).contains(at))
             .map(kubernetes_time),
-        next: next.map(kubernetes_time),
+        next: view.next.map(kubernetes_time),
         records: last.map(|last| last.records),
         bytes: last.map(|last| last.bytes),
-        gaps: last.map(|last| last.gaps),
+        gaps: last.map(|last| view.gaps(last.gaps)),
         conditions: new_conditions(object, decided, now),
         blocked_by: BlockedBy::list(decided.blocked_by()),
         confirmations: Some(Confirmation::list(decided)),

@@ -34,7 +34,7 @@ pub(super) fn ask(pod: &mut Template, backup: &str) {
 
 /// Returns the names and uids of the pods that wait for this backup's voucher. A restored backup has a
 /// new uid, so the restored pods do not ask for its voucher.
-pub(super) fn unvouched(caches: &Caches, backup: ObjectKey<'_>) -> Vec<(String, String)> {
+pub(super) fn unauthorized_pods(caches: &Caches, backup: ObjectKey<'_>) -> Vec<(String, String)> {
     let is_labelled = |pod: &ObjectMeta| has_label(pod, names::BACKUP, backup.name);
     let mut pods = caches
         .pods

@@ -39,6 +39,7 @@ pub use self::calls::caller::CallObserver;
 pub use self::capabilities::{as_reported, capabilities, capabilities_of};
 pub use self::error::Error;
 pub use self::http::admin::Member;
+pub(crate) use self::http::admin::ProxyHealth;
 pub(crate) use self::http::worker::{BrokerStart, ConnectorStats, ReportedTable, Verdict};
 pub(crate) use self::operations::canary::CanaryTopic;
 pub use self::operations::exchange::{exchange, first_records};

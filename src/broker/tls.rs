@@ -166,11 +166,7 @@ impl Certificate {
             shown: pem::text(chain),
             authorities: pem::text(&trusted),
             public,
-            hash: hash
-                .finalize()
-                .iter()
-                .take(8)
-                .fold(String::new(), |hex, byte| format!("{hex}{byte:02x}")),
+            hash: hex::encode(&hash.finalize()[..8]),
             tls,
             expiry,
         })

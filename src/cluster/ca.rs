@@ -16,7 +16,7 @@ use rcgen::{
 };
 use rivven_broker_client::pem;
 use rivven_fsm::cluster::plan::own_ca::{CA_LIFETIME, CERTIFICATE_LIFETIME};
-use rivven_fsm::cluster::tls::{Ca, Issued};
+use rivven_fsm::cluster::{Ca, Issued};
 use x509_cert::der::Decode;
 use x509_cert::ext::pkix::SubjectAltName;
 use x509_cert::ext::pkix::name::GeneralName;
@@ -119,13 +119,12 @@ pub(super) fn read_cas(data: &Texts) -> Vec<Ca> {
         {
             return None;
         }
-        let mut ca = Ca::default();
-        id.clone_into(&mut ca.id);
-        ca.expires = date(fields.validity().not_after);
-        ca.published_at = data
-            .get(&format!("{id}.published"))
-            .and_then(|it| it.parse().ok());
-        Some(ca)
+        let published_at = data.get(&format!("{id}.published"));
+        Some(Ca {
+            id: id.to_owned(),
+            expires: date(fields.validity().not_after),
+            published_at: published_at.and_then(|it| it.parse().ok()),
+        })
     };
     let mut cas: Vec<Ca> = data.iter().filter_map(read).collect();
     cas.sort_by_key(|it| it.expires);

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::ResourceExt;
-use rivven_fsm::cluster::Observation;
+use rivven_fsm::facts::Broker;
 use serde_json::{Value, json};
 
 use crate::annotations::{self, Annotation, Annotations, Text};
@@ -20,12 +20,14 @@ use crate::shared::accepted_spec::inherited_metadata;
 pub(super) fn patches(
     caches: &Caches,
     cluster: ObjectKey<'_>,
-    seen: &Observation,
+    brokers: &[Broker],
 ) -> BTreeMap<String, Value> {
     let Some(inherited) = inherited_metadata(caches, cluster) else {
         return BTreeMap::new();
     };
-    seen.claims()
+    brokers
+        .iter()
+        .flat_map(|it| &it.claim)
         .filter_map(|it| caches.claims.get(cluster.namespace, &it.name))
         .filter_map(|it| Some((it.name_any(), patch(&inherited, it.annotations())?)))
         .collect()

@@ -2,7 +2,7 @@
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::ResourceExt;
-use rivven_fsm::change::{self, Variant};
+use rivven_fsm::change::{self, PodOptions};
 
 use super::revision::Revision;
 use crate::annotations::{self, Annotation, Annotations, Json};
@@ -12,13 +12,13 @@ use crate::shared::accepted_spec::is_within_limits;
 pub(super) type History = change::History<Revision>;
 
 const ACCEPTED: Annotation<Json<Revision>> = annotations::ACCEPTED_SPEC.holding();
-const PROVEN: Annotation<Json<Revision>> = annotations::PROVEN_SPEC.holding();
+const LAST_GOOD: Annotation<Json<Revision>> = annotations::PROVEN_SPEC.holding();
 
 pub(super) fn read(object: &ObjectMeta) -> History {
     let is_valid = |revision: &Revision| is_within_limits(&revision.spec);
     History {
         accepted: object.load(ACCEPTED).filter(is_valid),
-        proven: object.load(PROVEN).filter(is_valid),
+        last_good: object.load(LAST_GOOD).filter(is_valid),
         halt: object.load(annotations::HALTED),
         upgrade_from: object.load(annotations::UPGRADE_FROM),
     }
@@ -26,7 +26,7 @@ pub(super) fn read(object: &ObjectMeta) -> History {
 
 pub(super) fn write(object: &mut ObjectMeta, history: &History) {
     object.store_any(ACCEPTED, history.accepted.as_ref());
-    object.store_any(PROVEN, history.proven.as_ref());
+    object.store_any(LAST_GOOD, history.last_good.as_ref());
     object.store_any(annotations::HALTED, history.halt.as_ref());
     object.store_any(annotations::UPGRADE_FROM, history.upgrade_from.as_ref());
 }
@@ -44,7 +44,7 @@ pub(super) fn requested(history: &History, cluster: &RivvenCluster) -> Revision 
         }),
         overrides: annotation.cloned(),
         is_same_as_latest: false,
-        variant: Variant::newest(),
+        options: PodOptions::newest(),
     };
     let is_standalone =
         |revision: &Revision| revision.spec.replicas == 1 && !revision.capabilities().clustering;

@@ -8,6 +8,7 @@ use serde_json::Value;
 
 use crate::annotations::{self, Annotation, Annotations, Text};
 use crate::api::RivvenCluster;
+use crate::broker::ProxyHealth;
 use crate::k8s::metadata;
 
 /// Users can write the annotation, and a condition's message has at most 32 KiB.
@@ -32,7 +33,7 @@ pub(crate) fn recorded(cluster: &RivvenCluster) -> Vec<String> {
 }
 
 /// Returns the value of the annotation with these losses added.
-pub(crate) fn with(cluster: &RivvenCluster, new: &[String]) -> String {
+pub fn with(cluster: &RivvenCluster, new: &[String]) -> String {
     let earlier = recorded(cluster).into_iter().filter(|it| !new.contains(it));
     let mut text = new
         .iter()
@@ -42,6 +43,11 @@ pub(crate) fn with(cluster: &RivvenCluster, new: &[String]) -> String {
         .join("\n");
     text.truncate(text.floor_char_boundary(MAX_BYTES));
     text
+}
+
+/// Whether that value names this volume. The loss of a rebuild does so in its text, in a word of its own.
+pub fn names_volume(value: &str, volume: &str) -> bool {
+    value.split_whitespace().any(|word| word == volume)
 }
 
 /// The hash includes the uid, because a copied manifest must not hide a loss of another cluster.
@@ -58,10 +64,10 @@ pub(crate) struct Loss {
 }
 
 impl Loss {
-    pub(crate) fn list(texts: Vec<String>, ids: Vec<String>) -> Vec<Self> {
-        let mut ids = ids.into_iter();
+    pub(crate) fn of(health: Option<&ProxyHealth>) -> Vec<Self> {
+        let mut ids = health.iter().flat_map(|it| &it.loss_ids).cloned();
+        let texts = health.iter().flat_map(|it| &it.losses).cloned();
         texts
-            .into_iter()
             .map(|text| Self {
                 text,
                 id: ids.next(),

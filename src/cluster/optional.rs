@@ -1,11 +1,13 @@
-//! Lets the brokers run without the objects that they do not need, if Kubernetes refuses those.
+//! Remembers the optional objects that Kubernetes has refused.
 //!
 //! A refused write is repeated only when the object or the spec changes, so that an idle cluster stays silent.
 
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::networking::v1::NetworkPolicy;
-use rivven_fsm::cluster::{Object, Presence};
+use rivven_fsm::cluster::Object;
+use rivven_fsm::cluster::plan::objects::is_optional;
+use rivven_fsm::facts::Presence;
 use serde_json::{Value, json};
 
 use crate::api::RivvenCluster;
@@ -22,16 +24,10 @@ pub(super) struct Optional<'a> {
 
 impl Optional<'_> {
     pub(super) fn contains(&self, object: Object, exists: bool) -> bool {
-        match (object, self.desired.get(&object)) {
-            (Object::PodDisruptionBudget, _) => true,
-            // Without a policy that is turned on, the brokers would be open to every pod.
-            (Object::NetworkPolicy, Some(policy)) if !exists => {
-                let brokers = names::selector(ObjectKey::of(self.cluster).name);
-                let policy: NetworkPolicy = object::typed(policy);
-                policy.spec.and_then(|it| it.pod_selector) == Some(network::no_pod(brokers))
-            }
-            _ => false,
-        }
+        let no_pod = network::no_pod(names::selector(ObjectKey::of(self.cluster).name));
+        let policy = self.desired.get(&Object::NetworkPolicy).filter(|_| !exists);
+        let selector = policy.and_then(|it| object::typed::<NetworkPolicy>(it).spec?.pod_selector);
+        is_optional(object, selector == Some(no_pod))
     }
 
     fn request(&self, object: Object) -> String {
@@ -51,31 +47,31 @@ impl Optional<'_> {
         });
     }
 
-    /// Takes the refused objects out of `presences`, and forgets the refusals that no longer apply.
-    pub(super) fn omit_refused(&self, presences: &mut Vec<(Object, Presence)>) {
-        self.memory
+    /// Returns the `compared` objects with their refusals, and forgets the refusals that no longer apply.
+    pub(super) fn with_refusals(
+        &self,
+        compared: Vec<(Object, Presence)>,
+    ) -> Vec<(Object, Presence)> {
+        let differs = |object: Object| {
+            compared
+                .iter()
+                .any(|it| it.0 == object && it.1 != Presence::Current)
+        };
+        let refused = self
+            .memory
             .update(ObjectKey::of(self.cluster).uid, |state| {
-                state.refused_objects.retain(|object, (request, _)| {
-                    *request == self.request(*object)
-                        && presences
-                            .iter()
-                            .any(|it| it.0 == *object && it.1 != Presence::Current)
+                let refused = &mut state.refused_objects;
+                refused.retain(|object, (request, _)| {
+                    *request == self.request(*object) && differs(*object)
                 });
-                presences.retain(|it| !state.refused_objects.contains_key(&it.0));
+                refused.clone()
             });
+        let with_refusal = |(object, presence)| match refused.get(&object) {
+            Some((_, why)) => (object, Presence::Refused { why: why.clone() }),
+            None => (object, presence),
+        };
+        compared.into_iter().map(with_refusal).collect()
     }
-}
-
-/// Only the budget is reported, because nobody misses a network policy that is turned off.
-pub(super) fn budget_refusal(memory: &Memory, cluster: &str) -> Option<String> {
-    memory.get(cluster, |it| {
-        Some(
-            it.refused_objects
-                .get(&Object::PodDisruptionBudget)?
-                .1
-                .clone(),
-        )
-    })
 }
 
 /// Returns true if an object is known to be refused, and so is not worth a read.

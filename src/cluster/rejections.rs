@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::ResourceRequirements;
-use rivven_fsm::cluster::RejectedRequest;
+use rivven_fsm::facts::RejectedRequest;
 use tokio::time::Instant;
 
 use crate::memory::{Memory, Rejection};

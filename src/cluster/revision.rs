@@ -3,9 +3,11 @@
 use std::borrow::Cow;
 use std::ops::Not;
 
+use rivven_fsm::change::latest::LATEST;
 use rivven_fsm::change::release::Release;
-use rivven_fsm::change::{self, Feature, Generation, Need, Needs, Revision as _, Variant};
-use rivven_fsm::cluster::{self as fsm, Capabilities};
+use rivven_fsm::change::{self, Feature, Generation, Need, Needs, PodOptions, Revision as _};
+use rivven_fsm::cluster::Capabilities;
+use rivven_fsm::facts;
 use serde::{Deserialize, Serialize};
 
 use crate::api::RivvenClusterSpec;
@@ -14,8 +16,6 @@ use crate::broker::capabilities::{may_need_workarounds, proxy_knows_protocol};
 use crate::broker::{as_reported, capabilities, capabilities_of};
 use crate::cluster::render;
 use crate::k8s::pod_spec::Template;
-
-pub(super) const LATEST: &str = "latest";
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Revision {
@@ -35,16 +35,16 @@ pub(crate) struct Revision {
     #[serde(rename = "sameAsLatest", default, skip_serializing_if = "Not::not")]
     pub(super) is_same_as_latest: bool,
     #[serde(flatten)]
-    pub(super) variant: Variant,
+    pub(super) options: PodOptions,
 }
 
 impl change::Revision for Revision {
-    fn variant(&self) -> &Variant {
-        &self.variant
+    fn options(&self) -> &PodOptions {
+        &self.options
     }
 
-    fn variant_mut(&mut self) -> &mut Variant {
-        &mut self.variant
+    fn options_mut(&mut self) -> &mut PodOptions {
+        &mut self.options
     }
 
     fn has_same_spec(&self, other: &Self) -> bool {
@@ -67,24 +67,22 @@ impl change::Revision for Revision {
     fn needs(&self) -> Needs {
         let spec = &self.spec;
         let broker = self.capabilities();
-        let mut needs = Needs::default();
-        if spec.has_proxy(broker) {
-            needs.proxy = Need::Required;
-        } else if spec.has_default_proxy(broker) {
-            needs.proxy = Need::ByDefault;
-        }
+        let need = |is_required, is_default| match (is_required, is_default) {
+            (true, _) => Need::Required,
+            (false, true) => Need::ByDefault,
+            (false, false) => Need::No,
+        };
         // Such a broker never replays its write-ahead log. A spec asks for the trimmer by giving its size.
-        if !broker.crash_safe_records && !broker.clustering {
-            needs.trimmer = spec
-                .trimmer_resources()
-                .map_or(Need::ByDefault, |_| Need::Required);
-            needs.check = may_need_workarounds(spec.release());
+        let is_unsafe = !broker.crash_safe_records && !broker.clustering;
+        Needs {
+            proxy: need(spec.has_proxy(broker), spec.has_default_proxy(broker)),
+            trimmer: need(is_unsafe && spec.trimmer_resources().is_some(), is_unsafe),
+            check: is_unsafe && may_need_workarounds(spec.release()),
+            launcher: self.has_known_entry_point(self.options.generation),
+            has_opted_out: spec.disables_proxy(),
+            proxy_can_protect: spec.proxy_can_protect(broker),
+            proxy_can_check_logins: spec.proxy_can_inspect(broker),
         }
-        needs.launcher = self.has_known_entry_point(self.variant.generation);
-        needs.has_opted_out = spec.disables_proxy();
-        needs.proxy_can_protect = spec.proxy_can_protect(broker);
-        needs.proxy_can_check_logins = spec.proxy_can_inspect(broker);
-        needs
     }
 }
 
@@ -105,11 +103,8 @@ impl Revision {
     }
 
     /// Returns the capabilities, using the brokers' reported versions if the spec is inconclusive.
-    pub(super) fn as_reported(&self, brokers: &[fsm::Broker]) -> Capabilities {
-        let versions = brokers.iter().filter_map(|broker| match &broker.answer {
-            fsm::Answer::Reported { version, .. } => Some(version.as_str()),
-            _ => None,
-        });
+    pub(super) fn as_reported(&self, brokers: &[facts::Broker]) -> Capabilities {
+        let versions = brokers.iter().filter_map(facts::Broker::version);
         as_reported(
             self.capabilities(),
             self.spec.release(),
@@ -158,7 +153,7 @@ impl Revision {
 
     /// Renders the pod template.
     pub(super) fn pod(&self, input: &render::Input<'_>) -> Template {
-        self.at(self.variant.generation, input)
+        self.at(self.options.generation, input)
     }
 
     fn at(&self, generation: Generation, input: &render::Input<'_>) -> Template {
@@ -179,15 +174,15 @@ impl Revision {
                 ..input
             },
         );
-        if let Some(image) = &self.variant.proxy_image {
+        if let Some(image) = &self.options.proxy_image {
             render::proxy::set_image(&mut pod, image);
         }
-        if let Some(image) = &self.variant.trimmer_image
+        if let Some(image) = &self.options.trimmer_image
             && generation.has(Feature::Trimmer)
         {
             render::trimmer::add(&mut pod, &self.spec, image);
         }
-        if let Some(image) = &self.variant.check_image
+        if let Some(image) = &self.options.check_image
             && generation.has(Feature::VolumeCheck)
         {
             render::trimmer::add_check(&mut pod, &self.spec, image);
@@ -196,7 +191,7 @@ impl Revision {
             }
             if generation.has(Feature::Launcher) {
                 let launches =
-                    self.has_known_entry_point(generation) && !self.variant.omits_launcher;
+                    self.has_known_entry_point(generation) && !self.options.omits_launcher;
                 render::trimmer::count_files(&mut pod, launches);
                 if launches && generation.has(Feature::PortableLauncher) {
                     render::trimmer::mark_launcher_as_disposable(&mut pod);
@@ -212,7 +207,7 @@ impl Revision {
 
     /// Returns the risks of lacking each later generation that changes this cluster's template.
     pub(super) fn risks(&self, input: &render::Input<'_>) -> Vec<&'static str> {
-        let mut later = self.variant.generation.later().peekable();
+        let mut later = self.options.generation.later().peekable();
         if later.peek().is_none() {
             return Vec::new();
         }

@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 
 use chrono::{DateTime, Utc};
 use kube::ResourceExt;
-use rivven_fsm::Reason;
+use rivven_fsm::cluster;
 use rivven_fsm::cluster::diagnosis::{Health, diagnose, ready_brokers};
 use rivven_fsm::cluster::members::serving_members;
-use rivven_fsm::cluster::{self, Answer, Broker, quantity};
-use rivven_fsm::status::{Condition, ConditionType, Status};
+use rivven_fsm::facts::{Answer, Broker, quantity};
+use rivven_fsm::status::{Condition, ConditionType, Reason, Status};
 
 use crate::api::{
     BlockedBy, BrokerStatus, Confirmation, PlannedStep, RivvenCluster, RivvenClusterStatus,
@@ -22,28 +22,28 @@ use crate::shared::accepted_spec::was_refused_before_upgrade;
 /// The status of a cluster.
 pub(crate) fn build(
     object: &RivvenCluster,
-    seen: &cluster::Observation,
+    observed: &cluster::Observation,
     decided: &Status,
     now: DateTime<Utc>,
 ) -> RivvenClusterStatus {
     let name = object.name_any();
-    let is_desired = |b: &Broker| b.ordinal < seen.replicas;
-    let brokers: Vec<BrokerStatus> = seen
+    let is_desired = |b: &Broker| b.ordinal < observed.spec.replicas;
+    let brokers: Vec<BrokerStatus> = observed
         .brokers
         .iter()
         .map(|b| broker(&name, b, is_desired(b), decided, now))
         .collect();
-    let ready = ready_brokers(seen, now);
+    let ready = ready_brokers(observed, now);
     let versions: BTreeSet<&str> = brokers
         .iter()
         .filter_map(|b| b.version.as_deref())
         .collect();
-    let pods = seen.brokers.iter().filter(|b| b.pod.is_some()).count();
-    let capacity = seen
+    let pods = observed.brokers.iter().filter(|b| b.pod.is_some()).count();
+    let capacity = observed
         .desired_brokers()
         .filter_map(|b| b.claim.as_ref()?.capacity)
         .min();
-    let exists = seen.stateful_set.is_some();
+    let exists = observed.objects.stateful_set.is_some();
     let is_refused = decided
         .condition(ConditionType::SpecAccepted)
         .is_some_and(Condition::needs_attention);
@@ -58,8 +58,8 @@ pub(crate) fn build(
             .filter(|_| is_refused && !was_refused_before_upgrade(object)),
         replicas: Some(u32::try_from(pods).unwrap_or(u32::MAX)),
         ready_replicas: Some(u32::try_from(ready).unwrap_or(u32::MAX)),
-        serving_members: Some(serving_members(seen)),
-        ready: Some(format!("{ready}/{}", seen.replicas)),
+        serving_members: Some(serving_members(observed)),
+        ready: Some(format!("{ready}/{}", observed.spec.replicas)),
         selector: exists.then(|| {
             let pairs: Vec<String> = names::selector(&name)
                 .into_iter()
@@ -118,29 +118,22 @@ fn broker(
             (Some(reason.as_str().to_owned()), Some(message.clone()))
         }
     };
-    let (version, node_id, leader) = match &broker.answer {
-        Answer::Reported {
-            version,
-            node_id,
-            leader,
-            ..
-        } => (Some(version.clone()), Some(node_id.clone()), *leader),
-        Answer::NotAsked | Answer::Missing { .. } | Answer::TokenRefused { .. } => {
-            (None, None, false)
-        }
+    let node_id = match &broker.answer {
+        Answer::Reported { node_id, .. } => Some(node_id.clone()),
+        _ => None,
     };
     BrokerStatus {
         ordinal: broker.ordinal,
         name: names::pod(cluster, broker.ordinal),
         node_id,
-        version,
+        version: broker.version().map(str::to_owned),
         revision: broker
             .pod
             .as_ref()
             .map(|pod| pod.revision.clone())
             .filter(|revision| !revision.is_empty()),
         ready: health == Health::Available,
-        leader,
+        leader: broker.leads_controller(),
         restarts: broker.pod.as_ref().map_or(0, |pod| pod.restarts),
         reason,
         message,

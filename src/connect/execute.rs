@@ -4,36 +4,43 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::batch::v1::Job;
-use kube::ResourceExt;
 use kube::api::PropagationPolicy;
 use rivven_fsm::connect::{Connector, NewTopic, Object, Step, Topics, is_job};
-use rivven_fsm::guard::count;
-use rivven_fsm::topic::Cluster;
+use rivven_fsm::facts::Cluster;
+use rivven_fsm::reconcile::JobStep;
+use rivven_fsm::text::count;
 
 use super::observe::ConnectView;
 use super::render::translate::start_time;
 use crate::api::RivvenConnect;
 use crate::api::connectors::{SinkConnector, StartOffset};
 use crate::broker::{BrokerAddress, Brokers, Start, commit_start_offsets};
+use crate::k8s::key::ObjectKey;
 use crate::k8s::secret::Texts;
 use crate::k8s::write::apply::{delete_owned, random_hex};
 use crate::k8s::write::error::{StepError, StepResult};
 use crate::k8s::write::executor::Executor;
 use crate::memory::{Memory, Rejection};
 use crate::names;
-use crate::shared::connect_topics;
+use crate::reconcile::Context;
 use crate::shared::sinks::subscription;
+use crate::shared::{connect_topics, packs};
 
 /// Runs one step of a connect, and returns a description of the result.
-pub(crate) async fn connect_step(
-    executor: &Executor,
+pub(super) async fn step(
+    ctx: &Context,
     connect: &RivvenConnect,
     view: &ConnectView,
-    brokers: &Brokers,
     step: &Step,
 ) -> StepResult {
+    let (executor, observer) = (&ctx.executor, &ctx.observer);
+    let (brokers, key) = (&observer.brokers, ObjectKey::of(connect));
     match step {
-        Step::AddFinalizer | Step::Apply(_) => executor.ensure_leader()?,
+        Step::AddFinalizer
+        | Step::Apply(_)
+        | Step::RecordPacks
+        | Step::ValidateConnectors
+        | Step::Job(_) => executor.ensure_leader()?,
         _ => executor.ensure_sole_leader().await?,
     }
     match step {
@@ -41,7 +48,7 @@ pub(crate) async fn connect_step(
         Step::RemoveFinalizer => executor.set_finalizer(connect, false).await,
         Step::CreateTopic { topic, assignments } => {
             let outcome = create_topic(executor, view, brokers, topic, assignments).await;
-            match (&view.observation.cluster, outcome) {
+            match (&view.observation.spec.cluster, outcome) {
                 // A rejected topic blocks only the connectors that need it.
                 (Cluster::Ready { uid, .. }, Err(error)) if error.is_refusal() => {
                     record_rejected_topic(&executor.memory, uid, topic, error.to_string());
@@ -50,28 +57,42 @@ pub(crate) async fn connect_step(
                 (_, outcome) => outcome,
             }
         }
-        Step::CommitStartOffsets { sinks } => {
-            start_sinks(&view.in_force, view, brokers, sinks).await
-        }
+        Step::CommitStartOffsets { sinks } => start_sinks(view, brokers, sinks).await,
         Step::Apply(object) => apply_connect(executor, view, *object).await,
         Step::DeleteWorker { index, uid } => {
             // Foreground deletion keeps the worker's connectors visible until its pods are gone.
             let policy = Some(PropagationPolicy::Foreground);
-            let name = names::worker(&connect.name_any(), *index);
-            let namespace = connect.namespace().unwrap_or_default();
+            let name = names::worker(key.name, *index);
             if is_job(*index) {
                 executor
-                    .delete::<Job>(&namespace, &name, uid, policy)
+                    .delete::<Job>(key.namespace, &name, uid, policy)
                     .await?;
             } else {
                 executor
-                    .delete::<Deployment>(&namespace, &name, uid, policy)
+                    .delete::<Deployment>(key.namespace, &name, uid, policy)
                     .await?;
             }
             Ok(format!("{} {name} deleted", Object::Worker(*index).kind()))
         }
         Step::DeleteObject { object, uid } => {
-            delete_owned(executor, view.live.get(object), uid).await
+            delete_owned(executor, view.rendered.objects.live.get(object), uid).await
+        }
+        Step::RecordPacks => {
+            packs::record(executor, &observer.caches, &view.rendered.in_force).await
+        }
+        Step::ValidateConnectors => {
+            executor
+                .write(view.validation_job.as_ref(), None, None)
+                .await
+        }
+        Step::Job(step) => {
+            let done = executor.end_job(key.namespace, step).await?;
+            Ok(match step {
+                JobStep::DeleteJob { job, .. } if *job == names::connect_validation(key.name) => {
+                    format!("Job {job} deleted")
+                }
+                _ => done,
+            })
         }
     }
 }
@@ -81,13 +102,16 @@ async fn apply_connect(executor: &Executor, view: &ConnectView, object: Object) 
         Object::Secret(index) => Some(secret_data(view, index)?),
         _ => None,
     };
-    let (desired, live) = (view.desired.get(&object), view.live.get(&object));
+    let (desired, live) = (
+        view.rendered.objects.desired.get(&object),
+        view.rendered.objects.live.get(&object),
+    );
     executor.write(desired, live, secret).await
 }
 
 /// Returns the data of a worker's Secret: its variables, and the existing salt or a new one.
 fn secret_data(view: &ConnectView, index: u32) -> Result<Texts, StepError> {
-    let Some(secret) = view.secrets.get(&index) else {
+    let Some(secret) = view.rendered.objects.secrets.get(&index) else {
         return Err(StepError::Internal(format!(
             "worker {index} has no variables"
         )));
@@ -113,33 +137,34 @@ async fn create_topic(
     topic: &NewTopic,
     assignments: &[Vec<u32>],
 ) -> StepResult {
-    let Some((address, container_id)) = &view.broker else {
+    let Some((address, container_id)) = &view.admin.broker else {
         return Err(StepError::conflict("no broker runs any more"));
     };
     // The record comes first, because after a crash nothing would show who has created the topic. So the broker
     // must confirm that the topic is missing. The retry of a rejected topic writes nothing.
-    let record = |at| connect_topics::record(executor, &view.in_force, &topic.topic, at);
-    let is_first_attempt = matches!(&view.observation.topics, Topics::Known { missing, .. } if missing.contains(topic));
+    let record = |at| connect_topics::record(executor, &view.rendered.in_force, &topic.topic, at);
+    let is_first_attempt = matches!(&view.observation.spec.topics, Topics::Known { missing, .. } if missing.contains(topic));
     if is_first_attempt {
-        let (replicates, token) = (!assignments.is_empty(), view.token.as_ref());
+        let (replicates, token) = (!assignments.is_empty(), view.admin.token.as_ref());
         let found =
             brokers.describe_topic(address, container_id, &topic.topic, replicates, true, token);
         if found.await?.is_some() {
             return Ok(format!("topic {} exists", topic.topic));
         }
-        record(Some(view.observed_at)).await?;
+        record(Some(view.observation.meta.now)).await?;
     }
     let outcome = if assignments.is_empty() {
         brokers
             .create_topic(address, container_id, &topic.topic, topic.partitions)
             .await
     } else {
-        let Some(token) = &view.token else {
+        let Some(token) = &view.admin.token else {
             return Err(StepError::conflict(
                 "the token of the brokers' admin API is not known",
             ));
         };
-        let node = |ordinal: &u32| names::pod(&view.cluster, *ordinal);
+        let node =
+            |ordinal: &u32| names::pod(&view.rendered.in_force.spec.cluster_ref.name, *ordinal);
         let nodes: Vec<Vec<String>> = assignments
             .iter()
             .map(|replicas| replicas.iter().map(node).collect())
@@ -166,7 +191,7 @@ async fn create_topic(
     }
 }
 
-pub(crate) fn record_rejected_topic(memory: &Memory, cluster: &str, topic: &NewTopic, why: String) {
+fn record_rejected_topic(memory: &Memory, cluster: &str, topic: &NewTopic, why: String) {
     memory.update(cluster, |state| {
         let rejected = &mut state.rejected_topics;
         rejected.retain(|_, rejection| !rejection.is_expired());
@@ -174,25 +199,22 @@ pub(crate) fn record_rejected_topic(memory: &Memory, cluster: &str, topic: &NewT
     });
 }
 
-async fn start_sinks(
-    connect: &RivvenConnect,
-    view: &ConnectView,
-    brokers: &Brokers,
-    sinks: &[Connector],
-) -> StepResult {
-    let Some(broker) = &view.broker else {
+async fn start_sinks(view: &ConnectView, brokers: &Brokers, sinks: &[Connector]) -> StepResult {
+    let Some(broker) = &view.admin.broker else {
         return Err(StepError::conflict("no broker runs any more"));
     };
+    let connect = &view.rendered.in_force;
     let (mut count, mut refusals) = (0, Vec::new());
     for id in sinks {
         let sink = connect.spec.sinks.iter().find(|sink| sink.name == id.name);
-        let (Some(sink), Some(topics)) = (sink, view.reads.get(id)) else {
+        let (Some(sink), Some(topics)) = (sink, view.rendered.reads.get(id)) else {
             continue;
         };
         let group = &sink.consumer_group;
         let is_latest = sink.start_offset == Some(StartOffset::Latest);
-        let needs_offsets = is_latest && view.starts.needs_offsets(group);
-        let has_own_time = view.starts.of_worker(subscription(sink)) > view.findings.created;
+        let needs_offsets = is_latest && view.rendered.starts.needs_offsets(group);
+        let has_own_time =
+            view.rendered.starts.of_worker(subscription(sink)) > view.observation.created;
         let topics = if needs_offsets || (is_latest && has_own_time) {
             &current_topics(view, brokers, broker, sink).await?
         } else {
@@ -201,7 +223,7 @@ async fn start_sinks(
         let start = |topic: &str, committed| match (sink.start_offset, start_time(sink)) {
             (_, Ok(Some(time))) => Start::At(time.timestamp_millis()),
             (Some(StartOffset::Latest), _) => {
-                let since = view.starts.of_topic(group, topic, committed);
+                let since = view.rendered.starts.of_topic(group, topic, committed);
                 since.map_or(Start::Latest, |it| Start::At(it.timestamp_millis()))
             }
             _ => Start::Earliest,
@@ -229,7 +251,7 @@ async fn current_topics(
     sink: &SinkConnector,
 ) -> Result<Vec<String>, StepError> {
     brokers.invalidate([address].into_iter()).await;
-    let listing = brokers.topics(address, container_id, false, view.token.as_ref());
+    let listing = brokers.topics(address, container_id, false, view.admin.token.as_ref());
     let mut topics = Vec::new();
     for topic in listing.await?.names() {
         tokio::task::coop::consume_budget().await;

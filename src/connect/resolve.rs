@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use rivven_fsm::change::{self, Proposal, Variant, Workload};
-use rivven_fsm::cluster::Admission;
-use rivven_fsm::{Cause, Reason};
+use rivven_fsm::change::{self, PodOptions, Proposal, Workload};
+use rivven_fsm::facts::Admission;
+use rivven_fsm::status::{Cause, Reason};
 use serde_json::{Map, Value, json};
 
 use super::render::bare_template;
@@ -89,7 +89,7 @@ pub(super) struct Revision {
     pub spec: Arc<RivvenConnectSpec>,
     pub settings: Settings,
     /// A worker has no generations and no optional containers.
-    variant: Variant,
+    options: PodOptions,
 }
 
 impl Revision {
@@ -97,7 +97,7 @@ impl Revision {
         Self {
             settings: settings(&spec),
             spec: Arc::new(spec),
-            variant: Variant::newest(),
+            options: PodOptions::newest(),
         }
     }
 }
@@ -109,12 +109,12 @@ impl PartialEq for Revision {
 }
 
 impl change::Revision for Revision {
-    fn variant(&self) -> &Variant {
-        &self.variant
+    fn options(&self) -> &PodOptions {
+        &self.options
     }
 
-    fn variant_mut(&mut self) -> &mut Variant {
-        &mut self.variant
+    fn options_mut(&mut self) -> &mut PodOptions {
+        &mut self.options
     }
 
     fn has_same_spec(&self, other: &Self) -> bool {
@@ -125,7 +125,7 @@ impl change::Revision for Revision {
 pub(super) struct WorkerPods<'a> {
     pub key: ObjectKey<'a>,
     pub restarted_at: Option<&'a String>,
-    /// The proven settings, as they are stored.
+    /// The last good settings, as they are stored.
     pub recorded: &'a Settings,
 }
 

@@ -11,7 +11,7 @@ use kube::{Api, Client, Resource};
 
 use crate::k8s::backoff::WatchBackoff;
 use crate::k8s::caches::progress::{RENEWAL_SECONDS, Reporter};
-use crate::k8s::key::{Namespaced, identity};
+use crate::k8s::key::{Namespaced, ObjectKey};
 use crate::k8s::written::version;
 
 pub(super) type Events<K> = BoxStream<'static, watcher::Result<Event<K>>>;
@@ -107,7 +107,7 @@ impl<K: Resource> Difference<K> {
             old.meta().resource_version != new.meta().resource_version
         });
         // A store has the order of a hash, and objects are reconciled in the order of the list.
-        applied.sort_by(|one, other| identity(one.meta()).cmp(&identity(other.meta())));
+        applied.sort_by(|one, other| ObjectKey::of(&**one).cmp(&ObjectKey::of(&**other)));
         let deleted = deleted.into_values().cloned().collect();
         Self { deleted, applied }
     }

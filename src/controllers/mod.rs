@@ -7,6 +7,5 @@ mod unreadable;
 mod watches;
 
 pub use crate::reconcile::Context;
-pub use crate::reconcile::ReconcileError;
 pub use run::run;
 pub use watches::Scope;

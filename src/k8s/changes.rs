@@ -9,7 +9,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use parking_lot::Mutex;
 use tokio::sync::broadcast;
 
-use super::key::identity;
+use super::key::ObjectKey;
 
 /// A subscriber that falls this many changes behind reconciles all its objects.
 pub(crate) const BACKLOG: usize = 1024;
@@ -20,8 +20,8 @@ pub(crate) type Name = (String, String);
 pub(crate) type Trigger = BoxStream<'static, Name>;
 
 pub(crate) fn name_of(meta: &ObjectMeta) -> Name {
-    let [namespace, name, _] = identity(meta);
-    (namespace.to_owned(), name.to_owned())
+    let key = ObjectKey::of_meta(meta);
+    (key.namespace.to_owned(), key.name.to_owned())
 }
 
 #[derive(Clone)]

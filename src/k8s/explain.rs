@@ -9,7 +9,7 @@ use k8s_openapi::api::events::v1::Event;
 use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt;
 use kube::api::ListParams;
-use rivven_fsm::cluster as fsm;
+use rivven_fsm::facts;
 use tokio::time::Instant;
 
 use super::caches::Caches;
@@ -71,11 +71,14 @@ pub(crate) fn is_pod_overdue(memory: &Memory, set: &str) -> bool {
 }
 
 /// Returns when to reconcile a cluster again that lacks pods, because Events are not watched.
-pub(crate) fn events_poll_interval(memory: &Memory, seen: &fsm::Observation) -> Option<Duration> {
-    let set = seen.stateful_set.as_ref();
-    let set = set.filter(|set| !set.deleting && seen.deletion.is_none())?;
-    if !seen.brokers.iter().any(|broker| is_missing(broker, set)) {
-        let mut pods = seen.brokers.iter().filter_map(|broker| broker.pod.as_ref());
+pub(crate) fn events_poll_interval(
+    memory: &Memory,
+    set: Option<&facts::StatefulSet>,
+    brokers: &[facts::Broker],
+) -> Option<Duration> {
+    let set = set.filter(|set| !set.deleting)?;
+    if !brokers.iter().any(|broker| is_missing(broker, set)) {
+        let mut pods = brokers.iter().filter_map(|broker| broker.pod.as_ref());
         return pods.any(is_creating).then_some(POLL);
     }
     let since = memory.get(&set.uid, |state| Some(state.waiting.as_ref()?.since))?;
@@ -89,8 +92,8 @@ pub(crate) async fn explain_brokers(
     reader: &Reader,
     memory: &Memory,
     cluster: ObjectKey<'_>,
-    set: Option<&fsm::StatefulSet>,
-    brokers: &mut [fsm::Broker],
+    set: Option<&facts::StatefulSet>,
+    brokers: &mut [facts::Broker],
 ) {
     let Some(set) = set.filter(|set| !set.deleting && !reader.plan_only) else {
         return;
@@ -162,7 +165,7 @@ pub(crate) async fn explain_attempt(
     reader: &Reader,
     memory: &Memory,
     live: Option<&Pod>,
-) -> Option<fsm::Pod> {
+) -> Option<facts::Pod> {
     let live = live?;
     let mut pod = pod::facts(live);
     if pod.has_started() != Some(true) {
@@ -177,7 +180,7 @@ pub(crate) async fn explain_start(
     reader: &Reader,
     memory: &Memory,
     live: &Pod,
-    pod: &mut fsm::Pod,
+    pod: &mut facts::Pod,
 ) {
     if let Some(holdup) = holdup::find(live) {
         if holdup.has_failed || record_waiting(memory, &pod.uid).0 >= SLOW_CONTAINER {
@@ -196,7 +199,7 @@ pub(crate) async fn explain_start(
     if let Some(message) = explained.and_then(|explained| why_no_container(&explained.events.ok()?))
     {
         let reason = "ContainerCreating".to_owned();
-        pod.container = fsm::Container::Waiting { reason, message };
+        pod.container = facts::Container::Waiting { reason, message };
     }
 }
 
@@ -206,24 +209,24 @@ async fn explain_missing_pod(
     cluster: ObjectKey<'_>,
     set: &str,
     ordinal: u32,
-) -> fsm::MissingPod {
+) -> facts::MissingPod {
     let Some(Explained {
         missing_for,
         events,
     }) = read_events(reader, memory, cluster.namespace, set).await
     else {
-        return fsm::MissingPod::Expected;
+        return facts::MissingPod::Expected;
     };
     match events {
         Ok(events) => match why_no_pod(&events, &names::pod(cluster.name, ordinal)) {
-            None => fsm::MissingPod::Expected,
-            Some(why) if is_permanent(&why, missing_for) => fsm::MissingPod::Refused { why },
-            Some(why) => fsm::MissingPod::Delayed { why },
+            None => facts::MissingPod::Expected,
+            Some(why) if is_permanent(&why, missing_for) => facts::MissingPod::Refused { why },
+            Some(why) => facts::MissingPod::Delayed { why },
         },
         Err(error) => {
             let (namespace, set) = (cluster.namespace, names::stateful_set(cluster.name));
             let hint = format!("`kubectl describe statefulset -n {namespace} {set}` says why");
-            fsm::MissingPod::Delayed {
+            facts::MissingPod::Delayed {
                 why: format!("{hint}; the operator cannot read Events: {error}"),
             }
         }
@@ -296,7 +299,7 @@ pub(crate) fn why_no_resize(events: &[Event], since: DateTime<Utc>) -> Option<St
     (time(event)?.as_second() >= since.timestamp()).then(|| redact::sanitize(note, &[]))
 }
 
-const fn is_missing(broker: &fsm::Broker, set: &fsm::StatefulSet) -> bool {
+const fn is_missing(broker: &facts::Broker, set: &facts::StatefulSet) -> bool {
     broker.pod.is_none() && broker.ordinal < set.replicas
 }
 
@@ -315,12 +318,12 @@ fn why_no_pod(events: &[Event], pod: &str) -> Option<String> {
     newest(events, is_about).and_then(refusal)
 }
 
-fn is_creating(pod: &fsm::Pod) -> bool {
+fn is_creating(pod: &facts::Pod) -> bool {
     let waits = match &pod.container {
-        fsm::Container::Waiting { reason, .. } => {
+        facts::Container::Waiting { reason, .. } => {
             matches!(reason.as_str(), "ContainerCreating" | "PodInitializing")
         }
-        container => *container == fsm::Container::Unreported,
+        container => *container == facts::Container::Unreported,
     };
     waits && pod.unschedulable.is_none() && pod.failed.is_none() && !pod.terminating
 }

@@ -2,7 +2,7 @@
 
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
 
-use super::key::identity;
+use super::key::ObjectKey;
 use super::pod::container_status;
 use super::redact::sanitize;
 use crate::names;
@@ -41,7 +41,11 @@ pub(super) fn find(pod: &Pod) -> Option<Holdup> {
 
 /// Quotes no log, because the secrets of such a container are unknown and could not be redacted.
 fn describe(pod: &Pod, container: &ContainerStatus) -> Option<Holdup> {
-    let [namespace, pod, _] = identity(&pod.metadata);
+    let ObjectKey {
+        namespace,
+        name: pod,
+        ..
+    } = ObjectKey::of_meta(&pod.metadata);
     let name = &container.name;
     let log = format!("(log: `kubectl logs -n {namespace} {pod} -c {name}`)");
     let state = container.state.as_ref()?;

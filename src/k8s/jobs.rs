@@ -7,12 +7,11 @@ use k8s_openapi::api::batch::v1::{Job, JobSpec};
 use k8s_openapi::api::core::v1::{ContainerState, ContainerStateTerminated, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::ResourceExt;
-use rivven_fsm::cluster::Presence;
-use rivven_fsm::{Held, Jobs};
+use rivven_fsm::facts::{Held, Jobs, Presence};
 use serde_json::Value;
 
 use super::caches::Caches;
-use super::key::identity;
+use super::key::ObjectKey;
 use super::ownership::{is_controlled, ownership, uid_of};
 use super::{compare, metadata, object, pod};
 use crate::annotations::{self, Annotations};
@@ -115,17 +114,17 @@ pub(crate) fn observe_jobs(
         .iter()
         .filter(|it| it.metadata.deletion_timestamp.is_none())
     {
-        let [namespace, name, uid] = identity(&job.metadata);
-        let pods = pods_of_jobs(caches, namespace, &[uid].into());
+        let key = ObjectKey::of_meta(&job.metadata);
+        let pods = pods_of_jobs(caches, key.namespace, &[key.uid].into());
         if !has_ended(job) && pods.iter().any(|it| is_held_success(it)) {
             found.held.push(Held::Succeeded {
-                job: name.to_owned(),
-                uid: uid.to_owned(),
+                job: key.name.to_owned(),
+                uid: key.uid.to_owned(),
                 is_record: is_record(job),
             });
         }
         if has_ended(job) && !is_complete(job) {
-            found.exhausted = Some((name.to_owned(), uid.to_owned()));
+            found.exhausted = Some((key.name.to_owned(), key.uid.to_owned()));
         }
         let template = job.spec.as_ref().and_then(|it| it.template.spec.as_ref());
         // The kubelet retries such a container in its pod.
@@ -220,7 +219,7 @@ pub(crate) fn add_to_source(job: &mut Job, input: &str) {
 
 /// Returns true for a Job that has not started, or that waits for a retry. Replacing it interrupts nothing.
 pub(crate) fn is_waiting(caches: &Caches, job: &Job) -> bool {
-    let [namespace, _, uid] = identity(&job.metadata);
+    let key = ObjectKey::of_meta(&job.metadata);
     let is_at_work = |pod: &Arc<Pod>| match outcome(pod) {
         Attempt::Succeeded(_) => true,
         Attempt::Running => own_state(pod).is_some_and(|it| it.running.is_some()),
@@ -228,7 +227,7 @@ pub(crate) fn is_waiting(caches: &Caches, job: &Job) -> bool {
     };
     !has_ended(job)
         && job.metadata.deletion_timestamp.is_none()
-        && !pods_of_jobs(caches, namespace, &[uid].into())
+        && !pods_of_jobs(caches, key.namespace, &[key.uid].into())
             .iter()
             .any(is_at_work)
 }
@@ -257,11 +256,11 @@ fn has_other_tls(caches: &Caches, job: &Job, desired: &Value) -> bool {
         let name = variables.find(|it| it.name == TLS_SERVER_NAME);
         Some((volume.clone(), name.cloned()))
     };
-    let [namespace, _, uid] = identity(&job.metadata);
+    let key = ObjectKey::of_meta(&job.metadata);
     !has_ended(job)
         && job.metadata.deletion_timestamp.is_none()
         && settings(job) != settings(&object::typed(desired))
-        && !pods_of_jobs(caches, namespace, &[uid].into())
+        && !pods_of_jobs(caches, key.namespace, &[key.uid].into())
             .iter()
             .any(|pod| matches!(outcome(pod), Attempt::Succeeded(_)))
 }

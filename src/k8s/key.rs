@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 
 use super::read_cache::Key;
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ObjectKey<'a> {
     pub namespace: &'a str,
     pub name: &'a str,
@@ -22,18 +22,16 @@ impl<'a> ObjectKey<'a> {
     }
 
     pub(crate) fn of(object: &'a impl Resource) -> Self {
-        let [namespace, name, uid] = identity(object.meta());
+        Self::of_meta(object.meta())
+    }
+
+    pub(crate) fn of_meta(meta: &'a ObjectMeta) -> Self {
         Self {
-            namespace,
-            name,
-            uid,
+            namespace: meta.namespace.as_deref().unwrap_or_default(),
+            name: meta.name.as_deref().unwrap_or_default(),
+            uid: meta.uid.as_deref().unwrap_or_default(),
         }
     }
-}
-
-/// Returns namespace, name and uid.
-pub(crate) fn identity(meta: &ObjectMeta) -> [&str; 3] {
-    [&meta.namespace, &meta.name, &meta.uid].map(|part| part.as_deref().unwrap_or_default())
 }
 
 /// A namespaced kind that can be read from the API server.

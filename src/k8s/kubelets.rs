@@ -23,7 +23,7 @@ use k8s_openapi::api::core::v1::{Pod, ServiceAccount};
 use kube::api::PostParams;
 use kube::{Api, Client, ResourceExt};
 use parking_lot::Mutex;
-use rivven_fsm::cluster::{Figures, Usage, volume};
+use rivven_fsm::facts::{self, Figures, Usage};
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{CertificateError, ClientConfig, RootCertStore};
 use serde::Deserialize;
@@ -260,7 +260,7 @@ impl Known {
             let figures = Figures {
                 used,
                 capacity,
-                percent: volume::percent(used, capacity, before),
+                percent: facts::percent(used, capacity, before),
             };
             self.volumes.insert(of, (now, figures));
         }

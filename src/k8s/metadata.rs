@@ -6,6 +6,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference}
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
+use super::key::ObjectKey;
 use crate::annotations::{self, Annotation, Annotations, Text};
 use crate::api::InheritedMetadata;
 
@@ -21,6 +22,22 @@ pub(crate) struct Owner<'a> {
     pub uid: &'a str,
     /// The labels and annotations that all its objects inherit.
     pub inherited: &'a InheritedMetadata,
+}
+
+impl<'a> Owner<'a> {
+    pub(crate) const fn of(
+        kind: &'a str,
+        key: ObjectKey<'a>,
+        inherited: &'a InheritedMetadata,
+    ) -> Self {
+        Self {
+            kind,
+            name: key.name,
+            namespace: key.namespace,
+            uid: key.uid,
+            inherited,
+        }
+    }
 }
 
 /// Returns the metadata of the object `name`, with the operator's `labels`.

@@ -2,7 +2,7 @@
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::ResourceExt;
-use rivven_fsm::cluster::Presence;
+use rivven_fsm::facts::Presence;
 use serde_json::Value;
 
 use super::{compare, object, written};

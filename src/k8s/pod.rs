@@ -11,7 +11,7 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt;
-use rivven_fsm::cluster as fsm;
+use rivven_fsm::{cluster as fsm, facts};
 
 use super::redact::{last_error, last_error_of_job};
 use crate::annotations::{self, Annotations};
@@ -51,16 +51,16 @@ pub fn address(pod: &Pod, port: u16) -> Option<BrokerAddress> {
 }
 
 /// Returns the observation of a broker's pod.
-pub fn facts(pod: &Pod) -> fsm::Pod {
+pub fn facts(pod: &Pod) -> facts::Pod {
     container_facts(pod, names::CONTAINER)
 }
 
 /// Returns the observation of a pod, with the state of the container `name`.
-pub(crate) fn container_facts(pod: &Pod, name: &str) -> fsm::Pod {
+pub(crate) fn container_facts(pod: &Pod, name: &str) -> facts::Pod {
     let status = pod.status.as_ref();
     let container = container_status(pod, name);
     let (ready, ready_changed) = readiness(pod);
-    fsm::Pod {
+    facts::Pod {
         uid: pod.uid().unwrap_or_default(),
         revision: pod.labels().get(REVISION).cloned().unwrap_or_default(),
         ready,
@@ -83,7 +83,7 @@ pub(crate) fn container_facts(pod: &Pod, name: &str) -> fsm::Pod {
         gone_by: pod.metadata.deletion_timestamp.as_ref().map(time),
         unschedulable: condition(pod, "PodScheduled")
             .filter(|c| c.status == "False")
-            .map(|c| fsm::Unschedulable {
+            .map(|c| facts::Unschedulable {
                 message: c.message.clone().unwrap_or_default(),
                 since: c
                     .last_transition_time
@@ -102,7 +102,7 @@ pub(crate) fn container_facts(pod: &Pod, name: &str) -> fsm::Pod {
             }),
         container: container
             .and_then(|c| c.state.as_ref())
-            .map_or(fsm::Container::Unreported, state),
+            .map_or(facts::Container::Unreported, state),
         restarts: container.map_or(0, |c| u32::try_from(c.restart_count).unwrap_or(0)),
         last_exit: container.and_then(|container| last_exit(pod, container)),
     }
@@ -214,23 +214,23 @@ pub(crate) fn condition<'a>(pod: &'a Pod, kind: &str) -> Option<&'a PodCondition
         .find(|c| c.type_ == kind)
 }
 
-fn state(state: &ContainerState) -> fsm::Container {
+fn state(state: &ContainerState) -> facts::Container {
     if state.running.is_some() {
-        fsm::Container::Running
+        facts::Container::Running
     } else if state.terminated.is_some() {
-        fsm::Container::Terminated
+        facts::Container::Terminated
     } else if let Some(waiting) = &state.waiting {
         let (reason, message) = (
             waiting.reason.clone().unwrap_or_default(),
             waiting.message.clone().unwrap_or_default(),
         );
-        fsm::Container::Waiting { reason, message }
+        facts::Container::Waiting { reason, message }
     } else {
-        fsm::Container::Unreported
+        facts::Container::Unreported
     }
 }
 
-fn last_exit(pod: &Pod, container: &ContainerStatus) -> Option<fsm::LastExit> {
+fn last_exit(pod: &Pod, container: &ContainerStatus) -> Option<facts::LastExit> {
     let ended = |state: &Option<ContainerState>| state.as_ref().and_then(|s| s.terminated.clone());
     let exit = ended(&container.state).or_else(|| ended(&container.last_state))?;
     let is_job = pod
@@ -243,7 +243,7 @@ fn last_exit(pod: &Pod, container: &ContainerStatus) -> Option<fsm::LastExit> {
         last_error
     };
 
-    Some(fsm::LastExit {
+    Some(facts::LastExit {
         code: exit.exit_code,
         reason: exit.reason.unwrap_or_default(),
         log: excerpt(exit.message.as_deref().unwrap_or_default()),
@@ -257,12 +257,12 @@ fn last_exit(pod: &Pod, container: &ContainerStatus) -> Option<fsm::LastExit> {
 }
 
 /// Returns the observation of a claim. It belongs to the cluster whose uid is in its label.
-pub fn claim(claim: &PersistentVolumeClaim, cluster_uid: &str) -> fsm::Claim {
+pub fn claim(claim: &PersistentVolumeClaim, cluster_uid: &str) -> facts::Claim {
     let capacity = claim
         .status
         .as_ref()
         .and_then(|status| status.capacity.as_ref());
-    fsm::Claim {
+    facts::Claim {
         name: claim.name_any(),
         uid: claim.uid().unwrap_or_default(),
         ours: claim.labels().get(names::CLUSTER_UID).map(String::as_str) == Some(cluster_uid),
@@ -280,19 +280,19 @@ pub fn claim(claim: &PersistentVolumeClaim, cluster_uid: &str) -> fsm::Claim {
         requested: requested(claim).unwrap_or(0),
         capacity: storage(capacity),
         empty_since: claim.annotations().load(annotations::EMPTY_SINCE),
-        usage: fsm::Usage::NotRead,
+        usage: facts::Usage::NotRead,
         grows_to: claim.annotations().load(annotations::GROWS_TO),
     }
 }
 
-/// Returns the observation of a StatefulSet, except `proven` and `outdated`, which need its specs.
-pub fn stateful_set(set: &StatefulSet) -> fsm::StatefulSet {
+/// Returns the observation of a StatefulSet, except `last_good` and `outdated`, which need its specs.
+pub fn stateful_set(set: &StatefulSet) -> facts::StatefulSet {
     let (spec, status) = (set.spec.as_ref(), set.status.as_ref());
     // The update revision is stale until the controller has observed the current generation.
     let caught_up = status.and_then(|status| status.observed_generation) >= set.metadata.generation;
     let revision = status.and_then(|status| status.update_revision.clone());
     let template = spec.and_then(|spec| spec.volume_claim_templates.as_ref()?.first());
-    fsm::StatefulSet {
+    facts::StatefulSet {
         uid: set.uid().unwrap_or_default(),
         replicas: spec
             .and_then(|spec| spec.replicas?.try_into().ok())
@@ -300,7 +300,7 @@ pub fn stateful_set(set: &StatefulSet) -> fsm::StatefulSet {
             .min(names::MAX_ORDINALS),
         update_revision: revision.filter(|revision| caught_up && !revision.is_empty()),
         claim_bytes: template.and_then(requested).unwrap_or(0),
-        proven: false,
+        last_good: false,
         outdated: None,
         deleting: set.metadata.deletion_timestamp.is_some(),
     }
@@ -317,9 +317,9 @@ fn storage(resources: Option<&BTreeMap<String, Quantity>>) -> Option<u64> {
 
 /// Returns the state of a volume expansion. Conditions report errors and a pending file system
 /// resize; the newer `allocatedResourceStatuses` reports that it is infeasible.
-fn resize(claim: &PersistentVolumeClaim) -> fsm::Resize {
+fn resize(claim: &PersistentVolumeClaim) -> facts::Resize {
     let Some(status) = &claim.status else {
-        return fsm::Resize::NotReported;
+        return facts::Resize::NotReported;
     };
     let error = resize_error(claim);
     let infeasible = status
@@ -339,15 +339,15 @@ fn resize(claim: &PersistentVolumeClaim) -> fsm::Resize {
             .unwrap_or_else(|| "the storage reports an error".to_owned());
         // The condition alone is also set between two attempts. The kubelet retries even an infeasible resize.
         return if infeasible.is_some() && node_error(claim).is_none() {
-            fsm::Resize::Failed { why }
+            facts::Resize::Failed { why }
         } else {
-            fsm::Resize::Failing { why }
+            facts::Resize::Failing { why }
         };
     }
     if pending_resize(claim).is_some() {
-        fsm::Resize::FileSystem
+        facts::Resize::FileSystem
     } else {
-        fsm::Resize::NotReported
+        facts::Resize::NotReported
     }
 }
 

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use super::caches::Caches;
 use super::caches::shallow::Each;
 use super::error::ObserveError;
-use super::key::{Namespaced, ObjectKey, identity};
+use super::key::{Namespaced, ObjectKey};
 use super::read_cache::{Key, ReadCache, memory_of};
 use super::{compare, failed_read, object};
 
@@ -62,8 +62,8 @@ impl Reader {
 
     /// Returns the current version of a custom resource, unless it is gone or malformed.
     pub(crate) async fn latest<K: Namespaced>(&self, of: &K) -> Result<Option<K>, ObserveError> {
-        let [namespace, name, _] = identity(of.meta());
-        let found: Option<Each<DeserializeGuard<K>>> = self.get(namespace, name).await?;
+        let key = ObjectKey::of(of);
+        let found: Option<Each<DeserializeGuard<K>>> = self.get(key.namespace, key.name).await?;
         Ok(found.and_then(|Each(found)| found.0.ok()))
     }
 

@@ -1,13 +1,13 @@
 //! Prepares external text for a status: truncated, without control characters and without secrets.
 
+use rivven_broker_client::redact::without_named_secrets;
+
 use crate::broker::without_secrets;
 
 /// The maximum length of a message, in characters.
 const MAX_MESSAGE: usize = 600;
 /// The maximum length of a log excerpt, in characters.
 const MAX_LOG: usize = 200;
-/// The words after which a value is redacted.
-const SECRETS: [&str; 5] = ["token", "password", "secret", "authorization", "bearer"];
 /// The markers of an error in a log line.
 const FAILURES: [&str; 6] = ["ERROR", "FATAL", "panicked at", "Error:", "error:", "fatal"];
 /// The log levels that do not explain an exit.
@@ -84,34 +84,7 @@ pub(crate) fn sanitize(words: &str, values: &[String]) -> String {
 
 /// Redacts `values`, and secrets of the forms `key=value`, `key: value` and `Bearer value`.
 fn redact(text: &str, values: &[String]) -> String {
-    let text = without_secrets(text, values);
-    let mut hide_next = false;
-    let words = text.split(' ').map(|word| {
-        if std::mem::take(&mut hide_next) && !word.is_empty() {
-            hide_next = word.eq_ignore_ascii_case("bearer");
-            return if hide_next {
-                word.to_owned()
-            } else {
-                "[redacted]".to_owned()
-            };
-        }
-        let lower = word.to_lowercase();
-        if !SECRETS.iter().any(|secret| lower.contains(secret)) {
-            return word.to_owned();
-        }
-        match word.find(['=', ':']) {
-            Some(at) if at + 1 < word.len() => format!("{}[redacted]", &word[..=at]),
-            Some(_) => {
-                hide_next = true;
-                word.to_owned()
-            }
-            None => {
-                hide_next = lower.ends_with("bearer");
-                word.to_owned()
-            }
-        }
-    });
-    words.collect::<Vec<_>>().join(" ")
+    without_named_secrets(&without_secrets(text, values))
 }
 
 #[cfg(test)]
@@ -147,6 +120,14 @@ mod tests {
             "GET /?key=[redacted] refused",
             "as a URL has it"
         );
+    }
+
+    #[test]
+    fn a_secret_word_counts_anywhere_in_a_name() {
+        for word in ["token", "password", "secret", "authorization", "bearer"] {
+            let text = |value| format!("my{word}s={value} {}_2: {value}", word.to_uppercase());
+            assert_eq!(sanitize(&text("abc"), &[]), text("[redacted]"));
+        }
     }
 
     #[test]

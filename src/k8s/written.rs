@@ -7,7 +7,7 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 use super::caches::Caches;
-use super::key::identity;
+use super::key::ObjectKey;
 use super::{compare, object};
 use crate::memory::{Memory, PendingWrite};
 
@@ -17,7 +17,7 @@ const CACHE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Records the newest version that we have written of a custom resource.
 pub(crate) fn record_version(memory: &Memory, written: &ObjectMeta) {
-    let [.., uid] = identity(written);
+    let uid = ObjectKey::of_meta(written).uid;
     memory.update_last_write(uid, |last| {
         last.version = last.version.max(version(written));
     });

@@ -10,7 +10,8 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
 use rivven_fsm::certificate::Validity;
-use rivven_fsm::cluster::{Broker, Figures, Observation, Partitions};
+use rivven_fsm::cluster::{Observation, Partitions};
+use rivven_fsm::facts::{Broker, Figures};
 
 use super::descriptions::{
     BROKER_READY, CERTIFICATE_EXPIRY, CONSUMER_LAG, Description, OFFLINE, PARTITIONS, RESTARTS,
@@ -45,13 +46,13 @@ impl ClusterFacts {
         }
         let desired = brokers
             .iter()
-            .filter(|broker| broker.ordinal < observed.replicas);
+            .filter(|broker| broker.ordinal < observed.spec.replicas);
         Self {
             ready: desired
                 .map(|broker| (broker.ordinal, broker.ready))
                 .collect(),
             volumes,
-            partitions: PartitionCounts::of(&observed.partitions),
+            partitions: PartitionCounts::of(&observed.membership.partitions),
         }
     }
 }

@@ -2,10 +2,10 @@
 
 use kube::ResourceExt;
 
-use super::orphaning;
 use super::reconciler::Reconciler;
 use super::run::Run;
 use super::unreadable::observe_or_wait;
+use super::{meta, orphaning};
 use crate::k8s::caches::lists::{Purpose, Unconfirmed};
 use crate::k8s::key::ObjectKey;
 use crate::memory::Memory;
@@ -24,13 +24,15 @@ pub(super) fn are_caches_behind(memory: &Memory, uid: &str) -> bool {
 /// or newly deleted, which its watch will report.
 pub(super) async fn observe_live<K: Reconciler>(
     run: &mut Run<'_, K>,
-) -> Result<Option<K::Observed>, Unconfirmed> {
+) -> Result<Option<K::View>, Unconfirmed> {
     let observer = &run.ctx.observer;
     let read = observer.live_read(ObjectKey::of(&run.object), Purpose::Step);
     let mut ctx = run.ctx.clone();
     ctx.observer = observer.through(&read);
     // This observation only tells what to read.
-    run.object.observe(&ctx, run.pass).await?;
+    run.object
+        .observe(&ctx, meta::observe(run.ctx, &run.object, run.phase))
+        .await?;
     read.fetch().await?;
 
     let object = match observer.reader.latest(&run.object).await? {
@@ -39,23 +41,25 @@ pub(super) async fn observe_live<K: Reconciler>(
         None if run.is_malformed => run.object.clone(),
         _ => return Ok(None),
     };
-    let mut pass = run.pass;
-    if object.phase() != run.object.phase() {
-        pass.phase = object.phase();
-    }
+    let phase = if object.phase() == run.object.phase() {
+        run.phase
+    } else {
+        object.phase()
+    };
     let observation = loop {
-        let observation = observe_or_wait(&ctx, &object, pass).await?;
+        orphaning::check(&ctx.observer, &object);
+        let meta = meta::observe(run.ctx, &object, phase);
+        let observation = observe_or_wait(&ctx, &object, meta).await?;
         if !read.fetch().await? {
             break observation;
         }
     };
-    orphaning::check(&ctx.observer, &object);
     let stale = read.stale_objects();
     observer.memory.update(ObjectKey::of(&object).uid, |state| {
         state.stale_objects = stale;
     });
     drop(read);
     run.object = object;
-    run.pass = pass;
+    run.phase = phase;
     Ok(Some(observation))
 }

@@ -55,7 +55,7 @@ pub(crate) type Reconciled = Result<Action, ReconcileError>;
 
 /// A reconcile that failed: a fault, retried with back-off.
 #[derive(Debug, thiserror::Error)]
-pub enum ReconcileError {
+pub(crate) enum ReconcileError {
     /// Something could not be read.
     #[error(transparent)]
     Observe(#[from] ObserveError),

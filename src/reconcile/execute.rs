@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use kube::ResourceExt;
 use kube::core::Status;
-use rivven_fsm::reconcile::{AnyStep, Decision, HasRules, Rules};
+use rivven_fsm::reconcile::{Decision, ReconcileStep, StepPolicy};
 
 use super::reconciler::Reconciler;
 use super::retry::{self, Retry};
@@ -38,11 +38,11 @@ impl Attempt {
         }
     }
 
-    const fn runs(self, rules: Rules) -> bool {
+    const fn runs(self, policy: StepPolicy) -> bool {
         match self {
             Self::First | Self::Retry => true,
-            Self::DuringBackoff => rules.blocks_nothing,
-            Self::WithoutStatus => rules.runs_without_status,
+            Self::DuringBackoff => policy.is_background,
+            Self::WithoutStatus => policy.runs_without_status,
         }
     }
 }
@@ -81,7 +81,7 @@ impl Basis {
 }
 
 /// Returns whether this attempt would run a step that needs a live read.
-pub(super) fn needs_live_read<S: HasRules>(
+pub(super) fn needs_live_read<S: ReconcileStep>(
     memory: &Memory,
     uid: &str,
     decision: &Decision<S>,
@@ -89,20 +89,21 @@ pub(super) fn needs_live_read<S: HasRules>(
 ) -> bool {
     let refused = retry::recently_refused(memory, uid, decision.steps());
     let mut steps = decision.steps().iter();
-    steps
-        .any(|it| decision.needs_live_read(it) && attempt.runs(it.rules()) && !refused.contains(it))
+    steps.any(|it| {
+        decision.needs_live_read(it) && attempt.runs(it.policy()) && !refused.contains(it)
+    })
 }
 
 pub(super) struct Executed {
     /// Set if a step has failed or was rejected, which ends the reconcile for this time.
     pub interrupted_for: Option<Duration>,
     /// Set if a step that blocks nothing is still to be done.
-    pub look_again: Option<Duration>,
+    pub requeue_after: Option<Duration>,
 }
 
 pub(super) async fn execute<K: Reconciler>(
     run: &mut Run<'_, K>,
-    observed: &K::Observed,
+    view: &K::View,
     decision: &Decision<K::Step>,
     attempt: Attempt,
     basis: &Basis,
@@ -111,36 +112,33 @@ pub(super) async fn execute<K: Reconciler>(
     let memory = &ctx.observer.memory;
     let uid = run.object.uid().unwrap_or_default();
     let refused = retry::recently_refused(memory, &uid, decision.steps());
-    let mut look_again = refused.first().map(|_| AFTER_HARMLESS_FAILURE);
+    let mut requeue_after = refused.first().map(|_| AFTER_HARMLESS_FAILURE);
     let mut failure = None;
     let mut is_rejected = false;
-    let mut events = StepReporter::new(ctx, observed);
+    let mut events = StepReporter::new(ctx, view);
     for step in decision.steps() {
-        let rules = step.rules();
-        let is_blocked = failure.is_some() && !rules.runs_after_failure;
-        if is_blocked || !attempt.runs(rules) || refused.contains(step) {
+        let policy = step.policy();
+        let is_blocked = failure.is_some() && !policy.runs_after_failure;
+        if is_blocked || !attempt.runs(policy) || refused.contains(step) {
             continue;
         }
-        if is_rejected && !rules.runs_after_rejection {
+        if is_rejected && !policy.runs_after_rejection {
             break;
         }
         let objection = basis.objection().filter(|_| decision.needs_live_read(step));
-        let result = match (step, objection) {
-            (_, Some(objection)) => Err(objection),
-            (AnyStep::Own(step), None) => run.object.execute(ctx, observed, step).await,
-            (AnyStep::Common(step), None) => {
-                Box::pin(run.object.execute_common(ctx, observed, step)).await
-            }
+        let result = match objection {
+            Some(objection) => Err(objection),
+            None => run.object.execute(ctx, view, step).await,
         };
         ctx.record_write(run.object.meta());
-        events.step(&run.object, rules, &result).await;
+        events.step(&run.object, policy, &result).await;
         match result {
-            Err(error) if rules.blocks_nothing && error.is_refusal() => {
+            Err(error) if policy.is_background && error.is_refusal() => {
                 retry::record_refusal(memory, &uid, step, &error);
-                look_again = Some(AFTER_REJECTION);
+                requeue_after = Some(AFTER_REJECTION);
             }
-            Err(_) if rules.blocks_nothing => {
-                look_again = look_again.or(Some(AFTER_HARMLESS_FAILURE));
+            Err(_) if policy.is_background => {
+                requeue_after = requeue_after.or(Some(AFTER_HARMLESS_FAILURE));
             }
             Err(error) if error.is_remembered_rejection() => is_rejected = true,
             Err(error) if failure.is_none() => {
@@ -150,21 +148,21 @@ pub(super) async fn execute<K: Reconciler>(
                     if attempt == Attempt::First {
                         run.enter_phase(decision.status());
                     }
-                    run.record(observed, &status).await?;
+                    run.record(view, &status).await?;
                 }
-                failure = Some((rules, error));
+                failure = Some((policy, error));
             }
             // Later failures are retried together with the first.
             _ => {}
         }
     }
     events.flush(&run.object).await;
-    let backoff = failure.map(|(rules, error)| {
+    let backoff = failure.map(|(policy, error)| {
         let backoff = retry::back_off(ctx, K::KIND, run.object.meta(), &error.into());
-        rules.retry_after(backoff, decision.requeue())
+        policy.retry_after(backoff, decision.requeue())
     });
     Ok(Executed {
         interrupted_for: backoff.or(is_rejected.then_some(AFTER_REJECTION)),
-        look_again,
+        requeue_after,
     })
 }

@@ -63,7 +63,7 @@ async fn report_panic<K: Reconciler>(
     if before.metadata.uid != object.meta().uid {
         return Ok(());
     }
-    let decision = Decision::panicked(K::KIND, before.phase);
+    let decision = Decision::<K::Step>::panicked(K::KIND, before.phase);
     let status = decision.status();
     if report::untyped::<K>(ctx, &before.metadata, &before, status).await? {
         report::count_transition(&ctx.metrics, K::KIND, before.phase, status);

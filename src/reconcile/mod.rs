@@ -4,6 +4,7 @@ mod confirm;
 mod context;
 mod execute;
 pub(crate) mod isolation;
+mod meta;
 pub(crate) mod orphaning;
 mod reconciler;
 mod report;
@@ -21,23 +22,22 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::ResourceExt;
 use kube::runtime::controller::Action;
 use rivven_fsm::Kind;
-use rivven_fsm::reconcile::{Decision, HasRules};
+use rivven_fsm::reconcile::{Decision, ReconcileStep};
 use tracing::debug;
 
 use self::context::CACHE_LAG;
 use self::execute::{Attempt, Basis, execute, needs_live_read};
 use self::run::Run;
-use crate::annotations;
 use crate::k8s::caches::known::{allows, recorded_users};
 use crate::k8s::caches::lists::Unconfirmed;
-use crate::k8s::key::identity;
+use crate::k8s::key::ObjectKey;
 use crate::k8s::malformed::recorded_status;
 use crate::memory::Reads;
 use crate::process::metrics::Outcome;
 use crate::process::panics;
-pub(crate) use context::Reconciled;
-pub use context::{Context, ReconcileError};
-pub(crate) use reconciler::{Cached, Pass, Reconciler, STATUS_INTERVAL, forget};
+pub use context::Context;
+pub(crate) use context::{ReconcileError, Reconciled};
+pub(crate) use reconciler::{Cached, Reconciler, STATUS_INTERVAL, forget};
 pub(crate) use retry::back_off;
 
 pub(crate) async fn reconcile<K: Reconciler>(
@@ -49,7 +49,7 @@ pub(crate) async fn reconcile<K: Reconciler>(
     if let Some(wait) = ctx.cache_lag(meta) {
         return Ok(Action::requeue(wait));
     }
-    let [namespace, ..] = identity(meta);
+    let namespace = ObjectKey::of_meta(meta).namespace;
     let Some(_slot) = ctx.slots.take(K::KIND, namespace) else {
         return Ok(Action::requeue(ctx.slots.retry_delay()));
     };
@@ -105,8 +105,9 @@ async fn pass<K: Reconciler>(
     let ctx = run.ctx;
     let uid = run.object.uid().unwrap_or_default();
     let memory = &ctx.observer.memory;
-    let mut observed = unreadable::observe(run).await?;
-    let mut decision = decide(ctx, &run.object, &observed);
+    let meta = meta::observe(ctx, &run.object, run.phase);
+    let mut view = unreadable::observe(run, meta).await?;
+    let mut decision = K::decide(&view);
     let mut retry = retry::pending(memory, &uid, &decision);
 
     let mut basis = Basis::Caches;
@@ -115,21 +116,15 @@ async fn pass<K: Reconciler>(
     {
         match Box::pin(confirm::observe_live(run)).await {
             Ok(Some(live)) => {
-                observed = live;
-                decision = decide(ctx, &run.object, &observed);
+                view = live;
+                decision = K::decide(&view);
                 retry = retry::pending(memory, &uid, &decision);
                 basis = Basis::LiveRead;
             }
             Ok(None) => return Ok(Some(Action::await_change())),
             Err(Unconfirmed::Deferred(wait)) => return Ok(Some(Action::requeue(wait))),
             Err(Unconfirmed::Failed(error)) => {
-                if unreadable::waits_for_retry(
-                    ctx,
-                    &run.object,
-                    &observed,
-                    Reads::BeforeStep,
-                    &error,
-                ) {
+                if unreadable::waits_for_retry(ctx, &run.object, &view, Reads::BeforeStep, &error) {
                     return Err(error.into());
                 }
                 basis = Basis::FailedRead(error);
@@ -145,18 +140,18 @@ async fn pass<K: Reconciler>(
 
     // The status comes first, so that users see what is about to happen.
     let is_transient = decision.is_transient() && !run.skipped_phase;
-    let delay = report::status_delay(ctx, &run.object, &observed, run.pass.phase, &decision);
+    let delay = report::status_delay(ctx, &run.object, &view, run.phase, &decision);
     let written = match &retry {
-        Some(retry) => run.record(&observed, &retry.status).await,
+        Some(retry) => run.record(&view, &retry.status).await,
         None if is_transient || delay.is_some() => Ok(()),
-        None => run.record(&observed, decision.status()).await,
+        None => run.record(&view, decision.status()).await,
     };
 
     let attempt = match &written {
         Ok(()) => Attempt::after(retry.as_ref()),
         Err(_) => Attempt::WithoutStatus,
     };
-    let executed = execute(run, &observed, &decision, attempt, &basis).await?;
+    let executed = execute(run, &view, &decision, attempt, &basis).await?;
     written?;
     if let Some(wait) = backoff.or(executed.interrupted_for) {
         return Ok(Some(Action::requeue(wait)));
@@ -165,7 +160,7 @@ async fn pass<K: Reconciler>(
     if decision
         .steps()
         .iter()
-        .any(|it| it.rules().removes_finalizer)
+        .any(|it| it.policy().removes_finalizer)
     {
         // The object may be gone already, and then nothing else would remove its metrics.
         run.enter_phase(decision.status());
@@ -178,9 +173,9 @@ async fn pass<K: Reconciler>(
         return Ok(None);
     }
     if retry.is_some() {
-        run.record(&observed, decision.status()).await?;
+        run.record(&view, decision.status()).await?;
     }
-    let requeue = [decision.requeue(), delay, executed.look_again]
+    let requeue = [decision.requeue(), delay, executed.requeue_after]
         .into_iter()
         .flatten()
         .min();
@@ -194,16 +189,6 @@ async fn pass<K: Reconciler>(
     )))
 }
 
-/// Returns the kind's decision, with the settings that the object itself shows to have no effect.
-fn decide<K: Reconciler>(ctx: &Context, object: &K, observed: &K::Observed) -> Decision<K::Step> {
-    let mut subject = report::subject(ctx, object);
-    subject.ignored = object.ignored_settings();
-    subject
-        .ignored
-        .extend(annotations::ignored(K::KIND, object.annotations()));
-    K::decide(&subject, observed)
-}
-
 /// Logs only the names of steps and the codes of reasons, because their arguments and messages can quote a Secret.
 fn log_decision<K: Reconciler>(
     ctx: &Context,
@@ -212,7 +197,7 @@ fn log_decision<K: Reconciler>(
     decision: &Decision<K::Step>,
 ) {
     let status = decision.status();
-    let steps = decision.steps().iter().map(|it| it.rules().name);
+    let steps = decision.steps().iter().map(ReconcileStep::name);
     let blockers = status.blocked_by().iter().map(|it| it.reason().as_str());
     debug!(
         object = %report::log_name(K::KIND, object.meta()),
@@ -242,7 +227,7 @@ fn succeeded<S>(
         (true, true) => Outcome::Converged,
     };
     ctx.metrics.reconciled(kind, outcome, began.elapsed());
-    let [.., uid] = identity(meta);
+    let uid = ObjectKey::of_meta(meta).uid;
     retry::reset(&ctx.observer.memory, uid);
     // Up to a tenth earlier, so that a thousand objects do not resync at once.
     let hash = |sum: u32, byte: u8| sum.wrapping_mul(31).wrapping_add(byte.into());

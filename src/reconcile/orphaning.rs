@@ -4,7 +4,7 @@
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use super::reconciler::Reconciler;
-use crate::k8s::key::identity;
+use crate::k8s::key::ObjectKey;
 use crate::memory::Memory;
 use crate::observer::Observer;
 
@@ -23,8 +23,9 @@ pub(super) fn check<K: Reconciler>(observer: &Observer, object: &K) {
         return;
     }
     check_finalizers(&observer.memory, meta);
-    let [namespace, name, _] = identity(meta);
-    let map = K::config_map(name).and_then(|it| observer.caches.config_maps.get(namespace, &it));
+    let key = ObjectKey::of_meta(meta);
+    let map =
+        K::config_map(key.name).and_then(|it| observer.caches.config_maps.get(key.namespace, &it));
     if map.is_some_and(|it| {
         it.metadata
             .owner_references
@@ -37,7 +38,7 @@ pub(super) fn check<K: Reconciler>(observer: &Observer, object: &K) {
 
 fn remember(memory: &Memory, meta: &ObjectMeta) {
     if meta.deletion_timestamp.is_some() {
-        let [.., uid] = identity(meta);
+        let uid = ObjectKey::of_meta(meta).uid;
         memory.update(uid, |state| state.is_orphaning = true);
     }
 }

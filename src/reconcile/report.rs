@@ -1,24 +1,21 @@
 //! Reports decisions in the status, in Events, in metrics and in the log.
 
-use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use chrono::{DateTime, Utc};
 use k8s_openapi::api::core::v1::ObjectReference;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, ObjectMeta};
-use kube::{Resource, ResourceExt};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kube::ResourceExt;
 use rivven_fsm::cluster::Permissions;
-use rivven_fsm::reconcile::{CommonStep, Decision};
+use rivven_fsm::reconcile::Decision;
 use rivven_fsm::status::{Reason, Status};
-use rivven_fsm::{Kind, Phase, Subject};
+use rivven_fsm::{Kind, Phase};
 use serde_json::json;
 use tracing::{error, info, warn};
 
 use super::context::Context;
-use super::orphaning::is_orphaning;
 use super::reconciler::Reconciler;
 use super::warnings::{Reported, Warning};
-use crate::k8s::key::identity;
+use crate::k8s::key::ObjectKey;
 use crate::k8s::malformed::RecordedStatus;
 use crate::k8s::remembered::is_unrecorded;
 use crate::k8s::status::permissions;
@@ -34,7 +31,7 @@ use crate::process::metrics::Metrics;
 pub(super) fn status_delay<K: Reconciler>(
     ctx: &Context,
     object: &K,
-    observed: &K::Observed,
+    view: &K::View,
     from: Option<Phase>,
     decision: &Decision<K::Step>,
 ) -> Option<Duration> {
@@ -52,7 +49,7 @@ pub(super) fn status_delay<K: Reconciler>(
     let memory = &ctx.observer.memory;
     let written_at = memory.last_write(meta.uid.as_deref()?).status_at?;
     let wait = K::status_interval(status.phase()).saturating_sub(written_at.elapsed());
-    let has_changed = || object.status() != Some(&object.new_status(observed, status, ctx.now()));
+    let has_changed = || object.status() != Some(&object.new_status(view, status, ctx.now()));
     let records_request = || {
         is_unrecorded(
             K::KIND.as_str(),
@@ -67,13 +64,13 @@ pub(super) fn status_delay<K: Reconciler>(
 pub(super) async fn write<K: Reconciler>(
     ctx: &Context,
     object: &mut K,
-    observed: &K::Observed,
+    view: &K::View,
     from: Option<Phase>,
     decided: &Status,
 ) -> Result<(), StepError> {
     let executor = &ctx.executor;
     let empty = K::Status::default();
-    let status = object.new_status(observed, decided, ctx.now());
+    let status = object.new_status(view, decided, ctx.now());
     let before = object.status().unwrap_or(&empty);
     let began = Instant::now();
     // Most reconciles change nothing, and this comparison needs no JSON.
@@ -89,11 +86,15 @@ pub(super) async fn write<K: Reconciler>(
         conditions: object.conditions().to_vec(),
     };
     *object.status_mut() = Some(status);
-    let [namespace, name, uid] = identity(object.meta());
+    let ObjectKey {
+        namespace,
+        name,
+        uid,
+    } = ObjectKey::of(object);
     ctx.metrics.status(K::KIND, namespace, name, decided);
     ctx.metrics
         .object_cluster(K::KIND, namespace, name, object.cluster());
-    object.export_metrics(ctx, observed);
+    object.export_metrics(ctx, view);
     let Some(written) = written else {
         return Ok(());
     };
@@ -112,10 +113,7 @@ pub(super) async fn write<K: Reconciler>(
     // The Event of the step that adds the finalizer says the same.
     let has_event = changes_phase
         && (from, decided.phase(), decided.cause()) != (None, Phase::Pending, Reason::Applying);
-    let (warnings, group) = (
-        reported.warnings(decided, has_event),
-        K::event_group(observed),
-    );
+    let (warnings, group) = (reported.warnings(decided, has_event), K::event_group(view));
     warn_about(executor, object, group, warnings.others).await;
     if has_event {
         executor
@@ -182,7 +180,7 @@ pub(super) async fn malformed<K: Reconciler>(
     meta: &ObjectMeta,
     before: &RecordedStatus,
     message: &str,
-) -> Result<Decision<CommonStep>, StepError> {
+) -> Result<Decision<K::Step>, StepError> {
     let decision = Decision::malformed(K::KIND, before.phase, message);
     if untyped::<K>(ctx, meta, before, decision.status()).await? {
         warn!(object = %log_name(K::KIND, meta), outcome = %format_args!("malformed: {message}"));
@@ -216,65 +214,16 @@ pub(super) async fn untyped<K: Reconciler>(
     after["conditions"] = json!(conditions);
     let write = ctx.executor.write_status::<K>(meta, &before.raw, &after);
     let written = write.await?.inspect(|written| ctx.record_write(written));
-    let [namespace, name, _] = identity(meta);
-    ctx.metrics.status(K::KIND, namespace, name, decided);
+    let key = ObjectKey::of_meta(meta);
+    ctx.metrics
+        .status(K::KIND, key.namespace, key.name, decided);
     Ok(written.is_some())
 }
 
 /// Returns a name such as `RivvenCluster default/quickstart`.
 pub(super) fn log_name(kind: Kind, meta: &ObjectMeta) -> String {
-    let [namespace, name, _] = identity(meta);
+    let ObjectKey {
+        namespace, name, ..
+    } = ObjectKey::of_meta(meta);
     format!("{kind} {namespace}/{name}")
-}
-
-/// Returns the names for messages: the object's, and if its cluster is missing, the existing ones.
-/// Clusters of other namespaces are not listed, because the object's readers may not see them.
-pub(super) fn subject<'a>(ctx: &Context, object: &'a impl Reconciler) -> Subject<'a> {
-    let [own, name, uid] = identity(object.meta());
-    let mut subject = Subject {
-        key: (own, name),
-        now: ctx.now(),
-        is_orphaning: object.meta().deletion_timestamp.is_some()
-            && is_orphaning(&ctx.observer.memory, uid),
-        false_since: false_since(object.conditions()),
-        ..Subject::default()
-    };
-    let refused = ctx.observer.memory.get(uid, |state| {
-        let refused = state.refused_steps.iter();
-        Some(
-            refused
-                .map(|(step, it)| (step.clone(), it.message.clone()))
-                .collect(),
-        )
-    });
-    subject.refused_steps = refused.unwrap_or_default();
-    let is_missing = |it: &(&str, &str)| ctx.observer.caches.clusters.get(it.0, it.1).is_none();
-    let Some((namespace, name)) = object.cluster().filter(is_missing) else {
-        return subject;
-    };
-    let clusters = ctx.observer.caches.clusters.select(own, |_| true);
-    let names: BTreeSet<_> = clusters
-        .iter()
-        .map(|cluster| identity(cluster.meta())[1])
-        .collect();
-    let names = if names.is_empty() {
-        "none".to_owned()
-    } else {
-        names.into_iter().take(10).collect::<Vec<_>>().join(", ")
-    };
-    let message = format!(
-        "clusterRef: RivvenCluster {namespace}/{name} does not exist; clusters in {own}: {names}"
-    );
-    subject.missing_cluster = Some(message);
-    subject
-}
-
-fn false_since(conditions: &[Condition]) -> Vec<(&str, DateTime<Utc>)> {
-    let unmet = conditions.iter().filter(|it| it.status == "False");
-    unmet
-        .filter_map(|it| {
-            let since = DateTime::from_timestamp(it.last_transition_time.0.as_second(), 0)?;
-            Some((it.type_.as_str(), since))
-        })
-        .collect()
 }

@@ -8,14 +8,14 @@ use std::time::Duration;
 use backon::{BackoffBuilder, ExponentialBuilder};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use rivven_fsm::Kind;
-use rivven_fsm::reconcile::{AnyStep, Decision, HasRules};
+use rivven_fsm::reconcile::{Decision, ReconcileStep};
 use rivven_fsm::status::Status;
 use tokio::time::Instant;
 use tracing::warn;
 
 use super::context::{Context, ReconcileError};
 use super::report;
-use crate::k8s::key::identity;
+use crate::k8s::key::ObjectKey;
 use crate::k8s::write::error::StepError;
 use crate::memory::{FailedStep, Memory, Rejection};
 
@@ -31,7 +31,7 @@ pub(crate) fn back_off(
     error: &ReconcileError,
 ) -> Duration {
     ctx.metrics.failed(kind, error.category());
-    let [.., uid] = identity(meta);
+    let uid = ObjectKey::of_meta(meta).uid;
     let wait = next_delay(&ctx.observer.memory, uid, error.retry_after());
     if !matches!(error, ReconcileError::Step(step) if !step.is_fault()) {
         warn!(object = %report::log_name(kind, meta), outcome = %error, retry_in = %format_args!("{wait:.1?}"));
@@ -67,11 +67,11 @@ pub(super) fn reset(memory: &Memory, uid: &str) {
 }
 
 /// Returns the status that reports the failure.
-pub(super) fn record_failure<S: HasRules>(
+pub(super) fn record_failure<S: ReconcileStep>(
     memory: &Memory,
     uid: &str,
     decision: &Decision<S>,
-    step: &AnyStep<S>,
+    step: &S,
     error: &StepError,
 ) -> Status {
     let failed = FailedStep {
@@ -95,7 +95,7 @@ pub(super) struct Retry {
     pub backoff: Option<Duration>,
 }
 
-pub(super) fn pending<S: HasRules>(
+pub(super) fn pending<S: ReconcileStep>(
     memory: &Memory,
     uid: &str,
     decision: &Decision<S>,
@@ -105,49 +105,48 @@ pub(super) fn pending<S: HasRules>(
     let wait = failed.retry_at.saturating_duration_since(Instant::now());
     (failed.decision == fingerprint(decision)).then(|| Retry {
         status: decision.status_after_failure(step, &failed.error),
-        backoff: (!wait.is_zero()).then(|| step.rules().retry_after(wait, decision.requeue())),
+        backoff: (!wait.is_zero()).then(|| step.policy().retry_after(wait, decision.requeue())),
     })
 }
 
 /// The other steps run during a back-off, and must not end it.
-fn blocking_steps<S: HasRules>(decision: &Decision<S>) -> impl Iterator<Item = &AnyStep<S>> {
+fn blocking_steps<S: ReconcileStep>(decision: &Decision<S>) -> impl Iterator<Item = &S> {
     decision
         .steps()
         .iter()
-        .filter(|it| !it.rules().blocks_nothing)
+        .filter(|it| !it.policy().is_background)
 }
 
 /// Leaves out the messages, which may contain times, and the phase, which depends on the failure itself.
-fn fingerprint<S: HasRules>(decision: &Decision<S>) -> String {
+fn fingerprint<S: ReconcileStep>(decision: &Decision<S>) -> String {
     let steps: Vec<_> = blocking_steps(decision).collect();
     format!("{} {steps:?}", decision.status().reason())
 }
 
 /// Remembers that the API server has refused a step that blocks nothing, so that the next status reports it.
-pub(super) fn record_refusal<S>(memory: &Memory, uid: &str, step: &AnyStep<S>, error: &StepError) {
-    if let AnyStep::Common(step) = step {
-        let refusal = (step.clone(), Rejection::new(error.to_string()));
-        memory.update(uid, |state| state.refused_steps.push(refusal));
-    }
+pub(super) fn record_refusal(
+    memory: &Memory,
+    uid: &str,
+    step: &impl ReconcileStep,
+    error: &StepError,
+) {
+    let refusal = (step.id(), Rejection::new(error.to_string()));
+    memory.update(uid, |state| state.refused_steps.push(refusal));
 }
 
 /// Returns those of the `steps` that are not due for another attempt, and forgets all other refusals.
-pub(super) fn recently_refused<S: HasRules>(
+pub(super) fn recently_refused<S: ReconcileStep>(
     memory: &Memory,
     uid: &str,
-    steps: &[AnyStep<S>],
-) -> Vec<AnyStep<S>> {
+    steps: &[S],
+) -> Vec<S> {
     let refused = memory.get(uid, |state| {
-        state.refused_steps.retain(|(step, refusal)| {
-            steps.contains(&AnyStep::Common(step.clone())) && !refusal.observed().retry
+        let refused = &mut state.refused_steps;
+        refused.retain(|(id, refusal)| {
+            steps.iter().any(|it| it.id() == *id) && !refusal.observed().retry
         });
-        Some(
-            state
-                .refused_steps
-                .iter()
-                .map(|(step, _)| AnyStep::Common(step.clone()))
-                .collect(),
-        )
+        let is_refused = |step: &&S| refused.iter().any(|(id, _)| *id == step.id());
+        Some(steps.iter().filter(is_refused).cloned().collect())
     });
     refused.unwrap_or_default()
 }

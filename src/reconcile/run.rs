@@ -1,9 +1,10 @@
 //! The state of one reconcile of one object.
 
+use rivven_fsm::Phase;
 use rivven_fsm::status::Status;
 
 use super::context::Context;
-use super::reconciler::{Pass, Reconciler};
+use super::reconciler::Reconciler;
 use super::report;
 use crate::k8s::write::error::StepError;
 
@@ -13,7 +14,8 @@ pub(super) struct Run<'a, K> {
     pub object: K,
     /// The object stands in for a malformed one that is being deleted.
     pub is_malformed: bool,
-    pub pass: Pass,
+    /// The phase in the status, or a transient one that the object has entered since.
+    pub phase: Option<Phase>,
     /// Only one transient phase is not written, so that an object that never settles shows it.
     pub skipped_phase: bool,
 }
@@ -25,23 +27,23 @@ impl<'a, K: Reconciler> Run<'a, K> {
             ctx,
             object,
             is_malformed,
-            pass: Pass { phase },
+            phase,
             skipped_phase: false,
         }
     }
 
     pub(super) async fn record(
         &mut self,
-        observed: &K::Observed,
+        view: &K::View,
         status: &Status,
     ) -> Result<(), StepError> {
-        let from = self.pass.phase.replace(status.phase());
-        report::write(self.ctx, &mut self.object, observed, from, status).await
+        let from = self.phase.replace(status.phase());
+        report::write(self.ctx, &mut self.object, view, from, status).await
     }
 
     /// Counts a transition without writing the status.
     pub(super) fn enter_phase(&mut self, status: &Status) {
-        let from = self.pass.phase.replace(status.phase());
+        let from = self.phase.replace(status.phase());
         if from != Some(status.phase()) {
             report::count_transition(&self.ctx.metrics, K::KIND, from, status);
         }

@@ -1,6 +1,6 @@
 //! Reports the outcome of steps in Events, in metrics and in the log.
 
-use rivven_fsm::reconcile::Rules;
+use rivven_fsm::reconcile::StepPolicy;
 use tracing::{info, warn};
 
 use super::context::Context;
@@ -17,23 +17,23 @@ const SEPARATOR: &str = ", ";
 /// Reports the steps of one decision. Objects that are written in a row share an Event.
 pub(super) struct StepReporter<'a, K: Reconciler> {
     ctx: &'a Context,
-    observed: &'a K::Observed,
+    view: &'a K::View,
     /// The writes that have no Event yet.
     applied: String,
 }
 
 impl<'a, K: Reconciler> StepReporter<'a, K> {
-    pub(super) const fn new(ctx: &'a Context, observed: &'a K::Observed) -> Self {
+    pub(super) const fn new(ctx: &'a Context, view: &'a K::View) -> Self {
         Self {
             ctx,
-            observed,
+            view,
             applied: String::new(),
         }
     }
 
-    pub(super) async fn step(&mut self, object: &K, rules: Rules, result: &StepResult) {
-        let label = rules.name;
-        if result.is_ok() && !rules.reports_success {
+    pub(super) async fn step(&mut self, object: &K, policy: StepPolicy, result: &StepResult) {
+        let label = policy.name;
+        if result.is_ok() && !policy.reports_success {
             return self.ctx.metrics.step(K::KIND, label, StepOutcome::Done);
         }
         let name = log_name(K::KIND, object.meta());
@@ -81,7 +81,7 @@ impl<'a, K: Reconciler> StepReporter<'a, K> {
     }
 
     async fn record(&self, object: &K, label: &'static str, event: Result<String, String>) {
-        let (executor, group) = (&self.ctx.executor, K::event_group(self.observed));
+        let (executor, group) = (&self.ctx.executor, K::event_group(self.view));
         // Boxed, because the future is large and is awaited in several places.
         Box::pin(executor.step_event(object, group, label, event)).await;
     }

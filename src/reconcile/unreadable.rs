@@ -4,18 +4,19 @@ use std::time::Duration;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::Resource;
+use rivven_fsm::reconcile::Meta;
 use rivven_fsm::status::{ConditionStatus, ConditionType, Reason};
 use serde_json::json;
 use tokio::time::Instant;
 use tracing::warn;
 
 use super::context::Context;
-use super::reconciler::{Pass, Reconciler};
+use super::reconciler::Reconciler;
 use super::report::log_name;
 use super::run::Run;
 use crate::k8s::error::ObserveError;
 use crate::k8s::failed_read;
-use crate::k8s::key::identity;
+use crate::k8s::key::ObjectKey;
 use crate::k8s::write::status::kubernetes_time;
 use crate::memory::Reads;
 
@@ -29,7 +30,7 @@ pub(crate) fn counts(
     reads: Reads,
     error: &ObserveError,
 ) -> bool {
-    let [.., uid] = identity(object.meta());
+    let uid = ObjectKey::of(object).uid;
     let since = ctx.observer.memory.update(uid, |state| {
         *state
             .unreadable_since
@@ -41,7 +42,7 @@ pub(crate) fn counts(
 
 /// Forgets the failures of reads that have succeeded, or that are no longer needed.
 pub(crate) fn forget(ctx: &Context, object: &impl Resource, reads: Reads) {
-    let [.., uid] = identity(object.meta());
+    let uid = ObjectKey::of(object).uid;
     ctx.observer
         .memory
         .get(uid, |state| state.unreadable_since.remove(&reads));
@@ -51,19 +52,22 @@ pub(crate) fn forget(ctx: &Context, object: &impl Resource, reads: Reads) {
 pub(super) fn waits_for_retry<K: Reconciler>(
     ctx: &Context,
     object: &K,
-    observed: &K::Observed,
+    view: &K::View,
     reads: Reads,
     error: &ObserveError,
 ) -> bool {
     let is_deleted = object.meta().deletion_timestamp.is_some();
-    !counts(ctx, object, reads, error) && !is_deleted && !K::is_urgent(observed)
+    !counts(ctx, object, reads, error) && !is_deleted && !K::is_urgent(view)
 }
 
 /// Observes the object, and reports if that is impossible, because its last status would otherwise look current.
 /// The next decided status replaces that report.
-pub(super) async fn observe<K: Reconciler>(run: &Run<'_, K>) -> Result<K::Observed, ObserveError> {
-    let error = match observe_or_wait(run.ctx, &run.object, run.pass).await {
-        Ok(observed) => return Ok(observed),
+pub(super) async fn observe<K: Reconciler>(
+    run: &Run<'_, K>,
+    meta: Meta,
+) -> Result<K::View, ObserveError> {
+    let error = match observe_or_wait(run.ctx, &run.object, meta).await {
+        Ok(view) => return Ok(view),
         Err(error) => error,
     };
     // The stand-in of a malformed object lacks the conditions that must be kept.
@@ -77,18 +81,18 @@ pub(super) async fn observe<K: Reconciler>(run: &Run<'_, K>) -> Result<K::Observ
 pub(super) async fn observe_or_wait<K: Reconciler>(
     ctx: &Context,
     object: &K,
-    pass: Pass,
-) -> Result<K::Observed, ObserveError> {
-    let (observed, failure) = failed_read::during(Box::pin(object.observe(ctx, pass))).await;
-    let observed = observed?;
+    meta: Meta,
+) -> Result<K::View, ObserveError> {
+    let (view, failure) = failed_read::during(Box::pin(object.observe(ctx, meta))).await;
+    let view = view?;
     match failure {
-        Some(error) if waits_for_retry(ctx, object, &observed, Reads::Observation, &error) => {
+        Some(error) if waits_for_retry(ctx, object, &view, Reads::Observation, &error) => {
             return Err(error);
         }
         Some(_) => {}
         None => forget(ctx, object, Reads::Observation),
     }
-    Ok(observed)
+    Ok(view)
 }
 
 /// Writes only the condition `Reconciling`, once for each generation. Other kinds act on the rest of the status,

@@ -100,5 +100,7 @@ fn is_waiting(refusal: &Finding) -> bool {
         .condition()
         .is_some_and(|it| it.kind == ConditionType::SpecAccepted);
     // A node may be added, but usually the edit is wrong.
-    is_of_whole_spec && !refusal.reason().needs_person() && refusal.reason() != Reason::NoNodeFits
+    is_of_whole_spec
+        && !refusal.reason().needs_user_action()
+        && refusal.reason() != Reason::NoNodeFits
 }

@@ -3,8 +3,8 @@
 use k8s_openapi::api::batch::v1::Job;
 use kube::ResourceExt;
 use kube::api::PropagationPolicy;
-use rivven_fsm::backup::Missed;
-use rivven_fsm::restore::{Outcome, Step};
+use rivven_fsm::restore::Step;
+use rivven_fsm::text::count;
 
 use super::observe::{LastRestore, RestoreView};
 use super::sinks::Copies;
@@ -14,18 +14,30 @@ use crate::k8s::write::executor::Executor;
 use crate::names;
 
 /// Runs one step of a restore, and returns a description of the result.
-pub(crate) async fn restore_step(
+pub(super) async fn step(
     executor: &Executor,
     restore: &mut RivvenRestore,
     view: &RestoreView,
     step: &Step,
 ) -> StepResult {
     match step {
-        Step::Note(_) | Step::Apply => executor.ensure_leader()?,
+        Step::RecordResult(_) | Step::Apply | Step::Job(_) => executor.ensure_leader()?,
         Step::Delete { .. } => executor.ensure_sole_leader().await?,
     }
+    let namespace = &view.observation.meta.namespace;
     match step {
-        Step::Note(outcome) => record_outcome(executor, restore, outcome, None).await,
+        Step::RecordResult(outcome) => {
+            let last = LastRestore {
+                outcome: outcome.clone(),
+                missed: view.missed.clone(),
+            };
+            executor
+                .annotate(restore, LastRestore::ANNOTATION, &last)
+                .await?;
+            let records = count(if outcome.dry_run { 0 } else { outcome.written }, "record");
+            Ok(format!("recorded that the restore wrote {records}"))
+        }
+        Step::Job(step) => executor.end_job(namespace, step).await,
         Step::Apply => {
             let created = executor.write(view.desired.as_ref(), None, None).await?;
             // This comes second, because a restore whose Job is refused has not begun.
@@ -35,35 +47,13 @@ pub(crate) async fn restore_step(
             Ok(created)
         }
         Step::Delete { uid } => {
-            let namespace = restore.namespace().unwrap_or_default();
             let name = names::publish(&restore.name_any());
             // The Job must outlive its pods, so that two restores never write to one topic.
             let policy = Some(PropagationPolicy::Foreground);
             executor
-                .delete::<Job>(&namespace, &name, uid, policy)
+                .delete::<Job>(namespace, &name, uid, policy)
                 .await?;
             Ok(format!("Job {name} deleted"))
         }
     }
-}
-
-/// Records an outcome, and the records that the backup has `missed`.
-pub(super) async fn record_outcome(
-    executor: &Executor,
-    restore: &mut RivvenRestore,
-    outcome: &Outcome,
-    missed: Option<Missed>,
-) -> StepResult {
-    executor.ensure_leader()?;
-    let last = LastRestore {
-        outcome: outcome.clone(),
-        missed,
-    };
-    executor
-        .annotate(restore, LastRestore::ANNOTATION, &last)
-        .await?;
-    Ok(format!(
-        "recorded that the restore wrote {}",
-        rivven_fsm::guard::count(if outcome.dry_run { 0 } else { outcome.written }, "record")
-    ))
 }

@@ -6,6 +6,7 @@ use serde_json::json;
 use crate::annotations::{self, Annotations};
 use crate::api::RivvenRestoreSpec;
 use crate::k8s::jobs;
+use crate::k8s::key::ObjectKey;
 use crate::k8s::metadata::{self, Owner};
 use crate::k8s::pod_spec::{self, Template, push};
 use crate::names;
@@ -28,18 +29,9 @@ pub fn fingerprint(spec: &RivvenRestoreSpec) -> String {
 }
 
 /// The Job of the restore with this name and uid.
-pub(super) fn job_with(
-    pod: &Template,
-    [namespace, name, uid]: [&str; 3],
-    spec: &RivvenRestoreSpec,
-) -> Job {
-    let owner = Owner {
-        kind: "RivvenRestore",
-        name,
-        namespace,
-        uid,
-        inherited: &spec.inherited_metadata,
-    };
+pub(super) fn job(pod: &Template, restore: ObjectKey<'_>, spec: &RivvenRestoreSpec) -> Job {
+    let name = restore.name;
+    let owner = Owner::of("RivvenRestore", restore, &spec.inherited_metadata);
     let labels = names::publish_labels(name);
     let mut metadata = metadata::of(&owner, &names::publish(name), &labels);
     // Any spec change replaces the Job, because it may fix pods that were refused.

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use kube::ResourceExt;
-use rivven_fsm::restore::Findings;
+use rivven_fsm::restore::Sinks;
 use serde::{Deserialize, Serialize};
 
 use crate::annotations::{self, Annotation, Annotations, Json};
@@ -18,7 +18,7 @@ const MAX_LISTED: usize = 8;
 /// The new topics that a restore writes. `rivven.io/last-restore` has them from its first Job until its outcome,
 /// because a Job can be replaced, and a sink that was added since must not leave the restore half done.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Copies {
+pub(crate) struct Copies {
     cluster: String,
     #[serde(rename = "begun")]
     topics: BTreeSet<String>,
@@ -58,18 +58,18 @@ impl Copies {
     }
 }
 
-pub(super) fn observe(caches: &Caches, restore: &RivvenRestore, findings: &mut Findings) {
+pub(super) fn observe(caches: &Caches, restore: &RivvenRestore) -> Sinks {
     let Some(copies) = Copies::not_begun(restore) else {
-        return;
+        return Sinks::default();
     };
     let namespace = ObjectKey::of(restore).namespace;
     let readers = Readers::of(caches, (namespace, &copies.cluster));
     let sinks = readers.iter().flat_map(|it| copies.readers_in(it));
-    findings.matching_sinks = sinks.take(MAX_LISTED).collect();
-
     let found = caches.clusters.get(namespace, &copies.cluster);
-    if let Some(Ok(cluster)) = found.as_ref().map(|it| &it.0) {
-        let unknown = caches.unknown_on::<RivvenConnect>(cluster);
-        findings.unknown_sinks = unknown.first().map(ToString::to_string);
+    let cluster = found.as_ref().and_then(|it| it.0.as_ref().ok());
+    Sinks {
+        matching: sinks.take(MAX_LISTED).collect(),
+        unknown: cluster
+            .and_then(|it| Some(caches.unknown_on::<RivvenConnect>(it).first()?.to_string())),
     }
 }

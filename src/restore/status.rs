@@ -2,28 +2,27 @@
 
 use chrono::{DateTime, Utc};
 use kube::ResourceExt;
-use rivven_fsm::restore;
 use rivven_fsm::status::Status;
 
+use super::observe::RestoreView;
 use crate::api::{BlockedBy, Confirmation, RivvenRestore, RivvenRestoreStatus};
 use crate::k8s::remembered;
 use crate::k8s::write::status::{kubernetes_time, new_conditions, percent};
 
 /// The status of a restore into a running cluster.
-pub(crate) fn build(
+pub(super) fn build(
     object: &RivvenRestore,
-    seen: &restore::Observation,
-    progress: Option<u8>,
+    view: &RestoreView,
     decided: &Status,
     now: DateTime<Utc>,
 ) -> RivvenRestoreStatus {
-    let done = seen.done();
+    let done = view.observation.done();
     RivvenRestoreStatus {
         phase: Some(decided.phase().into()),
         reason: Some(decided.reason().as_str().to_owned()),
         message: Some(decided.message().to_owned()),
         observed_generation: object.metadata.generation,
-        progress: progress.map(percent),
+        progress: view.progress.map(percent),
         finished: done.map(|done| kubernetes_time(done.at)),
         written: done.map(|done| done.written),
         there: done.map(|done| done.there),

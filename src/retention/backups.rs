@@ -138,7 +138,7 @@ pub(super) async fn saved_offsets(
             saved.insert(partition, before);
             continue;
         }
-        let aged = brokers.expired_offset(&target.address, &target.incarnation, of, until);
+        let aged = brokers.expired_offset(&target.address, &target.container_id, of, until);
         saved.extend(aged.await?.until(until).map(|offset| (partition, offset)));
     }
     Ok(saved)

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rivven_fsm::connect::topics::is_checkpoint;
+use rivven_fsm::facts::is_checkpoint;
 use rivven_fsm::retention::{Attachment, Checkpoint, Expired, Millis, expired_checkpoints};
 use rivven_protocol::MessageData;
 use serde::Deserialize;

@@ -39,7 +39,7 @@ impl Confirmed {
 }
 
 /// Keeps the deletions of one run confirmed, however long they take.
-pub(super) struct Confirmation<'a> {
+pub(super) struct LiveCheck<'a> {
     ctx: &'a Context,
     cluster: ObjectKey<'a>,
     /// The limits by which the records have expired.
@@ -51,7 +51,7 @@ pub(super) struct Confirmation<'a> {
     read_at: Option<Instant>,
 }
 
-impl<'a> Confirmation<'a> {
+impl<'a> LiveCheck<'a> {
     pub(super) fn new(
         ctx: &'a Context,
         cluster: ObjectKey<'a>,

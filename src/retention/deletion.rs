@@ -5,25 +5,23 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use kube::ResourceExt;
-use rivven_fsm::Reason;
 use rivven_fsm::retention::{Expired, Schedule};
+use rivven_fsm::status::Reason;
 use tokio::time::Instant;
 use tracing::{info, warn};
 
 use super::backups::saved_offsets;
 use super::checkpoints;
-use super::confirm::{Confirmation, Confirmed};
+use super::confirm::{Confirmed, LiveCheck};
 use super::execute::{delete_expired, record_losses};
 use super::failure::Failure;
 use super::observe::{RetentionTarget, partition_logs};
-use super::sinks::Positions;
+use super::sinks::{Positions, may_read};
 use crate::api::{RivvenCluster, RivvenConnect};
 use crate::k8s::key::ObjectKey;
 use crate::k8s::write::error::StepError;
 use crate::observer::Observer;
 use crate::reconcile::{Context, ReconcileError};
-use crate::shared::access::logins::Client;
-use crate::shared::access::tenants::may_read;
 use crate::shared::canary;
 
 /// A write to the canary topic proves for this long that the disk is not full.
@@ -32,45 +30,48 @@ const WRITABLE_FOR: Duration = Duration::from_secs(1);
 const RETRIES: usize = 3;
 
 /// The deletions of one run on one cluster.
-pub(super) struct Deletion<'a> {
+struct Deletion<'a> {
     ctx: &'a Context,
     target: &'a RetentionTarget,
-    confirmation: Confirmation<'a>,
+    live_check: LiveCheck<'a>,
     positions: Positions<'a>,
     /// When the broker last accepted a write.
     writable: Option<Instant>,
 }
 
-impl<'a> Deletion<'a> {
-    pub(super) fn new(
-        ctx: &'a Context,
-        target: &'a RetentionTarget,
-        confirmation: Confirmation<'a>,
-    ) -> Self {
-        let positions = Positions::new(&ctx.observer.brokers, target);
-        Self {
-            ctx,
-            target,
-            confirmation,
-            positions,
-            writable: None,
+/// Deletes those of the `expired` records whose deletion the API server confirms.
+pub(super) async fn delete(
+    ctx: &Context,
+    cluster: ObjectKey<'_>,
+    target: &RetentionTarget,
+    schedule: &mut Schedule,
+    expired: Vec<Expired>,
+) -> Result<(), Failure> {
+    let topics = expired.iter().map(|it| it.topic.clone()).collect();
+    let mut deletion = Deletion {
+        ctx,
+        target,
+        live_check: LiveCheck::new(ctx, cluster, &target.rules, topics),
+        positions: Positions::new(&ctx.observer.brokers, target),
+        writable: None,
+    };
+    let mut outcome = Ok(());
+    for expired in expired {
+        let topic = expired.topic.clone();
+        let deleted = Box::pin(deletion.delete(schedule, expired)).await;
+        deletion.live_check.finish(&topic);
+        if deleted.is_err() {
+            schedule.forget(&topic);
+            outcome = deleted;
         }
     }
+    outcome
+}
 
-    pub(super) async fn run(
-        &mut self,
-        schedule: &mut Schedule,
-        expired: Expired,
-    ) -> Result<(), Failure> {
-        let topic = expired.topic.clone();
-        let outcome = Box::pin(self.delete(schedule, expired)).await;
-        self.confirmation.finish(&topic);
-        outcome.inspect_err(|_| schedule.forget(&topic))
-    }
-
+impl Deletion<'_> {
     async fn delete(&mut self, schedule: &mut Schedule, expired: Expired) -> Result<(), Failure> {
         let (brokers, target) = (&self.ctx.observer.brokers, self.target);
-        let Some(confirmed) = self.confirmation.of(&expired.topic).await? else {
+        let Some(confirmed) = self.live_check.of(&expired.topic).await? else {
             schedule.forget(&expired.topic);
             return Ok(());
         };
@@ -93,7 +94,7 @@ impl<'a> Deletion<'a> {
             return Ok(());
         }
         // The requests above can take minutes in a topic with many partitions.
-        let latest = self.confirmation.of(&topic).await?;
+        let latest = self.live_check.of(&topic).await?;
         if !latest.is_some_and(|it| it.has_no_new_backup(&confirmed)) {
             schedule.forget(&topic);
             return Ok(());
@@ -135,14 +136,7 @@ impl<'a> Deletion<'a> {
             let ObjectKey {
                 namespace, name, ..
             } = ObjectKey::of(connect);
-            if !may_read(
-                observer,
-                &confirmed.cluster,
-                (namespace, &connect.login()),
-                &expired.topic,
-            )
-            .await
-            {
+            if !may_read(observer, &confirmed.cluster, connect, &expired.topic).await {
                 continue;
             }
             match self.record(connect, expired).await {

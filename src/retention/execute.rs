@@ -21,7 +21,7 @@ pub(crate) async fn delete_expired(
 ) -> Result<(), StepError> {
     executor.ensure_sole_leader().await?;
     Ok(brokers
-        .delete_records(&target.address, &target.incarnation, topic, offsets)
+        .delete_records(&target.address, &target.container_id, topic, offsets)
         .await?)
 }
 

@@ -19,23 +19,21 @@ use futures::StreamExt;
 use kube::core::DeserializeGuard;
 use kube::runtime::controller::Action;
 use kube::{Resource, ResourceExt};
-use rivven_fsm::retention::{Expired, Holds, Permission, Risks, Schedule};
+use rivven_fsm::retention::{Holds, Permission, Risks, Schedule};
 use tokio::time::Instant;
 use tracing::warn;
 
-use self::confirm::Confirmation;
-use self::deletion::{Deletion, count_kept};
+use self::deletion::{count_kept, delete};
 use self::failure::Failure;
 use self::observe::{
-    RetentionTarget, expired_offsets, partition_logs, permission, record_sizes, remember_retention,
-    target, topics_and_time,
+    RetentionTarget, expired_offsets, partition_logs, permission, record_sizes, target,
+    topics_and_time,
 };
 use crate::api::RivvenCluster;
 use crate::k8s::changes::name_of;
 use crate::k8s::key::ObjectKey;
 use crate::k8s::write::error::StepError;
-use crate::memory::Reads;
-use crate::memory::{Memory, SinkRisks};
+use crate::memory::{Memory, Reads, RetentionResult, SinkRisks};
 use crate::reconcile::{Context, Reconciled, unreadable};
 use crate::shared::retention::hold;
 use crate::shared::sinks::Readers;
@@ -62,20 +60,14 @@ pub(crate) async fn reconcile(
     if permission.scope().is_none() {
         return Ok(Action::requeue(ctx.resync));
     }
-    let Some(target) = target(&ctx.observer, cluster).await else {
+    let Some(target) = target(&ctx.observer, cluster, permission).await else {
         return Ok(Action::requeue(ctx.resync));
     };
     // Taking the schedule is safe, because reconciles of one cluster never overlap.
     let schedule = memory.get(uid, |state| state.retention_schedule.take());
     let mut schedule = schedule.unwrap_or_default();
     let wait = if let Permission::Delete(_) | Permission::Count(_) = permission {
-        Box::pin(enforce_if_due(
-            &ctx,
-            cluster,
-            (&target, permission),
-            &mut schedule,
-        ))
-        .await
+        Box::pin(enforce_if_due(&ctx, cluster, &target, &mut schedule)).await
     } else {
         remember_holds(&ctx, cluster, Holds::default());
         ctx.resync
@@ -89,7 +81,7 @@ pub(crate) async fn reconcile(
 async fn enforce_if_due(
     ctx: &Context,
     cluster: &RivvenCluster,
-    (target, permission): (&RetentionTarget, Permission),
+    target: &RetentionTarget,
     schedule: &mut Schedule,
 ) -> Duration {
     let (memory, uid) = (&ctx.observer.memory, ObjectKey::of(cluster).uid);
@@ -104,8 +96,8 @@ async fn enforce_if_due(
         schedule,
     ))
     .await;
-    if schedule.is_due(&target.incarnation, &target.rules, now) {
-        let outcome = enforce(ctx, cluster, (target, permission), schedule).await;
+    if schedule.is_due(&target.container_id, &target.rules, now) {
+        let outcome = enforce(ctx, cluster, target, schedule).await;
         if let Err(Failure::Deferred(wait)) = outcome {
             return wait;
         }
@@ -120,8 +112,11 @@ async fn enforce_if_due(
             true
         };
         if is_reported {
-            let failure = outcome.err().map(|error| error.to_string());
-            remember_retention(memory, uid, &target.rules, failure);
+            let result = Box::new(RetentionResult {
+                failure: outcome.err().map(|error| error.to_string()),
+                fewest_bytes: target.rules.fewest_bytes(),
+            });
+            memory.update(uid, |state| state.retention_result = Some(result));
         }
     }
     if let Some(holds) = schedule.holds() {
@@ -133,11 +128,11 @@ async fn enforce_if_due(
 async fn enforce(
     ctx: &Context,
     cluster: &RivvenCluster,
-    (target, permission): (&RetentionTarget, Permission),
+    target: &RetentionTarget,
     schedule: &mut Schedule,
 ) -> Result<(), Failure> {
     let (now, grace) = (ctx.now().timestamp_millis(), ctx.resync * 2);
-    let may_delete = matches!(permission, Permission::Delete(_));
+    let may_delete = matches!(target.permission, Permission::Delete(_));
     let (listed, broker_time) = topics_and_time(&ctx.observer.brokers, target).await?;
     let shortened = schedule.begin(&target.rules, listed, now, broker_time);
     for shortened in shortened.into_iter().filter(|_| may_delete) {
@@ -190,24 +185,6 @@ async fn enforce(
         schedule.over(grace);
     }
     failed.map_or(Ok(()), Err)
-}
-
-/// Deletes those of the `expired` records whose deletion the API server confirms.
-async fn delete(
-    ctx: &Context,
-    cluster: ObjectKey<'_>,
-    target: &RetentionTarget,
-    schedule: &mut Schedule,
-    expired: Vec<Expired>,
-) -> Result<(), Failure> {
-    let topics = expired.iter().map(|it| it.topic.clone()).collect();
-    let confirmation = Confirmation::new(ctx, cluster, &target.rules, topics);
-    let mut deletion = Deletion::new(ctx, target, confirmation);
-    let mut outcome = Ok(());
-    for expired in expired {
-        outcome = deletion.run(schedule, expired).await.and(outcome);
-    }
-    outcome
 }
 
 /// Measures the partitions that have a size limit by reading their newest records.

@@ -15,12 +15,11 @@ use crate::k8s::caches::Caches;
 use crate::k8s::caches::known::Partial;
 use crate::k8s::changes::Name;
 use crate::k8s::key::ObjectKey;
-use crate::memory::{Memory, RetentionResult};
 use crate::observer::Observer;
 use crate::shared::accepted_spec::accepted_spec;
 use crate::shared::auth_secret::read_auth_secret;
 use crate::shared::brokers::admin_broker;
-use crate::shared::retention::{circumstances, settings};
+use crate::shared::retention::{preconditions, settings};
 use crate::shared::topic_owner::ownership;
 use crate::shared::topic_spec::completed;
 
@@ -28,20 +27,21 @@ use crate::shared::topic_spec::completed;
 const MAX_IN_FLIGHT: usize = 8;
 
 /// A cluster whose retention the operator enforces.
-pub struct RetentionTarget {
+pub(crate) struct RetentionTarget {
     /// Its broker.
     pub address: BrokerAddress,
     /// The ID of the broker's container.
-    pub incarnation: String,
+    pub container_id: String,
     /// The token of its admin API.
     pub token: Option<Token>,
     /// The retention limits.
     pub rules: Rules,
+    pub permission: Permission,
 }
 
 impl RetentionTarget {
     pub(super) fn broker(&self) -> (&BrokerAddress, &str) {
-        (&self.address, &self.incarnation)
+        (&self.address, &self.container_id)
     }
 }
 
@@ -51,17 +51,18 @@ pub(super) fn permission(caches: &Caches, cluster: &RivvenCluster) -> Permission
         return Permission::Unknown;
     };
     let scope = settings(cluster, &accepted).map(|it| it.scope);
-    circumstances(caches, cluster, scope).permission()
+    preconditions(caches, cluster, scope).permission()
 }
 
 /// Returns the broker and the limits of a cluster, if a broker runs.
 pub(super) async fn target(
     observer: &Observer,
     cluster: &RivvenCluster,
+    permission: Permission,
 ) -> Option<RetentionTarget> {
     let (key, status) = (ObjectKey::of(cluster), cluster.status.as_ref()?);
     let keys = read_auth_secret(observer, key).await.keys;
-    let (address, incarnation) =
+    let (address, container_id) =
         admin_broker(observer, key, status.usable_brokers(), keys.as_ref()).await?;
     let rules = rules(
         &observer.caches,
@@ -70,9 +71,10 @@ pub(super) async fn target(
     )?;
     Some(RetentionTarget {
         address,
-        incarnation,
+        container_id,
         token: keys.map(|keys| keys.token),
         rules,
+        permission,
     })
 }
 
@@ -101,7 +103,7 @@ pub(crate) async fn topics_and_time(
     let listing = brokers
         .topics(
             &target.address,
-            &target.incarnation,
+            &target.container_id,
             false,
             target.token.as_ref(),
         )
@@ -139,7 +141,7 @@ pub(crate) async fn record_sizes(
     unread: &Unread,
 ) -> Result<Option<Vec<Weighed>>, broker::Error> {
     match brokers
-        .weigh(&target.address, &target.incarnation, unread)
+        .weigh(&target.address, &target.container_id, unread)
         .await
     {
         Err(error) if error.is_not_found() => Ok(None),
@@ -158,7 +160,7 @@ pub(crate) fn expired_offsets(
         let response = brokers
             .expired_offset(
                 &target.address,
-                &target.incarnation,
+                &target.container_id,
                 partition,
                 request.before,
             )
@@ -171,20 +173,6 @@ pub(crate) fn expired_offsets(
     responses
         .buffered(MAX_IN_FLIGHT)
         .filter(move |(_, response)| std::future::ready(exists(response)))
-}
-
-/// Remembers the result of a retention run for the cluster's status.
-pub(crate) fn remember_retention(
-    memory: &Memory,
-    uid: &str,
-    rules: &Rules,
-    failure: Option<String>,
-) {
-    let result = Some(Box::new(RetentionResult {
-        failure,
-        fewest_bytes: rules.fewest_bytes(),
-    }));
-    memory.update(uid, |state| state.retention_result = result);
 }
 
 /// Returns the retention limits of each topic that a `RivvenTopic` names.

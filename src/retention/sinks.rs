@@ -8,6 +8,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use kube::ResourceExt;
+use rivven_broker_client::access::Right;
 use rivven_fsm::Phase;
 use rivven_fsm::connect::Committed;
 use rivven_fsm::retention::{
@@ -25,7 +26,7 @@ use crate::k8s::ownership::has_finalizer;
 use crate::k8s::status::CommonStatus;
 use crate::observer::Observer;
 use crate::shared::access::logins::Client;
-use crate::shared::access::tenants::may_read;
+use crate::shared::access::{state, tenants};
 use crate::shared::sinks::{Readers, losses, subscription};
 
 /// The offsets of a group are read again after this time. They cover all its topics, so a request
@@ -75,7 +76,7 @@ impl<'a> Positions<'a> {
             let ObjectKey {
                 namespace, name, ..
             } = ObjectKey::of(connect);
-            if !may_read(observer, cluster, (namespace, &connect.login()), topic).await {
+            if !may_read(observer, cluster, connect, topic).await {
                 continue;
             }
             for sink in sinks(connect).filter(|it| it.enabled) {
@@ -144,6 +145,22 @@ impl<'a> Positions<'a> {
         }
         Ok(changed)
     }
+}
+
+/// Returns true if a connect may know the name and the size of a topic, and hold up its retention.
+pub(super) async fn may_read(
+    observer: &Observer,
+    cluster: &RivvenCluster,
+    connect: &RivvenConnect,
+    topic: &str,
+) -> bool {
+    let namespace = ObjectKey::of(connect).namespace;
+    if !tenants::is_withheld(&observer.caches, cluster, namespace, topic) {
+        return true;
+    }
+    let access = state::current(observer, ObjectKey::of(cluster)).await;
+    let written = access.written.as_ref();
+    written.is_some_and(|it| it.policy.allows_topic(&connect.login(), Right::Read, topic))
 }
 
 fn has_room(cluster: &RivvenCluster) -> bool {
@@ -219,14 +236,7 @@ pub(super) async fn risks(
             behind.truncate(MAX_CHECKED);
         }
         for (_, sink, topic, partition, from) in behind {
-            if !may_read(
-                observer,
-                cluster,
-                (ObjectKey::of(connect).namespace, &connect.login()),
-                topic,
-            )
-            .await
-            {
+            if !may_read(observer, cluster, connect, topic).await {
                 continue;
             }
             let oldest = next_record(brokers, target.broker(), (topic, partition), from).await?;

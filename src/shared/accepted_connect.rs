@@ -1,5 +1,7 @@
 //! Reads the spec that the workers of a connect run with. Its ConfigMap has it, beside the placement.
 
+use std::sync::Arc;
+
 use k8s_openapi::api::core::v1::ConfigMap;
 use rivven_fsm::connect::Subscription;
 use rivven_fsm::connect::choice::ConnectorFacts;
@@ -25,6 +27,12 @@ pub(crate) fn normalized(mut spec: RivvenConnectSpec) -> RivvenConnectSpec {
     }
     spec.paused = false;
     spec
+}
+
+pub(crate) fn own_config_map(caches: &Caches, connect: ObjectKey<'_>) -> Option<Arc<ConfigMap>> {
+    let name = names::connect_config(connect.name);
+    let map = caches.config_maps.get(connect.namespace, &name);
+    map.filter(|it| is_controlled(&it.metadata, connect.uid))
 }
 
 pub(crate) fn recorded(map: &ConfigMap) -> Option<RivvenConnectSpec> {
@@ -98,10 +106,7 @@ pub(crate) fn in_force(caches: &Caches, connect: &RivvenConnect) -> Option<Rivve
     if holds(ConditionType::Ready) && holds(ConditionType::SpecAccepted) {
         return None;
     }
-    let key = ObjectKey::of(connect);
-    let map = caches
-        .config_maps
-        .get(key.namespace, &names::connect_config(key.name))?;
-    let accepted = recorded(&map).filter(|_| is_controlled(&map.metadata, key.uid))?;
+    let map = own_config_map(caches, ObjectKey::of(connect))?;
+    let accepted = recorded(&map)?;
     Some(overlaid(connect, &accepted))
 }

@@ -1,7 +1,7 @@
 //! Reads the spec that the brokers of a cluster run with, and who deletes their expired records.
 
 use kube::ResourceExt;
-use rivven_fsm::change::Variant;
+use rivven_fsm::change::PodOptions;
 use rivven_fsm::cluster::Capabilities;
 use rivven_fsm::status::ConditionType;
 use serde::Serialize;
@@ -23,8 +23,8 @@ pub(crate) fn accepted_spec(caches: &Caches, cluster: ObjectKey<'_>) -> Option<R
 
 /// Returns the image of the sidecars that a broker waits for. They are left out if it cannot be pulled.
 pub(crate) fn sidecar_image(caches: &Caches, cluster: ObjectKey<'_>) -> Option<String> {
-    let variant: Variant = accepted(caches, cluster)?;
-    variant.check_image.or(variant.proxy_image)
+    let options: PodOptions = accepted(caches, cluster)?;
+    options.check_image.or(options.proxy_image)
 }
 
 /// Returns a part of the accepted revision, which is recorded on the StatefulSet. While an expansion replaces

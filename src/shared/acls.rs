@@ -11,7 +11,7 @@ use crate::api::topic::{AclOperation, TopicAcl};
 /// The capacity of a ConfigMap (1 MiB), minus [`TOO_MANY`].
 const LIMIT: usize = 1_048_576 - TOO_MANY.len();
 /// The first line of a truncated file.
-pub const TOO_MANY: &str = "# Not all: the rules of all topics need more than the 1 MiB that a ConfigMap holds. Topics that need most of it are left out.\n";
+pub(crate) const TOO_MANY: &str = "# Not all: the rules of all topics need more than the 1 MiB that a ConfigMap holds. Topics that need most of it are left out.\n";
 /// The text before the topic name in a line. Topic names need no JSON escaping.
 const PREFIX: &str = "- {\"resource\":\"topic:";
 
@@ -112,7 +112,7 @@ pub fn entries_of(file: &str, name: &str) -> BTreeSet<String> {
 }
 
 /// Returns the rules in a file, except those of `topics`.
-pub fn entries_except(file: &str, topics: &BTreeSet<String>) -> BTreeSet<String> {
+pub(crate) fn entries_except(file: &str, topics: &BTreeSet<String>) -> BTreeSet<String> {
     lines(file, |topic| !topics.contains(topic))
 }
 

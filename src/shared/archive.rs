@@ -4,33 +4,38 @@ use std::sync::Arc;
 
 use k8s_openapi::api::batch::v1::Job;
 use kube::ResourceExt;
-use rivven_fsm::ArchiveJob;
-use rivven_fsm::cluster::{MissingPod, Prerequisite};
+use rivven_fsm::facts::{ArchiveJob, MissingPod, Prerequisite};
 use rivven_fsm::versions::NEWEST;
 
+use super::access::logins::{self, Client};
+use super::brokers::newest_broker;
 use super::cluster_ref::has_own_users;
 use crate::api::InheritedMetadata;
+use crate::api::PodTemplate;
 use crate::api::backup::Destination;
 use crate::api::pods::Scheduling;
 use crate::k8s::caches::Caches;
 use crate::k8s::error::ObserveError;
 use crate::k8s::explain::why_no_pod_of_job;
-use crate::k8s::jobs::{has_ended, pods_of_jobs};
+use crate::k8s::jobs::{has_ended, observe_jobs, pods_of_jobs};
+use crate::k8s::key::ObjectKey;
 use crate::k8s::ownership::has_label;
 use crate::k8s::read::Reader;
 use crate::k8s::read_cache::MAX_AGE;
 use crate::k8s::redact::sanitize;
 use crate::names;
-use crate::observer::{Observer, Settings};
+use crate::observer::Observer;
+use crate::reconcile::{Context, Reconciler};
 
 /// Returns the reasons why the cluster can be neither backed up nor restored.
 pub(crate) fn archive_unsupported(
-    caches: &Caches,
-    settings: &Settings,
-    namespace: &str,
-    cluster: &str,
+    observer: &Observer,
+    (namespace, cluster): (&str, &str),
     own: &Scheduling,
+    template: Option<&PodTemplate>,
+    account: Option<&str>,
 ) -> Vec<String> {
+    let (caches, settings) = (&observer.caches, &observer.settings);
     let mut reasons = Vec::from_iter(
         settings
             .allowed
@@ -42,6 +47,7 @@ pub(crate) fn archive_unsupported(
     if caches.is_cluster(namespace, cluster, has_own_users) {
         reasons.push(format!("clusterRef: the brokers require a login (auth.mechanism: scram), which backups and restores get only from Rivven {NEWEST}; refer to a cluster without SCRAM"));
     }
+    reasons.extend(settings.refused_of_template(template, namespace, account));
     reasons
 }
 
@@ -66,23 +72,32 @@ pub(crate) async fn archive_prerequisites(
     }])
 }
 
-/// Finds the risks of a backup or restore that runs anyway, because a stored spec that works today can have them.
-pub(crate) fn find_risks(
-    caches: &Caches,
-    settings: &Settings,
-    object: &impl ResourceExt,
-    inherited: &InheritedMetadata,
-    archive: &Destination,
+/// Observes what the `jobs` of a backup or restore have besides their results. A Job that `is_record` stays.
+pub(crate) async fn archive_job<K: Client + Reconciler>(
+    ctx: &Context,
+    object: &K,
+    (inherited, archive): (&InheritedMetadata, &Destination),
+    jobs: &[Arc<Job>],
+    is_record: impl Fn(&Job) -> bool,
+    missing_pod: Option<MissingPod>,
 ) -> ArchiveJob {
+    let (caches, settings) = (&ctx.observer.caches, &ctx.observer.settings);
     ArchiveJob {
-        on_broker_volume: archive.claim_name.as_ref().and_then(|name| {
-            let claim = caches.claims.get(&object.namespace()?, name)?;
-            claim.labels().get(names::CLUSTER_UID)?;
-            Some(format!("claimName: {name} is the volume of a broker"))
-        }),
         not_allowed: settings.allowed.refused_of_metadata(inherited),
-        ..ArchiveJob::default()
+        on_broker_volume: on_broker_volume(caches, ObjectKey::of(object).namespace, archive),
+        missing_pod,
+        jobs: observe_jobs(caches, jobs, is_record),
+        newest_broker: object.cluster().and_then(|it| newest_broker(caches, it)),
+        login: logins::confirmation(ctx, object, object.cluster()).await,
     }
+}
+
+/// Warns of an archive on a broker's volume. It is used anyway, because a stored spec that works today can have it.
+fn on_broker_volume(caches: &Caches, namespace: &str, archive: &Destination) -> Option<String> {
+    let name = archive.claim_name.as_ref()?;
+    let claim = caches.claims.get(namespace, name)?;
+    claim.labels().get(names::CLUSTER_UID)?;
+    Some(format!("claimName: {name} is the volume of a broker"))
 }
 
 /// Explains why one of `jobs` has no pod, or the Deployment whose `label` names the backup.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Secret;
-use rivven_fsm::cluster::Presence;
+use rivven_fsm::facts::Presence;
 use serde_json::Value;
 
 use super::credentials;

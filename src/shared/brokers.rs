@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Pod;
+use rivven_fsm::facts::Cluster;
 
 use super::accepted_spec::accepted_spec;
-use super::auth_secret::AuthKeys;
+use super::auth_secret::{AuthKeys, read_auth_secret};
 use super::credentials::{Credentials, running_credentials};
-use crate::broker::{BrokerAddress, Freshness, Inquiry};
+use crate::broker::{BrokerAddress, Freshness, Inquiry, Token};
 use crate::k8s::caches::Caches;
 use crate::k8s::key::ObjectKey;
 use crate::k8s::pod;
@@ -39,6 +40,38 @@ pub(crate) fn broker_address(
         api_port: names::API_PORT,
         tls: credentials.tls.clone(),
         logins: credentials.logins.clone(),
+    }
+}
+
+/// How the operator reaches a cluster.
+#[derive(Default)]
+pub(crate) struct Admin {
+    /// The address and container id of the broker to call: the controller leader, if there is one.
+    pub broker: Option<(BrokerAddress, String)>,
+    /// The token of the brokers' admin API.
+    pub token: Option<Token>,
+}
+
+impl Admin {
+    /// Asks no broker unless the `cluster` is Ready.
+    pub(crate) async fn of(
+        observer: &Observer,
+        (namespace, name): (&str, &str),
+        cluster: &Cluster,
+    ) -> Self {
+        let Cluster::Ready { uid, brokers, .. } = cluster else {
+            return Self::default();
+        };
+        let key = ObjectKey {
+            namespace,
+            name,
+            uid,
+        };
+        let keys = read_auth_secret(observer, key).await.keys;
+        Self {
+            broker: admin_broker(observer, key, *brokers, keys.as_ref()).await,
+            token: keys.map(|keys| keys.token),
+        }
     }
 }
 
@@ -88,7 +121,7 @@ pub(crate) async fn admin_broker(
             let answer = Box::pin(observer.brokers.ask(address, container_id, &inquiry)).await;
             if matches!(
                 answer,
-                rivven_fsm::cluster::Answer::Reported { leader: true, .. }
+                rivven_fsm::facts::Answer::Reported { leader: true, .. }
             ) {
                 return Some((address.clone(), container_id.clone()));
             }
@@ -101,7 +134,7 @@ pub(crate) async fn admin_broker(
 pub(crate) fn newest_broker(
     caches: &Caches,
     (namespace, cluster): (&str, &str),
-) -> Option<rivven_fsm::cluster::Pod> {
+) -> Option<rivven_fsm::facts::Pod> {
     let key = ObjectKey {
         namespace,
         name: cluster,

@@ -6,7 +6,7 @@ use std::time::Duration;
 use chrono::{DateTime, Utc};
 use k8s_openapi::api::core::v1::{Pod, Secret};
 use kube::ResourceExt;
-use rivven_fsm::cluster::Prerequisite;
+use rivven_fsm::facts::Prerequisite;
 
 use crate::annotations::{self, Annotations};
 use crate::api::{TlsSpec, security};
@@ -39,20 +39,12 @@ pub(crate) enum SecretError {
 impl SecretError {
     /// Converts the error to an unmet prerequisite of this `field` of the spec.
     pub(crate) fn prerequisite(&self, field: &str) -> Prerequisite {
-        match self {
-            Self::Missing(name) => Prerequisite {
-                what: format!("{field}: Secret {name}"),
-                present: Some(false),
-            },
-            Self::MissingKey(what) => Prerequisite {
-                what: format!("{field}: {what}"),
-                present: Some(false),
-            },
-            Self::Unknown(what) | Self::Invalid(what) => Prerequisite {
-                what: format!("{field}: {what}"),
-                present: None,
-            },
-        }
+        let (what, present) = match self {
+            Self::Missing(name) => (format!("{field}: Secret {name}"), Some(false)),
+            Self::MissingKey(what) => (format!("{field}: {what}"), Some(false)),
+            Self::Unknown(what) | Self::Invalid(what) => (format!("{field}: {what}"), None),
+        };
+        Prerequisite { what, present }
     }
 
     pub(crate) fn message(&self) -> String {

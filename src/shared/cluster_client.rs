@@ -4,7 +4,7 @@ use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::Affinity;
 
 use super::accepted_spec::{accepted_spec, sidecar_image};
-use super::access::logins::password_key;
+use super::access::logins::{Client, password_key};
 use super::access::state::needs_login;
 use super::archive_job::{run_beside_follower, set_cluster, set_env};
 use super::broker_tls::broker_tls;
@@ -16,19 +16,21 @@ use crate::k8s::pod_spec::{Template, non_empty};
 use crate::k8s::{jobs, volume};
 use crate::names;
 use crate::observer::Observer;
+use crate::reconcile::Reconciler;
 
 const TLS_DIR: &str = "/etc/rivven-tls";
 
 /// Lets a pod run where the brokers may, unless its `own` fields differ, and lets it connect to them.
 pub(crate) fn add_to_pod(
     observer: &Observer,
-    (namespace, name): (&str, &str),
-    login: &str,
+    object: &(impl Client + Reconciler),
     own: &Scheduling,
     archive: &Destination,
     pod: &mut Template,
 ) {
-    let found = observer.caches.clusters.get(namespace, name);
+    let found = object
+        .cluster()
+        .and_then(|(namespace, name)| observer.caches.clusters.get(namespace, name));
     let Some(cluster) = found.as_ref().and_then(|found| found.0.as_ref().ok()) else {
         return;
     };
@@ -59,8 +61,9 @@ pub(crate) fn add_to_pod(
 
     set_cluster(pod, key);
     if needs_login(&observer.caches, key) {
-        let volume = volume::login(&names::access_secret(name), &password_key(login));
-        pod.add_login(login, volume);
+        let login = object.login();
+        let volume = volume::login(&names::access_secret(key.name), &password_key(&login));
+        pod.add_login(&login, volume);
     }
     let Some(tls) = broker_tls(observer, cluster) else {
         return;
@@ -69,7 +72,7 @@ pub(crate) fn add_to_pod(
     let secret = tls.mutual_secret;
     pod.mount(
         TLS_DIR,
-        volume::client_tls(&names::config_map(name), secret.as_deref()),
+        volume::client_tls(&names::config_map(key.name), secret.as_deref()),
     );
     set_env(pod, "RIVVEN_TLS_CA", &format!("{TLS_DIR}/ca.crt"));
     set_env(pod, jobs::TLS_SERVER_NAME, &tls.server_name);

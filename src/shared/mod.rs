@@ -16,6 +16,7 @@ pub(crate) mod cluster_client;
 pub(crate) mod cluster_ref;
 pub(crate) mod connect_topics;
 pub(crate) mod credentials;
+pub mod evidence;
 pub(crate) mod last_backup;
 pub(crate) mod packs;
 pub(crate) mod pod_check;

@@ -106,10 +106,7 @@ pub(crate) async fn record(
     executor.ensure_leader()?;
     let patch = missing_record(caches, connect)
         .ok_or_else(|| StepError::conflict("the cluster has changed"))?;
-    let (namespace, name) = connect
-        .spec
-        .cluster_ref
-        .target(ObjectKey::of(connect).namespace);
+    let (namespace, name) = connect.target();
     executor
         .merge::<RivvenCluster>(namespace, name, patch)
         .await?;

@@ -15,7 +15,7 @@ use k8s_openapi::api::core::v1::{
 use kube::ResourceExt;
 use rivven_fsm::change::JobProgress;
 use rivven_fsm::change::image_check::ImageCheck;
-use rivven_fsm::cluster::{self as fsm, Presence};
+use rivven_fsm::facts::{self, Presence};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -336,27 +336,27 @@ pub(crate) async fn progress(
     desired: &mut Option<Value>,
     live: Option<&Value>,
 ) -> JobProgress {
-    let mut progress = JobProgress::default();
     let Some(job) = desired.as_ref() else {
-        return progress;
+        return JobProgress::default();
     };
-    if live.is_none()
+    let (state, is_of_proxy) = if live.is_none()
         && let Some(why) = dry_run::job_refusal(&observer.reader, owner.namespace, job).await
     {
         *desired = None;
-        progress.state = Some(ImageCheck::Blocked { why });
+        (ImageCheck::Blocked { why }, false)
     } else {
-        let (state, is_of_sidecar) = progress_of(observer, owner, job, live).await;
-        progress.state = Some(state);
-        progress.is_of_proxy = is_of_sidecar;
+        progress_of(observer, owner, job, live).await
+    };
+    JobProgress {
+        state: Some(state),
+        is_of_proxy,
     }
-    progress
 }
 
 /// containerd reports a missing program as an exit. CRI-O already fails to create the container, which then
 /// keeps waiting.
-fn lacks_only_program(pod: &fsm::Pod) -> bool {
-    matches!(&pod.container, fsm::Container::Waiting { message, .. } if message.contains(NO_PROGRAM))
+fn lacks_only_program(pod: &facts::Pod) -> bool {
+    matches!(&pod.container, facts::Container::Waiting { message, .. } if message.contains(NO_PROGRAM))
 }
 
 /// Also returns whether the state is that of a sidecar.
@@ -410,7 +410,7 @@ async fn progress_of(
         .find(|it| has_started(names::CONTAINER) && !has_started(it));
     let mut pod = pod::container_facts(&newest, late.unwrap_or(names::CONTAINER));
     let would_pass = lacks_only_program(&pod);
-    if let (Some(name), true, fsm::Container::Waiting { message, .. }) =
+    if let (Some(name), true, facts::Container::Waiting { message, .. }) =
         (late, !pod.is_starting(), &mut pod.container)
     {
         *message = if would_pass {

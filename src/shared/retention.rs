@@ -6,17 +6,15 @@
 use chrono::{DateTime, Utc};
 use kube::{Resource, ResourceExt};
 use rivven_fsm::cluster::Permissions;
-use rivven_fsm::retention::{Circumstances, ClusterLimits, Scope};
-use rivven_fsm::status::ConditionType;
-use rivven_fsm::{Cause, Reason};
+use rivven_fsm::retention::{ClusterLimits, Preconditions, Scope};
+use rivven_fsm::status::{Cause, ConditionType, Reason};
 
 use super::accepted_spec::needs_operator_retention;
-use super::cluster_ref::may_refer;
+use super::cluster_ref::{may_refer, running_capabilities};
 use super::summary::summary;
 use super::topic_spec::retention;
 use crate::annotations::{self, Annotations};
 use crate::api::{ClusterRef, RivvenCluster, RivvenClusterSpec, RivvenConnect};
-use crate::broker::{as_reported, capabilities};
 use crate::k8s::caches::Caches;
 use crate::k8s::key::ObjectKey;
 use crate::k8s::status::CommonStatus;
@@ -39,25 +37,18 @@ pub(crate) fn settings(
 }
 
 /// Observes what decides the permission of retention, and the condition `RetentionEnforced`.
-pub(crate) fn circumstances(
+pub(crate) fn preconditions(
     caches: &Caches,
     cluster: &RivvenCluster,
     scope: Option<Scope>,
-) -> Circumstances {
+) -> Preconditions {
     let key = ObjectKey::of(cluster);
-    let versions = cluster.status.as_ref().and_then(|it| it.version.as_deref());
-    let versions = versions.unwrap_or_default().split(',');
-    let overrides = cluster
-        .annotations()
-        .load(annotations::CAPABILITIES)
-        .map(String::as_str);
-    let features = as_reported(capabilities(""), "", versions, overrides);
     let summary = summary(cluster);
-    Circumstances {
+    Preconditions {
         is_current: caches.cluster(key.namespace, key.name).is_ok(),
         scope,
         serves: summary.permissions.is_some_and(Permissions::allows_changes),
-        brokers_enforce: !needs_operator_retention(&features),
+        brokers_enforce: !needs_operator_retention(&running_capabilities(cluster)),
         is_deleted: cluster.metadata.deletion_timestamp.is_some(),
         is_paused: cluster.spec.paused,
         has_open_loss: summary.has_open_loss(),

@@ -11,7 +11,6 @@ pub(crate) use super::accepted_connect::subscription;
 use crate::annotations::{self, Annotation, Annotations, Json};
 use crate::api::RivvenConnect;
 use crate::k8s::caches::Caches;
-use crate::k8s::key::ObjectKey;
 
 /// The connects that have sinks on one cluster, ordered by namespace and name. They have the cluster and
 /// the sinks that are in force.
@@ -21,11 +20,7 @@ impl Readers {
     /// Leaves out connects that are being deleted, or that may not refer to the cluster.
     pub(crate) fn of(caches: &Caches, cluster: (&str, &str)) -> Self {
         let refers = |connect: &RivvenConnect| {
-            connect
-                .spec
-                .cluster_ref
-                .target(ObjectKey::of(connect).namespace)
-                == cluster
+            connect.target() == cluster
                 && connect.metadata.deletion_timestamp.is_none()
                 && !connect.spec.sinks.is_empty()
         };

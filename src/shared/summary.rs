@@ -1,19 +1,16 @@
 //! Reads what the operator has recorded on a cluster, for the kinds that depend on it.
 
-use chrono::{DateTime, Utc};
 use kube::ResourceExt;
 use rivven_fsm::backup::DAMAGE_ID_PREFIX;
 use rivven_fsm::cluster::Summary;
-use rivven_fsm::recovery::Ownership;
-use rivven_fsm::topic::Cluster;
+use rivven_fsm::facts::Cluster;
 
 use super::cluster_ref::{resolve_cluster, status_summary};
 use super::{canary, rebuild};
 use crate::annotations::{self, Annotations};
 use crate::api::RivvenCluster;
-use crate::api::backup::{ArchiveOwner, LocalClusterRef};
+use crate::api::backup::LocalClusterRef;
 use crate::k8s::caches::Caches;
-use crate::k8s::pod;
 
 pub(crate) fn summary(cluster: &RivvenCluster) -> Summary {
     let mut summary = cluster
@@ -30,20 +27,6 @@ pub(crate) fn summary(cluster: &RivvenCluster) -> Summary {
 /// Returns true while the broker has lost its volume, or has started without its records.
 pub(crate) fn reports_loss(cluster: &RivvenCluster) -> bool {
     canary::recorded(cluster).lost_at.is_some() || rebuild::recorded(cluster).stage.lacks_volume()
-}
-
-/// Returns whose archive a backup of this cluster writes to.
-pub(crate) fn ownership(
-    cluster: &RivvenCluster,
-    owner: Option<&ArchiveOwner>,
-    last_success: Option<DateTime<Utc>>,
-) -> Ownership {
-    let created_at = cluster.creation_timestamp().as_ref().map(pod::time);
-    Ownership::of(
-        owner.is_some_and(|it| it.cluster.is_some()),
-        last_success,
-        created_at,
-    )
 }
 
 /// Returns true while a cluster reports a loss or a damaged volume. In a compacted topic, a backup could not tell

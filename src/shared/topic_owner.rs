@@ -1,7 +1,7 @@
 //! Observes the `RivvenTopic` objects that name the same topic.
 
 use kube::ResourceExt;
-use rivven_fsm::topic::{Claimant, Ownership};
+use rivven_fsm::facts::{Claimant, Ownership};
 
 use super::cluster_ref::may_manage;
 use crate::annotations::{self, Annotations};
@@ -36,16 +36,17 @@ pub(crate) fn ownership(
 }
 
 fn claimant(caches: &Caches, topic: &RivvenTopic, cluster: &RivvenCluster) -> Claimant {
-    let mut seen = Claimant::default();
-    seen.namespace = topic.namespace().unwrap_or_default();
-    seen.name = topic.name_any();
-    seen.uid = topic.uid().unwrap_or_default();
-    seen.created_at = topic.metadata.creation_timestamp.as_ref().map(pod::time);
-    seen.is_marked = is_claimed_on(topic, cluster);
-    seen.is_permitted = may_manage(caches, cluster, &seen.namespace, &topic.topic_name());
-    seen.is_in_cluster_namespace = topic.metadata.namespace == cluster.metadata.namespace;
-    seen.is_deleted = topic.metadata.deletion_timestamp.is_some();
-    seen
+    let namespace = topic.namespace().unwrap_or_default();
+    Claimant {
+        name: topic.name_any(),
+        uid: topic.uid().unwrap_or_default(),
+        created_at: topic.metadata.creation_timestamp.as_ref().map(pod::time),
+        is_marked: is_claimed_on(topic, cluster),
+        is_permitted: may_manage(caches, cluster, &namespace, &topic.topic_name()),
+        is_in_cluster_namespace: topic.metadata.namespace == cluster.metadata.namespace,
+        is_deleted: topic.metadata.deletion_timestamp.is_some(),
+        namespace,
+    }
 }
 
 /// Returns whether an object created or adopted its topic in this cluster.

@@ -2,18 +2,18 @@
 
 use kube::ResourceExt;
 use kube::api::{Patch, PatchParams};
-use rivven_fsm::guard::count;
 use rivven_fsm::retention::Millis;
-use rivven_fsm::topic::{Cluster, Heir, Step};
+use rivven_fsm::status::Reason;
+use rivven_fsm::text::count;
+use rivven_fsm::topic::{NextOwner, Step};
 use serde_json::json;
 use tokio::time::Instant;
 
-use super::leftovers;
 use super::observe::TopicView;
+use super::{leftovers, retention};
 use crate::annotations::{self, Annotations};
 use crate::api::RivvenTopic;
 use crate::broker::{self, BrokerAddress, Brokers};
-use crate::k8s::key::ObjectKey;
 use crate::k8s::remembered;
 use crate::k8s::write::error::{StepError, StepResult};
 use crate::k8s::write::executor::Executor;
@@ -23,13 +23,20 @@ use crate::reconcile::Context;
 use crate::shared::canary;
 
 /// Runs one step and returns a message that describes what was done.
-pub(crate) async fn topic_step(
-    executor: &Executor,
+pub(super) async fn step(
+    ctx: &Context,
     topic: &mut RivvenTopic,
     view: &TopicView,
-    brokers: &Brokers,
     step: &Step,
 ) -> StepResult {
+    match step {
+        Step::DeleteTopic => Box::pin(ensure_safe_to_free_space(ctx, topic)).await?,
+        Step::RemoveFinalizer { reason } if view.observation.owners.next_owner.is_none() => {
+            Box::pin(retention::release(ctx, topic, *reason == Reason::TopicKept)).await?;
+        }
+        _ => {}
+    }
+    let (executor, brokers) = (&ctx.executor, &ctx.observer.brokers);
     match step {
         Step::Claim { .. } => executor.ensure_leader()?,
         _ => executor.ensure_sole_leader().await?,
@@ -41,7 +48,7 @@ pub(crate) async fn topic_step(
             .await
             .map(|removed| format!("{removed}: {}", reason.meaning().trim())),
         Step::Claim { cluster_uid } => {
-            let absent_at = match &view.broker {
+            let absent_at = match &view.admin.broker {
                 Some((address, _)) if !view.observation.exists() => {
                     brokers.listed_time(address).await
                 }
@@ -80,7 +87,7 @@ async fn broker_step(
     step: &Step,
 ) -> StepResult {
     let name = &view.observation.requested.topic;
-    let Some((address, container)) = &view.broker else {
+    let Some((address, container_id)) = &view.admin.broker else {
         return Err(StepError::Internal(
             "a step for a broker was decided without a broker".to_owned(),
         ));
@@ -89,25 +96,26 @@ async fn broker_step(
         Step::Create {
             partitions,
             assignments,
-            anew,
+            is_first_creation,
         } => {
             let began = Instant::now();
             let created = if assignments.is_empty() {
                 brokers
-                    .create_topic(address, container, name, *partitions)
+                    .create_topic(address, container_id, name, *partitions)
                     .await
             } else {
-                create_replicated(brokers, view, address, assignments).await
+                create_replicated(brokers, topic, view, address, assignments).await
             };
             let Err(error) = created else {
                 // Record the time only if we created it: another creator's records must stay.
                 if let Some(token) = view
+                    .admin
                     .token
                     .as_ref()
-                    .filter(|_| *anew && assignments.is_empty())
+                    .filter(|_| *is_first_creation && assignments.is_empty())
                     && let topic_of = (name.as_str(), *partitions)
                     && let Some(at) = brokers
-                        .creation_time(address, container, topic_of, token, began)
+                        .creation_time(address, container_id, topic_of, token, began)
                         .await
                 {
                     executor
@@ -132,24 +140,25 @@ async fn broker_step(
         }
         Step::Empty { offsets } => {
             brokers
-                .delete_records(address, container, name, offsets)
+                .delete_records(address, container_id, name, offsets)
                 .await?;
             Ok(format!("records left by a previous topic {name} deleted"))
         }
         Step::Grow { partitions } => {
-            if let Some(first) = leftovers::first_added(topic, &view.observation.reported) {
+            if let Some(first) = leftovers::creation(topic).first_added(&view.observation.reported)
+            {
                 executor
                     .annotate(topic, annotations::TOPIC_GROWN_FROM, &first)
                     .await?;
             }
             brokers
-                .grow_topic(address, container, name, *partitions)
+                .grow_topic(address, container_id, name, *partitions)
                 .await?;
             Ok(format!("topic {name} grown to {partitions} partitions"))
         }
         Step::Configure { entries } => {
             brokers
-                .alter_topic(address, container, name, entries)
+                .alter_topic(address, container_id, name, entries)
                 .await?;
             let keys: Vec<&str> = entries.keys().map(String::as_str).collect();
             Ok(format!(
@@ -157,7 +166,7 @@ async fn broker_step(
                 keys.join(", ")
             ))
         }
-        _ => match delete(brokers, view, address, container).await {
+        _ => match delete(brokers, view, address, container_id).await {
             Ok(done) => Ok(done),
             Err(error) if error.is_not_found() => Ok(format!("topic {name} was already deleted")),
             Err(error) => Err(error.into()),
@@ -171,21 +180,15 @@ async fn delete(
     brokers: &Brokers,
     view: &TopicView,
     address: &BrokerAddress,
-    container: &str,
+    container_id: &str,
 ) -> Result<String, broker::Error> {
     let name = &view.observation.requested.topic;
-    if matches!(
-        view.observation.cluster,
-        Cluster::Ready {
-            replicates: true,
-            ..
-        }
-    ) {
-        brokers.delete_topic(address, container, name).await?;
+    if view.observation.cluster.replicating_brokers().is_some() {
+        brokers.delete_topic(address, container_id, name).await?;
         return Ok(format!("topic {name} deleted"));
     }
-    brokers.empty_topic(address, container, name).await?;
-    brokers.delete_topic(address, container, name).await?;
+    brokers.empty_topic(address, container_id, name).await?;
+    brokers.delete_topic(address, container_id, name).await?;
     Ok(format!(
         "topic {name} deleted with its records; the last segment of each partition stays on the disk"
     ))
@@ -193,14 +196,8 @@ async fn delete(
 
 /// Closes the race with a disk that has just filled. Without the proxy's protection, the broker would
 /// accept records again once a deletion has made room, and lose them.
-pub(super) async fn ensure_safe_to_free_space(
-    ctx: &Context,
-    topic: &RivvenTopic,
-) -> Result<(), StepError> {
-    let (namespace, name) = topic
-        .spec
-        .cluster_ref
-        .target(ObjectKey::of(topic).namespace);
+async fn ensure_safe_to_free_space(ctx: &Context, topic: &RivvenTopic) -> Result<(), StepError> {
+    let (namespace, name) = topic.target();
     let found = ctx.observer.caches.clusters.get(namespace, name);
     match found.as_ref().and_then(|it| it.0.as_ref().ok()) {
         Some(cluster) => canary::write(ctx, cluster).await,
@@ -226,7 +223,7 @@ async fn claim_topic(
     if topic
         .annotations()
         .load(annotations::TOPIC_MARK)
-        .is_none_or(|mark| mark != cluster_uid)
+        .is_none_or(|owned_on_cluster| owned_on_cluster != cluster_uid)
     {
         for key in leftovers::ANNOTATIONS {
             annotations.set_text(key, None);
@@ -246,7 +243,11 @@ async fn claim_topic(
 }
 
 /// Copies the ownership annotations to the successor.
-async fn hand_over(executor: &Executor, topic: &RivvenTopic, to: &Heir) -> Result<(), StepError> {
+async fn hand_over(
+    executor: &Executor,
+    topic: &RivvenTopic,
+    to: &NextOwner,
+) -> Result<(), StepError> {
     let mut annotations = json!({});
     for key in leftovers::ANNOTATIONS
         .into_iter()
@@ -278,24 +279,21 @@ async fn release_claim(executor: &Executor, topic: &mut RivvenTopic) -> Result<(
 
 async fn create_replicated(
     brokers: &Brokers,
+    topic: &RivvenTopic,
     view: &TopicView,
     address: &BrokerAddress,
     assignments: &[Vec<u32>],
 ) -> Result<(), broker::Error> {
-    let Some(token) = &view.token else {
+    let Some(token) = &view.admin.token else {
         return Err(broker::Error::Unreachable(
             "the token of the brokers' admin API is not known".to_owned(),
         ));
     };
     let requested = &view.observation.requested;
+    let node = |ordinal: &u32| names::pod(&topic.spec.cluster_ref.name, *ordinal);
     let nodes: Vec<Vec<String>> = assignments
         .iter()
-        .map(|replicas| {
-            replicas
-                .iter()
-                .map(|ordinal| names::pod(&view.cluster, *ordinal))
-                .collect()
-        })
+        .map(|replicas| replicas.iter().map(node).collect())
         .collect();
     brokers
         .create_replicated_topic(address, token, &requested.topic, &requested.config, &nodes)

@@ -5,32 +5,33 @@ use rivven_fsm::status::Ignored;
 use rivven_fsm::topic::EARLIER_RETENTION;
 
 use crate::annotations::{self, Annotations};
-use crate::api::RivvenTopic;
 use crate::api::topic::{CompressionType, TopicConfig};
+use crate::api::{RivvenCluster, RivvenTopic};
 use crate::broker::capabilities::{capabilities_of, proxy_knows_protocol};
 use crate::k8s::caches::Caches;
 use crate::k8s::key::ObjectKey;
 use crate::shared::brokers::broker_pod;
+use crate::shared::cluster_ref::declared_capabilities;
 
 const EXPIRY: &str = "storage.deleteExpired of the RivvenCluster";
 
 /// Leaves out defaults, because the API server writes them into every topic, or has done so.
-pub(super) fn settings(caches: &Caches, topic: &RivvenTopic) -> Vec<Ignored> {
-    let own = topic.namespace().unwrap_or_default();
-    let (namespace, name) = topic.spec.cluster_ref.target(&own);
-    let found = caches.clusters.get(namespace, name);
-    let cluster = found.as_ref().and_then(|found| found.0.as_ref().ok());
+pub(super) fn settings(
+    caches: &Caches,
+    topic: &RivvenTopic,
+    cluster: Option<&RivvenCluster>,
+) -> Vec<Ignored> {
     let Some((cluster, version)) =
         cluster.and_then(|it| Some((it, it.status.as_ref()?.version.as_ref()?)))
     else {
         return Vec::new();
     };
-    let overrides = cluster
-        .annotations()
-        .load(annotations::CAPABILITIES)
-        .map(String::as_str);
-    if capabilities_of(version, cluster.spec.replicas, overrides)
-        .is_ok_and(|it| it.durable_topic_config)
+    if capabilities_of(
+        version,
+        cluster.spec.replicas,
+        declared_capabilities(cluster),
+    )
+    .is_ok_and(|it| it.durable_topic_config)
     {
         return Vec::new();
     }

@@ -5,12 +5,15 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::ObjectReference;
 use kube::{Resource, ResourceExt};
 use rivven_fsm::access::TopicRules;
-use rivven_fsm::topic::{self as fsm, Acls, Adoption, Ownership};
-use rivven_fsm::{Cause, Reason};
+use rivven_fsm::facts::{self, Ownership};
+use rivven_fsm::reconcile::Meta;
+use rivven_fsm::status::{Cause, Reason};
+use rivven_fsm::topic::{self as fsm, Acls, Adoption};
 
+use super::{ignored, leftovers, retention};
 use crate::annotations::{self, Annotations};
 use crate::api::{RivvenCluster, RivvenTopic};
-use crate::broker::{BrokerAddress, Token, TopicState, capabilities_of};
+use crate::broker::{BrokerAddress, TopicState, capabilities_of};
 use crate::k8s::caches::Caches;
 use crate::k8s::key::ObjectKey;
 use crate::k8s::ownership::has_finalizer;
@@ -19,155 +22,132 @@ use crate::names;
 use crate::observer::Observer;
 use crate::shared::accepted_spec::accepted_spec;
 use crate::shared::access::{state, tenants, topics};
-use crate::shared::auth_secret::read_auth_secret;
-use crate::shared::brokers::admin_broker;
-use crate::shared::cluster_ref::{allows, place_of_unknown_topics, resolve_cluster};
+use crate::shared::brokers::Admin;
+use crate::shared::cluster_ref::{
+    allows, declared_capabilities, place_of_unknown_topics, resolve_cluster,
+};
 use crate::shared::topic_owner::{manages_topic, ownership};
-use crate::shared::{acls, canary, connect_topics, topic_spec, volume_check};
+use crate::shared::{acls, canary, connect_topics, packs, topic_spec, volume_check};
 
 /// The observed state of a topic, and the data that its steps need.
-pub struct TopicView {
-    /// The input of the decision.
+pub(crate) struct TopicView {
     pub observation: fsm::Observation,
-    /// The address and container ID of the broker to call: the controller leader, if there is one.
-    pub broker: Option<(BrokerAddress, String)>,
-    /// The name of the cluster, from which node IDs are derived.
-    pub cluster: String,
+    pub admin: Admin,
     /// The cluster, which receives the Events that many of its topics have in common.
-    pub among: Option<ObjectReference>,
-    /// The token of the brokers' admin API.
-    pub token: Option<Token>,
+    pub event_target: Option<ObjectReference>,
     /// The state that the broker reported, if the topic exists.
     pub state: Option<Arc<TopicState>>,
     /// An adoption now would bring records that the object's defaults must not delete.
     pub has_old_records: bool,
 }
 
-struct ReadyCluster<'a> {
-    uid: &'a str,
-    replicates: bool,
-    broker: Option<(BrokerAddress, String)>,
-    token: Option<Token>,
-}
-
-/// Observes a topic. `recorded` is the phase in its status, or a later one that was not written.
-///
-/// Also returns the object's rival.
-pub(crate) async fn observe_topic(
-    observer: &Observer,
-    topic: &RivvenTopic,
-    recorded: Option<rivven_fsm::Phase>,
-) -> (TopicView, Option<String>) {
+pub(super) async fn observe(observer: &Observer, topic: &RivvenTopic, meta: Meta) -> TopicView {
     let mut requested = topic.requested();
-    let reference = &topic.spec.cluster_ref;
-    let namespace = topic.namespace().unwrap_or_default();
-    let (cluster_ns, cluster_name) = reference.target(&namespace);
+    let (cluster_ns, cluster_name) = topic.target();
     let found = observer.caches.clusters.get(cluster_ns, cluster_name);
     let readable = found.as_ref().and_then(|it| it.0.as_ref().ok());
-    let ownership = readable.map(|it| ownership(&observer.caches, topic, it));
-    let older = ownership.as_ref().and_then(Ownership::other_owner);
-    let cluster = match withheld(&observer.caches, topic) {
-        Some(_) => fsm::Cluster::NotAllowed,
-        None => resolve_cluster(&observer.caches, &namespace, reference),
+    let owners = owners(&observer.caches, topic, readable);
+    let withheld = readable.and_then(|it| withheld(&observer.caches, topic, it));
+    let cluster = match withheld {
+        Some(_) => facts::Cluster::NotAllowed,
+        None => resolve_cluster(&observer.caches, &meta.namespace, &topic.spec.cluster_ref),
     };
-    let problem = super::packs::problem(&observer.caches, topic);
+    let problem = compaction_problem(&observer.caches, topic);
     requested.problems.extend(problem.clone());
-    let ready = ready_cluster(observer, cluster_ns, cluster_name, &cluster).await;
-    let is_valid = requested.problems.is_empty() && older.is_none();
-    let (reported, state) = match &ready {
-        Some(ready) if is_valid => describe_topic(observer, topic, &requested.topic, ready).await,
-        _ => (fsm::Reported::NotAsked, None),
+    let admin = Admin::of(observer, topic.target(), &cluster).await;
+    let is_valid = requested.problems.is_empty() && owners.other_owner.is_none();
+    let (reported, state) = if is_valid {
+        describe_topic(observer, topic, &requested.topic, &cluster, &admin).await
+    } else {
+        (fsm::Reported::NotAsked, None)
     };
     if let Some(cluster) = readable {
         let accepted = accepted_spec(&observer.caches, ObjectKey::of(cluster));
         requested = topic_spec::completed(topic, cluster, accepted.as_ref(), &reported);
         requested.problems.extend(problem);
     }
-    let acls = if ready.is_some() {
-        acl_state(&observer.caches, topic)
-    } else {
-        fsm::Acls::None
-    };
-    let (broker, token) = ready
-        .map(|ready| (ready.broker, ready.token))
-        .unwrap_or_default();
     // The cluster is read again, because a connect may have recorded its topic while the broker was asked.
     let found = observer.caches.clusters.get(cluster_ns, cluster_name);
-    let adoption = adoption(topic, found.as_ref().and_then(|it| it.0.as_ref().ok()));
+    let readable = found.as_ref().and_then(|it| it.0.as_ref().ok());
+    let acls = match (&cluster, readable) {
+        (facts::Cluster::Ready { .. }, Some(it)) => acl_state(&observer.caches, topic, it),
+        _ => Acls::None,
+    };
+    let adoption = adoption(topic, readable);
     let deletion = topic.metadata.deletion_timestamp.as_ref();
     let observation = fsm::Observation {
-        recorded,
         deletion: deletion.map(|at| fsm::Deletion {
             requested_at: pod::time(at),
             delete_topic: topic.spec.delete_on_remove,
         }),
         finalizer: has_finalizer(topic),
-        mark: topic.annotations().load(annotations::TOPIC_MARK).cloned(),
+        created_at: adoption.created_at,
         adopt: adoption.is_wanted(),
         adoptable: adoption.is_allowed(&requested.topic),
         unread: place_of_unknown_topics(&observer.caches, cluster_ns, cluster_name),
+        ignored: ignored::settings(&observer.caches, topic, readable),
+        retention: retention::observe(observer, topic, readable, meta.now),
+        rules: access_rules(observer, topic, &cluster, acls).await,
+        meta,
         requested,
         cluster,
-        older,
-        heir: deletion
-            .and(ownership.as_ref())
-            .and_then(Ownership::heir)
-            .map(|it| fsm::Heir {
-                name: it.name.clone(),
-                uid: it.uid.clone(),
-            }),
+        withheld,
+        owners,
         reported,
         acls,
     };
-    let view = TopicView {
+    TopicView {
         has_old_records: observation.exists() && adoption.may_bring_old_records(),
         observation,
-        broker,
-        cluster: cluster_name.to_owned(),
-        among: found.map(|it| it.object_ref(&())),
-        token,
+        admin,
+        event_target: found.map(|it| it.object_ref(&())),
         state,
-    };
-    (view, ownership.as_ref().and_then(Ownership::rival))
+    }
 }
 
-async fn ready_cluster<'a>(
-    observer: &Observer,
-    cluster_ns: &str,
-    name: &str,
-    cluster: &'a fsm::Cluster,
-) -> Option<ReadyCluster<'a>> {
-    let fsm::Cluster::Ready {
-        uid,
-        replicates,
-        brokers,
-        ..
-    } = cluster
-    else {
-        return None;
-    };
-    let key = ObjectKey {
-        namespace: cluster_ns,
-        name,
-        uid,
-    };
-    let keys = read_auth_secret(observer, key).await.keys;
-    let broker = admin_broker(observer, key, *brokers, keys.as_ref()).await;
-    Some(ReadyCluster {
-        uid,
-        replicates: *replicates,
-        broker,
-        token: keys.map(|keys| keys.token),
-    })
+fn owners(caches: &Caches, topic: &RivvenTopic, cluster: Option<&RivvenCluster>) -> fsm::Owners {
+    let ownership = cluster.map(|it| ownership(caches, topic, it));
+    let ownership = ownership.as_ref();
+    let is_deleted = topic.metadata.deletion_timestamp.is_some();
+    let next_owner = ownership
+        .filter(|_| is_deleted)
+        .and_then(Ownership::next_owner);
+    fsm::Owners {
+        owned_on_cluster: topic.annotations().load(annotations::TOPIC_MARK).cloned(),
+        other_owner: ownership.and_then(Ownership::other_owner),
+        competing_owner: ownership.and_then(Ownership::competing_owner),
+        next_owner: next_owner.map(|it| fsm::NextOwner {
+            name: it.name.clone(),
+            uid: it.uid.clone(),
+        }),
+    }
+}
+
+fn compaction_problem(caches: &Caches, topic: &RivvenTopic) -> Option<String> {
+    let (spec, status) = (&topic.spec, topic.status.as_ref());
+    let policy = status.and_then(|it| it.config.get("cleanup.policy"));
+    let find_packs = || packs::in_topic(caches, topic.target(), &topic.topic_name());
+    fsm::compaction_problem(
+        spec.config.is_compacted(),
+        policy.map(String::as_str),
+        find_packs,
+    )
 }
 
 async fn describe_topic(
     observer: &Observer,
     topic: &RivvenTopic,
     name: &str,
-    cluster: &ReadyCluster<'_>,
+    cluster: &facts::Cluster,
+    admin: &Admin,
 ) -> (fsm::Reported, Option<Arc<TopicState>>) {
-    let Some((address, container)) = &cluster.broker else {
+    let (
+        facts::Cluster::Ready {
+            uid, replicates, ..
+        },
+        Some((address, container_id)),
+    ) = (cluster, &admin.broker)
+    else {
         return (fsm::Reported::NotAsked, None);
     };
     if let Some(why) = Box::pin(canary::blocks_topic_changes(
@@ -179,13 +159,13 @@ async fn describe_topic(
     {
         return (fsm::Reported::Unknown { why }, None);
     }
-    let (replicates, token) = (cluster.replicates, cluster.token.as_ref());
-    let mark = topic.annotations().load(annotations::TOPIC_MARK);
+    let (replicates, token) = (*replicates, admin.token.as_ref());
+    let owned_on_cluster = topic.annotations().load(annotations::TOPIC_MARK);
     // Without the ownership annotation, the operator never tried to create it for this object.
-    let tried = mark.is_some();
+    let tried = owned_on_cluster.is_some();
     let state = match observer
         .brokers
-        .describe_topic(address, container, name, replicates, tried, token)
+        .describe_topic(address, container_id, name, replicates, tried, token)
         .await
     {
         Ok(Some(state)) => state,
@@ -199,20 +179,14 @@ async fn describe_topic(
             );
         }
     };
-    let is_ours = mark.is_some_and(|mark| mark == cluster.uid);
-    let bounds = super::leftovers::bounds(topic).filter(|(_, at)| {
-        is_ours && !replicates && super::leftovers::has_same_volume(&observer.caches, topic, *at)
-    });
-    let left_over = match bounds {
-        Some((first, created_at)) => {
+    let is_ours = owned_on_cluster == Some(uid);
+    let volume_since = || leftovers::volume_since(&observer.caches, topic);
+    let left_over = match leftovers::creation(topic).leftovers(is_ours, replicates, volume_since) {
+        Some(bounds) => {
+            let partitions = bounds.first_partition..state.partitions;
             observer
                 .brokers
-                .leftover_records_in(
-                    address,
-                    container,
-                    (name, first..state.partitions),
-                    created_at,
-                )
+                .leftover_records(address, container_id, (name, partitions), bounds.before)
                 .await
         }
         None => Ok(Vec::new()),
@@ -250,34 +224,54 @@ fn unlisted(caches: &Caches, broker: &BrokerAddress, topic: &str) -> fsm::Report
 }
 
 fn adoption(topic: &RivvenTopic, cluster: Option<&RivvenCluster>) -> Adoption {
-    let mut seen = Adoption {
+    let has_had_topic = topic.annotations().has(annotations::TOPIC_MARK);
+    Adoption {
         is_requested: topic.annotations().load(annotations::ADOPT_TOPIC),
-        has_had_topic: topic.annotations().has(annotations::TOPIC_MARK),
+        has_had_topic,
+        is_in_cluster_namespace: cluster
+            .is_some_and(|it| it.metadata.namespace == topic.metadata.namespace),
         created_at: topic.metadata.creation_timestamp.as_ref().map(pod::time),
-        ..Adoption::default()
-    };
-    if let Some(cluster) = cluster {
-        seen.is_in_cluster_namespace = cluster.metadata.namespace == topic.metadata.namespace;
-        seen.adoptable_topics = cluster
-            .annotations()
-            .load(annotations::ADOPTABLE_TOPICS)
-            .cloned();
         // This parses an annotation, and there may be thousands of topics.
-        if !seen.has_had_topic {
-            seen.created_for_connect_at = connect_topics::created_at(cluster, topic);
-        }
+        created_for_connect_at: cluster
+            .filter(|_| !has_had_topic)
+            .and_then(|it| connect_topics::created_at(it, topic)),
+        adoptable_topics: cluster.and_then(|it| {
+            it.annotations()
+                .load(annotations::ADOPTABLE_TOPICS)
+                .cloned()
+        }),
     }
-    seen
 }
 
 /// Returns the refusal of a topic whose name the cluster does not give to its namespace.
-pub(super) fn withheld(caches: &Caches, topic: &RivvenTopic) -> Option<Cause> {
+fn withheld(caches: &Caches, topic: &RivvenTopic, cluster: &RivvenCluster) -> Option<Cause> {
     let (namespace, name) = (ObjectKey::of(topic).namespace, topic.topic_name());
-    let (cluster_ns, cluster) = topic.spec.cluster_ref.target(namespace);
-    let found = caches.clusters.get(cluster_ns, cluster)?;
-    let cluster = found.0.as_ref().ok().filter(|it| allows(it, namespace))?;
-    tenants::is_withheld(caches, cluster, namespace, &name)
+    (allows(cluster, namespace) && tenants::is_withheld(caches, cluster, namespace, &name))
         .then(|| tenants::refusal_of_topic(cluster, namespace, &name))
+}
+
+/// While the cluster is unavailable, this reports only an invalid rule, which needs its correction regardless.
+async fn access_rules(
+    observer: &Observer,
+    topic: &RivvenTopic,
+    cluster: &facts::Cluster,
+    acls: Acls,
+) -> Option<TopicRules> {
+    let (facts::Cluster::Stopped { uid } | facts::Cluster::NotReady { uid, .. }) = cluster else {
+        return proxy_rules(observer, topic).filter(|_| acls != Acls::None);
+    };
+    let (namespace, name) = topic.target();
+    let cluster = ObjectKey {
+        namespace,
+        name,
+        uid,
+    };
+    if topic.spec.acls.is_empty() || !state::has_logins(&observer.caches, cluster) {
+        return None;
+    }
+    // A new process has not read the policy yet, and must not change the status for that.
+    state::current(observer, cluster).await;
+    proxy_rules(observer, topic).filter(|it| it.cause().reason == Reason::InvalidSpec)
 }
 
 /// Returns the state of a topic's ACLs, if it has some and a proxy checks logins. The state of that
@@ -286,10 +280,7 @@ pub(crate) fn proxy_rules(observer: &Observer, topic: &RivvenTopic) -> Option<To
     if topic.spec.acls.is_empty() {
         return None;
     }
-    let (cluster_ns, cluster) = topic
-        .spec
-        .cluster_ref
-        .target(ObjectKey::of(topic).namespace);
+    let (cluster_ns, cluster) = topic.target();
     let found = observer.caches.clusters.get(cluster_ns, cluster)?;
     let cluster = found.0.as_ref().ok()?;
     let access = state::remembered(observer, ObjectKey::of(cluster).uid)?;
@@ -302,13 +293,8 @@ pub(crate) fn proxy_rules(observer: &Observer, topic: &RivvenTopic) -> Option<To
 }
 
 /// Returns the state of a topic's ACLs. Its cluster must be Ready.
-pub(super) fn acl_state(caches: &Caches, topic: &RivvenTopic) -> Acls {
-    let own = topic.namespace().unwrap_or_default();
-    let (cluster_ns, cluster_name) = topic.spec.cluster_ref.target(&own);
-    let found = caches.clusters.get(cluster_ns, cluster_name);
-    let Some(cluster) = found.as_ref().and_then(|found| found.0.as_ref().ok()) else {
-        return Acls::None;
-    };
+fn acl_state(caches: &Caches, topic: &RivvenTopic, cluster: &RivvenCluster) -> Acls {
+    let (cluster_ns, cluster_name) = topic.target();
     if topic.spec.acls.is_empty() {
         return Acls::None;
     }
@@ -333,11 +319,11 @@ pub(super) fn acl_state(caches: &Caches, topic: &RivvenTopic) -> Acls {
                 .as_ref()
                 .and_then(|status| status.version.as_deref())
                 .unwrap_or_default();
-            let annotation = cluster
-                .annotations()
-                .load(annotations::CAPABILITIES)
-                .map(String::as_str);
-            let caps = capabilities_of(version, cluster.spec.replicas, annotation);
+            let caps = capabilities_of(
+                version,
+                cluster.spec.replicas,
+                declared_capabilities(cluster),
+            );
             // Only the accepted spec has the version that `latest` stands for.
             let accepted = accepted_spec(caches, ObjectKey::of(cluster));
             let spec = accepted.as_ref().unwrap_or(&cluster.spec);

@@ -1,8 +1,9 @@
 //! Observes whether the records of a topic expire, and keeps its limits when its object is deleted.
 
+use chrono::{DateTime, Utc};
 use kube::ResourceExt;
-use rivven_fsm::retention::{Kept, KeptTopics, Owner, Scope, kept};
-use rivven_fsm::topic::{Findings, Reported};
+use rivven_fsm::retention::{Kept, KeptTopics, Scope};
+use rivven_fsm::topic::{Reported, Retention};
 use serde_json::json;
 
 use crate::api::defaults::KEPT_TOPICS;
@@ -12,31 +13,41 @@ use crate::k8s::caches::Caches;
 use crate::k8s::key::ObjectKey;
 use crate::k8s::write::error::StepError;
 use crate::k8s::write::executor::Executor;
+use crate::observer::Observer;
 use crate::reconcile::Context;
 use crate::shared::accepted_spec::accepted_spec;
-use crate::shared::retention::circumstances;
+use crate::shared::retention::{cluster_uid, hold, preconditions};
 use crate::shared::topic_owner::{is_claimed_on, ownership};
 use crate::shared::topic_spec::{completed, is_adopted};
 
 /// The objects of a namespace are deleted together, and all write to the same annotation.
 const MAX_CONFLICTS: usize = 16;
 
-pub(super) fn observe(caches: &Caches, topic: &RivvenTopic, findings: &mut Findings) {
-    let (namespace, name) = topic
-        .spec
-        .cluster_ref
-        .target(ObjectKey::of(topic).namespace);
-    let found = caches.clusters.get(namespace, name);
-    let Some(cluster) = found.as_ref().and_then(|found| found.0.as_ref().ok()) else {
-        return;
-    };
-    let brokers_delete = circumstances(caches, cluster, None).brokers_enforce;
-    findings.operator_deletes_records =
-        !brokers_delete && cluster.retention_scope(&cluster.spec).is_some();
-    let config = &topic.spec.config;
-    findings.lacks_retention = is_adopted(topic, cluster)
-        && config.retention_ms.is_none()
-        && config.cleanup_policy != Some(CleanupPolicy::Compact);
+pub(super) fn observe(
+    observer: &Observer,
+    topic: &RivvenTopic,
+    cluster: Option<&RivvenCluster>,
+    now: DateTime<Utc>,
+) -> Retention {
+    let (caches, spec) = (&observer.caches, &topic.spec);
+    let uid = cluster_uid(caches, ObjectKey::of(topic).namespace, &spec.cluster_ref);
+    Retention {
+        hold: uid.and_then(|uid| {
+            hold(
+                &observer.memory,
+                topic,
+                (&uid, Some(&topic.topic_name())),
+                now,
+            )
+        }),
+        operator_deletes_records: cluster.is_some_and(|it| {
+            !preconditions(caches, it, None).brokers_enforce
+                && it.retention_scope(&it.spec).is_some()
+        }),
+        is_not_inherited: cluster.is_some_and(|it| is_adopted(topic, it))
+            && spec.config.retention_ms.is_none()
+            && spec.config.cleanup_policy != Some(CleanupPolicy::Compact),
+    }
 }
 
 /// Records on the cluster the limits of a topic that `is_kept` without its object, and otherwise removes them.
@@ -46,10 +57,7 @@ pub(super) async fn release(
     is_kept: bool,
 ) -> Result<(), StepError> {
     let caches = &ctx.observer.caches;
-    let (namespace, name) = topic
-        .spec
-        .cluster_ref
-        .target(ObjectKey::of(topic).namespace);
+    let (namespace, name) = topic.target();
     let found = caches.clusters.get(namespace, name);
     let cluster = found.as_ref().and_then(|found| found.0.as_ref().ok());
     let Some(cluster) =
@@ -74,13 +82,8 @@ fn limits(caches: &Caches, topic: &RivvenTopic, cluster: &RivvenCluster) -> Kept
     let accepted = accepted_spec(caches, ObjectKey::of(cluster));
     let spec = completed(topic, cluster, accepted.as_ref(), &Reported::NotAsked);
     let ownership = ownership(caches, topic, cluster);
-    if spec.problems.is_empty() && ownership.manages() && ownership.rival().is_none() {
-        kept(
-            &spec.topic,
-            Owner::Managed(&spec.config),
-            Scope::Managed,
-            Kept::ALL,
-        )
+    if spec.problems.is_empty() && ownership.manages() && ownership.competing_owner().is_none() {
+        Kept::of_managed(&spec.topic, &spec.config)
     } else {
         Kept::ALL
     }

@@ -2,17 +2,18 @@
 
 use chrono::{DateTime, Utc};
 use kube::ResourceExt;
+use rivven_fsm::facts::Cluster;
 use rivven_fsm::status::Status;
-use rivven_fsm::topic::{self, Cluster, Reported};
+use rivven_fsm::topic::{self, Reported};
 
 use crate::api::{BlockedBy, RivvenTopic, RivvenTopicStatus};
 use crate::k8s::remembered;
 use crate::k8s::write::status::new_conditions;
 
 /// The status of a topic.
-pub(crate) fn build(
+pub(super) fn build(
     object: &RivvenTopic,
-    seen: &topic::Observation,
+    observed: &topic::Observation,
     decided: &Status,
     now: DateTime<Utc>,
 ) -> RivvenTopicStatus {
@@ -22,14 +23,14 @@ pub(crate) fn build(
         reason: Some(decided.reason().as_str().to_owned()),
         message: Some(decided.message().to_owned()),
         observed_generation: object.metadata.generation,
-        topic_name: Some(seen.requested.topic.clone()),
+        topic_name: Some(observed.requested.topic.clone()),
         conditions: new_conditions(object, decided, now),
         blocked_by: BlockedBy::list(decided.blocked_by()),
         topic_labels: object.spec.topic_labels.clone(),
         remembered: remembered::of(object.annotations()),
         ..RivvenTopicStatus::default()
     };
-    match &seen.reported {
+    match &observed.reported {
         Reported::Present {
             partitions,
             replication,
@@ -38,7 +39,7 @@ pub(crate) fn build(
             status.partitions = Some(*partitions);
             status.replication_factor = *replication;
             status.config.clone_from(config);
-            if let Cluster::Ready { uid, .. } = &seen.cluster {
+            if let Cluster::Ready { uid, .. } = &observed.cluster {
                 status.cluster_uid = Some(uid.clone());
             }
         }
@@ -53,7 +54,7 @@ pub(crate) fn build(
         }
         // The topic is created again as it was, also after a failed attempt.
         Reported::Absent => {
-            if let Cluster::Ready { uid, .. } = &seen.cluster
+            if let Cluster::Ready { uid, .. } = &observed.cluster
                 && let Some(before) = before.filter(|it| it.cluster_uid.as_ref() == Some(uid))
             {
                 status.partitions = before.partitions;

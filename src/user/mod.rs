@@ -3,27 +3,25 @@
 mod execute;
 mod in_force;
 mod observe;
-mod secret;
+pub(crate) mod secret;
+mod status;
 
 use chrono::{DateTime, Utc};
-use kube::ResourceExt;
-use rivven_fsm::reconcile::Decision;
+use rivven_fsm::Kind;
+use rivven_fsm::reconcile::{Decision, Meta};
 use rivven_fsm::status::Status;
-use rivven_fsm::user::{Input, Rotation, Step};
-use rivven_fsm::{Kind, Subject};
+use rivven_fsm::user::{Rotation, Step, decide};
 
 use self::observe::UserView;
-use crate::api::{BlockedBy, RivvenUser, RivvenUserStatus};
+use crate::api::RivvenUser;
 use crate::k8s::error::ObserveError;
 use crate::k8s::write::error::StepResult;
-use crate::k8s::write::status::new_conditions;
-use crate::names;
-use crate::reconcile::{Context, Pass, Reconciler};
+use crate::reconcile::{Context, Reconciler};
 
 impl Reconciler for RivvenUser {
     const KIND: Kind = Kind::User;
     const OWNER_LABEL: Option<&str> = None;
-    type Observed = UserView;
+    type View = UserView;
     type Step = Step;
 
     fn cluster(&self) -> Option<(&str, &str)> {
@@ -31,34 +29,20 @@ impl Reconciler for RivvenUser {
         Some(self.spec.cluster_ref.target(namespace))
     }
 
-    async fn observe(&self, ctx: &Context, _: Pass) -> Result<UserView, ObserveError> {
-        observe::observe(ctx, self).await
+    async fn observe(&self, ctx: &Context, meta: Meta) -> Result<UserView, ObserveError> {
+        observe::observe(ctx, self, meta).await
     }
 
     fn is_urgent(view: &UserView) -> bool {
-        view.observation.rotation == Rotation::Revocation
+        view.observation.password.rotation == Rotation::Revocation
     }
 
-    fn decide(subject: &Subject<'_>, view: &UserView) -> Decision<Step> {
-        Input::new(subject, &view.observation, &()).decision()
+    fn decide(view: &UserView) -> Decision<Step> {
+        decide(&view.observation)
     }
 
     fn new_status(&self, view: &UserView, decided: &Status, now: DateTime<Utc>) -> Self::Status {
-        RivvenUserStatus {
-            phase: Some(decided.phase().into()),
-            reason: Some(decided.reason().as_str().to_owned()),
-            message: Some(decided.message().to_owned()),
-            observed_generation: self.metadata.generation,
-            username: Some(view.observation.login.clone()),
-            secret_name: (view.passwords.as_ref()).map(|_| names::user_secret(&self.name_any())),
-            rights: view.in_force.rights.clone(),
-            quota: view.in_force.quota,
-            namespace_quota: view.in_force.namespace_quota,
-            forwarder_image: view.in_force.forwarder_image.clone(),
-            needs_client_certificate: view.in_force.needs_client_certificate,
-            conditions: new_conditions(self, decided, now),
-            blocked_by: BlockedBy::list(decided.blocked_by()),
-        }
+        status::build(self, view, decided, now)
     }
 
     async fn execute(&mut self, ctx: &Context, view: &UserView, step: &Step) -> StepResult {

@@ -7,12 +7,14 @@ use chrono::TimeDelta;
 use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt;
 use rivven_broker_client::scram::Verifier;
-use rivven_fsm::access::{Confirmation, Proxy};
-use rivven_fsm::cluster::Presence;
-use rivven_fsm::status::Ignored;
-use rivven_fsm::topic::Cluster;
-use rivven_fsm::user::{Connection, Observation, Rotation, Turn};
-use rivven_fsm::{Cause, Reason};
+use rivven_fsm::access::{PolicySync, Proxy};
+use rivven_fsm::facts::{Cluster, Presence};
+use rivven_fsm::reconcile::Meta;
+use rivven_fsm::status::{Cause, Ignored, Reason};
+use rivven_fsm::user::{
+    ClusterAccess, Connection, Observation, PasswordState, Replacement, RevocationRequest,
+    Rotation, Turn, ValidPasswords,
+};
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 
@@ -26,7 +28,6 @@ use crate::k8s::key::ObjectKey;
 use crate::k8s::ownership::{compare_object, has_finalizer, is_controlled};
 use crate::k8s::read_cache::memory_of;
 use crate::k8s::secret::{Texts, texts, without_data};
-use crate::k8s::status::CommonStatus;
 use crate::memory::Access;
 use crate::names;
 use crate::observer::Observer;
@@ -64,17 +65,64 @@ struct LiveSecret {
     passwords: Option<Passwords>,
 }
 
-pub(super) async fn observe(ctx: &Context, user: &RivvenUser) -> Result<UserView, ObserveError> {
+/// What `passwordSecretRef` has.
+#[derive(Default)]
+struct Followed {
+    text: Option<String>,
+    /// Why it cannot be used.
+    problem: Option<String>,
+}
+
+pub(super) async fn observe(
+    ctx: &Context,
+    user: &RivvenUser,
+    meta: Meta,
+) -> Result<UserView, ObserveError> {
     let (caches, key) = (&ctx.observer.caches, ObjectKey::of(user));
-    let reference = &user.spec.cluster_ref;
-    let mut observation = Observation::new(
-        logins::of_user(user),
-        resolve_cluster(caches, key.namespace, reference),
+    let standing = resolve_cluster(caches, key.namespace, &user.spec.cluster_ref);
+    let (namespace, name) = user.spec.cluster_ref.target(key.namespace);
+    let found = caches.clusters.get(namespace, name);
+    let cluster = found.as_ref().and_then(|found| found.0.as_ref().ok());
+    let has_logins = cluster.is_some_and(|it| state::has_logins(caches, ObjectKey::of(it)));
+    let connection = cluster.map_or(Connection::WithLogin, |it| {
+        state::connection(caches, ObjectKey::of(it))
+    });
+    let access = match cluster {
+        Some(it) if has_logins => Some(state::current(&ctx.observer, ObjectKey::of(it)).await),
+        _ => None,
+    };
+    let (access, deletion) = (
+        access.as_deref(),
+        user.metadata.deletion_timestamp.is_some(),
     );
-    observation.recorded = user.phase();
-    observation.deletion = user.metadata.deletion_timestamp.is_some();
-    observation.finalizer = has_finalizer(user);
-    let mut view = UserView {
+    let confirmation =
+        match cluster.filter(|_| has_logins || connection == Connection::WithoutLogin) {
+            Some(cluster) if deletion => confirm_deletion(ctx, user, cluster, access),
+            Some(cluster) if standing != Cluster::NotAllowed => {
+                return with_secret(ctx, user, meta, (cluster, standing), access, connection).await;
+            }
+            _ => PolicySync::Pending,
+        };
+    // The Secret of a user that is deleted, or that cannot get a login, is not read.
+    let observation = Observation {
+        meta,
+        deletion,
+        finalizer: has_finalizer(user),
+        login: logins::of_user(user),
+        cluster: standing,
+        access: ClusterAccess {
+            has_logins,
+            connection,
+            confirmation,
+            awaited_window: None,
+        },
+        refusals: Vec::new(),
+        secret: Presence::Missing,
+        password: PasswordState::default(),
+        next_read: None,
+        ignored: Vec::new(),
+    };
+    Ok(UserView {
         observation,
         live: None,
         passwords: None,
@@ -83,53 +131,98 @@ pub(super) async fn observe(ctx: &Context, user: &RivvenUser) -> Result<UserView
         in_use: None,
         inherited: InheritedMetadata::default(),
         in_force: InForce::default(),
-    };
-    let (namespace, name) = reference.target(key.namespace);
-    let found = caches.clusters.get(namespace, name);
-    let cluster = found.as_ref().and_then(|found| found.0.as_ref().ok());
-    let Some(cluster) = cluster else {
-        return Ok(view);
-    };
-    let (seen, cluster_key) = (&mut view.observation, ObjectKey::of(cluster));
-    seen.has_logins = state::has_logins(caches, cluster_key);
-    seen.connection = state::connection(caches, cluster_key);
-    let access = match seen.connection {
-        _ if seen.has_logins => Some(state::current(&ctx.observer, cluster_key).await),
-        Connection::WithoutLogin => None,
-        _ => return Ok(view),
-    };
-    if seen.deletion {
-        if access.is_none_or(|it| it.has_revoked(&seen.login, &logins::salt(key.uid))) {
-            seen.confirmation = Confirmation::Confirmed;
-        } else {
-            ctx.access_inputs.send(name_of(&cluster.metadata));
+    })
+}
+
+/// `access` is `None` if the cluster has no logins.
+async fn with_secret(
+    ctx: &Context,
+    user: &RivvenUser,
+    meta: Meta,
+    (cluster, standing): (&RivvenCluster, Cluster),
+    access: Option<&Access>,
+    published: Connection,
+) -> Result<UserView, ObserveError> {
+    let (observer, key, login) = (&ctx.observer, ObjectKey::of(user), logins::of_user(user));
+    let turn = turn(ctx, key.uid);
+    let mut followed = read_followed(observer, user, turn.max_age).await;
+    let live = read_secret(ctx, key, &login, turn.max_age).await?;
+    let live = live.as_deref();
+    let (inherited, mut refusals) = metadata(observer, user, cluster, live);
+    let connection = connection(observer, cluster, &login, live);
+    let lacks_ca =
+        live.is_none() && broker_tls(observer, cluster).is_some_and(|it| it.authorities.is_none());
+    let passwords = live.and_then(|it| passwords(it, &followed));
+    let passwords = passwords.as_ref();
+    let secret = live.map_or(Presence::Missing, |live| {
+        let desired = passwords.map(|it| it.data(&connection));
+        presence(observer, key, &inherited, live, desired.as_ref())
+    });
+    let rotation = passwords.map_or(Rotation::None, |it| rotation(user, it, &followed));
+    if let Some(passwords) = passwords {
+        if revocation_request(user, Some(passwords)).is_open() {
+            // The user has just changed this Secret, and the cached password may be the leaked one.
+            let again = read_followed(observer, user, Duration::ZERO).await;
+            followed.text = again.text.or(followed.text);
+            followed.problem = again.problem.or(followed.problem);
         }
-    } else if seen.cluster != Cluster::NotAllowed {
-        let turn = turn(ctx, key.uid);
-        seen.next_read = Some(turn.next_in.min(ctx.resync));
-        seen.ignored
-            .extend(ignored_rights(user, cluster, seen.has_logins));
-        add_followed(&ctx.observer, user, turn.max_age, &mut view).await;
-        add_metadata(&ctx.observer, user, cluster_key, &mut view);
-        add_secret(ctx, user, cluster, turn.max_age, &mut view).await?;
-        add_revocation(&ctx.observer, user, &mut view).await;
         // The access controller gets the passwords without logins too, so that its first policy has them.
-        if let Some(passwords) = &view.passwords {
-            let memory = &ctx.observer.memory;
-            memory.update(key.uid, |it| it.passwords = Some(passwords.hashes()));
-        }
-        view.in_force = InForce::of(&ctx.observer, user, cluster, access.as_deref());
-        let shared = quotas::of_namespace(cluster, key.namespace)
-            .map(|_| "namespaceQuotas of the RivvenCluster");
-        let fields = user.spec.quota.map(|_| "quota").into_iter().chain(shared);
-        let unenforced = quotas::unenforced(&ctx.observer, cluster, fields.collect());
-        view.observation.ignored.extend(unenforced);
-        if let Some(access) = access {
-            add_proxy(ctx, user, (cluster, &access), &mut view);
-        }
-        report_waiting_revocation(user, &mut view);
+        observer
+            .memory
+            .update(key.uid, |it| it.passwords = Some(passwords.hashes()));
     }
-    Ok(view)
+    let in_use = access.and_then(|it| password_in_policy(it, &login, key.uid));
+    let (confirmation, refused_rights) = access
+        .map(|it| compare_with_proxy(ctx, user, cluster, it, passwords))
+        .unwrap_or_default();
+    refusals.extend(refused_rights);
+    let observation = Observation {
+        meta,
+        deletion: false,
+        finalizer: has_finalizer(user),
+        login,
+        cluster: standing,
+        access: ClusterAccess {
+            has_logins: access.is_some(),
+            connection: if lacks_ca {
+                Connection::Unknown
+            } else {
+                published
+            },
+            confirmation,
+            awaited_window: access.and_then(|it| awaited_window(cluster, it)),
+        },
+        refusals,
+        secret,
+        password: password_state(user, passwords, in_use.is_some(), &followed, rotation),
+        next_read: Some(turn.next_in.min(ctx.resync)),
+        ignored: ignored(observer, user, cluster, access.is_some()),
+    };
+    Ok(UserView {
+        observation,
+        live: live.map(|it| it.object.clone()),
+        passwords: passwords.cloned(),
+        connection,
+        followed: followed.text,
+        in_use,
+        inherited,
+        in_force: InForce::of(observer, user, cluster, access),
+    })
+}
+
+/// Triggers the access controller until the proxy has dropped the login.
+fn confirm_deletion(
+    ctx: &Context,
+    user: &RivvenUser,
+    cluster: &RivvenCluster,
+    access: Option<&Access>,
+) -> PolicySync {
+    let (login, salt) = (logins::of_user(user), logins::salt(ObjectKey::of(user).uid));
+    if access.is_none_or(|it| it.has_revoked(&login, &salt)) {
+        return PolicySync::Confirmed;
+    }
+    ctx.access_inputs.send(name_of(&cluster.metadata));
+    PolicySync::Pending
 }
 
 fn turn(ctx: &Context, uid: &str) -> Turn {
@@ -171,165 +264,168 @@ fn connection(
     .collect()
 }
 
-fn add_metadata(
+/// Returns the labels and annotations of the Secret, and why the user's own are refused.
+fn metadata(
     observer: &Observer,
     user: &RivvenUser,
-    cluster: ObjectKey<'_>,
-    view: &mut UserView,
-) {
+    cluster: &RivvenCluster,
+    live: Option<&LiveSecret>,
+) -> (InheritedMetadata, Vec<Cause>) {
     // An annotation can have a Secret copied, so the cluster's do not reach those of other teams.
-    if cluster.namespace == ObjectKey::of(user).namespace {
-        view.inherited = inherited_metadata(&observer.caches, cluster).unwrap_or_default();
-    }
+    let of_cluster = if cluster.metadata.namespace == user.metadata.namespace {
+        inherited_metadata(&observer.caches, ObjectKey::of(cluster)).unwrap_or_default()
+    } else {
+        InheritedMetadata::default()
+    };
     let own = &user.spec.inherited_metadata;
-    let invalid = own
-        .problems()
-        .into_iter()
-        .map(|it| Cause::new(Reason::InvalidSpec, it));
+    let invalid = own.problems().into_iter();
+    let invalid = invalid.map(|it| Cause::new(Reason::InvalidSpec, it));
     let refused = observer
         .settings
         .allowed
         .refused_of_metadata(own)
         .into_iter();
     let refused = refused.map(|it| Cause::new(Reason::NotAllowedByInstallation, it));
-    view.observation.refusals = invalid.chain(refused).collect();
-    if view.observation.refusals.is_empty() {
-        view.inherited = std::mem::take(&mut view.inherited).with(own);
-    }
+    let refusals: Vec<_> = invalid.chain(refused).collect();
+    let inherited = match live {
+        _ if refusals.is_empty() => of_cluster.with(own),
+        // Other tools may act on what the Secret has, so that stays.
+        Some(live) => secret::inherited(&live.object),
+        None => of_cluster,
+    };
+    (inherited, refusals)
 }
 
-async fn add_followed(
-    observer: &Observer,
-    user: &RivvenUser,
-    max_age: Duration,
-    view: &mut UserView,
-) {
+async fn read_followed(observer: &Observer, user: &RivvenUser, max_age: Duration) -> Followed {
     let Some(source) = &user.spec.password_secret_ref else {
-        return;
+        return Followed::default();
     };
     let namespace = ObjectKey::of(user).namespace;
-    let why = match read_text(
+    let read = read_text(
         &observer.reader,
         namespace,
         &source.name,
         &source.key,
         max_age,
-    )
-    .await
-    {
-        Ok(text) if text.len() <= MAX_PASSWORD_BYTES => {
-            view.followed = Some(secret::trimmed(&text).to_owned());
-            return;
-        }
-        Ok(_) => format!("the password has more than {MAX_PASSWORD_BYTES} bytes"),
-        Err(why) => why,
+    );
+    let text = match read.await {
+        Ok(text) if text.len() <= MAX_PASSWORD_BYTES => Ok(secret::trimmed(&text).to_owned()),
+        Ok(_) => Err(format!(
+            "the password has more than {MAX_PASSWORD_BYTES} bytes"
+        )),
+        Err(why) => Err(why),
     };
-    view.observation.password_problem = Some(format!("passwordSecretRef: {why}"));
+    Followed {
+        problem: text
+            .as_ref()
+            .err()
+            .map(|why| format!("passwordSecretRef: {why}")),
+        text: text.ok(),
+    }
 }
 
-async fn add_secret(
-    ctx: &Context,
-    user: &RivvenUser,
-    cluster: &RivvenCluster,
-    max_age: Duration,
-    view: &mut UserView,
-) -> Result<(), ObserveError> {
-    let (key, seen) = (ObjectKey::of(user), &mut view.observation);
-    let live = read_secret(ctx, key, &seen.login, max_age).await?;
-    view.connection = connection(&ctx.observer, cluster, &seen.login, live.as_deref());
-    let Some(live) = live else {
-        if broker_tls(&ctx.observer, cluster).is_some_and(|it| it.authorities.is_none()) {
-            seen.connection = Connection::Unknown;
-        }
-        return Ok(());
-    };
-    (view.live, view.passwords) = (Some(live.object.clone()), live.passwords.clone());
-    // Only the metadata can be refused so far. Other tools may act on what the Secret has, so that stays.
-    if !seen.refusals.is_empty() {
-        view.inherited = secret::inherited(&live.object);
-    }
+fn passwords(live: &LiveSecret, followed: &Followed) -> Option<Passwords> {
+    let mut passwords = live.passwords.clone()?;
     // A stored Secret can lack the record of its password's origin.
-    if let Some(passwords) = &mut view.passwords {
-        passwords.is_followed |=
-            passwords.next.is_none() && view.followed.as_ref() == Some(&passwords.current.text);
-    }
-    let presence = compare_object(
-        &ctx.observer.memory,
-        &secret::object(key, &view.inherited),
-        Some(&live.object),
-        key.uid,
-    );
-    seen.secret = match (presence, &view.passwords) {
+    passwords.is_followed |=
+        passwords.next.is_none() && followed.text.as_ref() == Some(&passwords.current.text);
+    Some(passwords)
+}
+
+/// `content` is the desired one, if the Secret has a password.
+fn presence(
+    observer: &Observer,
+    user: ObjectKey<'_>,
+    inherited: &InheritedMetadata,
+    live: &LiveSecret,
+    content: Option<&Texts>,
+) -> Presence {
+    let desired = secret::object(user, inherited);
+    let presence = compare_object(&observer.memory, &desired, Some(&live.object), user.uid);
+    match (presence, content) {
         // Of the Secrets without this owner, only a restored one is read.
         (Presence::Foreign { .. }, Some(_)) => Presence::Drifted,
         (Presence::Current | Presence::Drifted, None) => Presence::Missing,
-        (Presence::Current, Some(it)) if it.data(&view.connection) != live.data => {
-            Presence::Drifted
-        }
+        (Presence::Current, Some(content)) if *content != live.data => Presence::Drifted,
         (presence, _) => presence,
-    };
-    let Some(passwords) = &live.passwords else {
-        return Ok(());
-    };
+    }
+}
+
+fn rotation(user: &RivvenUser, passwords: &Passwords, followed: &Followed) -> Rotation {
     let request = user.annotations().load(annotations::ROTATE);
-    let is_requested = match &view.followed {
+    let is_requested = match &followed.text {
         Some(text) => *text != passwords.next.as_ref().unwrap_or(&passwords.current).text,
         None if passwords.is_followed && user.spec.password_secret_ref.is_none() => true,
         None => request.is_some() && request != passwords.request.as_ref(),
     };
-    seen.rotation = match &passwords.next {
+    match &passwords.next {
         _ if is_requested => Rotation::Requested,
         Some(_) => Rotation::Staged,
         None => Rotation::None,
+    }
+}
+
+fn revocation_request<'a>(
+    user: &'a RivvenUser,
+    passwords: Option<&'a Passwords>,
+) -> RevocationRequest<'a> {
+    RevocationRequest {
+        requested: user
+            .annotations()
+            .load(annotations::REVOKE)
+            .map(String::as_str),
+        recorded: passwords.and_then(|it| it.revocation.as_deref()),
+    }
+}
+
+fn password_state(
+    user: &RivvenUser,
+    passwords: Option<&Passwords>,
+    is_in_policy: bool,
+    followed: &Followed,
+    rotation: Rotation,
+) -> PasswordState {
+    let previous = passwords.and_then(|it| it.previous.as_ref());
+    let valid = match passwords {
+        Some(_) if previous.is_some() => ValidPasswords::CurrentAndPrevious,
+        Some(_) => ValidPasswords::Current,
+        None if is_in_policy => ValidPasswords::OnlyInPolicy,
+        None => ValidPasswords::None,
     };
+    let replacement = match followed.text.as_ref().zip(passwords) {
+        _ if followed.problem.is_some() => Replacement::Unusable,
+        Some((text, it)) if *text == it.current.text => Replacement::Unchanged,
+        _ => Replacement::New,
+    };
+    let request = revocation_request(user, passwords);
+    let revocation = request.decide(valid, replacement);
     let grace = TimeDelta::seconds(user.spec.rotation_grace_seconds.into());
-    let previous = passwords.previous.as_ref();
-    seen.previous_until =
-        previous.map(|it| it.replaced_at.checked_add_signed(grace).unwrap_or_default());
-    Ok(())
+    PasswordState {
+        problem: followed.problem.clone(),
+        rotation: if revocation.is_due {
+            Rotation::Revocation
+        } else {
+            rotation
+        },
+        revocation_waits: revocation.awaits_password,
+        revoked: request.completed().map(|it| format!("{it:.64}")),
+        previous_until: previous
+            .map(|it| it.replaced_at.checked_add_signed(grace).unwrap_or_default()),
+    }
 }
 
-async fn add_revocation(observer: &Observer, user: &RivvenUser, view: &mut UserView) {
-    let Some(passwords) = view.passwords.clone() else {
-        return;
-    };
-    let request = user.annotations().load(annotations::REVOKE);
-    let Some(request) = request.or(passwords.revocation.as_ref()) else {
-        return;
-    };
-    if passwords.revocation.as_ref() == Some(request) {
-        view.observation.revoked = Some(format!("{request:.64}"));
-        return;
-    }
-    if user.spec.password_secret_ref.is_some() {
-        // The user has just changed this Secret, and the cached password may be the leaked one.
-        add_followed(observer, user, Duration::ZERO, view).await;
-        let is_unchanged = view.observation.password_problem.is_none()
-            && view.followed.as_ref() == Some(&passwords.current.text);
-        if is_unchanged && passwords.previous.is_none() {
-            view.observation.ignored.extend(waiting_revocation());
-            return;
-        }
-    }
-    view.observation.rotation = Rotation::Revocation;
-}
-
-fn waiting_revocation() -> Option<Ignored> {
-    let needs = "a new password in the Secret of passwordSecretRef, and until then the old password is still valid";
-    Ignored::protection([annotations::REVOKE.key], needs)
-}
-
-/// A revocation needs a new password. Whoever has deleted the Secret of a leaked one may believe that it has ended.
-fn report_waiting_revocation(user: &RivvenUser, view: &mut UserView) {
-    // Without the user's own Secret, the policy keeps the password, and nothing records a finished revocation.
-    let is_only_in_policy = view.passwords.is_none() && view.in_use.is_some();
-    let is_requested = user.annotations().load(annotations::REVOKE).is_some();
-    let seen = &mut view.observation;
-    let waits = seen.rotation == Rotation::Revocation || is_requested && is_only_in_policy;
-    if let Some(problem) = seen.password_problem.as_mut().filter(|_| waits) {
-        problem.push_str("; the revocation waits for it, so the old password is still valid");
-        seen.ignored.extend(waiting_revocation());
-    }
+fn ignored(
+    observer: &Observer,
+    user: &RivvenUser,
+    cluster: &RivvenCluster,
+    has_logins: bool,
+) -> Vec<Ignored> {
+    let shared = quotas::of_namespace(cluster, ObjectKey::of(user).namespace)
+        .map(|_| "namespaceQuotas of the RivvenCluster");
+    let fields = user.spec.quota.map(|_| "quota").into_iter().chain(shared);
+    let quotas = quotas::unenforced(observer, cluster, fields.collect());
+    let rights = ignored_rights(user, cluster, has_logins);
+    rights.into_iter().chain(quotas).collect()
 }
 
 /// Without rules, every login may do everything.
@@ -384,34 +480,40 @@ async fn read_secret(
     Ok(Some(live))
 }
 
-/// Compares the login with the proxy's, and triggers the access controller if the policy lacks it.
-fn add_proxy(
+/// Returns what the restart that turns logins on waits for.
+fn awaited_window(cluster: &RivvenCluster, access: &Access) -> Option<String> {
+    let mut waits = cluster.status.iter().flat_map(|it| &it.blocked_by);
+    let window = waits.find(|it| it.reason == Reason::OutsideMaintenanceWindow.as_str())?;
+    (access.proxy == Proxy::Absent).then(|| window.message.clone())
+}
+
+fn password_in_policy(access: &Access, login: &str, uid: &str) -> Option<Verifier> {
+    let user = access.written.as_ref()?.policy.users.get(login)?;
+    let current = user.passwords.first();
+    current.filter(|it| it.salt == logins::salt(uid)).cloned()
+}
+
+/// Compares the login with the proxy's, and triggers the access controller if the policy lacks it. Also returns the
+/// rights that the user does not get.
+fn compare_with_proxy(
     ctx: &Context,
     user: &RivvenUser,
-    (cluster, access): (&RivvenCluster, &Access),
-    view: &mut UserView,
-) {
-    let (seen, written) = (&mut view.observation, access.written.as_ref());
-    if access.proxy == Proxy::Absent {
-        let mut waits = cluster.status.iter().flat_map(|it| &it.blocked_by);
-        let window = waits.find(|it| it.reason == Reason::OutsideMaintenanceWindow.as_str());
-        seen.awaited_window = window.map(|it| it.message.clone());
-    }
+    cluster: &RivvenCluster,
+    access: &Access,
+    passwords: Option<&Passwords>,
+) -> (PolicySync, Vec<Cause>) {
+    let (login, written) = (logins::of_user(user), access.written.as_ref());
     let roles = written.filter(|_| !user.spec.roles.is_empty());
     let roles = roles.map(|it| Roles::of(&it.data)).unwrap_or_default();
     let (mut desired, refusals) = logins::user_rights(user, cluster, &roles);
-    seen.refusals.extend(refusals);
-    let uid = ObjectKey::of(user).uid;
-    let in_use = written.and_then(|it| it.policy.users.get(&seen.login)?.passwords.first());
-    view.in_use = in_use.filter(|it| it.salt == logins::salt(uid)).cloned();
-    let Some(passwords) = &view.passwords else {
-        return;
+    let Some(passwords) = passwords else {
+        return (PolicySync::Pending, refusals);
     };
     desired.passwords = passwords.hashes();
     let namespace = ObjectKey::of(user).namespace;
     desired.namespace = quotas::of_namespace(cluster, namespace).map(|_| namespace.to_owned());
-    seen.confirmation = access.confirms(&seen.login, |confirmed| *confirmed == desired);
-    if written.and_then(|it| it.policy.users.get(&seen.login)) != Some(&desired) {
+    if written.and_then(|it| it.policy.users.get(&login)) != Some(&desired) {
         ctx.access_inputs.send(name_of(&cluster.metadata));
     }
+    (access.confirms(&login, |it| *it == desired), refusals)
 }

@@ -39,13 +39,13 @@ pub(super) fn trimmed(password: &str) -> &str {
 
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Previous {
+pub(crate) struct Previous {
     pub hash: Verifier,
     pub replaced_at: DateTime<Utc>,
 }
 
 #[derive(Default, Serialize, Deserialize)]
-struct State {
+pub(crate) struct State {
     /// The hash of the password that the operator wrote, to notice an edit.
     current: Option<Verifier>,
     previous: Option<Previous>,
@@ -148,13 +148,7 @@ pub(super) fn is_restored(live: &ObjectMeta, data: &Texts, login: &str) -> bool 
 
 /// Renders the Secret without its content.
 pub(super) fn object(user: ObjectKey<'_>, inherited: &InheritedMetadata) -> Value {
-    let owner = Owner {
-        kind: "RivvenUser",
-        name: user.name,
-        namespace: user.namespace,
-        uid: user.uid,
-        inherited,
-    };
+    let owner = Owner::of("RivvenUser", user, inherited);
     let (label, operator) = names::MANAGED_BY;
     let labels = [(label.to_owned(), operator.to_owned())].into();
     let metadata = metadata::of(&owner, &names::user_secret(user.name), &labels);

@@ -124,7 +124,7 @@ fn file_of(group: &Group, reason: Reason) -> Result<&'static str, Box<dyn Error>
     for file in group.files {
         let code = fs::read_to_string(sources.join(file))?;
         // A guard outside a table may take its reason from the fact that it checks.
-        let has_all_guards = group.files.len() == 1 && code.contains("is_on::<");
+        let has_all_guards = group.files.len() == 1 && code.contains(".is_on(");
         if has_all_guards || code.contains(&format!("Reason::{reason}")) {
             return Ok(file);
         }

@@ -139,7 +139,11 @@ pub fn page() -> Result<String, Box<dyn Error>> {
                 .remove(code)
                 .ok_or_else(|| format!("{code} is not a reason, or is listed twice"))?;
             let (meaning, remedy) = (reason.meaning().trim(), with_links(reason.remedy()));
-            let manual = if reason.needs_person() { "yes" } else { "" };
+            let manual = if reason.needs_user_action() {
+                "yes"
+            } else {
+                ""
+            };
             let alert = reason.severity().label().unwrap_or_default();
             writeln!(
                 text,

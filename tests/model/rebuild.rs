@@ -20,7 +20,7 @@ use crate::support::{
 
 pub const CLAIM: &str = "data-rivven-x-0";
 
-fn rebuilds_succeed(world: &World) {
+pub fn rebuilds_succeed(world: &World) {
     let lost = json!([{ "topic": "orders", "partition": 2, "from": 12, "to": 1_000_012 }]);
     let result = json!({ "point": "20200101T020000Z", "records": 12, "until": "2020-01-01T09:00:00Z", "lost": lost });
     restores_end(&world.sim, Behaviour::EndsWith(0, result.to_string()));

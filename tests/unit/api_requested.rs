@@ -6,10 +6,10 @@ use std::collections::BTreeMap;
 
 use crate::extend;
 use crate::generate::{cluster_spec, runner, text, topic_object};
-use chrono::DateTime;
 use proptest::prelude::*;
 use proptest::sample::select;
-use rivven_fsm::{Phase, Subject, cluster, topic};
+use rivven_fsm::reconcile::Meta;
+use rivven_fsm::{Phase, cluster, facts, topic};
 use rivven_operator::api::quantity::bytes;
 use rivven_operator::api::{RivvenClusterSpec, RivvenConnectSpec, RivvenTopic};
 use rivven_operator::broker::{capabilities, capabilities_of};
@@ -81,18 +81,18 @@ fn any_cluster_spec_is_handled_or_refused() {
                 ..serde_json::from_value(json!({})).unwrap()
             };
             let accepted = accepted_before.then(|| before.requested(&name));
-            let candidate = cluster::Candidate {
+            let candidate = cluster::admission::Candidate {
                 accepted,
-                ..cluster::Candidate::first(requested, capabilities)
+                ..cluster::admission::Candidate::first(requested, capabilities)
             };
-            let admission = cluster::admit(&candidate);
+            let admission = cluster::admission::admit(&candidate);
             if wrong || unsupported {
                 prop_assert!(!admission.refusals().is_empty());
             }
             counts.add(match &admission {
-                cluster::Admission::Accepted => "accepted",
-                cluster::Admission::Kept(_) => "kept",
-                cluster::Admission::Refused(_) => "refused",
+                facts::Admission::Accepted => "accepted",
+                facts::Admission::Kept(_) => "kept",
+                facts::Admission::Refused(_) => "refused",
             });
             // Each replica gets a Service, so their number needs a limit.
             let spec = RivvenClusterSpec {
@@ -123,49 +123,55 @@ fn any_cluster_spec_is_handled_or_refused() {
                 cluster::Object::ALL.len() + outside + others.iter().sum::<usize>()
             );
             prop_assert!(objects == render::cluster(&input));
-            let refused = matches!(admission, cluster::Admission::Refused(_));
-            let observation = cluster::Observation {
-                restore: None,
-                certificate: spec.tls.enabled.then(cluster::Certificate::default),
-                seen_at: DateTime::UNIX_EPOCH,
-                windows: spec.windows(),
-                min_ready: std::time::Duration::ZERO,
-                recorded: None,
+            let refused = matches!(admission, facts::Admission::Refused(_));
+            let decision = cluster::decide(&cluster::Observation {
+                meta: Meta::default(),
                 deletion: None,
                 finalizer: true,
-                paused: spec.paused,
-                adopt_volumes: false,
-                exposure: None,
-                admission,
-                objects: if refused {
-                    Vec::new()
-                } else {
-                    objects
-                        .into_keys()
-                        .map(|object| (object, cluster::Presence::Missing))
-                        .collect()
-                },
-                stateful_set: None,
                 brokers: Vec::new(),
-                replicas: spec.replicas,
-                storage_bytes: 10 << 30,
-                auto_expand: spec.auto_expand(),
-                capabilities,
-                dependents: Vec::new(),
-                partitions: cluster::Partitions::Unreplicated,
-                formed: false,
-                moves: Vec::new(),
-                rebalance: spec.rebalance,
-                scale_in: cluster::ReclaimPolicy::Delete,
-            };
-            let decision = cluster::Input::new(
-                &observation,
-                &cluster::Operations::default(),
-                Some(&cluster::canary::Canary::default()),
-                DateTime::UNIX_EPOCH,
-            )
-            .with_findings(&Subject::default(), &cluster::Findings::default())
-            .decision();
+                spec: cluster::Spec {
+                    paused: spec.paused,
+                    stopped: false,
+                    adopt_volumes: false,
+                    windows: spec.windows(),
+                    min_ready: std::time::Duration::ZERO,
+                    replicas: spec.replicas,
+                    rebalance: spec.rebalance,
+                    scale_in: cluster::ReclaimPolicy::Delete,
+                    storage_bytes: 10 << 30,
+                    auto_expand: spec.auto_expand(),
+                    capabilities,
+                },
+                admission: cluster::AdmissionState {
+                    outcome: admission,
+                    ..Default::default()
+                },
+                objects: cluster::Objects {
+                    compared: if refused {
+                        Vec::new()
+                    } else {
+                        objects
+                            .into_keys()
+                            .map(|object| (object, facts::Presence::Missing))
+                            .collect()
+                    },
+                    ..Default::default()
+                },
+                membership: cluster::MembershipState {
+                    formed: false,
+                    partitions: cluster::Partitions::Unreplicated,
+                    moves: Vec::new(),
+                },
+                security: cluster::Security {
+                    certificate: spec.tls.enabled.then(cluster::Certificate::default),
+                    ..Default::default()
+                },
+                rollout: cluster::Rollout::default(),
+                storage: cluster::Storage::default(),
+                sidecars: cluster::Sidecars::default(),
+                retention: cluster::Retention::default(),
+                recovery: cluster::Recovery::default(),
+            });
             if refused {
                 prop_assert!(
                     decision.steps().is_empty(),
@@ -215,30 +221,32 @@ fn any_topic_spec_is_handled_or_refused() {
             }
             let wrong = !requested.problems.is_empty();
             let observation = topic::Observation {
-                recorded: Some(Phase::Pending),
+                meta: Meta {
+                    last_phase: Some(Phase::Pending),
+                    ..Meta::default()
+                },
+                created_at: None,
                 deletion: None,
                 finalizer: true,
                 requested,
-                cluster: topic::Cluster::Ready {
+                ignored: Vec::new(),
+                cluster: facts::Cluster::Ready {
                     uid: "u".to_owned(),
                     replicates: true,
                     brokers: 1000,
                 },
-                mark: None,
+                withheld: None,
+                owners: topic::Owners::default(),
                 adopt: false,
                 adoptable: true,
-                older: None,
-                heir: None,
+
                 unread: None,
                 reported: topic::Reported::Absent,
                 acls: topic::Acls::None,
+                rules: None,
+                retention: topic::Retention::default(),
             };
-            let decision = topic::Input::new(
-                &Subject::default(),
-                &observation,
-                &topic::Findings::default(),
-            )
-            .decision();
+            let decision = topic::decide(&observation);
             prop_assert_eq!(decision.steps().is_empty(), wrong, "{:?}", decision.steps());
             Ok(())
         })

@@ -8,13 +8,13 @@ use crate::extend;
 use crate::generate::{connect_spec, few, runner};
 use proptest::prelude::*;
 use rivven_fsm::connect::{Connector, Role};
-use rivven_fsm::{Cause, Reason};
+use rivven_fsm::status::{Cause, Reason};
 use rivven_operator::api::RivvenConnectSpec;
 use rivven_operator::api::connectors::{SinkConnector, SourceConnector};
+use rivven_operator::connect::render::checks;
 use rivven_operator::connect::render::text::{Node, file};
-use rivven_operator::connect::render::translate;
 use rivven_operator::connect::render::translate::{
-    RELEASED_IMAGE, SecretData, Translated, variable,
+    self, RELEASED_IMAGE, SecretData, Translated, variable,
 };
 use rivven_test_support::seed::sample;
 use serde_json::{Value, json};
@@ -469,7 +469,7 @@ fn unsupported_connector_settings_are_refused_by_name() {
 #[test]
 fn sources_that_the_released_worker_crashes_on_or_ignores_are_refused() {
     let check = |connector: &str, image: &str, version: &str| {
-        translate::check_source(&source(json!({ "connector": connector })), image, version)
+        checks::check_source(&source(json!({ "connector": connector })), image, version)
     };
     let tagged = |tag: &str| format!("{RELEASED_IMAGE}:{tag}");
     for (image, version) in [
@@ -501,7 +501,7 @@ fn sources_that_the_released_worker_crashes_on_or_ignores_are_refused() {
     let mysql = |fields: &Value, image: &str, version: &str| {
         let mut whole = source(fields.clone());
         whole.connector = "mysql-cdc".to_owned();
-        translate::check_source(&whole, image, version)
+        checks::check_source(&whole, image, version)
     };
     for (named, fields) in &silent {
         let refusal = mysql(fields, RELEASED_IMAGE, "0.0.22").unwrap_err();
@@ -572,7 +572,7 @@ fn column_rules_are_refused_if_the_worker_could_ignore_them() {
         let tables = json!([{ "schema": "shop", "table": "orders", "columns": ["id"] }]);
         let source =
             source(json!({ "connector": "mysql-cdc", "tables": tables, "config": config }));
-        translate::check_source(&source, image, version).is_ok()
+        checks::check_source(&source, image, version).is_ok()
             && translate::source(&source, image, Some(&login)).is_ok()
     };
     assert!(accepts(

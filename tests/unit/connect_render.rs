@@ -7,6 +7,7 @@ use rivven_fsm::connect::{Assignment, Connector, Object, Role};
 use rivven_operator::api::RivvenConnectSpec;
 use rivven_operator::connect::render;
 use rivven_operator::connect::render::Input;
+use rivven_operator::connect::render::tls::WorkerTls;
 use rivven_operator::connect::render::translate;
 use rivven_operator::connect::render::translate::{SecretData, Translated};
 use serde_json::{Value, json};
@@ -36,12 +37,9 @@ fn rendered(spec: Value, runs: u32, secrets: &SecretData) -> Vec<Value> {
         ..Assignment::default()
     };
     let placement = assignment.place(run, &BTreeMap::new(), false);
-    let tls = spec.tls.enabled.then(|| {
-        BTreeSet::from([
-            "tls.crt".to_owned(),
-            "tls.key".to_owned(),
-            "ca.crt".to_owned(),
-        ])
+    let tls = spec.tls.enabled.then(|| WorkerTls {
+        files: ["tls.crt", "tls.key", "ca.crt"].map(str::to_owned).into(),
+        ..WorkerTls::default()
     });
     let files = render::files(
         &spec,
@@ -66,7 +64,7 @@ fn rendered(spec: Value, runs: u32, secrets: &SecretData) -> Vec<Value> {
         secrets: &hashes,
         monitors: spec.settings.metrics.service_monitor,
         emptied: &BTreeSet::new(),
-        noted: &BTreeSet::new(),
+        recorded: &BTreeSet::new(),
     });
     for (object, value) in &objects {
         let text = value.to_string();

@@ -28,8 +28,7 @@ const OPERATOR: Layers = &[
         "topic",
         "user",
     ],
-    &["controllers"],
-    &["compat"],
+    &["controllers", "offline"],
 ];
 
 const BROKER: Layers = &[
@@ -45,35 +44,34 @@ const BROKER: Layers = &[
 ];
 
 const FSM: Layers = &[
-    &["shell"],
+    &["shell", "text"],
     &[
         "lag", "pattern", "phase", "recovery", "schedule", "versions",
     ],
     &["status", "window"],
-    &["reason"],
-    &["decision", "guard"],
     &["reconcile"],
     &["access", "certificate"],
     &["facts"],
-    &["change", "input"],
+    &["change"],
     &["retention"],
     &["backup", "cluster", "connect", "restore", "topic", "user"],
-    &["compat"],
 ];
 
 const FSM_CLUSTER: Layers = &[
-    &["facts", "permissions", "retry"],
+    &["observation", "permissions", "retry"],
     &["step"],
     &[
         "admission",
         "deleted_claims",
-        "effects",
         "restoring",
         "successor",
         "summary",
     ],
     &["plan"],
-    &["budget", "decide"],
+    &["budget", "report"],
+    &["intent"],
+    &["forecast"],
+    &["decide"],
 ];
 
 const BACKUP: Layers = &[

@@ -20,6 +20,7 @@ mod process_servers;
 mod public_roots;
 mod render;
 mod revision;
+mod stored_json;
 mod versions;
 mod workflows;
 

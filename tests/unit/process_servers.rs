@@ -13,10 +13,11 @@ use hyper_util::client::legacy::Client;
 use hyper_util::rt::TokioExecutor;
 use rivven_fsm::backup::Success;
 use rivven_fsm::certificate::Validity;
-use rivven_fsm::cluster::partitions::Partition;
-use rivven_fsm::cluster::{Figures, Partitions};
+use rivven_fsm::cluster::{Partition, Partitions};
+use rivven_fsm::facts::{self, Figures};
+use rivven_fsm::reconcile::Meta;
 use rivven_fsm::status::Status;
-use rivven_fsm::{IllegalTransition, Kind, Phase, Subject, topic};
+use rivven_fsm::{IllegalTransition, Kind, Phase, topic};
 use rivven_operator::broker::{Lags, TopicLag};
 use rivven_operator::process::clusters::{ClusterFacts, PartitionCounts};
 use rivven_operator::process::health::Health;
@@ -308,7 +309,11 @@ fn exactly_one_phase_series_is_set_per_object_and_none_after_deletion() {
 /// Returns the status of a topic whose rules are not applied, which needs attention.
 fn status_of(change: fn(&mut topic::Observation)) -> Status {
     let mut observed = topic::Observation {
-        recorded: Some(Phase::Ready),
+        meta: Meta {
+            last_phase: Some(Phase::Ready),
+            ..Meta::default()
+        },
+        created_at: None,
         deletion: None,
         finalizer: true,
         requested: topic::RequestedSpec {
@@ -318,16 +323,20 @@ fn status_of(change: fn(&mut topic::Observation)) -> Status {
             config: BTreeMap::new(),
             problems: Vec::new(),
         },
-        cluster: topic::Cluster::Ready {
+        ignored: Vec::new(),
+        cluster: facts::Cluster::Ready {
             uid: "uid".to_owned(),
             replicates: false,
             brokers: 1,
         },
-        mark: Some("uid".to_owned()),
+        withheld: None,
+        owners: topic::Owners {
+            owned_on_cluster: Some("uid".to_owned()),
+            ..topic::Owners::default()
+        },
         adopt: false,
         adoptable: true,
-        older: None,
-        heir: None,
+
         unread: None,
         reported: topic::Reported::Present {
             partitions: 1,
@@ -335,10 +344,11 @@ fn status_of(change: fn(&mut topic::Observation)) -> Status {
             config: BTreeMap::new(),
         },
         acls: topic::Acls::Missing,
+        rules: None,
+        retention: topic::Retention::default(),
     };
     change(&mut observed);
-    let decision =
-        topic::Input::new(&Subject::default(), &observed, &topic::Findings::default()).decision();
+    let decision = topic::decide(&observed);
     decision.status().clone()
 }
 
@@ -348,8 +358,8 @@ fn ready() -> Status {
 
 fn blocked() -> Status {
     status_of(|it| {
-        it.recorded = None;
-        it.cluster = topic::Cluster::Missing;
+        it.meta.last_phase = None;
+        it.cluster = facts::Cluster::Missing;
     })
 }
 

@@ -190,7 +190,7 @@ fn an_upgrade_of_the_operator_restarts_no_broker() {
     secured["auth"]["mechanism"] = json!("scram");
     let logins = serde_json::from_value::<RivvenClusterSpec>(secured).unwrap();
     let alone = serde_json::from_value::<RivvenClusterSpec>(alone).unwrap();
-    let mut lines = Vec::new();
+    let (mut lines, mut hashes) = (Vec::new(), BTreeMap::new());
     for (index, generation) in Generation::all().enumerate() {
         let of = if index == 0 {
             String::new()
@@ -198,10 +198,11 @@ fn an_upgrade_of_the_operator_restarts_no_broker() {
             format!(", generation {}", index + 1)
         };
         let mut line = |what: &str, spec: &RivvenClusterSpec| {
-            lines.push(format!(
-                "{} {what}{of}",
-                hash(&pods_of(generation, spec, None))
-            ));
+            let hash = hash(&pods_of(generation, spec, None));
+            // The file has only what differs from the generation before.
+            if hashes.insert(what.to_owned(), hash.clone()).as_ref() != Some(&hash) {
+                lines.push(format!("{hash} {what}{of}"));
+            }
         };
         line("a released broker", &alone);
         line("a released broker with mutual TLS", &mutual);

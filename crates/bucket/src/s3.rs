@@ -66,10 +66,7 @@ impl Signer {
 
 /// The SHA-256 that the first signature used. `None`: the payload is unsigned.
 fn payload_digest(request: &HttpRequest) -> Option<Vec<u8>> {
-    let hex = request.headers().get("x-amz-content-sha256")?.as_bytes();
-    hex.chunks(2)
-        .map(|pair| u8::from_str_radix(str::from_utf8(pair).ok()?, 16).ok())
-        .collect()
+    hex::decode(request.headers().get("x-amz-content-sha256")?).ok()
 }
 
 fn in_region(uri: &Uri, from: &str, to: &str) -> anyhow::Result<Uri> {

@@ -72,6 +72,7 @@ mod reader;
 pub mod redact;
 mod requests;
 pub mod scram;
+pub mod secret_words;
 pub mod tls;
 pub mod topic;
 pub mod wire;

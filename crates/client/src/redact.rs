@@ -2,6 +2,8 @@
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 
+use crate::secret_words::{self, Certainty};
+
 /// What replaces a secret.
 pub const REDACTED: &str = "[redacted]";
 /// The suffix of a truncated text.
@@ -63,6 +65,69 @@ pub fn without_logins(text: &str) -> String {
         clean.push_str(&part[login.unwrap_or(0)..]);
     }
     clean
+}
+
+/// The text without the secrets of the forms `name=value`, `name: value` and `Bearer value`.
+///
+/// Messages also put a colon before their cause, so only a [certain](Certainty::Certain) word hides what follows a
+/// colon.
+pub fn without_named_secrets(text: &str) -> String {
+    let mut hide_next = false;
+    let words = text.split(' ').map(|word| {
+        let is_value = hide_next && !word.is_empty() && !word.eq_ignore_ascii_case("bearer");
+        let is_name = secret_words::anywhere(word) == Some(Certainty::Certain);
+        let name_length = word.find(['=', ':']).map(|at| at + 1);
+        hide_next = match name_length {
+            Some(length) => is_name && length == word.len(),
+            None => word.to_lowercase().ends_with("bearer"),
+        };
+        match name_length {
+            _ if is_value => REDACTED.to_owned(),
+            Some(length) if is_name && !hide_next => format!("{}{REDACTED}", &word[..length]),
+            _ => word.to_owned(),
+        }
+    });
+    without_assigned_secrets(&words.collect::<Vec<_>>().join(" "))
+}
+
+/// The text without the value of each `name=value` whose name ends with a word for a secret.
+///
+/// If the word only [possibly](Certainty::Possible) names a secret, the value must have both letters and digits.
+/// So `sort_key=created_at` stays.
+pub fn without_assigned_secrets(text: &str) -> String {
+    let is_outside_name = |c: char| !c.is_ascii_alphanumeric() && !"_-.".contains(c);
+    let (mut clean, mut rest) = (String::with_capacity(text.len()), text);
+    while let Some((before, after)) = rest.split_once('=') {
+        clean.extend([before, "="]);
+        rest = after;
+        let name = before.rsplit(is_outside_name).next().unwrap_or_default();
+        let Some(certainty) = secret_words::at_end(name) else {
+            continue;
+        };
+        let (quote, value) = leading_value(after);
+        let has = |is: fn(&u8) -> bool| value.as_bytes().iter().any(is);
+        let is_secret = certainty > Certainty::Possible
+            || has(u8::is_ascii_digit) && has(u8::is_ascii_alphabetic);
+        if is_secret && !value.is_empty() && !after[quote.len()..].starts_with(REDACTED) {
+            clean.extend([quote, REDACTED]);
+            rest = &after[quote.len() + value.len()..];
+        }
+    }
+    clean + rest
+}
+
+/// Returns the opening quote, if any, and the value with which a text begins.
+fn leading_value(text: &str) -> (&str, &str) {
+    let mut quotes = ["\\\"", "\"", "'"].into_iter();
+    let quote = quotes
+        .find(|quote| text.starts_with(quote))
+        .unwrap_or_default();
+    let value = &text[quote.len()..];
+    let end = match quote {
+        "" => value.find(|c: char| c.is_whitespace() || "\"',;&)}]".contains(c)),
+        quote => value.find(quote).or_else(|| value.find('\n')),
+    };
+    (quote, &value[..end.unwrap_or(value.len())])
 }
 
 /// Returns the byte ranges of the values, or `None` if the budget runs out.
@@ -204,6 +269,44 @@ mod tests {
             without_secrets("p@ss by", &[value.to_owned(), String::new()]),
             "p@ss by"
         );
+    }
+
+    #[test]
+    fn named_secrets_are_redacted() {
+        for text in [
+            "apikey=* refused",
+            "X-Api-Key: * refused",
+            "passphrase: * refused",
+            "DB_PASS='*' PWD=\"*\" dsn=*",
+            r#"{"log":"cookie=\"*\" sent"}"#,
+            "GET https://host/path?X-Amz-Signature=*&n=1",
+            "credentials=*, client_key=*, key_id=*, headers=*",
+        ] {
+            let clean = without_named_secrets(&text.replace('*', "hunter2"));
+            assert_eq!(clean, text.replace('*', REDACTED));
+            assert_eq!(without_named_secrets(&clean), clean);
+        }
+    }
+
+    #[test]
+    fn a_name_after_a_name_still_hides_its_value() {
+        let clean = without_named_secrets("api_key: password: hunter2 is wrong");
+        assert_eq!(clean, "api_key: [redacted] [redacted] is wrong");
+    }
+
+    #[test]
+    fn ordinary_uses_of_secret_words_are_not_redacted() {
+        for text in [
+            r#"failed to call webhook: Post "https://policy-webhook.svc:443/validate": timeout"#,
+            "invalid credentials: the role does not exist",
+            "invalid signature: the clock is wrong",
+            "sort_key: column created_at does not exist",
+            "sort_key=created_at primary_key=\"id\" key=42 key=",
+            "topologyKey=kubernetes.io/hostname passive=true",
+            "headers: expected a map",
+        ] {
+            assert_eq!(without_named_secrets(text), text);
+        }
     }
 
     #[test]

@@ -438,7 +438,7 @@ pub async fn restore(args: &RestoreArgs, target: &Target) -> Result<ExitCode, Er
             reported = message;
         }
         let mut conditions = status.conditions.iter();
-        let needs_person = conditions.any(|it| it.type_ == "Stalled" && it.status == "True");
+        let needs_user_action = conditions.any(|it| it.type_ == "Stalled" && it.status == "True");
         match status.phase {
             Some(Phase::Ready) => return Ok(ExitCode::SUCCESS),
             Some(Phase::Degraded) => {
@@ -449,7 +449,7 @@ pub async fn restore(args: &RestoreArgs, target: &Target) -> Result<ExitCode, Er
                 ))?;
                 return Ok(ExitCode::FAILURE);
             }
-            _ if needs_person => {
+            _ if needs_user_action => {
                 say(&format!(
                     "The restore starts when that is resolved, unless you delete RivvenRestore {}.",
                     plain(&name)

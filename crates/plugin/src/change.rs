@@ -8,7 +8,7 @@ use chrono::{SecondsFormat, Utc};
 use clap::Args;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
-use rivven_fsm::Reason;
+use rivven_fsm::status::Reason;
 use rivven_operator::api::{RivvenCluster, RivvenClusterSpec};
 use rivven_operator::k8s::pod;
 use rivven_operator::names;

@@ -9,8 +9,8 @@ use clap::Args;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
-use rivven_fsm::Reason;
-use rivven_fsm::cluster as fsm;
+use rivven_fsm::facts;
+use rivven_fsm::status::Reason;
 use rivven_operator::k8s::pod::{facts, time};
 use rivven_operator::names;
 use serde::Serialize;
@@ -178,10 +178,10 @@ impl Row {
 
 /// The status as `kubectl get pods` shows it: the reason why a container waits is more useful than
 /// the pod's phase.
-fn phase(pod: &Pod, facts: &fsm::Pod) -> String {
+fn phase(pod: &Pod, facts: &facts::Pod) -> String {
     match &facts.container {
         _ if facts.terminating => "Terminating".to_owned(),
-        fsm::Container::Waiting { reason, .. } if !reason.is_empty() => reason.clone(),
+        facts::Container::Waiting { reason, .. } if !reason.is_empty() => reason.clone(),
         _ => pod
             .status
             .as_ref()

@@ -1,6 +1,10 @@
 //! The messages between forwarder and proxy that let the forwarder hold a connection through a restart.
 //!
 //! Both run in any combination of releases. So a message may get fields, but must keep those that it has.
+//!
+//! After its login, the forwarder sends a handshake with the client id `rivven-forwarder`. A proxy that supports
+//! holding answers `{"workarounds":true,"volume":ID}`. Before the proxy closes such a connection, it sends a
+//! frame with the format byte 255 and the body `{"ran":N,"revoked":false}`.
 
 use anyhow::Result;
 use rivven_protocol::{PROTOCOL_VERSION, Request, Response};

@@ -2,6 +2,10 @@
 //!
 //! Neither measure of a backlog is enough alone. The changes of a burst grow older while the source works
 //! them off, and the bytes advance in steps that hide a small gain.
+//!
+//! A source cannot keep up if for a whole minute it was behind the end of the log, was busy, and did not
+//! clearly gain. It is busy while it publishes changes or reads past those of uncaptured tables. It gains if
+//! its delay falls, or if it reads the log more than 25% faster than the database writes it.
 
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -1,11 +1,10 @@
 //! The HTTP client of connectors. Its errors never quote a URL, because webhook paths are secrets.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, Result, anyhow, ensure};
 use base64::prelude::{BASE64_STANDARD, Engine};
-use chrono::{DateTime, NaiveDateTime, Utc};
 use reqwest::header::{DATE, HeaderMap, HeaderName, HeaderValue, RETRY_AFTER};
 use reqwest::{Method, RequestBuilder, Response, StatusCode, Url};
 use serde::Deserialize;
@@ -135,21 +134,10 @@ pub(crate) fn retry_after(headers: &HeaderMap) -> Option<Duration> {
     if !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit()) {
         return Some(Duration::from_secs(text.parse().unwrap_or(u64::MAX)));
     }
+    let date = |text| httpdate::parse_http_date(text).ok();
     // Use the server's clock, which may differ from the worker's.
-    let now = header(DATE).and_then(date).unwrap_or_else(Utc::now);
-    (date(text)? - now).to_std().ok()
-}
-
-/// Parses a date in any of the three formats that HTTP allows.
-fn date(text: &str) -> Option<DateTime<Utc>> {
-    [
-        "%a, %d %b %Y %T GMT",
-        "%A, %d-%b-%y %T GMT",
-        "%a %b %e %T %Y",
-    ]
-    .iter()
-    .find_map(|format| NaiveDateTime::parse_from_str(text, format).ok())
-    .map(|time| time.and_utc())
+    let now = header(DATE).and_then(date).unwrap_or_else(SystemTime::now);
+    date(text)?.duration_since(now).ok()
 }
 
 /// A warning if `tls` has certificates that a URL does not use.

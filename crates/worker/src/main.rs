@@ -12,7 +12,6 @@ mod database;
 mod error;
 mod http;
 mod json_array;
-mod lock;
 mod metrics;
 mod redact;
 mod retry;

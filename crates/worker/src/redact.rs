@@ -3,12 +3,11 @@
 use percent_encoding::percent_decode_str;
 use reqwest::Url;
 use rivven_broker_client::redact::without_values;
+use rivven_broker_client::secret_words::{self, Certainty};
 use serde_json::Value;
 
 use crate::trim::trim;
 
-/// A setting whose name has one of these suffixes is secret, including all values nested in it.
-const SECRET_SUFFIXES: [&str; 6] = ["password", "token", "key", "key_id", "secret", "headers"];
 /// Shorter secrets are not replaced. They also occur within ordinary words, where the gaps would let a reader
 /// guess them.
 const MIN_SECRET_BYTES: usize = 4;
@@ -71,11 +70,20 @@ fn collect(value: &Value, is_secret: bool, secrets: &mut Vec<String>) {
         }
         Value::Object(settings) => {
             for (name, value) in settings {
-                let matches = SECRET_SUFFIXES.iter().any(|suffix| name.ends_with(suffix));
-                collect(value, is_secret || matches, secrets);
+                collect(value, is_secret || is_secret_setting(name, value), secrets);
             }
         }
         _ => {}
+    }
+}
+
+/// Whether a setting is secret, including all values nested in it.
+fn is_secret_setting(name: &str, value: &Value) -> bool {
+    match secret_words::at_end(name) {
+        // Such a word also names sections of ordinary settings, like a webhook's `signature`.
+        Some(Certainty::Likely) => value.is_string(),
+        Some(Certainty::Certain | Certainty::Possible) => true,
+        None => false,
     }
 }
 

@@ -1,4 +1,7 @@
 //! How long a connector waits after a failure.
+//!
+//! Jitter shortens the connector's own delay by up to a quarter, and adds up to 10% to a delay that a server
+//! asks for with `Retry-After`.
 
 use std::time::Duration;
 

@@ -1,13 +1,12 @@
 //! The state and counters of one connector.
 
-use std::sync::MutexGuard;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 
 use crate::backlog::LogOffset;
-use crate::lock::Lock;
 use crate::redact::Redactor;
 
 #[derive(Clone, Copy, PartialEq)]
@@ -171,7 +170,7 @@ pub(crate) struct Status {
     pub(crate) role: Role,
     pub(crate) name: String,
     pub(crate) redactor: Redactor,
-    report: Lock<Report>,
+    report: Mutex<Report>,
     has_progressed: AtomicBool,
 }
 
@@ -186,7 +185,7 @@ impl Status {
             role,
             name: name.to_owned(),
             redactor,
-            report: Lock::new(report),
+            report: Mutex::new(report),
             has_progressed: AtomicBool::new(false),
         }
     }

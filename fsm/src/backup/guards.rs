@@ -2,9 +2,9 @@
 
 use super::observation::{Object, Observation};
 use crate::facts::{Prerequisite, Presence};
-use crate::guard::list;
 use crate::reconcile::Guard;
-use crate::status::Reason;
+use crate::status::{Cause, Reason};
+use crate::text::list;
 
 pub const GUARD_TABLE: &[Guard<Observation>] = &[
     Guard {
@@ -33,4 +33,11 @@ fn taken((object, presence): &(Object, Presence)) -> Option<String> {
     Some(format!(
         "a {kind} with the name that this backup needs belongs to {owner}; rename this backup, or delete that object"
     ))
+}
+
+/// The objects cannot be rendered without their store, so they stay as they are.
+pub(super) fn store_refusal(observed: &Observation) -> Option<Cause> {
+    let why = observed.unreadable_store.as_ref()?;
+    let seen = format!("only a suspension applies, because the operator cannot read {why}");
+    Some(Cause::new(Reason::Unreadable, seen))
 }

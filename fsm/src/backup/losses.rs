@@ -12,7 +12,7 @@ use crate::status::{Confirmation, Finding, Reason};
 pub type LossTimes = BTreeMap<String, DateTime<Utc>>;
 
 /// Reports the `protected` restore points of a `backup`. Only a backup with a journal has `times`.
-pub(crate) fn protected_points(
+pub(super) fn protected_points(
     backup: (&str, &str),
     protected: &[String],
     times: &LossTimes,

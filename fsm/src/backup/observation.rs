@@ -3,8 +3,14 @@
 use chrono::{DateTime, Utc};
 use serde::{Deserialize, Serialize};
 
-use crate::facts::{Cluster, Pod, Prerequisite, Presence};
-use crate::phase::Phase;
+use super::follower::Follower;
+use super::losses::LossTimes;
+use super::missed::Missed;
+use super::overdue::Deadline;
+use super::owner::Owner;
+use super::read_back::ReadBack;
+use crate::facts::{ArchiveJob, Cluster, Pod, Prerequisite, Presence};
+use crate::reconcile::Meta;
 
 /// The parts of the spec that decisions depend on.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -54,39 +60,90 @@ pub struct Success {
     pub new_gaps: u64,
 }
 
-/// The input of `decide`.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// The results of the backup's Jobs.
+#[derive(Clone, Debug, Default)]
+pub struct Runs {
+    /// The last success that is recorded on the object.
+    pub recorded: Option<Success>,
+    /// A later success that the Job's pod has reported and that is not recorded yet.
+    pub unrecorded: Option<Success>,
+    /// The cluster was rebuilt between these two.
+    pub follows_rebuild: bool,
+    /// The pod of the last attempt that ended, if it failed.
+    pub failed: Option<Pod>,
+    /// The pod of the attempt that is under way.
+    pub running: Option<Pod>,
+}
+
+impl Runs {
+    /// The last backup that succeeded.
+    pub fn last(&self) -> Option<Success> {
+        // A first run cannot tell which gaps are new, because an earlier object may have reported them. Nor can the
+        // first after a rebuild, which skips offsets and notes them only in the archive that it was written from.
+        let before = self.recorded.as_ref().filter(|_| !self.follows_rebuild);
+        let new = self.unrecorded.clone().map(|new| Success {
+            new_gaps: before.map_or(0, |it| new.gaps.saturating_sub(it.gaps)),
+            ..new
+        });
+        new.or_else(|| self.recorded.clone())
+    }
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct Schedule {
+    /// The first scheduled start after the last backup. It may be in the past.
+    pub due: Option<DateTime<Utc>>,
+    /// `None` without a schedule, and while that is suspended.
+    pub deadline: Option<Deadline>,
+    /// The names and uids of the scheduled Jobs that wait with an outdated pod template.
+    pub outdated: Vec<(String, String)>,
+    /// `spec.suspend` is set or a rebuild has begun, but the schedule or the continuous backup is still active.
+    pub awaits_suspension: bool,
+}
+
+/// What the last run and the continuous backup have reported about the archive.
+#[derive(Clone, Debug, Default)]
+pub struct Archive {
+    /// What the last run could not save.
+    pub incomplete: Option<String>,
+    /// Why the last run could not delete old restore points.
+    pub not_pruned: Option<String>,
+    pub read_back: ReadBack,
+    /// The time up to which the continuous backup has saved all records, also while it is stopped.
+    pub recoverable_until: Option<DateTime<Utc>>,
+    /// The continuous backup reports findings that are not yet recorded with the last success.
+    pub is_unrecorded: bool,
+    /// The restore points whose records the broker has lost, until a person has confirmed that.
+    pub protected: Vec<String>,
+    /// Empty without a continuous backup, because the restore points then have all that was saved.
+    pub loss_times: LossTimes,
+    /// Set until a person has confirmed it.
+    pub missed: Option<Missed>,
+    /// What a backup of the broker from before a rebuild has uploaded after it.
+    pub superseded: Option<String>,
+    /// Another cluster has taken the archive from this backup's, which reports no loss of its own.
+    pub taken_by: Option<Owner>,
+}
+
+/// Everything that a decision depends on.
+#[derive(Clone, Debug)]
 pub struct Observation {
-    /// `status.phase`
-    pub recorded: Option<Phase>,
+    pub meta: Meta,
     /// The object is being deleted.
     pub deletion: bool,
     pub requested: RequestedSpec,
     pub cluster: Cluster,
     pub prerequisites: Vec<Prerequisite>,
+    /// Why the Secret or the claim of the destination cannot be read.
+    pub unreadable_store: Option<String>,
     /// The desired objects, compared with the live ones.
     pub objects: Vec<(Object, Presence)>,
-    /// The last success that is recorded on the object.
-    pub noted: Option<Success>,
-    /// A later success that the Job's pod has reported and that is not recorded yet.
-    pub unnoted: Option<Success>,
-    /// The pod of the last attempt that ended, if it failed.
-    pub failed: Option<Pod>,
-    /// The pod of the attempt that is under way.
-    pub running: Option<Pod>,
-    /// The first scheduled start after the last backup. It may be in the past.
-    pub due: Option<DateTime<Utc>>,
-}
-
-impl Observation {
-    /// The last backup that succeeded.
-    pub fn last(&self) -> Option<Success> {
-        // A first run cannot tell which gaps are new: an earlier object may have reported them, or a rebuild.
-        let before = self.noted.as_ref().map_or(u64::MAX, |noted| noted.gaps);
-        let new = self.unnoted.clone().map(|new| Success {
-            new_gaps: new.gaps.saturating_sub(before),
-            ..new
-        });
-        new.or_else(|| self.noted.clone())
-    }
+    pub runs: Runs,
+    pub schedule: Schedule,
+    pub archive: Archive,
+    /// The pod of the continuous backup. Set while that backup should run.
+    pub follower: Option<Follower>,
+    pub archive_job: ArchiveJob,
+    /// The names and uids of its own pods that the operator has not authorized yet.
+    pub unauthorized_pods: Vec<(String, String)>,
 }

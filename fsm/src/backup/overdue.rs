@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use chrono::{DateTime, Utc};
 
-use super::observation::Observation;
 use crate::schedule::next_of_cron_job;
 use crate::status::{Finding, Reason};
 
@@ -31,12 +30,12 @@ impl Deadline {
         })
     }
 
-    pub(super) fn fault(&self, observed: &Observation, now: DateTime<Utc>) -> Option<Finding> {
+    pub(super) fn fault(&self, is_running: bool, now: DateTime<Utc>) -> Option<Finding> {
         let advances = self.since_progress.is_some_and(|it| it < STALLED_AFTER);
         if advances || now <= self.at {
             return None;
         }
-        let why = if observed.running.is_some() {
+        let why = if is_running {
             "the current run reports no progress"
         } else {
             "none is running"

@@ -2,11 +2,11 @@
 
 use super::choose::{Choice, choose};
 use super::history::History;
-use super::inputs::{Answers, Ask, Facts, ImageVersion, JobProgress};
+use super::inputs::{Answers, ImageVersion, Inputs, JobProgress, Query};
 use super::pod_check::DryRun;
 use super::workload::Workload;
 
-/// Answers each kind of [`Ask`].
+/// Answers each kind of [`Query`].
 #[allow(
     async_fn_in_trait,
     reason = "each caller knows whether its own futures are `Send`"
@@ -28,31 +28,31 @@ pub async fn check_and_choose<W: Workload>(
     workload: &W,
     history: &History<W::Revision>,
     requested: &W::Revision,
-    facts: &Facts<'_>,
+    inputs: &Inputs<'_>,
     checks: &mut impl Checks<W::Revision>,
 ) -> Choice<W::Revision> {
     let mut answers = Answers::default();
     loop {
-        let ask = match choose(workload, history, requested, facts, &answers) {
+        let query = match choose(workload, history, requested, inputs, &answers) {
             Ok(choice) => return choice,
-            Err(ask) => ask,
+            Err(query) => query,
         };
-        match ask {
-            Ask::DryRun(revision) => {
+        match query {
+            Query::DryRun(revision) => {
                 let answer = checks.dry_run(&revision).await;
                 answers.dry_runs.push((revision, answer));
             }
-            Ask::References(revision) => {
+            Query::References(revision) => {
                 answers.lacks_reference = Some(checks.lacks_reference(&revision).await);
             }
-            Ask::Job {
+            Query::Job {
                 before,
                 after,
                 new_image,
             } => {
                 answers.job = Some(checks.job(&before, &after, new_image.is_some()).await);
             }
-            Ask::Version(revision) => answers.version = Some(checks.version(&revision).await),
+            Query::Version(revision) => answers.version = Some(checks.version(&revision).await),
         }
     }
 }

@@ -1,19 +1,16 @@
 //! The order in which the choice is made.
 
 use super::check::Check;
-use super::containers;
 use super::history::{Halt, History};
-use super::inputs::{Answers, Ask, Facts, ImageVersion};
-use super::parts;
+use super::inputs::{Answers, ImageVersion, Inputs, Query};
 use super::release::UpgradeFrom;
 use super::revision::Revision;
-use super::rollback;
-use super::unproven::Unproven;
-use super::verdict::{Strategy, is_proven};
-use super::version_check;
+use super::unverified::Unverified;
+use super::verdict::{Strategy, is_verified};
 use super::workload::{Proposal, Workload};
+use super::{containers, parts, rollback, version_check};
 use crate::facts::{Admission, Broker, StatefulSet};
-use crate::status::{ConditionType, Finding, Reason};
+use crate::status::{Cause, ConditionType, Finding, Reason};
 
 const NARROWED: &str = "until a spec is accepted, only the clients that the earlier spec admitted too have network access";
 const AWAITS_EDIT: &str = "the settings that do not change the pod, such as storage.size, apply with the next edit of the spec";
@@ -25,19 +22,18 @@ pub struct Choice<R> {
     pub in_force: Option<R>,
     /// Why that is not the requested revision.
     pub admission: Admission,
-    /// See [`Workload::refusals`].
-    pub refusals: Vec<Finding>,
     /// What else the status says about the revision in force.
     pub notes: Vec<Finding>,
     /// The name by which the rollout of the requested revision would be halted.
     pub rollout_id: String,
     /// The halted rollout, until its pod recovers or another spec is accepted.
     pub halt: Option<Halt>,
-    pub unproven: Option<Unproven>,
-    /// A failed rollout of the accepted revision can return to the proven one.
+    pub unverified: Option<Unverified>,
+    /// A failed rollout of the accepted revision can return to the last good one.
     pub can_roll_back: bool,
     /// A restart would bring a new pod that has not passed its check, so the request for it waits too.
     pub holds_restart: bool,
+    passes_guards: bool,
     /// The history, with the containers that the next pod gets.
     history: History<R>,
 }
@@ -47,24 +43,24 @@ pub fn choose<W: Workload>(
     workload: &W,
     history: &History<W::Revision>,
     requested: &W::Revision,
-    facts: &Facts<'_>,
+    inputs: &Inputs<'_>,
     answers: &Answers<W::Revision>,
-) -> Result<Choice<W::Revision>, Ask<W::Revision>> {
+) -> Result<Choice<W::Revision>, Query<W::Revision>> {
     let mut history = history.clone();
-    containers::repair_start(&mut history, facts);
-    containers::restore_safeguards(&mut history, facts);
-    let has_no_way_back = rollback::is_blocked(&history, requested, facts, answers)?;
+    containers::repair_start(&mut history, inputs);
+    containers::restore_safeguards(&mut history, inputs);
+    let has_no_way_back = rollback::is_blocked(&history, requested, inputs, answers)?;
     history.halt.take_if(|_| has_no_way_back);
 
-    let mut requested = containers::of_requested(workload, &history, requested, facts);
+    let mut requested = containers::of_requested(workload, &history, requested, inputs);
     let rollout_id = workload.rollout_id(&requested);
-    let halt = rollback::standing_halt(&history, &requested, &rollout_id, facts).cloned();
+    let halt = rollback::standing_halt(&history, &requested, &rollout_id, inputs).cloned();
     let kept = match &halt {
         Some(halt) => rollback::target(workload, &history, halt),
         None => history
             .accepted
             .as_ref()
-            .map(|it| containers::of_kept(it, facts)),
+            .map(|it| containers::of_kept(it, inputs)),
     };
     let is_requested = |halt: &&Halt| halt.template == rollout_id;
     let proposal = Proposal {
@@ -76,14 +72,13 @@ pub fn choose<W: Workload>(
             .map(|it| it.message.as_str()),
         version: None,
     };
-    let mut admission = admit(workload, &proposal, facts, answers)?;
-    let refusals = match admission {
-        Admission::Accepted => Vec::new(),
-        _ => workload.refusals(&proposal),
-    };
+    let mut admission = admit(workload, &proposal, inputs, answers)?;
+    let checks = [Reason::CheckingImage, Reason::CertificateNotIssued];
+    let is_check = |it: &Cause| checks.contains(&it.reason);
+    let passes_guards = admission.refusals().iter().all(is_check);
 
     // A spec that a guard refuses is not checked, because its image may not be allowed.
-    let is_due = admission == Admission::Accepted && !facts.checks_nothing;
+    let is_due = admission == Admission::Accepted && !inputs.checks_nothing;
     let checked = history
         .accepted
         .as_ref()
@@ -93,30 +88,30 @@ pub fn choose<W: Workload>(
             workload,
             history: &history,
             accepted,
-            facts,
+            inputs,
             answers,
             was_halted: history.halt.as_ref().is_some_and(|it| is_requested(&it)),
         };
         admission = admission.after_pod_check(check.run(&mut requested)?.as_ref());
     }
     let is_checked = checked.is_some();
-    let unproven = rollback::unproven(workload, &history, has_no_way_back, facts);
+    let unverified = rollback::unverified(workload, &history, has_no_way_back, inputs);
     let mut choice = Choice {
         in_force: None,
         halt: halt.filter(|_| admission != Admission::Accepted),
         admission,
-        refusals,
         notes: Vec::new(),
         rollout_id,
-        can_roll_back: unproven.as_ref().is_some_and(Unproven::can_roll_back),
-        unproven,
+        can_roll_back: unverified.as_ref().is_some_and(Unverified::can_roll_back),
+        unverified,
         holds_restart: false,
+        passes_guards,
         history,
     };
     match (&choice.admission, kept) {
         (Admission::Accepted, _) => choice.in_force = Some(requested),
         (Admission::Kept(_), Some(kept)) => {
-            let in_force = choice.keep_pod(workload, kept, &requested, facts);
+            let in_force = choice.keep_pod(workload, kept, &requested, inputs);
             choice.holds_restart = is_checked && requested.has_same_spec(&in_force);
             choice.in_force = Some(in_force);
         }
@@ -129,20 +124,20 @@ pub fn choose<W: Workload>(
 fn admit<W: Workload>(
     workload: &W,
     proposal: &Proposal<'_, W::Revision>,
-    facts: &Facts<'_>,
+    inputs: &Inputs<'_>,
     answers: &Answers<W::Revision>,
-) -> Result<Admission, Ask<W::Revision>> {
+) -> Result<Admission, Query<W::Revision>> {
     let admission = workload.admit(proposal);
-    let is_first = proposal.running.is_none() && facts.set.is_none();
+    let is_first = proposal.running.is_none() && inputs.set.is_none();
     if !is_first
-        || !facts.is_version_unknown
-        || facts.checks_nothing
+        || !inputs.is_version_unknown
+        || inputs.checks_nothing
         || !version_check::may_ask(&admission)
     {
         return Ok(admission);
     }
     match &answers.version {
-        None => Err(Ask::Version(proposal.requested.clone())),
+        None => Err(Query::Version(proposal.requested.clone())),
         Some(ImageVersion::Unknown) => Ok(admission),
         Some(ImageVersion::Awaited) => {
             let image = proposal.requested.image_to_run().unwrap_or_default();
@@ -156,13 +151,18 @@ fn admit<W: Workload>(
 }
 
 impl<R: Revision> Choice<R> {
+    /// Whether no guard refuses the requested revision, but a check of its pod, image or certificate holds it back.
+    pub fn is_held_by_check(&self) -> bool {
+        self.passes_guards && self.admission != Admission::Accepted
+    }
+
     /// Returns what runs while `requested` is refused, and notes what its owner would not expect.
     fn keep_pod(
         &mut self,
         workload: &impl Workload<Revision = R>,
         kept: R,
         requested: &R,
-        facts: &Facts<'_>,
+        inputs: &Inputs<'_>,
     ) -> R {
         let note =
             |reason, text: &str| Finding::state(ConditionType::SpecAccepted, false, reason, text);
@@ -178,12 +178,12 @@ impl<R: Revision> Choice<R> {
                 self.notes.push(note(Reason::RolloutHalted, NARROWED));
             }
         }
-        if parts::may_be_refused(&self.refusals) {
+        if !self.is_held_by_check() && parts::may_be_refused(self.admission.refusals()) {
             return kept;
         }
-        let applied = parts::beside_pod(workload, &kept, requested, self.halt.is_some(), facts);
+        let applied = parts::beside_pod(workload, &kept, requested, self.halt.is_some(), inputs);
         // That status says that the whole spec was refused. To expand the volume at the upgrade could stop a broker.
-        if facts.was_refused_before_upgrade && applied != kept {
+        if inputs.was_refused_before_upgrade && applied != kept {
             self.notes
                 .push(Finding::note(Reason::Accepted, AWAITS_EDIT));
             return kept;
@@ -191,7 +191,7 @@ impl<R: Revision> Choice<R> {
         applied
     }
 
-    /// Returns the history to record with the pod template of brokers. A healthy revision becomes the proven
+    /// Returns the history to record with the pod template of brokers. A healthy revision becomes the last good
     /// one just before it changes and after each rollout, because a broker may later fail for other reasons.
     pub fn next_history(
         &self,
@@ -201,7 +201,7 @@ impl<R: Revision> Choice<R> {
     ) -> History<R> {
         let History {
             accepted,
-            proven,
+            last_good,
             upgrade_from,
             ..
         } = &self.history;
@@ -218,17 +218,17 @@ impl<R: Revision> Choice<R> {
         next.upgrade_from = UpgradeFrom::next(upgrade_from.as_ref(), versions, brokers)
             .filter(|it| !it.is_refuted(halted_revision, brokers));
         let has_same_pods = || {
-            accepted.variant().generation == in_force.variant().generation
+            accepted.options().generation == in_force.options().generation
                 && accepted.release().replicas == in_force.release().replicas
                 && workload.template(accepted) == workload.template(in_force)
         };
-        next.proven = if !is_proven(accepted.release().replicas, set, brokers) {
-            proven.clone()
+        next.last_good = if !is_verified(accepted.release().replicas, set, brokers) {
+            last_good.clone()
         } else if accepted == in_force {
             // A cluster that was never edited is spared this write.
-            proven.as_ref().map(|_| in_force.clone())
+            last_good.as_ref().map(|_| in_force.clone())
         } else if has_same_pods() {
-            // The next edit may come while this one replaces the StatefulSet, when nothing can be proven.
+            // The next edit may come while this one replaces the StatefulSet, when nothing can be verified.
             Some(in_force.clone())
         } else {
             Some(accepted.clone())

@@ -2,18 +2,18 @@
 
 use super::generation::{Feature, Generation};
 use super::history::History;
-use super::inputs::Facts;
-use super::revision::{Need, Optional, Revision, Variant};
+use super::inputs::Inputs;
+use super::revision::{Need, Optional, PodOptions, Revision};
 use super::workload::Workload;
-use crate::guard::is_on;
-use crate::reason::Reason;
+use crate::reconcile::Group;
+use crate::status::Reason;
 
 /// Changes the recorded revisions if a sidecar keeps the pod from starting: an old image is replaced, a failing
 /// launcher is taken out, and the volume check is skipped if a person asks for that. The changed template replaces
 /// the pod, as it does any pod that is down.
-pub(super) fn repair_start<R: Revision>(history: &mut History<R>, facts: &Facts<'_>) {
+pub(super) fn repair_start<R: Revision>(history: &mut History<R>, inputs: &Inputs<'_>) {
     let (Some(accepted), Some(pod), Some(set)) =
-        (&history.accepted, &facts.start.broker, facts.set)
+        (&history.accepted, &inputs.start.broker, inputs.set)
     else {
         return;
     };
@@ -21,20 +21,20 @@ pub(super) fn repair_start<R: Revision>(history: &mut History<R>, facts: &Facts<
     if pod.ready || set.update_revision.as_ref() != Some(&pod.revision) {
         return;
     }
-    if let Some(image) = facts.image
-        && accepted.variant().outdated_image(image).is_some()
-        && facts.start.cannot_pull_sidecars(facts.now)
+    if let Some(image) = inputs.image
+        && accepted.options().outdated_image(image).is_some()
+        && inputs.start.cannot_pull_sidecars(inputs.now)
     {
-        for variant in rendered(history).map(Revision::variant_mut) {
-            variant.replace_images(image);
+        for options in rendered(history).map(Revision::options_mut) {
+            options.replace_images(image);
             // An older generation stays, because it is part of the name of a halted rollout.
-            variant.generation = variant.generation.min(Generation::NEWEST);
+            options.generation = options.generation.min(Generation::NEWEST);
         }
         return;
     }
-    let (part, why) = if facts.skips_check_of == Some(&pod.uid) {
+    let (part, why) = if inputs.skips_check_of == Some(&pod.uid) {
         (Optional::Check, "a person has skipped it".to_owned())
-    } else if let Some(why) = facts.start.launcher_fault(facts.now) {
+    } else if let Some(why) = inputs.start.launcher_fault(inputs.now) {
         (Optional::Launcher, why)
     } else {
         return;
@@ -46,54 +46,57 @@ pub(super) fn repair_start<R: Revision>(history: &mut History<R>, facts: &Facts<
 
 /// A template without the proxy or the volume check lasts for one pod. That pod keeps running, and the next one
 /// gets the newest template. A rollback keeps its template, because it must return to the pod that has worked.
-pub(super) fn restore_safeguards<R: Revision>(history: &mut History<R>, facts: &Facts<'_>) {
+pub(super) fn restore_safeguards<R: Revision>(history: &mut History<R>, inputs: &Inputs<'_>) {
     let (Some(accepted), Some(image), Some(set), None) =
-        (&history.accepted, facts.image, facts.set, &history.halt)
+        (&history.accepted, inputs.image, inputs.set, &history.halt)
     else {
         return;
     };
-    if !accepted.lacks_safeguard() || accepted.variant().is_of_a_newer_operator() {
+    if !accepted.lacks_safeguard() || accepted.options().is_of_a_newer_operator() {
         return;
     }
-    let pod = facts.start.broker.as_ref().filter(|it| !it.terminating);
+    let pod = inputs.start.broker.as_ref().filter(|it| !it.terminating);
     let mut next = accepted.clone();
-    match (&accepted.variant().unprotected_pod, pod) {
+    match (&accepted.options().unprotected_pod, pod) {
         (Some(uid), Some(pod)) if *uid == pod.uid => return,
         // The second case is a pod that has started while the operator was down.
-        (recorded, Some(pod)) if recorded.is_none() || pod.ready || facts.start.has_served => {
+        (recorded, Some(pod)) if recorded.is_none() || pod.ready || inputs.start.has_served => {
             // The pod whose check is skipped has an earlier revision, or the same until the template is written.
             let is_current = set.update_revision.as_ref() == Some(&pod.revision);
-            if !is_current || facts.skips_check_of == Some(&pod.uid) {
+            if !is_current || inputs.skips_check_of == Some(&pod.uid) {
                 return;
             }
-            next.variant_mut().unprotected_pod = Some(pod.uid.clone());
+            next.options_mut().unprotected_pod = Some(pod.uid.clone());
         }
         (None, _) => return,
         (Some(_), _) => {
-            *next.variant_mut() = Variant::newest();
+            *next.options_mut() = PodOptions::newest();
             next = next.with_image(image);
         }
     }
     // Otherwise a sidecar that fails again would roll the pod back to the one without it.
-    if history.proven == history.accepted {
-        history.proven = Some(next.clone());
+    if history.last_good == history.accepted {
+        history.last_good = Some(next.clone());
     }
     history.accepted = Some(next);
 }
 
-/// Returns the revisions that the template is rendered from. After a rollback, that includes the proven one.
+/// Returns the revisions that the template is rendered from. After a rollback, that includes the last good one.
 fn rendered<R>(history: &mut History<R>) -> impl Iterator<Item = &mut R> {
-    let proven = history.proven.as_mut().filter(|_| history.halt.is_some());
-    history.accepted.iter_mut().chain(proven)
+    let last_good = history
+        .last_good
+        .as_mut()
+        .filter(|_| history.halt.is_some());
+    history.accepted.iter_mut().chain(last_good)
 }
 
 /// The only broker is killed at its start, perhaps because its write-ahead log was not trimmed. With the
 /// newest trimmer, it is killed for a reason that a new template would not fix.
-fn needs_repair<R: Revision>(accepted: &R, facts: &Facts<'_>) -> bool {
-    let variant = accepted.variant();
-    let is_newest =
-        variant.generation >= Generation::NEWEST && variant.trimmer_image.as_deref() == facts.image;
-    let is_killed = facts
+fn needs_repair<R: Revision>(accepted: &R, inputs: &Inputs<'_>) -> bool {
+    let options = accepted.options();
+    let is_newest = options.generation >= Generation::NEWEST
+        && options.trimmer_image.as_deref() == inputs.image;
+    let is_killed = inputs
         .start
         .broker
         .as_ref()
@@ -101,24 +104,24 @@ fn needs_repair<R: Revision>(accepted: &R, facts: &Facts<'_>) -> bool {
     is_killed && !is_newest && accepted.needs().trimmer != Need::No
 }
 
-fn is_stopped(facts: &Facts<'_>) -> bool {
-    facts.set.is_some_and(|set| set.replicas == 0)
+fn is_stopped(inputs: &Inputs<'_>) -> bool {
+    inputs.set.is_some_and(|set| set.replicas == 0)
 }
 
-/// Returns the requested spec with the variant that its pods would have. Running pods keep theirs until
+/// Returns the requested spec with the pod options that its pods would have. Running pods keep theirs until
 /// something else changes the template, and then get the newest, so an operator upgrade restarts nothing.
 pub(super) fn of_requested<W: Workload>(
     workload: &W,
     history: &History<W::Revision>,
     requested: &W::Revision,
-    facts: &Facts<'_>,
+    inputs: &Inputs<'_>,
 ) -> W::Revision {
     let accepted = history.accepted.as_ref();
     let running_image = accepted
-        .map(Revision::variant)
+        .map(Revision::options)
         .and_then(|it| it.proxy_image.as_ref().or(it.trimmer_image.as_ref()));
     let mut newest = requested.with_generation(Generation::NEWEST);
-    if let Some(image) = facts.image.or(running_image.map(String::as_str)) {
+    if let Some(image) = inputs.image.or(running_image.map(String::as_str)) {
         newest = newest.with_image(image);
     }
     // An operator upgrade must not retry a halted rollout.
@@ -127,67 +130,67 @@ pub(super) fn of_requested<W: Workload>(
         // Its pod may still recover, and must then keep the containers that it has.
         let tried = accepted.filter(|it| workload.rollout_id(it) == halt.template);
         if let Some(halted) = all
-            .chain(tried.map(|it| with_variant_of(&newest, it)))
+            .chain(tried.map(|it| with_options_of(&newest, it)))
             .filter(|it| workload.rollout_id(it) == halt.template)
             .last()
         {
             return halted;
         }
     }
-    let Some(accepted) = accepted.filter(|it| !is_stopped(facts) && !needs_repair(*it, facts))
+    let Some(accepted) = accepted.filter(|it| !is_stopped(inputs) && !needs_repair(*it, inputs))
     else {
         return newest;
     };
-    let mut kept = with_variant_of(&newest, accepted);
-    if workload.restarts(accepted, &kept) || !is_on::<Generation>(Reason::PodsOutdated) {
+    let mut kept = with_options_of(&newest, accepted);
+    if workload.restarts(accepted, &kept) || !Group::Containers.is_on(Reason::PodsOutdated) {
         return newest;
     }
     // Without a live template, a newer operator's generation cannot be kept.
-    if facts.set.is_none() && kept.variant().is_of_a_newer_operator() {
-        kept.variant_mut().generation = Generation::NEWEST;
+    if inputs.set.is_none() && kept.options().is_of_a_newer_operator() {
+        kept.options_mut().generation = Generation::NEWEST;
     }
     kept
 }
 
-fn with_variant_of<R: Revision>(newest: &R, accepted: &R) -> R {
+fn with_options_of<R: Revision>(newest: &R, accepted: &R) -> R {
     let needs = newest.needs();
     // A missing proxy otherwise counts as left out, and would not return when the opt-out is removed.
     let has_opted_out =
-        accepted.needs().has_opted_out && accepted.variant().generation.has(Feature::Workarounds);
-    let mut variant = accepted.variant().clone();
+        accepted.needs().has_opted_out && accepted.options().generation.has(Feature::Workarounds);
+    let mut options = accepted.options().clone();
     if needs.proxy == Need::No || has_opted_out {
-        variant
+        options
             .proxy_image
-            .clone_from(&newest.variant().proxy_image);
+            .clone_from(&newest.options().proxy_image);
     }
     // A trimmer that was left out returns when the spec begins to ask for it.
     let is_asked = needs.trimmer == Need::Required && accepted.needs().trimmer != Need::Required;
-    if is_asked && variant.trimmer_image.is_none() {
-        variant
+    if is_asked && options.trimmer_image.is_none() {
+        options
             .trimmer_image
-            .clone_from(&newest.variant().trimmer_image);
+            .clone_from(&newest.options().trimmer_image);
     }
-    variant.trimmer_image.take_if(|_| needs.trimmer == Need::No);
-    variant.check_image.take_if(|_| !needs.check);
+    options.trimmer_image.take_if(|_| needs.trimmer == Need::No);
+    options.check_image.take_if(|_| !needs.check);
     let mut kept = newest.clone();
-    *kept.variant_mut() = variant;
+    *kept.options_mut() = options;
     kept
 }
 
 /// Returns what runs while the requested spec is refused. That gets no check, so it stays as it is,
 /// unless the broker needs the newest trimmer to start at all.
-pub(super) fn of_kept<R: Revision>(accepted: &R, facts: &Facts<'_>) -> R {
+pub(super) fn of_kept<R: Revision>(accepted: &R, inputs: &Inputs<'_>) -> R {
     let mut kept = accepted.clone();
-    if needs_repair(accepted, facts) {
-        let variant = kept.variant_mut();
-        variant.generation = Generation::NEWEST;
-        if let Some(image) = facts.image {
-            variant.trimmer_image = Some(image.to_owned());
+    if needs_repair(accepted, inputs) {
+        let options = kept.options_mut();
+        options.generation = Generation::NEWEST;
+        if let Some(image) = inputs.image {
+            options.trimmer_image = Some(image.to_owned());
             // An older image lacks what the newer template asks of it.
-            variant.replace_images(image);
+            options.replace_images(image);
         }
-    } else if facts.set.is_none() && kept.variant().is_of_a_newer_operator() {
-        kept.variant_mut().generation = Generation::NEWEST;
+    } else if inputs.set.is_none() && kept.options().is_of_a_newer_operator() {
+        kept.options_mut().generation = Generation::NEWEST;
     }
     kept
 }

@@ -4,9 +4,8 @@ use serde::{Deserialize, Serialize};
 
 use super::release::UpgradeFrom;
 use super::revision::Revision;
-use crate::facts::broker::Answer;
 use crate::facts::version::version_key;
-use crate::facts::{Broker, StatefulSet};
+use crate::facts::{Answer, Broker, StatefulSet};
 
 /// A halted rollout.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,7 +37,7 @@ pub struct History<R> {
     /// The revision that was in force when the pod template was last written.
     pub accepted: Option<R>,
     /// The last revision on which every pod was healthy.
-    pub proven: Option<R>,
+    pub last_good: Option<R>,
     pub halt: Option<Halt>,
     pub upgrade_from: Option<UpgradeFrom>,
 }
@@ -63,9 +62,9 @@ impl<R: Revision> History<R> {
                 (_, Answer::Reported { version, .. }) if version_key(version).is_some() => {
                     versions.push(version.as_str());
                 }
-                // No revision is proven if a broker was down at the first edit.
+                // No revision is verified if a broker was down at the first edit.
                 _ => {
-                    versions.extend(self.proven.as_ref().map(|it| it.release().version));
+                    versions.extend(self.last_good.as_ref().map(|it| it.release().version));
                     versions.extend(self.upgrade_from.as_ref().map(|it| it.version.as_str()));
                 }
             }
@@ -79,7 +78,7 @@ impl<R> Default for History<R> {
     fn default() -> Self {
         Self {
             accepted: None,
-            proven: None,
+            last_good: None,
             halt: None,
             upgrade_from: None,
         }

@@ -3,9 +3,8 @@
 
 use chrono::{DateTime, TimeDelta, Utc};
 
-use crate::facts::pod::{Container, Pod};
-use crate::facts::pod_fault;
-use crate::reason::{Cause, Reason};
+use crate::facts::{Container, Pod, pod_fault};
+use crate::status::{Cause, Reason};
 
 /// A container passes the check after running this long: an entrypoint that ignores arguments never exits.
 const RUNS_FOR: TimeDelta = TimeDelta::seconds(10);

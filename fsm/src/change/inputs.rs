@@ -10,7 +10,7 @@ use crate::facts::{Broker, StatefulSet};
 /// What is observed at every reconcile. A connect has no StatefulSet and no brokers.
 #[derive(Clone, Debug, Default)]
 #[allow(clippy::struct_excessive_bools, reason = "independent facts")]
-pub struct Facts<'a> {
+pub struct Inputs<'a> {
     pub now: DateTime<Utc>,
     /// The operator's own image, which has the containers besides the first.
     pub image: Option<&'a str>,
@@ -37,7 +37,7 @@ pub struct Facts<'a> {
 
 /// A check that the caller makes. It adds the result to the [`Answers`], and calls again.
 #[derive(Clone, Debug)]
-pub enum Ask<R> {
+pub enum Query<R> {
     /// Would Kubernetes admit this pod?
     DryRun(R),
     /// Is a Secret or ConfigMap of this pod gone?
@@ -89,10 +89,10 @@ impl<R> Default for Answers<R> {
 }
 
 impl<R: Clone + PartialEq> Answers<R> {
-    pub(super) fn dry_run(&self, revision: &R) -> Result<&DryRun, Ask<R>> {
+    pub(super) fn dry_run(&self, revision: &R) -> Result<&DryRun, Query<R>> {
         let found = self.dry_runs.iter().find(|(asked, _)| asked == revision);
         found
             .map(|(_, answer)| answer)
-            .ok_or_else(|| Ask::DryRun(revision.clone()))
+            .ok_or_else(|| Query::DryRun(revision.clone()))
     }
 }

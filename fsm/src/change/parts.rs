@@ -1,8 +1,8 @@
 //! Applies the parts of a refused spec that do not depend on its pod, and cannot delete data.
 
-use super::inputs::Facts;
+use super::inputs::Inputs;
 use super::workload::{Part, Workload};
-use crate::status::{Finding, Reason};
+use crate::status::{Cause, Reason};
 
 /// The guards that are known to judge none of these parts. Any other, also a new one, holds back the whole spec.
 const OF_PODS: &[Reason] = &[
@@ -21,8 +21,8 @@ const OF_PODS: &[Reason] = &[
 ];
 
 /// Whether these refusals hold back the whole spec, and not only its pod.
-pub(crate) fn may_be_refused(refusals: &[Finding]) -> bool {
-    refusals.iter().any(|it| !OF_PODS.contains(&it.reason()))
+pub(crate) fn may_be_refused(refusals: &[Cause]) -> bool {
+    refusals.iter().any(|it| !OF_PODS.contains(&it.reason))
 }
 
 /// Returns `kept` with those parts of `requested`.
@@ -31,7 +31,7 @@ pub(super) fn beside_pod<W: Workload>(
     kept: &W::Revision,
     requested: &W::Revision,
     is_rolled_back: bool,
-    facts: &Facts<'_>,
+    inputs: &Inputs<'_>,
 ) -> W::Revision {
     let mut kept = kept.clone();
     let mut parts = vec![
@@ -41,7 +41,7 @@ pub(super) fn beside_pod<W: Workload>(
         Part::Monitoring,
     ];
     // An open window would let a broker restart onto the earlier edit that the refused one replaces.
-    if !awaits_restart(facts) {
+    if !awaits_restart(inputs) {
         parts.push(Part::Schedule);
     }
     // Otherwise the network would open before the logins or the TLS that came with it.
@@ -82,8 +82,8 @@ pub(super) fn narrow_network<W: Workload>(
     workload.set_network(target, newer, network);
 }
 
-fn awaits_restart(facts: &Facts<'_>) -> bool {
-    let revision = facts.set.and_then(|it| it.update_revision.as_ref());
-    let mut pods = facts.brokers.iter().flat_map(|it| &it.pod);
+fn awaits_restart(inputs: &Inputs<'_>) -> bool {
+    let revision = inputs.set.and_then(|it| it.update_revision.as_ref());
+    let mut pods = inputs.brokers.iter().flat_map(|it| &it.pod);
     pods.any(|it| Some(&it.revision) != revision)
 }

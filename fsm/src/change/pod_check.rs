@@ -7,7 +7,7 @@ use chrono::{DateTime, Utc};
 
 use super::image_check::ImageCheck;
 use crate::facts::pod_fault;
-use crate::reason::{Cause, Reason};
+use crate::status::{Cause, Reason};
 
 /// The fields of a spec that decide which nodes fit.
 const PLACEMENT: [&str; 7] = [

@@ -6,7 +6,6 @@ use std::collections::BTreeSet;
 use chrono::TimeDelta;
 use serde::{Deserialize, Serialize};
 
-use crate::facts::broker::Answer;
 use crate::facts::version::{skips_release, version_key};
 use crate::facts::{Broker, Pod};
 
@@ -41,32 +40,33 @@ fn pods(brokers: &[Broker]) -> impl Iterator<Item = &Pod> {
     brokers.iter().filter_map(|broker| broker.pod.as_ref())
 }
 
-/// Whether a failed rollout may roll back to `proven`, the last spec that ran successfully. A single
+/// Whether a failed rollout may roll back to `last_good`, the last spec that ran successfully. A single
 /// broker rolls back to another version only if the new version has certainly never started.
 pub fn may_return(
-    proven: Release<'_>,
+    last_good: Release<'_>,
     accepted: Release<'_>,
     upgrade_from: Option<&UpgradeFrom>,
     brokers: &[Broker],
 ) -> bool {
     let never_started = |from: &UpgradeFrom| {
-        from.is_at_most(proven.version) && pods(brokers).all(|pod| pod.has_started() == Some(false))
+        from.is_at_most(last_good.version)
+            && pods(brokers).all(|pod| pod.has_started() == Some(false))
     };
     accepted.replicas > 1
-        || proven.is_same_version(accepted)
+        || last_good.is_same_version(accepted)
         || upgrade_from.is_some_and(never_started)
 }
 
 /// Whether a halted rollout resumes, because the broker that failed on `revision` has recovered.
 pub fn has_halt_ended(
-    proven: Release<'_>,
+    last_good: Release<'_>,
     requested: Release<'_>,
     (ordinal, revision): (u32, &str),
     brokers: &[Broker],
 ) -> bool {
     // Closes the race with a pod that starts just after the halt: the only broker must not return
     // from a version that has started on its volume.
-    let is_final = proven.replicas == 1 && !proven.is_same_version(requested);
+    let is_final = last_good.replicas == 1 && !last_good.is_same_version(requested);
     let has_started = |pod: &Pod| pod.revision == revision && pod.has_started() == Some(true);
     brokers.iter().any(|broker| {
         broker.ordinal == ordinal
@@ -138,7 +138,8 @@ impl UpgradeFrom {
     /// Returns true if a newer version may have started all the same. After a rollback, a pod from before the
     /// upgrade can be that of an earlier attempt.
     pub(super) fn is_refuted(&self, halted_revision: Option<&str>, brokers: &[Broker]) -> bool {
-        let is_newer = |broker: &Broker| matches!(&broker.answer, Answer::Reported { version, .. } if version_key(version) > version_key(&self.version));
+        let is_newer =
+            |it: &Broker| it.version().and_then(version_key) > version_key(&self.version);
         let is_of_halt =
             |pod: &Pod| halted_revision == Some(&pod.revision) && pod.has_started() == Some(true);
         brokers.iter().any(is_newer) || pods(brokers).any(is_of_halt)

@@ -11,7 +11,7 @@ use super::verdict::Strategy;
 /// What the operator has chosen for a pod. It changes only when the pod is replaced anyway.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct Variant {
+pub struct PodOptions {
     #[serde(rename = "podGeneration", skip_serializing_if = "Generation::is_first")]
     pub generation: Generation,
     /// The image of each container besides the first. `None`: the pod has no such container.
@@ -31,7 +31,7 @@ pub struct Variant {
     pub unprotected_pod: Option<String>,
 }
 
-impl Variant {
+impl PodOptions {
     pub fn newest() -> Self {
         Self {
             generation: Generation::NEWEST,
@@ -96,13 +96,13 @@ pub enum Optional {
     Launcher,
 }
 
-/// A spec with its [`Variant`].
+/// A spec with its [`PodOptions`].
 pub trait Revision: Clone + PartialEq {
-    fn variant(&self) -> &Variant;
+    fn options(&self) -> &PodOptions;
 
-    fn variant_mut(&mut self) -> &mut Variant;
+    fn options_mut(&mut self) -> &mut PodOptions;
 
-    /// Returns true if the revisions differ at most in their variant.
+    /// Returns true if the revisions differ at most in their pod options.
     fn has_same_spec(&self, other: &Self) -> bool;
 
     /// With the default, no version forbids a rollback.
@@ -129,16 +129,16 @@ pub trait Revision: Clone + PartialEq {
 
     /// Returns the image of a part that the pod has although the spec does not ask for it.
     fn optional_image(&self, part: Optional) -> Option<&String> {
-        let variant = self.variant();
+        let options = self.options();
         let needs = self.needs();
         let (image, is_optional) = match part {
-            Optional::Trimmer => (&variant.trimmer_image, needs.trimmer != Need::Required),
-            Optional::Check => (&variant.check_image, true),
+            Optional::Trimmer => (&options.trimmer_image, needs.trimmer != Need::Required),
+            Optional::Check => (&options.check_image, true),
             Optional::Launcher => (
-                &variant.check_image,
+                &options.check_image,
                 needs.launcher
-                    && !variant.omits_launcher
-                    && variant.generation.has(Feature::Launcher),
+                    && !options.omits_launcher
+                    && options.generation.has(Feature::Launcher),
             ),
         };
         image.as_ref().filter(|_| is_optional)
@@ -146,33 +146,33 @@ pub trait Revision: Clone + PartialEq {
 
     /// Returns true if the pod lacks the proxy or the volume check, although its generation has that container.
     fn lacks_safeguard(&self) -> bool {
-        let (variant, needs) = (self.variant(), self.needs());
-        let lacks_check = needs.check && variant.check_image.is_none();
-        let lacks_proxy = needs.proxy == Need::ByDefault && variant.proxy_image.is_none();
-        (lacks_check && variant.generation.has(Feature::VolumeCheck))
-            || (lacks_proxy && variant.generation.has(Feature::Workarounds))
+        let (options, needs) = (self.options(), self.needs());
+        let lacks_check = needs.check && options.check_image.is_none();
+        let lacks_proxy = needs.proxy == Need::ByDefault && options.proxy_image.is_none();
+        (lacks_check && options.generation.has(Feature::VolumeCheck))
+            || (lacks_proxy && options.generation.has(Feature::Workarounds))
     }
 
     /// Returns true if the pod has a proxy that `sidecars.proxyDisabled` can take away.
     fn has_default_proxy(&self) -> bool {
-        self.needs().proxy == Need::ByDefault && self.variant().proxy_image.is_some()
+        self.needs().proxy == Need::ByDefault && self.options().proxy_image.is_some()
     }
 
     /// Returns this revision without those of the `parts` that the spec does not ask for.
     #[must_use]
     fn without(&self, parts: &[Optional], why: &str) -> Self {
         let mut smaller = self.clone();
-        let variant = smaller.variant_mut();
+        let options = smaller.options_mut();
         for part in parts
             .iter()
             .filter(|it| self.optional_image(**it).is_some())
         {
             match part {
-                Optional::Trimmer => variant.trimmer_image = None,
-                Optional::Check => variant.check_image = None,
-                Optional::Launcher => variant.omits_launcher = true,
+                Optional::Trimmer => options.trimmer_image = None,
+                Optional::Check => options.check_image = None,
+                Optional::Launcher => options.omits_launcher = true,
             }
-            variant.omitted_because = Some(why.to_owned());
+            options.omitted_because = Some(why.to_owned());
         }
         smaller
     }
@@ -182,26 +182,26 @@ pub trait Revision: Clone + PartialEq {
     fn with_image(&self, image: &str) -> Self {
         let needs = self.needs();
         let mut complete = self.clone();
-        let variant = complete.variant_mut();
-        variant.proxy_image = (needs.proxy != Need::No).then(|| image.to_owned());
-        variant.trimmer_image = (needs.trimmer != Need::No).then(|| image.to_owned());
-        variant.check_image = needs.check.then(|| image.to_owned());
-        variant.omits_launcher = false;
+        let options = complete.options_mut();
+        options.proxy_image = (needs.proxy != Need::No).then(|| image.to_owned());
+        options.trimmer_image = (needs.trimmer != Need::No).then(|| image.to_owned());
+        options.check_image = needs.check.then(|| image.to_owned());
+        options.omits_launcher = false;
         complete
     }
 
     #[must_use]
     fn with_generation(&self, generation: Generation) -> Self {
         let mut revision = self.clone();
-        revision.variant_mut().generation = generation;
+        revision.options_mut().generation = generation;
         revision
     }
 
     /// Returns true if the pod has a proxy that hides aborted records.
     fn hides_aborted_records(&self) -> bool {
-        let variant = self.variant();
-        variant.generation.has(Feature::Workarounds)
-            && variant.proxy_image.is_some()
+        let options = self.options();
+        options.generation.has(Feature::Workarounds)
+            && options.proxy_image.is_some()
             && self.needs().proxy_can_protect
     }
 }

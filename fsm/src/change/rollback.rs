@@ -1,54 +1,54 @@
-//! Decides whether a failed rollout returns to the proven revision, and what it takes along.
+//! Decides whether a failed rollout returns to the last good revision, and what it takes along.
 
-use super::access::{Logins, Network};
+use super::access::Logins;
 use super::generation::Feature;
 use super::history::{Halt, History};
-use super::inputs::{Answers, Ask, Facts};
+use super::inputs::{Answers, Inputs, Query};
 use super::parts;
 use super::pod_check::DryRun;
 use super::release::{has_halt_ended, may_return};
 use super::revision::Revision;
-use super::start::Start;
-use super::unproven::Unproven;
+use super::unverified::Unverified;
 use super::verdict::{Strategy, has_failed_to_start, has_missed_start};
 use super::workload::{Part, Workload};
-use crate::guard::is_on;
-use crate::reason::Reason;
+use crate::reconcile::Group;
+use crate::status::Reason;
 
-/// Returns true if the only pod cannot return to the proven revision: the commit that replaced it may
+/// Returns true if the only pod cannot return to the last good revision: the commit that replaced it may
 /// have deleted its Secrets or its service account. Asks nothing until a rollback is due or under way.
 pub(super) fn is_blocked<R: Revision>(
     history: &History<R>,
     requested: &R,
-    facts: &Facts<'_>,
+    inputs: &Inputs<'_>,
     answers: &Answers<R>,
-) -> Result<bool, Ask<R>> {
-    let (Some(proven), Some(accepted)) = (&history.proven, &history.accepted) else {
+) -> Result<bool, Query<R>> {
+    let (Some(last_good), Some(accepted)) = (&history.last_good, &history.accepted) else {
         return Ok(false);
     };
-    if proven.strategy() == Strategy::Rolling {
+    if last_good.strategy() == Strategy::Rolling {
         return Ok(false);
     }
     // Only the proxy hides aborted records, so then only the spec may take it away.
-    let must_keep_proxy = facts.has_aborted_records && is_on::<Start>(Reason::TransactionsInUse);
-    if must_keep_proxy && accepted.hides_aborted_records() && !proven.hides_aborted_records() {
+    let must_keep_proxy =
+        inputs.has_aborted_records && Group::Proxy.is_on(Reason::TransactionsInUse);
+    if must_keep_proxy && accepted.hides_aborted_records() && !last_good.hides_aborted_records() {
         return Ok(true);
     }
-    if proven.has_same_spec(requested) || !is_on::<Halt>(Reason::PrerequisiteMissing) {
+    if last_good.has_same_spec(requested) || !Group::Rollback.is_on(Reason::PrerequisiteMissing) {
         return Ok(false);
     }
-    let is_due = match &facts.start.broker {
-        None => facts.lacks_pod,
+    let is_due = match &inputs.start.broker {
+        None => inputs.lacks_pod,
         Some(pod) => {
             let is_rolled_back = history
                 .halt
                 .as_ref()
                 .is_some_and(|it| it.revision != pod.revision);
             // The earlier pod gets its whole deadline, so that two templates that crash alternate slowly.
-            if is_rolled_back && has_missed_start(pod, facts.now) && !facts.start.has_served {
+            if is_rolled_back && has_missed_start(pod, inputs.now) && !inputs.start.has_served {
                 return Ok(true);
             }
-            has_failed_to_start(pod, facts.now) || is_rolled_back && pod.is_backing_off()
+            has_failed_to_start(pod, inputs.now) || is_rolled_back && pod.is_backing_off()
         }
     };
     if !is_due {
@@ -56,37 +56,37 @@ pub(super) fn is_blocked<R: Revision>(
     }
     let lacks_reference = answers
         .lacks_reference
-        .ok_or_else(|| Ask::References(proven.clone()))?;
-    Ok(lacks_reference || matches!(answers.dry_run(proven)?, DryRun::Refused(_)))
+        .ok_or_else(|| Query::References(last_good.clone()))?;
+    Ok(lacks_reference || matches!(answers.dry_run(last_good)?, DryRun::Refused(_)))
 }
 
-/// Returns the accepted revision, if it has a different pod than the proven one.
-pub(super) fn unproven<W: Workload>(
+/// Returns the accepted revision, if it has a different pod than the last good one.
+pub(super) fn unverified<W: Workload>(
     workload: &W,
     history: &History<W::Revision>,
     is_blocked: bool,
-    facts: &Facts<'_>,
-) -> Option<Unproven> {
-    let proven = history.proven.as_ref()?;
-    let accepted = history.accepted.as_ref().filter(|it| *it != proven)?;
+    inputs: &Inputs<'_>,
+) -> Option<Unverified> {
+    let last_good = history.last_good.as_ref()?;
+    let accepted = history.accepted.as_ref().filter(|it| *it != last_good)?;
     let id = workload.rollout_id(accepted);
-    if id == workload.rollout_id(proven) {
+    if id == workload.rollout_id(last_good) {
         return None;
     }
     let upgrade_from = history.upgrade_from.as_ref();
     let obstacle = if may_return(
-        proven.release(),
+        last_good.release(),
         accepted.release(),
         upgrade_from,
-        facts.brokers,
+        inputs.brokers,
     ) {
         is_blocked.then_some("the earlier pod cannot start or would show aborted records")
     } else {
         Some("the new version may have changed the files on the volume")
     };
-    Some(Unproven {
+    Some(Unverified {
         id,
-        fields: workload.changed_fields(proven, accepted),
+        fields: workload.changed_fields(last_good, accepted),
         obstacle,
     })
 }
@@ -96,7 +96,7 @@ pub(super) fn standing_halt<'a, R: Revision>(
     history: &'a History<R>,
     requested: &R,
     rollout_id: &str,
-    facts: &Facts<'_>,
+    inputs: &Inputs<'_>,
 ) -> Option<&'a Halt> {
     let halt = history.halt.as_ref()?;
     let failed = if halt.template == rollout_id {
@@ -104,19 +104,19 @@ pub(super) fn standing_halt<'a, R: Revision>(
     } else {
         history.accepted.as_ref()?
     };
-    let proven = history.proven.as_ref()?.release();
+    let last_good = history.last_good.as_ref()?.release();
     let pod = (halt.broker, halt.revision.as_str());
-    (!has_halt_ended(proven, failed.release(), pod, facts.brokers)).then_some(halt)
+    (!has_halt_ended(last_good, failed.release(), pod, inputs.brokers)).then_some(halt)
 }
 
-/// Returns the revision that runs during a halt: the proven one, with the narrower network and logins of
+/// Returns the revision that runs during a halt: the last good one, with the narrower network and logins of
 /// both, and with the last accepted value of each setting that does not depend on the pod.
 pub(super) fn target<W: Workload>(
     workload: &W,
     history: &History<W::Revision>,
     halt: &Halt,
 ) -> Option<W::Revision> {
-    let mut target = history.proven.clone()?;
+    let mut target = history.last_good.clone()?;
     let Some(newer) = &history.accepted else {
         return Some(target);
     };
@@ -128,7 +128,7 @@ pub(super) fn target<W: Workload>(
         Part::Monitoring,
     ];
     parts::copy(workload, &mut target, newer, &independent);
-    if !is_on::<Network>(Reason::RolloutHalted) {
+    if !Group::Access.is_on(Reason::RolloutHalted) {
         return Some(target);
     }
     parts::narrow_network(workload, &mut target, newer);
@@ -146,17 +146,17 @@ pub(super) fn target<W: Workload>(
 
 fn stricter_logins<W: Workload>(
     workload: &W,
-    proven: &W::Revision,
+    last_good: &W::Revision,
     newer: &W::Revision,
 ) -> Option<Logins> {
     let wanted = workload
         .logins(newer)
-        .filter(|_| proven.needs().proxy_can_check_logins)?;
-    if let Some(before) = workload.logins(proven) {
+        .filter(|_| last_good.needs().proxy_can_check_logins)?;
+    if let Some(before) = workload.logins(last_good) {
         return wanted.and(before);
     }
     // A proxy that has run can check passwords too, but certificates need their Secrets.
-    let variant = proven.variant();
-    let has_proxy = variant.proxy_image.is_some() && variant.generation.has(Feature::ProducerIds);
+    let options = last_good.options();
+    let has_proxy = options.proxy_image.is_some() && options.generation.has(Feature::ProducerIds);
     (has_proxy && !wanted.by_certificate).then_some(wanted)
 }

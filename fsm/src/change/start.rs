@@ -4,9 +4,8 @@
 
 use chrono::{DateTime, Utc};
 
-use crate::facts::Pod;
-use crate::facts::pod_fault;
-use crate::reason::Reason;
+use crate::facts::{Pod, pod_fault};
+use crate::status::Reason;
 
 /// The pod of the first broker.
 #[derive(Clone, Debug, Default)]

@@ -1,9 +1,8 @@
-//! Judges a pod template by its pods. [`judge`] proves and halts the rollouts of brokers and of workers.
+//! Judges a pod template by its pods. [`judge`] verifies and halts the rollouts of brokers and of workers.
 
 use chrono::{DateTime, Utc};
 
-use crate::facts::pod::{Container, MissingPod, START_DEADLINE};
-use crate::facts::{Broker, Pod, StatefulSet};
+use crate::facts::{Broker, Container, MissingPod, Pod, START_DEADLINE, StatefulSet};
 
 /// A template that has never served has failed after this many crashes.
 pub(super) const MAX_CRASHES: u32 = 3;
@@ -34,7 +33,7 @@ pub(crate) enum Replica<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
     /// Every replica works, so a later rollout can return to this template.
-    Proven,
+    Verified,
     /// No watch reports the `deadline`, at which the template fails unless its pods have started.
     Pending {
         deadline: Option<DateTime<Utc>>,
@@ -52,7 +51,7 @@ pub(crate) fn judge(
 ) -> Verdict {
     let states = || replicas.iter().map(|(_, state)| state);
     if !replicas.is_empty() && states().all(|it| matches!(it, Replica::Working)) {
-        return Verdict::Proven;
+        return Verdict::Verified;
     }
     // When every pod has the template, a halt protects none.
     if strategy == Strategy::Rolling && !states().any(|it| matches!(it, Replica::Outdated)) {
@@ -111,13 +110,13 @@ impl<'a> Replica<'a> {
 }
 
 /// Whether every broker is available on the current template, which makes its spec a rollback target.
-pub fn is_proven(replicas: u32, set: Option<&StatefulSet>, brokers: &[Broker]) -> bool {
+pub fn is_verified(replicas: u32, set: Option<&StatefulSet>, brokers: &[Broker]) -> bool {
     let Some(revision) = set.and_then(|set| set.update_revision.as_ref()) else {
         return false;
     };
     let replicas = Replica::of_brokers(replicas, revision, brokers);
     // Only a failure depends on the strategy and the time.
-    judge(Strategy::Rolling, &replicas, DateTime::default()) == Verdict::Proven
+    judge(Strategy::Rolling, &replicas, DateTime::default()) == Verdict::Verified
 }
 
 fn is_down(pod: &Pod, now: DateTime<Utc>) -> bool {

@@ -4,9 +4,8 @@
 use chrono::{DateTime, TimeDelta, Utc};
 
 use super::image_check::ImageCheck;
-use crate::facts::Admission;
-use crate::facts::pod_fault;
-use crate::reason::{Cause, Reason};
+use crate::facts::{Admission, pod_fault};
+use crate::status::{Cause, Reason};
 
 /// How long the Job may take with the pull of its image, and how long its running broker may be silent.
 const DEADLINE: TimeDelta = TimeDelta::minutes(5);
@@ -34,7 +33,7 @@ pub fn is_awaited(job: &ImageCheck, created: DateTime<Utc>, now: DateTime<Utc>) 
 }
 
 /// The admission of the first spec while the answer is awaited.
-pub fn awaiting(admission: &Admission, image: &str) -> Admission {
+pub(crate) fn awaiting(admission: &Admission, image: &str) -> Admission {
     let message = format!(
         "a Job asks image {image} for its version, because not every version can form a cluster"
     );

@@ -3,7 +3,6 @@
 use super::access::{Logins, Network};
 use super::revision::Revision;
 use crate::facts::Admission;
-use crate::status::Finding;
 
 /// A requested revision, for the guards of its kind.
 #[derive(Debug)]
@@ -50,11 +49,6 @@ pub trait Workload {
     fn changed_fields(&self, before: &Self::Revision, after: &Self::Revision) -> Vec<String>;
 
     fn admit(&self, proposal: &Proposal<'_, Self::Revision>) -> Admission;
-
-    /// Returns what the guards refuse, if one may have a reason that an [`Admission`] cannot hold.
-    fn refusals(&self, _proposal: &Proposal<'_, Self::Revision>) -> Vec<Finding> {
-        Vec::new()
-    }
 
     /// Returns the name by which a rollout is halted. It stays when the operator's image changes.
     fn rollout_id(&self, revision: &Self::Revision) -> String {

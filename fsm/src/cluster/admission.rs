@@ -1,19 +1,12 @@
 //! Checks whether a new spec can be applied. Each reason for a refusal has its own guard.
 
-use super::facts::partitions::named;
-use super::facts::{
-    Broker, Capabilities, Membership, Move, Partition, Partitions, Prerequisite, RequestedSpec,
-    quantity,
-};
-use crate::facts::version::skips_release;
-use crate::guard::list;
-use crate::reconcile::{Guard, causes};
-use crate::status::{Finding, Reason};
+use super::observation::{Capabilities, Move, Partition, Partitions, RequestedSpec, named};
+use crate::facts::version::{skips_release, version_key};
+use crate::facts::{Admission, Broker, Membership, Prerequisite, quantity};
+use crate::reconcile::{Group, Guard, refusals};
+use crate::status::Reason;
+use crate::text::list;
 use crate::versions::{NEWEST, is_tested};
-
-pub use crate::facts::version::version_key;
-
-pub use super::facts::Admission;
 
 /// A new spec, and the cluster state that it is validated against.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -110,17 +103,12 @@ impl Candidate {
 
 /// Decides whether the new spec is applied, or the previous spec stays in effect.
 pub fn admit(candidate: &Candidate) -> Admission {
-    let refusals = causes(GUARD_TABLE, candidate);
+    let refusals = refusals(Group::Spec, GUARD_TABLE, candidate);
     match (refusals.is_empty(), &candidate.accepted) {
         (true, _) => Admission::Accepted,
         (false, Some(_)) => Admission::Kept(refusals),
         (false, None) => Admission::Refused(refusals),
     }
-}
-
-/// Returns what [`admit`] refuses, each with the guard's own reason.
-pub fn refusals(candidate: &Candidate) -> Vec<Finding> {
-    crate::reconcile::refusals(GUARD_TABLE, candidate)
 }
 
 /// Whether the running brokers may not change to the requested version.
@@ -232,31 +220,20 @@ fn prerequisite_missing(c: &Candidate) -> Option<String> {
     Prerequisite::lacking(&c.prerequisites)
 }
 
-/// Compares the requested spec with the accepted one. Passes if no spec was accepted yet.
-fn changed(
-    c: &Candidate,
-    refuses: fn(&RequestedSpec, &RequestedSpec) -> Option<String>,
-) -> Option<String> {
-    c.accepted
-        .as_ref()
-        .and_then(|accepted| refuses(accepted, &c.requested))
-}
-
 /// Brokers with TLS and brokers without cannot reach each other, and members store each other's
 /// URLs. During a rollout the cluster would lose its majority.
 fn tls_switched(c: &Candidate) -> Option<String> {
     if !c.clusters {
         return None;
     }
-    changed(c, |now, requested| {
-        let (from, to) = if now.tls {
-            ("on", "off")
-        } else {
-            ("off", "on")
-        };
-        (now.tls != requested.tls).then(|| {
-            format!("tls.enabled was switched {to} while brokers run with it {from}, and brokers with different settings cannot reach each other: set it back, or create a new cluster")
-        })
+    let (now, requested) = (c.accepted.as_ref()?, &c.requested);
+    let (from, to) = if now.tls {
+        ("on", "off")
+    } else {
+        ("off", "on")
+    };
+    (now.tls != requested.tls).then(|| {
+        format!("tls.enabled was switched {to} while brokers run with it {from}, and brokers with different settings cannot reach each other: set it back, or create a new cluster")
     })
 }
 
@@ -364,13 +341,12 @@ fn version_skip(c: &Candidate) -> Option<String> {
     if forced(c) {
         return None;
     }
-    changed(c, |now, requested| {
-        skips_release(&now.version, &requested.version).then(|| {
-            format!(
-                "version goes from {} to {}, which skips releases that may change the format or protocol: upgrade one minor release at a time",
-                now.version, requested.version
-            )
-        })
+    let (now, requested) = (c.accepted.as_ref()?, &c.requested);
+    skips_release(&now.version, &requested.version).then(|| {
+        format!(
+            "version goes from {} to {}, which skips releases that may change the format or protocol: upgrade one minor release at a time",
+            now.version, requested.version
+        )
     })
 }
 
@@ -378,13 +354,12 @@ fn version_untested(c: &Candidate) -> Option<String> {
     if forced(c) || c.clusters || c.capabilities.clustering {
         return None;
     }
-    changed(c, |now, requested| {
-        let lost = lost_safeguards(&now.version, &requested.version)?;
-        Some(format!(
-            "{lost}: set version back to {}, or annotate the cluster with rivven.io/force-version={}",
-            now.version, requested.version
-        ))
-    })
+    let (now, requested) = (c.accepted.as_ref()?, &c.requested);
+    let lost = lost_safeguards(&now.version, &requested.version)?;
+    Some(format!(
+        "{lost}: set version back to {}, or annotate the cluster with rivven.io/force-version={}",
+        now.version, requested.version
+    ))
 }
 
 /// Describes what a standalone broker loses by this change of its version.
@@ -405,17 +380,13 @@ fn downgrade(c: &Candidate) -> Option<String> {
     if forced(c) {
         return None;
     }
-    changed(c, |now, requested| {
-        let older = match (version_key(&now.version), version_key(&requested.version)) {
-            (Some(now), Some(requested)) => requested < now,
-            // A tag such as `latest` cannot be compared, so the user is trusted.
-            _ => false,
-        };
-        older.then(|| {
-            format!(
-                "version was lowered from {} to {}, and the newer broker may have written a newer format: set it back",
-                now.version, requested.version
-            )
-        })
+    let (now, requested) = (c.accepted.as_ref()?, &c.requested);
+    // A tag such as `latest` cannot be compared, so the user is trusted.
+    let older = version_key(&requested.version)? < version_key(&now.version)?;
+    older.then(|| {
+        format!(
+            "version was lowered from {} to {}, and the newer broker may have written a newer format: set it back",
+            now.version, requested.version
+        )
     })
 }

@@ -1,9 +1,9 @@
 //! Decides which evictions the disruption budget allows, and which restarts bypass it.
 
 use super::deleted_claims::claim_deleted_with_pod;
-use super::facts::canary::Canary;
-use super::facts::{Broker, Observation, Operations, Partitions};
-use super::plan::{Facts, storage};
+use super::observation::{Observation, Partitions};
+use super::plan::storage::Mounts;
+use crate::facts::Broker;
 
 /// The desired disruption budget of the brokers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,21 +44,6 @@ impl Budget {
             protects_unready_pods: false,
         })
     }
-
-    /// Whether the [desired](Self::desired) budget, if there is one, must allow no eviction of a ready pod: a
-    /// broker serves from a volume that no new pod could mount. Unreadable Events alone block no drain.
-    pub fn protects_mount(
-        observed: &Observation,
-        operations: &Operations,
-        canary: &Canary,
-    ) -> bool {
-        let mut facts = Facts::of(observed);
-        (facts.operations, facts.canary) = (operations, canary);
-        facts.expansion = storage::choose_policy(&facts);
-        let held = storage::held_brokers(&facts);
-        let mut reports = operations.expansions.iter();
-        reports.any(|(ordinal, it)| it.node_error.is_some() && held.contains_key(ordinal))
-    }
 }
 
 /// The disruption budget that exists. The default stands for none.
@@ -72,19 +57,15 @@ pub struct LiveBudget {
 
 impl LiveBudget {
     /// Whether the restart of this broker deletes its pod, because an eviction would never be allowed.
-    pub fn is_bypassed(
-        self,
-        observed: &Observation,
-        operations: &Operations,
-        ordinal: u32,
-    ) -> bool {
-        let pod = observed.broker(ordinal).and_then(|it| it.pod.as_ref());
+    pub fn is_bypassed(self, observed: &Observation, ordinal: u32) -> bool {
+        let pod = observed.pod(ordinal);
         // A budget counts such a pod as healthy, while the restarted ones cannot become ready beside it.
-        let has_expired = pod.is_some_and(|it| operations.tls.expired_pods.contains(&it.uid));
+        let has_expired =
+            pod.is_some_and(|it| observed.security.tls.expired_pods.contains(&it.uid));
         // The budget is closed because of this broker, and its restart may be what repairs it.
-        let is_repair = observed.partitions.is_lagging(ordinal);
+        let is_repair = observed.membership.partitions.is_lagging(ordinal);
         // The mount guard has allowed this restart: it was requested with `--now`, or is that of another broker.
-        let has_passed_guard = Budget::protects_mount(observed, operations, &Canary::default());
+        let has_passed_guard = Mounts::of(observed).close_budget();
         self.blocks_drains || has_expired || self.is_closed && (is_repair || has_passed_guard)
     }
 }

@@ -3,22 +3,23 @@
 //! Kubernetes keeps such a claim while a pod uses it, and deletes it with all records when that pod
 //! stops. So no step runs for which [`would_lose_records`] holds.
 
-use super::facts::{Broker, Claim, Observation, ReclaimPolicy};
+use super::observation::{Observation, ReclaimPolicy};
 use super::step::Step;
-use crate::guard::is_on;
-use crate::reason::{Cause, Reason};
+use crate::facts::{Broker, Claim};
+use crate::reconcile::Group;
+use crate::status::{Cause, Reason};
 
 /// Whether the step would stop a broker whose claim is deleted.
-pub fn would_lose_records(step: &Step, observed: &Observation) -> bool {
+pub(crate) fn would_lose_records(step: &Step, observed: &Observation) -> bool {
     at_risk(observed).any(|(broker, _)| step.stops(broker.ordinal))
 }
 
 /// Reports the claims whose records will be lost when their broker stops.
-pub fn records_at_risk(observed: &Observation) -> Option<Cause> {
+pub(crate) fn records_at_risk(observed: &Observation) -> Option<Cause> {
     let claims: Vec<String> = at_risk(observed)
         .map(|(_, claim)| with_volume(claim))
         .collect();
-    if claims.is_empty() || !is_on::<Claim>(Reason::VolumeClaimDeleted) {
+    if claims.is_empty() || !Group::DeletedClaims.is_on(Reason::VolumeClaimDeleted) {
         return None;
     }
     let message = format!(
@@ -38,11 +39,8 @@ fn with_volume(claim: &Claim) -> String {
 
 /// The claim of a running broker, if Kubernetes deletes it when the broker stops.
 pub fn claim_deleted_with_pod(broker: &Broker) -> Option<&Claim> {
-    let runs = broker.pod.as_ref().is_some_and(|pod| !pod.terminating);
-    broker
-        .claim
-        .as_ref()
-        .filter(|claim| runs && claim.deleting && claim.bound)
+    let claim = broker.claim.as_ref()?;
+    (broker.has_live_pod() && claim.deleting && claim.bound).then_some(claim)
 }
 
 /// Brokers that would lose their records by stopping, although the user did not request that.
@@ -60,5 +58,5 @@ fn at_risk(observed: &Observation) -> impl Iterator<Item = (&Broker, &Claim)> {
 
 /// A broker that is being removed was drained first, so its records are on other brokers.
 const fn was_drained(observed: &Observation, broker: &Broker, claim: &Claim) -> bool {
-    broker.ordinal >= observed.replicas && claim.empty_since.is_some()
+    broker.ordinal >= observed.spec.replicas && claim.empty_since.is_some()
 }

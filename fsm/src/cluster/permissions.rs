@@ -5,7 +5,7 @@ use crate::status::{ConditionStatus, ConditionType};
 /// The facts that topics, connects, backups, restores and retention act on. They follow from what was observed,
 /// so neither a failed step nor a warning changes them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[allow(clippy::struct_excessive_bools, reason = "independent facts")]
+#[allow(clippy::struct_excessive_bools, reason = "independent context")]
 pub struct Permissions {
     /// The brokers take requests.
     pub is_serving: bool,

@@ -1,7 +1,7 @@
 //! Whether a backup is written to the first broker's volume, and which one.
 
-use super::facts::Restore;
-use super::facts::rebuild::Stage;
+use super::observation::Restore;
+use super::observation::rebuild::Stage;
 
 impl Stage {
     /// Chooses the backup for a new volume. `restoreFrom` would return a cluster that has had a volume

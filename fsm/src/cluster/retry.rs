@@ -3,18 +3,18 @@
 use std::time::Duration;
 
 /// While brokers are expected to respond, or to finish a request.
-pub const BROKERS: Duration = Duration::from_millis(500);
+pub(crate) const BROKERS: Duration = Duration::from_millis(500);
 /// While a prerequisite is missing, such as a Secret.
-pub const PREREQUISITE: Duration = Duration::from_secs(10);
+pub(crate) const PREREQUISITE: Duration = Duration::from_secs(10);
 /// While a certificate is being issued.
-pub const CERTIFICATE_ISSUED: Duration = Duration::from_secs(2);
+pub(crate) const CERTIFICATE_ISSUED: Duration = Duration::from_secs(2);
 /// While a certificate is in use: its Secret may hold a renewed one. The proxy serves it without
 /// the operator, so clients may already fail when the operator learns of a new CA or name.
-pub const CERTIFICATE_RENEWED: Duration = Duration::from_secs(20);
+pub(crate) const CERTIFICATE_RENEWED: Duration = Duration::from_secs(20);
 /// While the API server or the storage refuses a larger volume.
-pub const EXPANSION: Duration = Duration::from_mins(1);
+pub(crate) const EXPANSION: Duration = Duration::from_mins(1);
 /// While the node of a single broker has failed. Nodes and volumes are not watched.
-pub const NODE: Duration = Duration::from_secs(2);
+pub(crate) const NODE: Duration = Duration::from_secs(2);
 
 /// While the pod of a backup stops, before a rebuild.
-pub const BACKUP_STOPPED: Duration = Duration::from_secs(2);
+pub(crate) const BACKUP_STOPPED: Duration = Duration::from_secs(2);

@@ -1,12 +1,13 @@
 //! What the operator may do to a cluster, one write at a time.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use chrono::{DateTime, Utc};
 
-use super::facts::{Move, Object, Restored, canary, rebuild};
-use crate::reason::Reason;
-use crate::reconcile::{HasRules, Rules};
+use super::observation::{Move, Object, Restored, canary, rebuild};
+use crate::reconcile::{JobStep, ReconcileStep, StepPolicy};
+use crate::status::Reason;
 
 /// A partition and the broker that is to lead it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -18,7 +19,7 @@ pub struct Leadership {
 
 /// One write. It carries the uid of its target, so that the API server refuses the write if the target
 /// was replaced after the observation.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, strum::IntoStaticStr)]
 pub enum Step {
     /// Adds the finalizer, before anything is created that needs an orderly deletion.
     AddFinalizer,
@@ -76,6 +77,7 @@ pub enum Step {
     ///
     /// The size must be stored, because the expansion may stop the broker, and the kubelet then reports
     /// no usage.
+    #[strum(serialize = "NoteGrowth")]
     RecordGrowth {
         claim: String,
         uid: String,
@@ -103,6 +105,7 @@ pub enum Step {
         to: u32,
     },
     /// Records replica moves on the cluster, before they begin. An empty list removes the record.
+    #[strum(serialize = "NoteMoves")]
     RecordMoves {
         moves: Vec<Move>,
     },
@@ -113,6 +116,7 @@ pub enum Step {
         replicas: Vec<u32>,
     },
     /// Records on a claim since when its broker has held no replica. `None` removes the record.
+    #[strum(serialize = "NoteEmpty")]
     RecordEmpty {
         claim: String,
         uid: String,
@@ -162,51 +166,73 @@ pub enum Step {
     RetainVolume {
         volume: String,
     },
+    /// Records on a claim whether its volume may have aborted records.
+    RecordAborted {
+        claim: String,
+        uid: String,
+        has_aborted: bool,
+    },
+    /// Records these losses on the cluster, until a person acknowledges them.
+    RecordLosses {
+        losses: Vec<String>,
+    },
+    /// Gives an existing claim the cluster's inherited labels and annotations.
+    LabelClaim {
+        claim: String,
+        uid: String,
+    },
+    /// Records on the cluster which other namespaces have objects on it.
+    RecordNamespaces {
+        namespaces: Vec<String>,
+    },
+    /// Adds a CA to the Secret of the operator's CA.
+    CreateCa,
+    /// Records on the cluster which CA signs its certificate, so that its loss is noticed.
+    RecordCa {
+        id: String,
+    },
+    /// Records that clients can get this CA from now on.
+    RecordCaPublication {
+        id: String,
+    },
+    /// Issues the brokers' certificate, and puts the `trusted` CAs beside it.
+    IssueCertificate {
+        issuer: String,
+        trusted: BTreeSet<String>,
+    },
+    /// Gives a Secret of the operator's CA its owner and labels, and keeps its content.
+    UpdateSecret {
+        name: String,
+    },
+    /// Records on the cluster that a CA was replaced without an overlap, until a person acknowledges that.
+    RecordCaReplacement,
+    /// Annotates a broker's pod, so that the kubelet grows the file system that has been pending since this time.
+    RefreshPod {
+        ordinal: u32,
+        pending_since: DateTime<Utc>,
+    },
+    #[strum(transparent)]
+    Job(JobStep),
 }
 
 impl Step {
-    /// Whether the step removes the finalizer. Kubernetes then deletes the object, unless it has others.
-    pub const fn releases(&self) -> bool {
-        matches!(self, Self::RemoveFinalizer)
-    }
-
-    /// The name in metrics and messages.
-    pub const fn name(&self) -> &'static str {
-        match self {
-            Self::AddFinalizer => "AddFinalizer",
-            Self::Apply(_) => "Apply",
-            Self::DeleteObject { .. } => "DeleteObject",
-            Self::CreateVolume => "CreateVolume",
-            Self::ReleaseVolume { .. } => "ReleaseVolume",
-            Self::AdoptVolume { .. } => "AdoptVolume",
-            Self::Bootstrap { .. } => "Bootstrap",
-            Self::MarkFormed => "MarkFormed",
-            Self::ElectLeaders { .. } => "ElectLeaders",
-            Self::TransferController { .. } => "TransferController",
-            Self::HaltRollout { .. } => "HaltRollout",
-            Self::ExpandVolume { .. } => "ExpandVolume",
-            Self::TryExpansion { .. } => "TryExpansion",
-            Self::RecordGrowth { .. } => "NoteGrowth",
-            Self::OrphanStatefulSet { .. } => "OrphanStatefulSet",
-            Self::Scale { .. } => "Scale",
-            Self::AddLearner { .. } => "AddLearner",
-            Self::ChangeVoters { .. } => "ChangeVoters",
-            Self::RecordMoves { .. } => "NoteMoves",
-            Self::Reassign { .. } => "Reassign",
-            Self::RecordEmpty { .. } => "NoteEmpty",
-            Self::RestartPod { .. } => "RestartPod",
-            Self::DeletePod { .. } => "DeletePod",
-            Self::DeleteStatefulSet { .. } => "DeleteStatefulSet",
-            Self::KeepVolume { .. } => "KeepVolume",
-            Self::DeleteVolume { .. } => "DeleteVolume",
-            Self::RemoveFinalizer => "RemoveFinalizer",
-            Self::CreateCanary { .. } => "CreateCanary",
-            Self::RecordCanary(_) => "RecordCanary",
-            Self::ResizePod { .. } => "ResizePod",
-            Self::RecordRebuild(_) => "RecordRebuild",
-            Self::StartEmpty => "StartEmpty",
-            Self::RetainVolume { .. } => "RetainVolume",
-        }
+    /// Whether the step stops no broker, and nothing waits for it.
+    pub const fn is_background(&self) -> bool {
+        matches!(
+            self,
+            Self::RecordAborted { .. }
+                | Self::RecordLosses { .. }
+                | Self::LabelClaim { .. }
+                | Self::RecordNamespaces { .. }
+                | Self::CreateCa
+                | Self::RecordCa { .. }
+                | Self::RecordCaPublication { .. }
+                | Self::IssueCertificate { .. }
+                | Self::UpdateSecret { .. }
+                | Self::RecordCaReplacement
+                | Self::RefreshPod { .. }
+                | Self::Job(_)
+        )
     }
 
     /// Whether the step configures external access. Brokers do not need it, so a failure blocks nothing.
@@ -219,7 +245,7 @@ impl Step {
 
     /// Whether the step is complete when the broker responds. No watch reports that, so the next
     /// reconcile follows at once.
-    pub const fn takes_effect_at_once(&self) -> bool {
+    pub(crate) const fn takes_effect_at_once(&self) -> bool {
         matches!(
             self,
             Self::Bootstrap { .. } | Self::ElectLeaders { .. } | Self::TransferController { .. }
@@ -264,7 +290,19 @@ impl Step {
             | Self::RecordEmpty { .. }
             | Self::KeepVolume { .. }
             | Self::DeleteVolume { .. }
-            | Self::RemoveFinalizer => false,
+            | Self::RemoveFinalizer
+            | Self::RecordAborted { .. }
+            | Self::RecordLosses { .. }
+            | Self::LabelClaim { .. }
+            | Self::RecordNamespaces { .. }
+            | Self::CreateCa
+            | Self::RecordCa { .. }
+            | Self::RecordCaPublication { .. }
+            | Self::IssueCertificate { .. }
+            | Self::UpdateSecret { .. }
+            | Self::RecordCaReplacement
+            | Self::RefreshPod { .. }
+            | Self::Job(_) => false,
         }
     }
 
@@ -280,8 +318,8 @@ impl Step {
     }
 }
 
-impl HasRules for Step {
-    fn rules(&self) -> Rules {
+impl ReconcileStep for Step {
+    fn policy(&self) -> StepPolicy {
         let is_of_canary = matches!(self, Self::CreateCanary { .. } | Self::RecordCanary(_));
         let is_harmless = match self {
             // A new pod template restarts the brokers, and a restore overwrites a volume.
@@ -293,10 +331,28 @@ impl HasRules for Step {
             | Self::TryExpansion { .. }
             | Self::AddLearner { .. }
             | Self::RecordMoves { .. }
-            | Self::KeepVolume { .. } => true,
+            | Self::KeepVolume { .. }
+            | Self::RecordAborted { .. }
+            | Self::RecordLosses { .. }
+            | Self::RecordNamespaces { .. }
+            | Self::LabelClaim { .. } => true,
             _ => is_of_canary,
         };
-        Rules {
+        if self.is_background() {
+            return StepPolicy {
+                needs_live_read: !is_harmless,
+                runs_without_status: matches!(
+                    self,
+                    Self::RecordLosses { .. }
+                        | Self::RecordAborted {
+                            has_aborted: true,
+                            ..
+                        }
+                ),
+                ..StepPolicy::background(self)
+            };
+        }
+        StepPolicy {
             needs_live_read: !is_harmless,
             // External access neither blocks the brokers nor waits for them.
             runs_after_failure: self.is_external_access(),
@@ -305,8 +361,8 @@ impl HasRules for Step {
             runs_first: is_of_canary,
             // The phase reports the canary's results.
             reports_success: !is_of_canary,
-            removes_finalizer: self.releases(),
-            ..Rules::named(self.name())
+            removes_finalizer: *self == Self::RemoveFinalizer,
+            ..StepPolicy::named(self)
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Decides from a cluster's status and annotations whether its topics, connects, backups and restores run.
 
-use super::facts::rebuild::Stage;
+use super::observation::rebuild::Stage;
 use super::permissions::Permissions;
 
 /// The status and annotations of a cluster. The default is a cluster that has neither.

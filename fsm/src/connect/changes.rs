@@ -2,24 +2,24 @@
 //! then the workers that lose connectors, and last the workers that receive them.
 
 use super::connector::Role;
-use super::observation::{Object, Observation, Worker};
+use super::observation::{Object, SpecObservation, Worker};
 use super::placement::is_job;
 use super::step::Step;
 use super::topics::NewTopic;
+use crate::facts::Presence;
 use crate::facts::placement::{assign, first_broker};
-use crate::facts::{Cluster, Presence};
 
 /// A step, and what the message says that it does.
-pub type Change = (Step, String);
+pub(crate) type Change = (Step, String);
 
-pub fn changes(observed: &Observation, missing: &[NewTopic], needs_offsets: bool) -> Vec<Change> {
+pub(crate) fn changes(observed: &SpecObservation, missing: &[NewTopic]) -> Vec<Change> {
     let topics = missing.iter().map(|topic| {
         (
             create_topic(observed, topic),
             format!("creating topic {}", topic.topic),
         )
     });
-    let due = to_apply(observed, needs_offsets);
+    let due = to_apply(observed);
     let shared = due
         .iter()
         .filter(|object| !matches!(object, Object::Worker(_)));
@@ -65,20 +65,19 @@ pub fn changes(observed: &Observation, missing: &[NewTopic], needs_offsets: bool
 }
 
 /// Skips clusters that replicate, because there only a partition's leader knows its offsets.
-fn start_offsets(observed: &Observation) -> Option<Change> {
+fn start_offsets(observed: &SpecObservation) -> Option<Change> {
     let placed = observed.placement.runs.values().flatten();
     let sinks: Vec<_> = placed.filter(|id| id.role == Role::Sink).cloned().collect();
-    let is_standalone =
-        matches!(observed.cluster, Cluster::Ready { replicates, .. } if !replicates);
     let does = "setting the offsets at which new sinks start";
-    (is_standalone && !sinks.is_empty()).then(|| (Step::CommitStartOffsets { sinks }, does.into()))
+    (observed.cluster.is_standalone() && !sinks.is_empty())
+        .then(|| (Step::CommitStartOffsets { sinks }, does.into()))
 }
 
 /// A stale ConfigMap is written before all other changes, unless it has to wait for the start offsets.
-fn to_apply(observed: &Observation, needs_offsets: bool) -> Vec<Object> {
+fn to_apply(observed: &SpecObservation) -> Vec<Object> {
     let is_due = |(object, presence): &&(Object, Presence)| match presence {
         Presence::Missing | Presence::Drifted => true,
-        Presence::Stale => *object == Object::ConfigMap && needs_offsets,
+        Presence::Stale => *object == Object::ConfigMap && observed.rollout.needs_offsets,
         _ => false,
     };
     observed
@@ -91,12 +90,12 @@ fn to_apply(observed: &Observation, needs_offsets: bool) -> Vec<Object> {
 
 /// A worker without connectors is deleted. So is an outdated Job, because a Job cannot be changed. Its
 /// replacement is created afterwards.
-fn has_to_go(observed: &Observation, worker: &Worker, due: &[Object]) -> bool {
+fn has_to_go(observed: &SpecObservation, worker: &Worker, due: &[Object]) -> bool {
     let is_outdated_job = is_job(worker.index) && due.contains(&Object::Worker(worker.index));
     is_outdated_job || !observed.placement.runs.contains_key(&worker.index)
 }
 
-fn start(observed: &Observation, object: Object) -> Option<Change> {
+fn start(observed: &SpecObservation, object: Object) -> Option<Change> {
     let Object::Worker(index) = object else {
         return None;
     };
@@ -114,19 +113,15 @@ fn start(observed: &Observation, object: Object) -> Option<Change> {
     Some((Step::Apply(object), format!("{does} worker {index}")))
 }
 
-pub fn create_topic(observed: &Observation, topic: &NewTopic) -> Step {
-    let assignments = match observed.cluster {
-        Cluster::Ready {
-            replicates: true,
-            brokers,
-            ..
-        } => assign(
+pub(crate) fn create_topic(observed: &SpecObservation, topic: &NewTopic) -> Step {
+    let assignments = match observed.cluster.replicating_brokers() {
+        Some(brokers) => assign(
             topic.partitions,
             topic.replication.min(brokers),
             brokers,
             first_broker(&topic.topic),
         ),
-        _ => Vec::new(),
+        None => Vec::new(),
     };
     Step::CreateTopic {
         topic: topic.clone(),
@@ -135,7 +130,7 @@ pub fn create_topic(observed: &Observation, topic: &NewTopic) -> Step {
 }
 
 /// Whether workers are added or removed, or a connector moves between them.
-pub fn is_scaling(observed: &Observation) -> bool {
+pub(crate) fn is_scaling(observed: &SpecObservation) -> bool {
     let runs = &observed.placement.runs;
     let is_surplus = |worker: &Worker| worker.exists() && !runs.contains_key(&worker.index);
     let is_missing = |index: &u32| !observed.worker(*index).is_some_and(Worker::exists);

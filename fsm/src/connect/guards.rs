@@ -1,13 +1,13 @@
 //! The guards on a RivvenConnect as a whole. A problem of a single connector is found during its translation,
 //! and blocks only that connector.
 
-use super::observation::{Object, Observation};
+use super::observation::{Object, SpecObservation};
 use crate::facts::{Prerequisite, Presence};
-use crate::guard::list;
 use crate::reconcile::Guard;
 use crate::status::Reason;
+use crate::text::list;
 
-pub const GUARD_TABLE: &[Guard<Observation>] = &[
+pub const GUARD_TABLE: &[Guard<SpecObservation>] = &[
     Guard {
         reason: Reason::InvalidSpec,
         refuses: |observed| list(&observed.requested.problems),
@@ -22,7 +22,7 @@ pub const GUARD_TABLE: &[Guard<Observation>] = &[
     },
     Guard {
         reason: Reason::PrerequisiteMissing,
-        refuses: prerequisite_missing,
+        refuses: |observed| Prerequisite::lacking(&observed.prerequisites),
     },
     Guard {
         reason: Reason::NameCollision,
@@ -30,11 +30,7 @@ pub const GUARD_TABLE: &[Guard<Observation>] = &[
     },
 ];
 
-fn prerequisite_missing(observed: &Observation) -> Option<String> {
-    Prerequisite::lacking(&observed.prerequisites)
-}
-
-fn name_is_taken(observed: &Observation) -> Option<String> {
+fn name_is_taken(observed: &SpecObservation) -> Option<String> {
     let taken: Vec<String> = observed.objects.iter().filter_map(taken).collect();
     list(&taken).map(|taken| format!("a required name is taken: {taken}"))
 }

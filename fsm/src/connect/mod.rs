@@ -1,50 +1,54 @@
 //! The state machine of a RivvenConnect.
 //!
-//! From the lowest layer up: [`connector`] names connectors, [`placement`] assigns them to workers,
-//! [`topics`] finds their topics, [`observation`] holds the input, [`state`] derives their states,
-//! [`guards`] checks the spec, [`Input::decision`] chooses steps, and [`rollout`] guards pod changes.
-//! Before all that, [`choice`] says which spec and which settings of each connector are observed.
+//! First [`choice`] says which spec and which settings of each connector are observed. Then [`decide()`] takes the
+//! [`Observation`], and asks three layers, each of which can hold back the next: `edit.rs` for an edit that is not
+//! in force, `rollout.rs` for a change of the pods, and `plan.rs` for the topics, the objects and the workers.
 
 mod assignment;
-pub mod attempt;
+mod attempt;
 mod bundled;
 mod changes;
 pub mod choice;
-pub mod connector;
-pub mod decide;
+mod connector;
+mod contest;
+mod decide;
 mod deletion;
 mod edit;
-pub mod guards;
-mod input;
-mod latest;
-pub mod observation;
-pub mod placement;
+mod guards;
+mod observation;
+mod placement;
+mod plan;
 mod reconnect;
-pub mod rollout;
+mod rollout;
 mod slots;
 mod stale;
-pub mod state;
+mod state;
 mod step;
 mod subscription;
-pub mod topics;
+mod topics;
 mod validation;
+mod warnings;
 mod workers;
 
 pub use assignment::Assignment;
+pub use attempt::{Attempt, Chosen, Deployed, Outcome, rollout_history};
 pub use bundled::{Candidate, DefaultWorker, Obstacle};
 pub use connector::{Connector, Role};
-pub use decide::ASK_AGAIN;
+pub use contest::{Contender, yields_to};
+pub use decide::decide;
 pub use deletion::RELEASE_AFTER;
-pub use edit::{Edit, Hold, has_active_source};
-pub use input::{Findings, Input};
-pub use latest::{Committed, may_be_newer_than_sink};
-pub use observation::*;
-pub use placement::{Placement, Runs, is_job};
-pub use reconnect::LastError;
+pub use guards::GUARD_TABLE;
+pub use observation::{
+    Answer, Deployment, Edit, Hold, LastError, Object, Observation, Report, RequestedConnector,
+    RequestedSpec, Rollout, SpecObservation, Topics, Worker, WorkerPod,
+};
+pub use placement::{FIRST_JOB, Placement, Runs, Waiting, is_job, worker_of};
+pub use plan::ASK_AGAIN;
 pub use slots::Slot;
 pub use stale::StaleTables;
 pub use state::{ConnectorState, State, states};
 pub use step::Step;
-pub use subscription::{SharedGroups, Subscription};
+pub use subscription::{Committed, SharedGroups, Subscription};
 pub use topics::{Asked, NewTopic, TopicRules};
 pub use validation::Unvalidated;
+pub use warnings::{AbandonedSlots, Warnings};

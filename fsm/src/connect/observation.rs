@@ -4,13 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use chrono::{DateTime, Utc};
 
+use super::connector::Connector;
 use super::placement::{Placement, is_job};
-use crate::facts::{Cluster, Pod, Prerequisite, Presence};
-use crate::phase::Phase;
-use crate::reason::Cause;
-
-pub use super::connector::Connector;
-pub use super::topics::NewTopic;
+use super::topics::NewTopic;
+use super::warnings::Warnings;
+use crate::access::PolicySync;
+use crate::certificate::Validity;
+use crate::facts::{Cluster, Jobs, Pod, Prerequisite, Presence};
+use crate::reconcile::Meta;
+use crate::status::{Cause, Finding};
 
 /// An enabled connector of the spec.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -170,18 +172,96 @@ impl Worker {
     }
 }
 
-/// The input of `decide`.
+/// What is known about the last error of a connector, besides its text.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct LastError {
+    /// When the operator noticed it.
+    pub at: Option<DateTime<Utc>>,
+    /// The connector has stopped for a cause that is not the broker, such as missing changes.
+    pub has_other_cause: bool,
+}
+
+/// How far a change of the pods is. The default changes no decision.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Rollout {
+    /// Why the requested pod settings are not in force: their check has not passed, or their rollout
+    /// was halted. The observation then has the last settings that ran.
+    pub refusal: Option<Cause>,
+    /// What follows, while a worker with new pod settings has a fault.
+    pub outlook: Option<Finding>,
+    /// The Job that tests new pod settings, if it is desired or exists.
+    pub job: Option<Presence>,
+    /// The workers' TLS settings, compared with the brokers'.
+    pub certificate: Option<Validity>,
+    /// Why the workers do not have the requested `tls` yet.
+    pub pending_tls: Option<String>,
+    /// The next write of the ConfigMap forgets an old start time of a sink. Offsets must then be committed first,
+    /// even if no worker's file changes.
+    pub needs_offsets: bool,
+}
+
+/// Why the workers keep the last accepted spec as a whole.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[allow(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
+pub enum Hold {
+    Refused(Finding),
+    /// The cluster of a changed `clusterRef` cannot be used.
+    Target(Cluster),
+    /// The target is checked, and the previous cluster may have records that sinks have not delivered.
+    Draining {
+        why: String,
+        generation: i64,
+    },
+}
+
+/// How far the requested spec is from being in force. The default changes no decision.
+#[derive(Clone, Debug, Default)]
+pub struct Edit {
+    /// If set, the last accepted spec is in force.
+    pub hold: Option<Hold>,
+    /// The name and the state of the Job that validates changed connectors, if it is desired or exists.
+    pub job: Option<(String, Presence)>,
+    /// The connectors that may not go on with their accepted settings.
+    pub must_stop: BTreeSet<Connector>,
+    /// Those of them that may expose a column or admit a sender against their owner's wish.
+    pub(super) restricted: BTreeSet<Connector>,
+    /// Such a connector, or every worker, has to stop. The decision must then be made even if a read has failed.
+    pub is_urgent: bool,
+}
+
+/// Everything that a decision depends on.
+#[derive(Clone, Debug)]
 pub struct Observation {
-    /// `status.phase`
-    pub recorded: Option<Phase>,
+    pub meta: Meta,
+    /// When the object was created.
+    pub created: Option<DateTime<Utc>>,
     /// When the deletion of the object was requested, if it was.
     pub deletion: Option<DateTime<Utc>>,
     /// The operator's finalizer is on the object.
     pub finalizer: bool,
     pub paused: bool,
+    pub edit: Edit,
+    /// The spec in force: the requested one, or the last accepted one while the edit is held.
+    pub spec: SpecObservation,
+    /// Whether the proxy has the workers' login and rights.
+    pub login: PolicySync,
+    /// The Jobs of finite sources.
+    pub jobs: Jobs,
+    /// The pod of the broker that restarted last.
+    pub newest_broker: Option<Pod>,
+    pub last_errors: BTreeMap<Connector, LastError>,
+    /// A source packs changes for a topic that the cluster's record lacks.
+    pub has_unrecorded_packs: bool,
+    pub warnings: Warnings,
+}
+
+/// One spec, compared with what exists. During an edit, the [`choice`](super::choice) looks at up to two.
+#[derive(Clone, Debug)]
+pub struct SpecObservation {
     pub requested: RequestedSpec,
+    /// The worker has not validated the changed connectors yet, so nothing is rendered.
+    pub is_validating: bool,
+    /// The read that has failed, so that nothing is rendered.
+    pub unreadable: Option<String>,
     pub cluster: Cluster,
     pub prerequisites: Vec<Prerequisite>,
     pub topics: Topics,
@@ -196,11 +276,10 @@ pub struct Observation {
     pub health: bool,
     /// The spec asks for a `ServiceMonitor`, and its CRD is not installed.
     pub unmonitored: bool,
-    /// The number of unread records of each sink, if known. It is only reported.
-    pub lags: BTreeMap<Connector, u64>,
+    pub rollout: Rollout,
 }
 
-impl Observation {
+impl SpecObservation {
     /// The worker of this index, if it was observed.
     pub fn worker(&self, index: u32) -> Option<&Worker> {
         self.workers.iter().find(|worker| worker.index == index)
@@ -212,10 +291,5 @@ impl Observation {
             .iter()
             .find(|(other, _)| *other == object)
             .map(|(_, presence)| presence)
-    }
-
-    /// Connectors were running when the phase was recorded.
-    pub fn has_served(&self) -> bool {
-        self.recorded.is_some_and(Phase::has_served)
     }
 }

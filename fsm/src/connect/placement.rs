@@ -20,6 +20,12 @@ pub const fn is_job(worker: u32) -> bool {
     worker >= FIRST_JOB
 }
 
+/// Returns the first worker that runs a connector.
+pub fn worker_of(runs: &Runs, connector: &Connector) -> Option<u32> {
+    let (worker, _) = runs.iter().find(|(_, all)| all.contains(connector))?;
+    Some(*worker)
+}
+
 /// A connector that cannot start yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Waiting {

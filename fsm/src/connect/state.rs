@@ -1,11 +1,16 @@
 //! The state of each connector.
 
-use super::connector::Connector;
-use super::observation::{Answer, Observation, Report, RequestedConnector, Topics};
-use crate::phase::Phase;
-use crate::reason::{Cause, Reason};
+use std::collections::BTreeSet;
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+use super::connector::Connector;
+use super::observation::{
+    Answer, Observation, Report, RequestedConnector, SpecObservation, Topics,
+};
+use super::placement::worker_of;
+use crate::phase::Phase;
+use crate::status::{Cause, Reason};
+
+#[derive(Clone, Debug, PartialEq, Eq, strum::IntoStaticStr)]
 pub enum State {
     /// The connector does not run. The others are unaffected.
     Refused(Cause),
@@ -23,15 +28,8 @@ pub enum State {
 
 impl State {
     /// The name in the status.
-    pub const fn as_str(&self) -> &'static str {
-        match self {
-            Self::Refused(_) => "Refused",
-            Self::Waiting(_) => "Waiting",
-            Self::Running => "Running",
-            Self::Completed => "Completed",
-            Self::Failing(_) => "Failing",
-            Self::Unknown(_) => "Unknown",
-        }
+    pub fn as_str(&self) -> &'static str {
+        self.into()
     }
 }
 
@@ -47,26 +45,35 @@ pub struct ConnectorState {
 
 /// Every enabled connector, in the order of the spec.
 pub fn states(observed: &Observation) -> Vec<ConnectorState> {
-    observed
-        .requested
-        .connectors
-        .iter()
-        .map(|wanted| connector_state(observed, wanted))
+    let connectors = observed.spec.requested.connectors.iter();
+    connectors
+        .map(|wanted| connector_state(&observed.spec, wanted, observed.meta.last_phase))
         .collect()
 }
 
-fn connector_state(observed: &Observation, wanted: &RequestedConnector) -> ConnectorState {
+impl SpecObservation {
+    pub fn running_connectors(&self) -> BTreeSet<Connector> {
+        let connectors = self.requested.connectors.iter();
+        // The phase concerns only the connectors that have no worker.
+        let states = connectors.map(|wanted| connector_state(self, wanted, None));
+        states
+            .filter(|it| it.state == State::Running)
+            .map(|it| it.id)
+            .collect()
+    }
+}
+
+fn connector_state(
+    observed: &SpecObservation,
+    wanted: &RequestedConnector,
+    phase: Option<Phase>,
+) -> ConnectorState {
     let id = wanted.id.clone();
-    let runs_it = observed
-        .placement
-        .runs
-        .iter()
-        .find(|(_, runs)| runs.contains(&id));
-    let worker = runs_it.map(|(worker, _)| *worker);
+    let worker = worker_of(&observed.placement.runs, &id);
     let report = worker
         .and_then(|worker| report(observed, worker, &id))
         .cloned();
-    let state = state(observed, wanted, worker);
+    let state = state(observed, wanted, worker, phase);
     ConnectorState {
         id,
         state,
@@ -75,19 +82,24 @@ fn connector_state(observed: &Observation, wanted: &RequestedConnector) -> Conne
     }
 }
 
-fn report<'a>(observed: &'a Observation, worker: u32, id: &Connector) -> Option<&'a Report> {
+fn report<'a>(observed: &'a SpecObservation, worker: u32, id: &Connector) -> Option<&'a Report> {
     match &observed.worker(worker)?.answer {
         Answer::Reported(reports) => reports.get(id),
         Answer::NotAsked | Answer::Missing { .. } => None,
     }
 }
 
-fn state(observed: &Observation, wanted: &RequestedConnector, worker: Option<u32>) -> State {
+fn state(
+    observed: &SpecObservation,
+    wanted: &RequestedConnector,
+    worker: Option<u32>,
+    phase: Option<Phase>,
+) -> State {
     if wanted.completed {
         return State::Completed;
     }
     match (&wanted.refusal, worker) {
-        (Some(refusal), None) if only_waits(refusal, observed.recorded) => {
+        (Some(refusal), None) if only_waits(refusal, phase) => {
             State::Waiting(refusal.message.clone())
         }
         (Some(refusal), None) => State::Refused(refusal.clone()),
@@ -107,7 +119,7 @@ pub(super) fn only_waits(refusal: &Cause, phase: Option<Phase>) -> bool {
         || (refusal.reason == Reason::TopicMissing && !phase.is_some_and(Phase::has_served))
 }
 
-fn what_it_waits_for(observed: &Observation, id: &Connector) -> String {
+fn what_it_waits_for(observed: &SpecObservation, id: &Connector) -> String {
     let Some(waiting) = observed
         .placement
         .waiting
@@ -130,7 +142,7 @@ fn what_it_waits_for(observed: &Observation, id: &Connector) -> String {
     }
 }
 
-fn state_on_worker(observed: &Observation, id: &Connector, index: u32) -> State {
+fn state_on_worker(observed: &SpecObservation, id: &Connector, index: u32) -> State {
     let Some(worker) = observed.worker(index).filter(|worker| worker.is_up()) else {
         return State::Waiting(format!("worker {index} is not up"));
     };

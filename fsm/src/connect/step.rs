@@ -3,10 +3,10 @@
 use super::connector::Connector;
 use super::observation::{Object, Worker};
 use super::topics::NewTopic;
-use crate::reconcile::{HasRules, Rules};
+use crate::reconcile::{JobStep, ReconcileStep, StepPolicy};
 use crate::status::Reason;
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, strum::IntoStaticStr)]
 pub enum Step {
     /// Adds the finalizer, before anything starts that a deletion would have to stop.
     AddFinalizer,
@@ -34,6 +34,12 @@ pub enum Step {
     CommitStartOffsets {
         sinks: Vec<Connector>,
     },
+    /// Records on the cluster to which topics a connect writes packed changes.
+    RecordPacks,
+    /// Creates the Job in which the worker validates the changed connectors of a connect.
+    ValidateConnectors,
+    #[strum(transparent)]
+    Job(JobStep),
 }
 
 impl Step {
@@ -48,43 +54,20 @@ impl Step {
             uid: deployment.uid.clone(),
         })
     }
-
-    /// Whether the step lets Kubernetes delete the object, unless it has other finalizers.
-    pub const fn releases(&self) -> bool {
-        matches!(self, Self::RemoveFinalizer)
-    }
-
-    /// Whether the step changes which worker runs what. Such a step needs an up-to-date observation.
-    pub const fn places(&self) -> bool {
-        matches!(
-            self,
-            Self::DeleteWorker { .. } | Self::Apply(Object::Worker(_) | Object::ConfigMap)
-        )
-    }
-
-    /// Whether the step still runs after the broker has refused a topic. The other steps expect that
-    /// topic to exist.
-    pub const fn outlives_refused_topic(&self) -> bool {
-        matches!(self, Self::CreateTopic { .. })
-    }
-
-    /// The name in metrics and messages.
-    pub const fn name(&self) -> &'static str {
-        match self {
-            Self::AddFinalizer => "AddFinalizer",
-            Self::CreateTopic { .. } => "CreateTopic",
-            Self::Apply(_) => "Apply",
-            Self::DeleteWorker { .. } => "DeleteWorker",
-            Self::DeleteObject { .. } => "DeleteObject",
-            Self::RemoveFinalizer => "RemoveFinalizer",
-            Self::CommitStartOffsets { .. } => "CommitStartOffsets",
-        }
-    }
 }
 
-impl HasRules for Step {
-    fn rules(&self) -> Rules {
-        Rules {
+impl ReconcileStep for Step {
+    fn policy(&self) -> StepPolicy {
+        if matches!(
+            self,
+            Self::RecordPacks | Self::ValidateConnectors | Self::Job(_)
+        ) {
+            return StepPolicy {
+                needs_live_read: matches!(self, Self::Job(_)),
+                ..StepPolicy::background(self)
+            };
+        }
+        StepPolicy {
             failure: match self {
                 Self::CreateTopic { .. } | Self::CommitStartOffsets { .. } => Reason::BrokerRefused,
                 _ => Reason::StepFailed,
@@ -101,9 +84,10 @@ impl HasRules for Step {
                             | Object::CheckJob
                     )
             ),
-            runs_after_rejection: self.outlives_refused_topic(),
-            removes_finalizer: self.releases(),
-            ..Rules::named(self.name())
+            // The other steps expect a refused topic to exist.
+            runs_after_rejection: matches!(self, Self::CreateTopic { .. }),
+            removes_finalizer: *self == Self::RemoveFinalizer,
+            ..StepPolicy::named(self)
         }
     }
 }

@@ -1,7 +1,6 @@
 //! Which topics a sink reads, where it continues, and whether another sink shares its offsets.
 
-use super::latest::{Committed, may_be_newer_than_sink};
-use super::topics::is_checkpoint;
+use crate::facts::is_checkpoint;
 use crate::pattern::matches;
 use crate::status::{Finding, Reason};
 
@@ -11,6 +10,14 @@ const MAX_WORK: usize = 2 << 20;
 /// The fixed cost of matching a pattern, counted in bytes.
 const WORK_PER_PATTERN: usize = 16;
 const MAX_LISTED: usize = 8;
+
+/// Where a sink's consumer group has committed offsets, relative to one topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Committed {
+    Nowhere,
+    InOtherTopics,
+    InThisTopic,
+}
 
 /// The consumer group and the topics of a sink.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,7 +53,12 @@ impl<'a> Subscription<'a> {
     /// committed offset. Returns `None` if the sink has not started in the topic, because `startOffset`
     /// then applies to the records that exist when the sink starts.
     pub fn position(&self, topic: &str, offset: Option<u64>, committed: Committed) -> Option<u64> {
-        let is_new = || may_be_newer_than_sink(committed, !self.names(topic), false);
+        // A partition that may have appeared after the sink was added has only records that are new to the sink.
+        let is_new = || match committed {
+            Committed::InThisTopic => true,
+            Committed::InOtherTopics => !self.names(topic),
+            Committed::Nowhere => false,
+        };
         offset.or_else(|| is_new().then_some(0))
     }
 }

@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::facts::RejectedRequest;
-pub use crate::facts::is_checkpoint;
-use crate::guard::count;
+use crate::facts::is_checkpoint;
 use crate::pattern::matches;
-use crate::reason::{Cause, Reason};
+use crate::status::{Cause, Reason};
+use crate::text::count;
 
 /// A topic that a connector needs and that is created for it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -21,11 +21,11 @@ pub struct TopicRules<'a> {
     pub exist: &'a BTreeSet<String>,
     /// Topics that a `RivvenTopic` creates, or may create, each with a message. A RivvenConnect never creates
     /// them, because the `RivvenTopic` could not use a topic with other partitions and replicas.
-    pub promised: &'a BTreeMap<String, String>,
+    pub promised: BTreeMap<String, String>,
     /// The topic settings of sources. These topics are created even without `auto_create`.
-    pub asked: &'a BTreeMap<String, Asked>,
+    pub asked: BTreeMap<String, Asked>,
     /// The topics that the broker refused to create. Only connectors that need them wait.
-    pub refused: &'a BTreeMap<NewTopic, RejectedRequest>,
+    pub refused: BTreeMap<NewTopic, RejectedRequest>,
     /// Missing topics are created.
     pub auto_create: bool,
     /// The default number of partitions and replicas.
@@ -37,6 +37,7 @@ pub struct TopicRules<'a> {
 }
 
 /// A source's settings for its topic.
+#[derive(Clone, Copy)]
 pub struct Asked {
     pub partitions: Option<u32>,
     pub replication: Option<u32>,
@@ -60,7 +61,7 @@ impl TopicRules<'_> {
 
     /// Whether the topic exists or can be created.
     pub fn check(&self, topic: &str) -> Result<(), Cause> {
-        let refused = |reason, message| Err(Cause { reason, message });
+        let refused = |reason, message| Err(Cause::new(reason, message));
         if let Some(maker) = self
             .promised
             .get(topic)
@@ -109,26 +110,15 @@ impl TopicRules<'_> {
     /// The topics that a sink reads, by names and patterns.
     pub fn read(&self, wanted: &[String]) -> Result<Vec<String>, Cause> {
         let is_matched = |topic: &&String| wanted.iter().any(|pattern| matches(pattern, topic));
-        self.read_matched(wanted, self.exist.iter().filter(is_matched).cloned())
-    }
-
-    /// Like [`Self::read`], for a caller that has matched the patterns already.
-    pub fn read_matched(
-        &self,
-        wanted: &[String],
-        matched: impl IntoIterator<Item = String>,
-    ) -> Result<Vec<String>, Cause> {
-        let mut read: BTreeSet<String> = matched.into_iter().collect();
+        let mut read: BTreeSet<String> = self.exist.iter().filter(is_matched).cloned().collect();
         read.retain(|topic| !is_checkpoint(topic));
         for name in wanted.iter().filter(|wanted| !wanted.contains('*')) {
             self.check(name)?;
             read.insert(name.clone());
         }
         if read.is_empty() {
-            return Err(Cause {
-                reason: Reason::TopicMissing,
-                message: format!("topics: no topic matches {}", wanted.join(", ")),
-            });
+            let message = format!("topics: no topic matches {}", wanted.join(", "));
+            return Err(Cause::new(Reason::TopicMissing, message));
         }
         Ok(read.into_iter().collect())
     }
@@ -168,9 +158,9 @@ mod tests {
             BTreeMap::from(["refused", "corrected"].map(|topic| (nine(topic), rejection())));
         let rules = |auto_create, replicates, brokers| TopicRules {
             exist: &exist,
-            promised: &promised,
-            asked: &asked,
-            refused: &refused,
+            promised: promised.clone(),
+            asked: asked.clone(),
+            refused: refused.clone(),
             auto_create,
             partitions: 1,
             replication: 2,

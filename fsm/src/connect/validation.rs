@@ -4,8 +4,7 @@ use chrono::{DateTime, TimeDelta, Utc};
 
 use crate::change::image_check::ImageCheck;
 use crate::facts::pod_fault;
-use crate::reason::{Cause, Reason};
-use crate::status::Finding;
+use crate::status::{Cause, Finding, Reason};
 
 /// The whole edit waits for the Job, also a new mask or the removal of a connector. So the wait is bounded.
 const DEADLINE: TimeDelta = TimeDelta::minutes(3);

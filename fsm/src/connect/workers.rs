@@ -2,14 +2,13 @@
 
 use chrono::{DateTime, Utc};
 
-use super::observation::{Object, Observation, Worker};
+use super::observation::{Object, SpecObservation, Worker};
 use super::placement::{Waiting, is_job};
-use crate::decision::Blocked;
 use crate::facts::{Presence, pod_fault};
-use crate::reason::{Cause, Reason};
+use crate::status::{Cause, Reason};
 
 /// A fault of a worker that does not resolve by itself.
-pub fn fault(worker: &Worker, now: DateTime<Utc>) -> Option<Cause> {
+pub(crate) fn fault(worker: &Worker, now: DateTime<Utc>) -> Option<Cause> {
     let index = worker.index;
     let refused = worker
         .deployment
@@ -42,7 +41,7 @@ pub fn fault(worker: &Worker, now: DateTime<Utc>) -> Option<Cause> {
 }
 
 /// What the RivvenConnect waits for, the most informative cause first.
-pub fn blocked_by(observed: &Observation) -> Vec<Blocked> {
+pub(crate) fn blocked_by(observed: &SpecObservation) -> Vec<Cause> {
     let objects = observed.objects.iter().filter_map(blocked_by_object);
     let connectors = observed.placement.waiting.iter().map(blocked_by_move);
     let workers = observed
@@ -52,23 +51,23 @@ pub fn blocked_by(observed: &Observation) -> Vec<Blocked> {
     objects.chain(connectors).chain(workers).collect()
 }
 
-fn blocked_by_object((object, presence): &(Object, Presence)) -> Option<Blocked> {
-    presence.obstacle(object.kind()).map(Into::into)
+fn blocked_by_object((object, presence): &(Object, Presence)) -> Option<Cause> {
+    presence.obstacle(object.kind())
 }
 
-fn blocked_by_move(Waiting { connector, to, on }: &Waiting) -> Blocked {
+fn blocked_by_move(Waiting { connector, to, on }: &Waiting) -> Cause {
     let message = match on {
         Some(on) => format!("{connector} stops on worker {on} before it starts on worker {to}"),
         None => format!("{connector} starts on worker {to} once the last change has taken effect"),
     };
-    Blocked {
+    Cause {
         reason: Reason::ConnectorMoving,
         on: Some(connector.to_string()),
         message,
     }
 }
 
-fn blocked_by_worker(observed: &Observation, worker: &Worker) -> Option<Blocked> {
+fn blocked_by_worker(observed: &SpecObservation, worker: &Worker) -> Option<Cause> {
     let index = worker.index;
     let is_desired = observed.placement.runs.contains_key(&index);
     let is_settled = worker
@@ -86,7 +85,7 @@ fn blocked_by_worker(observed: &Observation, worker: &Worker) -> Option<Blocked>
     } else {
         return None;
     };
-    Some(Blocked {
+    Some(Cause {
         reason: Reason::WorkersStarting,
         on: Some(index.to_string()),
         message,

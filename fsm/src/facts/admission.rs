@@ -1,12 +1,13 @@
 //! Whether a requested spec is in force.
 
-use crate::guard::is_on;
-use crate::reason::Cause;
+use crate::reconcile::Group;
+use crate::status::Cause;
 
 /// Which spec is in effect after the new spec was validated.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Admission {
     /// The new spec is valid, and is in effect.
+    #[default]
     Accepted,
     /// The new spec is refused, so the last valid spec stays in effect.
     Kept(Vec<Cause>),
@@ -19,7 +20,7 @@ impl Admission {
     /// check.
     #[must_use]
     pub fn after_pod_check(self, refusal: Option<&Cause>) -> Self {
-        match (self, refusal.filter(|it| is_on::<Self>(it.reason))) {
+        match (self, refusal.filter(|it| Group::PodCheck.is_on(it.reason))) {
             (Self::Accepted, Some(refusal)) => Self::Kept(vec![refusal.clone()]),
             (admission, _) => admission,
         }

@@ -6,7 +6,7 @@ use super::cluster::Cluster;
 use super::jobs::Jobs;
 use super::pod::{MissingPod, Pod};
 use super::restart::Failure;
-use crate::access::Confirmation;
+use crate::access::PolicySync;
 use crate::phase::Phase;
 use crate::status::{Finding, Reason};
 
@@ -16,7 +16,7 @@ const GENERAL_FAILURE: i32 = 1;
 /// The login of a backup or restore, and its risky settings, which stored specs can have.
 #[derive(Clone, Debug, Default)]
 pub struct ArchiveJob {
-    pub login: Confirmation,
+    pub login: PolicySync,
     pub not_allowed: Vec<String>,
     pub on_broker_volume: Option<String>,
     /// Set while a Job or the continuous backup lacks its pod.
@@ -33,7 +33,7 @@ impl ArchiveJob {
         &self,
         failed: &Pod,
         cluster: &Cluster,
-        recorded: Option<Phase>,
+        last_phase: Option<Phase>,
     ) -> bool {
         let exit_code = failed.last_exit.as_ref().map(|it| it.code);
         let failure = Failure {
@@ -42,7 +42,7 @@ impl ArchiveJob {
             has_other_cause: exit_code != Some(GENERAL_FAILURE),
         };
         self.jobs.retries == Some(true)
-            && failure.is_explained_by_restart(cluster, self.newest_broker.as_ref(), recorded)
+            && failure.is_explained_by_restart(cluster, self.newest_broker.as_ref(), last_phase)
     }
 
     /// A refused pod is no news for an object whose `phase` and `reason` already say that it cannot run.
@@ -52,7 +52,7 @@ impl ArchiveJob {
         reason: Reason,
     ) -> impl Iterator<Item = Finding> + use<> {
         let should_run =
-            !matches!(phase, Phase::Pending | Phase::Terminating) && !reason.needs_person();
+            !matches!(phase, Phase::Pending | Phase::Terminating) && !reason.needs_user_action();
         let refused_pod = match &self.missing_pod {
             Some(MissingPod::Refused { why }) if should_run => {
                 let seen = format!("its pod cannot be created: {why}");
@@ -69,7 +69,7 @@ impl ArchiveJob {
     }
 
     /// No watch reports the progress of a `running` attempt, or why a pod is missing.
-    pub(crate) fn look_again(&self, running: Option<&Pod>) -> Option<Duration> {
+    pub(crate) fn requeue_after(&self, running: Option<&Pod>) -> Option<Duration> {
         (running.is_some() || self.missing_pod.is_some()).then_some(Duration::from_secs(10))
     }
 }

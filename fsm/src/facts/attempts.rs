@@ -4,7 +4,7 @@ use chrono::{DateTime, Utc};
 
 use super::pod::{Container, Pod};
 use super::pod_fault::pod_fault;
-use crate::reason::{Cause, Reason};
+use crate::status::{Cause, Reason};
 
 /// The exit code of `rivven-backup` when the archive belongs to another cluster.
 pub(crate) const FOREIGN_ARCHIVE: i32 = 3;

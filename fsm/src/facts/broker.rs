@@ -109,7 +109,7 @@ impl Broker {
     }
 
     /// Like [`Self::is_available`], and the pod has this revision of the template.
-    pub fn is_available_on(&self, revision: &str) -> bool {
+    pub(crate) fn is_available_on(&self, revision: &str) -> bool {
         self.is_available()
             && self
                 .pod
@@ -117,9 +117,14 @@ impl Broker {
                 .is_some_and(|pod| pod.revision == revision)
     }
 
+    /// Whether the broker has a pod that is not terminating.
+    pub(crate) fn has_live_pod(&self) -> bool {
+        self.pod.as_ref().is_some_and(|pod| !pod.terminating)
+    }
+
     /// Whether the broker is healthy and not terminating. Pod readiness may lag by up to a second.
     pub fn serves(&self) -> bool {
-        self.pod.as_ref().is_some_and(|pod| !pod.terminating) && self.reports_healthy()
+        self.has_live_pod() && self.reports_healthy()
     }
 
     pub const fn has_answered(&self) -> bool {
@@ -130,8 +135,16 @@ impl Broker {
         matches!(self.answer, Answer::Reported { leader: true, .. })
     }
 
-    const fn reports_healthy(&self) -> bool {
+    pub const fn reports_healthy(&self) -> bool {
         matches!(self.answer, Answer::Reported { healthy: true, .. })
+    }
+
+    /// The version that this broker reports.
+    pub fn version(&self) -> Option<&str> {
+        match &self.answer {
+            Answer::Reported { version, .. } => Some(version),
+            _ => None,
+        }
     }
 
     /// The members that this broker reports.

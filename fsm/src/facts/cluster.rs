@@ -1,7 +1,8 @@
 //! A cluster as the resources that refer to it see it.
 
 use crate::phase::Phase;
-use crate::reason::{Cause, Reason};
+use crate::reconcile::Meta;
+use crate::status::{Cause, Reason};
 
 /// The cluster that a topic or a RivvenConnect refers to.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,6 +33,31 @@ pub enum Cluster {
 }
 
 impl Cluster {
+    /// Like [`Self::standing`], but names a cluster that does not exist.
+    pub(crate) fn describe(&self, meta: &Meta, objects: &str) -> Cause {
+        match (self, &meta.missing_cluster) {
+            (Self::Missing, Some(named)) => Cause::new(Reason::ClusterNotFound, named),
+            _ => self.standing(objects),
+        }
+    }
+
+    /// Whether it is Ready, with a broker that does not replicate.
+    pub(crate) const fn is_standalone(&self) -> bool {
+        matches!(self, Self::Ready { replicates, .. } if !*replicates)
+    }
+
+    /// Returns the number of its brokers, if it is Ready and they replicate.
+    pub const fn replicating_brokers(&self) -> Option<u32> {
+        match self {
+            Self::Ready {
+                replicates,
+                brokers,
+                ..
+            } if *replicates => Some(*brokers),
+            _ => None,
+        }
+    }
+
     /// Whether its brokers are unavailable only because of a planned change.
     pub(crate) const fn is_changing(&self) -> bool {
         matches!(
@@ -44,18 +70,20 @@ impl Cluster {
     }
 
     /// The phase of an object that waits for this cluster. Neither a stop nor a planned change is a fault.
-    pub(crate) fn waiting_phase(&self, recorded: Option<Phase>) -> Phase {
+    pub(crate) fn waiting_phase(&self, last_phase: Option<Phase>) -> Phase {
         match self {
             Self::Stopped { .. } => Phase::Pending,
-            _ if self.is_changing() && recorded.is_some_and(Phase::has_served) => Phase::Upgrading,
-            _ if self.delays_creation(recorded) => Phase::Provisioning,
-            _ => Phase::waiting(recorded),
+            _ if self.is_changing() && last_phase.is_some_and(Phase::has_served) => {
+                Phase::Upgrading
+            }
+            _ if self.delays_creation(last_phase) => Phase::Provisioning,
+            _ => Phase::waiting(last_phase),
         }
     }
 
     /// Whether an object that is being created waits only for a planned change, and so does not go back to Pending.
-    pub(crate) fn delays_creation(&self, recorded: Option<Phase>) -> bool {
-        recorded == Some(Phase::Provisioning)
+    pub(crate) fn delays_creation(&self, last_phase: Option<Phase>) -> bool {
+        last_phase == Some(Phase::Provisioning)
             && matches!(self, Self::NotReady { phase, .. } if phase.is_change())
     }
 

@@ -3,11 +3,11 @@
 //! Kubernetes judges a Job by all containers of its pod. So an injected sidecar that never exits keeps
 //! the Job from completing, and from retrying.
 
-use crate::reconcile::CommonStep;
+use crate::reconcile::JobStep;
 use crate::status::{Finding, Reason};
 
 /// What the Jobs of one object have besides their results.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Jobs {
     pub held: Vec<Held>,
     /// Whether the Job of the last failed attempt makes another. `None`: no attempt has failed.
@@ -17,7 +17,7 @@ pub struct Jobs {
 }
 
 /// An attempt whose own container has exited, while another one has not, or has failed.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Held {
     Failed {
         pod: String,
@@ -34,18 +34,18 @@ pub enum Held {
 impl Jobs {
     /// A result is lost with its pod, and the work would then be repeated. So a Job that has succeeded
     /// ends only once its result `is_stored`.
-    pub(crate) fn steps(&self, is_stored: bool) -> Vec<CommonStep> {
-        let step = |held: &Held| match held.clone() {
-            Held::Failed { pod, uid } => Some(CommonStep::StopAttempt { pod, uid }),
+    pub(crate) fn steps(&self, is_stored: bool) -> impl Iterator<Item = JobStep> {
+        let step = move |held: &Held| match held.clone() {
+            Held::Failed { pod, uid } => Some(JobStep::StopAttempt { pod, uid }),
             Held::Succeeded { .. } if !is_stored => None,
             Held::Succeeded {
                 job,
                 uid,
                 is_record: true,
-            } => Some(CommonStep::SuspendJob { job, uid }),
-            Held::Succeeded { job, uid, .. } => Some(CommonStep::DeleteJob { job, uid }),
+            } => Some(JobStep::SuspendJob { job, uid }),
+            Held::Succeeded { job, uid, .. } => Some(JobStep::DeleteJob { job, uid }),
         };
-        self.held.iter().filter_map(step).collect()
+        self.held.iter().filter_map(step)
     }
 
     /// Returns the `cause` of a failed attempt together with what follows it. Any other cause stays as it is.
@@ -61,7 +61,7 @@ impl Jobs {
             Some(false) if is_scheduled => {
                 followed_by("the next attempt is the next scheduled run")
             }
-            Some(false) => followed_by("no further attempt follows").needing_person(),
+            Some(false) => followed_by("no further attempt follows").needing_user_action(),
         }
     }
 }

@@ -1,31 +1,35 @@
-//! Facts that several kinds share. Each kind re-exports those that its observation contains.
+//! The facts that several kinds observe.
 
-pub mod admission;
+mod admission;
 mod archive_job;
 pub mod attempts;
-pub mod broker;
+mod broker;
 mod checkpoint;
 mod cluster;
 pub(crate) mod damaged_files;
 mod jobs;
-pub mod ownership;
+mod ownership;
 pub mod placement;
-pub mod pod;
-pub mod pod_fault;
-pub mod presence;
+mod pod;
+mod pod_fault;
+mod presence;
 pub mod restart;
-pub mod stateful_set;
+mod stateful_set;
 pub mod version;
-pub mod volume;
+mod volume;
 
 pub use admission::Admission;
 pub use archive_job::ArchiveJob;
-pub use broker::Broker;
+pub use broker::{Answer, Broker, External, Membership};
 pub use checkpoint::is_checkpoint;
 pub use cluster::Cluster;
 pub use jobs::{Held, Jobs};
-pub use pod::Pod;
+pub use ownership::{Claimant, Ownership};
+pub use pod::{Container, LastExit, MissingPod, Pod, Unschedulable};
+pub(crate) use pod::{READY_WITHIN, START_DEADLINE};
+pub(crate) use pod_fault::SCHEDULING_GRACE;
 pub use pod_fault::pod_fault;
 pub use presence::{Prerequisite, Presence};
-pub use stateful_set::StatefulSet;
-pub use volume::{RejectedRequest, quantity};
+pub use stateful_set::{Outdated, StatefulSet};
+pub(crate) use volume::PERCENT_STEP;
+pub use volume::{Claim, Figures, RejectedRequest, Resize, Usage, percent, quantity};

@@ -73,14 +73,14 @@ impl Ownership {
 
     /// Returns an object that has the mark as well as this one, as `namespace/name`. The records may be those of
     /// either, so neither deletes any.
-    pub fn rival(&self) -> Option<String> {
+    pub fn competing_owner(&self) -> Option<String> {
         let first = self.competitors.first()?;
         (self.object.is_marked && first.is_marked).then(|| first.key())
     }
 
     /// Returns the object that needs the mark when this one is deleted. It must be in the same namespace, so that
     /// no other namespace gets the records implicitly.
-    pub fn heir(&self) -> Option<&Claimant> {
+    pub fn next_owner(&self) -> Option<&Claimant> {
         self.competitors
             .iter()
             .find(|it| it.namespace == self.object.namespace)

@@ -5,7 +5,7 @@ use std::time::Duration;
 use chrono::{DateTime, TimeDelta, Utc};
 
 /// How long a pod may take to become ready.
-pub const READY_WITHIN: Duration = Duration::from_mins(10);
+pub(crate) const READY_WITHIN: Duration = Duration::from_mins(10);
 /// How long a changed pod may take to start, before the operator returns to the last spec that ran.
 pub(crate) const START_DEADLINE: TimeDelta = TimeDelta::minutes(5);
 /// How long a pod may outlive the grace period that it was given to stop.
@@ -137,7 +137,7 @@ impl Pod {
     }
 
     /// Whether the pod still exists well after its grace period ended. Its node may be lost.
-    pub fn is_stuck_terminating(&self, now: DateTime<Utc>) -> bool {
+    pub(crate) fn is_stuck_terminating(&self, now: DateTime<Utc>) -> bool {
         self.gone_by.is_some_and(|by| now - by > STOPPED_WITHIN)
     }
 

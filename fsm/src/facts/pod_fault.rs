@@ -6,12 +6,12 @@ use chrono::{DateTime, Utc};
 
 use super::pod::{Container, HELD_UP, Pod, Unschedulable};
 use super::volume::Claim;
-use crate::guard::count;
-use crate::reason::Reason;
+use crate::status::Reason;
+use crate::text::count;
 
 /// How long a pod may wait for the scheduler before that is a fault. The first attempts fail while
 /// a volume is provisioned or an autoscaler adds a node.
-pub const SCHEDULING_GRACE: Duration = Duration::from_secs(10);
+pub(crate) const SCHEDULING_GRACE: Duration = Duration::from_secs(10);
 
 /// Returns a pod's fault that waiting does not resolve. `claim` is the pod's volume claim, if any.
 pub fn pod_fault(pod: &Pod, claim: Option<&Claim>, now: DateTime<Utc>) -> Option<(Reason, String)> {

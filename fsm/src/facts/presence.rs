@@ -1,7 +1,7 @@
 //! Whether the Kubernetes objects that a resource owns or needs exist.
 
-use crate::guard::list;
-use crate::reason::{Cause, Reason};
+use crate::status::{Cause, Reason};
+use crate::text::list;
 
 /// How a live object compares with the desired one.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -21,6 +21,10 @@ pub enum Presence {
     /// An object with that name exists and is not ours. `owner` is for messages.
     Foreign {
         owner: String,
+    },
+    /// Kubernetes has refused its last write, and the resource works without it.
+    Refused {
+        why: String,
     },
     /// The object could not be read, so the operator does not change it.
     Unknown {

@@ -24,13 +24,13 @@ pub(crate) struct Failure {
 impl Failure {
     /// A restart explains the failure of a client that ran and failed while the `broker` was away. An object
     /// that is Degraded already has failed before the restart, or the restart was not planned.
-    pub fn is_explained_by_restart(
+    pub(crate) fn is_explained_by_restart(
         &self,
         cluster: &Cluster,
         broker: Option<&Pod>,
-        recorded: Option<Phase>,
+        last_phase: Option<Phase>,
     ) -> bool {
-        if self.has_other_cause || recorded == Some(Phase::Degraded) {
+        if self.has_other_cause || last_phase == Some(Phase::Degraded) {
             return false;
         }
         let Some(broker) = broker.filter(|it| it.is_up()) else {

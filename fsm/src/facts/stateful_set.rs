@@ -21,7 +21,7 @@ pub struct StatefulSet {
     /// The size in the template of its volume claims.
     pub claim_bytes: u64,
     /// Every broker ran successfully on an earlier template, to which a failed rollout can return.
-    pub proven: bool,
+    pub last_good: bool,
     /// Set if the pods lack a fix that their next restart applies.
     pub outdated: Option<Outdated>,
     pub deleting: bool,

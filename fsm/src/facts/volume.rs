@@ -35,6 +35,17 @@ pub struct Claim {
 }
 
 impl Claim {
+    /// When the operator requested the present size. `None`: a user has requested it.
+    pub fn requested_at(&self) -> Option<DateTime<Utc>> {
+        self.asked_at.filter(|_| self.asked == Some(self.requested))
+    }
+
+    /// Lists the names of these claims for a message. `None` if there are none.
+    pub(crate) fn names<'a>(claims: impl IntoIterator<Item = &'a Self>) -> Option<String> {
+        let names: Vec<&str> = claims.into_iter().map(|it| it.name.as_str()).collect();
+        (!names.is_empty()).then(|| names.join(", "))
+    }
+
     /// Whether a file system of this size holds more than this volume, so that a larger claim adds no space.
     pub fn shares_file_system(&self, file_system_bytes: u64) -> bool {
         // Drivers round up to whole GiB, but after an expansion the kubelet reports the request as the capacity.
@@ -99,7 +110,7 @@ pub struct Figures {
 }
 
 /// The granularity of reported percentages. The exact number would change the status with every record.
-pub const PERCENT_STEP: u32 = 5;
+pub(crate) const PERCENT_STEP: u32 = 5;
 
 /// How full a volume is, rounded down to a multiple of [`PERCENT_STEP`].
 ///

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::intent::Intent;
-use super::steps::{AnyStep, CommonStep, HasRules};
+use super::steps::ReconcileStep;
 use crate::phase::{Kind, Phase};
 use crate::status::{Assessment, Finding, Reason, Status};
 
@@ -11,20 +11,20 @@ use crate::status::{Assessment, Finding, Reason, Status};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Decision<S> {
     status: Status,
-    steps: Vec<AnyStep<S>>,
+    steps: Vec<S>,
     /// The steps that could do harm in general, but not in the observed state.
-    harmless: Vec<AnyStep<S>>,
+    harmless: Vec<S>,
     requeue: Option<Duration>,
     /// It is still true after a step has failed.
     assessment: Assessment,
 }
 
-impl<S: HasRules> Decision<S> {
-    pub(crate) fn new(kind: Kind, recorded: Option<Phase>, intent: Intent<S>) -> Self {
+impl<S: ReconcileStep> Decision<S> {
+    pub(crate) fn new(kind: Kind, last_phase: Option<Phase>, intent: Intent<S>) -> Self {
         let assessment = Assessment {
             kind,
             name: intent.name,
-            recorded,
+            last_phase,
             phase: intent.phase,
             cause: intent.cause,
             is_progressing: intent.is_progressing,
@@ -35,10 +35,9 @@ impl<S: HasRules> Decision<S> {
             plan: intent.plan,
         };
         let status = Status::compose(&assessment, None);
-        let common = intent.common_steps.into_iter().map(AnyStep::Common);
-        let own = intent.steps.into_iter().map(AnyStep::Own);
-        let mut steps: Vec<_> = common.chain(own).collect();
-        steps.sort_by_key(|step| !step.rules().runs_first);
+        let mut steps = intent.background;
+        steps.extend(intent.steps);
+        steps.sort_by_key(|step| !step.policy().runs_first);
         Self {
             requeue: status
                 .is_intermediate()
@@ -53,22 +52,22 @@ impl<S: HasRules> Decision<S> {
 
     /// Lets the steps that are harmless in the observed state run without a live read.
     pub(crate) fn with_harmless(mut self, is_harmless: impl Fn(&S) -> bool) -> Self {
-        let harmless = self.own_steps().filter(|it| is_harmless(it));
-        self.harmless = harmless.cloned().map(AnyStep::Own).collect();
+        let harmless = self.steps.iter().filter(|it| is_harmless(it));
+        self.harmless = harmless.cloned().collect();
         self
     }
 
     /// Whether one of the steps may run only if this decision was made from the API server's state.
-    pub fn needs_live_read(&self, step: &AnyStep<S>) -> bool {
-        step.rules().needs_live_read && !self.harmless.contains(step)
+    pub fn needs_live_read(&self, step: &S) -> bool {
+        step.policy().needs_live_read && !self.harmless.contains(step)
     }
 
     /// Returns the status to report from the failure of one of the steps until its next attempt.
-    pub fn status_after_failure(&self, step: &AnyStep<S>, error: &str) -> Status {
-        let rules = step.rules();
-        let failure = Finding::new(rules.failure, format!("{} failed: {error}", rules.name));
+    pub fn status_after_failure(&self, step: &S, error: &str) -> Status {
+        let policy = step.policy();
+        let failure = Finding::new(policy.failure, format!("{} failed: {error}", policy.name));
         let assessment = Assessment {
-            recorded: Some(self.status.phase()),
+            last_phase: Some(self.status.phase()),
             ..self.assessment.clone()
         };
         Status::compose(&assessment, Some(&failure))
@@ -86,16 +85,8 @@ impl<S> Decision<S> {
     }
 
     /// What to do, in order.
-    pub fn steps(&self) -> &[AnyStep<S>] {
+    pub fn steps(&self) -> &[S] {
         &self.steps
-    }
-
-    /// The steps of the kind's own enum.
-    pub fn own_steps(&self) -> impl Iterator<Item = &S> {
-        self.steps.iter().filter_map(|step| match step {
-            AnyStep::Own(step) => Some(step),
-            AnyStep::Common(_) => None,
-        })
     }
 
     /// When to reconcile again. `None`: a watch reports the next change.
@@ -116,30 +107,38 @@ impl<S> Decision<S> {
     }
 }
 
-impl Decision<CommonStep> {
+impl<S: ReconcileStep> Decision<S> {
     /// The decision for an object that cannot be deserialized.
-    pub fn malformed(kind: Kind, recorded: Option<Phase>, error: &str) -> Self {
+    pub fn malformed(kind: Kind, last_phase: Option<Phase>, error: &str) -> Self {
         let refusal = Finding::new(Reason::Malformed, error);
-        let intent = Intent::because(Phase::waiting(recorded), refusal.clone())
+        let intent = Intent::because(Phase::waiting(last_phase), refusal.clone())
             .with_findings([Finding::of_spec(Some(refusal))]);
-        Self::new(kind, recorded, intent)
+        Self::new(kind, last_phase, intent)
     }
 
     /// The decision for an object whose reconcile panicked. The panic's own message is left out, because it
     /// may quote a Secret.
-    pub fn panicked(kind: Kind, recorded: Option<Phase>) -> Self {
+    pub fn panicked(kind: Kind, last_phase: Option<Phase>) -> Self {
         let message = "the operator panicked while it reconciled this object, and retries with back-off; report this bug with the operator's log";
-        let intent = Intent::new(Phase::waiting(recorded), Reason::ReconcilePanicked, message);
-        Self::new(kind, recorded, intent)
+        let intent = Intent::new(
+            Phase::waiting(last_phase),
+            Reason::ReconcilePanicked,
+            message,
+        );
+        Self::new(kind, last_phase, intent)
     }
 }
 
 /// Only topics skip a write of the status, because there may be thousands. The observation may be stale, so
 /// then the first step must detect that, before any request goes to a broker.
-pub(crate) fn is_transient(kind: Kind, steps: &[impl HasRules], requeue: Option<Duration>) -> bool {
+pub(crate) fn is_transient(
+    kind: Kind,
+    steps: &[impl ReconcileStep],
+    requeue: Option<Duration>,
+) -> bool {
     kind == Kind::Topic
         && match steps.first() {
             None => requeue == Some(Duration::ZERO),
-            Some(first) => first.rules().detects_stale_object,
+            Some(first) => first.policy().detects_stale_object,
         }
 }

@@ -1,9 +1,8 @@
 //! A guard is a check that can block a step or refuse a spec. Its reason identifies it in conditions, in
 //! metrics and in the test that switches it off.
 
-use crate::guard::is_on;
-use crate::reason::Cause;
-use crate::status::{Finding, Reason};
+use super::switch::Group;
+use crate::status::{Cause, Reason};
 
 /// A check of an observation `O`.
 pub struct Guard<O: ?Sized> {
@@ -14,24 +13,13 @@ pub struct Guard<O: ?Sized> {
 }
 
 impl<O: ?Sized> Guard<O> {
-    pub fn check(&self, observed: &O) -> Option<Finding> {
-        let message = (self.refuses)(observed)?;
-        is_on::<O>(self.reason).then(|| Finding::new(self.reason, message))
+    pub fn check(&self, observed: &O) -> Option<Cause> {
+        Some(Cause::new(self.reason, (self.refuses)(observed)?))
     }
 }
 
-/// Runs all guards in order, and returns what each one refuses.
-pub(crate) fn refusals<O: ?Sized>(guards: &[Guard<O>], observed: &O) -> Vec<Finding> {
-    guards
-        .iter()
-        .filter_map(|guard| guard.check(observed))
-        .collect()
-}
-
-/// Like [`refusals`], in the form that a plan or an admission can hold.
-pub(crate) fn causes<O: ?Sized>(guards: &[Guard<O>], observed: &O) -> Vec<Cause> {
-    refusals(guards, observed)
-        .into_iter()
-        .map(Cause::from)
-        .collect()
+/// Runs all guards of a group in order, and returns what each one refuses.
+pub(crate) fn refusals<O: ?Sized>(group: Group, guards: &[Guard<O>], observed: &O) -> Vec<Cause> {
+    let guards = guards.iter().filter(|it| group.is_on(it.reason));
+    guards.filter_map(|it| it.check(observed)).collect()
 }

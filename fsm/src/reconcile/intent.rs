@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::steps::CommonStep;
+use super::meta::Meta;
 use crate::phase::Phase;
 use crate::status::{Finding, Ignored, Planned, Reason};
 
@@ -18,7 +18,8 @@ pub(crate) struct Intent<S> {
     /// The status of the condition `Progressing`. `None`: the object has no such condition.
     pub is_progressing: Option<bool>,
     pub steps: Vec<S>,
-    pub common_steps: Vec<CommonStep>,
+    /// The steps that block nothing. They run first, count as no progress, and are never postponed.
+    pub background: Vec<S>,
     /// What else was found, in any order.
     pub findings: Vec<Finding>,
     pub ignored: Vec<Ignored>,
@@ -29,18 +30,18 @@ pub(crate) struct Intent<S> {
 }
 
 impl<S> Intent<S> {
-    pub fn new(phase: Phase, reason: impl Into<Reason>, message: impl Into<String>) -> Self {
+    pub(crate) fn new(phase: Phase, reason: Reason, message: impl Into<String>) -> Self {
         Self::because(phase, Finding::new(reason, message))
     }
 
-    pub fn because(phase: Phase, cause: impl Into<Finding>) -> Self {
+    pub(crate) fn because(phase: Phase, cause: impl Into<Finding>) -> Self {
         Self {
             name: None,
             phase,
             cause: cause.into(),
             is_progressing: None,
             steps: Vec::new(),
-            common_steps: Vec::new(),
+            background: Vec::new(),
             findings: Vec::new(),
             ignored: Vec::new(),
             blocked_by: Vec::new(),
@@ -50,74 +51,88 @@ impl<S> Intent<S> {
     }
 
     /// The object is blocked by `cause`.
-    pub fn waiting(phase: Phase, cause: impl Into<Finding>) -> Self {
+    pub(crate) fn waiting(phase: Phase, cause: impl Into<Finding>) -> Self {
         let cause = cause.into();
         Self::because(phase, cause.clone()).blocked_by([cause])
     }
 
-    pub const fn reason(&self) -> Reason {
+    pub(crate) const fn reason(&self) -> Reason {
         self.cause.reason()
     }
 
-    pub const fn progressing(mut self, is_progressing: bool) -> Self {
+    pub(crate) const fn progressing(mut self, is_progressing: bool) -> Self {
         self.is_progressing = Some(is_progressing);
         self
     }
 
+    /// Adds the name of the object and its ignored settings, and marks what it has awaited for too long.
+    pub(crate) fn about(self, meta: &Meta) -> Self {
+        let findings = self.findings.into_iter().map(|it| meta.with_deadline(it));
+        let intent = Self {
+            name: Some(meta.name.clone()).filter(|it| !it.is_empty()),
+            findings: findings.collect(),
+            ..self
+        };
+        intent.with_ignored(&meta.ignored)
+    }
+
     /// Reports these settings as having no effect, unless the object is being deleted.
-    pub fn with_ignored(mut self, ignored: &[Ignored]) -> Self {
+    pub(crate) fn with_ignored(mut self, ignored: &[Ignored]) -> Self {
         if self.phase != Phase::Terminating {
             self.ignored.extend_from_slice(ignored);
         }
         self
     }
 
-    pub fn with_steps(mut self, steps: impl IntoIterator<Item = S>) -> Self {
+    pub(crate) fn with_steps(mut self, steps: impl IntoIterator<Item = S>) -> Self {
         self.steps.extend(steps);
         self
     }
 
     /// Adds steps whose effect no watch may report, and so reconciles again at once if there are any.
-    pub fn acting(self, steps: impl IntoIterator<Item = S>) -> Self {
+    pub(crate) fn acting(self, steps: impl IntoIterator<Item = S>) -> Self {
         let mut steps = steps.into_iter().peekable();
         let at_once = steps.peek().map(|_| Duration::ZERO);
-        self.with_steps(steps).look_again_in(at_once)
+        self.with_steps(steps).requeue_after(at_once)
     }
 
     /// Leaves the steps so far to a later reconcile, because others must run first.
-    pub fn postponed(mut self) -> Self {
+    pub(crate) fn postponed(mut self) -> Self {
         self.steps.clear();
         self
     }
 
-    pub fn with_common_steps(mut self, steps: Vec<CommonStep>) -> Self {
-        self.common_steps.extend(steps);
+    pub(crate) fn with_background(mut self, steps: Vec<S>) -> Self {
+        self.background.extend(steps);
         self
     }
 
-    pub fn with_findings(mut self, findings: impl IntoIterator<Item = Finding>) -> Self {
+    pub(crate) fn with_findings(mut self, findings: impl IntoIterator<Item = Finding>) -> Self {
         self.findings.extend(findings);
         self
     }
 
-    pub fn blocked_by(mut self, causes: impl IntoIterator<Item = impl Into<Finding>>) -> Self {
+    pub(crate) fn blocked_by(
+        mut self,
+        causes: impl IntoIterator<Item = impl Into<Finding>>,
+    ) -> Self {
         self.blocked_by.extend(causes.into_iter().map(Into::into));
         self
     }
 
     /// Reconciles again after this time at the latest.
-    pub fn look_again_in(mut self, after: impl Into<Option<Duration>>) -> Self {
+    pub(crate) fn requeue_after(mut self, after: impl Into<Option<Duration>>) -> Self {
         self.requeue = self.requeue.into_iter().chain(after.into()).min();
         self
     }
 
     /// Runs none of the steps so far while there is an `obstacle`, and then looks again after `poll`.
-    pub fn unless(self, obstacle: Option<Finding>, poll: Duration) -> Self {
+    pub(crate) fn unless(self, obstacle: Option<Finding>, poll: Duration) -> Self {
         let Some(obstacle) = obstacle.filter(|_| !self.steps.is_empty()) else {
             return self;
         };
         // During a change the cause describes the steps, which do not run.
-        let describes_steps = self.phase.is_change() && !self.reason().needs_person();
+        let describes_steps = self.phase.is_change() && !self.reason().needs_user_action();
         let held = Self {
             cause: if describes_steps {
                 obstacle.clone()

@@ -43,7 +43,7 @@ pub(super) struct Timeline<'a> {
 }
 
 impl<'a> Timeline<'a> {
-    pub fn new(evidence: &'a Evidence, archive: &'a KnownArchive) -> Self {
+    pub(crate) fn new(evidence: &'a Evidence, archive: &'a KnownArchive) -> Self {
         let entries = archive.all_losses(evidence.lost_at).into_iter();
         let entries = entries.map(|loss| Entry {
             loss,
@@ -104,7 +104,7 @@ impl<'a> Timeline<'a> {
     }
 
     /// Whether a volume had the last state before a loss, and was released before that loss.
-    pub fn is_from_before(&self, volume: &KnownVolume, entry: &Entry) -> bool {
+    pub(crate) fn is_from_before(&self, volume: &KnownVolume, entry: &Entry) -> bool {
         volume.released_at.is_some_and(|at| {
             self.was_in_use(volume, entry.loss.until) && !self.is_after(at, entry)
         })
@@ -137,7 +137,7 @@ impl<'a> Timeline<'a> {
     }
 
     /// The number of losses whose records the state before a later loss lacks.
-    pub fn lacks_of_state(&self, until: Time) -> usize {
+    pub(crate) fn lacks_of_state(&self, until: Time) -> usize {
         let earlier = self.entries.iter().filter(|it| it.loss.until < until);
         earlier
             .filter(|it| it.ended_at.is_none_or(|at| whole(until) < at))
@@ -145,7 +145,7 @@ impl<'a> Timeline<'a> {
     }
 
     /// The same for the newest state. The backup may not have saved the volume of the last recovery yet.
-    pub fn lacks_of_newest(&self) -> usize {
+    pub(crate) fn lacks_of_newest(&self) -> usize {
         let archive = self.archive;
         let time = archive
             .until
@@ -158,7 +158,7 @@ impl<'a> Timeline<'a> {
     }
 
     /// The same for a volume that was released at this time.
-    pub fn lacks_of_released(&self, at: Time) -> usize {
+    pub(crate) fn lacks_of_released(&self, at: Time) -> usize {
         let earlier = self.entries.iter().filter(|it| self.is_after(at, it));
         earlier
             .filter(|it| it.ended_at.is_none_or(|ended| at <= ended))
@@ -167,7 +167,7 @@ impl<'a> Timeline<'a> {
 
     /// The same for a volume that the broker has had since this time. A loss that the backup has found on a volume
     /// without an empty start does not count: it may be that of one partition, or that of another owner.
-    pub fn lacks_of_current(&self, since: Option<Time>) -> usize {
+    pub(crate) fn lacks_of_current(&self, since: Option<Time>) -> usize {
         let open = self.entries.iter().filter(|it| it.ended_at.is_none());
         open.filter(|it| Some(whole(it.loss.until)) <= since)
             .count()
@@ -175,7 +175,7 @@ impl<'a> Timeline<'a> {
 
     /// Whether a volume came into use only after the last state before its release, and no recovery explains that. It
     /// may have begun empty.
-    pub fn is_of_unknown_origin(&self, volume: &KnownVolume) -> bool {
+    pub(crate) fn is_of_unknown_origin(&self, volume: &KnownVolume) -> bool {
         let before = self
             .states()
             .filter(|it| Some(whole(*it)) <= volume.released_at);

@@ -2,123 +2,114 @@
 
 use std::time::Duration;
 
-use super::guards::{GUARD_TABLE, SINK_GUARDS};
-use super::input::{Findings, Input};
+use super::guards::GUARD_TABLE;
 use super::observation::{Observation, Outcome};
 use super::step::Step;
 use crate::access::LOGIN_POLL;
 use crate::facts::{Cluster, Presence, attempts, damaged_files};
-use crate::guard::count;
 use crate::phase::{Kind, Phase};
-use crate::reason::Reason;
-use crate::reconcile::{CommonStep, Decision, Guard, Intent, refusals};
-use crate::status::{Finding, Ignored};
+use crate::reconcile::{Decision, Group, Intent, refusals};
+use crate::status::{Cause, Finding, Ignored, Reason};
+use crate::text::count;
 
 /// The requeue delay while a prerequisite is missing.
 const PREREQUISITE_RETRY: Duration = Duration::from_secs(10);
 
-impl Input<'_> {
-    /// Decides what to report and what to do next.
-    pub fn decision(&self) -> Decision<Step> {
-        let job = &self.findings.job;
-        let intent = self.intent(GUARD_TABLE);
-        let job_findings = job.findings(intent.phase, intent.reason());
-        let mut common_steps = self.findings.common_steps(self.observed);
-        if self.subject.is_orphaning {
-            common_steps.clear();
-        }
-        let intent = intent
-            .with_findings(job_findings)
-            .with_findings(Finding::warning(
-                Reason::RestoreIncomplete,
-                &self.findings.incomplete,
-            ))
-            .with_findings(self.subject.refusal_of(&common_steps))
-            .with_ignored(self.ignored_edit().as_slice())
-            .about(self.subject)
-            .with_common_steps(common_steps)
-            .look_again_in(job.look_again(self.observed.running.as_ref()));
-        Decision::new(Kind::Restore, self.observed.recorded, intent)
-    }
-
-    fn ignored_edit(&self) -> Option<Ignored> {
-        let is_edited = self.observed.done()?.what != self.observed.requested.what;
-        Ignored::advice(
-            is_edited.then_some("the edit of this finished restore"),
-            "a new RivvenRestore",
-        )
-    }
-
-    pub(crate) fn intent(&self, guards: &[Guard<Observation>]) -> Intent<Step> {
-        let observed = self.observed;
-        if observed.deletion {
-            let message = "the restored records are kept";
-            return Intent::new(Phase::Terminating, Reason::Deleting, message);
-        }
-        if let Some(done) = observed.done() {
-            return finished(observed, done).with_findings([Finding::of_spec(None)]);
-        }
-        let mut refused = refusals(guards, observed);
-        // A Job that exists goes on, so its status must not say that it waits.
-        if observed.job != Some(Presence::Current) {
-            refused.extend(refusals(SINK_GUARDS, self.findings));
-        }
-        let refusal = Finding::joined(&refused);
-        let intent = match refusal.clone() {
-            Some(refusal) => waiting(observed, refusal).look_again_in(PREREQUISITE_RETRY),
-            None => self.run_job(),
-        };
-        intent.with_findings([Finding::of_spec(refusal)])
-    }
-
-    fn run_job(&self) -> Intent<Step> {
-        let observed = self.observed;
-        let step = match &observed.job {
-            Some(Presence::Missing) => Some(Step::Apply),
-            Some(Presence::Surplus { uid }) => Some(Step::Delete { uid: uid.clone() }),
-            _ => None,
-        };
-        match &observed.cluster {
-            Cluster::Ready { .. } => {}
-            // A Job that has started continues without the operator.
-            Cluster::NotReady { .. } if step.is_none() => {}
-            cluster if cluster.delays_creation(observed.recorded) => {
-                return Intent::waiting(Phase::Provisioning, cluster.standing("restores"));
-            }
-            cluster => return waiting(observed, self.subject.cluster_state(cluster, "restores")),
-        }
-        if let Some(obstacle) = observed.job.as_ref().and_then(|job| job.obstacle("Job")) {
-            return waiting(observed, obstacle).look_again_in(PREREQUISITE_RETRY);
-        }
-        self.by_attempts()
-            .acting(step)
-            .unless(self.findings.job.login.missing_login(), LOGIN_POLL)
-    }
-
-    fn by_attempts(&self) -> Intent<Step> {
-        let observed = self.observed;
-        let job = &self.findings.job;
-        let failed = observed.failed.as_ref();
-        let failed =
-            failed.filter(|it| !job.restart_explains(it, &observed.cluster, observed.recorded));
-        let task = ("restore", Reason::RestoreFailed);
-        if let Some(trouble) =
-            attempts::trouble(task, failed, observed.running.as_ref(), self.subject.now)
-        {
-            let cause = job.jobs.with_next_attempt(trouble.into(), false);
-            return Intent::because(Phase::Degraded, cause)
-                .with_findings(damaged_files::finding(failed));
-        }
-        let message = "the records of the backup are being written";
-        Intent::new(Phase::Provisioning, Reason::Restoring, message)
-    }
+/// Decides what to report and what to do next.
+pub fn decide(observed: &Observation) -> Decision<Step> {
+    let job = &observed.archive_job;
+    let intent = intent(observed);
+    let job_findings = job.findings(intent.phase, intent.reason());
+    let background = background_steps(observed);
+    let intent = intent
+        .with_findings(job_findings)
+        .with_findings(Finding::warning(
+            Reason::RestoreIncomplete,
+            &observed.incomplete,
+        ))
+        .with_findings(observed.meta.refusal_of(&background))
+        .with_ignored(ignored_edit(observed).as_slice())
+        .about(&observed.meta)
+        .with_background(background)
+        .requeue_after(job.requeue_after(observed.running.as_ref()));
+    Decision::new(Kind::Restore, observed.meta.last_phase, intent)
 }
 
-impl Findings {
-    pub(crate) fn common_steps(&self, observed: &Observation) -> Vec<CommonStep> {
-        let is_stored = observed.unnoted.is_none() && observed.done().is_some();
-        self.job.jobs.steps(is_stored)
+fn ignored_edit(observed: &Observation) -> Option<Ignored> {
+    let is_edited = observed.done()?.what != observed.requested.what;
+    Ignored::advice(
+        is_edited.then_some("the edit of this finished restore"),
+        "a new RivvenRestore",
+    )
+}
+
+fn intent(observed: &Observation) -> Intent<Step> {
+    if observed.deletion {
+        let message = "the restored records are kept";
+        return Intent::new(Phase::Terminating, Reason::Deleting, message);
     }
+    if let Some(done) = observed.done() {
+        return finished(observed, done).with_findings([Finding::of_spec(None)]);
+    }
+    let refusal = Cause::joined(&refusals(Group::Spec, GUARD_TABLE, observed));
+    let intent = match refusal.clone() {
+        Some(refusal) => waiting(observed, refusal).requeue_after(PREREQUISITE_RETRY),
+        None => run_job(observed),
+    };
+    intent.with_findings([Finding::of_spec(refusal.map(Finding::from))])
+}
+
+fn run_job(observed: &Observation) -> Intent<Step> {
+    let step = match &observed.job {
+        Some(Presence::Missing) => Some(Step::Apply),
+        Some(Presence::Surplus { uid }) => Some(Step::Delete { uid: uid.clone() }),
+        _ => None,
+    };
+    match &observed.cluster {
+        Cluster::Ready { .. } => {}
+        // A Job that has started continues without the operator.
+        Cluster::NotReady { .. } if step.is_none() => {}
+        cluster if cluster.delays_creation(observed.meta.last_phase) => {
+            return Intent::waiting(Phase::Provisioning, cluster.standing("restores"));
+        }
+        cluster => return waiting(observed, cluster.describe(&observed.meta, "restores")),
+    }
+    if let Some(obstacle) = observed.job.as_ref().and_then(|job| job.obstacle("Job")) {
+        return waiting(observed, obstacle).requeue_after(PREREQUISITE_RETRY);
+    }
+    by_attempts(observed)
+        .acting(step)
+        .unless(observed.archive_job.login.missing_login(), LOGIN_POLL)
+}
+
+fn by_attempts(observed: &Observation) -> Intent<Step> {
+    let job = &observed.archive_job;
+    let failed = observed.failed.as_ref();
+    let failed =
+        failed.filter(|it| !job.restart_explains(it, &observed.cluster, observed.meta.last_phase));
+    let task = ("restore", Reason::RestoreFailed);
+    if let Some(trouble) =
+        attempts::trouble(task, failed, observed.running.as_ref(), observed.meta.now)
+    {
+        let cause = job.jobs.with_next_attempt(trouble.into(), false);
+        return Intent::because(Phase::Degraded, cause)
+            .with_findings(damaged_files::finding(failed));
+    }
+    let message = "the records of the backup are being written";
+    Intent::new(Phase::Provisioning, Reason::Restoring, message)
+}
+
+fn background_steps(observed: &Observation) -> Vec<Step> {
+    if observed.meta.is_orphaning {
+        return Vec::new();
+    }
+    let is_stored = observed.unrecorded.is_none() && observed.done().is_some();
+    observed
+        .archive_job
+        .jobs
+        .steps(is_stored)
+        .map(Step::Job)
+        .collect()
 }
 
 fn finished(observed: &Observation, done: &Outcome) -> Intent<Step> {
@@ -142,10 +133,10 @@ fn finished(observed: &Observation, done: &Outcome) -> Intent<Step> {
             "{records} {were} written, {there} already existed; they have new timestamps, and {headers_lost} have lost their headers: the broker's protocol cannot carry them"
         )
     };
-    let note = observed.unnoted.clone().map(Step::Note);
-    Intent::new(Phase::Ready, Reason::AsWanted, message).acting(note)
+    let record = observed.unrecorded.clone().map(Step::RecordResult);
+    Intent::new(Phase::Ready, Reason::AsWanted, message).acting(record)
 }
 
 fn waiting(observed: &Observation, cause: impl Into<Finding>) -> Intent<Step> {
-    Intent::waiting(Phase::waiting(observed.recorded), cause)
+    Intent::waiting(Phase::waiting(observed.meta.last_phase), cause)
 }

@@ -1,11 +1,10 @@
 //! The guards on a restore. They do not stop an existing Job.
 
-use super::input::Findings;
-use super::observation::Observation;
+use super::observation::{Observation, Sinks};
 use crate::facts::{Prerequisite, Presence};
-use crate::guard::list;
 use crate::reconcile::Guard;
 use crate::status::Reason;
+use crate::text::list;
 
 pub const GUARD_TABLE: &[Guard<Observation>] = &[
     Guard {
@@ -29,14 +28,10 @@ pub const GUARD_TABLE: &[Guard<Observation>] = &[
             _ => None,
         },
     },
-];
-
-/// A sink finds a new topic within seconds, and the positions of its group are restored last.
-pub(super) const SINK_GUARDS: &[Guard<Findings>] = &[
     Guard {
         reason: Reason::SinkWouldDeliver,
-        refuses: |found| {
-            let sinks = list(&found.matching_sinks)?;
+        refuses: |observed| {
+            let sinks = list(&sinks_before_start(observed)?.matching)?;
             Some(format!(
                 "the restored records would be delivered as new ones, because {sinks}: choose a name in spec.rename that no pattern matches, or add the exact topic to that sink if it should deliver them"
             ))
@@ -44,11 +39,17 @@ pub(super) const SINK_GUARDS: &[Guard<Findings>] = &[
     },
     Guard {
         reason: Reason::Unreadable,
-        refuses: |found| {
-            let why = found.unknown_sinks.as_ref()?;
+        refuses: |observed| {
+            let why = sinks_before_start(observed)?.unknown.as_ref()?;
             Some(format!(
                 "a sink may deliver the renamed topics, and that cannot be checked, because {why}: see docs/run/teams.md#namespaces-that-cannot-be-read"
             ))
         },
     },
 ];
+
+/// A sink finds a new topic within seconds, and the positions of its group are restored last. But a Job that exists
+/// goes on, so its status must not say that it waits.
+fn sinks_before_start(observed: &Observation) -> Option<&Sinks> {
+    (observed.job != Some(Presence::Current)).then_some(&observed.sinks)
+}

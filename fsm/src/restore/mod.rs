@@ -1,12 +1,12 @@
-//! The state machine of a RivvenRestore. [`observation`] holds its input, [`guards`] checks whether the
-//! spec can be carried out, and [`Input::decision`] chooses the next steps.
+//! The state machine of a RivvenRestore. [`decide()`] takes an [`Observation`], checks it against the
+//! [`GUARD_TABLE`], and chooses the next [`Step`]s.
 
-pub mod decide;
-pub mod guards;
-mod input;
-pub mod observation;
+mod decide;
+mod guards;
+mod observation;
 mod step;
 
-pub use input::{Findings, Input};
-pub use observation::*;
+pub use decide::decide;
+pub use guards::GUARD_TABLE;
+pub use observation::{Observation, Outcome, RequestedSpec, Sinks};
 pub use step::Step;

@@ -3,8 +3,8 @@
 use chrono::{DateTime, Utc};
 use serde::{Deserialize, Serialize};
 
-use crate::facts::{Cluster, Pod, Prerequisite, Presence};
-use crate::phase::Phase;
+use crate::facts::{ArchiveJob, Cluster, Pod, Prerequisite, Presence};
+use crate::reconcile::Meta;
 
 /// The parts of the spec that decisions depend on.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -34,11 +34,26 @@ pub struct Outcome {
     pub what: String,
 }
 
-/// The input of `decide`.
-#[derive(Clone, Debug, PartialEq, Eq)]
+impl Outcome {
+    /// Records are never written twice, even if the spec has changed since. A dry run is repeated for a changed spec.
+    pub fn finishes(&self, requested: &RequestedSpec) -> bool {
+        !self.dry_run || self.what == requested.what
+    }
+}
+
+/// The sinks that would deliver a topic under a new name that the restore has not begun to write.
+#[derive(Clone, Debug, Default)]
+pub struct Sinks {
+    /// Those whose patterns match it, as text for a message.
+    pub matching: Vec<String>,
+    /// Why there may be more.
+    pub unknown: Option<String>,
+}
+
+/// Everything that a decision depends on.
+#[derive(Clone, Debug)]
 pub struct Observation {
-    /// `status.phase`
-    pub recorded: Option<Phase>,
+    pub meta: Meta,
     /// The object is being deleted.
     pub deletion: bool,
     pub requested: RequestedSpec,
@@ -47,20 +62,23 @@ pub struct Observation {
     /// The Job, compared with the desired one. `None`: there is none, and none is desired.
     pub job: Option<Presence>,
     /// The result that is recorded on the object.
-    pub noted: Option<Outcome>,
+    pub recorded: Option<Outcome>,
     /// A result that the Job has reported and that is not recorded yet.
-    pub unnoted: Option<Outcome>,
+    pub unrecorded: Option<Outcome>,
     /// The pod of the last attempt that ended, if it failed.
     pub failed: Option<Pod>,
     /// The pod of the running attempt.
     pub running: Option<Pod>,
+    /// What the restored backup lacks.
+    pub incomplete: Option<String>,
+    pub archive_job: ArchiveJob,
+    pub sinks: Sinks,
 }
 
 impl Observation {
-    /// The result, if the restore is finished. Records are never written twice, even if the spec has
-    /// changed since. A dry run is repeated for a changed spec.
+    /// The result, if the restore is finished.
     pub fn done(&self) -> Option<&Outcome> {
-        let last = self.unnoted.as_ref().or(self.noted.as_ref())?;
-        (!last.dry_run || last.what == self.requested.what).then_some(last)
+        let last = self.unrecorded.as_ref().or(self.recorded.as_ref());
+        last.filter(|it| it.finishes(&self.requested))
     }
 }

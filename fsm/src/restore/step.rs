@@ -1,36 +1,32 @@
 //! What the operator may do to a restore, one write at a time. Only the Job writes records.
 
 use super::observation::Outcome;
-use crate::reconcile::{HasRules, Rules};
+use crate::reconcile::{JobStep, ReconcileStep, StepPolicy};
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, strum::IntoStaticStr)]
 pub enum Step {
     /// Records the result on the object, so that it outlasts the Job.
-    Note(Outcome),
+    #[strum(serialize = "Note")]
+    RecordResult(Outcome),
     /// Creates the Job.
     Apply,
     /// Deletes the Job of an earlier spec.
     Delete { uid: String },
+    #[strum(transparent)]
+    Job(JobStep),
 }
 
-impl Step {
-    /// The name in metrics and messages.
-    pub const fn name(&self) -> &'static str {
+impl ReconcileStep for Step {
+    fn policy(&self) -> StepPolicy {
         match self {
-            Self::Note(_) => "Note",
-            Self::Apply => "Apply",
-            Self::Delete { .. } => "Delete",
-        }
-    }
-}
-
-impl HasRules for Step {
-    fn rules(&self) -> Rules {
-        Rules {
             // A result is lost with its Job.
-            runs_first: matches!(self, Self::Note(_)),
-            needs_live_read: !matches!(self, Self::Note(_)),
-            ..Rules::named(self.name())
+            Self::RecordResult(_) => StepPolicy {
+                runs_first: true,
+                needs_live_read: false,
+                ..StepPolicy::named(self)
+            },
+            Self::Apply | Self::Delete { .. } => StepPolicy::named(self),
+            Self::Job(_) => StepPolicy::background(self),
         }
     }
 }

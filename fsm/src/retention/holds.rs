@@ -4,11 +4,9 @@
 use std::collections::BTreeMap;
 
 use super::aged::Millis;
-use crate::facts::is_checkpoint;
-use crate::facts::volume::PERCENT_STEP;
+use crate::facts::{PERCENT_STEP, is_checkpoint};
 use crate::pattern::matches;
-use crate::reason::{Cause, Reason};
-use crate::status::Finding;
+use crate::status::{Cause, Finding, Reason};
 
 /// A healthy backup saves a record within this time, so a shorter wait is not reported.
 const USUAL_DELAY: Millis = 120_000;

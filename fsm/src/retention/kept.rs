@@ -40,6 +40,11 @@ impl Kept {
         bytes: NO_LIMIT,
     };
 
+    /// Returns the limits of a topic whose `RivvenTopic` has this configuration.
+    pub fn of_managed(topic: &str, config: &Config) -> Self {
+        kept(topic, Owner::Managed(config), Scope::Managed, Self::ALL)
+    }
+
     /// Returns the limits that keep whatever either keeps.
     #[must_use]
     pub fn longest(self, other: Self) -> Self {

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use super::aged::Millis;
-use super::kept::{Config, Kept, NO_LIMIT, Owner, Scope, kept};
-use crate::facts::ownership::Ownership;
+use super::kept::{Config, Kept, NO_LIMIT, Scope};
+use crate::facts::Ownership;
 
 /// What the spec of a cluster says about retention.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,9 +46,10 @@ pub fn topic_limits(
     let mut named = BTreeMap::new();
     for (topic, ownership, config) in objects {
         let object = &ownership.object;
-        let decides = ownership.manages() && ownership.rival().is_none() && !object.is_deleted;
+        let decides =
+            ownership.manages() && ownership.competing_owner().is_none() && !object.is_deleted;
         if let Some(config) = config.filter(|_| decides) {
-            let limits = kept(&topic, Owner::Managed(&config), Scope::Managed, Kept::ALL);
+            let limits = Kept::of_managed(&topic, &config);
             named.insert(topic, limits);
         } else if object.is_permitted || object.is_marked {
             // The cluster's default must not apply instead. Any other object is ignored, or every namespace

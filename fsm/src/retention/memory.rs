@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::aged::{Aged, Millis, Question};
+use super::checkpoints::millis;
 use super::kept::{Kept, NO_LIMIT};
 use super::shortened::Shortened;
 
@@ -51,37 +52,36 @@ impl Limit {
 
     /// When the limit takes effect. `None` if it is unlimited.
     fn counts_at(&self, grace: Duration) -> Option<Millis> {
-        let grace = Millis::try_from(grace.as_millis()).unwrap_or(Millis::MAX);
-        (self.most != NO_LIMIT).then(|| self.since.saturating_add(grace))
+        (self.most != NO_LIMIT).then(|| self.since.saturating_add(millis(grace)))
     }
 }
 
 impl Remembered {
     const fn new(kept: Kept, since: Millis) -> Self {
-        let (time, bytes) = (
-            Limit {
+        Self {
+            time: Limit {
                 most: kept.time,
                 since,
             },
-            Limit {
+            bytes: Limit {
                 most: kept.bytes,
                 since,
             },
-        );
-        Self {
-            time,
-            bytes,
             is_known: true,
             partitions: Vec::new(),
         }
     }
 
-    /// Updates the limits. Returns the previous ones if either was lowered.
-    fn heed(&mut self, kept: Kept, now: Millis) -> Option<Kept> {
-        let before = Kept {
+    const fn kept(&self) -> Kept {
+        Kept {
             time: self.time.most,
             bytes: self.bytes.most,
-        };
+        }
+    }
+
+    /// Updates the limits. Returns the previous ones if either was lowered.
+    fn heed(&mut self, kept: Kept, now: Millis) -> Option<Kept> {
+        let before = self.kept();
         self.time.heed(kept.time, now);
         self.bytes.heed(kept.bytes, now);
         (kept.time < before.time || kept.bytes < before.bytes).then_some(before)
@@ -155,11 +155,7 @@ impl Memory {
 
     /// Returns the last known limits of a topic.
     pub(super) fn kept(&self, topic: &str) -> Option<Kept> {
-        let topic = self.topics.get(topic)?;
-        Some(Kept {
-            time: topic.time.most,
-            bytes: topic.bytes.most,
-        })
+        self.topics.get(topic).map(Remembered::kept)
     }
 
     /// The topics with a size limit, and their limit per partition in bytes.

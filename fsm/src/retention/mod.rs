@@ -33,7 +33,7 @@ pub(crate) use holds::hold_finding;
 pub use holds::{AwaitedBackup, Backups, Holds, Progress, Undelivered, has_room_to_wait};
 pub use kept::{Config, Kept, KeptTopics, NO_LIMIT, Owner, Rules, Scope, kept};
 pub use limits::{ClusterLimits, topic_limits};
-pub use permission::{Circumstances, Permission};
+pub use permission::{Permission, Preconditions};
 pub use schedule::{Expired, Listed, Schedule};
 pub use shortened::Shortened;
 pub use sizes::Unread;

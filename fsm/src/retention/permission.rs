@@ -6,7 +6,7 @@ use crate::status::{ConditionStatus, ConditionType, Finding, Reason};
 /// What was observed of a cluster. The default permits nothing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[allow(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
-pub struct Circumstances {
+pub struct Preconditions {
     /// The last spec that the operator accepted was found, and no cache is stale and may hide a pause.
     pub is_current: bool,
     /// `storage.deleteExpired` in the last spec that the operator accepted.
@@ -40,7 +40,7 @@ pub enum Permission {
     Delete(Scope),
 }
 
-impl Circumstances {
+impl Preconditions {
     /// Decides what retention may do.
     pub const fn permission(&self) -> Permission {
         if !self.is_current {

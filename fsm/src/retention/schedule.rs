@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use super::aged::{Aged, Dated, Millis, Question};
 use super::checkpoint_reads::CheckpointReads;
+use super::checkpoints::millis;
 use super::holds::{Backups, Holds, Undelivered};
 use super::kept::{Config, Kept, NO_LIMIT, Rules};
 use super::memory::{LEAST_PACE, Memory};
@@ -43,7 +44,7 @@ pub struct Expired {
 /// only, so a new process queries the broker again.
 #[derive(Debug, Default)]
 pub struct Schedule {
-    incarnation: String,
+    container_id: String,
     rules: Option<Rules>,
     memory: Memory,
     sizes: Sizes,
@@ -66,17 +67,17 @@ pub struct Schedule {
 }
 
 impl Schedule {
-    /// Whether a check is due. It stays due until [`over`](Self::over) is called. `incarnation` changes
+    /// Whether a check is due. It stays due until [`over`](Self::over) is called. `container_id` changes
     /// whenever the broker restarts.
-    pub fn is_due(&mut self, incarnation: &str, rules: &Rules, now: Millis) -> bool {
+    pub fn is_due(&mut self, container_id: &str, rules: &Rules, now: Millis) -> bool {
         if is_set_back(std::mem::replace(&mut self.now, now), now) {
             self.next = now;
         }
-        if self.incarnation != incarnation {
+        if self.container_id != container_id {
             self.memory.restarted();
             // A broker that was started on a damaged disk may reuse offsets.
             self.sizes = Sizes::default();
-            incarnation.clone_into(&mut self.incarnation);
+            container_id.clone_into(&mut self.container_id);
         } else if self.rules.as_ref() == Some(rules) && now < self.next {
             return false;
         }
@@ -340,8 +341,7 @@ impl Schedule {
             .limited()
             .next()
             .map(|_| self.at.saturating_add(grown));
-        let delay = Millis::try_from(grace.as_millis()).unwrap_or(Millis::MAX);
-        let counts_at = self.began.unwrap_or(self.at).saturating_add(delay);
+        let counts_at = self.began.unwrap_or(self.at).saturating_add(millis(grace));
         self.has_enforced |= self.at >= counts_at && !self.sizes.is_behind();
         let first = (!self.has_enforced).then_some(counts_at);
         let checkpoints = self.checkpoints.next(grace);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::kept::Kept;
 use super::wording::{size, span};
-use crate::reason::Reason;
+use crate::status::Reason;
 
 /// A topic whose retention limits were lowered.
 #[derive(Clone, Debug, PartialEq, Eq)]

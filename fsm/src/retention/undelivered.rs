@@ -7,9 +7,8 @@ use chrono::{DateTime, SecondsFormat};
 use serde::{Deserialize, Serialize};
 
 use super::aged::Millis;
-use crate::guard::count;
-use crate::reason::{Cause, Reason};
-use crate::status::{Confirmation, Finding};
+use crate::status::{Cause, Confirmation, Finding, Reason};
+use crate::text::count;
 
 /// These limits keep the annotation below 64 KiB.
 const MAX_LOSSES: usize = 50;

@@ -23,7 +23,7 @@ pub(crate) struct Assessment {
     pub kind: Kind,
     /// The name of the object. `None`: remedies keep their placeholder.
     pub name: Option<String>,
-    pub recorded: Option<Phase>,
+    pub last_phase: Option<Phase>,
     /// The phase that the planners ask for, and why.
     pub phase: Phase,
     pub cause: Finding,
@@ -57,7 +57,7 @@ pub struct Status {
 }
 
 impl Status {
-    /// `failure` is that of a step, which ran when the object had the `recorded` phase.
+    /// `failure` is that of a step, which ran when the object had the `last_phase` phase.
     pub(crate) fn compose(of: &Assessment, failure: Option<&Finding>) -> Self {
         let ignored = ignored::findings(&of.ignored, |guard| {
             let mut found = of.findings.iter().chain(&of.blocked_by).chain([&of.cause]);
@@ -73,13 +73,13 @@ impl Status {
             .copied()
             .find(|it| it.is_fault() && can_degrade);
         let headline = failure.or(fault).unwrap_or(&of.cause);
-        let current = of.recorded.unwrap_or(Phase::Pending);
+        let current = of.last_phase.unwrap_or(Phase::Pending);
         let target = match (failure, fault) {
             (Some(_), _) => phase_after_failure(of.kind, current),
             (None, Some(_)) => Phase::Degraded,
             (None, None) => of.phase,
         };
-        let transition = of.kind.table().next_hop(of.recorded, target);
+        let transition = of.kind.table().next_hop(of.last_phase, target);
         let phase = transition.unwrap_or(current);
 
         let shown = row::shown(headline, &findings, target);
@@ -293,13 +293,13 @@ fn unfinished(
     let is_ready = phase == Phase::Ready;
     match refusal {
         // The text of a refusal already has its remedy.
-        Some(refusal) if refusal.needs_person => {
+        Some(refusal) if refusal.needs_user_action => {
             Some(condition(ConditionType::Stalled, true, refusal))
         }
-        _ if !is_ready && headline.needs_person => {
+        _ if !is_ready && headline.needs_user_action => {
             Some(condition_with_remedy(of, ConditionType::Stalled, headline))
         }
-        _ if let Some(unmet) = unmet.filter(|it| it.needs_person) => {
+        _ if let Some(unmet) = unmet.filter(|it| it.needs_user_action) => {
             Some(condition_with_remedy(of, ConditionType::Stalled, unmet))
         }
         // The spec asks for the stop, so nothing is left to reconcile.

@@ -7,7 +7,7 @@
 use ConditionStatus::{False, True};
 
 /// `True`, `False` or `Unknown`, as in Kubernetes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, strum::IntoStaticStr)]
 pub enum ConditionStatus {
     /// The condition holds.
     True,
@@ -19,12 +19,8 @@ pub enum ConditionStatus {
 
 impl ConditionStatus {
     /// The name in `status.conditions[].status`.
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::True => "True",
-            Self::False => "False",
-            Self::Unknown => "Unknown",
-        }
+    pub fn as_str(self) -> &'static str {
+        self.into()
     }
 }
 

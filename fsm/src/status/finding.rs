@@ -51,7 +51,7 @@ pub struct Finding {
     condition_status: Option<ConditionStatus>,
     pub(super) rank: Rank,
     pub(super) effect: Effect,
-    pub(super) needs_person: bool,
+    pub(super) needs_user_action: bool,
     /// See [`Self::unmet`].
     pub(super) is_unmet: bool,
     /// See [`Self::with_event`].
@@ -63,8 +63,7 @@ pub struct Finding {
 
 impl Finding {
     /// A finding with the rank and the condition that the table gives its reason.
-    pub(crate) fn new(reason: impl Into<Reason>, seen: impl Into<String>) -> Self {
-        let reason = reason.into();
+    pub(crate) fn new(reason: Reason, seen: impl Into<String>) -> Self {
         Self {
             reason,
             seen: seen.into(),
@@ -76,7 +75,7 @@ impl Finding {
             condition_status: None,
             rank: reason.rank(),
             effect: Effect::None,
-            needs_person: reason.needs_person(),
+            needs_user_action: reason.needs_user_action(),
             is_unmet: false,
             has_event: false,
             awaited: None,
@@ -86,11 +85,10 @@ impl Finding {
 
     /// Like [`Self::new`], for all that was `seen`, and with the table's remedy. `None` if nothing was seen.
     pub(crate) fn warning(
-        reason: impl Into<Reason>,
+        reason: Reason,
         seen: impl IntoIterator<Item = impl Into<String>>,
     ) -> Option<Self> {
         let seen: Vec<String> = seen.into_iter().map(Into::into).collect();
-        let reason = reason.into();
         (!seen.is_empty()).then(|| Self {
             remedy: Some(reason.remedy()),
             ..Self::new(reason, seen.join("; "))
@@ -101,7 +99,7 @@ impl Finding {
     pub(crate) fn state(
         kind: ConditionType,
         status: impl Into<ConditionStatus>,
-        reason: impl Into<Reason>,
+        reason: Reason,
         seen: impl Into<String>,
     ) -> Self {
         let status = status.into();
@@ -116,7 +114,7 @@ impl Finding {
     }
 
     /// Only a part of the message, in every phase.
-    pub(crate) fn note(reason: impl Into<Reason>, seen: impl Into<String>) -> Self {
+    pub(crate) fn note(reason: Reason, seen: impl Into<String>) -> Self {
         Self {
             condition_type: None,
             rank: Rank::Normal,
@@ -145,12 +143,6 @@ impl Finding {
         }
     }
 
-    /// Joins the refusals of several guards into one, with the reason of the first.
-    pub(crate) fn joined(refusals: &[Self]) -> Option<Self> {
-        let texts: Vec<String> = refusals.iter().map(Self::text).collect();
-        Some(Self::new(refusals.first()?.reason, texts.join("; ")))
-    }
-
     /// Makes the object Degraded. The most urgent fault gives the reason.
     pub(crate) const fn fault(mut self) -> Self {
         self.effect = Effect::Fault;
@@ -164,14 +156,14 @@ impl Finding {
     }
 
     /// Says that nothing goes on until a person acts, although that is not so for its reason in general.
-    pub(crate) const fn needing_person(mut self) -> Self {
-        self.needs_person = true;
+    pub(crate) const fn needing_user_action(mut self) -> Self {
+        self.needs_user_action = true;
         self
     }
 
     /// Says that it may end without a person, although that is not so for its reason in general.
-    pub(crate) const fn needing_no_person(mut self) -> Self {
-        self.needs_person = false;
+    pub(crate) const fn needing_no_user_action(mut self) -> Self {
+        self.needs_user_action = false;
         self
     }
 
@@ -300,7 +292,7 @@ impl Finding {
     pub fn is_refusal(&self) -> bool {
         match self.condition_type {
             Some(ConditionType::ConnectorsAccepted | ConditionType::AclsApplied) => {
-                self.needs_person && self.condition_status == Some(ConditionStatus::False)
+                self.needs_user_action && self.condition_status == Some(ConditionStatus::False)
             }
             _ => self.rank == Rank::Refusal,
         }

@@ -27,7 +27,7 @@ pub(super) fn message(
     // follow it, and the other warnings are left to their conditions.
     let lead = facts.first().copied().unwrap_or(headline);
     let is_of_planner = lead == headline || matches!(lead.rank, Rank::Refusal | Rank::Check);
-    if is_of_planner && lead.action.is_none() && (lead.needs_person || lead.is_fault()) {
+    if is_of_planner && lead.action.is_none() && (lead.needs_user_action || lead.is_fault()) {
         facts.retain(|it| it.reason != Reason::AsWanted);
         warnings.retain(|it| it.rank >= Rank::Refusal);
     }

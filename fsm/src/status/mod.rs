@@ -3,6 +3,7 @@
 //! Two tables declare every [`Reason`] and [`ConditionType`]. The code of a kind returns [`Finding`]s, which
 //! are plain values. One function composes the [`Status`] from them, and nothing can change it afterwards.
 
+mod cause;
 mod compose;
 mod conditions;
 mod confirmation;
@@ -11,8 +12,8 @@ mod ignored;
 mod message;
 mod reasons;
 mod row;
-pub(crate) mod subset;
 
+pub use cause::Cause;
 pub(crate) use compose::Assessment;
 pub use compose::{Planned, Status};
 pub use conditions::{ConditionStatus, ConditionType};

@@ -1,6 +1,6 @@
 //! The table of all reasons. Conditions, Events, metrics and the manual take their codes from it.
 //!
-//! A row has the meaning, the [`Severity`], the code, `needs person` if nothing goes on until somebody acts,
+//! A row has the meaning, the [`Severity`], the code, `needs action` if nothing goes on until somebody acts,
 //! and the remedy.
 //! If a [`Finding`](super::Finding) reports the reason beside the phase, the row also has `[rank]` or
 //! `[rank, condition]`. Add a new row at the end.
@@ -72,7 +72,7 @@ macro_rules! first {
 macro_rules! reasons {
     ($(
         $(#[doc = $doc:literal])+
-        $severity:ident: $name:ident $(needs $person:ident)? $([$rank:ident $(, $condition:ident)?])? => $remedy:literal,
+        $severity:ident: $name:ident $(needs $action:ident)? $([$rank:ident $(, $condition:ident)?])? => $remedy:literal,
     )+) => {
         /// Why an object has its status. The code is also the label in metrics.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -100,8 +100,8 @@ macro_rules! reasons {
             /// Whether nothing goes on before a person acts. What other tools or Kubernetes often
             /// fix within minutes does not count, such as a Secret that is yet to be created or a
             /// node that is being added: whoever waits for the object would give up too early.
-            pub const fn needs_person(self) -> bool {
-                match self { $(Self::$name => !stringify!($($person)?).is_empty(),)+ }
+            pub const fn needs_user_action(self) -> bool {
+                match self { $(Self::$name => !stringify!($($action)?).is_empty(),)+ }
             }
 
             /// The least severe alert that it raises if it lasts.
@@ -167,7 +167,7 @@ reasons! {
     /// A broker's pod is ready but the broker does not answer the operator.
     Warning: BrokerSilent => "Check that the operator can reach the broker's API port 9090 and client port 9292. If a mesh gives all clients one address, raise `config.maxConnectionsPerIp`: see docs/run/meshes.md. `kubectl rivven restart --now` restarts a single broker and applies pending edits, unless they change the version.",
     /// Reconciliation is paused by `spec.paused`.
-    Warning: Paused needs person [Risk] => "Remove `spec.paused`, unless the message reports a recovery that has not finished. In that case, run the command that the message names.",
+    Warning: Paused needs action [Risk] => "Remove `spec.paused`, unless the message reports a recovery that has not finished. In that case, run the command that the message names.",
     /// A step failed. The operator retries with back-off.
     Warning: StepFailed => "The operator retries. If it persists, fix what the message names: often a permission that the operator lacks, or a policy of the namespace.",
     /// An object that must be replaced is still being deleted.
@@ -183,14 +183,14 @@ reasons! {
     /// The cluster has no leader, so topics cannot be created or changed.
     Warning: NoLeader => "Wait for an election. It needs more than half of the brokers up, and able to reach each other on ports 9393 and 9090.",
     /// The brokers had formed a cluster, but none of them remembers it, because all volumes are new or empty.
-    Critical: MembershipLost needs person [Gone, MembershipKept] => "Restore the volumes. To start again without their records, delete the annotation `rivven.io/formed` of the cluster.",
+    Critical: MembershipLost needs action [Gone, MembershipKept] => "Restore the volumes. To start again without their records, delete the annotation `rivven.io/formed` of the cluster.",
     /// The state of the partitions could not be read from the brokers.
     Warning: PartitionsUnknown => "Wait; no broker is restarted until the state is known. If it persists, check that the operator can reach port 9292 of the brokers (NetworkPolicy, mesh).",
     /// The brokers reject the operator's login, so the operator cannot read the state of their partitions.
-    Warning: LoginRefused needs person => "In the Secret that `auth.scramSecretName` names, set `username` and `password` to a user from `users.yaml` who has full permissions. If `users.yaml` was wrong, correct it and delete one broker pod. That broker starts with the corrected file, and the others follow in order.",
+    Warning: LoginRefused needs action => "In the Secret that `auth.scramSecretName` names, set `username` and `password` to a user from `users.yaml` who has full permissions. If `users.yaml` was wrong, correct it and delete one broker pod. That broker starts with the corrected file, and the others follow in order.",
     /// The Secret `rivven-NAME-auth` was deleted and recreated with a new token, while brokers
     /// still run with the old one.
-    Warning: TokenRefused needs person => "Restore the old Secret, or restart all brokers at once with the command in the message: brokers with different tokens reject each other. The cluster is unavailable until they are back.",
+    Warning: TokenRefused needs action => "Restore the old Secret, or restart all brokers at once with the command in the message: brokers with different tokens reject each other. The cluster is unavailable until they are back.",
     /// A partition has no leader: neither reads nor writes are possible.
     Warning: PartitionOffline => "Bring back the brokers that hold the partition's in-sync replicas; the message names the partition.",
     /// A replica does not hold every acknowledged record yet.
@@ -201,48 +201,48 @@ reasons! {
     NoAlert: Deleting => "Wait; the message names what is deleted next.",
 
     /// The object could not be parsed.
-    Warning: Malformed needs person => "Correct the object; the message names the field. If the CRD is older or newer than the operator, install the CRDs of this release.",
+    Warning: Malformed needs action => "Correct the object; the message names the field. If the CRD is older or newer than the operator, install the CRDs of this release.",
     /// The spec has conflicting or invalid values.
-    Warning: InvalidSpec needs person => "Correct the field that the message names.",
+    Warning: InvalidSpec needs action => "Correct the field that the message names.",
     /// A name would be too long for an object or a label.
-    Warning: NameTooLong needs person => "Create the object under a shorter name.",
+    Warning: NameTooLong needs action => "Create the object under a shorter name.",
     /// The spec uses a feature that this release of the operator does not support.
-    Warning: NotSupportedByOperator needs person => "Remove the field, or use a release of the operator that supports it.",
+    Warning: NotSupportedByOperator needs action => "Remove the field, or use a release of the operator that supports it.",
     /// The spec uses something that this installation of the operator does not allow.
-    Info: NotAllowedByInstallation needs person [Advice, SpecAllowed] => "Remove what the message names, or ask your administrator to allow it; the message names the Helm value of the operator's chart.",
+    Info: NotAllowedByInstallation needs action [Advice, SpecAllowed] => "Remove what the message names, or ask your administrator to allow it; the message names the Helm value of the operator's chart.",
     /// The spec has more than one broker, but this broker version runs standalone only.
-    Warning: BrokerCannotCluster needs person => "Set `replicas: 1` and the `version` in the message. No released Rivven can form a cluster: see docs/run/several-brokers.md.",
+    Warning: BrokerCannotCluster needs action => "Set `replicas: 1` and the `version` in the message. No released Rivven can form a cluster: see docs/run/several-brokers.md.",
     /// TLS is enabled, but this broker version is not known to support TLS between brokers.
-    Warning: BrokerCannotServeTls needs person => "Set `replicas: 1` and the `version` in the message. A proxy then terminates TLS.",
+    Warning: BrokerCannotServeTls needs action => "Set `replicas: 1` and the `version` in the message. A proxy then terminates TLS.",
     /// The brokers do not support the requested authentication mechanism.
-    Warning: BrokerCannotAuthenticate needs person => "Use `auth.mechanism: scram` or `mtls`, with a tested `version`. Or set `auth.enabled: false`, and restrict clients with `networkPolicy.clientsFrom`.",
+    Warning: BrokerCannotAuthenticate needs action => "Use `auth.mechanism: scram` or `mtls`, with a tested `version`. Or set `auth.enabled: false`, and restrict clients with `networkPolicy.clientsFrom`.",
     /// The certificate of the brokers or of the workers cannot be used.
-    Warning: CertificateInvalid needs person [Risk, CertificateValid] => "Correct the Secret that the message names. Running brokers keep the last valid certificate.",
+    Warning: CertificateInvalid needs action [Risk, CertificateValid] => "Correct the Secret that the message names. Running brokers keep the last valid certificate.",
     /// Brokers with the new certificate and brokers with the old one would not trust each other.
-    Warning: CertificateNotTrusted needs person => "Rotate the CA in three rollouts: add the new CA to `ca.crt`, then change the certificate, then remove the old CA. Or stop all brokers with `stopped: true`, and start them again.",
+    Warning: CertificateNotTrusted needs action => "Rotate the CA in three rollouts: add the new CA to `ca.crt`, then change the certificate, then remove the old CA. Or stop all brokers with `stopped: true`, and start them again.",
     /// The certificate was requested and has not been issued yet.
     Warning: CertificateNotIssued [Risk] => "See `kubectl describe certificate`: the issuer may be missing, or may have denied the request. A public CA needs `tls.dnsNames` and `tls.onlyDnsNames`.",
     /// A certificate or its CA expires within two weeks.
     Warning: CertificateEnding [Risk, CertificateValid] => "Put a newer certificate into the Secret that the spec names.",
     /// TLS between brokers cannot be turned on or off in a running cluster.
-    Warning: TlsSwitchRefused needs person => "Set `tls.enabled` back, or create a new cluster with the setting that you need.",
+    Warning: TlsSwitchRefused needs action => "Set `tls.enabled` back, or create a new cluster with the setting that you need.",
     /// Something the spec refers to is missing.
     Warning: PrerequisiteMissing [Risk] => "Create what the message names; the operator retries.",
     /// An object with the required name exists and has another owner.
-    Warning: NameCollision needs person => "Give this object another name; the operator never takes over objects that it does not own. Delete the existing object only if its owner no longer needs it or its contents.",
+    Warning: NameCollision needs action => "Give this object another name; the operator never takes over objects that it does not own. Delete the existing object only if its owner no longer needs it or its contents.",
     /// `storage.size` was reduced, but volumes cannot shrink.
-    Warning: StorageShrinkRefused needs person => "Set `storage.size` back to at least the size in use.",
+    Warning: StorageShrinkRefused needs action => "Set `storage.size` back to at least the size in use.",
     /// The storage class was changed, but an existing volume cannot move to another class.
-    Warning: StorageClassChangeRefused needs person => "If a volume exists, set `storage.storageClassName` back. To move the records, see docs/run/move-volume.md.",
+    Warning: StorageClassChangeRefused needs action => "If a volume exists, set `storage.storageClassName` back. To move the records, see docs/run/move-volume.md.",
     /// The spec has too few brokers for the partitions' replicas, or the operator does not know where the replicas are.
-    Warning: ScaleRefused needs person => "Set `replicas` to at least the number that the message names, or give the listed topics fewer replicas.",
+    Warning: ScaleRefused needs action => "Set `replicas` to at least the number that the message names, or give the listed topics fewer replicas.",
     /// The version was lowered.
-    Warning: DowngradeRefused needs person => "Set `version` back to the version in force, which the message names. If the release notes allow the downgrade, set the cluster's annotation `rivven.io/force-version` to the lower version.",
+    Warning: DowngradeRefused needs action => "Set `version` back to the version in force, which the message names. If the release notes allow the downgrade, set the cluster's annotation `rivven.io/force-version` to the lower version.",
     /// The upgrade skips a minor release, which is untested.
-    Warning: VersionSkipRefused needs person => "Upgrade one minor release at a time, or set the cluster's annotation `rivven.io/force-version` to the new version.",
+    Warning: VersionSkipRefused needs action => "Upgrade one minor release at a time, or set the cluster's annotation `rivven.io/force-version` to the new version.",
     /// The rollout was halted because a broker or a worker did not come back. The operator uses the last spec with
     /// which all pods ran.
-    Warning: RolloutHalted needs person => "Revert or correct the spec; the message says what failed. To retry the same spec, change the annotation `rivven.io/restarted-at`. See docs/on-call.md#a-rollout-has-stopped.",
+    Warning: RolloutHalted needs action => "Revert or correct the spec; the message says what failed. To retry the same spec, change the annotation `rivven.io/restarted-at`. See docs/on-call.md#a-rollout-has-stopped.",
     /// A broker that was restarted has not been ready for `minReadySeconds` yet.
     NoAlert: BrokerSettling => "Wait; the message says how long.",
     /// No maintenance window is open.
@@ -257,14 +257,14 @@ reasons! {
     NoAlert: StoppedToGrow => "Wait; the broker starts again when the volume has grown.",
     /// The API server rejects the volume expansion, or the storage does not carry it out. The
     /// brokers run with the old size.
-    Warning: VolumeCannotExpand needs person => "Set `storage.size` back, or remove `storage.autoExpand`. Or set `allowVolumeExpansion: true` on the storage class if its driver supports expansion.",
+    Warning: VolumeCannotExpand needs action => "Set `storage.size` back, or remove `storage.autoExpand`. Or set `allowVolumeExpansion: true` on the storage class if its driver supports expansion.",
     /// The larger volume exceeds a quota of the namespace.
-    Warning: QuotaExceeded needs person => "Raise the quota, or set `storage.size` back, or lower `storage.autoExpand.max`.",
+    Warning: QuotaExceeded needs action => "Raise the quota, or set `storage.size` back, or lower `storage.autoExpand.max`.",
     /// The volume claim of a running broker was deleted. When the broker stops, Kubernetes removes the claim with all
     /// its records.
-    Critical: VolumeClaimDeleted needs person [Emergency] => "Do not stop the broker. Follow docs/repair/recover.md#a-volume-claim-was-deleted. To give up all its records instead, delete the broker's pod and confirm the loss.",
+    Critical: VolumeClaimDeleted needs action [Emergency] => "Do not stop the broker. Follow docs/repair/recover.md#a-volume-claim-was-deleted. To give up all its records instead, delete the broker's pod and confirm the loss.",
     /// The storage driver failed to expand the volume.
-    Warning: VolumeResizeFailed needs person => "Fix the storage error in the message. Or lower `storage.size` to any size above the current capacity, or remove `storage.autoExpand`. See docs/run/storage.md#expand-the-volume.",
+    Warning: VolumeResizeFailed needs action => "Fix the storage error in the message. Or lower `storage.size` to any size above the current capacity, or remove `storage.autoExpand`. See docs/run/storage.md#expand-the-volume.",
     /// A broker's volume is nearly full. When it is full, the broker accepts no more records.
     Info: VolumesFilling [Notice, VolumesFilling] => "Raise `storage.size`. Before you delete records instead, read docs/on-call.md#a-disk-is-full.",
     /// A broker's volume is nearly full, and the volumes have grown as far as
@@ -278,33 +278,33 @@ reasons! {
     /// start.
     NoAlert: EvictionHeld => "Fix what the message names. If it is a budget, see `kubectl get pdb`: a second budget may select the brokers, or a broker is down. The operator retries with back-off.",
     /// A broker did not become ready in time.
-    Warning: BrokerNotBack needs person => "See the log of the broker that the message names, and `kubectl describe pod`; revert the spec if a change caused it.",
+    Warning: BrokerNotBack needs action => "See the log of the broker that the message names, and `kubectl describe pod`; revert the spec if a change caused it.",
     /// A broker's pod is stuck terminating.
-    Warning: BrokerNotStopped needs person => "If the message names a finalizer, repair its controller, or remove the finalizer from the pod. Otherwise see `kubectl get nodes`. If the pod's node is gone for good, delete the node: Kubernetes then starts the broker elsewhere, but some storage deletes a local volume with its node. Do not force-delete the pod while its node may be alive: two brokers could write to one volume. See docs/on-call.md#a-node-is-lost.",
+    Warning: BrokerNotStopped needs action => "If the message names a finalizer, repair its controller, or remove the finalizer from the pod. Otherwise see `kubectl get nodes`. If the pod's node is gone for good, delete the node: Kubernetes then starts the broker elsewhere, but some storage deletes a local volume with its node. Do not force-delete the pod while its node may be alive: two brokers could write to one volume. See docs/on-call.md#a-node-is-lost.",
     /// A volume claim with the required name exists, but is not marked as this cluster's.
-    Warning: StaleVolume needs person => "To keep its records, adopt the claim with the annotation `rivven.io/adopt-volumes: \"true\"` on the cluster. Deleting the claim instead destroys the records, which may be the only copy.",
+    Warning: StaleVolume needs action => "To keep its records, adopt the claim with the annotation `rivven.io/adopt-volumes: \"true\"` on the cluster. Deleting the claim instead destroys the records, which may be the only copy.",
 
     /// A backup is being restored to the volume of a new cluster, or into a running cluster.
     NoAlert: Restoring => "Wait; the log of the Job shows the progress: `rivven-{name}-restore` for a cluster, `rivven-restore-{name}` for a RivvenRestore.",
     /// A backup could not be restored.
     Warning: RestoreFailed => "Fix what the message names. To retry, change the spec or delete the Job.",
     /// `restoreFrom` was removed before the restore had finished.
-    Warning: RestoreAbandoned needs person => "Set `restoreFrom` again. To start with an empty volume instead, delete the claim that the message names, which discards what was restored so far; the archive stays.",
+    Warning: RestoreAbandoned needs action => "Set `restoreFrom` again. To start with an empty volume instead, delete the claim that the message names, which discards what was restored so far; the archive stays.",
 
     /// The scheduler finds no node for the pod.
     Warning: Unschedulable => "The message quotes the scheduler. If the node of a local volume is lost, see docs/repair/rebuild.md#a-lost-node. Otherwise add nodes, or relax `resources`, `affinity` or `nodeSelector`.",
     /// The pod's volume claim is not bound.
     Warning: VolumeNotBound => "Check the storage class, its provisioner and quotas: `kubectl describe pvc`. A wrong `storage.storageClassName` can still be corrected.",
     /// The image cannot be pulled.
-    Warning: ImagePullFailed needs person => "Check `image`, `version` and `imagePullSecrets`; Rivven publishes its broker as `ghcr.io/hupe1980/rivvend`, and its worker as `ghcr.io/hupe1980/rivven-connect`. The image of `rivven-worker` must be built: docs/pipelines/connectors.md#choose-a-worker.",
+    Warning: ImagePullFailed needs action => "Check `image`, `version` and `imagePullSecrets`; Rivven publishes its broker as `ghcr.io/hupe1980/rivvend`, and its worker as `ghcr.io/hupe1980/rivven-connect`. The image of `rivven-worker` must be built: docs/pipelines/connectors.md#choose-a-worker.",
     /// The container cannot be configured: a Secret, ConfigMap or user is wrong.
-    Warning: ContainerConfigError needs person => "Correct what the kubelet names in the message: usually a Secret, a ConfigMap or the user of `securityContext`.",
+    Warning: ContainerConfigError needs action => "Correct what the kubelet names in the message: usually a Secret, a ConfigMap or the user of `securityContext`.",
     /// The broker exited, and the kubelet restarts it.
     Warning: BrokerExited => "Nothing to do if it stays up. The message has the command that shows its log.",
     /// The container exits repeatedly.
-    Warning: CrashLoop needs person => "Read its log with the command in the message, and fix the error in the log. If a broker's volume has become read-only, `kubectl rivven restart` mounts it again.",
+    Warning: CrashLoop needs action => "Read its log with the command in the message, and fix the error in the log. If a broker's volume has become read-only, `kubectl rivven restart` mounts it again.",
     /// The broker was killed because it used more memory than its limit.
-    Warning: OutOfMemory needs person => "Raise `resources.limits.memory`.",
+    Warning: OutOfMemory needs action => "Raise `resources.limits.memory`.",
     /// The pod has failed and is being replaced.
     Warning: PodFailed => "Nothing to do; the pod is replaced. The message says why it failed.",
     /// Records are unavailable while this broker restarts, because it has the only copy.
@@ -316,7 +316,7 @@ reasons! {
     /// Replicas of partitions are moving between brokers.
     NoAlert: ReplicasMoving => "Wait; if it persists, see the log of the broker that the replicas move to.",
     /// A broker that is being removed does not answer, and it has the only in-sync replica of a partition.
-    Warning: LastReplica needs person => "Bring the broker back, or set `replicas` back; the message names the partition.",
+    Warning: LastReplica needs action => "Bring the broker back, or set `replicas` back; the message names the partition.",
     /// A broker's external Service has no load balancer address yet.
     Warning: ExternalAddressPending => "Wait; if it persists, see `kubectl describe service` for the broker's external Service, such as `rivven-{name}-0-ext`: it needs a controller that provides load balancers. `externalAccess.type: NodePort` needs none.",
     /// A broker runs an outdated revision.
@@ -336,15 +336,15 @@ reasons! {
     /// The referenced cluster is being deleted.
     Warning: ClusterTerminating => "Delete this object, or refer to another cluster.",
     /// The cluster does not allow objects from this namespace.
-    Warning: NamespaceNotAllowed needs person => "Add the namespace to `spec.allowedNamespaces` of the cluster.",
+    Warning: NamespaceNotAllowed needs action => "Add the namespace to `spec.allowedNamespaces` of the cluster.",
     /// Two RivvenTopic objects name the same topic, and only one manages it. If both have created or adopted the topic,
     /// retention deletes none of its records.
-    Warning: TopicConflict needs person => "Delete the object that is refused, which leaves the topic as it is. Deleting the managing object can delete the topic and its records, if that object sets `deleteOnRemove`.",
+    Warning: TopicConflict needs action => "Delete the object that is refused, which leaves the topic as it is. Deleting the managing object can delete the topic and its records, if that object sets `deleteOnRemove`.",
     /// A topic with this name exists and was not created by this object.
-    Warning: TopicExists needs person => "Set the annotation `rivven.io/adopt: \"true\"` to manage it, or create this object again with another `topicName`. For a compacted topic, also set `config.cleanupPolicy`.",
+    Warning: TopicExists needs action => "Set the annotation `rivven.io/adopt: \"true\"` to manage it, or create this object again with another `topicName`. For a compacted topic, also set `config.cleanupPolicy`.",
     /// A topic with this name exists. This object is outside the cluster's namespace, so it needs permission to adopt
     /// the topic.
-    Warning: AdoptionNotAllowed needs person => "Name the topic in the annotation `rivven.io/adoptable-topics` of the RivvenCluster, or create this object again with another `topicName`.",
+    Warning: AdoptionNotAllowed needs action => "Name the topic in the annotation `rivven.io/adoptable-topics` of the RivvenCluster, or create this object again with another `topicName`.",
     /// The topic is being created.
     NoAlert: TopicCreating => "Wait.",
     /// The released broker kept the records of a deleted topic with the same name. The operator is deleting those
@@ -355,14 +355,14 @@ reasons! {
     /// The operator is applying the topic's settings, because the spec has changed or the broker has restarted.
     NoAlert: ConfigAltering => "Wait.",
     /// The topic has more partitions than the spec, and partitions cannot be removed.
-    Warning: PartitionShrinkRefused needs person => "Set `partitions` to at least the number in the status.",
+    Warning: PartitionShrinkRefused needs action => "Set `partitions` to at least the number in the status.",
     /// The topic's replication factor differs from the spec, and this release of the operator
     /// cannot change it.
-    Warning: ReplicationChangeRefused needs person => "Set `replicationFactor` to the number that the message names.",
+    Warning: ReplicationChangeRefused needs action => "Set `replicationFactor` to the number that the message names.",
     /// More than one replica is requested, but this broker version does not replicate.
-    Warning: BrokerCannotReplicate needs person => "Set `replicationFactor: 1`, or use a broker version that replicates.",
+    Warning: BrokerCannotReplicate needs action => "Set `replicationFactor: 1`, or use a broker version that replicates.",
     /// More replicas are requested than the cluster has brokers.
-    Warning: NotEnoughBrokers needs person => "Set `replicationFactor` to at most the number of brokers, which the message names.",
+    Warning: NotEnoughBrokers needs action => "Set `replicationFactor` to at most the number of brokers, which the message names.",
     /// The broker refused a request.
     Warning: BrokerRefused => "Fix the broker's error, which the message quotes. The operator retries.",
     /// The broker cannot be reached.
@@ -380,7 +380,7 @@ reasons! {
     /// The last backup has gaps: the broker assigned offsets to records and then lost those records.
     Critical: RecordsMissing => "See docs/on-call.md#records-are-lost. The next backup without new gaps is Ready again.",
     /// The backup is suspended by `spec.suspend`, so it saves no new records.
-    Warning: BackupSuspended needs person [Risk] => "Set `spec.suspend` to false.",
+    Warning: BackupSuspended needs action [Risk] => "Set `spec.suspend` to false.",
     /// Workers are starting.
     NoAlert: WorkersStarting => "Wait; `kubectl get pods` shows their progress. The condition changes when one fails.",
     /// Workers are being added or removed.
@@ -390,14 +390,14 @@ reasons! {
     /// A worker that was running is not ready.
     Warning: WorkerNotReady => "See the pod of the worker that the message names; Kubernetes starts it again.",
     /// The API server refuses the pod of a broker or of a worker.
-    Warning: PodRefused needs person [Emergency] => "Raise the quota, or change the spec so that the pod meets the limit or policy that the message quotes. Kubernetes retries.",
+    Warning: PodRefused needs action [Emergency] => "Raise the quota, or change the spec so that the pod meets the limit or policy that the message quotes. Kubernetes retries.",
     /// The worker exited, and the kubelet restarts it.
     Warning: WorkerExited => "Nothing to do if it stays up. The message has the command that shows its log.",
     /// A connector failed recently. Its worker restarts it, with a back-off of up to a minute.
     Warning: ConnectorFailing => "Fix the connector or the system that it connects to; the message quotes the worker. A corrected Secret applies within a minute. To restart the workers, change the annotation `rivven.io/restarted-at`.",
     /// The worker does not support a connector's settings, or a prerequisite is missing. The other
     /// connectors run.
-    Warning: ConnectorRefused needs person => "Correct the field that the message names for the connector, or use a worker image that supports it.",
+    Warning: ConnectorRefused needs action => "Correct the field that the message names for the connector, or use a worker image that supports it.",
     /// The state of the connectors could not be read from the workers.
     Warning: ConnectorsUnknown => "Check that the operator can reach the workers' health port. A NetworkPolicy or a mesh can block it: see docs/run/meshes.md.",
     /// A topic that a connector needs does not exist, and is not created automatically.
@@ -438,15 +438,15 @@ reasons! {
     /// The backup archive is on a broker's volume, so losing that volume loses both the records and their backup.
     Info: ArchiveOnBrokerVolume [Advice, ArchiveSeparate] => "Use a bucket, or set `claimName` to a volume claim that no broker uses.",
     /// The broker no longer has records that it had acknowledged.
-    Critical: RecordsGone needs person [Gone, RecordsPresent] => "Recover the records before you confirm the loss: see docs/repair/recover.md.",
+    Critical: RecordsGone needs action [Gone, RecordsPresent] => "Recover the records before you confirm the loss: see docs/repair/recover.md.",
     /// The broker accepts no records, because its disk is full or failing. Unless the proxy refuses writes, records
     /// that the broker writes before its next restart can be lost.
-    Critical: WritesRefused needs person [Outage] => "Do what the message says. Before you delete records, see docs/on-call.md#a-disk-is-full.",
+    Critical: WritesRefused needs action [Outage] => "Do what the message says. Before you delete records, see docs/on-call.md#a-disk-is-full.",
     /// A Job tests a new image before the only broker is restarted with it, or before several new brokers start with
     /// it.
     NoAlert: CheckingImage => "Wait; a running broker keeps its current image until the Job has succeeded.",
     /// The new image failed its test run, so the broker keeps its current image.
-    Warning: ImageCheckFailed needs person => "Correct `version` or `image`. To repeat the check, delete its Job. To skip the check, name the image in the annotation `rivven.io/skip-image-check`.",
+    Warning: ImageCheckFailed needs action => "Correct `version` or `image`. To repeat the check, delete its Job. To skip the check, name the image in the annotation `rivven.io/skip-image-check`.",
     /// A pod cannot start, for example because of a volume or of an injected container.
     Warning: PodCannotStart => "Fix what the kubelet names in the message; `kubectl describe pod` shows all its Events.",
     /// The released worker loses records with this sink or setting.
@@ -476,7 +476,7 @@ reasons! {
     /// A client address has reached its connection limit, or may have reached it, so new connections can be refused.
     Warning: ConnectionLimitReached [Advice, ConnectionsAvailable] => "Raise `config.maxConnectionsPerIp` if clients share an address, as behind a service mesh, a load balancer or NAT. See docs/run/meshes.md.",
     /// The archive belongs to another cluster.
-    Warning: ArchiveOwnedByAnotherCluster needs person => "If this cluster replaces the archive's owner, recover the owner's records first, and then take the archive over: see docs/repair/recover.md#a-namespace-was-deleted. Otherwise use another path in the backup's `destination.url`.",
+    Warning: ArchiveOwnedByAnotherCluster needs action => "If this cluster replaces the archive's owner, recover the owner's records first, and then take the archive over: see docs/repair/recover.md#a-namespace-was-deleted. Otherwise use another path in the backup's `destination.url`.",
     /// The records are saved, but something else is missing from the backup.
     Warning: BackupIncomplete [Failure] => "Fix what the message names; the next complete backup is Ready again.",
     /// The backup succeeded, but old restore points could not be deleted.
@@ -497,7 +497,7 @@ reasons! {
     Warning: RecordsLost [Loss, RecordsLost] => "Publish the missing records again if you can, then run `kubectl rivven confirm`, or delete the annotation `rivven.io/records-lost` of the cluster. Until then no record expires and no restore point is deleted.",
     /// The broker deleted records before the backup had saved them, or a file of the archive is damaged and cannot
     /// be repaired.
-    Critical: RecordsNotSaved needs person [Loss, ArchiveComplete] => "If records expired unsaved, raise the topic's retention, back up more often, or set `continuous`. If a file is damaged, put an intact copy back if you have one. Then confirm the loss with the annotation `rivven.io/confirm-gaps`, as the message shows.",
+    Critical: RecordsNotSaved needs action [Loss, ArchiveComplete] => "If records expired unsaved, raise the topic's retention, back up more often, or set `continuous`. If a file is damaged, put an intact copy back if you have one. Then confirm the loss with the annotation `rivven.io/confirm-gaps`, as the message shows.",
     /// A rebuild from the backup that `storage.rebuild` names would not bring everything back.
     Info: RebuildIncomplete [Advice, RebuildComplete] => "Fix the backup, or change the setting that the message names, unless that setting is intended. `storage.rebuild.backupRef` chooses the RivvenBackup.",
     /// The restored backup lacks records or topics that were never saved.
@@ -508,7 +508,7 @@ reasons! {
     /// The operator checks that the changed pod can start, before it stops the running pod.
     NoAlert: CheckingPod => "Wait; the running pod stays until the check has passed.",
     /// Kubernetes would refuse the changed pod, or could not start it, so the running pod stays.
-    Warning: PodCheckFailed needs person => "Correct the field that the message names, or create the object that the field refers to. To apply the change anyway, set the annotation `rivven.io/skip-pod-check: \"true\"`.",
+    Warning: PodCheckFailed needs action => "Correct the field that the message names, or create the object that the field refers to. To apply the change anyway, set the annotation `rivven.io/skip-pod-check: \"true\"`.",
     /// The changed pod fits on no node, so the running pod stays.
     Warning: NoNodeFits => "Correct the field that the message names, or add a node. To apply the change anyway, set the annotation `rivven.io/skip-pod-check: \"true\"`.",
     /// The sidecar that keeps the broker's write-ahead log empty does not run. The broker serves
@@ -525,7 +525,7 @@ reasons! {
     /// The proxy serves requests that lack a login or a permission, and only logs and counts them.
     Info: AuditMode [Notice, ClientsRestricted] => "When `kubectl rivven refusals` lists no new requests, set `auth.mode: Enforce`.",
     /// The cluster does not allow the object's namespace to use this topic name or consumer group name.
-    Warning: NameNotAllowed needs person => "Use a name that begins with `NAMESPACE.`, or add the name to `auth.rbac.names` of the RivvenCluster. To change the `topicName` of a RivvenTopic, delete the object and create it again.",
+    Warning: NameNotAllowed needs action => "Use a name that begins with `NAMESPACE.`, or add the name to `auth.rbac.names` of the RivvenCluster. To change the `topicName` of a RivvenTopic, delete the object and create it again.",
     /// Some logins, roles or rules have not reached the proxy, which keeps the previous ones.
     Warning: AccessNotApplied [Risk, AccessApplied] => "Correct what the message names. See docs/run/logins.md#when-something-fails.",
     /// The node of the only broker does not report to Kubernetes. The broker may still run there.
@@ -553,7 +553,7 @@ reasons! {
     Warning: FileLimitLow [Advice, FilesAvailable] => "Raise the limit of open files, or raise `config.logSegmentBytes`. See docs/run/storage.md#open-files.",
     /// The broker runs without some topics, because its limit of open files is too low. The records of those topics are
     /// kept.
-    Warning: TopicsNotOpened needs person [Risk, FilesAvailable] => "Raise the limit of open files, and restart the broker. See docs/run/storage.md#open-files.",
+    Warning: TopicsNotOpened needs action [Risk, FilesAvailable] => "Raise the limit of open files, and restart the broker. See docs/run/storage.md#open-files.",
     /// The proxy tracks a limited number of ranges of aborted records, and has reached more than half of that limit.
     Warning: ManyAbortedRecords [Advice, TransactionsAvailable] => "Abort fewer transactions, and let old records of the topic in the message expire. Deleting old records early also deletes the committed records among them. Above the limit, clients that abort often must wait before they begin a transaction.",
     /// Kubernetes refuses to create or update the disruption budget. The brokers run regardless.
@@ -569,7 +569,7 @@ reasons! {
     /// A broker uses a volume claim that somebody else has created, so the operator does not expand it.
     Info: VolumeNotAdopted [Notice, VolumesAdopted] => "Adopt the claim with the annotation `rivven.io/adopt-volumes: \"true\"` on the cluster. `storage.reclaimPolicy` then applies to the claim.",
     /// The operator's safeguards are not tested with the new version, so the broker would run without them.
-    Warning: VersionUntested needs person => "Set `version` back, or upgrade to an operator that is tested with the new version. To run without the safeguards, name the version in the annotation `rivven.io/force-version` of the cluster.",
+    Warning: VersionUntested needs action => "Set `version` back, or upgrade to an operator that is tested with the new version. To run without the safeguards, name the version in the annotation `rivven.io/force-version` of the cluster.",
     /// The proxy blocks the compaction of a topic, because compacting it would crash the broker or lose records. The
     /// topic keeps all its records, and grows.
     Warning: CompactionWithheld [Risk, CompactionSafe] => "Do what the message says, and compaction resumes by itself. See docs/run/topics.md#compaction.",
@@ -603,15 +603,15 @@ reasons! {
     NoAlert: SettingIgnored [Notice, SettingsApplied] => "Provide what the message names, or remove the setting.",
     /// A sink's topic pattern matches the new name of a restored topic, so the sink would deliver the old records
     /// again.
-    Warning: SinkWouldDeliver needs person => "Choose another name in `rename`, such as `restored.TOPIC`. If the sink should deliver these records, add the exact topic to its `topics`.",
+    Warning: SinkWouldDeliver needs action => "Choose another name in `rename`, such as `restored.TOPIC`. If the sink should deliver these records, add the exact topic to its `topics`.",
     /// Another cluster has taken over this cluster's backup archive. No record is lost, but new records are not backed
     /// up.
-    Warning: ArchiveTakenOver needs person => "If the takeover was not intended, stop the other cluster's backup, and take the archive back: see docs/repair/recover.md#another-cluster-took-the-archive. Otherwise use another path in the backup's `destination.url`.",
+    Warning: ArchiveTakenOver needs action => "If the takeover was not intended, stop the other cluster's backup, and take the archive back: see docs/repair/recover.md#another-cluster-took-the-archive. Otherwise use another path in the backup's `destination.url`.",
     /// Kubernetes refuses the StatefulSet that keeps an empty broker from starting after its volume claim is lost. The
     /// present StatefulSet stays.
     Warning: VolumeUnprotected [Risk, RebuildComplete] => "Change the admission policy or quota that the message names. The operator then replaces the StatefulSet, which restarts no broker.",
     /// `externalAccess` would let anybody read and delete every record, so its Services lead to no broker.
-    Warning: ExternalAccessBlocked needs person [Risk, SettingsApplied] => "Require logins with `auth`, or client certificates with `tls.clientCaSecretName`. Or restrict the clients with `externalAccess.loadBalancerSourceRanges` or `networkPolicy.clientsFrom`. To admit anybody, set `externalAccess.withoutLogin: true`.",
+    Warning: ExternalAccessBlocked needs action [Risk, SettingsApplied] => "Require logins with `auth`, or client certificates with `tls.clientCaSecretName`. Or restrict the clients with `externalAccess.loadBalancerSourceRanges` or `networkPolicy.clientsFrom`. To admit anybody, set `externalAccess.withoutLogin: true`.",
     /// Expired records are kept, because a sink has not delivered them and the volume has room.
     NoAlert: WaitingForSink [Notice, ExpiredRecordsSaved] => "Fix or start the sink. If you disable or remove it instead, retention deletes the records.",
 }

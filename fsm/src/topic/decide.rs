@@ -6,17 +6,15 @@ use std::time::Duration;
 use super::adoption::Adoption;
 use super::deletion::{self, BROKER_RETRY};
 use super::guards::{GUARD_TABLE, REFUSED_CHANGES};
-use super::input::Input;
-use super::observation::{Acls, Cluster, Observation, Reported};
+use super::observation::{Acls, Observation, Reported};
+use super::step::Step;
 use crate::access::TopicRules;
-use crate::facts::placement;
-use crate::guard::count;
+use crate::facts::{Cluster, placement};
 use crate::phase::{Kind, Phase};
-use crate::reconcile::{Decision, Guard, Intent, refusals};
-use crate::retention::{Kept, Owner, Scope, hold_finding, kept};
-use crate::status::{ConditionStatus, ConditionType, Finding, Ignored, Reason};
-
-pub use super::step::Step;
+use crate::reconcile::{Decision, Group, Intent, refusals};
+use crate::retention::{Kept, hold_finding};
+use crate::status::{Cause, ConditionStatus, ConditionType, Finding, Ignored, Reason};
+use crate::text::count;
 
 const UNWATCHED_RETRY: Duration = Duration::from_secs(10);
 /// The settings with which a broker deletes no record.
@@ -26,161 +24,137 @@ const KEEP_ALL: [(&str, &str); 3] = [
     ("retention.ms", "-1"),
 ];
 
-impl Input<'_> {
-    /// Decides what to report and what to do next.
-    pub fn decision(&self) -> Decision<Step> {
-        let hold = self.findings.hold.as_ref().map(hold_finding);
-        let intent = self
-            .intent(GUARD_TABLE)
-            .with_findings(hold)
-            .with_ignored(&self.ignored())
-            .about(self.subject);
-        Decision::new(Kind::Topic, self.observed.recorded, intent)
-            .with_harmless(|step| self.configures_no_deletion(step))
-    }
-
-    /// Thousands of topics are configured when they are new, and after each start of a standalone broker. Such a
-    /// broker deletes records only by compaction.
-    fn configures_no_deletion(&self, step: &Step) -> bool {
-        let Step::Configure { entries } = step else {
-            return false;
-        };
-        let is_new = !self.observed.adopt && !self.observed.recorded.is_some_and(Phase::has_served);
-        let compacts = entries
-            .get("cleanup.policy")
-            .is_some_and(|it| it.contains("compact"));
-        is_new || (is_standalone(self.observed) && !compacts)
-    }
-
-    pub(crate) fn intent(&self, guards: &[Guard<Observation>]) -> Intent<Step> {
-        let observed = self.observed;
-        if let Some(mut deletion) = observed.deletion {
-            deletion.delete_topic &= !self.subject.is_orphaning;
-            let rival = self.findings.rival.as_deref();
-            return deletion::intent(observed, deletion, rival, self.subject.now);
-        }
-        let refusals = refusals(guards, observed);
-        let refusal = Finding::joined(&refusals);
-        let intent = match refusal.clone() {
-            None => self.by_cluster(observed),
-            Some(_) if goes_on(observed, &refusals) => self.by_cluster(&without_growth(observed)),
-            Some(refusal) => Intent::waiting(Phase::waiting(observed.recorded), refusal),
-        };
-        // No watch reports that a namespace has become readable.
-        let is_unreadable = refusals.iter().any(|it| it.reason() == Reason::Unreadable);
-        // Nor does one report that the connect has recorded its topic, which allows the adoption.
-        let is_new = self
-            .findings
-            .created_at
-            .is_some_and(|at| self.subject.now - at < Adoption::WINDOW);
-        let may_adopt_soon = is_new && observed.exists() && !observed.is_marked();
-        intent
-            .look_again_in((is_unreadable || may_adopt_soon).then_some(UNWATCHED_RETRY))
-            .with_findings([Finding::of_spec(refusal)])
-            .with_findings(self.access_rules())
-            .with_findings(self.contest())
-    }
-
-    /// Tells the object that manages the topic of its rival. A guard tells the rival.
-    fn contest(&self) -> Option<Finding> {
-        let rival = self
-            .findings
-            .rival
-            .as_ref()
-            .filter(|_| self.observed.older.is_none())?;
-        let topic = &self.observed.requested.topic;
-        let seen = format!("RivvenTopic {rival} owns topic {topic} too, so no record is deleted");
-        let action =
-            "delete the object whose settings should not apply, which leaves the topic as it is";
-        let finding = Finding::new(Reason::TopicConflict, seen).with_action(action);
-        Some(
-            finding
-                .in_condition(ConditionType::RetentionEnforced)
-                .risk(),
-        )
-    }
-
-    fn by_cluster(&self, observed: &Observation) -> Intent<Step> {
-        let phase = observed.cluster.waiting_phase(observed.recorded);
-        match (&observed.cluster, &self.findings.withheld) {
-            (Cluster::Ready { uid, .. }, _) if self.findings.rival.is_some() => {
-                on_cluster(&without_deletion(observed), uid, false)
-            }
-            (Cluster::Ready { uid, .. }, _) => {
-                self.with_retention(on_cluster(observed, uid, self.ignored().is_empty()))
-            }
-            // A name that the namespace may not use is observed like a namespace that is not allowed.
-            (Cluster::NotAllowed, Some(withheld)) => Intent::waiting(phase, withheld.clone())
-                .with_findings([Finding::of_spec(Some(withheld.clone().into()))]),
-            (cluster, _) => Intent::waiting(phase, self.subject.cluster_state(cluster, "topics")),
-        }
-    }
-
-    /// Tells the owner of a Ready topic when its records expire.
-    fn with_retention(&self, mut intent: Intent<Step>) -> Intent<Step> {
-        if intent.phase != Phase::Ready {
-            return intent;
-        }
-        let requested = &self.observed.requested;
-        if self.findings.operator_deletes_records {
-            let kept = kept(
-                &requested.topic,
-                Owner::Managed(&requested.config),
-                Scope::Managed,
-                Kept::ALL,
-            );
-            let message = format!("{}; its records {}", intent.cause.text(), kept.describe());
-            intent.cause = Finding::new(intent.reason(), message);
-        }
-        let adopted = "an adopted topic does not inherit the retention of its cluster: set config.retentionMs";
-        intent.with_findings(
-            self.findings
-                .lacks_retention
-                .then(|| Finding::note(Reason::NothingExpires, adopted)),
-        )
-    }
-
-    /// They are reported even for a refused spec, because they may have been written earlier.
-    fn access_rules(&self) -> Option<Finding> {
-        let in_proxy = self.findings.rules.as_ref().map(TopicRules::finding);
-        in_proxy.or_else(|| rules_in_brokers(self.observed))
-    }
-
-    fn ignored(&self) -> Vec<Ignored> {
-        let ignores_rules = matches!(
-            self.access_rules().map(|it| it.reason()),
-            Some(Reason::AuthenticationOff | Reason::RulesOff | Reason::NotSupportedByBroker)
-        );
-        let mut all = self.findings.ignored_settings.clone();
-        all.extend(self.findings.ignored.iter().filter_map(|field| {
-            Ignored::advice(
-                [*field],
-                format!("what kubectl explain rivventopic.spec.{field} says"),
-            )
-        }));
-        all.extend(Ignored::advice(
-            ignores_rules.then_some("acls"),
-            "a cluster that enforces access rules",
-        ));
-        all
-    }
+/// Decides what to report and what to do next.
+pub fn decide(observed: &Observation) -> Decision<Step> {
+    let hold = observed.retention.hold.as_ref().map(hold_finding);
+    let intent = intent(observed)
+        .with_findings(hold)
+        .with_ignored(&ignored(observed))
+        .about(&observed.meta);
+    Decision::new(Kind::Topic, observed.meta.last_phase, intent)
+        .with_harmless(|step| configures_no_deletion(observed, step))
 }
 
-const fn is_standalone(observed: &Observation) -> bool {
-    matches!(
-        observed.cluster,
-        Cluster::Ready {
-            replicates: false,
-            ..
-        }
+/// Thousands of topics are configured when they are new, and after each start of a standalone broker. Such a
+/// broker deletes records only by compaction.
+fn configures_no_deletion(observed: &Observation, step: &Step) -> bool {
+    let Step::Configure { entries } = step else {
+        return false;
+    };
+    let is_new = !observed.adopt && !observed.has_served();
+    let compacts = entries
+        .get("cleanup.policy")
+        .is_some_and(|it| it.contains("compact"));
+    is_new || (observed.cluster.is_standalone() && !compacts)
+}
+
+fn intent(observed: &Observation) -> Intent<Step> {
+    if let Some(deletion) = observed.deletion {
+        return deletion::intent(observed, deletion);
+    }
+    let refusals = refusals(Group::Spec, GUARD_TABLE, observed);
+    let refusal = Cause::joined(&refusals);
+    let intent = match refusal.clone() {
+        None => by_cluster(observed),
+        Some(_) if goes_on(observed, &refusals) => by_cluster(&without_growth(observed)),
+        Some(refusal) => Intent::waiting(Phase::waiting(observed.meta.last_phase), refusal),
+    };
+    // No watch reports that a namespace has become readable.
+    let is_unreadable = refusals.iter().any(|it| it.reason == Reason::Unreadable);
+    // Nor does one report that the connect has recorded its topic, which allows the adoption.
+    let is_new = observed
+        .created_at
+        .is_some_and(|at| observed.meta.now - at < Adoption::WINDOW);
+    let may_adopt_soon = is_new && observed.exists() && !observed.is_marked();
+    intent
+        .requeue_after((is_unreadable || may_adopt_soon).then_some(UNWATCHED_RETRY))
+        .with_findings([Finding::of_spec(refusal.map(Finding::from))])
+        .with_findings(access_rules(observed))
+        .with_findings(contest(observed))
+}
+
+/// Tells the object that manages the topic of a competing owner. A guard tells that owner.
+fn contest(observed: &Observation) -> Option<Finding> {
+    let owners = &observed.owners;
+    let competing_owner = owners
+        .competing_owner
+        .as_ref()
+        .filter(|_| owners.other_owner.is_none())?;
+    let topic = &observed.requested.topic;
+    let seen =
+        format!("RivvenTopic {competing_owner} owns topic {topic} too, so no record is deleted");
+    let action =
+        "delete the object whose settings should not apply, which leaves the topic as it is";
+    let finding = Finding::new(Reason::TopicConflict, seen).with_action(action);
+    Some(
+        finding
+            .in_condition(ConditionType::RetentionEnforced)
+            .risk(),
     )
 }
 
+fn by_cluster(observed: &Observation) -> Intent<Step> {
+    let phase = observed.cluster.waiting_phase(observed.meta.last_phase);
+    match (&observed.cluster, &observed.withheld) {
+        (Cluster::Ready { uid, .. }, _) if observed.owners.competing_owner.is_some() => {
+            on_cluster(&without_deletion(observed), uid, false)
+        }
+        (Cluster::Ready { uid, .. }, _) => with_retention(
+            observed,
+            on_cluster(observed, uid, ignored(observed).is_empty()),
+        ),
+        // A name that the namespace may not use is observed like a namespace that is not allowed.
+        (Cluster::NotAllowed, Some(withheld)) => Intent::waiting(phase, withheld.clone())
+            .with_findings([Finding::of_spec(Some(withheld.clone().into()))]),
+        (cluster, _) => Intent::waiting(phase, cluster.describe(&observed.meta, "topics")),
+    }
+}
+
+/// Tells the owner of a Ready topic when its records expire.
+fn with_retention(observed: &Observation, mut intent: Intent<Step>) -> Intent<Step> {
+    if intent.phase != Phase::Ready {
+        return intent;
+    }
+    let requested = &observed.requested;
+    if observed.retention.operator_deletes_records {
+        let kept = Kept::of_managed(&requested.topic, &requested.config);
+        let message = format!("{}; its records {}", intent.cause.text(), kept.describe());
+        intent.cause = Finding::new(intent.reason(), message);
+    }
+    let adopted =
+        "an adopted topic does not inherit the retention of its cluster: set config.retentionMs";
+    intent.with_findings(
+        observed
+            .retention
+            .is_not_inherited
+            .then(|| Finding::note(Reason::NothingExpires, adopted)),
+    )
+}
+
+/// They are reported even for a refused spec, because they may have been written earlier.
+fn access_rules(observed: &Observation) -> Option<Finding> {
+    let in_proxy = observed.rules.as_ref().map(TopicRules::finding);
+    in_proxy.or_else(|| rules_in_brokers(observed))
+}
+
+fn ignored(observed: &Observation) -> Vec<Ignored> {
+    let ignores_rules = matches!(
+        access_rules(observed).map(|it| it.reason()),
+        Some(Reason::AuthenticationOff | Reason::RulesOff | Reason::NotSupportedByBroker)
+    );
+    let mut all = observed.ignored.clone();
+    all.extend(Ignored::advice(
+        ignores_rules.then_some("acls"),
+        "a cluster that enforces access rules",
+    ));
+    all
+}
+
 /// Whether the topic stays in use, because only changes to it are refused.
-fn goes_on(observed: &Observation, refusals: &[Finding]) -> bool {
+fn goes_on(observed: &Observation, refusals: &[Cause]) -> bool {
     let only_changes = refusals
         .iter()
-        .all(|refusal| REFUSED_CHANGES.contains(&refusal.reason()));
+        .all(|refusal| REFUSED_CHANGES.contains(&refusal.reason));
     observed.is_marked() && observed.reported != Reported::Absent && only_changes
 }
 
@@ -231,7 +205,7 @@ fn on_cluster(observed: &Observation, uid: &str, applies_all: bool) -> Intent<St
         // Otherwise a guard refuses it.
         Reported::Present { .. } | Reported::LeftOver { .. } if !is_claimed => {
             let phase = if observed.is_marked() {
-                Phase::Upgrading.if_served(observed.recorded)
+                Phase::Upgrading.if_served(observed.meta.last_phase)
             } else {
                 Phase::Provisioning
             };
@@ -250,7 +224,7 @@ fn on_cluster(observed: &Observation, uid: &str, applies_all: bool) -> Intent<St
             }];
             act(
                 observed,
-                Phase::Upgrading.if_served(observed.recorded),
+                Phase::Upgrading.if_served(observed.meta.last_phase),
                 Reason::OldRecords,
                 message,
                 steps,
@@ -260,9 +234,9 @@ fn on_cluster(observed: &Observation, uid: &str, applies_all: bool) -> Intent<St
 }
 
 fn unreachable_broker(observed: &Observation, message: &str) -> Intent<Step> {
-    let phase = Phase::Degraded.if_served(observed.recorded);
+    let phase = Phase::Degraded.if_served(observed.meta.last_phase);
     Intent::waiting(phase, Finding::new(Reason::BrokerUnreachable, message))
-        .look_again_in(BROKER_RETRY)
+        .requeue_after(BROKER_RETRY)
 }
 
 fn creation(observed: &Observation) -> impl Iterator<Item = Step> {
@@ -274,7 +248,7 @@ fn creation(observed: &Observation) -> impl Iterator<Item = Step> {
         assignments,
         // The broker may have lost this object's topic. Any remaining records then belong to this
         // object.
-        anew: !observed.is_marked(),
+        is_first_creation: !observed.is_marked(),
     };
     let configure = configures.then(|| Step::Configure {
         entries: observed.requested.config.clone(),
@@ -283,12 +257,7 @@ fn creation(observed: &Observation) -> impl Iterator<Item = Step> {
 }
 
 fn assignments(observed: &Observation) -> Vec<Vec<u32>> {
-    let Cluster::Ready {
-        replicates: true,
-        brokers,
-        ..
-    } = observed.cluster
-    else {
+    let Some(brokers) = observed.cluster.replicating_brokers() else {
         return Vec::new();
     };
     let requested = &observed.requested;
@@ -315,7 +284,7 @@ fn on_topic(
         }];
         return act(
             observed,
-            Phase::Scaling.if_served(observed.recorded),
+            Phase::Scaling.if_served(observed.meta.last_phase),
             Reason::PartitionsGrowing,
             message,
             steps,
@@ -327,7 +296,7 @@ fn on_topic(
         .map(|(key, value)| (key.clone(), value.clone()))
         .collect();
     // A released broker ignores this key and resets it at each start, which would otherwise change every topic.
-    let has_effect = |key: &String| key != "compression.type" || !is_standalone(observed);
+    let has_effect = |key: &String| key != "compression.type" || !observed.cluster.is_standalone();
     if entries.keys().any(has_effect) {
         let keys: Vec<&str> = entries.keys().map(String::as_str).collect();
         let message = format!(
@@ -337,7 +306,7 @@ fn on_topic(
         let steps = [Step::Configure { entries }];
         return act(
             observed,
-            Phase::Upgrading.if_served(observed.recorded),
+            Phase::Upgrading.if_served(observed.meta.last_phase),
             Reason::ConfigAltering,
             message,
             steps,
@@ -362,7 +331,7 @@ fn act(
     steps: impl IntoIterator<Item = Step>,
 ) -> Intent<Step> {
     // The transition table lets a topic that was in use return to Provisioning only through Degraded.
-    let phase = match (observed.recorded, phase) {
+    let phase = match (observed.meta.last_phase, phase) {
         (Some(Phase::Ready | Phase::Scaling | Phase::Upgrading), Phase::Provisioning) => {
             Phase::Degraded
         }
@@ -403,7 +372,7 @@ fn rules_in_brokers(observed: &Observation) -> Option<Finding> {
     let finding = Finding::state(ConditionType::AclsApplied, status, reason, message);
     Some(match observed.acls {
         Acls::Missing => finding.unmet(),
-        Acls::TooMany => finding.unmet().needing_person(),
+        Acls::TooMany => finding.unmet().needing_user_action(),
         // Its owner may believe that the topic is protected.
         Acls::NotSupported | Acls::Anybody => finding.risk(),
         Acls::None | Acls::Written => finding,

@@ -2,30 +2,25 @@
 
 use std::time::Duration;
 
-use chrono::{DateTime, Utc};
-
-use super::observation::{Cluster, Deletion, Heir, Observation, Reported};
+use super::observation::{Deletion, NextOwner, Observation, Reported};
 use super::step::Step;
+use crate::facts::Cluster;
 use crate::phase::Phase;
-use crate::reason::{Cause, Reason};
 use crate::reconcile::Intent;
+use crate::status::{Cause, Reason};
 
 /// How long a deletion waits for a broker before it keeps the topic. One Git commit may delete a topic
 /// and upgrade its cluster, whose brokers get no requests until the upgrade is done.
 pub const RELEASE_AFTER: Duration = Duration::from_mins(30);
 /// The retry delay after a broker gave no usable answer.
-pub const BROKER_RETRY: Duration = Duration::from_secs(2);
+pub(crate) const BROKER_RETRY: Duration = Duration::from_secs(2);
 
-pub(super) fn intent(
-    observed: &Observation,
-    deletion: Deletion,
-    rival: Option<&str>,
-    now: DateTime<Utc>,
-) -> Intent<Step> {
-    if let Some(heir) = observed.heir.as_ref().filter(|_| observed.is_marked()) {
-        return hand_over(observed, heir);
+pub(super) fn intent(observed: &Observation, deletion: Deletion) -> Intent<Step> {
+    let next_owner = observed.owners.next_owner.as_ref();
+    if let Some(next_owner) = next_owner.filter(|_| observed.is_marked()) {
+        return hand_over(observed, next_owner);
     }
-    if let Some(why) = why_topic_stays(observed, deletion, rival) {
+    if let Some(why) = why_topic_stays(observed, deletion) {
         return release(observed, Reason::TopicKept, &why);
     }
     // Another finalizer can keep the object after the deletion, when a client has a new topic of this name.
@@ -44,12 +39,12 @@ pub(super) fn intent(
             deleting("the topic is being deleted")
                 .with_steps([Step::DeleteTopic, Step::RemoveFinalizer { reason }])
         }
-        _ => wait(observed, deletion, now),
+        _ => wait(observed, deletion),
     }
 }
 
 /// Keeps the topic regardless of `deleteOnRemove`, because it now belongs to the other object.
-fn hand_over(observed: &Observation, to: &Heir) -> Intent<Step> {
+fn hand_over(observed: &Observation, to: &NextOwner) -> Intent<Step> {
     let message = format!(
         "the topic stays, and RivvenTopic {} manages it from now on",
         to.name
@@ -63,18 +58,19 @@ fn hand_over(observed: &Observation, to: &Heir) -> Intent<Step> {
     deleting(&message).with_steps(steps.into_iter().filter(|_| observed.finalizer))
 }
 
-fn why_topic_stays(
-    observed: &Observation,
-    deletion: Deletion,
-    rival: Option<&str>,
-) -> Option<String> {
-    if !deletion.delete_topic {
+fn why_topic_stays(observed: &Observation, deletion: Deletion) -> Option<String> {
+    if !deletion.delete_topic || observed.meta.is_orphaning {
         return Some("the topic stays on the broker".to_owned());
     }
-    if observed.mark.is_none() {
+    let owners = &observed.owners;
+    if owners.owned_on_cluster.is_none() {
         return Some("this object never created a topic".to_owned());
     }
-    if let Some(owner) = observed.older.as_deref().or(rival) {
+    if let Some(owner) = owners
+        .other_owner
+        .as_ref()
+        .or(owners.competing_owner.as_ref())
+    {
         return Some(format!(
             "the topic stays, and RivvenTopic {owner} manages it"
         ));
@@ -98,16 +94,10 @@ fn why_topic_stays(
     Some(why.to_owned())
 }
 
-fn wait(observed: &Observation, deletion: Deletion, now: DateTime<Utc>) -> Intent<Step> {
-    let (
-        Cause {
-            reason,
-            message: why,
-        },
-        retry,
-    ) = obstacle(observed);
-    let waited = now
-        .signed_duration_since(deletion.requested_at)
+fn wait(observed: &Observation, deletion: Deletion) -> Intent<Step> {
+    let (cause, retry) = obstacle(observed);
+    let why = &cause.message;
+    let waited = (observed.meta.now - deletion.requested_at)
         .to_std()
         .unwrap_or_default();
     let Some(remaining) = RELEASE_AFTER
@@ -121,19 +111,17 @@ fn wait(observed: &Observation, deletion: Deletion, now: DateTime<Utc>) -> Inten
         "{why}: the topic is deleted as soon as possible; to keep it, set deleteOnRemove: false"
     );
     deleting(&message)
-        .blocked_by([Cause::new(reason, why)])
-        .look_again_in(retry.unwrap_or(remaining))
+        .blocked_by([cause])
+        .requeue_after(retry.unwrap_or(remaining))
 }
 
 /// What blocks the topic's deletion, and the requeue delay. A watch reports when the cluster is Ready,
 /// but none reports when a broker answers.
 fn obstacle(observed: &Observation) -> (Cause, Option<Duration>) {
     match &observed.cluster {
-        Cluster::Stopped { .. } => (observed.cluster.standing("topics"), None),
-        Cluster::NotReady { phase, .. } => (
-            Cause::new(Reason::ClusterNotReady, format!("the cluster is {phase}")),
-            None,
-        ),
+        Cluster::Stopped { .. } | Cluster::NotReady { .. } => {
+            (observed.cluster.standing("topics"), None)
+        }
         Cluster::Unknown { why } => (Cause::new(Reason::Unreadable, why), None),
         _ => (
             Cause::new(Reason::BrokerUnreachable, "the broker does not answer"),

@@ -1,16 +1,16 @@
 //! The guards on a topic's spec. They are checked before any change is requested from the broker.
 
-use super::observation::{Cluster, Observation, Reported};
-use crate::guard::count;
+use super::observation::{Observation, Reported};
 use crate::reconcile::Guard;
 use crate::status::Reason;
+use crate::text::{count, list};
 
 const POLICY: &str = "cleanup.policy";
 
 pub const GUARD_TABLE: &[Guard<Observation>] = &[
     Guard {
         reason: Reason::InvalidSpec,
-        refuses: invalid,
+        refuses: |observed| list(&observed.requested.problems),
     },
     Guard {
         reason: Reason::BrokerCannotReplicate,
@@ -55,21 +55,9 @@ pub(super) const REFUSED_CHANGES: &[Reason] = &[
     Reason::ReplicationChangeRefused,
 ];
 
-fn invalid(observed: &Observation) -> Option<String> {
-    let problems = &observed.requested.problems;
-    (!problems.is_empty()).then(|| problems.join("; "))
-}
-
 fn cannot_replicate(observed: &Observation) -> Option<String> {
     let replication = observed.requested.replication;
-    let is_standalone = matches!(
-        observed.cluster,
-        Cluster::Ready {
-            replicates: false,
-            ..
-        }
-    );
-    (is_standalone && replication > 1).then(|| {
+    (observed.cluster.is_standalone() && replication > 1).then(|| {
         format!(
             "replicationFactor {replication} is requested, but the brokers of this cluster do not replicate: set {} to 1", fields_above(observed, 1)
         )
@@ -77,14 +65,7 @@ fn cannot_replicate(observed: &Observation) -> Option<String> {
 }
 
 fn more_replicas_than_brokers(observed: &Observation) -> Option<String> {
-    let Cluster::Ready {
-        replicates: true,
-        brokers,
-        ..
-    } = observed.cluster
-    else {
-        return None;
-    };
+    let brokers = observed.cluster.replicating_brokers()?;
     let replication = observed.requested.replication;
     (replication > brokers).then(|| {
         format!(
@@ -104,7 +85,7 @@ fn fields_above(observed: &Observation, replicas: u32) -> &'static str {
 }
 
 fn managed_by_another(observed: &Observation) -> Option<String> {
-    let owner = observed.older.as_ref()?;
+    let owner = observed.owners.other_owner.as_ref()?;
     let topic = &observed.requested.topic;
     let contest = if observed.is_marked() {
         ", and no record expires while this object owns it too"

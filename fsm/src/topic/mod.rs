@@ -1,20 +1,24 @@
-//! The state machine of a RivvenTopic. [`observation`] holds its input, [`guards`] checks whether the
-//! spec can be carried out, and [`Input::decision`] chooses the next steps.
+//! The state machine of a RivvenTopic. [`decide()`] takes an [`Observation`], checks it against the
+//! [`GUARD_TABLE`], and chooses the next [`Step`]s.
 
 mod adoption;
-pub mod decide;
+mod decide;
 mod deletion;
-pub mod guards;
+mod guards;
 mod inherited;
-mod input;
-pub mod observation;
+mod leftovers;
+mod observation;
+mod packs;
 mod step;
 
-pub use crate::facts::ownership::{Claimant, Ownership};
-pub use crate::facts::placement;
 pub use adoption::Adoption;
+pub use decide::decide;
 pub use deletion::RELEASE_AFTER;
+pub use guards::GUARD_TABLE;
 pub use inherited::{ClusterDefaults, EARLIER_RETENTION, Inheritance, Inherited};
-pub use input::{Findings, Input};
-pub use observation::*;
+pub use leftovers::{Creation, Leftovers};
+pub use observation::{
+    Acls, Deletion, NextOwner, Observation, Owners, Reported, RequestedSpec, Retention,
+};
+pub use packs::compaction_problem;
 pub use step::Step;

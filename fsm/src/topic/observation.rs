@@ -4,8 +4,11 @@ use std::collections::BTreeMap;
 
 use chrono::{DateTime, Utc};
 
-pub use crate::facts::Cluster;
+use crate::access::TopicRules;
+use crate::facts::Cluster;
 use crate::phase::Phase;
+use crate::reconcile::Meta;
+use crate::status::{Cause, Ignored};
 
 /// The parts of the spec that decisions depend on.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -70,36 +73,63 @@ pub struct Deletion {
 
 /// Another object in the same namespace that names the same topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Heir {
+pub struct NextOwner {
     pub name: String,
     /// The uid, which is the precondition of the write that hands the topic over.
     pub uid: String,
 }
 
-/// The input of `decide`.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// The objects that have a claim to the topic. Other objects are named as `namespace/name`.
+#[derive(Clone, Debug, Default)]
+pub struct Owners {
+    /// The ownership mark: the uid of the cluster on which this object created or adopted its topic.
+    pub owned_on_cluster: Option<String>,
+    /// The object that has [precedence](super::Ownership::other_owner) for the same topic.
+    pub other_owner: Option<String>,
+    /// An object that [owns the topic too](super::Ownership::competing_owner).
+    pub competing_owner: Option<String>,
+    /// The object that takes over the topic when this one is deleted: a renamed copy or a duplicate.
+    pub next_owner: Option<NextOwner>,
+}
+
+/// Whether the topic's records expire.
+#[derive(Clone, Debug, Default)]
+pub struct Retention {
+    /// Why retention waits for a backup or a sink.
+    pub hold: Option<Cause>,
+    /// The operator deletes the expired records of this cluster.
+    pub operator_deletes_records: bool,
+    /// The topic was adopted, and would inherit its retention otherwise.
+    pub is_not_inherited: bool,
+}
+
+/// Everything that a decision depends on.
+#[derive(Clone, Debug)]
 pub struct Observation {
-    /// `status.phase`
-    pub recorded: Option<Phase>,
+    pub meta: Meta,
+    /// When the object was created.
+    pub created_at: Option<DateTime<Utc>>,
     pub deletion: Option<Deletion>,
     /// The operator's finalizer is on the object.
     pub finalizer: bool,
     pub requested: RequestedSpec,
+    /// The fields that differ from their defaults, and that the cluster does not enforce.
+    pub ignored: Vec<Ignored>,
     pub cluster: Cluster,
-    /// The ownership mark: the uid of the cluster on which this object created or adopted its topic.
-    pub mark: Option<String>,
+    /// Why the object's namespace may not use the topic's name.
+    pub withheld: Option<Cause>,
+    pub owners: Owners,
     /// The object has the annotation that lets it adopt a topic that it did not create.
     pub adopt: bool,
     /// The cluster's owner allows the adoption. Always true within the cluster's namespace.
     pub adoptable: bool,
-    /// The object that has [precedence](super::Ownership::other_owner) for the same topic, as `namespace/name`.
-    pub older: Option<String>,
-    /// The object that takes over the topic when this one is deleted: a renamed copy or a duplicate.
-    pub heir: Option<Heir>,
     /// An unreadable namespace, in which another object may manage the topic.
     pub unread: Option<String>,
     pub reported: Reported,
     pub acls: Acls,
+    /// The state of the access rules in the proxy, if one checks logins.
+    pub rules: Option<TopicRules>,
+    pub retention: Retention,
 }
 
 impl Observation {
@@ -109,7 +139,7 @@ impl Observation {
         match &self.cluster {
             Cluster::Ready { uid, .. }
             | Cluster::NotReady { uid, .. }
-            | Cluster::Stopped { uid } => self.mark.as_ref() == Some(uid),
+            | Cluster::Stopped { uid } => self.owners.owned_on_cluster.as_ref() == Some(uid),
             Cluster::Missing
             | Cluster::Unknown { .. }
             | Cluster::NotAllowed
@@ -127,6 +157,6 @@ impl Observation {
 
     /// The topic was in use when the phase was recorded.
     pub fn has_served(&self) -> bool {
-        self.recorded.is_some_and(Phase::has_served)
+        self.meta.last_phase.is_some_and(Phase::has_served)
     }
 }

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use super::observation::Heir;
-use crate::reason::Reason;
-use crate::reconcile::{HasRules, Rules};
+use super::observation::NextOwner;
+use crate::reconcile::{ReconcileStep, StepPolicy};
+use crate::status::Reason;
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, strum::IntoStaticStr)]
 pub enum Step {
     /// Marks the topic as this object's and adds the finalizer. It runs after the topic was seen to be
     /// absent and before it is created, so that a deletion of the object cannot miss the topic.
@@ -19,7 +19,7 @@ pub enum Step {
         /// replicate.
         assignments: Vec<Vec<u32>>,
         /// This object has not had the topic before, so any records in it belong to an earlier topic.
-        anew: bool,
+        is_first_creation: bool,
     },
     /// Deletes the records of an earlier topic. The broker keeps a deleted topic's records for the next
     /// topic with that name, and shows them again after a restart.
@@ -34,7 +34,7 @@ pub enum Step {
     /// Deletes the records and then the topic, because a released broker keeps the files of a deleted topic.
     DeleteTopic,
     /// Marks the topic as another object's, before this object is deleted.
-    HandOver { to: Heir },
+    HandOver { to: NextOwner },
     /// Also reports in an Event what became of the topic.
     RemoveFinalizer { reason: Reason },
 }
@@ -45,23 +45,9 @@ impl Step {
         matches!(self, Self::RemoveFinalizer { .. })
     }
 
-    /// The name in metrics and messages.
-    pub const fn name(&self) -> &'static str {
-        match self {
-            Self::Claim { .. } => "Claim",
-            Self::Create { .. } => "Create",
-            Self::Empty { .. } => "Empty",
-            Self::Grow { .. } => "Grow",
-            Self::Configure { .. } => "Configure",
-            Self::DeleteTopic => "DeleteTopic",
-            Self::HandOver { .. } => "HandOver",
-            Self::RemoveFinalizer { .. } => "RemoveFinalizer",
-        }
-    }
-
     /// Whether the next phase change reports the step, so that it needs no Event. There may be thousands
     /// of topics, and each Event is a write.
-    pub const fn is_told_by_the_phase(&self) -> bool {
+    pub(crate) const fn is_told_by_the_phase(&self) -> bool {
         matches!(
             self,
             Self::Claim { .. } | Self::Create { .. } | Self::Grow { .. } | Self::Configure { .. }
@@ -81,13 +67,13 @@ impl Step {
     }
 }
 
-impl HasRules for Step {
-    fn rules(&self) -> Rules {
-        Rules {
+impl ReconcileStep for Step {
+    fn policy(&self) -> StepPolicy {
+        StepPolicy {
             failure: if self.asks_broker() {
-                Reason::BrokerRefused.into()
+                Reason::BrokerRefused
             } else {
-                Reason::StepFailed.into()
+                Reason::StepFailed
             },
             needs_live_read: !matches!(
                 self,
@@ -103,7 +89,7 @@ impl HasRules for Step {
             ),
             removes_finalizer: self.releases(),
             reports_success: !self.is_told_by_the_phase(),
-            ..Rules::named(self.name())
+            ..StepPolicy::named(self)
         }
     }
 }

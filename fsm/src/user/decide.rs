@@ -2,150 +2,94 @@
 
 use std::time::Duration;
 
-use chrono::{DateTime, SecondsFormat, Utc};
+use chrono::SecondsFormat;
 
-use super::observation::{Connection, Observation, Rotation};
-use crate::access::Confirmation;
+use super::guards::{deletion_obstacle, secret_obstacle};
+use super::observation::{Observation, Rotation};
+use super::step::Step;
+use crate::access::PolicySync;
 use crate::facts::{Cluster, Presence};
-use crate::guard::{is_on, joined};
-use crate::input::Subject;
 use crate::phase::{Kind, Phase};
-use crate::reason::{Cause, Reason};
-use crate::reconcile::{Decision, HasRules, Intent, Rules};
-use crate::status::{ConditionType, Finding};
-use crate::versions::NEWEST;
+use crate::reconcile::{Decision, Intent};
+use crate::status::{Cause, ConditionType, Finding, Ignored, Reason};
 
 /// The requeue delay while the user waits for something that no watch reports.
 const RETRY: Duration = Duration::from_secs(10);
 
-/// What the operator may do to a user, one write at a time.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Step {
-    AddFinalizer,
-    /// Creates or repairs the Secret.
-    Apply,
-    /// Stores the next password beside the current one.
-    StagePassword,
-    /// Makes the next password the current one.
-    PromotePassword,
-    /// Ends the previous password.
-    ExpirePassword,
-    RemoveFinalizer,
-    /// Replaces all passwords by a new one.
-    RevokePasswords,
+/// Decides what to report and what to do next.
+pub fn decide(observed: &Observation) -> Decision<Step> {
+    let intent = intent(observed)
+        .with_ignored(&observed.ignored)
+        .with_ignored(waiting_revocation(observed).as_slice())
+        .about(&observed.meta);
+    Decision::new(Kind::User, observed.meta.last_phase, intent)
 }
 
-impl Step {
-    /// The name in metrics and messages.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::AddFinalizer => "AddFinalizer",
-            Self::Apply => "Apply",
-            Self::StagePassword => "StagePassword",
-            Self::PromotePassword => "PromotePassword",
-            Self::ExpirePassword => "ExpirePassword",
-            Self::RemoveFinalizer => "RemoveFinalizer",
-            Self::RevokePasswords => "RevokePasswords",
-        }
-    }
-}
-
-impl HasRules for Step {
-    fn rules(&self) -> Rules {
-        Rules {
-            // A stale cache may show the previous request, and a second rotation would end a password in use.
-            // The other steps can be a part of ending a login or a password, and repeating them does no harm.
-            needs_live_read: matches!(self, Self::StagePassword | Self::RevokePasswords),
-            removes_finalizer: *self == Self::RemoveFinalizer,
-            ..Rules::named(self.name())
-        }
-    }
-}
-
-pub type Input<'a> = crate::input::Input<'a, Observation, ()>;
-
-impl Input<'_> {
-    /// Decides what to report and what to do next.
-    pub fn decision(&self) -> Decision<Step> {
-        let intent = intent(self.subject, self.observed)
-            .with_ignored(&self.observed.ignored)
-            .about(self.subject);
-        Decision::new(Kind::User, self.observed.recorded, intent)
-    }
-}
-
-fn intent(subject: &Subject<'_>, observed: &Observation) -> Intent<Step> {
+fn intent(observed: &Observation) -> Intent<Step> {
     if observed.deletion {
-        return deletion(subject, observed);
+        return deletion(observed);
     }
     let mut refusals = observed.refusals.clone();
-    let password = observed.password_problem.iter();
-    refusals.extend(password.map(|why| Cause::new(Reason::PrerequisiteMissing, why)));
-    let refusal = joined(&refusals);
-    let obstacle = obstacle(subject, observed).filter(|it| is_on::<Observation>(it.reason));
-    let intent = match (obstacle, next_step(observed, subject.now), &refusal) {
+    refusals.extend(unusable_password(observed));
+    let refusal = Cause::joined(&refusals);
+    let intent = match (secret_obstacle(observed), next_step(observed), &refusal) {
         (Some(cause), ..) => waiting(observed, cause),
         (None, Some(step), _) => act(observed, step),
         (None, None, Some(refusal)) => waiting(observed, refusal.clone()),
-        (None, None, None) if is_open(observed) => without_login(observed),
+        (None, None, None) if observed.access.is_open() => without_login(observed),
         (None, None, None) => by_proxy(observed),
     };
     intent
         .with_findings([Finding::of_spec(refusal.map(Finding::from))])
-        .look_again_in(observed.next_read)
+        .requeue_after(observed.next_read)
 }
 
-/// Whether the broker needs no login, so that there is nothing for a proxy to confirm.
-fn is_open(observed: &Observation) -> bool {
-    !observed.has_logins && observed.connection == Connection::WithoutLogin
+fn unusable_password(observed: &Observation) -> Option<Cause> {
+    let why = observed.password.problem.as_ref()?;
+    let effect = if observed.password.revocation_waits {
+        "; the revocation waits for it, so the old password is still valid"
+    } else {
+        ""
+    };
+    Some(Cause::new(
+        Reason::PrerequisiteMissing,
+        format!("{why}{effect}"),
+    ))
 }
 
-/// Returns what keeps the operator from writing the user's Secret. A broker that is down does not, so
-/// that it starts with the current passwords.
-fn obstacle(subject: &Subject<'_>, observed: &Observation) -> Option<Cause> {
-    // A client takes a Secret without a CA as the instruction to use plaintext.
-    let is_known = observed.connection != Connection::Unknown;
-    let is_supported = observed.has_logins || is_open(observed);
-    match &observed.cluster {
-        Cluster::Ready { .. } if !is_known => {
-            let message = "the cluster's ConfigMap does not say how to connect yet; if the cluster is paused, resume it";
-            return Some(Cause::new(Reason::ClusterNotReady, message));
-        }
-        Cluster::Ready { .. } if !is_supported => {
-            let message = format!(
-                "the brokers of this cluster check logins themselves, so the operator cannot add one: add the user to the Secret in auth.scramSecretName, or use a RivvenCluster of version {NEWEST}"
-            );
-            return Some(Cause::new(Reason::AuthenticationOff, message));
-        }
-        Cluster::Ready { .. } | Cluster::NotReady { .. } | Cluster::Stopped { .. }
-            if is_known && is_supported => {}
-        cluster => return Some(subject.cluster_state(cluster, "users")),
-    }
-    match &observed.secret {
-        Presence::Foreign { owner } => Some(Cause::new(
-            Reason::NameCollision,
-            format!(
-                "the Secret that this user needs belongs to {owner}; rename this user, or delete that object"
-            ),
-        )),
-        secret => secret.obstacle("Secret"),
-    }
+/// Whoever has asked for a revocation, or has deleted the Secret of a leaked password, may believe that it has ended.
+fn waiting_revocation(observed: &Observation) -> Option<Ignored> {
+    let needs = "a new password in the Secret of passwordSecretRef, and until then the old password is still valid";
+    Ignored::protection(
+        observed
+            .password
+            .revocation_waits
+            .then_some("rivven.io/revoke"),
+        needs,
+    )
 }
 
-fn next_step(observed: &Observation, now: DateTime<Utc>) -> Option<Step> {
+fn next_step(observed: &Observation) -> Option<Step> {
     if !observed.finalizer {
         return Some(Step::AddFinalizer);
     }
-    let has_password = observed.password_problem.is_none();
-    match (&observed.secret, observed.rotation) {
+    let has_password = observed.password.problem.is_none();
+    match (&observed.secret, observed.password.rotation) {
         (Presence::Missing, _) => has_password.then_some(Step::Apply),
         (_, Rotation::Revocation) if has_password => Some(Step::RevokePasswords),
         (Presence::Drifted | Presence::Stale, _) => Some(Step::Apply),
-        _ if observed.previous_until.is_some_and(|end| end <= now) => Some(Step::ExpirePassword),
+        _ if observed
+            .password
+            .previous_until
+            .is_some_and(|end| end <= observed.meta.now) =>
+        {
+            Some(Step::ExpirePassword)
+        }
         (_, Rotation::Requested) if has_password => Some(Step::StagePassword),
         // Applications may read the new password at once, so the proxy must have it first.
         (_, Rotation::Staged)
-            if observed.confirmation == Confirmation::Confirmed || is_open(observed) =>
+            if observed.access.confirmation == PolicySync::Confirmed
+                || observed.access.is_open() =>
         {
             Some(Step::PromotePassword)
         }
@@ -172,7 +116,7 @@ fn without_login(observed: &Observation) -> Intent<Step> {
     // As with logins, a new user waits for the broker, and a later restart does not concern it.
     let is_usable = match observed.cluster {
         Cluster::Ready { .. } => true,
-        Cluster::NotReady { .. } => observed.recorded.is_some_and(Phase::has_served),
+        Cluster::NotReady { .. } => observed.meta.last_phase.is_some_and(Phase::has_served),
         _ => false,
     };
     if !is_usable {
@@ -192,15 +136,20 @@ fn without_login(observed: &Observation) -> Intent<Step> {
 fn by_proxy(observed: &Observation) -> Intent<Step> {
     let login = &observed.login;
     let obstacle = observed
+        .access
         .confirmation
         .obstacle(&format!("the login {login}"));
     match (&observed.cluster, obstacle) {
         (Cluster::Ready { .. } | Cluster::NotReady { .. }, None) => {
-            let previous = observed.previous_until.map_or_else(String::new, |end| {
-                let end = end.to_rfc3339_opts(SecondsFormat::Secs, true);
-                format!("; its previous password is valid until {end}")
-            });
+            let previous = observed
+                .password
+                .previous_until
+                .map_or_else(String::new, |end| {
+                    let end = end.to_rfc3339_opts(SecondsFormat::Secs, true);
+                    format!("; its previous password is valid until {end}")
+                });
             let revoked = observed
+                .password
                 .revoked
                 .as_ref()
                 .map_or_else(String::new, |request| {
@@ -210,9 +159,9 @@ fn by_proxy(observed: &Observation) -> Intent<Step> {
             Intent::new(Phase::Ready, Reason::AsWanted, message)
         }
         (Cluster::Ready { .. }, Some(mut cause))
-            if observed.confirmation == Confirmation::Pending =>
+            if observed.access.confirmation == PolicySync::Pending =>
         {
-            if let Some(window) = &observed.awaited_window {
+            if let Some(window) = &observed.access.awaited_window {
                 cause.message = format!(
                     "the login {login} works once the broker has restarted with logins: {window}"
                 );
@@ -226,7 +175,7 @@ fn by_proxy(observed: &Observation) -> Intent<Step> {
 
 fn waiting_for_cluster(observed: &Observation) -> Intent<Step> {
     let cause = observed.cluster.standing("users");
-    match (&observed.cluster, observed.recorded) {
+    match (&observed.cluster, observed.meta.last_phase) {
         // A user that is created together with its cluster does not go back to Pending.
         (Cluster::NotReady { .. }, Some(Phase::Provisioning)) => {
             Intent::waiting(Phase::Provisioning, cause)
@@ -236,19 +185,13 @@ fn waiting_for_cluster(observed: &Observation) -> Intent<Step> {
 }
 
 /// The object stays until its login is revoked, so that `kubectl delete` returns only then.
-fn deletion(subject: &Subject<'_>, observed: &Observation) -> Intent<Step> {
+fn deletion(observed: &Observation) -> Intent<Step> {
     let phase = Phase::Terminating;
     let login = &observed.login;
-    let obstacle = match &observed.cluster {
-        Cluster::Missing | Cluster::Terminating => None,
-        Cluster::Unknown { .. } => Some(observed.cluster.standing("users")),
-        _ if !observed.has_logins => None,
-        _ => (observed.confirmation).obstacle(&format!("the revocation of the login {login}")),
-    };
-    let message = match obstacle.filter(|it| is_on::<Confirmation>(it.reason)) {
+    let message = match deletion_obstacle(observed) {
         // The cluster's policy drops the login without this object.
-        Some(_) if subject.is_orphaning => format!("the login {login} is being revoked"),
-        Some(cause) => return Intent::waiting(phase, cause).look_again_in(RETRY),
+        Some(_) if observed.meta.is_orphaning => format!("the login {login} is being revoked"),
+        Some(cause) => return Intent::waiting(phase, cause).requeue_after(RETRY),
         None if matches!(observed.cluster, Cluster::Missing | Cluster::Terminating) => {
             format!(
                 "the cluster is deleted; if its broker was orphaned, that keeps the login {login}"
@@ -261,16 +204,16 @@ fn deletion(subject: &Subject<'_>, observed: &Observation) -> Intent<Step> {
 }
 
 fn changing(observed: &Observation) -> Phase {
-    Phase::Upgrading.if_served(observed.recorded)
+    Phase::Upgrading.if_served(observed.meta.last_phase)
 }
 
 fn waiting(observed: &Observation, cause: Cause) -> Intent<Step> {
     // A planned change of the cluster does not hide the user's own problem.
     let is_unavailable = matches!(observed.cluster, Cluster::NotReady { .. });
     let phase = if is_unavailable && cause.reason != Reason::ClusterNotReady {
-        Phase::waiting(observed.recorded)
+        Phase::waiting(observed.meta.last_phase)
     } else {
-        observed.cluster.waiting_phase(observed.recorded)
+        observed.cluster.waiting_phase(observed.meta.last_phase)
     };
-    Intent::waiting(phase, cause).look_again_in(RETRY)
+    Intent::waiting(phase, cause).requeue_after(RETRY)
 }

@@ -1,9 +1,14 @@
-//! The state machine of a RivvenUser.
+//! The state machine of a RivvenUser. [`decide()`] takes an [`Observation`], and chooses the next [`Step`].
 
 mod decide;
+mod guards;
 mod observation;
+mod revocation;
+mod step;
 mod turn;
 
-pub use decide::{Input, Step};
-pub use observation::{Connection, Observation, Rotation};
+pub use decide::decide;
+pub use observation::{ClusterAccess, Connection, Observation, PasswordState, Rotation};
+pub use revocation::{Replacement, Revocation, RevocationRequest, ValidPasswords};
+pub use step::Step;
 pub use turn::Turn;

@@ -4,10 +4,10 @@ use chrono::TimeDelta;
 use rivven_fsm::change::image_check::ImageCheck;
 use rivven_fsm::change::pod_check::{DryRun, PodCheck};
 use rivven_fsm::change::{
-    Feature, Generation, Room, Trial, Variant, has_missed_start, version_check,
+    Feature, Generation, PodOptions, Room, Trial, has_missed_start, version_check,
 };
-use rivven_fsm::cluster::{Admission, Container, Pod, Unschedulable};
-use rivven_fsm::{Cause, Reason};
+use rivven_fsm::facts::{Admission, Container, Pod, Unschedulable};
+use rivven_fsm::status::{Cause, Reason};
 
 use crate::common::values::{exit, text, waiting};
 use crate::common::{combinations, now, pod};
@@ -157,11 +157,11 @@ fn a_generation_has_the_features_of_its_release_and_no_later_ones() {
                 .eq(Generation::all().skip(index + 1))
         );
         assert_eq!(generation.is_first(), index == 0);
-        let variant = Variant {
+        let options = PodOptions {
             generation,
-            ..Variant::default()
+            ..PodOptions::default()
         };
-        assert!(!variant.is_of_a_newer_operator());
+        assert!(!options.is_of_a_newer_operator());
     }
 }
 

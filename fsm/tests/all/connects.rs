@@ -2,17 +2,18 @@
 
 use std::collections::BTreeSet;
 
-use crate::common::decide::{OwnSteps, decide};
+use crate::common::decide::{Foreground, decide};
 use crate::common::values::{exit, not_ready, text, waiting};
-use crate::common::{assert_status, now};
+use crate::common::{assert_status, combinations, now};
 use crate::sequences::connect::{a_connect, with_sources};
 use crate::sequences::run::Turn;
 use crate::sequences::workers::{Workers, connector};
-use rivven_fsm::cluster::{self, Container};
-use rivven_fsm::connect::placement::FIRST_JOB;
-use rivven_fsm::connect::{Assignment, Connector, Placement, Role, Runs, State, Topics, states};
-use rivven_fsm::status::{ConditionStatus, ConditionType, Reason};
-use rivven_fsm::{Phase, connect, topic};
+use rivven_fsm::Phase;
+use rivven_fsm::connect::{
+    self, Assignment, Connector, FIRST_JOB, Placement, Role, Runs, State, Topics, states,
+};
+use rivven_fsm::facts::{self, Container};
+use rivven_fsm::status::{Cause, ConditionStatus, ConditionType, Reason};
 
 fn place<'a>(
     connectors: impl IntoIterator<Item = (&'a Connector, bool)>,
@@ -99,7 +100,7 @@ fn connector_states_are_unknown_until_the_topics_are_listed() {
     let mut world = Workers::new(1, &["a"]);
     world.o.finalizer = true;
     for topics in [Topics::NotAsked, Topics::Unknown { why: text() }] {
-        world.o.topics = topics;
+        world.o.spec.topics = topics;
         let decision = decide(&world.o, now());
         let accepted = decision
             .status()
@@ -120,14 +121,17 @@ fn connector_states_are_unknown_until_the_topics_are_listed() {
 #[test]
 fn unready_cluster_pause_and_missing_monitoring_are_reported() {
     for (cluster, reason) in [
-        (topic::Cluster::Missing, Reason::ClusterNotFound),
-        (topic::Cluster::Unknown { why: text() }, Reason::Unreadable),
-        (topic::Cluster::Terminating, Reason::ClusterTerminating),
+        (facts::Cluster::Missing, Reason::ClusterNotFound),
+        (facts::Cluster::Unknown { why: text() }, Reason::Unreadable),
+        (facts::Cluster::Terminating, Reason::ClusterTerminating),
         (not_ready(Phase::Degraded), Reason::ClusterNotReady),
     ] {
-        let mut observed = a_connect(|o| o.cluster = cluster);
-        for (recorded, phase) in [(None, Phase::Pending), (observed.recorded, Phase::Degraded)] {
-            observed.recorded = recorded;
+        let mut observed = a_connect(|o| o.spec.cluster = cluster);
+        for (recorded, phase) in [
+            (None, Phase::Pending),
+            (observed.meta.last_phase, Phase::Degraded),
+        ] {
+            observed.meta.last_phase = recorded;
             let decision = decide(&observed, now());
             assert_status(&decision, phase, reason);
             assert!(
@@ -136,7 +140,7 @@ fn unready_cluster_pause_and_missing_monitoring_are_reported() {
             );
         }
     }
-    let paused = a_connect(|o| (o.paused, o.objects[0].1) = (true, cluster::Presence::Drifted));
+    let paused = a_connect(|o| (o.paused, o.spec.objects[0].1) = (true, facts::Presence::Drifted));
     let decision = decide(&paused, now());
     assert_status(&decision, Phase::Degraded, Reason::Paused);
     assert!(decision.steps().is_empty());
@@ -146,7 +150,7 @@ fn unready_cluster_pause_and_missing_monitoring_are_reported() {
             .reason(),
         Reason::AsWanted
     );
-    let unmonitored = decide(&a_connect(|o| o.unmonitored = true), now());
+    let unmonitored = decide(&a_connect(|o| o.spec.unmonitored = true), now());
     let condition = unmonitored
         .status()
         .condition(ConditionType::Monitored)
@@ -156,10 +160,10 @@ fn unready_cluster_pause_and_missing_monitoring_are_reported() {
 
 #[test]
 fn workers_stop_when_their_cluster_access_is_revoked() {
-    let withdrawn = a_connect(|o| o.cluster = topic::Cluster::NotAllowed);
+    let withdrawn = a_connect(|o| o.spec.cluster = facts::Cluster::NotAllowed);
     let invalid = vec!["sources: the name a is there twice".to_owned()];
     let mut evasive = withdrawn.clone();
-    (evasive.paused, evasive.requested.problems) = (true, invalid);
+    (evasive.paused, evasive.spec.requested.problems) = (true, invalid);
     for (mut observed, reason) in [
         (withdrawn, Reason::NamespaceNotAllowed),
         (evasive, Reason::InvalidSpec),
@@ -167,9 +171,13 @@ fn workers_stop_when_their_cluster_access_is_revoked() {
         let decision = decide(&observed, now());
         assert_status(&decision, Phase::Degraded, reason);
         let stops = |step: &connect::Step| matches!(step, connect::Step::DeleteWorker { .. });
-        assert_eq!(decision.steps().len(), observed.workers.len());
-        assert!(decision.own().iter().all(stops), "{:?}", decision.own());
-        observed.workers.clear();
+        assert_eq!(decision.steps().len(), observed.spec.workers.len());
+        assert!(
+            decision.only_foreground().iter().all(stops),
+            "{:?}",
+            decision.only_foreground()
+        );
+        observed.spec.workers.clear();
         assert!(decide(&observed, now()).steps().is_empty());
     }
 }
@@ -177,16 +185,16 @@ fn workers_stop_when_their_cluster_access_is_revoked() {
 #[test]
 fn job_of_a_completed_source_is_kept_when_cluster_access_is_revoked() {
     let withdrawn = a_connect(|o| {
-        o.cluster = topic::Cluster::NotAllowed;
-        let source = &mut o.requested.connectors[0];
+        o.spec.cluster = facts::Cluster::NotAllowed;
+        let source = &mut o.spec.requested.connectors[0];
         source.completed = true;
-        let job = &mut o.workers[0];
-        (job.index, job.pods) = (connect::placement::FIRST_JOB, Vec::new());
+        let job = &mut o.spec.workers[0];
+        (job.index, job.pods) = (connect::FIRST_JOB, Vec::new());
         job.deployment.as_mut().unwrap().runs = [source.id.clone()].into();
     });
-    let steps = decide(&withdrawn, now()).own();
-    assert_eq!(steps.len(), withdrawn.workers.len() - 1);
-    let deletes_it = |step: &connect::Step| matches!(step, connect::Step::DeleteWorker { index, .. } if *index == connect::placement::FIRST_JOB);
+    let steps = decide(&withdrawn, now()).only_foreground();
+    assert_eq!(steps.len(), withdrawn.spec.workers.len() - 1);
+    let deletes_it = |step: &connect::Step| matches!(step, connect::Step::DeleteWorker { index, .. } if *index == connect::FIRST_JOB);
     assert!(!steps.iter().any(deletes_it), "{steps:?}");
 }
 
@@ -194,7 +202,7 @@ fn job_of_a_completed_source_is_kept_when_cluster_access_is_revoked() {
 fn each_worker_failure_has_its_own_reason() {
     let crashed = |reason: &str, container: Container| {
         a_connect(|o| {
-            let pod = &mut o.workers[0].pods[0].pod;
+            let pod = &mut o.spec.workers[0].pods[0].pod;
             (pod.ready, pod.container) = (false, container);
             pod.last_exit = Some(exit(1, reason, "invalid config"));
         })
@@ -213,11 +221,11 @@ fn each_worker_failure_has_its_own_reason() {
             Reason::OutOfMemory,
         ),
         (
-            a_connect(|o| o.workers[0].pods[0].pod.ready = false),
+            a_connect(|o| o.spec.workers[0].pods[0].pod.ready = false),
             Reason::WorkerNotReady,
         ),
         (
-            a_connect(|o| o.workers[0].answer = connect::Answer::Missing { why: text() }),
+            a_connect(|o| o.spec.workers[0].answer = connect::Answer::Missing { why: text() }),
             Reason::ConnectorsUnknown,
         ),
     ] {
@@ -229,7 +237,7 @@ fn each_worker_failure_has_its_own_reason() {
 #[test]
 fn stuck_workers_block_deletion_only_until_the_timeout() {
     let mut observed = a_connect(|o| o.deletion = Some(now()));
-    for worker in &mut observed.workers {
+    for worker in &mut observed.spec.workers {
         worker.deployment.as_mut().unwrap().deleting = true;
     }
     let decision = decide(&observed, now());
@@ -240,7 +248,7 @@ fn stuck_workers_block_deletion_only_until_the_timeout() {
     assert!(decision.steps().is_empty());
     let later = now() + connect::RELEASE_AFTER;
     assert_eq!(
-        decide(&observed, later).own(),
+        decide(&observed, later).only_foreground(),
         [connect::Step::RemoveFinalizer]
     );
 }
@@ -252,7 +260,12 @@ fn start_offsets_are_committed_before_worker_changes_and_not_when_idle() {
         name: "out".to_owned(),
     };
     let mut observed = a_connect(|o| {
-        o.placement.runs.entry(0).or_default().insert(sink.clone());
+        o.spec
+            .placement
+            .runs
+            .entry(0)
+            .or_default()
+            .insert(sink.clone());
     });
     assert!(decide(&observed, now()).steps().is_empty());
     let commit = connect::Step::CommitStartOffsets { sinks: vec![sink] };
@@ -261,10 +274,66 @@ fn start_offsets_are_committed_before_worker_changes_and_not_when_idle() {
         connect::Object::Worker(0),
         connect::Object::Worker(1),
     ] {
-        observed.objects = vec![(object, cluster::Presence::Drifted)];
+        observed.spec.objects = vec![(object, facts::Presence::Drifted)];
         assert_eq!(
-            decide(&observed, now()).own(),
+            decide(&observed, now()).only_foreground(),
             [commit.clone(), connect::Step::Apply(object)]
         );
+    }
+}
+
+#[test]
+fn a_contest_stops_no_holder_and_starts_no_second_user() {
+    const NAMES: [&str; 3] = ["a", "b", "c"];
+    for facts in combinations::<6>() {
+        let (wants, holds) = facts.split_at(NAMES.len());
+        let contenders: Vec<_> = (0..NAMES.len())
+            .filter(|index| wants[*index])
+            .map(|index| connect::Contender {
+                source: NAMES[index],
+                is_holder: holds[index],
+            })
+            .collect();
+        let keeper = |source| connect::yields_to(source, contenders.iter().copied());
+        let sources = contenders.iter().map(|it| it.source);
+        let running: Vec<_> = sources.clone().filter(|it| keeper(it).is_none()).collect();
+        let holders = contenders.iter().filter(|it| it.is_holder);
+        let holders: Vec<_> = holders.map(|it| it.source).collect();
+        if holders.is_empty() {
+            assert_eq!(running.len(), contenders.len().min(1), "{contenders:?}");
+        } else {
+            assert_eq!(running, holders, "{contenders:?}");
+        }
+        let mut named = sources.filter_map(keeper);
+        assert!(
+            named.all(|it| running.contains(&it)),
+            "a refusal names a source that does not run: {contenders:?}"
+        );
+    }
+}
+
+#[test]
+fn a_connector_waits_only_for_a_topic_and_only_until_its_connect_has_served() {
+    for [lacks_topic, has_served] in combinations() {
+        let observed = a_connect(|o| {
+            o.meta.last_phase = Some(if has_served {
+                Phase::Degraded
+            } else {
+                Phase::Pending
+            });
+            let reason = if lacks_topic {
+                Reason::TopicMissing
+            } else {
+                Reason::ConnectorRefused
+            };
+            o.spec.requested.connectors[0].refusal = Some(Cause::new(reason, text()));
+            o.spec.placement.runs.clear();
+        });
+        let expected = if lacks_topic && !has_served {
+            "Waiting"
+        } else {
+            "Refused"
+        };
+        assert_eq!(states(&observed)[0].state.as_str(), expected);
     }
 }

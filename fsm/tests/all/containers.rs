@@ -13,7 +13,7 @@ fn a_broker_that_recovers_after_its_halt_keeps_its_pod() {
     run.script(&[("broker {n} keeps crashing", 0)]);
     (0..6).for_each(|_| run.turn(Turn::Round));
     run.turn(Turn::Minutes(10));
-    // This reconcile records the halt, and the next one would write the proven template.
+    // This reconcile records the halt, and the next one would write the last good template.
     run.turn(Turn::Operator);
     assert!(run.world.history.halt.is_some());
     run.script(&[UPGRADE]);
@@ -40,7 +40,7 @@ fn a_dry_run_without_an_answer_costs_no_container() {
 fn an_omitted_trimmer_returns_when_the_spec_asks_for_it() {
     let mut run = Run::<Cluster>::after(&[RELEASED, SETTLE]);
     let accepted = run.world.history.accepted.as_mut().unwrap();
-    accepted.variant.trimmer_image = None;
+    accepted.options.trimmer_image = None;
     for is_asked in [false, true] {
         run.world.spec.asks_for_trimmer = is_asked;
         run.reconcile(None);
@@ -52,12 +52,12 @@ fn an_omitted_trimmer_returns_when_the_spec_asks_for_it() {
 fn the_broker_serves_without_a_launcher_that_cannot_run() {
     for restart in [SETTING, EVICTION] {
         let mut run = Run::<Cluster>::after(&[RELEASED, SETTLE]);
-        let began = run.world.objects.seen_at;
+        let began = run.world.objects.meta.now;
         run.script(&[("the launcher cannot run", 0), restart, SETTLE]);
         run.assert_safe(restart.0);
         let pod = run.world.template.unwrap();
         assert!(pod.proxy.is_some() && !pod.has_launcher);
-        assert!((run.world.objects.seen_at - began).num_minutes() < 3);
+        assert!((run.world.objects.meta.now - began).num_minutes() < 3);
     }
 }
 

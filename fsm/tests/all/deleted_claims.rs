@@ -3,18 +3,19 @@
 
 use std::collections::BTreeSet;
 
-use crate::common::decide::{OwnSteps, decide};
+use crate::common::decide::{Foreground, decide};
 use crate::common::edit::{claim_mut, pod_mut, set_mut};
 use crate::common::situations::{rolling, shrinking};
 use crate::common::{State, assert_contains, cluster as brokers, cluster_holds, now, standalone};
 use rivven_fsm::Phase;
 use rivven_fsm::cluster::{Deletion, Observation, ReclaimPolicy, Step};
+use rivven_fsm::reconcile::ReconcileStep;
 use rivven_fsm::status::{ConditionType, Reason};
 
 /// A single broker with the capabilities of the released broker version.
 fn alone(state: State, change: impl FnOnce(&mut Observation)) -> Observation {
     rolling(&[state], |o| {
-        o.capabilities = standalone();
+        o.spec.capabilities = standalone();
         change(o);
     })
 }
@@ -31,7 +32,7 @@ fn deleted(states: &[State], reclaim: ReclaimPolicy) -> Observation {
 /// Every situation in which the operator stops a broker.
 fn stops() -> Vec<(&'static str, Observation)> {
     let mut left_by_its_set = deleted(&[State::Well], ReclaimPolicy::Retain);
-    left_by_its_set.stateful_set = None;
+    left_by_its_set.objects.stateful_set = None;
     pod_mut(&mut left_by_its_set, 0).orphan = true;
     vec![
         ("rollout", brokers(&[State::OutdatedWell])),
@@ -44,7 +45,7 @@ fn stops() -> Vec<(&'static str, Observation)> {
         ),
         (
             "growth of a stopped broker's volume",
-            alone(State::Well, |o| o.storage_bytes = 2 << 30),
+            alone(State::Well, |o| o.spec.storage_bytes = 2 << 30),
         ),
         (
             "replacement of the StatefulSet",
@@ -54,7 +55,7 @@ fn stops() -> Vec<(&'static str, Observation)> {
         ),
         (
             "scaling in of brokers that are no cluster",
-            alone(State::Well, |o| o.replicas = 0),
+            alone(State::Well, |o| o.spec.replicas = 0),
         ),
         (
             "deletion of a cluster whose volumes stay",
@@ -70,7 +71,11 @@ fn stopping(o: &Observation) -> Vec<Step> {
             .iter()
             .any(|b| b.pod.is_some() && step.stops(b.ordinal))
     };
-    decide(o, now()).own().into_iter().filter(stops).collect()
+    decide(o, now())
+        .only_foreground()
+        .into_iter()
+        .filter(stops)
+        .collect()
 }
 
 #[test]
@@ -129,7 +134,7 @@ fn no_planner_stops_a_broker_whose_claim_is_deleted() {
 #[test]
 fn deleted_claim_is_reported_without_a_pending_rollout() {
     for recorded in crate::common::phases().filter(|phase| *phase != Some(Phase::Terminating)) {
-        let mut o = rolling(&[State::Well], |o| o.recorded = recorded);
+        let mut o = rolling(&[State::Well], |o| o.meta.last_phase = recorded);
         claim_mut(&mut o, 0).deleting = true;
         let decision = decide(&o, now());
         assert_eq!(

@@ -3,19 +3,19 @@
 
 use std::time::Duration;
 
-use rivven_fsm::cluster::canary::Canary;
+use rivven_fsm::Phase;
 use rivven_fsm::cluster::plan::{objects, scaling};
 use rivven_fsm::cluster::rebuild::{Mode, NO_VOLUME, Stage};
 use rivven_fsm::cluster::{
-    Deletion, Figures, Findings, Input, LiveBudget, Membership, Observation, Operations,
-    ReclaimPolicy, Restore, Step, TopicFiles,
+    self, Deletion, LiveBudget, Observation, ReclaimPolicy, Restore, Step, TopicFiles,
 };
+use rivven_fsm::facts::{Figures, Membership};
 use rivven_fsm::reconcile::Decision;
 use rivven_fsm::retention::{Enforcement, Kept, KeptTopics, Rules, Scope};
-use rivven_fsm::{Cause, Phase, Reason};
+use rivven_fsm::status::{Cause, Reason};
 
-use crate::common::decide::{next_during, subject};
-use crate::common::edit::{claim_mut, pod_mut, set_mut};
+use crate::common::decide::Foreground;
+use crate::common::edit::{claim_mut, pod_mut, set_mut, with};
 use crate::common::situations::on;
 use crate::common::values::text;
 use crate::common::{
@@ -57,33 +57,26 @@ const fn stopped_unless(has_pod: bool) -> State {
 
 fn single(state: State) -> Observation {
     let mut seen = cluster(&[state]);
-    seen.capabilities = standalone();
+    seen.spec.capabilities = standalone();
     knows(&mut seen, 0, Membership::Alone);
     seen
 }
 
-fn rebuilding() -> Operations {
-    let mut operations = Operations::default();
-    operations.rebuild.mode = Some(Mode::OnRequest);
-    operations.rebuild.creates_placeholders = true;
-    operations.rebuild.stage = Stage::Rebuilding {
+fn rebuilding(state: State) -> Observation {
+    let mut seen = single(state);
+    let rebuild = &mut seen.recovery.rebuild;
+    (rebuild.mode, rebuild.creates_placeholders) = (Some(Mode::OnRequest), true);
+    rebuild.stage = Stage::Rebuilding {
         since: now(),
         bytes: 1 << 30,
     };
-    operations
+    seen
 }
 
-fn decide(
-    seen: &Observation,
-    operations: &Operations,
-    findings: &Findings,
-    is_orphaning: bool,
-) -> Decision<Step> {
-    let mut subject = subject(now());
-    subject.is_orphaning = is_orphaning;
-    Input::new(seen, operations, Some(&Canary::default()), now())
-        .with_findings(&subject, findings)
-        .decision()
+fn decide(seen: &Observation, is_orphaning: bool) -> Decision<Step> {
+    cluster::decide(&with(seen.clone(), |it| {
+        it.meta.is_orphaning = is_orphaning;
+    }))
 }
 
 #[test]
@@ -100,20 +93,17 @@ fn the_volume_of_a_failed_node_is_given_up() {
             has_pod,
             is_unretained,
         ]| {
-            let mut seen = single(stopped_unless(has_pod));
-            seen.paused = is_paused;
+            let mut seen = rebuilding(stopped_unless(has_pod));
+            seen.spec.paused = is_paused;
             claim_mut(&mut seen, 0).ours = !is_foreign;
             claim_mut(&mut seen, 0).deleting = is_deleting;
-            let mut operations = rebuilding();
-            operations.rebuild.on_node_loss = (!is_unasked).then_some(Duration::ZERO);
-            operations.rebuild.backup_problem = lacks_backup.then(text);
-            let node = operations.rebuild.failed_node.get_or_insert_default();
+            seen.recovery.rebuild.on_node_loss = (!is_unasked).then_some(Duration::ZERO);
+            seen.recovery.rebuild.backup_problem = lacks_backup.then(text);
+            let node = seen.recovery.rebuild.failed_node.get_or_insert_default();
             node.is_dead = !may_return;
             node.local_volume = (!is_remote).then(text);
             node.is_volume_retained = !is_unretained;
-            next_during(&seen, &operations, now())
-                .own_steps()
-                .any(Step::is_disruptive)
+            next(&seen, now()).foreground().any(Step::is_disruptive)
         },
     );
 }
@@ -121,16 +111,15 @@ fn the_volume_of_a_failed_node_is_given_up() {
 #[test]
 fn the_delay_for_a_failed_node_ends_at_the_announced_second() {
     for (delay, has_ended) in [(61, false), (60, true)] {
-        let seen = single(State::Absent);
-        let mut operations = rebuilding();
-        operations.rebuild.on_node_loss = Some(Duration::from_secs(delay));
-        operations.rebuild.stage = Stage::Lost {
-            since: seen.seen_at - Duration::from_mins(1),
+        let mut seen = rebuilding(State::Absent);
+        seen.recovery.rebuild.on_node_loss = Some(Duration::from_secs(delay));
+        seen.recovery.rebuild.stage = Stage::Lost {
+            since: seen.meta.now - Duration::from_mins(1),
         };
-        let node = operations.rebuild.failed_node.get_or_insert_default();
+        let node = seen.recovery.rebuild.failed_node.get_or_insert_default();
         (node.is_dead, node.local_volume) = (true, Some(text()));
-        let begins = next_during(&seen, &operations, now())
-            .own_steps()
+        let begins = next(&seen, now())
+            .foreground()
             .any(|it| matches!(it, Step::RetainVolume { .. }));
         assert_eq!(begins, has_ended, "{delay}");
     }
@@ -149,17 +138,14 @@ fn a_rebuild_deletes_its_placeholder() {
             has_pod,
             has_set,
         ]| {
-            let mut seen = single(stopped_unless(has_pod));
-            seen.paused = is_paused;
-            seen.stateful_set.take_if(|_| !has_set);
+            let mut seen = rebuilding(stopped_unless(has_pod));
+            seen.spec.paused = is_paused;
+            seen.objects.stateful_set.take_if(|_| !has_set);
             let it = claim_mut(&mut seen, 0);
             (it.ours, it.bound, it.deleting) = (!is_foreign, is_bound, is_deleting);
             it.volume = Some(if names_volume { "pv" } else { NO_VOLUME }.to_owned());
-            let mut operations = rebuilding();
-            operations.rebuild.backup_problem = lacks_backup.then(text);
-            next_during(&seen, &operations, now())
-                .own_steps()
-                .any(deletes_volume)
+            seen.recovery.rebuild.backup_problem = lacks_backup.then(text);
+            next(&seen, now()).foreground().any(deletes_volume)
         },
     );
 }
@@ -168,13 +154,13 @@ fn a_rebuild_deletes_its_placeholder() {
 fn a_restore_deletes_the_volume_of_an_earlier_attempt() {
     only_without(|[is_abandoned, is_foreign, is_deleting, has_set]| {
         let mut seen = single(State::Absent);
-        seen.adopt_volumes = true;
-        seen.restore = Some(if is_abandoned {
+        seen.spec.adopt_volumes = true;
+        seen.recovery.restore = Some(if is_abandoned {
             Restore::Abandoned
         } else {
             Restore::Outdated
         });
-        seen.stateful_set.take_if(|_| !has_set);
+        seen.objects.stateful_set.take_if(|_| !has_set);
         claim_mut(&mut seen, 0).ours = !is_foreign;
         claim_mut(&mut seen, 0).deleting = is_deleting;
         steps_of(objects::plan(&seen)).iter().any(deletes_volume)
@@ -193,7 +179,7 @@ fn a_start_deletes_a_stateful_set_that_has_another_storage_class() {
             is_deleting,
         ]| {
             let mut seen = single(stopped_unless(has_pod));
-            seen.recorded = Some(if has_started {
+            seen.meta.last_phase = Some(if has_started {
                 Phase::Provisioning
             } else {
                 Phase::Pending
@@ -201,10 +187,9 @@ fn a_start_deletes_a_stateful_set_that_has_another_storage_class() {
             set_mut(&mut seen).replicas = has_replica.into();
             set_mut(&mut seen).deleting = is_deleting;
             claim_mut(&mut seen, 0).ours = !is_foreign;
-            let mut operations = Operations::default();
-            operations.provisioning.has_other_class = !has_same_class;
-            next_during(&seen, &operations, now())
-                .own_steps()
+            seen.storage.provisioning.has_other_class = !has_same_class;
+            next(&seen, now())
+                .foreground()
                 .any(|it| matches!(it, Step::DeleteStatefulSet { .. }))
         },
     );
@@ -228,16 +213,11 @@ fn a_deleted_cluster_deletes_its_volume() {
                 reclaim: policy(retains),
             });
             seen.finalizer = !is_released;
-            seen.stateful_set.take_if(|_| !has_set);
+            seen.objects.stateful_set.take_if(|_| !has_set);
             claim_mut(&mut seen, 0).ours = !is_foreign;
             claim_mut(&mut seen, 0).deleting = is_deleting;
-            let decision = decide(
-                &seen,
-                &Operations::default(),
-                &Findings::default(),
-                is_orphaning,
-            );
-            let deletes = decision.own_steps().any(deletes_volume);
+            let decision = decide(&seen, is_orphaning);
+            let deletes = decision.foreground().any(deletes_volume);
             assert!(!deletes || decision.requeue() == Some(Duration::ZERO));
             deletes
         },
@@ -252,14 +232,9 @@ fn a_claim_that_outlives_its_cluster_is_kept_from_pruning() {
             requested_at: now(),
             reclaim: policy(retains),
         });
-        let decision = decide(
-            &seen,
-            &Operations::default(),
-            &Findings::default(),
-            is_orphaning,
-        );
+        let decision = decide(&seen, is_orphaning);
         let keeps = decision
-            .own_steps()
+            .foreground()
             .any(|it| matches!(it, Step::KeepVolume { .. }));
         assert_eq!(keeps, retains || is_orphaning);
     }
@@ -280,19 +255,14 @@ fn a_deleted_cluster_deletes_its_orphaned_pod() {
                 requested_at: now(),
                 reclaim: ReclaimPolicy::Retain,
             });
-            seen.stateful_set = None;
+            seen.objects.stateful_set = None;
             pod_mut(&mut seen, 0).orphan = !has_owner;
             pod_mut(&mut seen, 0).terminating = is_stopping;
             claim_mut(&mut seen, 0).ours = !is_foreign;
             claim_mut(&mut seen, 0).deleting = would_lose_volume;
-            decide(
-                &seen,
-                &Operations::default(),
-                &Findings::default(),
-                is_orphaning,
-            )
-            .own_steps()
-            .any(|it| it.stops(0))
+            decide(&seen, is_orphaning)
+                .foreground()
+                .any(|it| it.stops(0))
         },
     );
 }
@@ -317,8 +287,8 @@ fn a_scale_in_deletes_the_volume_of_a_removed_broker() {
                 false,
                 Some(claim(3, !is_foreign, true)),
             ));
-            seen.scale_in = policy(retains);
-            seen.partitions = on(&[&[0, if has_replica { 3 } else { 1 }]]);
+            seen.spec.scale_in = policy(retains);
+            seen.membership.partitions = on(&[&[0, if has_replica { 3 } else { 1 }]]);
             set_mut(&mut seen).replicas += u32::from(is_in_set);
             for ordinal in 0..3 {
                 knows(&mut seen, ordinal, members(3 + u32::from(is_member)));
@@ -340,8 +310,8 @@ fn the_status_advises_to_delete_an_unused_claim() {
         |[is_requested, has_pod, is_foreign, is_deleting, is_retained]| {
             // Only a paused cluster is Ready while its pods differ from its spec.
             let mut seen = single(State::Well);
-            seen.paused = true;
-            seen.replicas += u32::from(is_requested);
+            seen.spec.paused = true;
+            seen.spec.replicas += u32::from(is_requested);
             seen.brokers.push(broker(
                 1,
                 stopped_unless(has_pod),
@@ -362,7 +332,7 @@ fn the_status_advises_to_delete_an_unused_claim() {
 fn the_status_advises_to_delete_a_foreign_claim() {
     only_without(|[is_ours, is_bound, names_volume, is_adopted]| {
         let mut seen = single(State::Absent);
-        (seen.stateful_set, seen.adopt_volumes) = (None, is_adopted);
+        (seen.objects.stateful_set, seen.spec.adopt_volumes) = (None, is_adopted);
         let it = claim_mut(&mut seen, 0);
         (it.ours, it.bound, it.volume) = (is_ours, is_bound, names_volume.then(text));
         next(&seen, now())
@@ -381,8 +351,8 @@ fn the_status_advises_to_delete_records_from_a_full_disk() {
             closed_bytes: if frees_little { 10 } else { 11 },
             ..TopicFiles::default()
         };
-        let mut operations = Operations::default();
-        let disk = operations.disk.get_or_insert_default();
+        let mut seen = single(State::Well);
+        let disk = seen.storage.disk.get_or_insert_default();
         disk.is_full = true;
         disk.figures = Some(Figures {
             used: 1000,
@@ -390,19 +360,16 @@ fn the_status_advises_to_delete_records_from_a_full_disk() {
             percent: 100,
         });
         disk.contents.largest.push(files);
-        let findings = Findings {
-            hold: awaits_backup.then(|| Cause::new(Reason::WaitingForBackup, text())),
-            retention: Some(Enforcement {
-                is_turned_off: false,
-                scope: Some(Scope::Managed),
-                segment_bytes: 1,
-                volume_bytes: 1000,
-                fewest_bytes: None,
-                failure: None,
-            }),
-            ..Findings::default()
-        };
-        decide(&single(State::Well), &operations, &findings, false)
+        seen.retention.hold = awaits_backup.then(|| Cause::new(Reason::WaitingForBackup, text()));
+        seen.retention.enforcement = Some(Enforcement {
+            is_turned_off: false,
+            scope: Some(Scope::Managed),
+            segment_bytes: 1,
+            volume_bytes: 1000,
+            fewest_bytes: None,
+            failure: None,
+        });
+        decide(&seen, false)
             .status()
             .message()
             .contains("shorten the retention")
@@ -451,16 +418,35 @@ fn retention_confirms_a_deletion_only_if_the_rules_of_its_topic_are_unchanged() 
 fn a_restart_deletes_its_pod_only_if_the_budget_would_never_allow_the_eviction() {
     for flags @ [blocks_drains, has_expired, is_closed, is_lagging] in combinations() {
         let mut seen = cluster(&[State::Well; 3]);
-        seen.partitions = one_partition(&[0, 1, 2], &[u32::from(is_lagging), 2], 1);
-        let mut operations = Operations::default();
+        seen.membership.partitions = one_partition(&[0, 1, 2], &[u32::from(is_lagging), 2], 1);
         let expired = pod_mut(&mut seen, (!has_expired).into()).uid.clone();
-        operations.tls.expired_pods.extend([expired]);
+        seen.security.tls.expired_pods.extend([expired]);
         let mut budget = LiveBudget::default();
         (budget.blocks_drains, budget.is_closed) = (blocks_drains, is_closed);
         assert_eq!(
-            budget.is_bypassed(&seen, &operations, 0),
+            budget.is_bypassed(&seen, 0),
             blocks_drains || has_expired || (is_closed && is_lagging),
             "{flags:?}"
         );
+    }
+}
+
+#[test]
+fn volumes_are_deleted_only_if_the_owner_asks_for_that_now_and_in_a_spec_that_has_passed_its_checks()
+ {
+    for flags @ [
+        retains_now,
+        retained_before,
+        is_refused,
+        changes_pod,
+        is_first,
+    ] in combinations()
+    {
+        let (requested, accepted) = (policy(retains_now), policy(retained_before));
+        let in_force = if is_refused { accepted } else { requested };
+        let earlier = (!is_first).then_some((accepted, in_force, !changes_pod));
+        let has_passed = is_first || !retained_before || !is_refused && !changes_pod;
+        let deletes = requested.in_force(earlier) == ReclaimPolicy::Delete;
+        assert_eq!(deletes, !retains_now && has_passed, "{flags:?}");
     }
 }

@@ -1,18 +1,18 @@
 //! Filling disks: how they are reported, and how volumes expand automatically.
 
-use crate::common::decide::{OwnSteps, decide};
+use crate::common::decide::{Foreground, decide};
 use crate::common::edit::{claim_mut, claims_mut, set_mut};
 use crate::common::situations::{never, rolling};
 use crate::common::values::text;
-use crate::common::{Random, cluster};
-use crate::common::{State, now};
+use crate::common::{Random, State, cluster, now};
 use crate::sequences::cluster::state::GIB;
 use crate::sequences::cluster::{Cluster, RELEASED, replicas};
 use crate::sequences::run::{Run, Turn};
 use crate::sequences::world::SETTLE;
 use chrono::TimeDelta;
 use rivven_fsm::cluster::plan::storage;
-use rivven_fsm::cluster::{AutoExpand, Claim, Figures, Observation, Resize, Step, Usage, volume};
+use rivven_fsm::cluster::{AutoExpand, Observation, Step};
+use rivven_fsm::facts::{self, Claim, Figures, Resize, Usage};
 use rivven_fsm::status::{Condition, ConditionStatus, ConditionType, Reason};
 
 /// Sets the usage of a volume of `size` GiB to `percent` of its file system.
@@ -22,14 +22,14 @@ fn used(claim: &mut Claim, size: u64, percent: u64) {
     claim.usage = Usage::Known(Figures {
         used,
         capacity,
-        percent: volume::percent(used, capacity, None),
+        percent: facts::percent(used, capacity, None),
     });
 }
 
 /// Three brokers with volumes of 10 GiB, filled to the given percentages.
 fn volumes(percent: [u64; 3], change: impl FnOnce(&mut Observation)) -> Observation {
     rolling(&[State::Well; 3], |o| {
-        o.storage_bytes = 10 * GIB;
+        o.spec.storage_bytes = 10 * GIB;
         sized(o, 10);
         for (claim, percent) in claims_mut(o).zip(percent) {
             used(claim, 10, percent);
@@ -107,7 +107,7 @@ fn disk_usage_is_reported_in_a_status_condition() {
     );
     let has_left = |o: &mut Observation| {
         claim_mut(o, 2).usage = Usage::Unknown { why: text() };
-        o.replicas = 2;
+        o.spec.replicas = 2;
     };
     assert_eq!(
         reported(&volumes([10; 3], has_left)).status,
@@ -116,7 +116,7 @@ fn disk_usage_is_reported_in_a_status_condition() {
     // With automatic expansion, a filling volume is reported only if the expansion does not help.
     let reason = |percent, max| {
         reported(&volumes([percent; 3], |o| {
-            o.auto_expand = Some(auto(80, max));
+            o.spec.auto_expand = Some(auto(80, max));
         }))
         .reason
     };
@@ -127,7 +127,7 @@ fn disk_usage_is_reported_in_a_status_condition() {
 
 #[test]
 fn reported_disk_usage_percentage_does_not_flap() {
-    let of = |used, before| volume::percent(used, 1000, before);
+    let of = |used, before| facts::percent(used, 1000, before);
     assert_eq!(
         [of(849, None), of(850, None), of(0, None), of(1000, None)],
         [80, 85, 0, 100]
@@ -141,9 +141,9 @@ fn reported_disk_usage_percentage_does_not_flap() {
         ],
         [85, 85, 80, 90]
     );
-    assert_eq!(volume::percent(u64::MAX, 1, None), 100);
+    assert_eq!(facts::percent(u64::MAX, 1, None), 100);
     assert_eq!(
-        volume::percent(0, 0, None),
+        facts::percent(0, 0, None),
         100,
         "nothing fits on a disk of nothing"
     );
@@ -151,7 +151,7 @@ fn reported_disk_usage_percentage_does_not_flap() {
 
 #[test]
 fn volumes_grow_when_one_is_too_full_and_only_once_per_usage_report() {
-    let with = |at, max| move |o: &mut Observation| o.auto_expand = Some(auto(at, max));
+    let with = |at, max| move |o: &mut Observation| o.spec.auto_expand = Some(auto(at, max));
     assert_eq!(
         growth(&volumes([90; 3], |_| {})),
         None,
@@ -170,7 +170,7 @@ fn volumes_grow_when_one_is_too_full_and_only_once_per_usage_report() {
     );
     assert_eq!(growth(&volumes([10, 99, 10], with(80, 10))), None);
     let large = |o: &mut Observation| {
-        (o.storage_bytes, o.auto_expand) = (400 * GIB, Some(auto(80, 999)));
+        (o.spec.storage_bytes, o.spec.auto_expand) = (400 * GIB, Some(auto(80, 999)));
         sized(o, 400);
         claims_mut(o).for_each(|claim| used(claim, 400, 95));
     };
@@ -181,13 +181,13 @@ fn volumes_grow_when_one_is_too_full_and_only_once_per_usage_report() {
     );
     // The volume has grown, and the kubelet still reports the old usage.
     let stale = |o: &mut Observation| {
-        (o.storage_bytes, o.auto_expand) = (20 * GIB, Some(auto(80, 99)));
+        (o.spec.storage_bytes, o.spec.auto_expand) = (20 * GIB, Some(auto(80, 99)));
         sized(o, 20);
     };
     assert_eq!(growth(&volumes([99; 3], stale)), None);
     // A directory on the node's disk reports the usage of that whole disk.
     let shared = |o: &mut Observation| {
-        o.auto_expand = Some(auto(80, 9999));
+        o.spec.auto_expand = Some(auto(80, 9999));
         claims_mut(o).for_each(|claim| used(claim, 500, 90));
     };
     assert_eq!(growth(&volumes([0; 3], shared)), None);
@@ -199,7 +199,10 @@ fn volumes_grow_when_one_is_too_full_and_only_once_per_usage_report() {
 fn volumes_do_not_auto_expand_during_the_cooldown() {
     let grown = |online, minutes, percent| {
         volumes([percent; 3], |o| {
-            (o.auto_expand, o.capabilities.online_growth_when_full) = (Some(auto(80, 99)), online);
+            (
+                o.spec.auto_expand,
+                o.spec.capabilities.online_growth_when_full,
+            ) = (Some(auto(80, 99)), online);
             claim_mut(o, 1).asked_at = Some(now() - TimeDelta::minutes(minutes));
         })
     };
@@ -248,7 +251,7 @@ fn desired_size_is_the_spec_size_or_a_larger_recorded_one() {
 /// The sizes that the decision records on each claim, in GiB.
 fn notes(o: &Observation) -> Vec<(String, Option<u64>)> {
     let noted = decide(o, now())
-        .own()
+        .only_foreground()
         .into_iter()
         .filter_map(|step| match step {
             Step::RecordGrowth { claim, bytes, .. } => {
@@ -268,19 +271,19 @@ fn on_claims(ordinals: std::ops::Range<u32>, size: Option<u64>) -> Vec<(String, 
 #[test]
 fn expanded_size_is_recorded_on_every_claim_and_survives_the_loss_of_one_claim() {
     assert_eq!(
-        notes(&volumes([10, 90, 10], |o| o.auto_expand = Some(auto(80, 99)))),
+        notes(&volumes([10, 90, 10], |o| o.spec.auto_expand = Some(auto(80, 99)))),
         on_claims(0..3, Some(20))
     );
     let recreated = volumes([10; 3], |o| {
-        o.auto_expand = Some(auto(80, 99));
+        o.spec.auto_expand = Some(auto(80, 99));
         sized(o, 20);
         for claim in claims_mut(o).skip(1) {
             claim.grows_to = Some(20 * GIB);
         }
-        o.storage_bytes = storage::size(10 * GIB, o.auto_expand.as_ref(), 3, &o.brokers);
+        o.spec.storage_bytes = storage::size(10 * GIB, o.spec.auto_expand.as_ref(), 3, &o.brokers);
     });
     assert_eq!(
-        (recreated.storage_bytes, notes(&recreated)),
+        (recreated.spec.storage_bytes, notes(&recreated)),
         (20 * GIB, on_claims(0..1, Some(20)))
     );
 }
@@ -290,9 +293,10 @@ fn a_recorded_size_follows_a_lower_maximum_and_is_cleared_by_a_larger_spec() {
     for spec in [10, 20, 30] {
         for max in [15, 20, 99] {
             let seen = volumes([10; 3], |o| {
-                o.auto_expand = Some(auto(80, max));
+                o.spec.auto_expand = Some(auto(80, max));
                 claims_mut(o).for_each(|claim| claim.grows_to = Some(20 * GIB));
-                o.storage_bytes = storage::size(spec * GIB, o.auto_expand.as_ref(), 3, &o.brokers);
+                o.spec.storage_bytes =
+                    storage::size(spec * GIB, o.spec.auto_expand.as_ref(), 3, &o.brokers);
             });
             let expected = match (spec, max) {
                 (30, _) => on_claims(0..3, None),
@@ -313,19 +317,22 @@ fn disabling_auto_expand_cancels_an_expansion_unless_it_is_under_way() {
                     (Some(20 * GIB), requested * GIB, Some(requested * GIB));
                 claim.resize = resize.clone();
             }
-            o.storage_bytes = storage::size(10 * GIB, None, 3, &o.brokers);
+            o.spec.storage_bytes = storage::size(10 * GIB, None, 3, &o.brokers);
         })
     };
     let waits = noted([10; 3], Resize::NotReported);
     assert_eq!(
-        (waits.storage_bytes, notes(&waits)),
+        (waits.spec.storage_bytes, notes(&waits)),
         (10 * GIB, on_claims(0..3, None))
     );
     let grows = noted([20; 3], Resize::NotReported);
-    assert_eq!((grows.storage_bytes, notes(&grows)), (20 * GIB, Vec::new()));
+    assert_eq!(
+        (grows.spec.storage_bytes, notes(&grows)),
+        (20 * GIB, Vec::new())
+    );
     let fails = noted([20; 3], Resize::Failing { why: text() });
     assert_eq!(
-        (fails.storage_bytes, notes(&fails)),
+        (fails.spec.storage_bytes, notes(&fails)),
         (10 * GIB, on_claims(0..3, None)),
         "there is a way back"
     );
@@ -336,15 +343,15 @@ fn disabling_auto_expand_cancels_an_expansion_unless_it_is_under_way() {
 fn offline_auto_expansion_stops_brokers_only_in_a_window_and_after_a_dry_run() {
     let noted = |change: fn(&mut Observation)| {
         let observed = volumes([90; 3], |o| {
-            o.capabilities.online_growth_when_full = false;
-            o.auto_expand = Some(auto(80, 99));
-            o.storage_bytes = 12 * GIB;
+            o.spec.capabilities.online_growth_when_full = false;
+            o.spec.auto_expand = Some(auto(80, 99));
+            o.spec.storage_bytes = 12 * GIB;
             claims_mut(o).for_each(|claim| claim.grows_to = Some(12 * GIB));
             change(o);
         });
         decide(&observed, now())
     };
-    let steps = noted(|_| {}).own();
+    let steps = noted(|_| {}).only_foreground();
     assert!(
         matches!(
             steps[..],
@@ -356,7 +363,7 @@ fn offline_auto_expansion_stops_brokers_only_in_a_window_and_after_a_dry_run() {
         ),
         "{steps:?}"
     );
-    let closed = noted(|o| o.windows = vec![never()]);
+    let closed = noted(|o| o.spec.windows = vec![never()]);
     assert_eq!(
         (closed.status().cause(), closed.steps().len()),
         (Reason::OutsideMaintenanceWindow, 0)
@@ -377,7 +384,7 @@ fn auto_expansion_converges_in_any_order_of_events() {
         let mut run = start.clone();
         let max = 2 + random.below(40);
         let at_percent = 50 + random.below(46);
-        run.world.objects.auto_expand = Some(auto(u32::try_from(at_percent).unwrap(), max));
+        run.world.objects.spec.auto_expand = Some(auto(u32::try_from(at_percent).unwrap(), max));
         run.world.written = random.below(50 * GIB);
         let sizes = |run: &Run<Cluster>| {
             run.world
@@ -392,7 +399,7 @@ fn auto_expansion_converges_in_any_order_of_events() {
         };
         for period in 0..8 {
             if period == 4 && seed % 5 == 0 {
-                run.world.objects.auto_expand = None;
+                run.world.objects.spec.auto_expand = None;
             }
             for _ in 0..30 {
                 let before = sizes(&run);
@@ -414,7 +421,7 @@ fn auto_expansion_converges_in_any_order_of_events() {
             run.turn(Turn::Minutes(400));
         }
         run.assert_safe(format_args!("seed {seed}"));
-        let has_limit = run.world.objects.auto_expand.is_some();
+        let has_limit = run.world.objects.spec.auto_expand.is_some();
         for size in sizes(&run) {
             assert!(size <= max * GIB, "seed {seed}: {size}");
             assert!(

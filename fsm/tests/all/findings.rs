@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use chrono::{DateTime, TimeDelta, Utc};
+use rivven_fsm::backup;
 use rivven_fsm::certificate::Validity;
-use rivven_fsm::cluster::{MissingPod, Trimmer};
+use rivven_fsm::cluster::{Object, Trimmer};
+use rivven_fsm::facts::{MissingPod, Presence};
 use rivven_fsm::reconcile::Decision;
-use rivven_fsm::retention::{Circumstances, Enforcement, Permission, Scope};
-use rivven_fsm::status::{ConditionStatus, ConditionType, Reason};
-use rivven_fsm::{Cause, Subject, backup};
+use rivven_fsm::retention::{Enforcement, Permission, Preconditions, Scope};
+use rivven_fsm::status::{Cause, ConditionStatus, ConditionType, Reason};
 
 use crate::common::backups::a_backup;
 use crate::common::invariants::permissions::permissions;
@@ -35,52 +36,52 @@ fn expiry(age: u32) -> DateTime<Utc> {
 }
 
 fn certificate(w: &mut Cluster) -> &mut Validity {
-    w.operations.certificate.get_or_insert_default()
+    w.objects.security.served.get_or_insert_default()
 }
 
 fn starting_trimmer(w: &mut Cluster, minutes: u32) {
     let mut pod = pod(0, "", false);
     pod.created = now() - TimeDelta::minutes(minutes.into());
-    w.operations.trimmer = Some(Trimmer::Container(Box::new(pod)));
+    w.objects.sidecars.trimmer = Some(Trimmer::Container(Box::new(pod)));
 }
 
 #[rustfmt::skip]
 const OF_CLUSTER: &[Threshold<Cluster>] = &[
-    (Reason::RestoreIncomplete, 1, |w, n| w.findings.incomplete_restore = some(n)),
-    (Reason::NothingRestored, 1, |w, n| w.findings.empty_restore = some(n)),
-    (Reason::NamespaceUnwatched, 1, |w, n| w.findings.namespaces.unwatched.extend(some(n))),
-    (Reason::AllowedNamespaceUnwatched, 1, |w, n| w.findings.namespaces.unwatched_entries.extend(some(n))),
-    (Reason::AuditMode, 1, |w, n| w.findings.is_audited = n > 0),
-    (Reason::AccessNotApplied, 1, |w, n| w.findings.access_problems = list(n)),
-    (Reason::SizeWithoutUnit, 1, |w, n| w.findings.size_without_unit = some(n)),
-    (Reason::ConnectionLimitReached, 1, |w, n| w.findings.connection_limit = some(n)),
-    (Reason::NotAllowedByInstallation, 1, |w, n| w.findings.not_allowed = list(n)),
-    (Reason::VolumeRepaired, 1, |w, n| w.findings.volume_repaired = some(n)),
-    (Reason::VolumeUnchecked, 1, |w, n| w.findings.volume_unchecked = some(n)),
-    (Reason::ClientsUnprotected, 1, |w, n| w.findings.clients_unprotected = some(n)),
-    (Reason::TransactionsInUse, 1, |w, n| w.findings.has_transactions = n > 0),
-    (Reason::TransactionsInUse, 1, |w, n| w.findings.has_aborted_records = n > 0),
-    (Reason::ClientsUnprotected, 1, |w, n| w.findings.waits_for_proxy = n > 0),
-    (Reason::BudgetRefused, 1, |w, n| w.findings.refused_budget = some(n)),
-    (Reason::RebuildDelayShort, 46, |w, n| w.findings.node_loss_delay = Some(Duration::from_mins((60 - n).into()))),
-    (Reason::TopicsNotOpened, 1, |w, n| w.findings.open_files.get_or_insert_default().closed = some(n)),
-    (Reason::FileLimitLow, 257, |w, n| w.findings.open_files.get_or_insert_default().segments = n.into()),
-    (Reason::FileLimitLow, 513, |w, n| w.findings.open_files.get_or_insert_default().connections = n.into()),
+    (Reason::RestoreIncomplete, 1, |w, n| w.objects.recovery.incomplete_restore = some(n)),
+    (Reason::NothingRestored, 1, |w, n| w.objects.recovery.empty_restore = some(n)),
+    (Reason::NamespaceUnwatched, 1, |w, n| w.objects.objects.namespaces.unwatched.extend(some(n))),
+    (Reason::AllowedNamespaceUnwatched, 1, |w, n| w.objects.objects.namespaces.unwatched_entries.extend(some(n))),
+    (Reason::AuditMode, 1, |w, n| w.objects.security.is_audited = n > 0),
+    (Reason::AccessNotApplied, 1, |w, n| w.objects.security.access_problems = list(n)),
+    (Reason::SizeWithoutUnit, 1, |w, n| w.objects.admission.size_without_unit = some(n)),
+    (Reason::ConnectionLimitReached, 1, |w, n| w.objects.sidecars.connection_limit = some(n)),
+    (Reason::NotAllowedByInstallation, 1, |w, n| w.objects.admission.not_allowed = list(n)),
+    (Reason::VolumeRepaired, 1, |w, n| w.objects.storage.check.repaired = some(n)),
+    (Reason::VolumeUnchecked, 1, |w, n| w.objects.storage.check.unchecked = some(n)),
+    (Reason::ClientsUnprotected, 1, |w, n| w.objects.sidecars.clients_unprotected = some(n)),
+    (Reason::TransactionsInUse, 1, |w, n| w.objects.sidecars.proxy.get_or_insert_default().has_transactions = n > 0),
+    (Reason::TransactionsInUse, 1, |w, n| w.objects.sidecars.has_aborted_records = n > 0),
+    (Reason::ClientsUnprotected, 1, |w, n| w.objects.sidecars.waits_for_proxy = n > 0),
+    (Reason::BudgetRefused, 1, |w, n| if let Some(why) = some(n) { (w.other_object, w.service) = (Object::PodDisruptionBudget, Presence::Refused { why }); }),
+    (Reason::RebuildDelayShort, 46, |w, n| w.objects.recovery.rebuild.on_node_loss = Some(Duration::from_mins((60 - n).into()))),
+    (Reason::TopicsNotOpened, 1, |w, n| w.objects.sidecars.open_files.get_or_insert_default().closed = some(n)),
+    (Reason::FileLimitLow, 257, |w, n| w.objects.sidecars.open_files.get_or_insert_default().segments = n.into()),
+    (Reason::FileLimitLow, 513, |w, n| w.objects.sidecars.open_files.get_or_insert_default().connections = n.into()),
     (Reason::ManyAbortedRecords, 50, |w, n| {
-        let ranges = w.findings.proxy.get_or_insert_default().aborted.get_or_insert_default();
+        let ranges = w.objects.sidecars.proxy.get_or_insert_default().aborted.get_or_insert_default();
         ranges.limit = 100;
         ranges.count = n.into();
     }),
-    (Reason::DiskFull, 1, |w, n| w.findings.proxy.get_or_insert_default().disk.get_or_insert_default().is_full = n > 0),
-    (Reason::WriteFailed, 1, |w, n| w.findings.proxy.get_or_insert_default().disk.get_or_insert_default().io_error = some(n)),
-    (Reason::StorageShrinkRefused, 1, |w, n| w.operations.kept_size = some(n)),
-    (Reason::LoginsEnded, 1, |w, n| w.operations.logins_ended = some(n)),
-    (Reason::RebuildImpossible, 1, |w, n| w.operations.rebuild.backup_problem = some(n)),
-    (Reason::VolumeUnprotected, 1, |w, n| w.operations.rebuild.refused_replacement = some(n)),
-    (Reason::RebuildIncomplete, 1, |w, n| w.operations.rebuild.shortfalls = list(n)),
-    (Reason::Unreadable, 1, |w, n| w.operations.rebuild.unreadable_node = some(n)),
-    (Reason::PodRefused, 1, |w, n| w.operations.missing_restore_pod = some(n).map(|why| MissingPod::Refused { why })),
-    (Reason::WalNotTrimmed, 1, |w, n| w.operations.trimmer = some(n).map(Trimmer::Omitted)),
+    (Reason::DiskFull, 1, |w, n| w.disk.is_full = n > 0),
+    (Reason::WriteFailed, 1, |w, n| w.processes[0].refuses_writes = n > 0),
+    (Reason::StorageShrinkRefused, 1, |w, n| w.objects.admission.kept_size = some(n)),
+    (Reason::LoginsEnded, 1, |w, n| w.objects.security.logins_ended = some(n)),
+    (Reason::RebuildImpossible, 1, |w, n| w.objects.recovery.rebuild.backup_problem = some(n)),
+    (Reason::VolumeUnprotected, 1, |w, n| w.objects.recovery.rebuild.refused_replacement = some(n)),
+    (Reason::RebuildIncomplete, 1, |w, n| w.objects.recovery.rebuild.shortfalls = list(n)),
+    (Reason::Unreadable, 1, |w, n| w.objects.recovery.rebuild.unreadable_node = some(n)),
+    (Reason::PodRefused, 1, |w, n| w.objects.recovery.missing_restore_pod = some(n).map(|why| MissingPod::Refused { why })),
+    (Reason::WalNotTrimmed, 1, |w, n| w.objects.sidecars.trimmer = some(n).map(Trimmer::Omitted)),
     (Reason::WalNotTrimmed, 2, starting_trimmer),
     (Reason::CertificateEnding, 76, |w, n| certificate(w).expires = Some(expiry(n))),
     (Reason::CertificateEnding, 76, |w, n| certificate(w).ca_expires = Some(expiry(n))),
@@ -90,15 +91,15 @@ const OF_CLUSTER: &[Threshold<Cluster>] = &[
 ];
 
 #[rustfmt::skip]
-const OF_BACKUP: &[Threshold<backup::Findings>] = &[
-    (Reason::BackupIncomplete, 1, |it, n| it.incomplete = some(n)),
-    (Reason::PruningFailed, 1, |it, n| it.not_pruned = some(n)),
-    (Reason::UploadsSuperseded, 1, |it, n| it.superseded = some(n)),
+const OF_BACKUP: &[Threshold<backup::Observation>] = &[
+    (Reason::BackupIncomplete, 1, |it, n| it.archive.incomplete = some(n)),
+    (Reason::PruningFailed, 1, |it, n| it.archive.not_pruned = some(n)),
+    (Reason::UploadsSuperseded, 1, |it, n| it.archive.superseded = some(n)),
     (Reason::BackupBehind, 121, |it, n| it.follower.get_or_insert_default().behind = Duration::from_secs(n.into())),
     (Reason::RecordsGone, 1, |it, n| it.follower.get_or_insert_default().diverged = some(n)),
-    (Reason::PodRefused, 1, |it, n| it.job.missing_pod = some(n).map(|why| MissingPod::Refused { why })),
-    (Reason::NotAllowedByInstallation, 1, |it, n| it.job.not_allowed = list(n)),
-    (Reason::ArchiveOnBrokerVolume, 1, |it, n| it.job.on_broker_volume = some(n)),
+    (Reason::PodRefused, 1, |it, n| it.archive_job.missing_pod = some(n).map(|why| MissingPod::Refused { why })),
+    (Reason::NotAllowedByInstallation, 1, |it, n| it.archive_job.not_allowed = list(n)),
+    (Reason::ArchiveOnBrokerVolume, 1, |it, n| it.archive_job.on_broker_volume = some(n)),
 ];
 
 fn assert_thresholds<T, S>(
@@ -138,9 +139,9 @@ fn no_warning_changes_what_the_other_kinds_may_do() {
 #[test]
 fn retention_is_reported_as_enforced_exactly_when_it_may_delete() {
     for bits in 0..32 {
-        let mut it = Circumstances {
+        let mut it = Preconditions {
             scope: Some(Scope::All),
-            ..Circumstances::default()
+            ..Preconditions::default()
         };
         [
             it.is_current,
@@ -150,9 +151,9 @@ fn retention_is_reported_as_enforced_exactly_when_it_may_delete() {
             it.awaits_confirmation,
         ] = [1, 2, 4, 8, 16].map(|bit| bits & bit != 0);
         let decision = of_cluster(&|w| {
-            w.operations.stopped = !it.serves;
-            w.findings.retention_circumstances = Some(it);
-            w.findings.retention = Some(Enforcement {
+            w.objects.spec.stopped = !it.serves;
+            w.objects.retention.preconditions = Some(it);
+            w.objects.retention.enforcement = Some(Enforcement {
                 is_turned_off: false,
                 scope: it.scope,
                 segment_bytes: 1,
@@ -176,15 +177,7 @@ fn retention_is_reported_as_enforced_exactly_when_it_may_delete() {
 
 #[test]
 fn a_backup_reports_each_fact_from_its_threshold_on() {
-    let subject = Subject {
-        now: now(),
-        ..Subject::default()
-    };
-    assert_thresholds(OF_BACKUP, |fact| {
-        let mut findings = backup::Findings::default();
-        fact(&mut findings);
-        backup::Input::new(&subject, &a_backup(|_| {}), &findings).decision()
-    });
+    assert_thresholds(OF_BACKUP, |fact| backup::decide(&a_backup(fact)));
 }
 
 #[test]
@@ -194,31 +187,31 @@ fn a_cluster_polls_only_for_what_no_watch_reports() {
     assert_eq!(seconds(|w| starting_trimmer(w, 2)), Some(60));
     assert_eq!(seconds(|w| starting_trimmer(w, 0)), Some(10));
     assert_eq!(
-        seconds(|w| w.operations.rebuild.backup_problem = some(1)),
+        seconds(|w| w.objects.recovery.rebuild.backup_problem = some(1)),
         Some(10)
     );
     assert_eq!(
-        seconds(|w| w.operations.rebuild.unreadable_node = some(1)),
+        seconds(|w| w.objects.recovery.rebuild.unreadable_node = some(1)),
         Some(10)
     );
     assert_eq!(
-        seconds(|w| w.operations.missing_restore_pod = Some(MissingPod::Expected)),
+        seconds(|w| w.objects.recovery.missing_restore_pod = Some(MissingPod::Expected)),
         Some(10)
     );
     assert_eq!(
-        seconds(|w| certificate(w).expires = Some(w.objects.seen_at + TimeDelta::seconds(30))),
+        seconds(|w| certificate(w).expires = Some(w.objects.meta.now + TimeDelta::seconds(30))),
         Some(30)
     );
 }
 
 #[test]
 fn a_cluster_says_what_retention_waits_for() {
-    use rivven_fsm::Reason::{WaitingForBackup, WaitingForSink};
+    use rivven_fsm::status::Reason::{WaitingForBackup, WaitingForSink};
     for (reason, summary) in [
         (WaitingForBackup, "retention waits for a backup"),
         (WaitingForSink, "retention waits for a sink"),
     ] {
-        let decision = of_cluster(&|w| w.findings.hold = Some(Cause::new(reason, text())));
+        let decision = of_cluster(&|w| w.objects.retention.hold = Some(Cause::new(reason, text())));
         assert!(
             decision.findings().iter().any(|it| it.summary() == summary),
             "{reason}"

@@ -1,6 +1,6 @@
 //! A maintenance window with `freeDisk` restarts a standalone broker once, to empty its write-ahead log.
 
-use crate::common::decide::{OwnSteps, decide};
+use crate::common::decide::{Foreground, decide};
 use crate::common::edit::pod_mut;
 use crate::common::situations::{nightly, on, rolling};
 use crate::common::{State, now};
@@ -13,7 +13,7 @@ use rivven_fsm::window::Window;
 /// A broker that has run for `hours`, with a maintenance window that opened `open` hours ago.
 fn observed(hours: i64, open: i64, change: impl FnOnce(&mut Observation)) -> Observation {
     rolling(&[State::Well], |o| {
-        o.windows = vec![Window {
+        o.spec.windows = vec![Window {
             frees_disk: true,
             ..nightly(now(), -open)
         }];
@@ -24,7 +24,10 @@ fn observed(hours: i64, open: i64, change: impl FnOnce(&mut Observation)) -> Obs
 
 fn restarts(o: &Observation) -> bool {
     let decision = decide(o, now());
-    let restarts = matches!(decision.own()[..], [Step::RestartPod { ordinal: 0, .. }]);
+    let restarts = matches!(
+        decision.only_foreground()[..],
+        [Step::RestartPod { ordinal: 0, .. }]
+    );
     assert_eq!(
         restarts,
         decision.status().reason() == Reason::FreeingDisk,
@@ -47,11 +50,11 @@ fn restart_to_free_disk_space_happens_once_per_window_and_never_outside_it() {
     );
     assert!(!restarts(&observed(24, 2, |_| {})), "the window is closed");
     assert!(
-        !restarts(&observed(24, 0, |o| o.windows[0].frees_disk = false)),
+        !restarts(&observed(24, 0, |o| o.spec.windows[0].frees_disk = false)),
         "nobody asked for it"
     );
     assert!(
-        !restarts(&observed(24, 0, |o| o.partitions = on(&[&[0]]))),
+        !restarts(&observed(24, 0, |o| o.membership.partitions = on(&[&[0]]))),
         "a broker that replicates keeps no such log"
     );
 }

@@ -1,9 +1,9 @@
 //! A guard with several conditions refuses exactly the combinations that it is for.
 
-use rivven_fsm::cluster::admission::refusals;
-use rivven_fsm::cluster::partitions::ELSEWHERE;
-use rivven_fsm::cluster::plan::scaling;
-use rivven_fsm::cluster::{Admission, Candidate, Membership, Plan, admit};
+use rivven_fsm::cluster::ELSEWHERE;
+use rivven_fsm::cluster::admission::{Candidate, admit};
+use rivven_fsm::cluster::plan::{Plan, scaling};
+use rivven_fsm::facts::{Admission, Membership};
 use rivven_fsm::status::Reason;
 use rivven_fsm::topic;
 
@@ -59,14 +59,14 @@ fn only_a_cluster_that_never_formed_can_become_one_broker_of_any_version() {
 #[test]
 fn the_guards_of_an_adoption_concern_only_a_topic_that_exists_and_is_not_ours() {
     for flags @ [exists, is_ours, adopts, is_allowed, is_readable] in combinations() {
-        let mut seen = a_topic(|o| o.adopt = adopts);
-        seen.mark.take_if(|_| !is_ours);
-        seen.adoptable = is_allowed;
-        seen.unread = (!is_readable).then(text);
+        let mut observed = a_topic(|o| o.adopt = adopts);
+        observed.owners.owned_on_cluster.take_if(|_| !is_ours);
+        observed.adoptable = is_allowed;
+        observed.unread = (!is_readable).then(text);
         if !exists {
-            seen.reported = topic::Reported::Absent;
+            observed.reported = topic::Reported::Absent;
         }
-        for guard in topic::guards::GUARD_TABLE {
+        for guard in topic::GUARD_TABLE {
             let objects = match guard.reason {
                 Reason::TopicExists => !adopts,
                 Reason::AdoptionNotAllowed => adopts && !is_allowed,
@@ -74,7 +74,7 @@ fn the_guards_of_an_adoption_concern_only_a_topic_that_exists_and_is_not_ours() 
                 _ => false,
             };
             assert_eq!(
-                guard.check(&seen).is_some(),
+                guard.check(&observed).is_some(),
                 exists && !is_ours && objects,
                 "{}: {flags:?}",
                 guard.reason
@@ -86,7 +86,9 @@ fn the_guards_of_an_adoption_concern_only_a_topic_that_exists_and_is_not_ours() 
 #[test]
 fn a_scale_in_is_unfinished_exactly_while_a_surplus_broker_of_this_cluster_has_a_replica() {
     for (holder, is_surplus) in [(2, false), (3, true), (7, true), (ELSEWHERE, false)] {
-        let seen = rolling(&[State::Well; 3], |o| o.partitions = on(&[&[0, holder]]));
+        let seen = rolling(&[State::Well; 3], |o| {
+            o.membership.partitions = on(&[&[0, holder]]);
+        });
         assert_eq!(
             scaling::plan_in(&seen, now()) != Plan::Done,
             is_surplus,
@@ -99,7 +101,7 @@ fn a_scale_in_is_unfinished_exactly_while_a_surplus_broker_of_this_cluster_has_a
 fn a_repair_waits_for_a_silent_broker_unless_that_is_overdue_and_needs_a_restart_itself() {
     for conditions @ [is_outdated, is_overdue, stays] in combinations() {
         let mut seen = cluster(&[State::Starting, State::OutdatedBroken]);
-        set_mut(&mut seen).proven = false;
+        set_mut(&mut seen).last_good = false;
         let pod = pod_mut(&mut seen, 0);
         pod.created -= chrono::TimeDelta::hours(is_overdue.into());
         pod.terminating = !stays;
@@ -122,9 +124,10 @@ fn an_untested_version_is_refused_only_for_a_broker_that_stays_standalone() {
         candidate.forced_version = is_forced.then(|| "0.0.99".to_owned());
         candidate.clusters = is_cluster;
         candidate.capabilities.clustering = becomes_cluster;
-        let is_refused = refusals(&candidate)
+        let is_refused = admit(&candidate)
+            .refusals()
             .iter()
-            .any(|it| it.reason() == Reason::VersionUntested);
+            .any(|it| it.reason == Reason::VersionUntested);
         assert_eq!(is_refused, !excuses.contains(&true), "{excuses:?}");
     }
 }

@@ -16,21 +16,20 @@ use crate::common::{
 };
 use crate::sequences::connect::a_connect;
 use rivven_fsm::change::pod_check::DryRun;
+use rivven_fsm::cluster::admission::{self, Candidate};
 use rivven_fsm::cluster::plan::rollout::{ROLLOUT_GUARDS, Restart, RolloutGuard};
-use rivven_fsm::cluster::plan::{Facts, formation, scaling};
-use rivven_fsm::cluster::successor::{self, Successor};
-use rivven_fsm::cluster::{
-    Admission, Answer, Candidate, Capabilities, Membership, Observation, Partitions, Plan, Step,
-    admission,
-};
+use rivven_fsm::cluster::plan::{Plan, PlanContext, formation, scaling};
+use rivven_fsm::cluster::successor::{self, NextPod};
+use rivven_fsm::cluster::{Capabilities, Observation, Partitions, Step};
+use rivven_fsm::facts::{Admission, Answer, Membership, version};
 use rivven_fsm::reconcile::Guard;
-use rivven_fsm::status::{ConditionType, Finding, Reason};
-use rivven_fsm::{Cause, backup, connect, restore, topic};
+use rivven_fsm::status::{Cause, ConditionType, Finding, Reason};
+use rivven_fsm::{backup, connect, restore, topic};
 
 /// The common interface of all guard types. `O` is the input that a guard checks.
 trait AnyGuard<O> {
     fn reason(&self) -> Reason;
-    fn refusal(&self, case: &O) -> Option<Finding>;
+    fn refusal(&self, case: &O) -> Option<Cause>;
 }
 
 impl<O> AnyGuard<O> for Guard<O> {
@@ -38,7 +37,7 @@ impl<O> AnyGuard<O> for Guard<O> {
         self.reason
     }
 
-    fn refusal(&self, case: &O) -> Option<Finding> {
+    fn refusal(&self, case: &O) -> Option<Cause> {
         self.check(case)
     }
 }
@@ -48,8 +47,8 @@ impl AnyGuard<Observation> for RolloutGuard {
         self.reason
     }
 
-    fn refusal(&self, case: &Observation) -> Option<Finding> {
-        let facts = Facts::of(case);
+    fn refusal(&self, case: &Observation) -> Option<Cause> {
+        let facts = PlanContext::new(case);
         let next = Restart::next(&facts)?;
         let mut guards = next.cause()?.guards();
         guards.find(|it| it.reason == self.reason)?.check(&next)
@@ -77,7 +76,7 @@ fn assert_every_guard_matters<O>(
         let own = guard.reason();
         assert_eq!(guard.refusal(passing), None, "{own} refuses what is well");
         for (reason, case) in cases {
-            let refusal = guard.refusal(case).map(Cause::from);
+            let refusal = guard.refusal(case);
             assert_eq!(
                 refusal.as_ref().map(|it| it.message.len() > 10),
                 (own == *reason).then_some(true),
@@ -97,8 +96,8 @@ fn assert_every_guard_matters<O>(
 
 fn obstacles_of_plan(plan: Plan) -> Vec<Cause> {
     match plan {
-        Plan::Wait { on, .. } => on.into_iter().map(|it| it.cause()).collect(),
-        Plan::NeedsPerson(blocked) => vec![blocked],
+        Plan::Wait { on, .. } => on,
+        Plan::Stalled(blocked) => vec![blocked],
         _ => Vec::new(),
     }
 }
@@ -114,8 +113,7 @@ fn obstacles_of_decision(observed: &impl Observed) -> Vec<Cause> {
         .findings()
         .iter()
         .filter(is_refusal)
-        .cloned()
-        .map(Cause::from)
+        .map(|it| Cause::new(it.reason(), it.text()))
         .collect()
 }
 
@@ -358,7 +356,7 @@ fn versions_are_compared_as_numbers() {
         ("sha256:12", None),
     ];
     for (version, key) in keys {
-        assert_eq!(admission::version_key(version), key, "{version}");
+        assert_eq!(version::version_key(version), key, "{version}");
     }
 }
 
@@ -371,8 +369,8 @@ fn every_guard_on_a_restart_changes_a_decision() {
     let unheard = |o: &mut Observation| {
         o.brokers[0].answer = Answer::Missing { why: text() };
     };
-    let cases = [
-        (Reason::Paused, upgrading(|o| o.paused = true)),
+    let cases = vec![
+        (Reason::Paused, upgrading(|o| o.spec.paused = true)),
         (
             Reason::BrokerRestarting,
             upgrading(|o| {
@@ -398,11 +396,11 @@ fn every_guard_on_a_restart_changes_a_decision() {
         (Reason::AnotherBrokerDown, cluster(&[Old, CrashLoop, Well])),
         (
             Reason::PartitionsUnknown,
-            upgrading(|o| o.partitions = Partitions::Unknown { why: text() }),
+            upgrading(|o| o.membership.partitions = Partitions::Unknown { why: text() }),
         ),
         (
             Reason::LoginRefused,
-            upgrading(|o| o.partitions = Partitions::AccessDenied { why: text() }),
+            upgrading(|o| o.membership.partitions = Partitions::AccessDenied { why: text() }),
         ),
         (Reason::BrokersStarting, cluster(&[Broken, Starting, Well])),
         (Reason::BrokersStarting, cluster(&[Broken, Absent, Well])),
@@ -413,17 +411,17 @@ fn every_guard_on_a_restart_changes_a_decision() {
         (
             Reason::RolloutHalted,
             upgrading(|o| {
-                o.admission = kept(rivven_fsm::Reason::RolloutHalted);
+                o.admission.outcome = kept(rivven_fsm::status::Reason::RolloutHalted);
             }),
         ),
         (Reason::BrokerSettling, settled(9)),
         (
             Reason::OutsideMaintenanceWindow,
-            upgrading(|o| o.windows = vec![nightly(now(), 1)]),
+            upgrading(|o| o.spec.windows = vec![nightly(now(), 1)]),
         ),
         (
             Reason::OutsideMaintenanceWindow,
-            upgrading(|o| o.windows = vec![never()]),
+            upgrading(|o| o.spec.windows = vec![never()]),
         ),
         (Reason::ReplicaOutOfSync, partitions(&[0, 1])),
         (Reason::ReplicaOutOfSync, partitions(&[1])),
@@ -449,7 +447,7 @@ fn every_guard_on_a_bootstrap_changes_a_decision() {
         learners: [].into(),
         foreign: vec!["rivven-other-1".to_owned()],
     };
-    let cases = [
+    let cases = vec![
         (
             Reason::BrokersStarting,
             unformed(|o| o.brokers[2].answer = Answer::NotAsked),
@@ -460,7 +458,10 @@ fn every_guard_on_a_bootstrap_changes_a_decision() {
         ),
         (Reason::BrokersStarting, unformed(|o| drop(o.brokers.pop()))),
         (Reason::Forming, unformed(|o| knows(o, 1, members(3)))),
-        (Reason::MembershipLost, unformed(|o| o.formed = true)),
+        (
+            Reason::MembershipLost,
+            unformed(|o| o.membership.formed = true),
+        ),
     ];
     let passing = unformed(|_| {});
     assert!(
@@ -474,7 +475,7 @@ fn every_guard_on_a_bootstrap_changes_a_decision() {
     // wait for the cluster to form instead of reporting that volume.
     let stale = unformed(|o| knows(o, 1, strangers()));
     assert!(
-        matches!(formation::plan(&stale), Plan::NeedsPerson(blocked) if Reason::StaleVolume == blocked.reason)
+        matches!(formation::plan(&stale), Plan::Stalled(blocked) if Reason::StaleVolume == blocked.reason)
     );
 }
 
@@ -486,7 +487,7 @@ fn outdated(o: &mut Observation) {
 #[test]
 fn every_guard_on_scaling_changes_a_decision() {
     let down = |o: &mut Observation, ordinal| pod_mut(o, ordinal).ready = false;
-    let cases = [
+    let cases = vec![
         (
             Reason::MembershipDiffers,
             shrinking(|o| knows(o, 1, members(4))),
@@ -496,15 +497,15 @@ fn every_guard_on_scaling_changes_a_decision() {
         (Reason::RevisionOutdated, shrinking(outdated)),
         (
             Reason::PartitionsUnknown,
-            shrinking(|o| o.partitions = Partitions::Unknown { why: text() }),
+            shrinking(|o| o.membership.partitions = Partitions::Unknown { why: text() }),
         ),
         (
             Reason::PartitionsUnknown,
-            shrinking(|o| o.partitions = Partitions::Unreplicated),
+            shrinking(|o| o.membership.partitions = Partitions::Unreplicated),
         ),
         (
             Reason::ReplicaOutOfSync,
-            shrinking(|o| o.partitions = one_partition(&[0, 1], &[0], 1)),
+            shrinking(|o| o.membership.partitions = one_partition(&[0, 1], &[0], 1)),
         ),
     ];
     let passing = shrinking(|_| {});
@@ -549,22 +550,26 @@ fn every_guard_on_a_topic_changes_a_decision() {
         ),
         (
             Reason::TopicConflict,
-            a_topic(|o| o.older = Some("ns/older".to_owned())),
+            a_topic(|o| o.owners.other_owner = Some("ns/older".to_owned())),
         ),
-        (Reason::TopicExists, a_topic(|o| o.mark = None)),
+        (
+            Reason::TopicExists,
+            a_topic(|o| o.owners.owned_on_cluster = None),
+        ),
         (
             Reason::AdoptionNotAllowed,
-            a_topic(|o| (o.mark, o.adopt, o.adoptable) = (None, true, false)),
+            a_topic(|o| (o.owners.owned_on_cluster, o.adopt, o.adoptable) = (None, true, false)),
         ),
         (
             Reason::Unreadable,
             a_topic(|o| {
-                (o.mark, o.adopt, o.unread) = (None, true, Some("namespace lost".to_owned()));
+                (o.owners.owned_on_cluster, o.adopt, o.unread) =
+                    (None, true, Some("namespace lost".to_owned()));
             }),
         ),
         (
             Reason::TopicExists,
-            a_topic(|o| o.mark = Some("gone".to_owned())),
+            a_topic(|o| o.owners.owned_on_cluster = Some("gone".to_owned())),
         ),
         (
             Reason::PartitionShrinkRefused,
@@ -580,12 +585,7 @@ fn every_guard_on_a_topic_changes_a_decision() {
     ];
     let passing = a_topic(|_| {});
     assert_eq!(Reason::AsWanted, decide(&passing, now()).status().reason());
-    assert_every_guard_matters(
-        topic::guards::GUARD_TABLE,
-        &cases,
-        &passing,
-        obstacles_of_decision,
-    );
+    assert_every_guard_matters(topic::GUARD_TABLE, &cases, &passing, obstacles_of_decision);
 }
 
 #[test]
@@ -596,7 +596,7 @@ fn every_guard_on_the_next_pod_holds_the_stop() {
         (None, DryRun::Failed(text())),
     ];
     let cases = cases.map(|(certificate_problem, dry_run)| {
-        let next = Successor {
+        let next = NextPod {
             certificate_problem,
             dry_run,
         };
@@ -605,11 +605,11 @@ fn every_guard_on_the_next_pod_holds_the_stop() {
     assert_every_guard_matters(
         successor::GUARD_TABLE,
         &cases,
-        &Successor::default(),
+        &NextPod::default(),
         |next| {
             Vec::from_iter(
                 next.refusal()
-                    .map(|why| Cause::new(rivven_fsm::Reason::EvictionHeld, why)),
+                    .map(|why| Cause::new(rivven_fsm::status::Reason::EvictionHeld, why)),
             )
         },
     );
@@ -632,36 +632,36 @@ fn every_guard_on_a_connect_changes_a_decision() {
     let cases = [
         (
             Reason::InvalidSpec,
-            a_connect(|o| o.requested.problems = problems()),
+            a_connect(|o| o.spec.requested.problems = problems()),
         ),
         (
             Reason::NotAllowedByInstallation,
-            a_connect(|o| o.requested.not_allowed = problems()),
+            a_connect(|o| o.spec.requested.not_allowed = problems()),
         ),
         (
             Reason::NotSupportedByOperator,
-            a_connect(|o| o.requested.unsupported = problems()),
+            a_connect(|o| o.spec.requested.unsupported = problems()),
         ),
         (
             Reason::PrerequisiteMissing,
-            a_connect(|o| o.prerequisites = secret(Some(false))),
+            a_connect(|o| o.spec.prerequisites = secret(Some(false))),
         ),
         (
             Reason::PrerequisiteMissing,
-            a_connect(|o| o.prerequisites = secret(None)),
+            a_connect(|o| o.spec.prerequisites = secret(None)),
         ),
         (
             Reason::NameCollision,
-            a_connect(|o| o.objects[0].1 = foreign()),
+            a_connect(|o| o.spec.objects[0].1 = foreign()),
         ),
     ];
     let passing = a_connect(|_| {});
     assert_eq!(Reason::AsWanted, decide(&passing, now()).status().reason());
     assert_every_guard_matters(
-        connect::guards::GUARD_TABLE,
-        &cases,
-        &passing,
-        obstacles_of_decision,
+        connect::GUARD_TABLE,
+        &cases.map(|(reason, case)| (reason, case.spec)),
+        &passing.spec,
+        |spec| obstacles_of_decision(&a_connect(|o| o.spec = spec.clone())),
     );
 }
 
@@ -686,7 +686,7 @@ fn every_guard_on_a_backup_changes_a_decision() {
         ),
     ];
     assert_every_guard_matters(
-        backup::guards::GUARD_TABLE,
+        backup::GUARD_TABLE,
         &cases,
         &a_backup(|_| {}),
         obstacles_of_decision,
@@ -712,9 +712,17 @@ fn every_guard_on_a_restore_changes_a_decision() {
             Reason::NameCollision,
             a_restore(|o| o.job = Some(foreign())),
         ),
+        (
+            Reason::SinkWouldDeliver,
+            a_restore(|o| (o.job, o.sinks.matching) = (None, problems())),
+        ),
+        (
+            Reason::Unreadable,
+            a_restore(|o| (o.job, o.sinks.unknown) = (None, problems().pop())),
+        ),
     ];
     assert_every_guard_matters(
-        restore::guards::GUARD_TABLE,
+        restore::GUARD_TABLE,
         &cases,
         &a_restore(|_| {}),
         obstacles_of_decision,

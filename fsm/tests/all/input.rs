@@ -61,3 +61,13 @@ fn the_next_run_of_any_schedule_is_in_the_future_or_absent() {
     // The rarest possible date: a fifth Monday in February.
     assert_eq!(schedule::problem("0 0 * 2 1#5", "Etc/UTC"), None);
 }
+
+#[test]
+fn a_schedule_that_summer_time_skips_for_two_years_still_fires_in_the_third() {
+    // Until 2006, New York skipped this hour of the first Sunday in April.
+    let after = "2004-06-01T00:00:00Z".parse().unwrap();
+    assert_eq!(
+        schedule::next("*/30 2 * 4 0#1", "America/New_York", after),
+        "2007-04-01T06:00:00Z".parse().ok()
+    );
+}

@@ -3,8 +3,10 @@
 
 use std::collections::BTreeSet;
 
-use rivven_fsm::cluster::{Container, Object, Presence, ReclaimPolicy, Step};
-use rivven_fsm::{Phase, Reason};
+use rivven_fsm::Phase;
+use rivven_fsm::cluster::{Object, ReclaimPolicy, Step};
+use rivven_fsm::facts::{Container, Presence};
+use rivven_fsm::status::Reason;
 
 use crate::common::values::{foreign, not_ready};
 use crate::common::{Random, one_move, partition, phases, pod};
@@ -47,7 +49,7 @@ fn changed(brokers: u32, set: &str) -> Run<Cluster> {
 
 fn place_pods(world: &mut Cluster, mut index: usize) {
     let new = world.spec.template(0);
-    for n in 0..world.objects.replicas {
+    for n in 0..world.objects.spec.replicas {
         let class = PODS[index % PODS.len()];
         index /= PODS.len();
         let mut template = new;
@@ -126,16 +128,19 @@ fn disturb(run: &mut Run<Cluster>, random: &mut Random) {
         5 => run.recorded = None,
         6 => seen.brokers[n as usize].pod = None,
         7 => run.script(&[SETTING]),
-        8 => seen.rebalance ^= true,
-        9 => seen.scale_in = [ReclaimPolicy::Retain, ReclaimPolicy::Delete][n as usize % 2],
+        8 => seen.spec.rebalance ^= true,
+        9 => seen.spec.scale_in = [ReclaimPolicy::Retain, ReclaimPolicy::Delete][n as usize % 2],
         // An obsolete or forged move, whose `copies` implies that no replica is extra.
-        10 if seen.moves.is_empty() && n != other => seen.moves = one_move(n, other, 2),
+        10 if seen.membership.moves.is_empty() && n != other => {
+            seen.membership.moves = one_move(n, other, 2);
+        }
         10 => seen
+            .objects
             .stateful_set
             .iter_mut()
             .for_each(|set| set.replicas = n),
         _ => {
-            let since = (other > 1).then_some(seen.seen_at);
+            let since = (other > 1).then_some(seen.meta.now);
             run.world.edit_claim(n, |claim| claim.empty_since = since);
         }
     }
@@ -152,7 +157,7 @@ fn scaling_converges_after_random_spec_changes_and_faults() {
         let mut random = Random(seed);
         let mut run = start.clone();
         if seed % 3 == 0 {
-            let only = [random.number(run.world.objects.replicas)];
+            let only = [random.number(run.world.objects.spec.replicas)];
             let id = u32::try_from(run.world.partitions.len()).unwrap();
             run.world.partitions.push(partition(id, &only, &only, 1));
         }
@@ -175,7 +180,7 @@ fn scaling_converges_after_random_spec_changes_and_faults() {
                 .count() as u64;
         }
         // A user adopts the retained volumes of brokers that are desired again, and corrects a refused size.
-        run.world.objects.adopt_volumes = true;
+        run.world.objects.spec.adopt_volumes = true;
         let brokers = run.world.requested().replicas.max(2);
         run.script(&[replicas(brokers), SETTLE]);
         run.assert_safe(format_args!("seed {seed}"));
@@ -285,7 +290,7 @@ fn assert_sources_run(run: &mut Run<Connect>, seed: u64) {
     run.assert_safe(format_args!("seed {seed}"));
     let workers = &run.world.workers;
     let active: BTreeSet<_> = workers.pods.iter().flat_map(|pod| &pod.runs).collect();
-    let requested = workers.o.requested.connectors.iter();
+    let requested = workers.o.spec.requested.connectors.iter();
     let unfinished = requested.filter(|it| !it.completed && !run.is_gone);
     assert_eq!(active, unfinished.map(|it| &it.id).collect(), "seed {seed}");
     // A completed Job stays until it is garbage-collected with its owner.
@@ -314,7 +319,7 @@ fn no_connector_is_ever_active_twice_and_all_eventually_run_or_stop() {
         let mut run = with_sources(2, &["a", "b", "c", "d"]);
         for _ in 0..random.below(200) {
             random_turn(&mut run, &events, &mut random);
-            moving += u64::from(!run.world.workers.o.placement.waiting.is_empty());
+            moving += u64::from(!run.world.workers.o.spec.placement.waiting.is_empty());
         }
         let mut deleted = run.clone();
         deleted.script(&[("the object is deleted", 0)]);
@@ -324,7 +329,7 @@ fn no_connector_is_ever_active_twice_and_all_eventually_run_or_stop() {
         assert_sources_run(&mut run, seed);
         (0..5).for_each(|n| run.script(&[(END, n)]));
         assert_sources_run(&mut run, seed);
-        for it in &run.world.workers.o.requested.connectors {
+        for it in &run.world.workers.o.spec.requested.connectors {
             let is_finite = run.world.workers.ends.contains_key(&it.id);
             assert_eq!(it.completed, is_finite, "seed {seed}");
         }
@@ -337,7 +342,7 @@ fn topic_deletion_waits_for_its_cluster_and_its_broker_until_a_timeout() {
     let mut run = Run::<Topic>::after(&[SETTLE, ("the object is deleted", 1)]);
     run.turn(Turn::Minutes(29));
     for (phase, seconds) in [(Phase::Upgrading, 59), (Phase::Degraded, 58)] {
-        run.world.seen.cluster = not_ready(phase);
+        run.world.observed.cluster = not_ready(phase);
         let decision = run.reconcile(None);
         assert_eq!(
             decision.status().blocked_by()[0].reason(),

@@ -6,10 +6,10 @@ use std::collections::{BTreeSet, VecDeque};
 use chrono::{DateTime, TimeDelta, Utc};
 use proptest::collection::vec;
 use proptest::prelude::*;
-use rivven_fsm::cluster::Presence;
 use rivven_fsm::cluster::plan::own_ca::{self, CA_LIFETIME, CERTIFICATE_LIFETIME};
-use rivven_fsm::cluster::tls::{Ca, Issued, OwnCa, OwnSecret};
-use rivven_fsm::reconcile::CommonStep;
+use rivven_fsm::cluster::{Ca, Issued, OwnCa, OwnSecret, Step};
+use rivven_fsm::facts::Presence;
+use rivven_fsm::reconcile::ReconcileStep;
 use rivven_fsm::status::{Finding, Reason};
 
 use crate::runner;
@@ -24,9 +24,20 @@ struct World {
 
 impl World {
     fn new() -> Self {
-        let secret = |name: &str| OwnSecret::new(name.to_owned(), Presence::Missing);
+        let secret = |name: &str| OwnSecret {
+            name: name.to_owned(),
+            presence: Presence::Missing,
+            is_restored: false,
+        };
         let mut world = Self {
-            own: OwnCa::new(secret("ca"), secret("tls")),
+            own: OwnCa {
+                ca_secret: secret("ca"),
+                certificate_secret: secret("tls"),
+                cas: Vec::new(),
+                certificate: None,
+                recorded: None,
+                published: BTreeSet::new(),
+            },
             now: DateTime::UNIX_EPOCH,
             created: 0,
         };
@@ -40,7 +51,7 @@ impl World {
         let name = step.name();
         let own = &mut self.own;
         match step {
-            CommonStep::CreateCa => {
+            Step::CreateCa => {
                 self.created += 1;
                 let ca = Ca {
                     id: self.created.to_string(),
@@ -50,12 +61,12 @@ impl World {
                 own.cas.push(ca);
                 own.ca_secret.presence = Presence::Current;
             }
-            CommonStep::RecordCa { id } => own.recorded = Some(id),
-            CommonStep::RecordCaPublication { id } => {
+            Step::RecordCa { id } => own.recorded = Some(id),
+            Step::RecordCaPublication { id } => {
                 let ca = own.cas.iter_mut().find(|it| it.id == id).unwrap();
                 ca.published_at = Some(self.now);
             }
-            CommonStep::IssueCertificate { issuer, trusted } => {
+            Step::IssueCertificate { issuer, trusted } => {
                 let certificate = own.certificate.insert(Issued::default());
                 certificate.issuer = issuer;
                 certificate.trusted = trusted;
@@ -64,11 +75,19 @@ impl World {
                 certificate.has_names = true;
                 own.certificate_secret.presence = Presence::Current;
             }
-            CommonStep::UpdateSecret { name } if name == "ca" => {
-                own.ca_secret = OwnSecret::new(name, Presence::Current);
+            Step::UpdateSecret { name } if name == "ca" => {
+                own.ca_secret = OwnSecret {
+                    name,
+                    presence: Presence::Current,
+                    is_restored: false,
+                };
             }
-            CommonStep::UpdateSecret { name } => {
-                own.certificate_secret = OwnSecret::new(name, Presence::Current);
+            Step::UpdateSecret { name } => {
+                own.certificate_secret = OwnSecret {
+                    name,
+                    presence: Presence::Current,
+                    is_restored: false,
+                };
             }
             other => panic!("{other:?}"),
         }

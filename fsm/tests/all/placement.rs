@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rivven_fsm::topic::placement::assign;
+use rivven_fsm::facts::placement::assign;
 
 #[test]
 fn replicas_are_spread_evenly_over_distinct_brokers() {

@@ -1,7 +1,7 @@
 //! Tests the steps that are planned for a cluster in specific situations, such as a rollout.
 
-use crate::common::decide::{OwnSteps, decide, next_to_restart, plan_rollout};
-use crate::common::edit::{claim_mut, pod_mut, set_mut};
+use crate::common::decide::{Foreground, decide, next_to_restart, plan_rollout};
+use crate::common::edit::{claim_mut, pod_mut, set_mut, with};
 use crate::common::situations::*;
 use crate::common::values::{text, waiting};
 use crate::common::{
@@ -11,11 +11,13 @@ use crate::common::{
 use chrono::Duration;
 use rivven_fsm::Phase;
 use rivven_fsm::cluster::diagnosis::ready_brokers;
-use rivven_fsm::cluster::plan::{formation, scaling};
+use rivven_fsm::cluster::plan::{Plan, formation, scaling};
 use rivven_fsm::cluster::{
-    Answer, Broker, Certificate, Container, Deletion, External, Leadership, Membership, MissingPod,
-    Object, Observation, Partition, Partitions, Plan, Presence, ReclaimPolicy, Step,
+    Certificate, Deletion, Leadership, Object, Observation, Partition, Partitions, ReclaimPolicy,
+    Step,
 };
+use rivven_fsm::facts::{Answer, Broker, Container, External, Membership, MissingPod, Presence};
+use rivven_fsm::reconcile::ReconcileStep;
 use rivven_fsm::status::{ConditionStatus, ConditionType, Reason};
 
 fn halts(o: &Observation) -> bool {
@@ -34,7 +36,7 @@ fn rollout_waits_during_leader_election() {
     let observed = rolling(
         &[State::OutdatedWell, State::OutdatedWell, State::Well],
         |o| {
-            o.partitions = one_partition(&[0, 1, 2], &[0, 1], 2);
+            o.membership.partitions = one_partition(&[0, 1, 2], &[0, 1], 2);
             o.brokers
                 .iter_mut()
                 .for_each(|broker| broker.answer = electing());
@@ -92,7 +94,7 @@ fn broker_start_or_stop_timeout_is_reported() {
         let pod = pod_mut(o, 2);
         (pod.created, pod.ready_changed) = (now() - Duration::minutes(11), None);
         pod.container = waiting("ContainerCreating");
-        o.recorded = Some(Phase::Upgrading);
+        o.meta.last_phase = Some(Phase::Upgrading);
     });
     let decision = decide(&starts, now());
     assert_status(&decision, Phase::Degraded, Reason::BrokerNotBack);
@@ -100,7 +102,7 @@ fn broker_start_or_stop_timeout_is_reported() {
     let stops = |minutes| {
         let observed = rolling(&[State::Well, State::Well, State::Terminating], |o| {
             pod_mut(o, 2).gone_by = Some(now() - Duration::minutes(minutes));
-            o.recorded = Some(Phase::Upgrading);
+            o.meta.last_phase = Some(Phase::Upgrading);
         });
         decide(&observed, now())
     };
@@ -135,8 +137,8 @@ fn broker_start_or_stop_timeout_is_reported() {
 fn running_broker_that_has_not_responded_is_not_stopped_for_expansion() {
     let grows = |answer: Option<Answer>| {
         let observed = rolling(&[State::Well], |o| {
-            o.capabilities.online_growth_when_full = false;
-            o.storage_bytes = 2 << 30;
+            o.spec.capabilities.online_growth_when_full = false;
+            o.spec.storage_bytes = 2 << 30;
             if let Some(answer) = answer {
                 o.brokers[0].answer = answer;
             }
@@ -144,21 +146,23 @@ fn running_broker_that_has_not_responded_is_not_stopped_for_expansion() {
         decide(&observed, now())
     };
     assert!(matches!(
-        grows(None).own()[..],
+        grows(None).only_foreground()[..],
         [Step::TryExpansion { .. }, Step::Scale { replicas: 0, .. }]
     ));
     let silent = grows(Some(Answer::Missing { why: text() }));
     assert_status(&silent, Phase::Scaling, Reason::BrokerSilent);
-    assert_eq!(silent.own(), []);
+    assert_eq!(silent.only_foreground(), []);
 }
 
 #[test]
 fn pending_external_access_does_not_block_broker_changes() {
     let observed = rolling(&[State::Well; 3], |o| {
-        o.objects.push((Object::Ingress, Presence::Missing));
-        o.storage_bytes = 2 << 30;
+        o.objects
+            .compared
+            .push((Object::Ingress, Presence::Missing));
+        o.spec.storage_bytes = 2 << 30;
     });
-    let steps = decide(&observed, now()).own();
+    let steps = decide(&observed, now()).only_foreground();
     assert!(
         matches!(steps.first(), Some(Step::ExpandVolume { .. })),
         "{steps:?}"
@@ -166,13 +170,15 @@ fn pending_external_access_does_not_block_broker_changes() {
     assert_eq!(steps.last(), Some(&Step::Apply(Object::Ingress)));
     // Drift in any other object blocks the change, because a restarted broker would use that object.
     let observed = rolling(&[State::Well; 3], |o| {
-        o.objects.push((Object::Ingress, Presence::Missing));
-        o.objects[1].1 = Presence::Drifted;
-        o.storage_bytes = 2 << 30;
+        o.objects
+            .compared
+            .push((Object::Ingress, Presence::Missing));
+        o.objects.compared[1].1 = Presence::Drifted;
+        o.spec.storage_bytes = 2 << 30;
     });
     assert!(
         decide(&observed, now())
-            .own()
+            .only_foreground()
             .iter()
             .all(|step| matches!(step, Step::Apply(_)))
     );
@@ -182,14 +188,14 @@ fn pending_external_access_does_not_block_broker_changes() {
 fn unavailable_service_monitor_does_not_block_the_rollout() {
     let with = |objects: &[(Object, Presence)]| {
         let observed = upgrading(|o| {
-            o.objects.extend_from_slice(objects);
+            o.objects.compared.extend_from_slice(objects);
         });
         decide(&observed, now())
     };
     let unknown = Presence::Unknown { why: text() };
     let decision = with(&[(Object::ServiceMonitor, unknown)]);
     assert!(!decision.steps().is_empty());
-    assert_eq!(decision.own(), with(&[]).own());
+    assert_eq!(decision.only_foreground(), with(&[]).only_foreground());
     let condition = decision
         .status()
         .condition(ConditionType::Monitored)
@@ -204,19 +210,22 @@ fn unavailable_service_monitor_does_not_block_the_rollout() {
 #[test]
 fn rollout_waits_for_the_certificate() {
     let observed = upgrading(|o| {
-        o.certificate = Some(Certificate {
+        o.security.certificate = Some(Certificate {
             awaited: Some("cert-manager has not issued it".to_owned()),
             ends_soon: false,
         });
         let template = o
             .objects
+            .compared
             .iter_mut()
             .find(|(object, _)| *object == Object::StatefulSet);
         template.unwrap().1 = Presence::Drifted;
-        o.objects.push((Object::Ingress, Presence::Missing));
+        o.objects
+            .compared
+            .push((Object::Ingress, Presence::Missing));
     });
     assert_eq!(
-        decide(&observed, now()).own(),
+        decide(&observed, now()).only_foreground(),
         [Step::Apply(Object::Ingress)]
     );
 }
@@ -224,7 +233,7 @@ fn rollout_waits_for_the_certificate() {
 #[test]
 fn cluster_is_marked_formed_even_if_members_differ_from_the_spec() {
     for knew in [1, 2, 5] {
-        let mut observed = rolling(&[State::Well; 3], |o| o.formed = false);
+        let mut observed = rolling(&[State::Well; 3], |o| o.membership.formed = false);
         for ordinal in 0..3 {
             let shown = if ordinal < knew {
                 members(knew)
@@ -253,7 +262,9 @@ fn cluster_is_marked_formed_even_if_members_differ_from_the_spec() {
 #[test]
 fn cluster_is_not_marked_formed_while_the_leader_reports_a_foreign_member() {
     let led_by_a_leaving_one = |foreign: &[&str]| {
-        let mut observed = rolling(&[State::Well; 2], |o| (o.formed, o.replicas) = (false, 1));
+        let mut observed = rolling(&[State::Well; 2], |o| {
+            (o.membership.formed, o.spec.replicas) = (false, 1);
+        });
         for ordinal in 0..2 {
             let foreign = if ordinal == 1 { foreign } else { &[] };
             let foreign = foreign.iter().map(|node| (*node).to_owned()).collect();
@@ -269,7 +280,7 @@ fn cluster_is_not_marked_formed_while_the_leader_reports_a_foreign_member() {
         }
         formation::plan(&observed)
     };
-    let Plan::NeedsPerson(blocked) = led_by_a_leaving_one(&["rivven-other-1"]) else {
+    let Plan::Stalled(blocked) = led_by_a_leaving_one(&["rivven-other-1"]) else {
         panic!()
     };
     assert_eq!(Reason::StaleVolume, blocked.reason);
@@ -288,13 +299,14 @@ fn time_based_guards_requeue_when_they_expire_and_do_not_block_repairs() {
     use State::{OutdatedBroken as Broken, Well};
     let wait = |o: &Observation| match plan_rollout(o) {
         Plan::Wait {
-            look_again: again, ..
+            requeue_after: again,
+            ..
         } => again.map(|wait| wait.as_secs()),
         other => panic!("{other:?}"),
     };
     assert_eq!(wait(&settled(3)), Some(7));
     let mut closed = upgrading(|o| {
-        o.windows = vec![nightly(now(), 3), never()];
+        o.spec.windows = vec![nightly(now(), 3), never()];
     });
     assert_eq!(wait(&closed), Some(3 * 3600));
     let decision = decide(&closed, now());
@@ -304,10 +316,10 @@ fn time_based_guards_requeue_when_they_expire_and_do_not_block_repairs() {
         Reason::OutsideMaintenanceWindow,
     );
     assert_contains(decision.status().message(), "opens at");
-    closed.seen_at += chrono::Duration::hours(3);
+    closed.meta.now += chrono::Duration::hours(3);
     assert!(matches!(plan_rollout(&closed), Plan::Act { .. }), "open");
     let broken = rolling(&[Broken, Well, Well], |o| {
-        (o.windows, o.min_ready) = (vec![never()], std::time::Duration::from_hours(10));
+        (o.spec.windows, o.spec.min_ready) = (vec![never()], std::time::Duration::from_hours(10));
     });
     assert!(
         matches!(plan_rollout(&broken), Plan::Act { .. }),
@@ -325,7 +337,9 @@ fn a_broker_transfers_its_leadership_before_it_restarts() {
         };
         Partitions::Known((0..).zip(leaders).map(led).collect())
     };
-    let mut observed = rolling(&[Well, Well, Old], |o| o.partitions = led_by([2, 2, 0]));
+    let mut observed = rolling(&[Well, Well, Old], |o| {
+        o.membership.partitions = led_by([2, 2, 0]);
+    });
     let elect = |partition, to| Leadership {
         topic: "orders".into(),
         partition,
@@ -341,7 +355,7 @@ fn a_broker_transfers_its_leadership_before_it_restarts() {
     let notices = |o: &mut Observation, ready| pod_mut(o, 1).ready = ready;
     notices(&mut observed, false);
     assert_eq!(steps_of(plan_rollout(&observed)), election);
-    observed.partitions = led_by([1, 0, 0]);
+    observed.membership.partitions = led_by([1, 0, 0]);
     assert_eq!(
         steps_of(plan_rollout(&observed)),
         [Step::TransferController { to: 0 }]
@@ -364,11 +378,11 @@ fn rollout_halts_only_if_a_broker_fails_on_the_new_revision() {
             !halts(&cluster(&[Well, Well, broken])),
             "nobody is left to be spared"
         );
-        assert!(!halts_if(|o| set_mut(o).proven = false));
+        assert!(!halts_if(|o| set_mut(o).last_good = false));
         assert!(!halts_if(
-            |o| o.admission = kept(rivven_fsm::Reason::RolloutHalted)
+            |o| o.admission.outcome = kept(rivven_fsm::status::Reason::RolloutHalted)
         ));
-        assert!(!halts_if(|o| o.paused = true));
+        assert!(!halts_if(|o| o.spec.paused = true));
     }
     let starting = |minutes: i64| {
         rolling(&[Old, Old, Starting], |o| {
@@ -407,7 +421,7 @@ fn requested_restart_runs_even_in_a_halted_rollout() {
     observed = upgrading(|o| {
         pod_mut(o, 1).restart_asked = true;
     });
-    observed.admission = kept(rivven_fsm::Reason::RolloutHalted);
+    observed.admission.outcome = kept(rivven_fsm::status::Reason::RolloutHalted);
     assert_eq!(steps_of(plan_rollout(&observed)), [restart(1)]);
 }
 
@@ -418,7 +432,7 @@ fn blocked_eviction_is_retried_and_reported() {
     let decision = decide(&upgrading(held), now());
     assert_status(&decision, Phase::Upgrading, Reason::EvictionHeld);
     assert_contains(decision.status().message(), words);
-    assert_eq!(decision.own(), [restart(0)]);
+    assert_eq!(decision.only_foreground(), [restart(0)]);
 }
 
 #[test]
@@ -437,7 +451,7 @@ fn load_balancer_without_an_address_is_reported_and_blocks_nothing() {
     let decision = decide(&observed, now());
     assert_status(&decision, Phase::Ready, Reason::AsWanted);
     assert_eq!(
-        (decision.own(), decision.requeue()),
+        (decision.only_foreground(), decision.requeue()),
         (Vec::new(), None),
         "a watch tells"
     );
@@ -456,12 +470,14 @@ fn external_services_are_applied_last_and_deleted_when_surplus() {
     let unwanted = Presence::Surplus {
         uid: "service-3".to_owned(),
     };
-    observed.objects[0].1 = Presence::Drifted;
+    observed.objects.compared[0].1 = Presence::Drifted;
     observed
         .objects
+        .compared
         .push((Object::ExternalService(0), Presence::Missing));
     observed
         .objects
+        .compared
         .push((Object::ExternalService(3), unwanted));
     let delete = Step::DeleteObject {
         object: Object::ExternalService(3),
@@ -472,13 +488,13 @@ fn external_services_are_applied_last_and_deleted_when_surplus() {
         Step::Apply(Object::ExternalService(0)),
         delete,
     ];
-    assert_eq!(decide(&observed, now()).own(), steps);
-    observed.objects[1].1 = Presence::Foreign {
+    assert_eq!(decide(&observed, now()).only_foreground(), steps);
+    observed.objects.compared[1].1 = Presence::Foreign {
         owner: "somebody".to_owned(),
     };
     let held = decide(&observed, now());
     assert_eq!(
-        (held.status().reason(), held.own()),
+        (held.status().reason(), held.only_foreground()),
         (Reason::NameCollision, Vec::new())
     );
 }
@@ -486,12 +502,12 @@ fn external_services_are_applied_last_and_deleted_when_surplus() {
 #[test]
 fn cluster_with_a_refused_spec_stays_ready_and_reports_the_refusal() {
     let mut observed = cluster(&[State::Well; 3]);
-    observed.admission = kept(rivven_fsm::Reason::StorageShrinkRefused);
+    observed.admission.outcome = kept(rivven_fsm::status::Reason::StorageShrinkRefused);
     let decision = decide(&observed, now());
     assert_status(&decision, Phase::Ready, Reason::StorageShrinkRefused);
     assert_eq!(
         decision.status().message(),
-        observed.admission.refusals()[0].message
+        observed.admission.outcome.refusals()[0].message
     );
 }
 
@@ -501,26 +517,20 @@ fn scale_in_never_drops_the_last_in_sync_replica() {
     let only = |in_sync: &[u32]| Partitions::Known([partition(7, &[0, 4], in_sync, 1)].into());
     let stuck = shrinking(|o| {
         down(o);
-        o.partitions = only(&[4]);
+        o.membership.partitions = only(&[4]);
         claim_mut(o, 4).empty_since = None;
     });
     // With the other replica out of sync, no move starts. With no other replica, the partition is
     // reported.
     assert!(matches!(scaling::plan_in(&stuck, now()), Plan::Wait { .. }));
     let alone = Partitions::Known([partition(7, &[4], &[4], 1)].into());
-    let stuck = Observation {
-        partitions: alone,
-        ..stuck
-    };
+    let stuck = with(stuck, |it| it.membership.partitions = alone);
     let plan = scaling::plan_in(&stuck, now());
     assert!(
-        matches!(&plan, Plan::NeedsPerson(why) if Reason::LastReplica == why.reason && why.message.contains("orders/7")),
+        matches!(&plan, Plan::Stalled(why) if Reason::LastReplica == why.reason && why.message.contains("orders/7")),
         "{plan:?}"
     );
-    let other = Observation {
-        partitions: only(&[0]),
-        ..stuck
-    };
+    let other = with(stuck, |it| it.membership.partitions = only(&[0]));
     assert!(
         matches!(scaling::plan_in(&other, now()), Plan::Act { steps, .. } if steps[0].name() == "NoteMoves")
     );
@@ -530,8 +540,8 @@ fn scale_in_never_drops_the_last_in_sync_replica() {
 fn moving(replicas: &[u32], in_sync: &[u32], note: (u32, u32, u32)) -> Vec<Step> {
     let (from, to, copies) = note;
     steps_of(scaling::plan_out(&shrinking(|o| {
-        o.partitions = one_partition(replicas, in_sync, 2);
-        o.moves = one_move(from, to, copies);
+        o.membership.partitions = one_partition(replicas, in_sync, 2);
+        o.membership.moves = one_move(from, to, copies);
     })))
 }
 
@@ -584,8 +594,8 @@ fn no_replica_moves_unless_an_available_broker_can_lead_its_partition() {
                 leader,
                 ..partition(0, &[0, 2, 4], &[0, 2, 4], 2)
             };
-            o.partitions = Partitions::Known([led].into());
-            o.moves = one_move(4, 1, 3);
+            o.membership.partitions = Partitions::Known([led].into());
+            o.membership.moves = one_move(4, 1, 3);
             pod_mut(o, 4).ready = false;
         }));
         if !moves {
@@ -600,7 +610,7 @@ fn no_replica_moves_unless_an_available_broker_can_lead_its_partition() {
 
 #[test]
 fn standalone_brokers_are_not_bootstrapped() {
-    let alone = unformed(|o| o.capabilities = standalone());
+    let alone = unformed(|o| o.spec.capabilities = standalone());
     assert_eq!(formation::plan(&alone), Plan::Done);
 }
 
@@ -608,7 +618,7 @@ fn standalone_brokers_are_not_bootstrapped() {
 fn a_broken_outdated_broker_restarts_even_while_another_broker_is_down() {
     use State::{CrashLoop, OutdatedBroken, OutdatedWell};
     let mut observed = cluster(&[OutdatedBroken, CrashLoop, OutdatedWell]);
-    observed.stateful_set.as_mut().unwrap().proven = false;
+    observed.objects.stateful_set.as_mut().unwrap().last_good = false;
     assert_eq!(steps_of(plan_rollout(&observed)), [restart(0)]);
 }
 
@@ -641,40 +651,50 @@ fn a_broken_broker_restarts_first_and_the_leader_last() {
 fn outdated_object_is_reapplied_without_a_status_change() {
     let mut observed = cluster(&[State::Well; 3]);
     let before = decide(&observed, now());
-    observed.objects[1].1 = Presence::Stale;
+    observed.objects.compared[1].1 = Presence::Stale;
     let decision = decide(&observed, now());
-    assert_eq!(decision.own(), [Step::Apply(observed.objects[1].0)]);
+    assert_eq!(
+        decision.only_foreground(),
+        [Step::Apply(observed.objects.compared[1].0)]
+    );
     assert_eq!(
         (decision.status().phase(), decision.status().conditions()),
         (before.status().phase(), before.status().conditions())
     );
-    observed.paused = true;
-    assert_eq!(decide(&observed, now()).own(), []);
+    observed.spec.paused = true;
+    assert_eq!(decide(&observed, now()).only_foreground(), []);
 }
 
 fn certified(change: impl FnOnce(&mut Certificate)) -> Observation {
     let mut certificate = Certificate::default();
     change(&mut certificate);
-    rolling(&[State::Well; 3], |o| o.certificate = Some(certificate))
+    rolling(&[State::Well; 3], |o| {
+        o.security.certificate = Some(certificate);
+    })
 }
 
 #[test]
 fn no_broker_starts_before_its_certificate_is_issued() {
     let mut new =
         certified(|certificate| certificate.awaited = Some("Secret t does not exist".to_owned()));
-    (new.recorded, new.stateful_set, new.formed) = (Some(Phase::Pending), None, false);
+    (
+        new.meta.last_phase,
+        new.objects.stateful_set,
+        new.membership.formed,
+    ) = (Some(Phase::Pending), None, false);
     new.brokers = (0..3).map(Broker::unseen).collect();
     new.objects
+        .compared
         .iter_mut()
         .for_each(|(_, presence)| *presence = Presence::Missing);
-    let applied = decide(&new, now()).own();
+    let applied = decide(&new, now()).only_foreground();
     let needs_it =
         |step: &Step| matches!(step, Step::Apply(Object::StatefulSet | Object::ConfigMap));
     assert!(
         !applied.is_empty() && !applied.iter().any(needs_it),
         "{applied:?}"
     );
-    for (object, presence) in &mut new.objects {
+    for (object, presence) in &mut new.objects.compared {
         if !matches!(object, Object::StatefulSet | Object::ConfigMap) {
             *presence = Presence::Current;
         }
@@ -682,8 +702,8 @@ fn no_broker_starts_before_its_certificate_is_issued() {
     let waits = decide(&new, now());
     assert_status(&waits, Phase::Pending, Reason::CertificateNotIssued);
     assert!(waits.steps().is_empty() && waits.requeue().is_some());
-    new.certificate = Some(Certificate::default());
-    assert!(decide(&new, now()).own().iter().any(needs_it));
+    new.security.certificate = Some(Certificate::default());
+    assert!(decide(&new, now()).only_foreground().iter().any(needs_it));
 }
 
 #[test]
@@ -707,10 +727,9 @@ fn expiring_certificate_is_reported_and_the_cluster_stays_ready() {
         reported(&ending),
         Some((ConditionStatus::False, Reason::CertificateEnding))
     );
-    let refused = Observation {
-        admission: kept(rivven_fsm::Reason::CertificateInvalid),
-        ..ending
-    };
+    let refused = with(ending, |it| {
+        it.admission.outcome = kept(rivven_fsm::status::Reason::CertificateInvalid);
+    });
     assert_eq!(
         reported(&refused),
         Some((ConditionStatus::False, Reason::CertificateInvalid))
@@ -720,10 +739,7 @@ fn expiring_certificate_is_reported_and_the_cluster_stays_ready() {
 #[test]
 fn without_a_leader_a_scale_in_waits_only_if_a_surplus_broker_runs() {
     for replicas in 1..=4 {
-        let mut observed = Observation {
-            replicas,
-            ..cluster(&[State::Well; 3])
-        };
+        let mut observed = with(cluster(&[State::Well; 3]), |it| it.spec.replicas = replicas);
         for broker in &mut observed.brokers {
             broker.answer = electing();
         }
@@ -745,8 +761,8 @@ fn a_deletion_goes_on_only_when_the_restore_job_is_gone() {
                 requested_at: now(),
                 reclaim,
             });
-            observed.objects.push((Object::RestoreJob, job));
-            let steps = decide(&observed, now()).own();
+            observed.objects.compared.push((Object::RestoreJob, job));
+            let steps = decide(&observed, now()).only_foreground();
             let delete = Step::DeleteObject {
                 object: Object::RestoreJob,
                 uid: text(),
@@ -765,7 +781,7 @@ fn only_the_election_of_a_planned_change_leaves_the_brokers_ready() {
         (Phase::Scaling, electing(), 3),
         (Phase::Ready, electing(), 0),
     ] {
-        let mut observed = upgrading(|o| o.recorded = Some(phase));
+        let mut observed = upgrading(|o| o.meta.last_phase = Some(phase));
         for broker in &mut observed.brokers {
             broker.answer = answer.clone();
         }

@@ -1,6 +1,7 @@
 //! Property tests on arbitrary observations, with any text, unusual times and surplus brokers.
 
-use crate::common::decide::OwnSteps;
+use crate::common::decide::Foreground;
+use crate::common::edit::with;
 use crate::common::invariants::failures_hold;
 use crate::common::values::{exit, text};
 use crate::common::{self, now, refusal};
@@ -8,14 +9,15 @@ use chrono::{DateTime, Duration, Utc};
 use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;
-use rivven_fsm::cluster::partitions::{ELSEWHERE, Partition};
-use rivven_fsm::cluster::plan::Facts;
+use rivven_fsm::cluster::plan::PlanContext;
 use rivven_fsm::cluster::plan::rollout::Restart;
 use rivven_fsm::cluster::{
-    self, Admission, Answer, AutoExpand, Broker, Certificate, Claim, Container, Deletion, Exposure,
-    External, Figures, Membership, MissingPod, Move, Object, Observation, Partitions, Pod,
-    Presence, ReclaimPolicy, RejectedRequest, Resize, Restore, Restored, StatefulSet,
-    Unschedulable, Usage, diagnosis, volume,
+    AutoExpand, Certificate, Deletion, ELSEWHERE, Exposure, Move, Object, Observation, Partition,
+    Partitions, ReclaimPolicy, Restore, Restored, diagnosis,
+};
+use rivven_fsm::facts::{
+    self, Admission, Answer, Broker, Claim, Container, External, Figures, Membership, MissingPod,
+    Pod, Presence, RejectedRequest, Resize, StatefulSet, Unschedulable, Usage, version,
 };
 use rivven_fsm::{Kind, Phase};
 
@@ -172,7 +174,7 @@ fn claim() -> impl Strategy<Value = Claim> {
                         Usage::Known(Figures {
                             used,
                             capacity,
-                            percent: volume::percent(used, capacity, None),
+                            percent: facts::percent(used, capacity, None),
                         })
                     }
                     _ => Usage::NotRead,
@@ -329,7 +331,7 @@ prop_compose! {
             replicas,
             update_revision,
             claim_bytes: 1 << 30,
-            proven: replicas % 2 == 0,
+            last_good: replicas % 2 == 0,
             outdated: None,
             deleting,
         }
@@ -358,39 +360,16 @@ prop_compose! {
         scale_in in policy(),
         restore in option::weighted(0.2, restore()).boxed(),
     ) -> Observation {
-        Observation {
-            min_ready: std::time::Duration::from_secs(30),
-            recorded,
-            deletion: deletion.map(|(reclaim, seconds)| Deletion {
+        with(common::cluster(&[]), |edited| { edited.spec.min_ready = std::time::Duration::from_secs(30); edited.meta.last_phase = recorded; edited.deletion = deletion.map(|(reclaim, seconds)| Deletion {
                 requested_at: ago(seconds),
                 reclaim,
-            }),
-            finalizer,
-            paused,
-            adopt_volumes,
-            exposure: adopt_volumes.then_some(Exposure::Outside),
-            admission,
-            certificate: (replicas % 2 == 0).then(|| Certificate {
+            }); edited.finalizer = finalizer; edited.spec.paused = paused; edited.spec.adopt_volumes = adopt_volumes; edited.security.exposure = adopt_volumes.then_some(Exposure::Outside); edited.admission.outcome = admission; edited.security.certificate = (replicas % 2 == 0).then(|| Certificate {
                 awaited: (recorded == Some(Phase::Pending)).then(text),
                 ends_soon: rebalance,
-            }),
-            objects: Object::ALL.into_iter().chain(OUTSIDE).zip(objects).collect(),
-            stateful_set,
-            restore,
-            brokers: (0..).zip(brokers).map(|(ordinal, it)| numbered(ordinal, it)).collect(),
-            replicas,
-            auto_expand: rebalance.then_some(AutoExpand {
+            }); edited.objects.compared = Object::ALL.into_iter().chain(OUTSIDE).zip(objects).collect(); edited.objects.stateful_set = stateful_set; edited.recovery.restore = restore; edited.brokers = (0..).zip(brokers).map(|(ordinal, it)| numbered(ordinal, it)).collect(); edited.spec.replicas = replicas; edited.spec.auto_expand = rebalance.then_some(AutoExpand {
                 at_percent: 80,
                 max_bytes: 1 << 62,
-            }),
-            dependents,
-            partitions,
-            formed,
-            moves,
-            rebalance,
-            scale_in,
-            ..common::cluster(&[])
-        }
+            }); edited.objects.dependents = dependents; edited.membership.partitions = partitions; edited.membership.formed = formed; edited.membership.moves = moves; edited.spec.rebalance = rebalance; edited.spec.scale_in = scale_in; })
     }
 }
 
@@ -400,14 +379,8 @@ fn any_observed_cluster_state_leads_to_a_safe_decision() {
         let decision = common::next(&o, now());
         prop_assert_eq!(&decision, &common::next(&o, now()));
         crate::common::cluster_holds(&o, &decision).map_err(TestCaseError::fail)?;
-        let erased = common::next(
-            &Observation {
-                recorded: None,
-                ..o
-            },
-            now(),
-        );
-        prop_assert_eq!(decision.own(), erased.own());
+        let erased = common::next(&with(o, |it| it.meta.last_phase = None), now());
+        prop_assert_eq!(decision.only_foreground(), erased.only_foreground());
         prop_assert_eq!(
             decision.requeue().is_some() || erased.requeue().is_some(),
             erased.requeue().is_some()
@@ -419,13 +392,13 @@ fn any_observed_cluster_state_leads_to_a_safe_decision() {
 #[test]
 fn surplus_brokers_affect_neither_the_order_nor_the_guards_of_the_rollout() {
     let next_restart = |o: &Observation| {
-        let facts = Facts::of(o);
+        let facts = PlanContext::new(o);
         let next = Restart::next(&facts)?;
         let refusals = next.cause()?.guards().filter_map(|it| it.check(&next));
         Some((next.broker.ordinal, refusals.collect::<Vec<_>>()))
     };
     check(observation(), |mut o| {
-        let wanted = o.replicas as usize;
+        let wanted = o.spec.replicas as usize;
         let with = next_restart(&o);
         o.brokers.truncate(wanted);
         prop_assert_eq!(with, next_restart(&o));
@@ -459,12 +432,12 @@ fn diagnosis_of_an_unavailable_broker_always_names_it() {
 #[test]
 fn version_parsing_never_panics_and_round_trips() {
     check(".{0,20}", |text| {
-        let _ = cluster::admission::version_key(&text);
+        let _ = version::version_key(&text);
         Ok(())
     });
     check(any::<[u64; 3]>(), |[a, b, c]| {
         prop_assert_eq!(
-            cluster::admission::version_key(&format!("{a}.{b}.{c}")),
+            version::version_key(&format!("{a}.{b}.{c}")),
             Some([a, b, c])
         );
         Ok(())

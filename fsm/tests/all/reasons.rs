@@ -56,13 +56,14 @@ fn reasons_whose_remedy_is_to_wait_do_not_require_user_action() {
             .iter()
             .any(|start| reason.remedy().starts_with(start));
         assert!(
-            !(waits && reason.needs_person()),
+            !(waits && reason.needs_user_action()),
             "{reason:?}: {}",
             reason.remedy()
         );
     }
     assert!(
-        Reason::StorageShrinkRefused.needs_person() && !Reason::PrerequisiteMissing.needs_person()
+        Reason::StorageShrinkRefused.needs_user_action()
+            && !Reason::PrerequisiteMissing.needs_user_action()
     );
 }
 

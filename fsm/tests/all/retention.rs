@@ -1,4 +1,4 @@
-//! Retention by size, on logs that behave like those of the released broker.
+//! Retention by size, on logs that behave like those of the released broker, and its wait for backups.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,7 +7,8 @@ use std::time::Duration;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use rivven_fsm::retention::{
-    Dated, Kept, KeptTopics, Listed, Log, Risk, Rules, Schedule, Scope, Unread, Weighed,
+    AwaitedBackup, Backups, Dated, Expired, Kept, KeptTopics, Listed, Log, Progress, Risk, Rules,
+    Schedule, Scope, Unread, Weighed,
 };
 
 const CASES: u32 = 2_000;
@@ -24,6 +25,7 @@ struct Partition {
     first: u64,
     /// How many bytes were returned.
     returned: u64,
+    reads: u32,
 }
 
 fn index(offset: u64) -> usize {
@@ -64,6 +66,7 @@ impl Partition {
             }));
         }
         self.returned += bytes;
+        self.reads += 1;
         page
     }
 
@@ -270,6 +273,17 @@ fn size_retention_reads_only_the_newest_records_and_each_only_once() {
 }
 
 #[test]
+fn a_partition_without_new_records_is_not_read_again() {
+    const LIMIT: u64 = 50_000;
+    let (mut schedule, mut partition) = (Schedule::default(), Partition::default());
+    (0..100).for_each(|_| partition.publish(1000, true, false));
+    look(&mut schedule, &mut partition, LIMIT, 1, 0);
+    assert!(std::mem::take(&mut partition.reads) > 0);
+    look(&mut schedule, &mut partition, LIMIT, 1, 120 * MINUTE);
+    assert_eq!(partition.reads, 0);
+}
+
+#[test]
 fn records_that_cannot_exceed_the_limit_are_not_read() {
     let (mut schedule, mut partition) = (Schedule::default(), Partition::default());
     (0..100).for_each(|_| partition.publish(10_000_000, true, false));
@@ -316,5 +330,37 @@ fn size_retention_skips_the_offset_gap_of_a_rebuild_in_few_requests() {
         let behind_by = |records| GAP.start + newer - records;
         assert_eq!(risk(behind_by(4000)), None, "the gap takes no space");
         assert_eq!(risk(behind_by(6000)), Some(Risk::Outgrows));
+    }
+}
+
+#[test]
+fn records_stop_waiting_for_a_backup_that_is_replaced_or_corrected_even_if_nothing_is_saved() {
+    const NOW: i64 = 60 * MINUTE;
+    let backups = |(name, progress): (&str, Progress)| {
+        Backups(vec![AwaitedBackup {
+            name: name.to_owned(),
+            progress,
+            ..AwaitedBackup::default()
+        }])
+    };
+    let all = [
+        ("a", Progress::Malformed),
+        ("b", Progress::Malformed),
+        ("a", Progress::Runs(None)),
+        ("b", Progress::Runs(None)),
+    ];
+    for (before, after) in all.into_iter().flat_map(|it| all.map(|next| (it, next))) {
+        let (mut schedule, rules) = (Schedule::default(), rules(Kept::ALL));
+        schedule.begin(&rules, listed(), NOW, NOW);
+        let expired = Expired {
+            topic: "orders".to_owned(),
+            offsets: vec![(0, 1)],
+        };
+        schedule.deletable(&backups(before), expired, &BTreeMap::new());
+        schedule.over(Duration::ZERO);
+        schedule.review_holds(&backups(after), &rules);
+        // Otherwise the status would go on naming a backup or a fault that is gone.
+        let still_waits = schedule.holds().unwrap().cause(None, NOW).is_some();
+        assert_eq!(still_waits, before == after, "{before:?}, {after:?}");
     }
 }

@@ -1,9 +1,10 @@
 //! What the status says when several things are wrong at once.
 
 use chrono::TimeDelta;
-use rivven_fsm::cluster::{self, Admission, Observation, Operations, Pod};
-use rivven_fsm::status::{ConditionType, Ignored, Reason, Status};
-use rivven_fsm::{Cause, Phase, Subject, backup, connect};
+use rivven_fsm::facts::{Admission, Pod};
+use rivven_fsm::reconcile::Meta;
+use rivven_fsm::status::{Cause, ConditionType, Ignored, Reason, Status};
+use rivven_fsm::{Phase, backup, cluster, connect};
 
 use crate::common::backups::{a_backup, saved};
 use crate::common::values::exit;
@@ -11,30 +12,23 @@ use crate::common::{State, now, pod};
 use crate::sequences::connect::with_sources;
 use crate::sequences::workers::connector;
 
-fn subject() -> Subject<'static> {
-    Subject {
-        key: ("shop", "orders"),
+fn meta() -> Meta {
+    Meta {
+        namespace: "shop".into(),
+        name: "orders".into(),
         now: now(),
-        ..Subject::default()
+        ..Meta::default()
     }
 }
 
 /// A cluster with a warning, whose spec is refused with this `text`.
 fn refused_cluster(text: &str, losses: &[String]) -> Status {
-    let refusal = Cause::new(rivven_fsm::Reason::StorageShrinkRefused, text);
-    let observed = Observation {
-        admission: Admission::Kept(vec![refusal]),
-        ..crate::common::cluster(&[State::Well])
-    };
-    let findings = cluster::Findings {
-        lost_in_rebuilds: losses.to_vec(),
-        connection_limit: Some("many".to_owned()),
-        ..cluster::Findings::default()
-    };
-    let decision = cluster::Input::new(&observed, &Operations::default(), None, now())
-        .with_findings(&subject(), &findings)
-        .decision();
-    decision.status().clone()
+    let refusal = Cause::new(rivven_fsm::status::Reason::StorageShrinkRefused, text);
+    let mut observed = crate::common::cluster(&[State::Well]);
+    observed.admission.outcome = Admission::Kept(vec![refusal]);
+    observed.recovery.losses = losses.to_vec();
+    observed.sidecars.connection_limit = Some("many".to_owned());
+    cluster::decide(&observed).status().clone()
 }
 
 #[test]
@@ -60,19 +54,11 @@ fn a_loss_leads_a_refusal() {
 
 #[test]
 fn an_ignored_setting_is_no_warning_unless_it_is_a_protection() {
-    let observed = Observation {
-        paused: true,
-        ..crate::common::cluster(&[State::Absent])
-    };
     let status = |ignored: Option<Ignored>| {
-        let subject = rivven_fsm::Subject {
-            ignored: Vec::from_iter(ignored),
-            ..Default::default()
-        };
-        let (operations, findings) = (Operations::default(), cluster::Findings::default());
-        let input = cluster::Input::new(&observed, &operations, None, now());
-        let decision = input.with_findings(&subject, &findings).decision();
-        decision.status().clone()
+        let mut observed = crate::common::cluster(&[State::Absent]);
+        observed.spec.paused = true;
+        observed.meta.ignored = Vec::from_iter(ignored);
+        cluster::decide(&observed).status().clone()
     };
     let protection = status(Ignored::protection(["a"], "b"));
     assert!(
@@ -101,22 +87,16 @@ fn restarted_broker() -> Pod {
     broker
 }
 
-fn failed_backup(attempt: Pod, findings: &backup::Findings) -> Status {
-    let mut observed = a_backup(|it| it.recorded = Some(Phase::Ready));
-    observed.failed = Some(attempt);
-    backup::Input::new(&subject(), &observed, findings)
-        .decision()
-        .status()
-        .clone()
+fn failed_backup(attempt: Pod, observed: &backup::Observation) -> Status {
+    let mut observed = observed.clone();
+    observed.runs.failed = Some(attempt);
+    backup::decide(&observed).status().clone()
 }
 
 #[test]
 fn a_failing_backup_still_reports_lost_records_however_long_its_error_is() {
-    let findings = backup::Findings {
-        protected: vec!["p1".to_owned()],
-        ..backup::Findings::default()
-    };
-    let status = failed_backup(failed_attempt(1, 0), &findings);
+    let observed = a_backup(|it| it.archive.protected = vec!["p1".to_owned()]);
+    let status = failed_backup(failed_attempt(1, 0), &observed);
     assert_eq!(status.reason(), Reason::BackupFailed);
     assert!(status.message().chars().count() < 4096);
     assert!(status.message().ends_with("rivven.io/confirm-loss=p1"));
@@ -126,18 +106,28 @@ fn a_failing_backup_still_reports_lost_records_however_long_its_error_is() {
 
 #[test]
 fn the_first_run_of_a_backup_has_no_new_gaps() {
-    for (noted, new_gaps) in [(None, 0), (Some(saved(10, 1)), 2)] {
-        let observed = a_backup(|it| (it.noted, it.unnoted) = (noted, Some(saved(10, 3))));
-        assert_eq!(observed.last().unwrap().new_gaps, new_gaps);
+    for (recorded, new_gaps) in [(None, 0), (Some(saved(10, 1)), 2)] {
+        let observed =
+            a_backup(|it| (it.runs.recorded, it.runs.unrecorded) = (recorded, Some(saved(10, 3))));
+        assert_eq!(observed.runs.last().unwrap().new_gaps, new_gaps);
     }
 }
 
 #[test]
+fn the_first_run_after_a_rebuild_has_no_new_gaps() {
+    let observed = a_backup(|it| {
+        (it.runs.recorded, it.runs.unrecorded) = (Some(saved(10, 1)), Some(saved(10, 3)));
+        it.runs.follows_rebuild = true;
+    });
+    assert_eq!(backup::decide(&observed).status().phase(), Phase::Ready);
+}
+
+#[test]
 fn a_restart_excuses_only_an_attempt_that_it_can_explain() {
-    let mut findings = backup::Findings::default();
-    findings.job.jobs.retries = Some(true);
-    findings.job.newest_broker = Some(restarted_broker());
-    let phase = |code, minutes| failed_backup(failed_attempt(code, minutes), &findings).phase();
+    let mut observed = a_backup(|_| {});
+    observed.archive_job.jobs.retries = Some(true);
+    observed.archive_job.newest_broker = Some(restarted_broker());
+    let phase = |code, minutes| failed_backup(failed_attempt(code, minutes), &observed).phase();
     assert_eq!(phase(1, 4), Phase::Ready);
     assert_eq!(
         phase(1, 30),
@@ -168,19 +158,19 @@ fn a_restart_excuses_only_a_connector_that_it_can_explain() {
         last_error: None,
         failing: true,
     };
-    observed.workers[0].answer = connect::Answer::Reported([(id.clone(), report)].into());
-    observed.workers[0].pods[0].pod.created = now() - TimeDelta::hours(1);
+    observed.spec.workers[0].answer = connect::Answer::Reported([(id.clone(), report)].into());
+    observed.spec.workers[0].pods[0].pod.created = now() - TimeDelta::hours(1);
     let status = |recorded, minutes, has_other_cause| {
         let mut observed = observed.clone();
-        observed.recorded = Some(recorded);
-        let mut findings = connect::Findings {
-            newest_broker: Some(restarted_broker()),
-            ..connect::Findings::default()
+        observed.meta = Meta {
+            last_phase: Some(recorded),
+            ..meta()
         };
-        let error = findings.last_errors.entry(id.clone()).or_default();
+        observed.newest_broker = Some(restarted_broker());
+        let error = observed.last_errors.entry(id.clone()).or_default();
         error.at = Some(now() - TimeDelta::minutes(minutes));
         error.has_other_cause = has_other_cause;
-        let decision = connect::Input::new(&subject(), &observed, &findings).decision();
+        let decision = connect::decide(&observed);
         (
             decision.status().phase(),
             decision.status().reason().as_str(),

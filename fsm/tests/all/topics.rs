@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::common::decide::{OwnSteps, decide};
+use crate::common::decide::{Foreground, decide};
 use crate::common::topics::a_topic;
 use crate::common::values::text;
-use crate::common::{assert_status, now};
+use crate::common::{assert_status, combinations, now};
 use rivven_fsm::status::{ConditionStatus, ConditionType, Reason};
 use rivven_fsm::{Phase, topic};
 
@@ -75,7 +75,7 @@ fn topic_with_a_refused_change_stays_ready_and_is_still_reconciled() {
         );
         assert_ne!(status.reason(), status.cause(), "the row shows the refusal");
         assert_eq!(
-            decision.own(),
+            decision.only_foreground(),
             [topic::Step::Configure {
                 entries: requested("1")
             }]
@@ -87,15 +87,89 @@ fn topic_with_a_refused_change_stays_ready_and_is_still_reconciled() {
         );
     }
     // A topic that is not adopted yet has never been in use under this spec, so it stays Pending.
-    let adopted = topic::Observation {
-        mark: None,
-        adopt: true,
-        recorded: None,
-        ..shrunk
-    };
+    let mut adopted = shrunk;
+    (
+        adopted.owners.owned_on_cluster,
+        adopted.adopt,
+        adopted.meta.last_phase,
+    ) = (None, true, None);
     let decision = decide(&adopted, now());
     assert_eq!(
         (decision.status().phase(), decision.steps().len()),
         (Phase::Pending, 0)
     );
+}
+
+#[test]
+fn only_records_that_predate_a_topic_on_its_own_volume_are_deleted_as_leftovers() {
+    const CLAIMED: i64 = 10;
+    const MADE: i64 = 20;
+    for facts @ [was_claimed, had_records, has_grown, is_owned, replicates] in combinations() {
+        for volume_since in [None, Some(CLAIMED), Some(MADE), Some(MADE + 1)] {
+            let creation = topic::Creation {
+                claimed_at: was_claimed.then_some(CLAIMED),
+                made_at: had_records.then_some(MADE),
+                grown_from: has_grown.then_some(3),
+            };
+            let leftovers = creation.leftovers(is_owned, replicates, || volume_since);
+            let deletes = |partition, written| {
+                leftovers.is_some_and(|it| partition >= it.first_partition && written < it.before)
+            };
+            let case = format!("{facts:?} {volume_since:?}");
+            assert!(!deletes(3, MADE), "a record of this topic: {case}");
+            assert!(had_records || !deletes(2, 0), "a wrong clock: {case}");
+            let is_adopted = !was_claimed && !had_records;
+            let may_be_recovered = volume_since.is_none_or(|it| it > MADE);
+            if is_adopted || may_be_recovered || !is_owned || replicates {
+                assert!(!deletes(3, 0), "a record that may be wanted: {case}");
+            } else if volume_since == Some(CLAIMED) {
+                assert_eq!(deletes(0, 0), had_records, "{case}");
+                assert_eq!(deletes(3, 0), had_records || has_grown, "{case}");
+            } else {
+                assert!(had_records || !deletes(3, 0), "a later volume: {case}");
+            }
+        }
+    }
+}
+
+#[test]
+fn compaction_never_begins_over_packs_and_packs_refuse_nothing_else() {
+    for [wants_compaction, has_packs] in combinations() {
+        for (policy, is_compacted) in [
+            (None, false),
+            (Some("delete"), false),
+            (Some("compact"), true),
+            (Some("compact,delete"), true),
+        ] {
+            let problem =
+                topic::compaction_problem(wants_compaction, policy, || has_packs.then(text));
+            let observed = a_topic(|o| {
+                o.requested.problems.extend(problem);
+                let wanted = if wants_compaction {
+                    "compact"
+                } else {
+                    "delete"
+                };
+                o.requested.config = [("cleanup.policy".to_owned(), wanted.to_owned())].into();
+            });
+            let is_maintained = !decide(&observed, now()).steps().is_empty();
+            let would_lose_changes = has_packs && wants_compaction && !is_compacted;
+            assert_ne!(is_maintained, would_lose_changes, "{policy:?} {observed:?}");
+        }
+    }
+}
+
+#[test]
+fn only_a_ready_topic_says_when_its_records_expire() {
+    for [is_ready, expires] in combinations() {
+        let observed = a_topic(|o| {
+            o.requested.partitions += u32::from(!is_ready);
+            o.retention.operator_deletes_records = expires;
+            o.retention.is_not_inherited = !expires;
+        });
+        let decision = decide(&observed, now());
+        let says = |text| decision.status().message().contains(text);
+        assert_eq!(says("; its records "), is_ready && expires);
+        assert_eq!(says("does not inherit"), is_ready && !expires);
+    }
 }

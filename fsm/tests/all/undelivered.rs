@@ -3,20 +3,18 @@
 use std::ops::Range;
 
 use rivven_fsm::Phase;
-use rivven_fsm::connect::{Committed, Findings, Observation, SharedGroups, Step, Subscription};
+use rivven_fsm::connect::{Committed, SharedGroups, Step, Subscription, Warnings};
 use rivven_fsm::reconcile::Decision;
 use rivven_fsm::retention::{Losses, RecordCount};
 use rivven_fsm::status::{ConditionType, Reason};
 
-use crate::common::decide::Observed;
+use crate::common::decide::decide;
 use crate::common::{assert_contains, now};
 use crate::sequences::connect::a_connect;
 
-/// Decides for a Ready connect with these findings.
-fn reported(change: impl FnOnce(&mut Findings)) -> Decision<Step> {
-    let mut findings = Observation::no_findings();
-    change(&mut findings);
-    a_connect(|_| {}).decision(&findings, now())
+/// Decides for a Ready connect with these warnings.
+fn reported(change: impl FnOnce(&mut Warnings)) -> Decision<Step> {
+    decide(&a_connect(|it| change(&mut it.warnings)), now())
 }
 
 /// Returns the count and the number of requests. The broker returns nothing at a `marker`.
@@ -169,5 +167,21 @@ fn other_losses_are_mentioned_only_if_they_are_not_listed() {
         );
         assert_eq!(message.contains("cannot be read"), topics == 0, "{message}");
         losses.add(("s", &format!("t{topics}")), (0, 1), 1);
+    }
+}
+
+#[test]
+fn sinks_are_compared_up_to_the_limit_of_work() {
+    // Each of the two names costs its length and 16 bytes, and the limit is 2 MiB.
+    for (length, is_compared) in [((1 << 20) - 16, true), ((1 << 20) - 15, false)] {
+        let topics = ["a".repeat(length)];
+        let sink = Subscription::new("g", &topics, None);
+        let mut shared = SharedGroups::default();
+        shared.compare(("one", sink), &[], ("other", sink));
+        let decision = reported(|it| it.shared_groups = shared);
+        let condition = decision
+            .status()
+            .condition(ConditionType::ConsumerGroupsDistinct);
+        assert_eq!(condition.is_some(), is_compared);
     }
 }

@@ -1,10 +1,11 @@
 //! A skipped release is counted from what runs, and a planned change shows no outage.
 
+use rivven_fsm::cluster::Step;
 use rivven_fsm::cluster::diagnosis::ready_brokers;
-use rivven_fsm::cluster::{Answer, Step};
-use rivven_fsm::status::Finding;
+use rivven_fsm::facts::Answer;
 use rivven_fsm::status::Reason::{self, DowngradeRefused, VersionSkipRefused};
 
+use crate::common::decide::Foreground;
 use crate::common::{State, cluster};
 use crate::sequences::cluster::state::Fault;
 use crate::sequences::cluster::{Cluster, RELEASED, SETTING, replicas};
@@ -19,7 +20,12 @@ const SILENT: (&str, u32) = ("broker {n} stops answering", 0);
 fn request(run: &mut Run<Cluster>, version: &str) -> Option<Reason> {
     version.clone_into(&mut run.world.requested().version);
     run.reconcile(None);
-    run.world.operations.refusals.first().map(Finding::reason)
+    run.world
+        .objects
+        .admission
+        .guard_refusals()
+        .first()
+        .map(|it| it.reason)
 }
 
 #[test]
@@ -66,23 +72,23 @@ fn a_forced_upgrade_stays_accepted_while_it_waits_and_forces_no_other() {
 
 #[test]
 fn the_next_upgrade_is_accepted_exactly_when_every_broker_runs_the_one_before() {
-    for is_proven in [true, false] {
+    for is_verified in [true, false] {
         let mut run = Run::<Cluster>::after(&[SETTLE]);
-        run.world.processes[0].fault = (!is_proven).then_some(Fault::Silent);
+        run.world.processes[0].fault = (!is_verified).then_some(Fault::Silent);
         request(&mut run, "0.6.0");
         run.world.processes[0].fault = None;
-        assert_eq!(run.world.history.proven.is_some(), is_proven);
+        assert_eq!(run.world.history.last_good.is_some(), is_verified);
         let mut is_done = false;
         for round in 0..40 {
             run.script(&[rounds(1)]);
             let world = &run.world;
             is_done = (0..3).all(|n| world.runs(n) && world.process(n).template == world.template);
-            // Without a proven spec, only a broker that answers shows that it is old.
-            if !is_proven && !(0..3).all(|n| world.runs(n)) {
+            // Without a last good spec, only a broker that answers shows that it is old.
+            if !is_verified && !(0..3).all(|n| world.runs(n)) {
                 continue;
             }
             let refusal = request(&mut run.clone(), "0.7.0");
-            assert_eq!(refusal.is_none(), is_done, "{is_proven}, round {round}");
+            assert_eq!(refusal.is_none(), is_done, "{is_verified}, round {round}");
         }
         assert!(is_done);
     }
@@ -111,7 +117,7 @@ fn a_broker_counts_with_the_version_that_it_reports_or_else_with_the_recorded_on
             }
         }
         assert_eq!(
-            history.oldest_version(seen.stateful_set.as_ref(), &seen.brokers),
+            history.oldest_version(seen.objects.stateful_set.as_ref(), &seen.brokers),
             oldest,
             "{states:?}"
         );
@@ -126,13 +132,13 @@ fn the_election_of_a_planned_handover_changes_neither_the_phase_nor_the_ready_br
         let hands_over = (0..60).any(|_| {
             run.react();
             run.reconcile(None)
-                .own_steps()
+                .foreground()
                 .any(|it| matches!(it, Step::TransferController { .. }))
         });
         assert!(hands_over, "{change:?}");
         let shown = |run: &Run<Cluster>| {
             let seen = &run.world.objects;
-            (run.recorded, ready_brokers(seen, seen.seen_at))
+            (run.recorded, ready_brokers(seen, seen.meta.now))
         };
         let before = shown(&run);
         run.world.leader = None;

@@ -4,15 +4,13 @@ use std::time::Duration;
 
 use chrono::TimeDelta;
 use rivven_fsm::Phase;
-use rivven_fsm::cluster::canary::{Canary, Probe, Refusal, Topic};
-use rivven_fsm::cluster::{
-    AutoExpand, Claim, Figures, GuardedDisk, Input, Membership, Observation, Operations, Resize,
-    ResizeReport, Restore, Step, Usage,
-};
-use rivven_fsm::reconcile::{AnyStep, CommonStep, Decision};
+use rivven_fsm::cluster::canary::{Probe, Refusal, Topic};
+use rivven_fsm::cluster::{AutoExpand, GuardedDisk, Observation, ResizeReport, Restore, Step};
+use rivven_fsm::facts::{Claim, Figures, Membership, Resize, Usage};
+use rivven_fsm::reconcile::{Decision, ReconcileStep};
 use rivven_fsm::status::Reason;
 
-use crate::common::decide::decide_input;
+use crate::common::decide::Foreground;
 use crate::common::edit::{claim_mut, pod_mut, set_mut};
 use crate::common::values::{exit, text};
 use crate::common::{OLD, State, claim, cluster, combinations, knows, now, standalone};
@@ -21,20 +19,14 @@ use crate::sequences::cluster::state::GIB;
 #[derive(Debug)]
 struct Case {
     seen: Observation,
-    operations: Operations,
-    canary: Canary,
 }
 
 impl Case {
     fn new(state: State) -> Self {
         let mut seen = cluster(&[state]);
-        seen.capabilities = standalone();
+        seen.spec.capabilities = standalone();
         knows(&mut seen, 0, Membership::Alone);
-        Self {
-            seen,
-            operations: Operations::default(),
-            canary: Canary::default(),
-        }
+        Self { seen }
     }
 
     /// The operator has just asked for a larger volume. It has stopped the broker, unless the disk is guarded.
@@ -44,8 +36,8 @@ impl Case {
         } else {
             State::Absent
         });
-        case.seen.recorded = Some(Phase::Scaling);
-        case.seen.storage_bytes = 2 * GIB;
+        case.seen.meta.last_phase = Some(Phase::Scaling);
+        case.seen.spec.storage_bytes = 2 * GIB;
         set_mut(&mut case.seen).replicas = is_guarded.into();
         let claim = case.claim();
         claim.requested = 2 * GIB;
@@ -62,14 +54,14 @@ impl Case {
     /// The volume has grown under the running broker, and the node may have answered with this code.
     fn on_node(is_guarded: bool, code: Option<&str>) -> Self {
         let mut case = Self::growing(true, code.map_or(Resize::FileSystem, |_| failing()));
-        case.operations.disk.take_if(|_| !is_guarded);
+        case.seen.storage.disk.take_if(|_| !is_guarded);
         case.report().pending_since = Some(now());
         case.report().node_error = code.map(|it| format!("rpc error: code = {it}"));
         case
     }
 
     fn report(&mut self) -> &mut ResizeReport {
-        self.operations.expansions.entry(0).or_default()
+        self.seen.storage.expansions.entry(0).or_default()
     }
 
     fn claim(&mut self) -> &mut Claim {
@@ -77,17 +69,12 @@ impl Case {
     }
 
     fn disk(&mut self) -> &mut GuardedDisk {
-        self.operations.disk.get_or_insert_default()
+        self.seen.storage.disk.get_or_insert_default()
     }
 
     fn after(&mut self, seconds: i64) -> Decision<Step> {
-        self.seen.seen_at = now() + TimeDelta::seconds(seconds);
-        decide_input(&Input::new(
-            &self.seen,
-            &self.operations,
-            Some(&self.canary),
-            self.seen.seen_at,
-        ))
+        self.seen.meta.now = now() + TimeDelta::seconds(seconds);
+        rivven_fsm::cluster::decide(&self.seen)
     }
 
     /// Checks that `happens` begins to hold at exactly this minute, and that a timer wakes the operator for it.
@@ -109,7 +96,7 @@ impl Case {
 }
 
 fn takes(decision: &Decision<Step>, step: &str) -> bool {
-    decision.own_steps().any(|it| it.name() == step)
+    decision.foreground().any(|it| it.name() == step)
 }
 
 fn failing() -> Resize {
@@ -131,10 +118,11 @@ fn a_stopped_broker_starts_again_when_its_expansion_is_overdue_unless_it_could_l
     ] {
         for [lacks_resizer, has_refused_write] in combinations() {
             let mut case = Case::growing(false, resize.clone());
-            case.operations
+            case.seen
+                .storage
                 .without_resizer
                 .extend(lacks_resizer.then_some(0));
-            case.canary.recorded.refusal = has_refused_write.then(refused_write);
+            case.seen.recovery.canary.recorded.refusal = has_refused_write.then(refused_write);
             assert_eq!(case.after(0).status().reason(), reason);
             // Without a resizer, the disk cannot grow under the running broker.
             let minutes = if lacks_resizer {
@@ -154,7 +142,7 @@ fn a_guarded_broker_stops_once_for_an_expansion_that_has_stalled_for_15_minutes(
             let mut case = Case::growing(true, resize.clone());
             case.disk().is_full = is_full;
             case.disk().is_asked_online = !was_stopped;
-            case.seen.storage_bytes += u64::from(has_new_size) * GIB;
+            case.seen.spec.storage_bytes += u64::from(has_new_size) * GIB;
             let may_help = resize == Resize::FileSystem || (resize == failing() && is_full);
             let stops = may_help && !was_stopped && !has_new_size;
             case.assert_deadline(stops.then_some(15), |it| takes(it, "Scale"));
@@ -179,7 +167,7 @@ fn a_slow_expansion_of_a_guarded_disk_is_reported_after_15_minutes() {
             },
         );
         case.disk().is_asked_online = !needs_mount;
-        case.canary.recorded.refusal = has_refused_write.then(refused_write);
+        case.seen.recovery.canary.recorded.refusal = has_refused_write.then(refused_write);
         assert_eq!(case.after(0).status().reason(), Reason::VolumesGrowing);
         case.assert_deadline(Some(15), |it| {
             it.status().reason() == Reason::VolumeCannotExpand
@@ -191,14 +179,15 @@ fn a_slow_expansion_of_a_guarded_disk_is_reported_after_15_minutes() {
 fn a_completed_expansion_leaves_no_timer_and_blocks_no_later_one() {
     for [is_guarded, lacks_resizer] in combinations() {
         let mut case = Case::new(State::Well);
-        case.operations.disk = is_guarded.then(GuardedDisk::default);
-        case.operations
+        case.seen.storage.disk = is_guarded.then(GuardedDisk::default);
+        case.seen
+            .storage
             .without_resizer
             .extend(lacks_resizer.then_some(0));
         case.claim().asked = Some(GIB);
         case.claim().asked_at = Some(now());
         assert_eq!(case.after(60).requeue(), None, "{case:?}");
-        case.seen.storage_bytes = 2 * GIB;
+        case.seen.spec.storage_bytes = 2 * GIB;
         let step = if is_guarded {
             "ExpandVolume"
         } else {
@@ -215,7 +204,7 @@ fn a_guarded_disk_expands_by_itself_only_after_the_long_cooldown_unless_it_is_fu
         for minutes in [0, 10, 389, 390] {
             let mut case = Case::new(State::Well);
             case.disk().is_full = is_full;
-            case.seen.auto_expand = Some(AutoExpand {
+            case.seen.spec.auto_expand = Some(AutoExpand {
                 at_percent: 80,
                 max_bytes: 99 * GIB,
             });
@@ -227,7 +216,7 @@ fn a_guarded_disk_expands_by_itself_only_after_the_long_cooldown_unless_it_is_fu
             });
             let decision = case.after(minutes * 60);
             let grows = decision
-                .own_steps()
+                .foreground()
                 .any(|it| matches!(it, Step::RecordGrowth { .. }));
             assert_eq!(grows, is_full || minutes == 390, "{case:?}");
         }
@@ -244,8 +233,8 @@ fn a_replaced_pod_is_forgotten_only_after_its_successor_has_worked_for_ten_minut
         });
         pod_mut(&mut case.seen, 0).ready_changed = Some(now());
         case.disk().io_error = has_io_error.then(text);
-        case.canary.recorded.replaced_pod = Some("earlier".to_owned());
-        case.canary.probe = Some(Probe {
+        case.seen.recovery.canary.recorded.replaced_pod = Some("earlier".to_owned());
+        case.seen.recovery.canary.probe = Some(Probe {
             container: text(),
             started_at: now(),
             topic: Topic::Found,
@@ -253,7 +242,7 @@ fn a_replaced_pod_is_forgotten_only_after_its_successor_has_worked_for_ten_minut
         });
         let decision = case.after(600 - i64::from(is_early));
         let forgets = decision
-            .own_steps()
+            .foreground()
             .any(|it| matches!(it, Step::RecordCanary(state) if state.replaced_pod.is_none()));
         assert_eq!(forgets, !doubts.contains(&true), "{doubts:?}");
     }
@@ -272,10 +261,10 @@ fn a_correction_deletes_an_unbound_claim_and_its_orphaned_pod_once() {
     ] in combinations()
     {
         let mut case = Case::new(State::Unschedulable);
-        case.seen.stateful_set = None;
-        case.seen.paused = is_paused;
+        case.seen.objects.stateful_set = None;
+        case.seen.spec.paused = is_paused;
         case.seen.finalizer = has_finalizer;
-        case.seen.restore = is_restoring.then_some(Restore::Writing {
+        case.seen.recovery.restore = is_restoring.then_some(Restore::Writing {
             done: None,
             failed: None,
             running: None,
@@ -286,7 +275,8 @@ fn a_correction_deletes_an_unbound_claim_and_its_orphaned_pod_once() {
             ..claim(0, true, false)
         };
         let name = case.claim().name.clone();
-        case.operations
+        case.seen
+            .storage
             .provisioning
             .unprovisioned
             .extend(is_unprovisioned.then(|| (name, text())));
@@ -340,16 +330,15 @@ fn an_error_of_the_node_holds_a_restart_unless_one_exception_applies() {
         );
         let pod = pod_mut(&mut case.seen, 0);
         (pod.revision, pod.ready) = (OLD.to_owned(), !is_down);
-        case.operations
-            .tls
-            .expired_pods
-            .extend(has_expired.then(|| pod.uid.clone()));
+        let expired = has_expired.then(|| pod.uid.clone());
+        case.seen.security.tls.expired_pods.extend(expired);
         case.disk().io_error = has_io_error.then(text);
-        case.operations
+        case.seen
+            .rollout
             .urgent_restarts
             .extend(is_urgent.then_some(0));
-        case.operations.stopped = is_stopped;
-        let stops = case.after(0).own_steps().any(Step::is_disruptive);
+        case.seen.spec.stopped = is_stopped;
+        let stops = case.after(0).foreground().any(Step::is_disruptive);
         assert_eq!(stops, exceptions.contains(&true), "{exceptions:?}");
     }
 }
@@ -358,7 +347,7 @@ fn an_error_of_the_node_holds_a_restart_unless_one_exception_applies() {
 fn a_size_that_is_set_back_releases_a_restart_when_the_error_has_ended() {
     for [has_error, is_outdated] in combinations() {
         let mut case = Case::on_node(true, has_error.then_some("Internal"));
-        case.seen.storage_bytes = GIB;
+        case.seen.spec.storage_bytes = GIB;
         case.claim().requested = GIB + (1 << 20);
         pod_mut(&mut case.seen, 0).restart_asked = is_outdated;
         let decision = case.after(0);
@@ -372,13 +361,15 @@ fn a_size_that_is_set_back_releases_a_restart_when_the_error_has_ended() {
 fn an_urgent_restart_does_not_wait_behind_a_broker_that_is_held() {
     for is_urgent in [false, true] {
         let mut case = Case::on_node(false, Some("Internal"));
+        let report = case.report().clone();
         case.seen = cluster(&[State::OutdatedWell; 3]);
-        case.operations.expansions = [(1, case.report().clone())].into();
-        case.operations
+        case.seen.storage.expansions = [(1, report)].into();
+        case.seen
+            .rollout
             .urgent_restarts
             .extend(is_urgent.then_some(0));
         let decision = case.after(0);
-        let stops = |n| decision.own_steps().any(|it| it.stops(n));
+        let stops = |n| decision.foreground().any(|it| it.stops(n));
         assert_eq!([0, 1, 2].map(stops), [is_urgent, false, false]);
     }
 }
@@ -423,7 +414,7 @@ fn a_broker_without_the_proxy_stops_despite_an_error_of_the_node_only_to_protect
             pod_mut(&mut case.seen, 0).created = now();
         }
         pod_mut(&mut case.seen, 0).ready = is_up;
-        case.canary.recorded.refusal = has_refused_write.then(refused_write);
+        case.seen.recovery.canary.recorded.refusal = has_refused_write.then(refused_write);
         let stops = has_refused_write && is_up && !(needs_mount && is_new_pod);
         assert_eq!(takes(&case.after(0), "Scale"), stops, "{flags:?}");
     }
@@ -441,15 +432,15 @@ fn a_pod_is_refreshed_once_for_a_pending_file_system() {
     ] in combinations()
     {
         let mut case = Case::on_node(!lacks_proxy, has_error.then_some("Internal"));
-        case.canary.recorded.refusal = Some(refused_write());
+        case.seen.recovery.canary.recorded.refusal = Some(refused_write());
         case.report().pod_refreshed_at = Some(now() - TimeDelta::seconds((!is_done).into()));
-        case.seen.paused = is_paused;
+        case.seen.spec.paused = is_paused;
         case.claim().ours = !is_foreign;
         pod_mut(&mut case.seen, 0).ready = !is_down;
-        let step = AnyStep::Common(CommonStep::RefreshPod {
+        let step = Step::RefreshPod {
             ordinal: 0,
             pending_since: now(),
-        });
+        };
         assert_eq!(
             case.after(0).steps().contains(&step),
             !obstacles.contains(&true),
@@ -466,14 +457,14 @@ fn a_stopped_cluster_raises_only_its_own_unused_claims() {
         } else {
             State::Absent
         });
-        (case.operations.stopped, case.seen.paused) = (true, is_paused);
-        case.seen.storage_bytes = 3 * GIB;
+        (case.seen.spec.stopped, case.seen.spec.paused) = (true, is_paused);
+        case.seen.spec.storage_bytes = 3 * GIB;
         set_mut(&mut case.seen).replicas = 0;
         set_mut(&mut case.seen).claim_bytes = if is_replaced { 2 * GIB } else { GIB };
         case.claim().ours = !is_foreign;
         case.claim().capacity = Some(if is_large { 3 * GIB } else { GIB });
         let decision = case.after(0);
-        let steps: Vec<_> = decision.own_steps().map(Step::name).collect();
+        let steps: Vec<_> = decision.foreground().map(Step::name).collect();
         assert_eq!(
             steps,
             (!obstacles.contains(&true))
@@ -494,7 +485,7 @@ fn a_stopped_cluster_reports_its_expansion_and_polls_only_while_the_volume_has_n
         (Resize::FileSystem, "have grown to 2Gi"),
     ] {
         let mut case = Case::growing(false, resize.clone());
-        (case.operations.stopped, case.seen.recorded) = (true, Some(Phase::Pending));
+        (case.seen.spec.stopped, case.seen.meta.last_phase) = (true, Some(Phase::Pending));
         let decision = case.after(3600);
         crate::common::assert_contains(decision.status().message(), result);
         assert_eq!(decision.requeue().is_none(), resize == Resize::FileSystem);
@@ -521,7 +512,7 @@ fn a_lost_or_read_only_volume_gets_its_own_advice() {
         ),
     ] {
         let mut case = Case::new(state);
-        set_mut(&mut case.seen).proven = false;
+        set_mut(&mut case.seen).last_good = false;
         assert!(!case.after(0).status().message().contains(advice));
         let pod = pod_mut(&mut case.seen, 0);
         match &mut pod.unschedulable {

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
-use rivven_fsm::cluster::{Answer, Partitions};
+use rivven_fsm::cluster::Partitions;
 use rivven_fsm::connect;
+use rivven_fsm::facts::Answer;
 
 use super::groups::Groups;
 use super::listing::Listing;

@@ -34,6 +34,19 @@ pub struct BrokerAddress {
 }
 
 impl BrokerAddress {
+    #[cfg(test)]
+    pub(in crate::broker) fn example() -> Self {
+        Self {
+            namespace: "ns".to_owned(),
+            pod: "rivven-x-0".to_owned(),
+            host: "x".to_owned(),
+            client_port: 9292,
+            api_port: 9090,
+            tls: None,
+            logins: Vec::new(),
+        }
+    }
+
     fn key(&self) -> (&str, &str, u16, u16) {
         (&self.namespace, &self.pod, self.client_port, self.api_port)
     }

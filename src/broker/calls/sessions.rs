@@ -218,18 +218,6 @@ mod tests {
     use crate::broker::calls::access::Access;
     use crate::broker::calls::session::tests::{serve, session};
 
-    fn address() -> BrokerAddress {
-        BrokerAddress {
-            namespace: "ns".to_owned(),
-            pod: "rivven-x-0".to_owned(),
-            host: "x".to_owned(),
-            client_port: 9292,
-            api_port: 9090,
-            tls: None,
-            logins: Vec::new(),
-        }
-    }
-
     #[tokio::test]
     async fn another_session_is_opened_only_where_one_is_busy() {
         let (sessions, (session, _broker)) = (Sessions::default(), session().await);
@@ -267,7 +255,9 @@ mod tests {
         let _calls: Vec<_> = (0..BUSY).map(|_| Arc::clone(&session)).collect();
         *sessions.pool[0].lock().await = Some(session);
         tokio::spawn(async move { serve(&mut broker, 0, |_| Response::Pong).await });
-        let outcome = sessions.call(&caller, &address(), "c-1", &Ping).await;
+        let outcome = sessions
+            .call(&caller, &BrokerAddress::example(), "c-1", &Ping)
+            .await;
         assert!(outcome.is_ok(), "{:?}", outcome.err());
         // While a session is being opened, other calls neither wait nor open the next one.
         let _opening = sessions.pool[1].lock().await;

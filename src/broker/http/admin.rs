@@ -307,48 +307,16 @@ pub(in crate::broker) async fn reads_linearizably(
     Ok(answer.success()?.json::<ReadBody>()?.consistency == "linearizable")
 }
 
-pub(in crate::broker) async fn bootstrap(
+/// Sends a request whose response says only whether it has succeeded.
+pub(in crate::broker) async fn post(
     caller: &Caller,
     address: &BrokerAddress,
     token: &Token,
-    members: &[Member],
+    path: &'static str,
+    body: &Value,
 ) -> Result<(), Error> {
-    let call = Call::post("/api/v1/bootstrap", &json!({ "members": members }))?;
-    call.with(token)
-        .to(caller, address)
-        .await?
-        .success()
-        .map(drop)
-}
-
-/// Adds a Raft learner. The controller leader responds once the node has caught up, which may
-/// exceed the timeout. For an existing member it only records the address.
-pub(in crate::broker) async fn add_learner(
-    caller: &Caller,
-    address: &BrokerAddress,
-    token: &Token,
-    member: &Member,
-) -> Result<(), Error> {
-    let call = Call::post("/api/v1/add-learner", member)?;
-    call.with(token)
-        .to(caller, address)
-        .await?
-        .success()
-        .map(drop)
-}
-
-pub(in crate::broker) async fn change_membership(
-    caller: &Caller,
-    address: &BrokerAddress,
-    token: &Token,
-    voters: &[String],
-) -> Result<(), Error> {
-    let call = Call::post("/api/v1/change-membership", &json!({ "voters": voters }))?;
-    call.with(token)
-        .to(caller, address)
-        .await?
-        .success()
-        .map(drop)
+    let call = Call::post(path, body)?.with(token);
+    call.to(caller, address).await?.success().map(drop)
 }
 
 /// The result of a leadership transfer request.
@@ -379,19 +347,6 @@ pub(in crate::broker) async fn transfer_leadership(
         return Ok(Handover::AddressUnknown);
     }
     answer.success().map(|_| Handover::Begun)
-}
-
-pub(in crate::broker) async fn trigger_election(
-    caller: &Caller,
-    address: &BrokerAddress,
-    token: &Token,
-) -> Result<(), Error> {
-    let call = Call::post("/api/v1/trigger-election", &json!({}))?;
-    call.with(token)
-        .to(caller, address)
-        .await?
-        .success()
-        .map(drop)
 }
 
 #[derive(Deserialize)]

@@ -264,15 +264,7 @@ pub(in crate::broker) mod tests {
                 open.push(stream);
             }
         });
-        let address = BrokerAddress {
-            namespace: "ns".to_owned(),
-            pod: "rivven-x-0".to_owned(),
-            host: "x".to_owned(),
-            client_port: 9292,
-            api_port: 9090,
-            tls: None,
-            logins: Vec::new(),
-        };
+        let address = BrokerAddress::example();
         (
             Caller::new(
                 Access::Mapped(Arc::new(move |_, _| at)),

@@ -15,8 +15,8 @@ use std::time::Duration;
 use chrono::{DateTime, Utc};
 use parking_lot::Mutex;
 use rivven_broker_client::redact::without_logins;
-use rivven_fsm::cluster::Pod;
 use rivven_fsm::connect::{Answer, Connector, Report, Role, StaleTables};
+use rivven_fsm::facts::Pod;
 use serde::Deserialize;
 use tokio::time::Instant;
 

@@ -27,18 +27,16 @@ impl Brokers {
         members: &[Member],
     ) -> Result<(), Error> {
         let caller = &self.shared.caller;
-        let outcome = caller
-            .timed(
-                "bootstrap",
-                admin::bootstrap(caller, address, token, members),
-            )
-            .await;
+        let body = json!({ "members": members });
+        let request = admin::post(caller, address, token, "/api/v1/bootstrap", &body);
+        let outcome = caller.timed("bootstrap", request).await;
         // The cached health is stale even after an error: only the response may have been lost.
         *self.known(address).health.lock().await = None;
         outcome
     }
 
-    /// Adds a broker as a Raft learner, through the controller leader.
+    /// Adds a broker as a Raft learner. The controller leader responds once the node has caught up, which may
+    /// exceed the timeout. For an existing member it only records the address.
     pub async fn add_learner(
         &self,
         leader: &BrokerAddress,
@@ -46,12 +44,9 @@ impl Brokers {
         member: &Member,
     ) -> Result<(), Error> {
         let caller = &self.shared.caller;
-        caller
-            .timed(
-                "add_learner",
-                admin::add_learner(caller, leader, token, member),
-            )
-            .await
+        let body = json!(member);
+        let request = admin::post(caller, leader, token, "/api/v1/add-learner", &body);
+        caller.timed("add_learner", request).await
     }
 
     /// Sets the Raft voters, by node id, through the controller leader.
@@ -62,12 +57,9 @@ impl Brokers {
         voters: &[String],
     ) -> Result<(), Error> {
         let caller = &self.shared.caller;
-        caller
-            .timed(
-                "change_membership",
-                admin::change_membership(caller, leader, token, voters),
-            )
-            .await
+        let body = json!({ "voters": voters });
+        let request = admin::post(caller, leader, token, "/api/v1/change-membership", &body);
+        caller.timed("change_membership", request).await
     }
 
     /// Hands the controller over to the broker `to`, and waits a while for the election to end. Another voter
@@ -176,7 +168,8 @@ async fn campaign(
         {
             return Ok(());
         }
-        let election = admin::trigger_election(caller, candidate, token);
+        let body = json!({});
+        let election = admin::post(caller, candidate, token, "/api/v1/trigger-election", &body);
         caller.timed("trigger_election", election).await?;
         // Longer pauses let slow votes arrive, and let another voter win if the candidate's log is behind.
         pause += pause / 4;

@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use rivven_fsm::cluster::{Answer, Membership, Partitions};
+use rivven_fsm::cluster::Partitions;
+use rivven_fsm::facts::{Answer, Membership};
 use tokio::time::Instant;
 
 use crate::broker::cache::brokers::{Brokers, effective_freshness};
@@ -247,15 +248,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn starting_broker_is_polled_without_backoff() {
         let closed_port = Access::Mapped(Arc::new(|_, _| ([127, 0, 0, 1], 9).into()));
-        let address = BrokerAddress {
-            namespace: "ns".to_owned(),
-            pod: "rivven-x-0".to_owned(),
-            host: "x".to_owned(),
-            client_port: 9292,
-            api_port: 9090,
-            tls: None,
-            logins: Vec::new(),
-        };
+        let address = BrokerAddress::example();
         let calls = Arc::new(Mutex::new(0_i32));
         let count = calls.clone();
         // The first failed call ends the health check.

@@ -78,18 +78,6 @@ impl Brokers {
         &self,
         address: &BrokerAddress,
         container_id: &str,
-        (topic, partitions): (&str, u32),
-        created_at: Millis,
-    ) -> Result<Vec<(u32, u64)>, Error> {
-        self.leftover_records_in(address, container_id, (topic, 0..partitions), created_at)
-            .await
-    }
-
-    /// Like [`Self::leftover_records`], for the only partitions that can have such records.
-    pub(crate) async fn leftover_records_in(
-        &self,
-        address: &BrokerAddress,
-        container_id: &str,
         (topic, partitions): (&str, Range<u32>),
         created_at: Millis,
     ) -> Result<Vec<(u32, u64)>, Error> {

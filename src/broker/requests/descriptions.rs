@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use rivven_fsm::cluster::partitions::{ELSEWHERE, Partition};
+use rivven_fsm::cluster::{ELSEWHERE, Partition};
 use rivven_protocol::{MAX_NAME_LEN, PartitionMetadata, Request as Wire, Response, TopicMetadata};
 
 use super::request::Request;

@@ -1,10 +1,9 @@
 //! Renders the Job that shows whether the changed pod of a single broker can start.
 
-use chrono::{DateTime, Utc};
 use k8s_openapi::api::batch::v1::Job;
 use rivven_fsm::change::pod_check::DryRun;
 use rivven_fsm::change::{Room, Trial};
-use rivven_fsm::cluster::Presence;
+use rivven_fsm::facts::Presence;
 use serde_json::Value;
 
 use crate::cluster::resolve::workload::BrokerPods;
@@ -23,7 +22,6 @@ pub(super) async fn of_change(
     pods: &BrokerPods<'_>,
     change: &Change<'_>,
     live: Option<&Value>,
-    now: DateTime<Utc>,
 ) -> Option<Value> {
     if !change.needs_job() {
         return None;
@@ -75,7 +73,7 @@ pub(super) async fn of_change(
     let room = observer.memory.update(key.uid, |state| {
         let remembered = state.own_node_full.take().filter(|it| it.0 == hash);
         trial.own_node_full_at = remembered.map(|it| it.1);
-        let room = trial.next(now);
+        let room = trial.next(pods.now);
         state.own_node_full = trial.own_node_full_at.map(|at| Box::new((hash, at)));
         room
     });

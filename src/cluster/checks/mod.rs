@@ -4,12 +4,12 @@ mod job;
 pub(super) mod replacement;
 mod version;
 
-use chrono::{DateTime, Utc};
 use rivven_fsm::change::pod_check::DryRun;
 use rivven_fsm::change::{
-    Checks, Choice, Facts, ImageVersion, JobProgress, Workload, check_and_choose,
+    Checks, Choice, ImageVersion, Inputs, JobProgress, Workload, check_and_choose,
 };
-use rivven_fsm::cluster::{Object, Presence};
+use rivven_fsm::cluster::Object;
+use rivven_fsm::facts::Presence;
 use serde_json::Value;
 
 use super::observe::live::cached_object;
@@ -28,7 +28,7 @@ pub(super) async fn answer(
     observer: &Observer,
     pods: &BrokerPods<'_>,
     requested: &Revision,
-    facts: &Facts<'_>,
+    facts: &Inputs<'_>,
 ) -> (Choice<Revision>, ObjectState) {
     let key = pods.live.key;
     let live = cached_object(&observer.caches, key, Object::ImageCheckJob)
@@ -38,7 +38,6 @@ pub(super) async fn answer(
         pods,
         live_job: live.as_ref(),
         desired_job: None,
-        now: facts.now,
     };
     let choice = check_and_choose(pods, &pods.live.history, requested, facts, &mut checks).await;
     let desired = checks.desired_job;
@@ -60,7 +59,6 @@ struct BrokerChecks<'a> {
     pods: &'a BrokerPods<'a>,
     live_job: Option<&'a Value>,
     desired_job: Option<Value>,
-    now: DateTime<Utc>,
 }
 
 impl Checks<Revision> for BrokerChecks<'_> {
@@ -97,13 +95,13 @@ impl Checks<Revision> for BrokerChecks<'_> {
             before: &before,
             after: &after,
         };
-        self.desired_job = job::of_change(observer, pods, &change, live_job, self.now).await;
+        self.desired_job = job::of_change(observer, pods, &change, live_job).await;
         pod_check::progress(observer, pods.live.key, &mut self.desired_job, live_job).await
     }
 
     async fn version(&mut self, revision: &Revision) -> ImageVersion {
         let (version, job) =
-            version::ask_image(self.observer, self.pods, revision, self.live_job, self.now).await;
+            version::ask_image(self.observer, self.pods, revision, self.live_job).await;
         self.desired_job = job;
         version
     }

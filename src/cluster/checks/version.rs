@@ -3,7 +3,6 @@
 //! The operator may not read logs, so `--version` is of no use. The Job starts a standalone broker
 //! without a volume instead, whose metrics have the version.
 
-use chrono::{DateTime, Utc};
 use rivven_fsm::change::image_check::ImageCheck;
 use rivven_fsm::change::version_check;
 use rivven_fsm::change::{ImageVersion, Workload};
@@ -30,7 +29,6 @@ pub(super) async fn ask_image(
     pods: &BrokerPods<'_>,
     requested: &Revision,
     live: Option<&Value>,
-    now: DateTime<Utc>,
 ) -> (ImageVersion, Option<Value>) {
     if observer.reader.plan_only {
         return (ImageVersion::Unknown, None);
@@ -61,8 +59,8 @@ pub(super) async fn ask_image(
         _ => None,
     };
     let created = live.and_then(|it| object::metadata(it).creation_timestamp);
-    let created = created.as_ref().map_or(now, pod::time);
-    if version.is_none() && version_check::is_awaited(&state, created, now) {
+    let created = created.as_ref().map_or(pods.now, pod::time);
+    if version.is_none() && version_check::is_awaited(&state, created, pods.now) {
         return (ImageVersion::Awaited, job);
     }
     let entry = Some(Box::new((source, version.clone())));

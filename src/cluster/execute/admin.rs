@@ -1,7 +1,8 @@
 //! Runs the steps that are requests to the brokers' admin API.
 
 use rivven_fsm::cluster::{Step, members};
-use rivven_fsm::guard::count;
+use rivven_fsm::reconcile::ReconcileStep;
+use rivven_fsm::text::count;
 
 use crate::broker::{self, BrokerAddress, Brokers, Member};
 use crate::cluster::view::ClusterView;
@@ -17,7 +18,10 @@ pub(super) async fn bootstrap(view: &ClusterView, brokers: &Brokers, founder: u3
             "a bootstrap was decided without a broker or its token".to_owned(),
         ));
     };
-    let desired = view.members.iter().take(view.observation.replicas as usize);
+    let desired = view
+        .members
+        .iter()
+        .take(view.observation.spec.replicas as usize);
     let members: Vec<Member> = desired.map(|(member, _)| member.clone()).collect();
     brokers.bootstrap(address, token, &members).await?;
     Ok(format!(

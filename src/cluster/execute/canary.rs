@@ -3,8 +3,8 @@
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
 use rivven_fsm::cluster::canary::{self, State};
-use serde_json::json;
 
+use super::record::annotate;
 use crate::annotations::{self, Annotations};
 use crate::api::RivvenCluster;
 use crate::broker::{Brokers, CanaryTopic};
@@ -59,7 +59,6 @@ pub(crate) async fn record_canary(
     state: &State,
     lost: &[String],
 ) -> StepResult {
-    executor.ensure_leader()?;
     let record = Record {
         cluster: cluster.uid(),
         state: state.clone(),
@@ -70,8 +69,6 @@ pub(crate) async fn record_canary(
         // On another state of the volume, the same offsets are other records.
         annotations.erase(annotations::LOSSES_SEEN);
     }
-    let metadata =
-        json!({ "resourceVersion": cluster.resource_version(), "annotations": annotations });
-    executor.write_metadata(cluster, metadata).await?;
+    annotate(executor, cluster, annotations).await?;
     Ok(format!("annotation {} updated", annotations::CANARY))
 }

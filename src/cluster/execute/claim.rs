@@ -3,7 +3,8 @@
 use chrono::{DateTime, SecondsFormat, Utc};
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::api::{DeleteParams, Patch, PatchParams, Preconditions};
-use rivven_fsm::cluster::{Restored, quantity};
+use rivven_fsm::cluster::Restored;
+use rivven_fsm::facts::quantity;
 use serde_json::{Value, json};
 
 use crate::annotations::{self, Annotations};
@@ -31,7 +32,7 @@ impl Claim<'_> {
         } else {
             format!(
                 "{} of the restore point {point}",
-                rivven_fsm::guard::count(records, "record")
+                rivven_fsm::text::count(records, "record")
             )
         };
         let done = format!("volume claim {} holds {what}", self.name);
@@ -58,15 +59,11 @@ impl Claim<'_> {
     }
 
     pub(super) async fn expand(&self, view: &ClusterView, bytes: u64) -> StepResult {
-        let (name, now) = (self.name, view.observation.seen_at);
+        let (name, now) = (self.name, view.observation.meta.now);
         let mut patch = self.size_patch(bytes);
         let asked = &mut patch["metadata"]["annotations"];
-        let is_online = view.operations.disk.is_some()
-            && view
-                .observation
-                .stateful_set
-                .as_ref()
-                .is_some_and(|set| set.replicas > 0);
+        let is_online =
+            view.observation.storage.disk.is_some() && view.observation.objects.is_scaled_up();
         *asked = annotations::ASKED_ONLINE.patch(is_online.then_some(&true));
         asked.store(annotations::ASKED, &bytes);
         asked.store(annotations::ASKED_AT, &(now, SecondsFormat::Secs));
@@ -124,7 +121,8 @@ impl Claim<'_> {
         let params = DeleteParams::default().preconditions(Preconditions {
             uid: Some(self.uid.to_owned()),
             resource_version: view
-                .operations
+                .observation
+                .storage
                 .provisioning
                 .unprovisioned
                 .get(self.name)

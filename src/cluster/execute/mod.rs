@@ -4,32 +4,30 @@ mod admin;
 pub(crate) mod canary;
 mod claim;
 mod own_ca;
+mod record;
 mod resize;
 pub(super) mod restore;
 mod successor;
 mod workload;
 
-use std::collections::BTreeMap;
-
-use chrono::{DateTime, SecondsFormat, Utc};
+use chrono::SecondsFormat;
 use kube::ResourceExt;
 use rivven_fsm::cluster::Step::{self, ExpandVolume, RestartPod, TryExpansion};
-use rivven_fsm::cluster::{Move, Object};
-use rivven_fsm::reconcile::CommonStep;
+use rivven_fsm::cluster::{Move, Object, Observation};
 use serde_json::{Value, json};
 
 use self::admin::{bootstrap, run_on_leader};
-use self::canary::create_canary;
+use self::canary::{create_canary, record_canary};
 use self::claim::Claim;
 use self::own_ca::OwnCa;
+use self::record::annotate;
 use self::workload::Workload;
-use super::observe::own_ca::CaView;
 use super::optional::Optional;
 use super::view::ClusterView;
 use super::{losses, moves, rejections};
 use crate::annotations::{self, Annotations};
 use crate::api::RivvenCluster;
-use crate::broker::{Brokers, Login};
+use crate::broker::Login;
 use crate::k8s::key::ObjectKey;
 use crate::k8s::object;
 use crate::k8s::secret::Texts;
@@ -37,20 +35,23 @@ use crate::k8s::write::apply::{delete_owned, random_hex};
 use crate::k8s::write::error::{StepError, StepResult};
 use crate::k8s::write::executor::Executor;
 use crate::names;
+use crate::reconcile::Context;
 use crate::shared::auth_secret::cache_auth_secret;
 
 /// Runs one step and returns a message that describes what was done.
-pub(crate) async fn cluster_step(
-    executor: &Executor,
-    cluster: &RivvenCluster,
+pub(super) async fn execute(
+    ctx: &Context,
+    cluster: &mut RivvenCluster,
     view: &ClusterView,
-    brokers: &Brokers,
     step: &Step,
 ) -> StepResult {
+    let executor = &ctx.executor;
+    record_earlier_records(executor, cluster, view, step).await?;
     match step {
-        Step::AddFinalizer | Step::Apply(_) | Step::CreateCanary { .. } => {
+        Step::AddFinalizer | Step::Apply(_) | Step::CreateCanary { .. } | Step::RecordCanary(_) => {
             executor.ensure_leader()?;
         }
+        _ if step.is_background() => executor.ensure_leader()?,
         _ => executor.ensure_sole_leader().await?,
     }
     let outcome = match Box::pin(successor::ensure_successor_can_start(
@@ -58,7 +59,7 @@ pub(crate) async fn cluster_step(
     ))
     .await
     {
-        Ok(()) => run_step(executor, cluster, view, brokers, step).await,
+        Ok(()) => Box::pin(run_step(ctx, cluster, view, step)).await,
         Err(error) => Err(error),
     };
     let optional = Optional {
@@ -78,7 +79,7 @@ pub(crate) async fn cluster_step(
 }
 
 /// Turns the default of `storage.deleteExpired` off, before a step gives the cluster records that it has not written.
-pub(super) async fn record_earlier_records(
+async fn record_earlier_records(
     executor: &Executor,
     cluster: &mut RivvenCluster,
     view: &ClusterView,
@@ -87,7 +88,7 @@ pub(super) async fn record_earlier_records(
     let brings_records = match step {
         Step::AdoptVolume { .. } => true,
         // A rebuild brings back the cluster's own records.
-        Step::ReleaseVolume { .. } => !view.operations.rebuild.stage.lacks_volume(),
+        Step::ReleaseVolume { .. } => !view.observation.recovery.rebuild.stage.lacks_volume(),
         Step::RecordCanary(state) => state.accepted_at.is_some(),
         _ => false,
     };
@@ -103,14 +104,24 @@ pub(super) async fn record_earlier_records(
     Ok(())
 }
 
+#[allow(clippy::too_many_lines, reason = "one arm for each step")]
 async fn run_step(
-    executor: &Executor,
-    cluster: &RivvenCluster,
+    ctx: &Context,
+    cluster: &mut RivvenCluster,
     view: &ClusterView,
-    brokers: &Brokers,
     step: &Step,
 ) -> StepResult {
+    let (executor, brokers) = (&ctx.executor, &ctx.observer.brokers);
     let key = ObjectKey::of(cluster);
+    let own_ca = || match &view.own_ca {
+        Some(view) => Ok(OwnCa {
+            executor,
+            namespace: key.namespace,
+            view,
+            now: ctx.now(),
+        }),
+        None => Err(StepError::Internal("the CA was not observed".to_owned())),
+    };
     let volume = |name, uid| Claim {
         executor,
         cluster: key,
@@ -133,7 +144,7 @@ async fn run_step(
             executor.set_finalizer(&cluster, true).await
         }
         Step::RemoveFinalizer => executor.set_finalizer(cluster, false).await,
-        Step::Apply(object) => apply_object(executor, key, view, *object).await,
+        Step::Apply(object) => apply_object(&set, *object).await,
         Step::DeleteObject { object, uid } => {
             delete_owned(executor, view.live.get(object), uid).await
         }
@@ -157,13 +168,16 @@ async fn run_step(
         Step::CreateCanary { container } => {
             create_canary(executor, cluster, view, brokers, container).await
         }
-        Step::RecordCanary(_)
-        | Step::RecordRebuild(_)
-        | Step::StartEmpty
-        | Step::RetainVolume { .. } => Err(StepError::Internal(format!(
-            "{} changes the cluster itself",
-            step.name()
-        ))),
+        Step::RecordCanary(state) => {
+            let Observation { meta, recovery, .. } = &view.observation;
+            let losses = recovery.canary.losses(meta, recovery.request.as_ref());
+            record_canary(executor, cluster, state, &losses).await
+        }
+        Step::RecordRebuild(stage) => {
+            restore::record_rebuild(executor, cluster, view, *stage).await
+        }
+        Step::StartEmpty => restore::start_empty(executor, cluster).await,
+        Step::RetainVolume { volume } => restore::retain_volume(executor, cluster, volume).await,
         Step::MarkFormed => mark_formed(executor, key).await,
         Step::RecordMoves { moves } => record_moves(executor, cluster, moves).await,
         Step::AddLearner { .. }
@@ -196,65 +210,26 @@ async fn run_step(
             let pod = names::pod(key.name, *ordinal);
             resize::resize_pod(executor, view, [key.namespace, &pod, uid]).await
         }
-    }
-}
-
-/// What the common steps need besides their own fields.
-pub(crate) struct CommonInput {
-    /// The metadata that claims lack, by their names.
-    pub(super) claim_patches: BTreeMap<String, Value>,
-    /// The losses that the proxy reports.
-    pub(super) losses: Vec<losses::Loss>,
-    pub(super) own_ca: Option<Box<CaView>>,
-}
-
-pub(crate) async fn common_step(
-    executor: &Executor,
-    cluster: &mut RivvenCluster,
-    input: &CommonInput,
-    step: &CommonStep,
-    now: DateTime<Utc>,
-) -> StepResult {
-    executor.ensure_leader()?;
-    let namespace = &cluster.namespace().unwrap_or_default();
-    let own_ca = || match &input.own_ca {
-        Some(view) => Ok(OwnCa {
-            executor,
-            namespace,
-            view,
-            now,
-        }),
-        None => Err(StepError::Internal("the CA was not observed".to_owned())),
-    };
-    match step {
-        CommonStep::CreateCa => own_ca()?.create().await,
-        CommonStep::RecordCaPublication { id } => own_ca()?.record_publication(id).await,
-        CommonStep::IssueCertificate { issuer, trusted } => own_ca()?.issue(issuer, trusted).await,
-        CommonStep::UpdateSecret { name } => own_ca()?.update(name).await,
-        CommonStep::RecordCa { id } => {
+        Step::CreateCa => own_ca()?.create().await,
+        Step::RecordCaPublication { id } => own_ca()?.record_publication(id).await,
+        Step::IssueCertificate { issuer, trusted } => own_ca()?.issue(issuer, trusted).await,
+        Step::UpdateSecret { name } => own_ca()?.update(name).await,
+        Step::RecordCa { id } => {
             annotate(executor, cluster, annotations::CA.patch(Some(id))).await?;
             Ok(format!("annotation {} updated", annotations::CA))
         }
-        CommonStep::RecordCaReplacement => {
-            let patch = annotations::CA_REPLACED.patch(Some(&(now, SecondsFormat::Secs)));
+        Step::RecordCaReplacement => {
+            let patch = annotations::CA_REPLACED.patch(Some(&(ctx.now(), SecondsFormat::Secs)));
             annotate(executor, cluster, patch).await?;
             Ok(format!("annotation {} updated", annotations::CA_REPLACED))
         }
-        CommonStep::RecordAborted {
+        Step::RecordAborted {
             claim,
             uid,
             has_aborted,
-        } => {
-            let claim = Claim {
-                executor,
-                cluster: ObjectKey::of(cluster),
-                name: claim,
-                uid,
-            };
-            claim.record_aborted(*has_aborted).await
-        }
-        CommonStep::RecordLosses { losses } => {
-            let annotations = losses::patch(cluster, &input.losses, losses);
+        } => volume(claim, uid).record_aborted(*has_aborted).await,
+        Step::RecordLosses { losses } => {
+            let annotations = losses::patch(cluster, &view.losses, losses);
             annotate(executor, cluster, annotations).await?;
             let updated = if losses.is_empty() {
                 annotations::LOSSES_SEEN
@@ -263,49 +238,32 @@ pub(crate) async fn common_step(
             };
             Ok(format!("annotation {updated} updated"))
         }
-        CommonStep::RecordNamespaces { namespaces } => {
+        Step::RecordNamespaces { namespaces } => {
             let text = Some(namespaces.join(",")).filter(|it| !it.is_empty());
             let annotations = annotations::USED_BY.patch(text.as_deref());
             annotate(executor, cluster, annotations).await?;
             Ok(format!("annotation {} updated", annotations::USED_BY))
         }
-        CommonStep::LabelClaim { claim: name, uid } => {
-            let claim = Claim {
-                executor,
-                cluster: ObjectKey::of(cluster),
-                name,
-                uid,
-            };
-            claim
-                .label(input.claim_patches.get(name).cloned().unwrap_or_default())
+        Step::LabelClaim { claim, uid } => {
+            volume(claim, uid)
+                .label(view.claim_patches.get(claim).cloned().unwrap_or_default())
                 .await
         }
         // With the claim's own time, no difference between clocks can repeat this step or skip the next one.
-        CommonStep::RefreshPod {
+        Step::RefreshPod {
             ordinal,
             pending_since,
         } => {
-            let pod = names::pod(&cluster.name_any(), *ordinal);
+            let pod = names::pod(key.name, *ordinal);
             executor
-                .refresh_pod(namespace, &pod, *pending_since)
+                .refresh_pod(key.namespace, &pod, *pending_since)
                 .await?;
             Ok(format!(
                 "pod {pod} annotated, so that the kubelet grows its file system now"
             ))
         }
-        _ => executor.end_job(namespace, step).await,
+        Step::Job(step) => executor.end_job(key.namespace, step).await,
     }
-}
-
-/// With the `resourceVersion`, a stale cache cannot undo an acknowledgement.
-async fn annotate(
-    executor: &Executor,
-    cluster: &mut RivvenCluster,
-    annotations: Value,
-) -> Result<(), StepError> {
-    let metadata =
-        json!({ "resourceVersion": cluster.resource_version(), "annotations": annotations });
-    executor.write_metadata(cluster, metadata).await
 }
 
 async fn mark_formed(executor: &Executor, key: ObjectKey<'_>) -> StepResult {
@@ -328,12 +286,8 @@ async fn record_moves(executor: &Executor, cluster: &RivvenCluster, moves: &[Mov
     Ok(format!("recorded that {} replicas are moving", moves.len()))
 }
 
-async fn apply_object(
-    executor: &Executor,
-    cluster: ObjectKey<'_>,
-    view: &ClusterView,
-    object: Object,
-) -> StepResult {
+async fn apply_object(set: &Workload<'_>, object: Object) -> StepResult {
+    let (executor, view) = (set.executor, set.view);
     let secret = match object {
         Object::AuthSecret => Some(secret_data(view)?),
         _ => None,
@@ -350,17 +304,11 @@ async fn apply_object(
         cache_auth_secret(
             &executor.read_cache,
             &executor.memory,
-            cluster,
+            set.cluster,
             object::typed(&stored),
         );
     } else if let (Object::StatefulSet, Some(desired)) = (object, desired) {
-        Workload {
-            executor,
-            cluster,
-            view,
-        }
-        .record_rewrite(desired, live, &stored)
-        .await?;
+        set.record_rewrite(desired, live, &stored).await?;
     }
     Ok(message)
 }

@@ -1,12 +1,13 @@
 //! Records restores and rebuilds on the cluster.
 
 use k8s_openapi::api::core::v1::PersistentVolume;
+use kube::Api;
 use kube::api::{Patch, PatchParams};
-use kube::{Api, ResourceExt};
 use rivven_fsm::cluster::Restored;
 use rivven_fsm::cluster::rebuild::Stage;
 use serde_json::json;
 
+use super::record::annotate;
 use crate::annotations::{self, Annotations};
 use crate::api::RivvenCluster;
 use crate::cluster::losses;
@@ -23,30 +24,26 @@ pub(crate) async fn record_rebuild(
     view: &ClusterView,
     stage: Stage,
 ) -> StepResult {
-    executor.ensure_sole_leader().await?;
     let mut record = recorded(cluster);
     // The loss that the completed rebuild has recorded names them.
     if matches!(record.stage, Stage::Rebuilding { since, .. } if record.rebuilt_at >= Some(since)) {
         record.retained.clear();
     }
     record.stage = stage;
-    record.volume_bytes = view.operations.rebuild.volume_bytes();
+    record.volume_bytes = view.observation.recovery.rebuild.volume_bytes();
     // A cluster that was never rebuilt keeps no trace of the setting.
     let is_needed = stage != Stage::Off || record.rebuilt_at.is_some() || record.has_started_empty;
     let mut annotations = STATE.patch(is_needed.then_some(&record));
     // A request while the claim of a blank volume exists would approve a later rebuild.
-    if !stage.lacks_volume() || view.operations.rebuild.is_blank {
+    if !stage.lacks_volume() || view.observation.recovery.rebuild.is_blank {
         annotations.erase(annotations::REBUILD);
     }
-    let metadata =
-        json!({ "resourceVersion": cluster.resource_version(), "annotations": annotations });
-    executor.write_metadata(cluster, metadata).await?;
+    annotate(executor, cluster, annotations).await?;
     Ok(format!("annotation {} updated", annotations::REBUILD_STATE))
 }
 
 /// This is one write, so that the protection cannot end while the cluster still expects records.
 pub(crate) async fn start_empty(executor: &Executor, cluster: &mut RivvenCluster) -> StepResult {
-    executor.ensure_sole_leader().await?;
     let mut annotations = STATE.patch(Some(&State {
         stage: Stage::Off,
         has_started_empty: true,
@@ -57,9 +54,7 @@ pub(crate) async fn start_empty(executor: &Executor, cluster: &mut RivvenCluster
     annotations.erase(annotations::RECOVERY);
     // On the new volume, the same offsets are other records.
     annotations.erase(annotations::LOSSES_SEEN);
-    let metadata =
-        json!({ "resourceVersion": cluster.resource_version(), "annotations": annotations });
-    executor.write_metadata(cluster, metadata).await?;
+    annotate(executor, cluster, annotations).await?;
     Ok("the loss of the volume is confirmed, so an empty broker starts".to_owned())
 }
 
@@ -69,14 +64,11 @@ pub(crate) async fn retain_volume(
     cluster: &mut RivvenCluster,
     volume: &str,
 ) -> StepResult {
-    executor.ensure_sole_leader().await?;
     let mut record = recorded(cluster);
     record.retained.retain(|it| it != volume);
     record.retained.push(volume.to_owned());
     let annotations = STATE.patch(Some(&record));
-    let metadata =
-        json!({ "resourceVersion": cluster.resource_version(), "annotations": annotations });
-    executor.write_metadata(cluster, metadata).await?;
+    annotate(executor, cluster, annotations).await?;
     let patch = Patch::Merge(json!({ "spec": { "persistentVolumeReclaimPolicy": "Retain" } }));
     let params = PatchParams {
         field_manager: Some(MANAGER.to_owned()),
@@ -99,7 +91,10 @@ pub(super) async fn record_restore(
 ) -> Result<(), StepError> {
     // No backup has the canary topic.
     let mut annotations = annotations::CANARY.patch(None);
-    let is_rebuild = matches!(view.operations.rebuild.stage, Stage::Rebuilding { .. });
+    let is_rebuild = matches!(
+        view.observation.recovery.rebuild.stage,
+        Stage::Rebuilding { .. }
+    );
     if let Some(lost) = view.lost.as_ref().filter(|_| is_rebuild) {
         annotations.store(
             annotations::RECORDS_LOST,
@@ -110,7 +105,7 @@ pub(super) async fn record_restore(
         annotations.store(
             STATE,
             &State {
-                rebuilt_at: Some(view.observation.seen_at),
+                rebuilt_at: Some(view.observation.meta.now),
                 ..recorded(cluster)
             },
         );
@@ -126,9 +121,5 @@ pub(super) async fn record_restore(
             },
         );
     }
-    let metadata =
-        json!({ "resourceVersion": cluster.resource_version(), "annotations": annotations });
-    executor
-        .write_metadata(&mut cluster.clone(), metadata)
-        .await
+    annotate(executor, &mut cluster.clone(), annotations).await
 }

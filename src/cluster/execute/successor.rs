@@ -2,7 +2,7 @@
 
 use k8s_openapi::api::apps::v1::StatefulSet;
 use rivven_fsm::change::pod_check::DryRun;
-use rivven_fsm::cluster::successor::Successor;
+use rivven_fsm::cluster::successor::NextPod;
 use rivven_fsm::cluster::{Object, Step};
 
 use crate::annotations::Annotations;
@@ -25,8 +25,8 @@ pub(super) async fn ensure_successor_can_start(
     view: &ClusterView,
     step: &Step,
 ) -> Result<(), StepError> {
-    let (seen, set) = (&view.observation, view.live.get(&Object::StatefulSet));
-    let Some(set) = set.filter(|_| Successor::is_needed(seen, &view.operations, step)) else {
+    let (observed, set) = (&view.observation, view.live.get(&Object::StatefulSet));
+    let Some(set) = set.filter(|_| NextPod::is_needed(observed, step)) else {
         return Ok(());
     };
     let set: Box<StatefulSet> = object::typed(set);
@@ -35,9 +35,9 @@ pub(super) async fn ensure_successor_can_start(
         cache: ReadCache::default(),
         plan_only: false,
     };
-    let mut successor = Successor {
+    let mut successor = NextPod {
         certificate_problem: certificate_problem(&reader, view, &set).await,
-        ..Successor::default()
+        ..NextPod::default()
     };
     if !pod_check::is_skipped(cluster) {
         successor.dry_run = admission(&reader, ObjectKey::of(cluster), &set).await;
@@ -45,7 +45,7 @@ pub(super) async fn ensure_successor_can_start(
     let Some(why) = successor.refusal() else {
         return Ok(());
     };
-    if let Some(pod) = seen.broker(0).and_then(|it| it.pod.as_ref()) {
+    if let Some(pod) = observed.pod(0) {
         rejections::record_eviction(&executor.memory, &pod.uid, why.clone());
     }
     Err(StepError::Held(why))
@@ -62,7 +62,7 @@ async fn certificate_problem(
     let why = match read_certificate(reader, &broker.namespace, secret, clients).await {
         Ok(certificate) => certificate
             .public()
-            .problem_alone(&broker.host, view.observation.seen_at)?,
+            .problem_alone(&broker.host, view.observation.meta.now)?,
         Err(error) => error.message(),
     };
     Some(format!("{why}; correct Secret {secret}"))

@@ -32,13 +32,13 @@ impl Workload<'_> {
     /// Records on the StatefulSet that the rollout of its template was halted.
     pub(super) async fn halt_rollout(&self, broker: u32, revision: &str, why: &str) -> StepResult {
         let set = names::stateful_set(self.cluster.name);
-        let Some(unproven) = &self.view.operations.unproven else {
+        let Some(unverified) = &self.view.observation.rollout.unverified else {
             return Ok("no rollout is under way".to_owned());
         };
         let halt = Halt {
             revision: revision.to_owned(),
             broker,
-            ..unproven.halt(why)
+            ..unverified.halt(why)
         };
         // The `resourceVersion` ensures that the template is still the one that failed.
         let patch = json!({ "metadata": {
@@ -94,13 +94,15 @@ impl Workload<'_> {
     pub(super) async fn restart_pod(&self, ordinal: u32, uid: &str) -> StepResult {
         let pod = names::pod(self.cluster.name, ordinal);
         let spec = self.live_metadata().load(ACCEPTED);
-        let mut budget = LiveBudget::default();
-        if let Some(live) = self.view.live.get(&Object::PodDisruptionBudget) {
-            budget.is_closed = allows_no_eviction(live);
-            budget.blocks_drains =
-                spec.is_some_and(|it| it.pod_disruption_budget.unwrap_or_default().blocks_drains());
-        }
-        if budget.is_bypassed(&self.view.observation, &self.view.operations, ordinal) {
+        let live = self.view.live.get(&Object::PodDisruptionBudget);
+        let requested = live
+            .and(spec)
+            .map(|it| it.pod_disruption_budget.unwrap_or_default());
+        let budget = LiveBudget {
+            is_closed: live.is_some_and(allows_no_eviction),
+            blocks_drains: requested.is_some_and(crate::api::pods::DisruptionBudget::blocks_drains),
+        };
+        if budget.is_bypassed(&self.view.observation, ordinal) {
             self.executor
                 .delete::<Pod>(self.cluster.namespace, &pod, uid, None)
                 .await?;
@@ -123,18 +125,16 @@ impl Workload<'_> {
         before: Option<&Value>,
         stored: &Value,
     ) -> Result<(), StepError> {
-        let seen = &self.view.observation;
-        let revision = seen
-            .stateful_set
-            .as_ref()
-            .and_then(|it| it.update_revision.as_ref());
-        let brokers = seen
+        let observed = &self.view.observation;
+        let revision = observed.desired_revision();
+        let resizes = &observed.rollout.resizes;
+        let brokers = observed
             .brokers
             .iter()
-            .filter(|it| !self.view.operations.resizes.contains_key(&it.ordinal));
+            .filter(|it| !resizes.contains_key(&it.ordinal));
         let current = brokers
             .flat_map(|it| &it.pod)
-            .filter(|it| Some(&it.revision) == revision);
+            .filter(|it| Some(it.revision.as_str()) == revision);
         let unchanged = before.filter(|it| {
             merge::is_template_written(desired, it) && merge::has_template(desired, it)
         });

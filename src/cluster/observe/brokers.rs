@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures::future::join_all;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::ResourceExt;
-use rivven_fsm::cluster as fsm;
+use rivven_fsm::{cluster as fsm, facts};
 
 use super::cluster::LiveCluster;
 use super::external::external_access;
@@ -24,7 +24,7 @@ use crate::shared::credentials::{Credentials, credentials_for};
 /// The state that the brokers report, and the credentials to reach them.
 pub(crate) struct BrokerReports {
     /// Every broker that the running spec requires, or that has a pod or a claim.
-    pub(crate) brokers: Vec<fsm::Broker>,
+    pub(crate) brokers: Vec<facts::Broker>,
     pub(crate) partitions: fsm::Partitions,
     pub(crate) credentials: Credentials,
     /// The auth Secret. `None`: not read, because no spec is accepted or the cluster is deleted.
@@ -34,15 +34,13 @@ pub(crate) struct BrokerReports {
 impl BrokerReports {
     /// Returns the version that the first broker reports.
     pub(crate) fn version(&self) -> Option<&str> {
-        match &self.brokers.first()?.answer {
-            fsm::Answer::Reported { version, .. } => Some(version),
-            _ => None,
-        }
+        self.brokers.first()?.version()
     }
 }
 
 /// The parameters of all requests to the brokers of one cluster.
 struct Query<'a> {
+    observer: &'a Observer,
     cluster: ObjectKey<'a>,
     credentials: &'a Credentials,
     /// The maximum age of cached responses while every broker is healthy.
@@ -57,23 +55,20 @@ pub(crate) async fn query_brokers(observer: &Observer, live: &LiveCluster<'_>) -
     let (cluster, running) = (live.key, live.running());
     let mut brokers = list_brokers(&observer.caches, cluster, running.spec.replicas);
     if let Some(admitted) = live.own_set().and_then(Admitted::of)
-        && let Some(current) = live
-            .stateful_set
-            .as_ref()
-            .and_then(|it| it.update_revision.as_ref())
+        && let Some(current) = live.desired_revision()
     {
         for pod in brokers
             .iter_mut()
             .flat_map(|it| &mut it.pod)
             .filter(|it| admitted.pods.contains(&it.uid))
         {
-            pod.revision.clone_from(current);
+            current.clone_into(&mut pod.revision);
         }
     }
     let serves = live.deletion().is_none() && live.history.accepted.is_some();
     // Secrets are not watched, so the kubelet is the first to notice that this one is deleted.
     let name = names::auth_secret(cluster.name);
-    let lacks_secret = |pod: &fsm::Pod| matches!(&pod.container, fsm::Container::Waiting { message, .. } if message.contains(&name));
+    let lacks_secret = |pod: &facts::Pod| matches!(&pod.container, facts::Container::Waiting { message, .. } if message.contains(&name));
     if brokers.iter().flat_map(|it| &it.pod).any(lacks_secret) {
         observer.reader.cache.remove(&cluster.cache_key(&name));
     }
@@ -91,22 +86,20 @@ pub(crate) async fn query_brokers(observer: &Observer, live: &LiveCluster<'_>) -
     };
     let clustering = running.capabilities().clustering;
     let query = Query {
+        observer,
         cluster,
         credentials: &credentials,
         freshness: live.freshness(),
         token: keys.map(|keys| &keys.token).filter(|_| clustering),
-        revision: live
-            .stateful_set
-            .as_ref()
-            .and_then(|set| set.update_revision.as_deref()),
+        revision: live.desired_revision(),
     };
     // Without the token, members of a cluster would seem to belong to none.
     if !clustering || query.token.is_some() {
-        query_health(observer, &query, running.spec.replicas, &mut brokers).await;
+        query_health(&query, running.spec.replicas, &mut brokers).await;
     }
     let replicates = running.as_reported(&brokers).partition_metadata;
     let partitions = if replicates {
-        query_partitions(observer, &query, &brokers).await
+        query_partitions(&query, &brokers).await
     } else {
         fsm::Partitions::Unreplicated
     };
@@ -119,7 +112,7 @@ pub(crate) async fn query_brokers(observer: &Observer, live: &LiveCluster<'_>) -
 }
 
 /// Returns every broker that should exist, or that has a pod or a claim.
-fn list_brokers(caches: &Caches, cluster: ObjectKey<'_>, replicas: u32) -> Vec<fsm::Broker> {
+fn list_brokers(caches: &Caches, cluster: ObjectKey<'_>, replicas: u32) -> Vec<facts::Broker> {
     let belongs = |meta: &ObjectMeta| has_label(meta, names::CLUSTER, cluster.name);
     let pods = caches.pods.select_by_metadata(cluster.namespace, belongs);
     let claims = caches.claims.select_by_metadata(cluster.namespace, belongs);
@@ -138,27 +131,22 @@ fn list_brokers(caches: &Caches, cluster: ObjectKey<'_>, replicas: u32) -> Vec<f
         .collect()
 }
 
-fn cached_broker(caches: &Caches, cluster: ObjectKey<'_>, ordinal: u32) -> fsm::Broker {
+fn cached_broker(caches: &Caches, cluster: ObjectKey<'_>, ordinal: u32) -> facts::Broker {
     let pod = broker_pod(caches, cluster, ordinal);
     let claim = caches
         .claims
         .get(cluster.namespace, &names::claim(cluster.name, ordinal));
-    fsm::Broker {
+    facts::Broker {
         ordinal,
         pod: pod.as_deref().map(pod::facts),
-        missing: fsm::MissingPod::Expected,
-        answer: fsm::Answer::NotAsked,
+        missing: facts::MissingPod::Expected,
+        answer: facts::Answer::NotAsked,
         claim: claim.map(|claim| pod::claim(&claim, cluster.uid)),
         external: external_access(caches, cluster, ordinal, pod.as_deref()),
     }
 }
 
-async fn query_health(
-    observer: &Observer,
-    query: &Query<'_>,
-    replicas: u32,
-    brokers: &mut [fsm::Broker],
-) {
+async fn query_health(query: &Query<'_>, replicas: u32, brokers: &mut [facts::Broker]) {
     let is_settled = |ordinal| {
         brokers
             .iter()
@@ -170,43 +158,32 @@ async fn query_health(
     } else {
         Freshness::Recent
     };
-    query_each(observer, query, freshness, brokers).await;
+    query_each(query, freshness, brokers).await;
     // Cached responses of different ages can disagree even if all pods are healthy. Refresh them.
     if freshness == Freshness::Settled && query.token.is_some() && !agree(brokers) {
-        query_each(observer, query, Freshness::Recent, brokers).await;
+        query_each(query, Freshness::Recent, brokers).await;
     }
 }
 
 /// Queries every broker that can respond. A joining broker is queried before its pod is ready,
 /// because the pod becomes ready only once the broker is a member.
-async fn query_each(
-    observer: &Observer,
-    query: &Query<'_>,
-    freshness: Freshness,
-    brokers: &mut [fsm::Broker],
-) {
-    let ObjectKey {
-        namespace, name, ..
-    } = query.cluster;
+async fn query_each(query: &Query<'_>, freshness: Freshness, brokers: &mut [facts::Broker]) {
+    let (observer, cluster) = (query.observer, query.cluster);
+    let (namespace, name) = (cluster.namespace, cluster.name);
     let member = &|url: &str| names::ordinal_at(name, namespace, url, &observer.settings.domain);
     let token = query.token;
     let responses = brokers.iter().map(|broker| async move {
-        let found = broker_pod(&observer.caches, query.cluster, broker.ordinal);
+        let found = broker_pod(&observer.caches, cluster, broker.ordinal);
         let container = found.as_deref().and_then(pod::container_id);
         let takes_clients = found.as_deref().is_some_and(pod::takes_clients);
-        let can_respond = |pod: &fsm::Pod| takes_clients || (token.is_some() && !pod.terminating);
+        let can_respond = |pod: &facts::Pod| takes_clients || (token.is_some() && !pod.terminating);
         let (Some(pod), Some(container)) = (
             broker.pod.as_ref().filter(|pod| can_respond(pod)),
             container,
         ) else {
-            return fsm::Answer::NotAsked;
+            return facts::Answer::NotAsked;
         };
-        let address = broker_address(
-            &observer.settings,
-            query.cluster,
-            broker.ordinal,
-            query.credentials,
-        );
+        let address = query.address(broker.ordinal);
         let inquiry = Inquiry {
             freshness,
             token,
@@ -214,7 +191,7 @@ async fn query_each(
             starts: !pod.is_up(),
         };
         match observer.brokers.ask(&address, container, &inquiry).await {
-            fsm::Answer::TokenRefused { .. } => fsm::Answer::TokenRefused {
+            facts::Answer::TokenRefused { .. } => facts::Answer::TokenRefused {
                 remedy: token_remedy(query.cluster),
             },
             answer => answer,
@@ -227,16 +204,12 @@ async fn query_each(
 }
 
 /// Reads partition metadata from the controller leader, or else from any healthy broker.
-async fn query_partitions(
-    observer: &Observer,
-    query: &Query<'_>,
-    brokers: &[fsm::Broker],
-) -> fsm::Partitions {
-    let cluster = query.cluster;
-    let refusals = login_refusals(observer, query, brokers).await;
+async fn query_partitions(query: &Query<'_>, brokers: &[facts::Broker]) -> fsm::Partitions {
+    let (observer, cluster) = (query.observer, query.cluster);
+    let refusals = login_refusals(query, brokers).await;
     // Brokers on the newest revision have the newest users. If one refuses the operator's login, so
     // would every broker after a restart. If an older broker refuses it, another is queried.
-    let is_newest = |pod: &fsm::Pod| Some(pod.revision.as_str()) == query.revision;
+    let is_newest = |pod: &facts::Pod| Some(pod.revision.as_str()) == query.revision;
     let mut newest = brokers
         .iter()
         .filter(|broker| broker.pod.as_ref().is_some_and(is_newest));
@@ -246,13 +219,11 @@ async fn query_partitions(
             why: format!("{why} (broker {ordinal})"),
         };
     }
-    let preference = |broker: &&fsm::Broker| {
-        let leads = matches!(broker.answer, fsm::Answer::Reported { leader: true, .. });
-        (!refusals.contains_key(&broker.ordinal), leads)
-    };
+    let preference =
+        |it: &&facts::Broker| (!refusals.contains_key(&it.ordinal), it.leads_controller());
     let target = brokers
         .iter()
-        .filter(|broker| is_healthy(broker))
+        .filter(|broker| broker.reports_healthy())
         .max_by_key(preference);
     let pod = target.and_then(|broker| broker_pod(&observer.caches, cluster, broker.ordinal));
     let (Some(target), Some(container)) = (target, pod.as_deref().and_then(pod::container_id))
@@ -262,18 +233,13 @@ async fn query_partitions(
         };
     };
     let mut running = brokers.iter().filter(|broker| broker.pod.is_some());
-    let all_settled = running.all(|broker| is_healthy(broker) && query.is_settled(broker));
+    let all_settled = running.all(|broker| broker.reports_healthy() && query.is_settled(broker));
     let freshness = if all_settled {
         query.freshness
     } else {
         query.freshness.max(Freshness::Recent)
     };
-    let address = broker_address(
-        &observer.settings,
-        cluster,
-        target.ordinal,
-        query.credentials,
-    );
+    let address = query.address(target.ordinal);
     let ordinal = |node: &str| names::ordinal(cluster.name, node);
     observer
         .brokers
@@ -282,27 +248,18 @@ async fn query_partitions(
 }
 
 /// Returns the error of each broker that refuses the operator's login, by ordinal.
-async fn login_refusals(
-    observer: &Observer,
-    query: &Query<'_>,
-    brokers: &[fsm::Broker],
-) -> BTreeMap<u32, String> {
+async fn login_refusals(query: &Query<'_>, brokers: &[facts::Broker]) -> BTreeMap<u32, String> {
     let mut refusals = BTreeMap::new();
     if query.credentials.logins.is_empty() {
         return refusals;
     }
     for broker in brokers {
-        let pod = broker_pod(&observer.caches, query.cluster, broker.ordinal);
+        let pod = broker_pod(&query.observer.caches, query.cluster, broker.ordinal);
         let Some(container) = pod.as_deref().and_then(pod::container_id) else {
             continue;
         };
-        let address = broker_address(
-            &observer.settings,
-            query.cluster,
-            broker.ordinal,
-            query.credentials,
-        );
-        let refusal = observer.brokers.refusal(&address, container).await;
+        let address = query.address(broker.ordinal);
+        let refusal = query.observer.brokers.refusal(&address, container).await;
         refusals.extend(refusal.map(|why| (broker.ordinal, why)));
     }
     refusals
@@ -313,7 +270,7 @@ pub(crate) fn list_members(
     settings: &Settings,
     cluster: ObjectKey<'_>,
     credentials: &Credentials,
-    brokers: &[fsm::Broker],
+    brokers: &[facts::Broker],
 ) -> Vec<(Member, BrokerAddress)> {
     let member = |ordinal| Member {
         node_id: names::pod(cluster.name, ordinal),
@@ -341,9 +298,14 @@ pub(crate) fn list_members(
 }
 
 impl Query<'_> {
+    fn address(&self, ordinal: u32) -> BrokerAddress {
+        let settings = &self.observer.settings;
+        broker_address(settings, self.cluster, ordinal, self.credentials)
+    }
+
     /// Returns true if a cached response suffices: the pod is up, current and not due to restart.
-    fn is_settled(&self, broker: &fsm::Broker) -> bool {
-        let stays = |pod: &fsm::Pod| {
+    fn is_settled(&self, broker: &facts::Broker) -> bool {
+        let stays = |pod: &facts::Pod| {
             pod.is_up() && !pod.restart_asked && Some(pod.revision.as_str()) == self.revision
         };
         broker.pod.as_ref().is_some_and(stays)
@@ -362,15 +324,11 @@ fn token_remedy(cluster: ObjectKey<'_>) -> String {
     )
 }
 
-fn is_healthy(broker: &fsm::Broker) -> bool {
-    matches!(broker.answer, fsm::Answer::Reported { healthy: true, .. })
-}
-
 /// Returns true if all running brokers are healthy, report the same members and have one leader.
-fn agree(brokers: &[fsm::Broker]) -> bool {
+fn agree(brokers: &[facts::Broker]) -> bool {
     let running = || brokers.iter().filter(|broker| broker.pod.is_some());
     let responses = running().filter_map(|broker| match &broker.answer {
-        fsm::Answer::Reported {
+        facts::Answer::Reported {
             healthy: true,
             leader,
             membership,

@@ -1,10 +1,10 @@
 //! Observes the canary topic of a cluster.
 
 use kube::ResourceExt;
-use rivven_fsm::cluster::canary::{Canary, Probe, Topic};
-use rivven_fsm::cluster::{Observation, Partitions};
+use rivven_fsm::cluster::Partitions;
+use rivven_fsm::cluster::canary::{Canary, Probe, State, Topic};
 
-use super::copies;
+use super::basis::Basis;
 use crate::annotations::Annotations;
 use crate::api::RivvenCluster;
 use crate::k8s::key::ObjectKey;
@@ -17,58 +17,66 @@ use crate::shared::brokers::{broker_address, broker_pod};
 use crate::shared::canary::{RECORD, recorded, topic};
 use crate::shared::credentials::Credentials;
 
-pub(crate) async fn observe(
-    observer: &Observer,
-    cluster: &RivvenCluster,
-    seen: &Observation,
-) -> Canary {
-    let key = ObjectKey::of(cluster);
-    let mut canary = Canary::default();
-    (canary.namespace, canary.name) = (key.namespace.to_owned(), key.name.to_owned());
-    canary.recorded = recorded(cluster);
-    canary.inheritable = inheritable(observer, cluster).filter(|_| seen.restore.is_none());
+pub(crate) async fn observe(basis: &Basis<'_>) -> Canary {
+    let (observer, cluster) = (basis.observer, basis.live.cluster);
+    let recorded = recorded(cluster);
+    let (probe, other_topic) = probe(basis, &recorded).await.unzip();
+    let address = broker_address(
+        &observer.settings,
+        basis.live.key,
+        0,
+        &Credentials::default(),
+    );
+    let claim = basis.first_claim().filter(|it| it.bound);
+    Canary {
+        recorded,
+        inheritable: inheritable(observer, cluster).filter(|_| basis.restore.is_none()),
+        probe,
+        ends: observer.brokers.canary_ends(&address).await,
+        other_topic: other_topic.flatten(),
+        volume: claim.and_then(|it| it.volume.clone()),
+    }
+}
+
+/// Also returns the canary topic of another cluster, if the broker has one.
+async fn probe(basis: &Basis<'_>, recorded: &State) -> Option<(Probe, Option<String>)> {
+    let Basis { observer, live, .. } = basis;
     // Clustered brokers report data loss through their membership.
     let is_standalone =
-        !seen.capabilities.clustering && seen.partitions == Partitions::Unreplicated;
-    let is_up = seen
-        .broker(0)
-        .is_some_and(|broker| broker.serves() || !broker.is_unavailable());
-    if (is_standalone || canary.recorded.created)
-        && is_up
-        && seen.deletion.is_none()
-        && let Some(target) = topic(observer, cluster).await
-    {
-        let started_at = broker_pod(&observer.caches, key, 0)
-            .as_deref()
-            .and_then(pod::started_at);
-        let (mut topic, refusal) = target.find().await;
-        let recorded = &canary.recorded;
-        if topic == Topic::Missing || topic == Topic::Found && !recorded.created {
-            match Box::pin(target.find_other()).await {
-                Ok(other) => canary.other_topic = other.map(|it| sanitize(&it, &[])),
-                // A loss is reported even if it is unknown whose volume this is.
-                Err(_) if recorded.created => {
-                    canary.other_topic.clone_from(&recorded.found_instead);
-                }
-                // Once the canary is recorded, nothing would look for the other one again.
-                Err(error) => {
-                    topic = Topic::Unknown {
-                        why: error.to_string(),
-                    }
+        !basis.spec.capabilities.clustering && *basis.partitions == Partitions::Unreplicated;
+    let broker = basis.first_broker()?;
+    let is_up = broker.serves() || !broker.is_unavailable();
+    let is_due = (is_standalone || recorded.created) && is_up && live.deletion().is_none();
+    if !is_due || observer.reader.plan_only {
+        return None;
+    }
+    let target = topic(observer, live.cluster).await?;
+    let pod = broker_pod(&observer.caches, live.key, 0);
+    let (mut topic, refusal) = target.find().await;
+    let mut other_topic = None;
+    if topic == Topic::Missing || topic == Topic::Found && !recorded.created {
+        match Box::pin(target.find_other()).await {
+            Ok(other) => other_topic = other.map(|it| sanitize(&it, &[])),
+            // A loss is reported even if it is unknown whose volume this is.
+            Err(_) if recorded.created => other_topic.clone_from(&recorded.found_instead),
+            // Once the canary is recorded, nothing would look for the other one again.
+            Err(error) => {
+                topic = Topic::Unknown {
+                    why: error.to_string(),
                 }
             }
         }
-        canary.probe = Some(Probe {
-            container: target.container_id,
-            started_at: started_at.unwrap_or(seen.seen_at),
-            topic,
-            refusal,
-        });
     }
-    let address = broker_address(&observer.settings, key, 0, &Credentials::default());
-    canary.ends = observer.brokers.canary_ends(&address).await;
-    copies::observe(&observer.caches, cluster, seen, &mut canary);
-    canary
+    let probe = Probe {
+        container: target.container_id,
+        started_at: pod
+            .as_deref()
+            .and_then(pod::started_at)
+            .unwrap_or(basis.now),
+        topic,
+        refusal,
+    };
+    Some((probe, other_topic))
 }
 
 /// A copied annotation alone proves nothing, so the claim's label must name the same earlier cluster.

@@ -7,8 +7,8 @@ use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim, Pod};
 use kube::{Resource, ResourceExt};
 use rivven_fsm::cluster::rebuild::{NO_VOLUME, Stage};
 use rivven_fsm::cluster::{self as fsm, Object};
-use rivven_fsm::status::ConditionType;
-use rivven_fsm::{Phase, Reason};
+use rivven_fsm::status::{ConditionType, Reason};
+use rivven_fsm::{Phase, facts};
 
 use super::live::{cached_config_map, cached_object};
 use crate::annotations::{self, Annotation, Annotations, Encoding};
@@ -22,7 +22,6 @@ use crate::k8s::error::ObserveError;
 use crate::k8s::explain::is_pod_overdue;
 use crate::k8s::key::ObjectKey;
 use crate::k8s::ownership::{has_finalizer, has_label, is_controlled};
-use crate::k8s::read::Reader;
 use crate::k8s::status::CommonStatus;
 use crate::k8s::{pod, stateful_set};
 use crate::names;
@@ -40,7 +39,7 @@ pub(crate) struct LiveCluster<'a> {
     /// The live StatefulSet, regardless of its owner.
     pub live_set: Option<Arc<StatefulSet>>,
     /// The StatefulSet, if the cluster controls it.
-    pub stateful_set: Option<fsm::StatefulSet>,
+    pub stateful_set: Option<facts::StatefulSet>,
     /// The live ConfigMap, regardless of its owner.
     pub config_map: Option<Arc<ConfigMap>>,
     /// The pod of broker 0.
@@ -79,7 +78,7 @@ pub(crate) async fn read<'a>(
     let live_set = if is_first_attempt {
         None
     } else {
-        read_stateful_set(caches, &observer.reader, cluster, key).await?
+        read_stateful_set(observer, cluster).await?
     };
     let own_set = live_set
         .as_deref()
@@ -124,26 +123,31 @@ pub(crate) async fn read<'a>(
         accepted.filter(|_| !may_correct_storage),
         has_new_defaults,
     );
+    let first_pod = broker_pod(caches, key, 0);
+    let first_claim = caches.claims.get(key.namespace, &names::claim(key.name, 0));
+    let (pod, claim) = (first_pod.as_deref(), first_claim.as_deref());
     Ok(LiveCluster {
         may_correct_storage,
         cluster,
         key,
         is_first_attempt,
-        first_pod: broker_pod(caches, key, 0),
         lacks_pod: stateful_set
             .as_ref()
             .is_some_and(|set| is_pod_overdue(&observer.memory, &set.uid)),
         requested,
         has_new_defaults,
         moves: moves.map(|text| moves::parse(text)).unwrap_or_default(),
-        is_first_pod: history.proven.is_none() && is_first_pod(caches, cluster).unwrap_or(false),
-        has_history: history.proven.is_some() || has_history(caches, cluster),
+        is_first_pod: history.last_good.is_none()
+            && is_first_pod(cluster, pod, claim).unwrap_or(false),
+        has_history: history.last_good.is_some() || has_history(cluster, pod),
         keeps_storage_class: awaits_rebuilt_volume || keeps_storage_class(caches, cluster, own_set),
         provisioned_bytes: claims
             .iter()
             .filter_map(|it| pod::claim(it, key.uid).capacity)
             .max(),
-        has_aborted_records: has_aborted_records(caches, key),
+        has_aborted_records: claim
+            .is_some_and(|it| it.annotations().has(annotations::ABORTED_RECORDS)),
+        first_pod,
         rebuild,
         history,
         stateful_set,
@@ -152,7 +156,7 @@ pub(crate) async fn read<'a>(
     })
 }
 
-pub(super) fn is_storage_edited(before: &RivvenClusterSpec, after: &RivvenClusterSpec) -> bool {
+pub(crate) fn is_storage_edited(before: &RivvenClusterSpec, after: &RivvenClusterSpec) -> bool {
     before.storage.size != after.storage.size
         || before.storage.storage_class_name != after.storage.storage_class_name
 }
@@ -180,11 +184,6 @@ async fn has_foreign_claim(
         }
     }
     Ok(false)
-}
-
-pub(crate) fn has_aborted_records(caches: &Caches, key: ObjectKey<'_>) -> bool {
-    let claim = caches.claims.get(key.namespace, &names::claim(key.name, 0));
-    claim.is_some_and(|it| it.annotations().has(annotations::ABORTED_RECORDS))
 }
 
 /// Returns true until the operator first tries to create the objects of a new cluster. A `POST` fails
@@ -230,7 +229,7 @@ fn keeps_storage_class(
     !claims.is_empty() && classes.all(|class| class == Some(requested))
 }
 
-pub(super) fn own_claims(
+pub(crate) fn own_claims(
     caches: &Caches,
     cluster: ObjectKey<'_>,
 ) -> Vec<Arc<PersistentVolumeClaim>> {
@@ -242,32 +241,29 @@ pub(super) fn own_claims(
 }
 
 /// `kubectl replace` drops the annotations, so the pods count too.
-fn has_history(caches: &Caches, cluster: &RivvenCluster) -> bool {
+fn has_history(cluster: &RivvenCluster, first: Option<&Pod>) -> bool {
     let all = cluster.annotations();
-    let first = broker_pod(caches, ObjectKey::of(cluster), 0);
     all.has(annotations::FORMED)
         || all.has(annotations::ADOPT_VOLUMES)
-        || first.is_some_and(|it| pod::facts(&it).ready || pod::has_been_ready(&it))
+        || first.is_some_and(|it| pod::facts(it).ready || pod::has_been_ready(it))
 }
 
-fn is_first_pod(caches: &Caches, cluster: &RivvenCluster) -> Option<bool> {
-    let key = ObjectKey::of(cluster);
-    let claim = caches
-        .claims
-        .get(key.namespace, &names::claim(key.name, 0))?;
-    let later = pod::time(&broker_pod(caches, key, 0)?.creation_timestamp()?)
-        - pod::time(&claim.creation_timestamp()?);
+fn is_first_pod(
+    cluster: &RivvenCluster,
+    first: Option<&Pod>,
+    claim: Option<&PersistentVolumeClaim>,
+) -> Option<bool> {
+    let later = pod::time(&first?.creation_timestamp()?) - pod::time(&claim?.creation_timestamp()?);
     let has_run =
         canary::recorded(cluster).created || cluster.annotations().has(annotations::FORMED);
     Some(rivven_fsm::change::release::is_first_pod(later, has_run))
 }
 
 async fn read_stateful_set(
-    caches: &Caches,
-    reader: &Reader,
+    observer: &Observer,
     cluster: &RivvenCluster,
-    key: ObjectKey<'_>,
 ) -> Result<Option<Arc<StatefulSet>>, ObserveError> {
+    let (caches, reader, key) = (&observer.caches, &observer.reader, ObjectKey::of(cluster));
     let name = names::stateful_set(key.name);
     match caches.stateful_sets.get(key.namespace, &name) {
         Some(set) => Ok(Some(set)),
@@ -305,6 +301,11 @@ impl LiveCluster<'_> {
         E::decode(record.and_then(|it| it.text(annotation.key)))
     }
 
+    /// The revision that the pods should have. `None`: Kubernetes has not computed it yet.
+    pub(crate) fn desired_revision(&self) -> Option<&str> {
+        self.stateful_set.as_ref()?.update_revision.as_deref()
+    }
+
     /// Returns the accepted spec, or the requested one if none was accepted yet.
     pub(crate) fn running(&self) -> &Revision {
         self.history.accepted.as_ref().unwrap_or(&self.requested)
@@ -313,9 +314,11 @@ impl LiveCluster<'_> {
     /// Returns every spec that may be in force after this reconcile.
     pub(crate) fn revisions(&self) -> impl Iterator<Item = &Revision> {
         let History {
-            accepted, proven, ..
+            accepted,
+            last_good,
+            ..
         } = &self.history;
-        [Some(&self.requested), accepted.as_ref(), proven.as_ref()]
+        [Some(&self.requested), accepted.as_ref(), last_good.as_ref()]
             .into_iter()
             .flatten()
     }
@@ -354,6 +357,14 @@ impl LiveCluster<'_> {
             .annotations()
             .load(annotations::FORMED)
             .is_some_and(|uid| uid == self.key.uid)
+    }
+
+    pub(crate) fn membership(&self, partitions: &fsm::Partitions) -> fsm::MembershipState {
+        fsm::MembershipState {
+            formed: self.is_formed(),
+            partitions: partitions.clone(),
+            moves: self.moves.clone(),
+        }
     }
 
     /// Returns the maximum age of broker responses that scaling and replica moves allow.

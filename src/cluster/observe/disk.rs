@@ -2,7 +2,8 @@
 
 use kube::ResourceExt;
 use rivven_broker_client::disk::{Cause, Compaction, Contents, Limited, TopicSize};
-use rivven_fsm::cluster::{self as fsm, Figures, GuardedDisk, Usage, volume};
+use rivven_fsm::cluster::{self as fsm, GuardedDisk};
+use rivven_fsm::facts::{self, Figures, Usage};
 
 use super::cluster::LiveCluster;
 use crate::annotations::{self, Annotations};
@@ -17,7 +18,7 @@ pub(crate) fn observe(
     observer: &Observer,
     live: &LiveCluster<'_>,
     credentials: &Credentials,
-    brokers: &mut [fsm::Broker],
+    brokers: &mut [facts::Broker],
 ) -> Option<GuardedDisk> {
     let key = live.key;
     let is_guarded = match &live.first_pod {
@@ -49,7 +50,7 @@ pub(crate) fn observe(
             Figures {
                 used,
                 capacity,
-                percent: volume::percent(used, capacity, reported_percent(live)),
+                percent: facts::percent(used, capacity, reported_percent(live)),
             }
         });
         disk.contents = contents(
@@ -80,7 +81,7 @@ fn reported_percent(live: &LiveCluster<'_>) -> Option<u32> {
 }
 
 /// `is_corrected`: unlike the kubelet's, the figures leave out the space that XFS has only preallocated.
-fn add_usage(claim: &mut fsm::Claim, figures: Figures, is_shared: bool, is_corrected: bool) {
+fn add_usage(claim: &mut facts::Claim, figures: Figures, is_shared: bool, is_corrected: bool) {
     match &mut claim.usage {
         Usage::Known(_) if is_shared || !is_corrected => {}
         // Others fill a shared file system, so its usage would change the status of an idle cluster.

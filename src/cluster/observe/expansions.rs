@@ -5,11 +5,12 @@ use std::collections::BTreeMap;
 
 use chrono::{DateTime, Utc};
 use kube::ResourceExt;
-use rivven_fsm::cluster::plan::Facts;
-use rivven_fsm::cluster::plan::rollout::Restart;
-use rivven_fsm::cluster::{Broker, Observation, Resize, ResizeReport};
+use rivven_fsm::cluster::ResizeReport;
+use rivven_fsm::cluster::plan::rollout::is_restart_planned;
+use rivven_fsm::facts::{Broker, Resize};
 use tokio::time::Instant;
 
+use super::basis::Basis;
 use crate::annotations::{ACCESS_REFRESHED_AT, Annotations};
 use crate::k8s::explain::{GRACE, POLL, list_events, why_no_resize};
 use crate::k8s::key::ObjectKey;
@@ -17,31 +18,23 @@ use crate::k8s::pod;
 use crate::observer::Observer;
 use crate::shared::brokers::broker_pod;
 
-pub(crate) async fn observe(
-    observer: &Observer,
-    cluster: ObjectKey<'_>,
-    seen: &Observation,
-) -> BTreeMap<u32, ResizeReport> {
+pub(crate) async fn observe(basis: &Basis<'_>) -> BTreeMap<u32, ResizeReport> {
     let mut reports = BTreeMap::new();
-    for broker in &seen.brokers {
-        if let Some(report) = report(observer, cluster, seen, broker).await {
+    for broker in basis.brokers {
+        if let Some(report) = report(basis, broker).await {
             reports.insert(broker.ordinal, report);
         }
     }
-    observer.memory.update(cluster.uid, |state| {
+    basis.observer.memory.update(basis.live.key.uid, |state| {
         state
             .resize_events
-            .retain(|uid, _| event_sources(seen).any(|it| it == uid));
+            .retain(|uid, _| event_sources(basis).any(|it| it == uid));
     });
     reports
 }
 
-async fn report(
-    observer: &Observer,
-    cluster: ObjectKey<'_>,
-    seen: &Observation,
-    broker: &Broker,
-) -> Option<ResizeReport> {
+async fn report(basis: &Basis<'_>, broker: &Broker) -> Option<ResizeReport> {
+    let (observer, cluster) = (basis.observer, basis.live.key);
     let claim = broker
         .claim
         .as_ref()
@@ -54,15 +47,13 @@ async fn report(
             .and_then(|it| it.annotations().load(ACCESS_REFRESHED_AT)?.parse().ok()),
         ..ResizeReport::default()
     };
-    let asked_at = claim
-        .asked_at
-        .filter(|_| claim.asked == Some(claim.requested));
+    let asked_at = claim.requested_at();
     let stage_began = report
         .pending_since
         .or(asked_at)
         .or_else(|| pod::claim_condition_since(&live, "Resizing"));
-    if let Some(uid) = event_source(seen, broker).filter(|_| !observer.reader.plan_only)
-        && let Some(since) = stage_began.filter(|it| *it + GRACE <= seen.seen_at)
+    if let Some(uid) = event_source(basis, broker).filter(|_| !observer.reader.plan_only)
+        && let Some(since) = stage_began.filter(|it| *it + GRACE <= basis.now)
     {
         let error = read_error(observer, cluster, uid, since).await;
         match (report.pending_since, error) {
@@ -75,20 +66,27 @@ async fn report(
 }
 
 /// Returns the uids of the objects whose Events are polled.
-pub(super) fn event_sources(seen: &Observation) -> impl Iterator<Item = &str> {
-    seen.brokers.iter().filter_map(|it| event_source(seen, it))
+pub(crate) fn event_sources<'a>(basis: &'a Basis<'_>) -> impl Iterator<Item = &'a str> {
+    basis
+        .brokers
+        .iter()
+        .filter_map(|it| event_source(basis, it))
 }
 
 /// The resizer reports on the claim, and the kubelet on the pod.
-fn event_source<'a>(seen: &Observation, broker: &'a Broker) -> Option<&'a str> {
+fn event_source<'a>(basis: &Basis<'_>, broker: &'a Broker) -> Option<&'a str> {
     let claim = broker
         .claim
         .as_ref()
-        .filter(|it| broker.ordinal < seen.replicas && it.capacity < Some(it.requested))?;
-    let is_awaited = claim.capacity? < seen.storage_bytes;
+        .filter(|it| broker.ordinal < basis.spec.replicas && it.capacity < Some(it.requested))?;
+    let is_awaited = claim.capacity? < basis.spec.storage_bytes;
+    let set = basis.live.stateful_set.as_ref();
+    let awaits_restart =
+        |pod| is_restart_planned(pod, basis.spec, set, basis.partitions, basis.now);
+    let mut pods = basis.desired_brokers().flat_map(|it| &it.pod);
     match claim.resize {
         Resize::NotReported if is_awaited => Some(&claim.uid),
-        Resize::FileSystem if is_awaited || Restart::next(&Facts::of(seen)).is_some() => {
+        Resize::FileSystem if is_awaited || pods.any(awaits_restart) => {
             Some(&broker.pod.as_ref()?.uid)
         }
         _ => None,

@@ -1,17 +1,15 @@
 //! Observes the Services and the Ingress for external clients.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 use k8s_openapi::api::core::v1::{Pod, Service};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use kube::ResourceExt;
-use rivven_fsm::cluster::{External, Object, Presence};
-use serde_json::Value;
+use rivven_fsm::cluster::Object;
+use rivven_fsm::facts::External;
 
-use super::live::cached_object;
 use crate::k8s::caches::Caches;
 use crate::k8s::key::ObjectKey;
-use crate::k8s::{object, ownership};
 use crate::names;
 
 /// Returns the external addresses of a broker, if the cluster controls its Service.
@@ -31,15 +29,13 @@ pub(crate) fn external_access(
     ours.then(|| external(&service, pod))
 }
 
-/// Returns the owned objects that are no longer desired. Reads only caches, so that an idle
-/// operator sends no requests: an object that lost its label is left to the garbage collector. A
-/// departing broker keeps its Service while `stays` returns true.
-pub(crate) fn surplus_external_objects(
+/// Returns the objects for external clients that may exist. A departing broker keeps its Service while `stays`
+/// returns true.
+pub(crate) fn external_objects(
     caches: &Caches,
     cluster: ObjectKey<'_>,
-    desired: &BTreeMap<Object, Value>,
     stays: impl Fn(u32) -> bool,
-) -> BTreeMap<Object, Value> {
+) -> BTreeSet<Object> {
     let ordinal = |meta: &ObjectMeta| names::external_ordinal(cluster.name, meta.name.as_ref()?);
     let services = caches
         .services
@@ -48,22 +44,10 @@ pub(crate) fn surplus_external_objects(
         .iter()
         .filter_map(|service| ordinal(&service.metadata))
         .filter(|ordinal| !stays(*ordinal));
-    let mut surplus = BTreeMap::new();
-    for object in ordinals
+    ordinals
         .map(Object::ExternalService)
         .chain([Object::Ingress])
-    {
-        let found = if desired.contains_key(&object) {
-            None
-        } else {
-            cached_object(caches, cluster, object)
-        };
-        let own = found.filter(|found| {
-            ownership::ownership(&object::metadata(found), cluster.uid) == Presence::Current
-        });
-        surplus.extend(own.map(|found| (object, found)));
-    }
-    surplus
+        .collect()
 }
 
 /// Returns a broker's external addresses: its load balancer's, or its host IP and node port.
@@ -108,7 +92,7 @@ fn external(service: &Service, pod: Option<&Pod>) -> External {
 mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
 
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
 

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use rivven_fsm::cluster::{Object, Presence};
+use rivven_fsm::cluster::Object;
+use rivven_fsm::facts::Presence;
 use serde_json::Value;
 
 use super::live::{cached_config_map, live_object};

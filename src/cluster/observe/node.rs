@@ -4,59 +4,60 @@
 use k8s_openapi::api::core::v1::{Node, PersistentVolume};
 use kube::api::ListParams;
 use kube::{Api, Client, ResourceExt};
+use rivven_fsm::cluster::FailedNode;
 use rivven_fsm::cluster::rebuild::Rebuild;
-use rivven_fsm::cluster::{Broker, Claim, FailedNode, Pod};
+use rivven_fsm::facts::{Claim, Pod};
 
-use super::cluster::LiveCluster;
+use super::basis::Basis;
 use crate::errors::in_words;
 use crate::k8s::pod;
 use crate::k8s::pod_spec::HOSTNAME_LABEL;
 use crate::k8s::redact::sanitize;
-use crate::observer::Observer;
 use crate::shared::brokers::broker_pod;
 use crate::shared::rebuild::recorded;
 
 const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 const NAME_FIELD: &str = "metadata.name";
 
-pub(crate) async fn observe(
-    observer: &Observer,
-    owner: &LiveCluster<'_>,
-    brokers: &[Broker],
-    rebuild: &mut Rebuild,
-) {
-    let may_read = observer.settings.node_recovery;
-    if rebuild.on_node_loss.is_some() && !may_read {
+pub(crate) async fn with_node(basis: &Basis<'_>, mut rebuild: Rebuild) -> Rebuild {
+    if rebuild.on_node_loss.is_some() && !basis.observer.settings.node_recovery {
         rebuild.shortfalls.push("storage.rebuild.onNodeLoss has no effect, because the operator may not read nodes; set nodeRecovery.enabled in its chart".to_owned());
     }
-    let [broker] = brokers else { return };
+    match Box::pin(failed_node(basis)).await {
+        Ok(node) => rebuild.failed_node = node,
+        // The node may have returned meanwhile, so the delay begins again.
+        Err(error) => rebuild.unreadable_node = Some(sanitize(&error, &[])),
+    }
+    rebuild
+}
+
+async fn failed_node(basis: &Basis<'_>) -> Result<Option<FailedNode>, String> {
+    let (observer, owner) = (basis.observer, basis.live);
+    let [broker] = basis.brokers else {
+        return Ok(None);
+    };
     if broker.pod.as_ref().is_some_and(Pod::is_up)
-        || owner.cluster.spec.stopped
+        || basis.spec.stopped
         || owner.deletion().is_some()
     {
-        return;
+        return Ok(None);
     }
     let live = broker_pod(&observer.caches, owner.key, 0);
     let name = live
         .as_ref()
         .and_then(|it| it.spec.as_ref()?.node_name.clone());
-    if !may_read {
+    if !observer.settings.node_recovery {
         // A terminating pod may be on a dead node, and has a reason of its own once it is stuck.
         let is_silent = live.is_some_and(|it| {
             it.metadata.deletion_timestamp.is_none() && pod::has_silent_kubelet(&it)
         });
-        rebuild.failed_node = name.filter(|_| is_silent).map(|name| failed(name, false));
-        return;
+        return Ok(name.filter(|_| is_silent).map(|name| failed(name, false)));
     }
     let claim = broker.claim.as_ref().filter(|it| it.bound && !it.deleting);
     let named = recorded(owner.cluster).retained;
     let cached = claim.and_then(|it| observer.caches.claims.get(owner.key.namespace, &it.name));
     let selected = cached.and_then(|it| it.annotations().get(pod::SELECTED_NODE).cloned());
-    match read(&observer.reader.client, name, selected, claim, &named).await {
-        Ok(node) => rebuild.failed_node = node,
-        // The node may have returned meanwhile, so the delay begins again.
-        Err(error) => rebuild.unreadable_node = Some(sanitize(&error, &[])),
-    }
+    read(&observer.reader.client, name, selected, claim, &named).await
 }
 
 async fn read(
@@ -113,9 +114,12 @@ async fn read(
 }
 
 fn failed(name: String, is_dead: bool) -> FailedNode {
-    let mut node = FailedNode::default();
-    (node.name, node.is_dead) = (name, is_dead);
-    node
+    FailedNode {
+        name,
+        is_dead,
+        local_volume: None,
+        is_volume_retained: false,
+    }
 }
 
 /// A node that shuts down reports that it is not ready, and becomes `Unknown` once it is off.

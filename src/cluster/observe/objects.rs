@@ -4,28 +4,30 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures::future::join_all;
+use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::ResourceExt;
-use rivven_fsm::cluster::{Object, Presence};
+use rivven_fsm::cluster::Object;
+use rivven_fsm::facts::Presence;
 use serde_json::{Value, json};
 
+use super::basis::Basis;
 use super::brokers::BrokerReports;
 use super::cluster::LiveCluster;
-use super::external::surplus_external_objects;
+use super::external::external_objects;
 use super::live::{cached_object, live_object};
 use super::references::References;
 use crate::annotations::{self, Annotations};
 use crate::api::RivvenClusterSpec;
 use crate::broker::{Login, Token};
 use crate::cluster::optional;
-use crate::cluster::render::allows_no_eviction;
+use crate::cluster::render::{allow_evictions, allows_no_eviction};
 use crate::k8s::caches::Caches;
 use crate::k8s::key::ObjectKey;
 use crate::k8s::object;
 use crate::k8s::ownership::{compare_object, has_label, ownership, uid_of};
-use crate::k8s::read::Reader;
 use crate::memory::Memory;
 use crate::names;
-use crate::observer::{Observer, Settings};
+use crate::observer::Observer;
 use crate::shared::auth_secret::{AuthKeys, AuthSecret, read_auth_secret};
 use crate::shared::certificate::SecretError;
 use crate::shared::credentials::Users;
@@ -64,6 +66,26 @@ impl LiveObjects {
             self.live.extend(state.live.map(|live| (object, live)));
         }
     }
+
+    /// Closes the disruption budget while no new pod could mount a volume. That is known only after the objects were
+    /// rendered and compared.
+    pub(crate) fn close_budget(
+        &mut self,
+        basis: &Basis<'_>,
+        desired: &mut BTreeMap<Object, Value>,
+    ) {
+        const BUDGET: Object = Object::PodDisruptionBudget;
+        let Some(desired) = desired.get_mut(&BUDGET) else {
+            return;
+        };
+        object::edit(desired, |it: &mut PodDisruptionBudget| {
+            allow_evictions(it.spec.get_or_insert_default(), 0, basis.spec.replicas);
+        });
+        let compared = self.presences.iter_mut().find(|it| it.0 == BUDGET);
+        if let Some(((_, presence), found)) = compared.zip(self.live.get(&BUDGET)) {
+            *presence = compare_budget(&basis.observer.memory, desired, found, basis.live.key.uid);
+        }
+    }
 }
 
 pub(crate) async fn compare_objects(
@@ -94,37 +116,22 @@ pub(crate) async fn compare_objects(
         login,
         ..LiveObjects::default()
     };
-    compare_secret(
-        &observer.reader,
-        &observer.memory,
-        owner,
-        secret,
-        desired,
-        &mut compared,
-    );
+    compare_secret(observer, owner, secret, desired, &mut compared);
     compare_others(observer, owner, desired, &mut compared).await;
-    find_surplus(
-        &observer.caches,
-        &observer.settings,
-        owner,
-        reports,
-        spec,
-        desired,
-        &mut compared,
-    );
+    find_surplus(observer, owner, reports, spec, desired, &mut compared);
     compared
 }
 
 /// The token never changes after the Secret is created. Only the login and metadata can be stale.
 fn compare_secret(
-    reader: &Reader,
-    memory: &Memory,
+    observer: &Observer,
     owner: &LiveCluster<'_>,
     secret: AuthSecret,
     desired: &BTreeMap<Object, Value>,
     compared: &mut LiveObjects,
 ) {
     let rendered = desired.get(&Object::AuthSecret).unwrap_or(&Value::Null);
+    let Observer { memory, reader, .. } = observer;
     let is_drifted = |keys: &AuthKeys| {
         compare_object(memory, rendered, Some(&keys.live()), owner.key.uid) == Presence::Drifted
     };
@@ -132,9 +139,8 @@ fn compare_secret(
     let presence = match secret.keys {
         Some(keys) if exists && (keys.login != compared.login || is_drifted(&keys)) => {
             // The Secret is about to be written, which makes the cached copy stale.
-            reader
-                .cache
-                .remove(&owner.key.cache_key(names::auth_secret(owner.key.name)));
+            let name = names::auth_secret(owner.key.name);
+            reader.cache.remove(&owner.key.cache_key(name));
             compared.live.insert(Object::AuthSecret, keys.live());
             Presence::Stale
         }
@@ -184,12 +190,7 @@ async fn compare_others(
 }
 
 /// The budget closes and opens with the state of the brokers, which is no reason for another phase.
-pub(crate) fn compare_budget(
-    memory: &Memory,
-    desired: &Value,
-    live: &Value,
-    uid: &str,
-) -> Presence {
+fn compare_budget(memory: &Memory, desired: &Value, live: &Value, uid: &str) -> Presence {
     match compare_object(memory, desired, Some(live), uid) {
         Presence::Drifted if allows_no_eviction(live) != allows_no_eviction(desired) => {
             Presence::Stale
@@ -198,9 +199,10 @@ pub(crate) fn compare_budget(
     }
 }
 
+/// Finds the owned objects that are no longer desired. Reads only caches, so that an idle operator sends no
+/// requests: an object that lost its label is left to the garbage collector.
 fn find_surplus(
-    caches: &Caches,
-    settings: &Settings,
+    observer: &Observer,
     owner: &LiveCluster<'_>,
     reports: &BrokerReports,
     spec: &RivvenClusterSpec,
@@ -216,20 +218,23 @@ fn find_surplus(
     // A departing broker stays reachable for external clients until its pod is gone.
     let stays = |ordinal| {
         spec.external_access.is_some()
-            && settings.allowed.has(Object::ExternalService(ordinal))
+            && observer
+                .settings
+                .allowed
+                .has(Object::ExternalService(ordinal))
             && runs(ordinal)
     };
-    let budget = Some(Object::PodDisruptionBudget)
-        .filter(|it| !desired.contains_key(it))
-        .and_then(|it| Some((it, cached_object(caches, owner.key, it)?)))
-        .filter(|(_, live)| ownership(&object::metadata(live), owner.key.uid) == Presence::Current);
-    for (object, live) in budget
-        .into_iter()
-        .chain(surplus_external_objects(caches, owner.key, desired, stays))
-    {
-        let uid = uid_of(&live);
-        compared.presences.push((object, Presence::Surplus { uid }));
-        compared.live.insert(object, live);
+    let mut candidates = external_objects(&observer.caches, owner.key, stays);
+    candidates.insert(Object::PodDisruptionBudget);
+    for object in candidates {
+        if !desired.contains_key(&object)
+            && let Some(live) = cached_object(&observer.caches, owner.key, object)
+            && ownership(&object::metadata(&live), owner.key.uid) == Presence::Current
+        {
+            let uid = uid_of(&live);
+            compared.presences.push((object, Presence::Surplus { uid }));
+            compared.live.insert(object, live);
+        }
     }
 }
 

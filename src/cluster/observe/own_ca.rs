@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt;
-use rivven_fsm::cluster::Presence;
-use rivven_fsm::cluster::tls::{Ca, Issued, OwnCa, OwnSecret};
+use rivven_fsm::cluster::{Ca, Issued, OwnCa, OwnSecret};
+use rivven_fsm::facts::Presence;
 use serde_json::Value;
 
 use super::cluster::LiveCluster;
@@ -120,12 +120,10 @@ impl LiveCa {
         };
         let ca = view(render::tls::ca_secret(input), &self.ca);
         let certificate = view(render::tls::certificate_secret(input), &self.certificate);
-        let mut facts = OwnCa::new(
-            compare_secret(memory, live.key, &ca.desired, &self.ca),
-            compare_secret(memory, live.key, &certificate.desired, &self.certificate),
-        );
+        let certificate_secret =
+            compare_secret(memory, live.key, &certificate.desired, &self.certificate);
         let is_ours = matches!(
-            facts.certificate_secret.presence,
+            certificate_secret.presence,
             Presence::Current | Presence::Drifted
         );
         let issued = content(&self.certificate).filter(|it| is_ours && it.certificate.is_some());
@@ -142,20 +140,20 @@ impl LiveCa {
             names::client_service(input.name),
             input.namespace
         ));
-        if let Some(issued) = issued {
-            facts.certificate = issued.certificate.clone().map(|mut certificate| {
-                certificate.has_names = issued.names == names || issued.names == required;
-                certificate
-            });
-        }
-        facts.cas = content(&self.ca)
-            .map(|it| it.cas.clone())
-            .unwrap_or_default();
-        facts.recorded = live.cluster.annotations().load(annotations::CA).cloned();
         let published = live.own_map().and_then(render::tls::published);
-        facts.published = published
-            .map(|it| ca::ids(&it.authorities))
-            .unwrap_or_default();
+        let facts = OwnCa {
+            ca_secret: compare_secret(memory, live.key, &ca.desired, &self.ca),
+            certificate_secret,
+            cas: content(&self.ca).map_or_else(Vec::new, |it| it.cas.clone()),
+            certificate: issued.and_then(|it| {
+                Some(Issued {
+                    has_names: it.names == names || it.names == required,
+                    ..it.certificate.clone()?
+                })
+            }),
+            recorded: live.cluster.annotations().load(annotations::CA).cloned(),
+            published: published.map_or_else(BTreeSet::new, |it| ca::ids(&it.authorities)),
+        };
         CaView {
             facts,
             ca,
@@ -187,7 +185,10 @@ fn compare_secret(
         Ok(_) if is_restored => Presence::Drifted,
         Ok(_) => compare_object(memory, desired, live, cluster.uid),
     };
-    let mut secret = OwnSecret::new(object::metadata(desired).name.unwrap_or_default(), presence);
-    secret.is_restored = is_restored;
-    secret
+    let name = object::metadata(desired).name.unwrap_or_default();
+    OwnSecret {
+        name,
+        presence,
+        is_restored,
+    }
 }

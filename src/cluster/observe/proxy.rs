@@ -1,7 +1,7 @@
 //! Observes the TLS proxy in the pod of a standalone broker.
 
 use chrono::{DateTime, Utc};
-use rivven_fsm::cluster::{self as fsm, diagnosis::pod_fault};
+use rivven_fsm::facts::{self, pod_fault};
 
 use crate::broker::proxy_status;
 use crate::k8s::caches::Caches;
@@ -32,12 +32,12 @@ pub(crate) async fn poll(
 pub(crate) fn add_fault(
     caches: &Caches,
     key: ObjectKey<'_>,
-    brokers: &mut [fsm::Broker],
+    brokers: &mut [facts::Broker],
     now: DateTime<Utc>,
 ) {
     let (
         [
-            fsm::Broker {
+            facts::Broker {
                 pod: Some(seen), ..
             },
         ],
@@ -47,7 +47,7 @@ pub(crate) fn add_fault(
         return;
     };
     let proxy = pod::container_facts(&live, names::PROXY_CONTAINER);
-    if proxy.container != fsm::Container::Unreported && pod_fault(&proxy, None, now).is_some() {
+    if proxy.container != facts::Container::Unreported && pod_fault(&proxy, None, now).is_some() {
         (seen.container, seen.last_exit) = (proxy.container, proxy.last_exit);
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{ConfigMap, Volume};
-use rivven_fsm::cluster::Prerequisite;
+use rivven_fsm::facts::Prerequisite;
 use serde_json::json;
 
 use crate::annotations::{self, Annotation, Annotations, Text};

@@ -1,49 +1,48 @@
-//! Observes the topics of a single broker whose proxy does not measure them, from their objects.
+//! Observes the topics of a single broker: from its proxy, or else from their objects.
 
 use kube::ResourceExt;
-use rivven_fsm::cluster::Observation;
 
+use super::basis::Basis;
 use crate::annotations::{self, Annotations};
-use crate::api::RivvenCluster;
-use crate::k8s::caches::Caches;
-use crate::k8s::key::ObjectKey;
+use crate::broker::ProxyHealth;
 use crate::shared::brokers::broker_pod;
 use crate::shared::topic_owner::is_claimed_on;
 
-#[derive(Default)]
-pub(crate) struct UnmeasuredTopics {
+pub(crate) struct Topics {
     pub partitions: u64,
+    /// Those whose compaction nothing limits.
     pub compacted: Vec<String>,
 }
 
-/// `is_measured` is what the proxy reports. `None`: it does not answer, as after its broker was killed.
-pub(crate) fn unmeasured(
-    caches: &Caches,
-    cluster: &RivvenCluster,
-    seen: &Observation,
-    is_measured: Option<bool>,
-) -> UnmeasuredTopics {
-    let key = ObjectKey::of(cluster);
-    let is_measured = is_measured.unwrap_or_else(|| {
+pub(crate) fn observe(basis: &Basis<'_>, serves: bool, health: Option<&ProxyHealth>) -> Topics {
+    let disk = health.and_then(|it| it.disk.as_ref());
+    let (caches, cluster, key) = (&basis.observer.caches, basis.live.cluster, basis.live.key);
+    let is_measured = if serves {
+        disk.and_then(|it| it.compaction.as_ref()?.memory_limit_bytes)
+            .is_some()
+    } else {
+        // The proxy does not answer, as after its broker was killed.
         broker_pod(caches, key, 0)
             .is_none_or(|it| it.annotations().has(annotations::COMPACTION_GUARD))
-    });
-    let mut found = UnmeasuredTopics::default();
-    if is_measured || seen.capabilities.clustering || seen.capabilities.crash_safe_records {
-        return found;
-    }
-    let topics = caches.last_seen_topics((key.namespace, key.name));
-    for topic in topics.filter(|it| is_claimed_on(it, cluster)) {
-        found.partitions += u64::from(
-            topic
-                .spec
-                .partitions
-                .or(topic.last_shape(cluster).0)
-                .unwrap_or(1),
+    };
+    let can = &basis.spec.capabilities;
+    let mut topics = Vec::new();
+    if !is_measured && !can.clustering && !can.crash_safe_records {
+        topics.extend(
+            caches
+                .last_seen_topics((key.namespace, key.name))
+                .filter(|it| is_claimed_on(it, cluster)),
         );
-        if topic.spec.config.is_compacted() {
-            found.compacted.push(topic.topic_name());
-        }
     }
-    found
+    let counts = topics
+        .iter()
+        .map(|it| it.spec.partitions.or(it.last_shape(cluster).0).unwrap_or(1));
+    let compacted = topics.iter().filter(|it| it.spec.config.is_compacted());
+    let measured = disk.and_then(|it| it.contents.as_ref());
+    Topics {
+        partitions: measured.map_or_else(|| counts.map(u64::from).sum(), |it| it.partitions),
+        compacted: compacted
+            .map(crate::api::topic::RivvenTopic::topic_name)
+            .collect(),
+    }
 }

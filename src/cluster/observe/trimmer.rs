@@ -19,9 +19,9 @@ pub(crate) fn observe(observer: &Observer, live: &LiveCluster<'_>) -> Option<Tri
         return Some(Trimmer::Container(Box::new(facts)));
     }
     let is_omitted = accepted.needs().trimmer != Need::No
-        && accepted.variant.trimmer_image.is_none()
-        && accepted.variant.generation.has(Feature::Trimmer)
-        && !accepted.variant.is_of_a_newer_operator();
+        && accepted.options.trimmer_image.is_none()
+        && accepted.options.generation.has(Feature::Trimmer)
+        && !accepted.options.is_of_a_newer_operator();
     let advice = match observer.settings.backup_image {
         Some(_) => {
             "a quota, limit range or policy may have refused it; make room for it, or set sidecars.walTrimmer.resources"

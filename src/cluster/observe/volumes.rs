@@ -1,34 +1,27 @@
 //! Observes volume usage, and the claims of brokers that have not started yet.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use std::collections::BTreeSet;
 
 use chrono::{DateTime, Utc};
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt;
-use rivven_fsm::cluster::{self as fsm, Claim};
+use rivven_fsm::cluster as fsm;
+use rivven_fsm::facts::{self, Claim};
 
-use super::cluster::{LiveCluster, is_storage_edited, own_claims};
-use super::expansions::event_sources;
+use super::cluster::LiveCluster;
 use crate::annotations::{self, Annotations};
 use crate::api::RivvenClusterSpec;
 use crate::cluster::rejections;
 use crate::k8s::caches::Caches;
 use crate::k8s::error::ObserveError;
-use crate::k8s::explain::{self, events_poll_interval, explain_claim};
 use crate::k8s::key::ObjectKey;
+use crate::k8s::pod;
 use crate::k8s::read::Reader;
-use crate::k8s::{kubelets, pod, stateful_set};
 use crate::memory::Memory;
 use crate::names;
 use crate::observer::Observer;
 use crate::shared::brokers::broker_pod;
-
-/// How often the proxy is asked whether a full disk has space again.
-const WHILE_FULL: Duration = Duration::from_secs(10);
-/// How often a claim without a volume is diagnosed.
-const WHILE_UNBOUND: Duration = Duration::from_secs(10);
 
 /// Returns the brokers, also those that do not exist yet, with rejections, unwatched claims and usage.
 pub(crate) async fn with_volumes(
@@ -36,9 +29,9 @@ pub(crate) async fn with_volumes(
     owner: &LiveCluster<'_>,
     in_force: Option<&RivvenClusterSpec>,
     storage_bytes: u64,
-    mut brokers: Vec<fsm::Broker>,
+    mut brokers: Vec<facts::Broker>,
     now: DateTime<Utc>,
-) -> Result<Vec<fsm::Broker>, ObserveError> {
+) -> Result<Vec<facts::Broker>, ObserveError> {
     let spec = in_force.unwrap_or(&owner.cluster.spec);
     fit_to_replicas(&mut brokers, spec.replicas);
     add_rejections(&observer.memory, &mut brokers, storage_bytes);
@@ -58,7 +51,7 @@ pub(crate) async fn with_volumes(
 }
 
 /// Adds the expansions and evictions that the API server last refused.
-fn add_rejections(memory: &Memory, brokers: &mut [fsm::Broker], storage_bytes: u64) {
+fn add_rejections(memory: &Memory, brokers: &mut [facts::Broker], storage_bytes: u64) {
     for claim in brokers
         .iter_mut()
         .filter_map(|broker| broker.claim.as_mut())
@@ -66,7 +59,7 @@ fn add_rejections(memory: &Memory, brokers: &mut [fsm::Broker], storage_bytes: u
         claim.refused = rejections::size(
             memory,
             &claim.uid,
-            fsm::storage::desired_request(claim, storage_bytes),
+            fsm::plan::storage::desired_request(claim, storage_bytes),
         );
     }
     for pod in brokers.iter_mut().filter_map(|broker| broker.pod.as_mut()) {
@@ -81,7 +74,7 @@ fn add_rejections(memory: &Memory, brokers: &mut [fsm::Broker], storage_bytes: u
 async fn find_claims(
     reader: &Reader,
     owner: &LiveCluster<'_>,
-    brokers: &mut [fsm::Broker],
+    brokers: &mut [facts::Broker],
     replicas: u32,
 ) -> Result<(), ObserveError> {
     // A claim that a person has rescued may lack the labels, and must not count as lost.
@@ -90,8 +83,8 @@ async fn find_claims(
         .as_ref()
         .filter(|_| owner.rebuild == fsm::rebuild::Stage::Off)
         .map_or(0, |set| set.replicas);
-    let is_to_start = |broker: &&mut fsm::Broker| {
-        let has_started = broker.pod.as_ref().and_then(fsm::Pod::has_started);
+    let is_to_start = |broker: &&mut facts::Broker| {
+        let has_started = broker.pod.as_ref().and_then(facts::Pod::has_started);
         (started..replicas).contains(&broker.ordinal) && has_started != Some(true)
     };
     for broker in brokers
@@ -109,7 +102,7 @@ async fn find_claims(
 async fn find_mounted_claims(
     observer: &Observer,
     owner: &LiveCluster<'_>,
-    brokers: &mut [fsm::Broker],
+    brokers: &mut [facts::Broker],
 ) -> Result<(), ObserveError> {
     let adopts =
         owner.cluster.annotations().load(annotations::ADOPT_VOLUMES) && !owner.cluster.spec.paused;
@@ -136,60 +129,11 @@ async fn find_mounted_claims(
     Ok(())
 }
 
-/// Compares the claim template and the claims with the spec in force.
-pub(crate) fn provisioning(
-    caches: &Caches,
-    live: &LiveCluster<'_>,
-    spec: &RivvenClusterSpec,
-) -> fsm::Provisioning {
-    fsm::Provisioning {
-        has_other_class: live.own_set().is_some_and(|set| {
-            stateful_set::storage_class(set).unwrap_or_default() != spec.storage.storage_class_name
-        }),
-        is_edited: live.may_correct_storage && is_storage_edited(&live.running().spec, spec),
-        unprovisioned: own_claims(caches, live.key)
-            .iter()
-            .filter(|it| pod::is_unprovisioned(it))
-            .filter_map(|it| Some((it.name_any(), it.resource_version()?)))
-            .collect(),
-        ..fsm::Provisioning::default()
-    }
-}
-
-/// Returns the claims that wait for a volume to be provisioned.
-fn unbound_claims(seen: &fsm::Observation) -> impl Iterator<Item = &Claim> {
-    let is_needed = |broker: &&fsm::Broker| broker.pod.is_some() || seen.restore.is_some();
-    let claims = seen
-        .desired_brokers()
-        .filter(is_needed)
-        .flat_map(|it| &it.claim);
-    claims.filter(|it| !it.bound && !it.deleting && it.volume.is_none())
-}
-
-/// Returns why each claim has no volume, by name, once that is overdue.
-pub(crate) async fn overdue_claims(
-    observer: &Observer,
-    namespace: &str,
-    seen: &fsm::Observation,
-) -> BTreeMap<String, String> {
-    let mut overdue = BTreeMap::new();
-    let claims: Vec<&Claim> = unbound_claims(seen).collect();
-    for claim in claims {
-        if let Some(live) = observer.caches.claims.get(namespace, &claim.name)
-            && let Some(why) =
-                explain_claim(&observer.reader, &observer.memory, &live, seen.seen_at).await
-        {
-            overdue.insert(claim.name.clone(), why);
-        }
-    }
-    overdue
-}
-
 /// Reads volume usage from the kubelets, if permitted. `needed`: automatic expansion is enabled.
 async fn measure_volumes(
     observer: &Observer,
     owner: &LiveCluster<'_>,
-    brokers: &mut [fsm::Broker],
+    brokers: &mut [facts::Broker],
     needed: bool,
     now: DateTime<Utc>,
 ) {
@@ -200,7 +144,7 @@ async fn measure_volumes(
             .filter_map(|broker| broker.claim.as_mut())
             .filter(|_| needed)
         {
-            claim.usage = fsm::Usage::Unknown {
+            claim.usage = facts::Usage::Unknown {
                 why: why.to_owned(),
             };
         }
@@ -215,35 +159,14 @@ async fn measure_volumes(
     .await;
 }
 
-/// Returns the requeue interval for unwatched state: disk usage, and why a pod or volume is not created or grown.
-pub(crate) fn poll_interval(
-    observer: &Observer,
-    seen: &fsm::Observation,
-    disk: Option<&fsm::GuardedDisk>,
-) -> Option<Duration> {
-    let runs = seen.brokers.iter().any(|broker| broker.pod.is_some());
-    let measured = observer
-        .kubelets
-        .is_some()
-        .then_some(kubelets::POLL_INTERVAL)
-        .filter(|_| runs);
-    measured
-        .into_iter()
-        .chain(disk.is_some_and(|it| it.is_full).then_some(WHILE_FULL))
-        .chain(unbound_claims(seen).map(|_| WHILE_UNBOUND))
-        .chain(event_sources(seen).map(|_| explain::POLL))
-        .chain(events_poll_interval(&observer.memory, seen))
-        .min()
-}
-
 /// Adds the missing desired brokers, and drops surplus ones that have neither a pod nor a claim.
-fn fit_to_replicas(brokers: &mut Vec<fsm::Broker>, replicas: u32) {
+fn fit_to_replicas(brokers: &mut Vec<facts::Broker>, replicas: u32) {
     brokers.retain(|broker| {
         broker.ordinal < replicas || broker.pod.is_some() || broker.claim.is_some()
     });
     let is_missing = |ordinal: &u32| brokers.iter().all(|broker| broker.ordinal != *ordinal);
     let missing: Vec<u32> = (0..replicas).filter(is_missing).collect();
-    brokers.extend(missing.into_iter().map(fsm::Broker::unseen));
+    brokers.extend(missing.into_iter().map(facts::Broker::unseen));
     brokers.sort_by_key(|broker| broker.ordinal);
 }
 
@@ -264,7 +187,7 @@ pub(crate) async fn unwatched_claim(
 pub(crate) fn without_resizer(
     caches: &Caches,
     cluster: ObjectKey<'_>,
-    brokers: &[fsm::Broker],
+    brokers: &[facts::Broker],
 ) -> BTreeSet<u32> {
     let is_ignored = |claim: &Claim| {
         claim.capacity < Some(claim.requested)

@@ -13,7 +13,6 @@ pub(crate) use objects::{
     Objects, allow_evictions, allows_no_eviction, cluster_with, restrict_tunnel,
 };
 pub use objects::{admit_operator_of, cluster, cluster_of, operator_of};
-pub(crate) use pod::broker;
-pub(crate) use pod::run_without_clients;
-pub use pod::{NOTES, template};
+pub use pod::template;
+pub(crate) use pod::{NOTES, broker, run_without_clients};
 pub use rivven_fsm::change::Generation;

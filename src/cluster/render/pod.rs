@@ -31,7 +31,7 @@ const TLS_DIR: &str = "/etc/rivven-tls";
 pub(super) const RULES_DIR: &str = "/etc/rivven-rbac";
 pub(super) const USERS_DIR: &str = "/etc/rivven-users";
 /// The template annotations that track inputs other than the spec. A change restarts the brokers.
-pub const NOTES: [&str; 4] = [
+pub(crate) const NOTES: [&str; 4] = [
     annotations::RESTARTED_AT.key,
     annotations::CERTIFICATE_HASH.key,
     annotations::RULES.key,
@@ -279,47 +279,35 @@ fn environment(input: &Input<'_>) -> Vec<EnvVar> {
     ];
     // Sorted by name. Another order would be another revision.
     let mut plain = BTreeMap::new();
-    let mut set = |name: &'static str, value: String| {
-        plain.insert(name, container::env(name, &value));
+    let mut set = |name: &'static str, value: &dyn ToString| {
+        plain.insert(name, container::env(name, &value.to_string()));
     };
     let clustering = input.capabilities.clustering;
     set(
         "RIVVEN_MODE",
-        if clustering { "cluster" } else { "standalone" }.to_owned(),
+        &if clustering { "cluster" } else { "standalone" },
     );
-    set("RIVVEN_BIND", bind(client_port));
-    set("RIVVEN_CLUSTER_BIND", bind(names::CLUSTER_PORT));
-    set("RIVVEN_API_BIND", bind(api_port));
-    set("RIVVEN_DATA_DIR", DATA_DIR.to_owned());
-    set(
-        "RIVVEN_DEFAULT_PARTITIONS",
-        config.default_partitions.to_string(),
-    );
+    set("RIVVEN_BIND", &bind(client_port));
+    set("RIVVEN_CLUSTER_BIND", &bind(names::CLUSTER_PORT));
+    set("RIVVEN_API_BIND", &bind(api_port));
+    set("RIVVEN_DATA_DIR", &DATA_DIR);
+    set("RIVVEN_DEFAULT_PARTITIONS", &config.default_partitions);
     set(
         "RIVVEN_REPLICATION_FACTOR",
-        config.default_replication_factor.to_string(),
+        &config.default_replication_factor,
     );
-    set("RIVVEN_MIN_ISR", config.min_insync_replicas.to_string());
-    set(
-        "RIVVEN_MAX_SEGMENT_SIZE",
-        config.segment_bytes().to_string(),
-    );
-    set(
-        "RIVVEN_MAX_REQUEST_SIZE",
-        config.max_request_bytes.to_string(),
-    );
-    set(
-        "RIVVEN_IDLE_TIMEOUT_SECS",
-        config.idle_timeout_seconds.to_string(),
-    );
+    set("RIVVEN_MIN_ISR", &config.min_insync_replicas);
+    set("RIVVEN_MAX_SEGMENT_SIZE", &config.segment_bytes());
+    set("RIVVEN_MAX_REQUEST_SIZE", &config.max_request_bytes);
+    set("RIVVEN_IDLE_TIMEOUT_SECS", &config.idle_timeout_seconds);
     set(
         "RIVVEN_MAX_CONNECTIONS_PER_IP",
-        config.max_connections_per_ip.to_string(),
+        &config.max_connections_per_ip,
     );
-    set("RUST_LOG", config.log_level.clone());
-    set("NO_COLOR", "1".to_owned());
+    set("RUST_LOG", &config.log_level);
+    set("NO_COLOR", &"1");
     if clustering {
-        set("RIVVEN_CLUSTER_NAME", input.name.to_owned());
+        set("RIVVEN_CLUSTER_NAME", &input.name);
     }
     if clustering && input.capabilities.dns_addresses {
         let service = format!(
@@ -330,28 +318,31 @@ fn environment(input: &Input<'_>) -> Vec<EnvVar> {
         );
         set(
             "RIVVEN_ADVERTISE_ADDR",
-            format!("$(RIVVEN_NODE_ID).{service}:{}", names::CLUSTER_PORT),
+            &format!("$(RIVVEN_NODE_ID).{service}:{}", names::CLUSTER_PORT),
         );
         // Use the Service, because a list of brokers would restart them all on each scale-out.
-        set("RIVVEN_SEEDS", format!("{service}:{}", names::CLUSTER_PORT));
+        set(
+            "RIVVEN_SEEDS",
+            &format!("{service}:{}", names::CLUSTER_PORT),
+        );
     }
     if input.broker_serves_tls() {
-        set("RIVVEN_TLS_ENABLED", "true".to_owned());
-        set("RIVVEN_TLS_CERT", format!("{TLS_DIR}/tls.crt"));
-        set("RIVVEN_TLS_KEY", format!("{TLS_DIR}/tls.key"));
+        set("RIVVEN_TLS_ENABLED", &"true");
+        set("RIVVEN_TLS_CERT", &format!("{TLS_DIR}/tls.crt"));
+        set("RIVVEN_TLS_KEY", &format!("{TLS_DIR}/tls.key"));
         set(
             "RIVVEN_TLS_CA",
-            format!("{CONFIG_DIR}/{}", names::AUTHORITIES_KEY),
+            &format!("{CONFIG_DIR}/{}", names::AUTHORITIES_KEY),
         );
         set(
             "RIVVEN_TLS_VERIFY_CLIENT",
-            spec.tls.client_ca_secret_name.is_some().to_string(),
+            &spec.tls.client_ca_secret_name.is_some(),
         );
     }
     // Brokers require a login by default, and a released broker cannot create users, so it would
     // refuse every client without this.
     if !spec.auth.enabled || input.proxy_checks_logins() {
-        set("RIVVEN_NO_REQUIRE_AUTH", "true".to_owned());
+        set("RIVVEN_NO_REQUIRE_AUTH", &"true");
     }
     variables.extend(plain.into_values());
     variables.extend_from_slice(&spec.env);

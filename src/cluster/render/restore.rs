@@ -26,7 +26,13 @@ pub(crate) fn fingerprint(from: &RestoreFrom, set: &StatefulSet) -> String {
 }
 
 /// Renders the claim as the StatefulSet would. It has no owner, so records outlive their cluster.
-pub(crate) fn volume(input: &Input<'_>, set: &StatefulSet, purpose: &str) -> PersistentVolumeClaim {
+/// If the volumes have grown beyond the spec, the claim records their `size`.
+pub(crate) fn volume(
+    input: &Input<'_>,
+    set: &StatefulSet,
+    purpose: &str,
+    size: u64,
+) -> PersistentVolumeClaim {
     let mut claim = stateful_set::claim(set).cloned().unwrap_or_default();
     claim.metadata.name = Some(names::claim(input.name, 0));
     claim.metadata.namespace = Some(input.namespace.to_owned());
@@ -36,17 +42,6 @@ pub(crate) fn volume(input: &Input<'_>, set: &StatefulSet, purpose: &str) -> Per
         // It would make the claim a placeholder.
         spec.volume_name = None;
     }
-    claim
-}
-
-/// Like [`volume`], and records on the claim if the volumes have grown beyond the spec to `size`.
-pub(crate) fn growing_volume(
-    input: &Input<'_>,
-    set: &StatefulSet,
-    purpose: &str,
-    size: u64,
-) -> PersistentVolumeClaim {
-    let mut claim = volume(input, set, purpose);
     if bytes(&input.spec.storage.size) < Some(size) {
         claim.metadata.store(annotations::GROWS_TO, &size);
     }

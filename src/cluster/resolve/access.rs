@@ -2,10 +2,10 @@
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::ResourceExt;
-use rivven_broker_client::access::Mode;
-use rivven_fsm::change::{CheckingProxy, ClientChecks, Logins, Opening, is_proven};
-use rivven_fsm::cluster::Broker;
+use rivven_broker_client::access::{Mode, Policy};
+use rivven_fsm::change::{CheckingProxy, ClientChecks, Logins, Opening, is_verified};
 
+use super::workload::BrokerPods;
 use crate::annotations::{self, Annotations};
 use crate::api::TlsSpec;
 use crate::api::reach::{HELD, Reach};
@@ -24,19 +24,15 @@ pub(crate) struct Access {
     pub logins_ended: Option<i64>,
 }
 
-pub(crate) fn resolve(
-    known: Known<'_>,
-    owner: &LiveCluster<'_>,
-    brokers: &[Broker],
-    in_force: &Revision,
-) -> Access {
+pub(crate) fn resolve(pods: &BrokerPods<'_>, in_force: &Revision) -> Access {
+    let (known, owner, brokers) = (pods.known, pods.live, &pods.reports.brokers);
     let (history, spec, mut access) = (&owner.history, &in_force.spec, Access::default());
     let Some(accepted) = &history.accepted else {
         return access;
     };
-    let is_rolled_out = is_proven(accepted.spec.replicas, owner.stateful_set.as_ref(), brokers);
+    let is_rolled_out = is_verified(accepted.spec.replicas, owner.stateful_set.as_ref(), brokers);
     let has_run = history
-        .proven
+        .last_good
         .as_ref()
         .filter(|_| !is_rolled_out)
         .unwrap_or(accepted);
@@ -70,29 +66,24 @@ pub(crate) fn resolve(
 }
 
 fn proxy(known: Known<'_>, owner: &LiveCluster<'_>, in_force: &Revision) -> CheckingProxy {
-    let (spec, mut proxy) = (&in_force.spec, CheckingProxy::default());
-    proxy.wanted = checks(
-        &spec.tls.resolved(owner.key.name),
-        in_force.proxy_checks_logins(),
-    );
+    let spec = &in_force.spec;
+    let has_logins = in_force.proxy_checks_logins();
     let live = owner.first_pod.as_ref().filter(|it| pod::facts(it).is_up());
-    proxy.running = live.map(|it| {
-        checks(
-            &proxy_tls(it).unwrap_or_default(),
-            it.annotations().has(annotations::LOGINS),
-        )
-    });
-    // A plan asks no proxy for its policy.
-    proxy.wanted_policy = (proxy.wanted.has_logins && !known.plan_only)
-        .then(|| policy(spec.auth.is_audited(), spec.auth.enforces_rules()));
-    if let Some(access) = known.memory.get(owner.key.uid, |it| it.access.clone()) {
-        [proxy.confirmed_policy, proxy.written_policy] =
-            [&access.confirmed, &access.written].map(|it| {
-                it.as_ref()
-                    .map(|it| policy(it.policy.mode != Mode::Enforce, it.policy.rules))
-            });
+    let access = known.memory.get(owner.key.uid, |it| it.access.clone());
+    let access = access.as_deref();
+    let loaded = |it: &Policy| policy(it.mode != Mode::Enforce, it.rules);
+    CheckingProxy {
+        wanted: checks(&spec.tls.resolved(owner.key.name), has_logins),
+        running: live.map(|it| {
+            let has_logins = it.annotations().has(annotations::LOGINS);
+            checks(&proxy_tls(it).unwrap_or_default(), has_logins)
+        }),
+        // A plan asks no proxy for its policy.
+        wanted_policy: (has_logins && !known.plan_only)
+            .then(|| policy(spec.auth.is_audited(), spec.auth.enforces_rules())),
+        confirmed_policy: access.and_then(|it| Some(loaded(&it.confirmed.as_ref()?.policy))),
+        written_policy: access.and_then(|it| Some(loaded(&it.written.as_ref()?.policy))),
     }
-    proxy
 }
 
 fn checks(tls: &TlsSpec, has_logins: bool) -> ClientChecks {
@@ -103,10 +94,12 @@ fn checks(tls: &TlsSpec, has_logins: bool) -> ClientChecks {
     }
 }
 
-fn policy(is_audited: bool, has_rules: bool) -> Logins {
-    let mut logins = Logins::default();
-    (logins.is_audited, logins.has_rules) = (is_audited, has_rules);
-    logins
+const fn policy(is_audited: bool, has_rules: bool) -> Logins {
+    Logins {
+        by_certificate: false,
+        has_rules,
+        is_audited,
+    }
 }
 
 impl Access {

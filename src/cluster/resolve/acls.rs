@@ -18,7 +18,7 @@ use crate::shared::topic_owner::{is_claimed_on, manages_topic};
 
 /// Collected ACLs are reused for this long. Each write of the ConfigMap triggers a reconcile, so it
 /// would otherwise be rewritten continuously while thousands of topics with ACLs are created.
-pub const ACL_DEBOUNCE: Duration = Duration::from_secs(1);
+pub(crate) const ACL_DEBOUNCE: Duration = Duration::from_secs(1);
 
 /// Returns true if the current generation of a topic was reconciled and accepted.
 pub fn is_accepted(topic: &RivvenTopic) -> bool {

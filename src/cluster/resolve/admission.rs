@@ -1,10 +1,11 @@
 //! Builds the input of the guards on a spec.
 
 use kube::ResourceExt;
+use rivven_fsm::change::latest::LATEST;
 use rivven_fsm::change::{Need, Proposal, Revision as _};
-use rivven_fsm::cluster as fsm;
-use rivven_fsm::cluster::admission::version_key;
+use rivven_fsm::facts::version::version_key;
 use rivven_fsm::versions::NEWEST;
+use rivven_fsm::{cluster as fsm, facts};
 
 use crate::annotations::{self, Annotations};
 use crate::api::AuthMechanism;
@@ -13,7 +14,7 @@ use crate::api::quantity::bytes;
 use crate::broker::capabilities;
 use crate::cluster::observe::brokers::BrokerReports;
 use crate::cluster::observe::cluster::LiveCluster;
-use crate::cluster::revision::{LATEST, Revision};
+use crate::cluster::revision::Revision;
 use crate::k8s::pod::container_status;
 use crate::names;
 use crate::observer::Known;
@@ -25,7 +26,7 @@ pub(crate) fn candidate(
     live: &LiveCluster<'_>,
     reports: &BrokerReports,
     proposal: &Proposal<'_, Revision>,
-) -> fsm::Candidate {
+) -> fsm::admission::Candidate {
     let requested = proposal.requested;
     let mut spec = live.cluster.spec.requested(live.key.name);
     requested.spec.release().clone_into(&mut spec.version);
@@ -84,7 +85,7 @@ pub(crate) fn candidate(
     if let Some(running) = running.as_mut().filter(|_| live.keeps_storage_class) {
         running.storage_class.clone_from(&spec.storage_class);
     }
-    fsm::Candidate {
+    fsm::admission::Candidate {
         accepted: running,
         not_allowed: known
             .settings
@@ -106,7 +107,7 @@ pub(crate) fn candidate(
                 .load(annotations::FORCE_VERSION)
                 .cloned()
         },
-        ..fsm::Candidate::first(spec, can)
+        ..fsm::admission::Candidate::first(spec, can)
     }
     .upgrading_from(oldest_version(known, live, reports).as_deref())
 }
@@ -117,10 +118,9 @@ fn oldest_version(
     live: &LiveCluster<'_>,
     reports: &BrokerReports,
 ) -> Option<String> {
-    let set = live.stateful_set.as_ref();
-    let revision = set.and_then(|it| it.update_revision.as_ref());
+    let (set, revision) = (live.stateful_set.as_ref(), live.desired_revision());
     let has_run_outdated =
-        |pod: &fsm::Pod| Some(&pod.revision) != revision && pod.has_started() == Some(true);
+        |pod: &facts::Pod| Some(&*pod.revision) != revision && pod.has_started() == Some(true);
     let silent = reports
         .brokers
         .iter()
@@ -153,7 +153,7 @@ fn unsupported(known: Known<'_>, live: &LiveCluster<'_>, requested: &Revision) -
         all.push(format!("storage.rebuild: volumes can be written only for a single broker of Rivven {NEWEST}; remove the field"));
     }
     let lacks_image =
-        requested.variant.proxy_image.is_none() && known.settings.backup_image.is_none();
+        requested.options.proxy_image.is_none() && known.settings.backup_image.is_none();
     if requested.has_proxy() && lacks_image && !known.plan_only {
         all.push("this operator does not know the image of the proxy, which TLS and logins need: start it with --backup-image, as its chart does".to_owned());
     }
@@ -170,18 +170,15 @@ fn before_formation(reports: &BrokerReports) -> fsm::Partitions {
     let first = reports
         .brokers
         .iter()
-        .find(|broker| broker.ordinal == fsm::formation::FOUNDER);
-    match first.map(|broker| &broker.answer) {
-        Some(fsm::Answer::Reported {
-            membership: fsm::Membership::Unknown,
-            ..
-        }) => fsm::Partitions::Known([].into()),
+        .find(|broker| broker.ordinal == fsm::plan::formation::FOUNDER);
+    match first.and_then(facts::Broker::membership) {
+        Some(facts::Membership::Unknown) => fsm::Partitions::Known([].into()),
         _ => reports.partitions.clone(),
     }
 }
 
 /// Returns the largest capacity among the volumes that are known to belong to the cluster.
-fn provisioned(brokers: &[fsm::Broker]) -> Option<u64> {
+fn provisioned(brokers: &[facts::Broker]) -> Option<u64> {
     let claims = brokers.iter().filter_map(|broker| broker.claim.as_ref());
     claims
         .filter(|claim| claim.ours)

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use chrono::{DateTime, TimeDelta, Utc};
 use rivven_fsm::certificate::Validity;
-use rivven_fsm::cluster::Prerequisite;
+use rivven_fsm::cluster::OwnCa;
 use rivven_fsm::cluster::plan::own_ca;
-use rivven_fsm::cluster::tls::OwnCa;
+use rivven_fsm::facts::Prerequisite;
 
 use crate::annotations::{self, Annotations};
 use crate::api::TlsSpec;

@@ -7,10 +7,11 @@ use std::sync::Arc;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::ResourceExt;
-use rivven_fsm::Reason;
 use rivven_fsm::change::{Choice, Revision as _, Workload};
 use rivven_fsm::cluster::rebuild::{NO_VOLUME, Stage};
 use rivven_fsm::cluster::{self as fsm, Object};
+use rivven_fsm::facts;
+use rivven_fsm::status::Reason;
 use rivven_fsm::versions::is_tested;
 use serde_json::{Value, json};
 
@@ -27,7 +28,6 @@ use crate::cluster::observe::cluster::LiveCluster;
 use crate::cluster::observe::live::cached_object;
 use crate::cluster::revision::Revision;
 use crate::cluster::{history, render};
-use crate::k8s::caches::Caches;
 use crate::k8s::key::ObjectKey;
 use crate::k8s::pod::RESTARTED;
 use crate::k8s::pod_spec::Template;
@@ -42,7 +42,7 @@ use crate::shared::canary;
 pub(crate) struct DesiredObjects {
     pub(crate) objects: BTreeMap<Object, Value>,
     /// The risks of running pods of an older generation, until the brokers restart.
-    pub(crate) outdated: Option<fsm::Outdated>,
+    pub(crate) outdated: Option<facts::Outdated>,
     pub(crate) outdated_image: Option<String>,
     pub(crate) resizable: Option<Resizable>,
     pub(crate) access: Access,
@@ -65,10 +65,10 @@ impl DesiredObjects {
 pub(crate) fn storage_bytes(
     live: &LiveCluster<'_>,
     spec: &RivvenClusterSpec,
-    brokers: &[fsm::Broker],
+    brokers: &[facts::Broker],
 ) -> u64 {
     let requested = bytes(&spec.storage.size).unwrap_or(0);
-    let size = fsm::storage::size(
+    let size = fsm::plan::storage::size(
         requested,
         spec.auto_expand().as_ref(),
         spec.replicas,
@@ -86,12 +86,7 @@ pub(crate) fn render(
     served: &Served,
     storage_bytes: u64,
 ) -> DesiredObjects {
-    let BrokerPods {
-        known,
-        live,
-        reports,
-        ..
-    } = *pods;
+    let BrokerPods { known, live, .. } = *pods;
     let (Some(revision), None) = (&choice.in_force, live.deletion()) else {
         return DesiredObjects::default();
     };
@@ -99,27 +94,21 @@ pub(crate) fn render(
     let carry_over = carry_over(live, storage_bytes);
     let mut pod = pods.template(revision);
     if carry_over.is_none()
-        && let Some(at) = restarted_by_kubectl(known.caches, live, reports)
+        && let Some(at) = restarted_by_kubectl(pods)
     {
         pod.metadata
             .annotations
             .get_or_insert_default()
             .insert(RESTARTED.to_owned(), at);
     }
-    let access = access::resolve(known, live, &reports.brokers, revision);
+    let access = access::resolve(pods, revision);
     let mut objects = with_access(&access, pod, &input);
-    if revision.variant.trimmer_image.is_some() {
+    if revision.options.trimmer_image.is_some() {
         render::trimmer::publish_unready_pod(&mut objects);
     }
-    adjust(
-        &mut objects.stateful_set,
-        revision,
-        live,
-        reports,
-        storage_bytes,
-    );
+    adjust(&mut objects.stateful_set, revision, pods, storage_bytes);
     let resizable = record_history(&mut objects, pods, choice);
-    adjust_budget(&mut objects, &input, live, reports);
+    adjust_budget(&mut objects, &input, pods);
     let map = &mut objects.config_map;
     map.metadata
         .store_any(annotations::REPLACED, carry_over.as_ref());
@@ -149,7 +138,7 @@ pub(crate) fn render(
     }
     let risks = revision.risks(&input);
     let own_image = known.settings.backup_image.as_deref();
-    let outdated_image = own_image.and_then(|it| revision.variant.outdated_image(it));
+    let outdated_image = own_image.and_then(|it| revision.options.outdated_image(it));
     let is_outdated = !risks.is_empty() || outdated_image.is_some();
     let restart = names::restart_command(input.namespace, input.name);
     DesiredObjects {
@@ -157,17 +146,12 @@ pub(crate) fn render(
         resizable,
         access,
         outdated_image: outdated_image.cloned(),
-        outdated: is_outdated.then_some(fsm::Outdated { risks, restart }),
+        outdated: is_outdated.then_some(facts::Outdated { risks, restart }),
     }
 }
 
-fn adjust_budget(
-    objects: &mut render::Objects,
-    input: &render::Input<'_>,
-    live: &LiveCluster<'_>,
-    reports: &BrokerReports,
-) {
-    let spec = input.spec;
+fn adjust_budget(objects: &mut render::Objects, input: &render::Input<'_>, pods: &BrokerPods<'_>) {
+    let (spec, live, reports) = (input.spec, pods.live, pods.reports);
     let Some(budget) = objects.budget.as_mut().and_then(|it| it.spec.as_mut()) else {
         return;
     };
@@ -277,14 +261,16 @@ fn corrected_certificate(pods: &BrokerPods<'_>, choice: &Choice<Revision>) -> Op
 
 /// Returns the time of the last `kubectl rollout restart` from the pods, if they were orphaned. A
 /// recreated StatefulSet without that annotation would restart them again.
-fn restarted_by_kubectl(
-    caches: &Caches,
-    live: &LiveCluster<'_>,
-    reports: &BrokerReports,
-) -> Option<String> {
-    let brokers = reports.brokers.iter().filter(|_| live.live_set.is_none());
-    let pods = brokers.filter_map(|broker| broker_pod(caches, live.key, broker.ordinal));
-    pods.filter_map(|pod| pod.annotations().get(RESTARTED).cloned())
+fn restarted_by_kubectl(pods: &BrokerPods<'_>) -> Option<String> {
+    let BrokerPods { known, live, .. } = *pods;
+    let brokers = pods
+        .reports
+        .brokers
+        .iter()
+        .filter(|_| live.live_set.is_none());
+    let orphans = brokers.filter_map(|it| broker_pod(known.caches, live.key, it.ordinal));
+    orphans
+        .filter_map(|pod| pod.annotations().get(RESTARTED).cloned())
         .max()
 }
 
@@ -311,26 +297,21 @@ fn carry_over(live: &LiveCluster<'_>, storage_bytes: u64) -> Option<Value> {
 }
 
 /// Adjusts the desired StatefulSet to the live pods, volume size and template.
-fn adjust(
-    set: &mut StatefulSet,
-    revision: &Revision,
-    live: &LiveCluster<'_>,
-    reports: &BrokerReports,
-    storage_bytes: u64,
-) {
+fn adjust(set: &mut StatefulSet, revision: &Revision, pods: &BrokerPods<'_>, storage_bytes: u64) {
+    let (live, reports) = (pods.live, pods.reports);
     let spec = set.spec.get_or_insert_default();
     spec.replicas = Some(initial_replicas(&revision.spec, reports).cast_signed());
     let claims = spec.volume_claim_templates.iter_mut().flatten();
     for claim in claims.flat_map(|it| &mut it.spec) {
         if storage_bytes != bytes(&revision.spec.storage.size).unwrap_or(0) {
-            claim.resources = Some(volume::storage(fsm::quantity(storage_bytes)));
+            claim.resources = Some(volume::storage(facts::quantity(storage_bytes)));
         }
         if live.rebuild != Stage::Off {
             claim.volume_name = Some(NO_VOLUME.to_owned());
         }
     }
     // The operator was downgraded and cannot render this generation of the template.
-    if revision.variant.is_of_a_newer_operator()
+    if revision.options.is_of_a_newer_operator()
         && let Some(template) = live.own_set().and_then(stateful_set::template)
     {
         spec.template.clone_from(template);

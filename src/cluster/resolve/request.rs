@@ -2,14 +2,14 @@
 
 use chrono::{DateTime, Utc};
 use kube::ResourceExt;
-use rivven_fsm::change::{Facts, Feature};
-use rivven_fsm::cluster::{self as fsm, Container};
+use rivven_fsm::change::Inputs;
+use rivven_fsm::change::request::kept_size;
+use rivven_fsm::facts::{self, Container};
 
 use super::default_image;
-use crate::annotations::{self, Annotations};
+use crate::annotations::{self, Annotation, Annotations, Text};
 use crate::api::quantity::bytes;
 use crate::broker::capabilities;
-use crate::cluster::history;
 use crate::cluster::observe::cluster::LiveCluster;
 use crate::cluster::render::trimmer::LAUNCHER;
 use crate::cluster::revision::Revision;
@@ -29,51 +29,25 @@ pub(crate) struct Request {
 pub(crate) fn request(known: Known<'_>, live: &LiveCluster<'_>) -> Request {
     let mut revision = live.requested.clone();
     let kept_size = keep_size(live, &mut revision.spec.storage.size);
-    // Without its record, the image that a StatefulSet has pulled is unknown.
-    if live.own_set().is_none() || live.history.accepted.is_some() {
-        let first_pod = live
-            .first_pod
-            .as_deref()
-            .filter(|_| live.is_first_pod)
-            .map(pod::facts);
-        // While a volume is rescued, only the ConfigMap records the image.
-        let copy = live
-            .own_map()
-            .filter(|_| live.own_set().is_none())
-            .map(|it| history::read(&it.metadata));
-        let history = copy.as_ref().unwrap_or(&live.history);
-        default_image::resolve(
-            &mut revision.spec,
-            history,
-            first_pod.as_ref(),
-            &known.settings.allowed,
-        );
-    }
+    default_image::resolve(&mut revision.spec, live, &known.settings.allowed);
     Request {
         revision,
         kept_size,
     }
 }
 
-/// Volumes cannot shrink, and that must not hold back the rest of a reverted commit.
 fn keep_size(live: &LiveCluster<'_>, size: &mut String) -> Option<String> {
-    if live.may_correct_storage {
-        return None;
-    }
-    // That status says that the whole spec was refused. To apply it at the upgrade could restart a broker.
-    let accepted = live
-        .history
-        .accepted
-        .as_ref()
-        .filter(|it| it.variant.generation.has(Feature::VolumeCheck))?;
+    let accepted = live.history.accepted.as_ref()?;
     let before = &accepted.spec.storage.size;
-    let wanted = bytes(size).filter(|it| Some(*it) < bytes(before))?;
-    let provisioned = live.provisioned_bytes;
-    let least = match provisioned {
-        Some(capacity) if capacity <= wanted => return None,
-        Some(capacity) if provisioned < bytes(before) => fsm::quantity(capacity),
-        _ => before.clone(),
-    };
+    let kept = kept_size(
+        bytes(size)?,
+        (bytes(before)?, accepted.options.generation),
+        live.provisioned_bytes,
+        live.may_correct_storage,
+    )?;
+    // Another spelling of the accepted size would be a change of the spec.
+    let same = (Some(kept) == bytes(before)).then(|| before.clone());
+    let least = same.unwrap_or_else(|| facts::quantity(kept));
     let why = format!(
         "storage.size was reduced to {size}, but the volumes have {least} and cannot shrink: set it back; the rest of the spec applies"
     );
@@ -84,11 +58,12 @@ fn keep_size(live: &LiveCluster<'_>, size: &mut String) -> Option<String> {
 pub(crate) fn facts<'a>(
     known: Known<'a>,
     live: &'a LiveCluster<'_>,
-    brokers: &'a [fsm::Broker],
+    brokers: &'a [facts::Broker],
     now: DateTime<Utc>,
-) -> Facts<'a> {
-    let requested = &live.requested;
-    let mut facts = Facts {
+) -> Inputs<'a> {
+    let (requested, all) = (&live.requested, live.cluster.annotations());
+    let annotation = |key: Annotation<Text>| all.load(key).map(String::as_str);
+    let mut facts = Inputs {
         now,
         image: known.settings.backup_image.as_deref(),
         set: live.stateful_set.as_ref(),
@@ -98,21 +73,13 @@ pub(crate) fn facts<'a>(
         checks_nothing: live.deletion().is_some(),
         was_refused_before_upgrade: was_refused_before_upgrade(live.cluster),
         skips_pod_check: pod_check::is_skipped(live.cluster),
-        skipped_image: live
-            .cluster
-            .annotations()
-            .load(annotations::SKIP_IMAGE_CHECK)
-            .map(String::as_str),
-        skips_check_of: live
-            .cluster
-            .annotations()
-            .load(annotations::SKIP_VOLUME_CHECK)
-            .map(String::as_str),
+        skipped_image: annotation(annotations::SKIP_IMAGE_CHECK),
+        skips_check_of: annotation(annotations::SKIP_VOLUME_CHECK),
         is_version_unknown: requested.spec.replicas > 1
             && capabilities::is_unknown(requested.spec.release())
             && requested.overrides.is_none()
             && !live.cluster.spec.paused,
-        ..Facts::default()
+        ..Inputs::default()
     };
     if let Some(first) = &live.first_pod {
         // The cause of an omission is recorded in an annotation.

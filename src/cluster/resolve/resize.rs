@@ -6,7 +6,8 @@ use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{Pod, PodTemplateSpec, ResourceRequirements};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use kube::ResourceExt;
-use rivven_fsm::cluster::{Broker, PodResize};
+use rivven_fsm::cluster::PodResize;
+use rivven_fsm::facts::Broker;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 

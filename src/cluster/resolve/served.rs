@@ -7,7 +7,7 @@ use chrono::{DateTime, SecondsFormat, Utc};
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
 use rivven_fsm::certificate::Validity;
-use rivven_fsm::cluster::tls::Tls;
+use rivven_fsm::cluster::Tls;
 
 use super::certificate;
 use super::workload::BrokerPods;
@@ -47,9 +47,8 @@ impl Served {
         pods: &BrokerPods<'_>,
         in_force: &RivvenClusterSpec,
         proxy: Option<&ProxyCertificate>,
-        now: DateTime<Utc>,
     ) -> Self {
-        let live = pods.live;
+        let (live, now) = (pods.live, pods.now);
         let verdict = pods.certificate(in_force);
         let mut served = Self {
             material: verdict.material.clone(),
@@ -63,9 +62,9 @@ impl Served {
         served.facts.ca_replaced_at = live.cluster.annotations().load(annotations::CA_REPLACED);
         match &live.first_pod {
             Some(pod) if !pod.annotations().has(annotations::CERTIFICATE_HASH) => {
-                served.add_proxy(live, &in_force.tls, pod, proxy, now);
+                served.add_proxy(pods, &in_force.tls, pod, proxy);
             }
-            _ if in_force.tls.enabled => served.add_brokers(pods, now),
+            _ if in_force.tls.enabled => served.add_brokers(pods),
             _ => {}
         }
         let settings = served.outdated.as_ref().unwrap_or(&in_force.tls);
@@ -95,13 +94,12 @@ impl Served {
     /// For a pod whose proxy terminates TLS, or that serves plaintext.
     fn add_proxy(
         &mut self,
-        live: &LiveCluster<'_>,
+        pods: &BrokerPods<'_>,
         in_force: &TlsSpec,
         pod: &Pod,
         proxy: Option<&ProxyCertificate>,
-        now: DateTime<Utc>,
     ) {
-        let key = live.key;
+        let (live, key, now) = (pods.live, pods.live.key, pods.now);
         let settings = proxy_tls(pod).unwrap_or_default();
         self.outdated = Some(settings.clone()).filter(|it| *it != in_force.resolved(key.name));
         let needs_new_proxy = proxy.is_some_and(|it| it.for_newer_proxy.is_some());
@@ -143,8 +141,8 @@ impl Served {
     }
 
     /// For brokers that terminate TLS themselves.
-    fn add_brokers(&mut self, pods: &BrokerPods<'_>, now: DateTime<Utc>) {
-        let live = pods.live;
+    fn add_brokers(&mut self, pods: &BrokerPods<'_>) {
+        let (live, now) = (pods.live, pods.now);
         let recorded = live
             .own_map()
             .and_then(|it| it.annotations().load(EXPIRIES));

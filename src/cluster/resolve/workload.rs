@@ -2,9 +2,8 @@
 
 use chrono::{DateTime, Utc};
 use rivven_fsm::change::{Logins, Network, Part, Proposal, Revision as _, Workload};
-use rivven_fsm::cluster as fsm;
-use rivven_fsm::status::Finding;
-use rivven_fsm::{Cause, Reason};
+use rivven_fsm::status::{Cause, Reason};
+use rivven_fsm::{cluster as fsm, facts};
 use serde_json::json;
 
 use super::admission;
@@ -31,6 +30,7 @@ pub(crate) struct BrokerPods<'a> {
     pub known: Known<'a>,
     pub live: &'a LiveCluster<'a>,
     pub reports: &'a BrokerReports,
+    pub now: DateTime<Utc>,
     references: &'a References<'a>,
     /// Without the spec, its certificate and `restarted_at`.
     base: render::Input<'a>,
@@ -84,6 +84,7 @@ impl<'a> BrokerPods<'a> {
             known,
             live,
             reports,
+            now,
             references,
             base,
             restarted_at: restarted_at(known.caches, live, reports),
@@ -116,7 +117,7 @@ impl<'a> BrokerPods<'a> {
 
     /// If the version is refused, the rest of the spec is judged with the version that runs. Otherwise each setting
     /// that the wrong version cannot carry out would be refused too, and hold back the whole spec.
-    fn candidate(&self, proposal: &Proposal<'_, Revision>) -> fsm::Candidate {
+    fn candidate(&self, proposal: &Proposal<'_, Revision>) -> fsm::admission::Candidate {
         let as_written = self.candidate_as_written(proposal);
         let is_refused = fsm::admission::is_version_refused(&as_written);
         let Some(running) = proposal.running.filter(|_| is_refused) else {
@@ -136,7 +137,7 @@ impl<'a> BrokerPods<'a> {
         candidate
     }
 
-    fn candidate_as_written(&self, proposal: &Proposal<'_, Revision>) -> fsm::Candidate {
+    fn candidate_as_written(&self, proposal: &Proposal<'_, Revision>) -> fsm::admission::Candidate {
         let spec = &*self.live.requested.spec;
         let mut candidate = admission::candidate(self.known, self.live, self.reports, proposal);
         let mut missing = None;
@@ -207,13 +208,9 @@ impl Workload for BrokerPods<'_> {
         })
     }
 
-    fn admit(&self, proposal: &Proposal<'_, Revision>) -> fsm::Admission {
-        fsm::admit(&self.candidate(proposal))
+    fn admit(&self, proposal: &Proposal<'_, Revision>) -> facts::Admission {
+        fsm::admission::admit(&self.candidate(proposal))
             .after_pod_check(self.awaited_certificate(proposal).as_ref())
-    }
-
-    fn refusals(&self, proposal: &Proposal<'_, Revision>) -> Vec<Finding> {
-        fsm::admission::refusals(&self.candidate(proposal))
     }
 
     fn network(&self, revision: &Revision) -> Network {

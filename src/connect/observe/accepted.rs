@@ -5,19 +5,19 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{ConfigMap, Secret};
 use rivven_fsm::connect::choice::{PatternTimes, Settings};
-use rivven_fsm::connect::{Connector, Object, Role, Runs, Slot};
+use rivven_fsm::connect::{Connector, Object, Role, Runs, Slot, worker_of};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::matching::MAX_CONFIG_MAP_BYTES;
 use super::secrets::stored_secret;
-use super::view::{ConnectView, sink_id, unmatched_sinks};
+use super::view::{Rendered, sink_id, unmatched_sinks};
 use super::workers::{Existing, recorded_runs, running};
 use crate::annotations::{self, Annotation, Annotations, Json};
 use crate::api::connectors::{SinkConnector, SourceConnector, StartOffset};
 use crate::api::{RivvenConnect, RivvenConnectSpec};
 use crate::connect::render::connector_type::ConnectorType;
-use crate::connect::render::noted;
+use crate::connect::render::recorded_objects;
 use crate::connect::render::text::unescaped;
 use crate::connect::render::translate::{SecretData, key_of_variable, variable};
 use crate::k8s::caches::Caches;
@@ -34,17 +34,17 @@ pub(super) const SLOTS: Annotation<Json<Vec<Slot>>> = annotations::SLOTS.holding
 
 /// The record of the accepted spec.
 #[derive(Serialize)]
-struct Record {
+pub(crate) struct Record {
     #[serde(flatten)]
-    spec: RivvenConnectSpec,
+    pub spec: RivvenConnectSpec,
     #[serde(flatten)]
-    times: Times,
+    pub times: Times,
 }
 
 /// The part of that record that is no field of a spec. A stored record may lack it.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Times {
+pub(crate) struct Times {
     patterns_since: PatternTimes,
     generation_at_upgrade: Option<i64>,
 }
@@ -66,7 +66,7 @@ pub(super) struct Accepted {
     /// Why the workers' Secrets are unknown.
     pub unreadable: Option<String>,
     /// The objects that the ConfigMap records as created.
-    noted: BTreeSet<Object>,
+    recorded: BTreeSet<Object>,
     secrets: BTreeMap<u32, Arc<Secret>>,
 }
 
@@ -133,7 +133,7 @@ impl Accepted {
         let map: ConfigMap = object::typed(own);
         accepted.spec = recorded(&map).map(Box::new);
         accepted.placement = recorded_runs(own);
-        accepted.noted = noted(own);
+        accepted.recorded = recorded_objects(own);
         let files = map.data.unwrap_or_default();
         accepted.outdated = existing.without_file(&files);
         let record = files.get(names::ACCEPTED_KEY);
@@ -159,10 +159,7 @@ impl Accepted {
             (Some(_), _) => !sink.enabled,
             (None, Some(_)) => true,
             (None, None) => {
-                let is_deployed = self
-                    .placement
-                    .values()
-                    .any(|it| it.contains(&sink_id(sink)));
+                let is_deployed = worker_of(&self.placement, &sink_id(sink)).is_some();
                 sink.enabled && (is_deployed || connect.metadata.generation == Some(1))
             }
         };
@@ -182,7 +179,7 @@ impl Accepted {
         reader: &Reader,
         key: ObjectKey<'_>,
     ) -> Result<(), ObserveError> {
-        for object in &self.noted {
+        for object in &self.recorded {
             if let Object::Secret(index) = *object
                 && let Some(secret) = stored_secret(reader, key, index).await?
                 && is_controlled(&secret.metadata, key.uid)
@@ -241,8 +238,7 @@ impl Accepted {
             (!data.is_empty()).then_some(data)
         };
         self.entry(id)?.secret()?;
-        let worker = self.placement.iter().find(|(_, runs)| runs.contains(id));
-        let own = worker.and_then(|(index, _)| self.secrets.get(index));
+        let own = worker_of(&self.placement, id).and_then(|index| self.secrets.get(&index));
         own.into_iter()
             .chain(self.secrets.values())
             .find_map(values)
@@ -255,28 +251,33 @@ impl Accepted {
     }
 }
 
-/// Adds the spec in force, the times of its patterns and the slots to the desired ConfigMap.
-pub(super) fn record(accepted: &Accepted, view: &mut ConnectView, slots: &Vec<Slot>) {
-    let Some(desired) = view.desired.get_mut(&Object::ConfigMap) else {
-        return;
-    };
+/// Adds the spec in force, the times of its patterns and the slots to the desired ConfigMap. Returns a warning if
+/// that has no room for the spec.
+pub(super) fn record(
+    accepted: &Accepted,
+    rendered: &mut Rendered,
+    slots: &Vec<Slot>,
+) -> Option<String> {
+    let desired = rendered.objects.desired.get_mut(&Object::ConfigMap)?;
     let record = Record {
-        spec: normalized(view.in_force.spec.clone()),
+        spec: normalized(rendered.in_force.spec.clone()),
         times: Times {
-            patterns_since: view.starts.next.clone(),
+            patterns_since: rendered.starts.next.clone(),
             generation_at_upgrade: Some(accepted.generation_at_upgrade),
         },
     };
+    let mut has_room = true;
     object::edit(desired, |map: &mut ConfigMap| {
         map.metadata
             .store_any(SLOTS, Some(slots).filter(|it| !it.is_empty()));
         let files = map.data.get_or_insert_default();
         files.insert(names::ACCEPTED_KEY.to_owned(), json!(record).to_string());
         let bytes: usize = files.iter().map(|(key, text)| key.len() + text.len()).sum();
-        if bytes > MAX_CONFIG_MAP_BYTES {
+        has_room = bytes <= MAX_CONFIG_MAP_BYTES;
+        if !has_room {
             files.remove(names::ACCEPTED_KEY);
-            let warning = "the ConfigMap has no room for the accepted spec, so a wrong edit stops its connector: move connectors to another RivvenConnect";
-            view.findings.connector_warnings.push(warning.to_owned());
         }
     });
+    let warning = "the ConfigMap has no room for the accepted spec, so a wrong edit stops its connector: move connectors to another RivvenConnect";
+    (!has_room).then(|| warning.to_owned())
 }

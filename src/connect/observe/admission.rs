@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use rivven_fsm::connect::Connector;
 use rivven_fsm::connect::choice::{Selection, Settings};
-use rivven_fsm::connect::{Connector, Observation};
-use rivven_fsm::{Cause, Reason};
+use rivven_fsm::facts::Cluster;
+use rivven_fsm::status::{Cause, Reason};
 
 use super::accepted::Entry;
-use super::connection::Connection;
+use super::connection::Usable;
 use super::connectors::{Checks, Kept, Outcome};
 use super::matching;
 use super::scope::Scope;
@@ -26,25 +27,22 @@ pub(super) struct Checked {
     pub outcome: Outcome,
 }
 
-/// Returns `None` if the connectors cannot be checked. The observation then says why.
+/// The inner error is a problem of the spec, with which the connectors cannot be checked.
 pub(super) async fn check(
     scope: &Scope<'_>,
     connect: &RivvenConnect,
     selection: &Selection,
-    connection: &Connection,
+    connection: &Usable,
     secrets: &Secrets,
-    observed: &mut Observation,
-) -> Result<Option<Checked>, ObserveError> {
+    cluster: &Cluster,
+) -> Result<Result<Checked, String>, ObserveError> {
     let connect = selected(scope, connect, selection);
     let (kept, unreadable) = values(scope, &connect, selection, secrets).await?;
     let is_requested = kept.is_empty() && selection.refusals.is_empty();
     let topics = &connection.topics;
     let matched = match matching::matched(scope.observer, &connect, topics, is_requested).await {
         Ok(matched) => matched,
-        Err(problem) => {
-            observed.requested.problems.push(problem);
-            return Ok(None);
-        }
+        Err(problem) => return Ok(Err(problem)),
     };
     let checks = Checks {
         scope,
@@ -53,14 +51,14 @@ pub(super) async fn check(
         secrets,
         kept: &kept,
     };
-    let mut outcome = checks.run(observed, topics, &connection.access).await;
+    let mut outcome = checks.run(cluster, topics, &connection.access).await;
     // The checks have taken such a Secret for a missing one.
     for (id, refusal) in &mut outcome.refused {
         if let Some(why) = unreadable.get(id) {
             *refusal = Cause::new(Reason::Unreadable, format!("configSecretRef: {why}"));
         }
     }
-    Ok(Some(Checked {
+    Ok(Ok(Checked {
         connect,
         kept,
         outcome,
@@ -109,7 +107,7 @@ async fn values(
         let mut values = scope.accepted.values(&id).map(Arc::new);
         // The Secret of a stopped worker is empty.
         if let (None, Some(name)) = (&values, name) {
-            match secret_data(&observer.reader, &observer.limits, namespace, name).await {
+            match secret_data(observer, namespace, name).await {
                 Err(error @ ObserveError::Kubernetes { .. }) => {
                     unreadable.insert(id.clone(), unreadable::describe(&error));
                 }

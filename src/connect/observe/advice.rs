@@ -4,31 +4,82 @@ use std::collections::BTreeSet;
 
 use chrono::{DateTime, Utc};
 use rivven_fsm::connect::Subscription;
+use rivven_fsm::facts::Cluster;
 use rivven_fsm::retention::Scope;
-use rivven_fsm::topic::Cluster;
 
 use super::topics::topic_owner;
-use super::view::ConnectView;
 use crate::api::RivvenConnect;
 use crate::api::connectors::SourceConnector;
+use crate::connect::render::risks;
 use crate::connect::render::translate::start_time;
 use crate::k8s::caches::Caches;
 use crate::k8s::key::ObjectKey;
 use crate::observer::Observer;
+use crate::shared::brokers::Admin;
 use crate::shared::sinks::{Readers, subscription};
 
 /// More would not fit into the message of a condition.
 const MAX_LISTED: usize = 8;
 
+pub(super) struct Advice {
+    /// The sinks with which the worker loses records.
+    pub unreliable_sinks: Vec<String>,
+    pub ignored_topic_configs: Vec<String>,
+    pub unexpiring_topics: Vec<String>,
+    pub matched_dead_letters: Option<String>,
+    /// What is reported with the warnings of running connectors.
+    pub warnings: Vec<String>,
+}
+
+impl Advice {
+    /// Returns what the spec shows by itself.
+    pub(super) fn of_spec(connect: &RivvenConnect) -> Self {
+        Self {
+            unreliable_sinks: risks::losses(&connect.spec),
+            ignored_topic_configs: Vec::new(),
+            unexpiring_topics: Vec::new(),
+            matched_dead_letters: None,
+            warnings: Vec::new(),
+        }
+    }
+
+    /// Also compares the spec with the cluster, which has these `topics`.
+    pub(super) async fn observe(
+        observer: &Observer,
+        connect: &RivvenConnect,
+        (cluster, admin): (&Cluster, &Admin),
+        topics: &BTreeSet<String>,
+        now: DateTime<Utc>,
+    ) -> Self {
+        let ignored_topic_configs = ignored_topic_configs(observer, connect, cluster, admin).await;
+        let unexpiring_topics = unexpiring_topics(&observer.caches, connect, topics).await;
+        let DeadLetters { loops, matched } = dead_letters(&observer.caches, connect).await;
+        Self {
+            unreliable_sinks: risks::losses(&connect.spec),
+            ignored_topic_configs,
+            unexpiring_topics,
+            matched_dead_letters: matched,
+            warnings: loops
+                .into_iter()
+                .chain(future_starts(connect, now))
+                .collect(),
+        }
+    }
+}
+
 /// Describes each `topicConfig` that differs from its existing topic.
-pub(super) async fn ignored_topic_configs(observer: &Observer, view: &ConnectView) -> Vec<String> {
+async fn ignored_topic_configs(
+    observer: &Observer,
+    connect: &RivvenConnect,
+    cluster: &Cluster,
+    admin: &Admin,
+) -> Vec<String> {
     let mut found = Vec::new();
-    let (Some((address, container)), Cluster::Ready { replicates, .. }) =
-        (&view.broker, &view.observation.cluster)
+    let (Some((address, container)), Cluster::Ready { replicates, .. }) = (&admin.broker, cluster)
     else {
         return found;
     };
-    for source in &view.in_force.spec.sources {
+    for source in &connect.spec.sources {
         let (Some(config), topic) = (&source.topic_config, &source.topic) else {
             continue;
         };
@@ -38,7 +89,7 @@ pub(super) async fn ignored_topic_configs(observer: &Observer, view: &ConnectVie
             topic,
             *replicates,
             false,
-            view.token.as_ref(),
+            admin.token.as_ref(),
         );
         let Ok(Some(state)) = state.await else {
             continue;
@@ -64,13 +115,13 @@ pub(super) async fn ignored_topic_configs(observer: &Observer, view: &ConnectVie
 }
 
 /// Describes the existing `topics` that the connect writes to, and that retention leaves out.
-pub(super) async fn unexpiring_topics(
+async fn unexpiring_topics(
     caches: &Caches,
     connect: &RivvenConnect,
     topics: &BTreeSet<String>,
 ) -> Vec<String> {
     let (spec, mut found) = (&connect.spec, Vec::new());
-    let cluster = spec.cluster_ref.target(ObjectKey::of(connect).namespace);
+    let cluster = connect.target();
     if !caches.is_cluster(cluster.0, cluster.1, |it| {
         it.retention_scope(&it.spec) == Some(Scope::Managed)
     }) {
@@ -106,23 +157,22 @@ pub(super) async fn unexpiring_topics(
 }
 
 /// The sinks that read the dead letters of other sinks.
-#[derive(Default)]
-pub(super) struct DeadLetters {
+struct DeadLetters {
     /// Those that would pass a rejected record back and forth for ever.
-    pub loops: Vec<String>,
+    loops: Vec<String>,
     /// The first one that reads them in one direction, and only because a pattern matches them.
-    pub matched: Option<String>,
+    matched: Option<String>,
 }
 
-pub(super) async fn dead_letters(caches: &Caches, connect: &RivvenConnect) -> DeadLetters {
-    let (key, mut found) = (ObjectKey::of(connect), DeadLetters::default());
+async fn dead_letters(caches: &Caches, connect: &RivvenConnect) -> DeadLetters {
+    let (key, mut loops, mut matched) = (ObjectKey::of(connect), Vec::new(), None);
     if connect.spec.sinks.is_empty() {
-        return found;
+        return DeadLetters { loops, matched };
     }
     let readers = Readers::of(caches, connect.spec.cluster_ref.target(key.namespace));
     for peer in readers.iter() {
         let peer_key = ObjectKey::of(peer);
-        for other in peer.spec.sinks.iter().filter(|it| it.enabled) {
+        for other in peer.spec.enabled_sinks() {
             let Some(topic) = &other.dead_letter_topic else {
                 continue;
             };
@@ -140,25 +190,22 @@ pub(super) async fn dead_letters(caches: &Caches, connect: &RivvenConnect) -> De
                 let (name, own_topic) = (&sink.name, sink.dead_letter_topic.as_ref());
                 let is_mutual = own_topic.is_some_and(|it| subscription(other).reads(it));
                 let is_new = peer_key.uid != key.uid || *name < other.name;
-                if is_mutual && is_new && found.loops.len() < MAX_LISTED {
-                    found.loops.push(format!(
+                if is_mutual && is_new && loops.len() < MAX_LISTED {
+                    loops.push(format!(
                         "sink {name} and {writer} read each other's dead letters, so a record that both reject circles for ever: choose a deadLetterTopic that their topics do not match"
                     ));
-                } else if !is_mutual && found.matched.is_none() && !sink.topics.contains(topic) {
-                    found.matched = Some(format!(
+                } else if !is_mutual && matched.is_none() && !sink.topics.contains(topic) {
+                    matched = Some(format!(
                         "sink {name} also delivers the dead letters of {writer}, because a pattern matches {topic}: choose another deadLetterTopic, or add that name to topics if you want them"
                     ));
                 }
             }
         }
     }
-    found
+    DeadLetters { loops, matched }
 }
 
-pub(super) fn future_starts(
-    connect: &RivvenConnect,
-    now: DateTime<Utc>,
-) -> impl Iterator<Item = String> {
+fn future_starts(connect: &RivvenConnect, now: DateTime<Utc>) -> impl Iterator<Item = String> {
     let sinks = connect.spec.sinks.iter();
     let future = sinks.filter(move |sink| matches!(start_time(sink), Ok(Some(time)) if time > now));
     future.take(MAX_LISTED).map(|sink| {

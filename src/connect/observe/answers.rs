@@ -4,38 +4,40 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use rivven_fsm::connect::choice::{
-    Backlog, Checks, Choice, Facts, Refusals, Selection, Settings, Spec, SpecState, Transport,
+    Backlog, Checks, Choice, Inputs, Refusals, Selection, Settings, Spec, SpecState, Transport,
     Verdict,
 };
-use rivven_fsm::connect::{Connector, Object, RequestedConnector};
+use rivven_fsm::connect::{
+    Connector, Object, RequestedConnector, RequestedSpec, Rollout, SpecObservation,
+};
 
 use super::scope::Scope;
-use super::spec::Draft;
-use super::view::ConnectView;
+use super::spec::{Draft, SpecView};
 use super::{admission, drain};
 use crate::api::RivvenConnect;
 
 pub(super) struct Answers<'a> {
     pub scope: Scope<'a>,
     pub connect: &'a RivvenConnect,
-    pub facts: &'a Facts<'a>,
-    pub requested: Box<Draft<'a>>,
-    /// The accepted spec, once the choice has asked about it.
-    pub accepted: Option<Box<Draft<'a>>>,
+    pub inputs: &'a Inputs<'a>,
+    /// The spec that the choice asks about.
+    pub draft: Box<Draft<'a>>,
+    /// The view of each spec, once the choice has asked for it.
+    pub requested: Option<Box<SpecView>>,
+    pub accepted: Option<Box<SpecView>>,
 }
 
-impl<'a> Answers<'a> {
-    fn current(&mut self) -> &mut Draft<'a> {
-        self.accepted.as_mut().unwrap_or(&mut self.requested)
-    }
-
-    pub(super) fn into_view(self, choice: Choice) -> ConnectView {
-        let mut view = match self.accepted.filter(|_| choice.hold.is_some()) {
-            Some(accepted) => with_requested(accepted.view, self.requested.view, self.facts.moves),
-            None => self.requested.view,
-        };
-        choice.report(&mut view.findings.edit);
-        view
+impl Answers<'_> {
+    #[expect(
+        clippy::expect_used,
+        reason = "every choice observes the requested spec"
+    )]
+    pub(super) fn into_view(self, choice: &Choice) -> Box<SpecView> {
+        let requested = self.requested.expect("the requested spec was observed");
+        match self.accepted.filter(|_| choice.hold.is_some()) {
+            Some(accepted) => Box::new(with_requested(*accepted, *requested, self.inputs.moves)),
+            None => requested,
+        }
     }
 
     fn accepted_connect(&self, selection: &Selection) -> Option<Box<RivvenConnect>> {
@@ -55,38 +57,43 @@ impl Checks for Answers<'_> {
             && let Some(connect) = self.accepted_connect(selection)
         {
             let draft = Draft::begin(self.scope, Cow::Owned(*connect), selection.spec);
-            self.accepted = Some(Box::pin(draft).await);
+            self.draft = Box::pin(draft).await;
         }
-        self.current().transport()
+        self.draft.transport()
     }
 
     async fn refusals(&mut self, selection: &Selection) -> Option<Refusals> {
-        Box::pin(self.current().refusals(selection)).await
+        Box::pin(self.draft.refusals(selection)).await
     }
 
     async fn validation(&mut self, changed: &BTreeSet<Connector>) -> Verdict {
-        Box::pin(self.requested.validation(changed)).await
+        Box::pin(self.draft.validation(changed)).await
     }
 
     async fn observe(&mut self, selection: &Selection) -> SpecState {
-        let facts = self.facts;
-        let draft = self.current();
-        Box::pin(draft.finish(facts, selection)).await;
-        let mut state = SpecState::of(&draft.view.observation, &draft.view.findings);
-        state.has_slots = !draft.view.slots.is_empty();
+        let view = Box::pin(self.draft.finish(self.inputs, selection)).await;
+        let state = SpecState::of(&view.observed, !view.reports.slots.is_empty());
+        match selection.spec {
+            Spec::Requested => self.requested = Some(view),
+            Spec::Accepted | Spec::Draining => self.accepted = Some(view),
+        }
         state
     }
 
     async fn backlog(&mut self, sinks: &[(Connector, Settings)]) -> Backlog {
-        let (scope, connect) = (self.scope, self.connect);
-        Box::pin(drain::backlog(&scope, connect, &self.current().view, sinks)).await
+        let Some(view) = &self.accepted else {
+            let why = "that cluster has not been checked yet".to_owned();
+            return Backlog::Unknown { why };
+        };
+        Box::pin(drain::backlog(&self.scope, self.connect, view, sinks)).await
     }
 }
 
-/// Adds to the view of the accepted spec the connectors that wait for the requested one, and its checks.
-fn with_requested(mut view: ConnectView, mut requested: ConnectView, moves: bool) -> ConnectView {
-    let connectors = &mut view.observation.requested.connectors;
-    for connector in requested.observation.requested.connectors {
+/// Returns the view of the accepted spec with the connectors that wait for the requested one, and its checks.
+fn with_requested(accepted: SpecView, requested: SpecView, moves: bool) -> SpecView {
+    let (held, next) = (accepted.observed, requested.observed);
+    let mut connectors = held.requested.connectors;
+    for connector in next.requested.connectors {
         if connectors.iter().all(|it| it.id != connector.id) {
             connectors.push(RequestedConnector {
                 refusal: None,
@@ -94,18 +101,34 @@ fn with_requested(mut view: ConnectView, mut requested: ConnectView, moves: bool
             });
         }
     }
-    let certificate = requested.findings.rollout.certificate;
-    if certificate.as_ref().is_some_and(|it| it.problem.is_some()) {
-        view.findings.rollout.certificate = certificate;
-    }
-    view.findings.edit.job = requested.findings.edit.job;
-    view.validation_job = requested.validation_job;
+    let mut rendered = accepted.rendered;
     if moves {
-        view.findings.rollout.job = requested.findings.rollout.job;
-        view.desired
-            .extend(requested.desired.remove_entry(&Object::CheckJob));
-        view.live
-            .extend(requested.live.remove_entry(&Object::CheckJob));
+        let (own, mut other) = (&mut rendered.objects, requested.rendered.objects);
+        own.desired
+            .extend(other.desired.remove_entry(&Object::CheckJob));
+        own.live.extend(other.live.remove_entry(&Object::CheckJob));
     }
-    view
+    let invalid = next.rollout.certificate.filter(|it| it.problem.is_some());
+    let observed = SpecObservation {
+        requested: RequestedSpec {
+            connectors,
+            ..held.requested
+        },
+        rollout: Rollout {
+            certificate: invalid.or(held.rollout.certificate),
+            job: if moves {
+                next.rollout.job
+            } else {
+                held.rollout.job
+            },
+            ..held.rollout
+        },
+        ..held
+    };
+    SpecView {
+        observed,
+        rendered,
+        validation: requested.validation,
+        ..accepted
+    }
 }

@@ -1,8 +1,8 @@
 //! Finds out whether a connect runs the worker in the operator's own image, and keeps from the released worker
 //! the connectors with which it would lose records.
 
-use rivven_fsm::connect::{Candidate, Connector, DefaultWorker, Obstacle};
-use rivven_fsm::{Cause, Reason};
+use rivven_fsm::connect::{Candidate, Connector, DefaultWorker, Obstacle, worker_of};
+use rivven_fsm::status::{Cause, Reason};
 
 use super::accepted::{Accepted, Entry};
 use super::view::enabled_connectors;
@@ -13,9 +13,8 @@ use crate::api::{RivvenConnect, RivvenConnectSpec};
 use crate::connect::render::connector_type::ConnectorType;
 use crate::connect::render::image::{LAST_TESTED, RELEASED_IMAGE, USE_SHIPPED, has_released_name};
 use crate::k8s::key::ObjectKey;
-use crate::k8s::ownership::is_controlled;
-use crate::names;
 use crate::observer::Observer;
+use crate::shared::accepted_connect::own_config_map;
 
 /// The worker that the requested spec runs.
 pub(super) enum RequestedWorker {
@@ -40,10 +39,7 @@ impl RequestedWorker {
         if spec.image != RELEASED_IMAGE {
             return Self::Released;
         }
-        let name = names::connect_config(key.name);
-        let map = observer.caches.config_maps.get(key.namespace, &name);
-        let was_bundled = map
-            .filter(|it| is_controlled(&it.metadata, key.uid))
+        let was_bundled = own_config_map(&observer.caches, key)
             .map(|it| it.metadata.has(annotations::BUNDLED_WORKER))
             .or_else(|| existing.are_bundled());
         // A connect that comes from another image has never had the released worker, and chooses like a new one.
@@ -134,6 +130,6 @@ fn type_on_released<'a>(
     }
     // Without `accepted.json`, only the placement tells what runs, and a stopped connect has none.
     let is_stopped = accepted.config_map.is_some() && accepted.placement.is_empty();
-    let is_placed = accepted.placement.values().any(|it| it.contains(id));
+    let is_placed = worker_of(&accepted.placement, id).is_some();
     (is_stopped || is_placed).then_some(requested)
 }

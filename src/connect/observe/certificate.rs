@@ -7,6 +7,7 @@ use super::secrets::secret_data;
 use super::transport::Transport;
 use super::worker_tls::own_ca;
 use crate::api::RivvenConnect;
+use crate::broker::expiry::Expiry;
 use crate::broker::tls::{check_client, disbelief};
 use crate::connect::render::tls::WorkerTls;
 use crate::connect::render::translate::SecretData;
@@ -26,28 +27,37 @@ pub(super) async fn observe(
         return Ok(None);
     };
     let secret = WorkerTls::of(key.name, tls).and_then(|it| it.secret);
-    let mut validity = Validity::default();
     if let Some(mismatch) = mismatch(&transport, tls.enabled, secret.is_some()) {
         let name = &connect.spec.cluster_ref.name;
-        validity.problem = Some(format!("tls.enabled: RivvenCluster {name} {mismatch}"));
-        return Ok(Some(validity));
+        return Ok(Some(Validity {
+            problem: Some(format!("tls.enabled: RivvenCluster {name} {mismatch}")),
+            ..Validity::default()
+        }));
     }
     let brokers = transport.served.filter(|it| it.certificate.is_some());
     let (Some(brokers), Some(secret)) = (brokers, secret) else {
         return Ok(None);
     };
     // A missing Secret is reported as a prerequisite.
-    let Some(data) =
-        secret_data(&observer.reader, &observer.limits, key.namespace, &secret).await?
-    else {
+    let Some(data) = secret_data(observer, key.namespace, &secret).await? else {
         return Ok(None);
     };
-    validity.is_issued = tls.cert_secret_name.is_none();
-    if let Err(why) = check(&data, &brokers, &mut validity, now) {
-        validity.problem = Some(format!("Secret {secret}: {why}"));
-    }
-    validity.secret = secret;
-    Ok(Some(validity))
+    let is_issued = tls.cert_secret_name.is_none();
+    let (expiry, problem) = match client_expiry(&data, &brokers, now) {
+        Err(why) => (Expiry::default(), Some(why)),
+        // With an issuer, workers get the brokers' own CA.
+        Ok(expiry) if is_issued => (expiry, None),
+        Ok(expiry) => (expiry, distrust(&data, &brokers, now)),
+    };
+    Ok(Some(Validity {
+        is_issued,
+        problem: problem.map(|why| format!("Secret {secret}: {why}")),
+        begins: expiry.begins,
+        expires: expiry.certificate,
+        ca_expires: expiry.ca,
+        secret,
+        ..Validity::default()
+    }))
 }
 
 /// Returns why the spec of a connect does not fit what its cluster serves.
@@ -63,31 +73,32 @@ fn mismatch(transport: &Transport, is_enabled: bool, has_secret: bool) -> Option
     }
 }
 
-fn check(
+/// Checks the client certificate. Only brokers that ask for one need it.
+fn client_expiry(
     data: &SecretData,
     brokers: &BrokerTls,
-    validity: &mut Validity,
     now: DateTime<Utc>,
-) -> Result<(), String> {
+) -> Result<Expiry, String> {
     match (data.get("tls.crt"), data.get("tls.key")) {
         (Some(certificate), Some(key)) => {
             let mutual = brokers.presented().filter(|_| brokers.is_mutual());
-            let expiry = check_client(certificate, key, mutual.as_ref(), now)?;
-            (validity.begins, validity.expires) = (expiry.begins, expiry.certificate);
-            validity.ca_expires = expiry.ca;
+            check_client(certificate, key, mutual.as_ref(), now)
         }
-        (None, None) if !brokers.is_mutual() => {}
-        _ => return Err("a client certificate needs both tls.crt and tls.key".to_owned()),
+        (None, None) if !brokers.is_mutual() => Ok(Expiry::default()),
+        _ => Err("a client certificate needs both tls.crt and tls.key".to_owned()),
     }
-    // With an issuer, or without `ca.crt`, workers get the brokers' own CA.
-    let ca = own_ca(data).filter(|_| !validity.is_issued);
-    let (Some(ca), Some(certificate)) = (ca, &brokers.certificate) else {
-        return Ok(());
-    };
-    let ca = String::from_utf8_lossy(ca);
-    disbelief(&ca, certificate, brokers.verified_name(), now).map_or(Ok(()), |why| {
-        Err(format!(
-            "with its ca.crt, workers do not accept the brokers' certificate ({why}); without ca.crt, they follow the cluster"
-        ))
-    })
+}
+
+/// Returns why workers would refuse the brokers. Without `ca.crt`, they get the brokers' own CA.
+fn distrust(data: &SecretData, brokers: &BrokerTls, now: DateTime<Utc>) -> Option<String> {
+    let ca = String::from_utf8_lossy(own_ca(data)?);
+    let why = disbelief(
+        &ca,
+        brokers.certificate.as_ref()?,
+        brokers.verified_name(),
+        now,
+    )?;
+    Some(format!(
+        "with its ca.crt, workers do not accept the brokers' certificate ({why}); without ca.crt, they follow the cluster"
+    ))
 }

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use kube::ResourceExt;
 use rivven_fsm::connect::Connector;
-use rivven_fsm::connect::choice::{Change, ConnectorFacts, Facts};
-use rivven_fsm::topic::Cluster;
+use rivven_fsm::connect::choice::{Change, ConnectorFacts, Inputs};
+use rivven_fsm::facts::Cluster;
 
 use super::accepted::Entry;
 use super::scope::Scope;
@@ -16,7 +16,8 @@ use super::workers::running;
 use crate::annotations::{self, Annotations};
 use crate::api::RivvenConnect;
 use crate::api::connectors::{SourceConnector, Table};
-use crate::connect::render::translate::{SecretData, is_credential};
+use crate::connect::render::checks::is_credential;
+use crate::connect::render::translate::SecretData;
 use crate::connect::render::webhook;
 use crate::k8s::key::ObjectKey;
 use crate::observer::Observer;
@@ -50,31 +51,31 @@ const HIDE_NOTHING: &[&str] = &[
     "verify",
 ];
 
-pub(super) async fn facts<'a>(
+pub(super) async fn inputs<'a>(
     scope: Scope<'a>,
     connect: &'a RivvenConnect,
     requested: &Draft<'_>,
-) -> Facts<'a> {
+) -> Inputs<'a> {
     let (spec, namespace) = (&connect.spec, ObjectKey::of(connect).namespace);
-    let mut facts = Facts {
+    let mut inputs = Inputs {
         replicas: spec.replicas,
         generation: connect.metadata.generation.unwrap_or_default(),
         confirmed_move: connect.annotations().load(annotations::CONFIRM_MOVE),
         can_validate: requested.has_own_worker() && !pod_check::is_skipped(connect),
-        ..Facts::default()
+        ..Inputs::default()
     };
     for sink in spec.sinks.iter().filter(|it| !it.enabled) {
-        facts.disabled_groups.insert(&sink.consumer_group);
+        inputs.disabled_groups.insert(&sink.consumer_group);
     }
     let mut ids: BTreeSet<_> = running(scope.existing).into_values().flatten().collect();
     ids.extend(enabled_connectors(spec));
     if let Some(accepted) = &scope.accepted.spec {
         ids.extend(enabled_connectors(accepted));
-        facts.accepted_replicas = Some(accepted.replicas);
-        facts.changes_tls = spec.tls != accepted.tls;
+        inputs.accepted_replicas = Some(accepted.replicas);
+        inputs.changes_tls = spec.tls != accepted.tls;
         let previous = &accepted.cluster_ref;
         // A deleted cluster has no records left to deliver.
-        facts.moves = previous.target(namespace) != spec.cluster_ref.target(namespace)
+        inputs.moves = previous.target(namespace) != spec.cluster_ref.target(namespace)
             && resolve_cluster(&scope.observer.caches, namespace, previous) != Cluster::Missing;
     }
     for id in ids {
@@ -91,9 +92,9 @@ pub(super) async fn facts<'a>(
                 .map(subscription),
             requested: entry.and_then(Entry::sink).map(subscription),
         };
-        facts.connectors.insert(id, connector);
+        inputs.connectors.insert(id, connector);
     }
-    facts
+    inputs
 }
 
 async fn change(
@@ -181,7 +182,7 @@ async fn has_other_secret(
         return before.config_secret_ref != after.config_secret_ref;
     };
     for name in [requested, accepted] {
-        match secret_data(&observer.reader, &observer.limits, namespace, name).await {
+        match secret_data(observer, namespace, name).await {
             Ok(Some(data)) => {
                 let Some(values) = values else {
                     return name != accepted;

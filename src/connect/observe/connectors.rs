@@ -3,23 +3,24 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use rivven_fsm::connect::{Connector, Observation, Slot, TopicRules};
-use rivven_fsm::{Cause, Reason};
+use rivven_fsm::connect::{Connector, Slot, TopicRules};
+use rivven_fsm::facts::Cluster;
+use rivven_fsm::status::{Cause, Reason};
 use tokio::task::yield_now;
 
 use super::accepted::Entry;
-use super::login::Observed;
+use super::login::Access;
 use super::scope::Scope;
 use super::secrets::Secrets;
 use super::slots::Claims;
-use super::topics::{TopicFacts, check_name, read_by};
+use super::topics::{check_name, read_by, rules};
 use super::view::{enabled_connectors, source_id};
 use super::{server_ids, webhooks};
 use crate::api::RivvenConnect;
 use crate::api::connectors::{SinkConnector, SourceConnector};
+use crate::connect::render::checks;
 use crate::connect::render::image::is_shipped;
 use crate::connect::render::translate::{self, SecretData, Translated};
-use crate::k8s::key::ObjectKey;
 use crate::shared::packs;
 
 /// The connectors that have their last accepted settings, each with the values of its Secret.
@@ -34,7 +35,6 @@ pub(super) struct Checks<'a> {
     pub kept: &'a Kept,
 }
 
-#[derive(Default)]
 pub(super) struct Outcome {
     pub translated: BTreeMap<Connector, Translated>,
     pub refused: BTreeMap<Connector, Cause>,
@@ -47,17 +47,21 @@ impl Checks<'_> {
     /// Translates or refuses each enabled connector that has not completed.
     pub(super) async fn run(
         &self,
-        observed: &Observation,
+        cluster: &Cluster,
         topics: &BTreeSet<String>,
-        access: &Observed,
+        access: &Access,
     ) -> Outcome {
         let (connect, spec) = (self.connect, &self.connect.spec);
-        let facts = TopicFacts::of(self.scope.observer, connect, &observed.cluster);
-        let rules = facts.rules(connect, &observed.cluster, topics);
+        let rules = rules(self.scope.observer, connect, cluster, topics);
         let mut forbidden = access.forbidden(connect);
         let completed = self.scope.existing.completed(spec);
         let claims = Claims::of(self.scope, connect, |it| self.secret(&source_id(it)).ok());
-        let mut outcome = Outcome::default();
+        let mut outcome = Outcome {
+            translated: BTreeMap::new(),
+            refused: BTreeMap::new(),
+            reads: BTreeMap::new(),
+            slots: claims.wanted.clone(),
+        };
         for id in enabled_connectors(spec).filter(|id| !completed.contains_key(id)) {
             yield_now().await;
             let Some(entry) = Entry::of(spec, &id) else {
@@ -80,7 +84,6 @@ impl Checks<'_> {
                 Err(refusal) => drop(outcome.refused.insert(id, refusal)),
             }
         }
-        outcome.slots = claims.wanted;
         outcome
     }
 
@@ -131,7 +134,7 @@ impl Checks<'_> {
             )?;
         }
         webhooks::own_port(self.connect, source)?;
-        translate::check_source(source, &spec.image, &spec.version)?;
+        checks::check_source(source, &spec.image, &spec.version)?;
         translate::source(source, &spec.image, secret?)
     }
 
@@ -162,16 +165,14 @@ impl Checks<'_> {
             let message = format!("topics: no topic matches {}", sink.topics.join(", "));
             return Err(Cause::new(Reason::TopicMissing, message));
         }
-        let cluster = spec
-            .cluster_ref
-            .target(ObjectKey::of(self.connect).namespace);
+        let cluster = self.connect.target();
         let caches = &self.scope.observer.caches;
         if !is_shipped(&spec.image)
             && let Some(why) = read
                 .iter()
                 .find_map(|it| packs::in_topic(caches, cluster, it))
         {
-            return Err(translate::cannot_unpack(&why));
+            return Err(checks::cannot_unpack(&why));
         }
         translate::sink(sink, &spec.image, read, self.secret(id)?)
     }

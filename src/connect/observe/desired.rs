@@ -1,100 +1,174 @@
-//! Adds the desired topics, placement and objects to the view of a connect whose cluster is Ready.
+//! Finds the desired topics, placement and objects of a connect whose cluster is Ready.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::mem::take;
+use std::sync::Arc;
 
 use chrono::SubsecRound;
-use rivven_fsm::connect::choice::{Facts, Selection, Settings, Starts};
-use rivven_fsm::connect::{Assignment, Connector, Object, Placement};
+use rivven_fsm::connect::choice::{Inputs, Selection, Settings, Starts};
+use rivven_fsm::connect::{Assignment, Connector, Object, Placement, Runs, Slot, Topics};
+use rivven_fsm::facts::{Cluster, Prerequisite, Presence};
 use serde_json::{Value, json};
 use tokio::task::yield_now;
 
 use super::admission::Checked;
-use super::connection::Connection;
-use super::leftovers::find_leftovers;
+use super::advice::Advice;
+use super::connection::Usable;
+use super::issuer::{self, Issuance};
+use super::leftovers::{Leftovers, find_leftovers};
 use super::objects::{Monitor, compare_connect, read_monitor};
 use super::restart::restarted_at;
 use super::scope::Scope;
 use super::secrets::{emptied_secrets, worker_secrets};
 use super::topics::to_create;
-use super::view::{ConnectView, sink_id};
-use super::workers::may_run;
-use super::{advice, issuer, worker_tls};
+use super::view::{Objects, Rendered, sink_id};
+use super::worker_tls;
+use super::workers::{may_run, running};
 use crate::api::RivvenConnect;
 use crate::api::connectors::StartOffset;
 use crate::connect::render;
-use crate::connect::render::login::{FORWARDER_ADDRESS, Login, PASSWORD_KEY};
-use crate::connect::render::tls::WorkerTls;
+use crate::connect::render::login::{FORWARDER_ADDRESS, PASSWORD_KEY};
+use crate::connect::render::translate::SecretData;
 use crate::k8s::error::ObserveError;
 use crate::k8s::key::ObjectKey;
-use crate::k8s::object;
 use crate::k8s::ownership::is_controlled;
+use crate::k8s::{object, pod};
 use crate::names;
 use crate::observer::Observer;
+use crate::shared::accepted_connect::overlaid;
+use crate::shared::brokers::Admin;
 use crate::shared::sinks::subscription;
 
-/// The view already has the live ConfigMap, if there is one.
-pub(super) async fn add_desired(
-    scope: &Scope<'_>,
-    connect: &RivvenConnect,
-    (facts, selection): (&Facts<'_>, &Selection),
-    connection: Connection,
-    mut checked: Checked,
-    view: &mut ConnectView,
-) -> Result<(), ObserveError> {
-    let (observer, key) = (scope.observer, ObjectKey::of(connect));
-    let Connection {
-        topics,
-        access,
-        tls,
-        ca,
-    } = connection;
-    let starts = |id: &Connector| {
-        checked.outcome.translated.contains_key(id) && selection.settings(id) == Settings::Requested
-    };
-    let cluster = &view.observation.cluster;
-    view.observation.topics = to_create(
-        observer,
-        connect,
-        cluster,
-        &topics,
-        starts,
-        &selection.refusals,
-    );
-    view.reads = take(&mut checked.outcome.reads);
-    view.slots = take(&mut checked.outcome.slots);
-    view.kept_secrets = checked.kept.values().flatten().cloned().collect();
+/// What a spec asks for, compared with what exists.
+pub(super) struct Desired {
+    pub rendered: Rendered,
+    pub topics: Topics,
+    pub placement: Placement,
+    pub compared: Vec<(Object, Presence)>,
+    pub leftovers: Vec<(Object, String)>,
+    pub unmonitored: bool,
+    pub unsupported: Vec<String>,
+    pub prerequisites: Vec<Prerequisite>,
+    /// The replication slots that the sources want.
+    pub slots: Vec<Slot>,
+    /// The accepted values that refused connectors run with, until they are redacted from the workers' output.
+    pub kept_secrets: Vec<Arc<SecretData>>,
+    pub advice: Advice,
+}
 
-    let config_map = view.live.get(&Object::ConfigMap);
-    let own = config_map.filter(|map| is_controlled(&object::metadata(map), key.uid));
-    let noted = own.map(render::noted).unwrap_or_default();
-    view.observation.placement = place(scope, selection, &checked, own);
-    view.starts = Starts::new(
-        &scope.accepted.pattern_times,
-        facts,
-        selection,
-        &view.observation,
-        view.findings.created.unwrap_or_default(),
-        // The timestamps of records have milliseconds.
-        scope.now.trunc_subsecs(3),
-    );
-    if scope.has_own_worker(&connect.spec) {
-        add_start_times(&view.starts, &mut checked);
+impl Desired {
+    /// While a spec cannot be rendered, what is deployed stays in force.
+    pub(super) fn nothing(scope: &Scope<'_>, connect: &RivvenConnect, topics: Topics) -> Self {
+        let accepted = scope.accepted.spec.as_deref();
+        Self {
+            rendered: Rendered {
+                in_force: Box::new(
+                    accepted.map_or_else(|| connect.clone(), |it| overlaid(connect, it)),
+                ),
+                objects: Objects::default(),
+                reads: BTreeMap::new(),
+                starts: Starts::default(),
+            },
+            topics,
+            placement: Placement {
+                runs: running(scope.existing),
+                waiting: Vec::new(),
+            },
+            compared: Vec::new(),
+            leftovers: Vec::new(),
+            unmonitored: false,
+            unsupported: Vec::new(),
+            prerequisites: Vec::new(),
+            slots: Vec::new(),
+            kept_secrets: Vec::new(),
+            advice: Advice::of_spec(connect),
+        }
     }
-    render_connect(
-        observer,
-        &checked,
-        tls.as_ref(),
-        access.login.as_ref(),
-        &noted,
-        view,
-    )
-    .await?;
-    view.in_force = checked.connect;
-    add_advice(scope, &topics, view).await;
-    worker_tls::copy_ca(ca, view);
-    compare_connect(observer, key, view).await?;
-    issuer::require_secret(scope, key, view).await
+
+    /// `config_map` is the live one, which may be somebody else's.
+    pub(super) async fn render(
+        scope: &Scope<'_>,
+        connect: &RivvenConnect,
+        (inputs, selection): (&Inputs<'_>, &Selection),
+        (cluster, admin, usable): (&Cluster, &Admin, &Usable),
+        mut checked: Checked,
+        config_map: Option<Value>,
+    ) -> Result<Self, ObserveError> {
+        let (observer, key) = (scope.observer, ObjectKey::of(connect));
+        let is_starting = |id: &Connector| {
+            checked.outcome.translated.contains_key(id)
+                && selection.settings(id) == Settings::Requested
+        };
+        let topics = to_create(
+            observer,
+            connect,
+            cluster,
+            &usable.topics,
+            is_starting,
+            &selection.refusals,
+        );
+        let own = config_map
+            .as_ref()
+            .filter(|map| is_controlled(&object::metadata(map), key.uid));
+        let recorded = own.map(render::recorded_objects).unwrap_or_default();
+        let placement = place(scope, selection, &checked, own);
+        let created = connect.metadata.creation_timestamp.as_ref();
+        let starts = Starts::new(
+            &scope.accepted.pattern_times,
+            inputs,
+            selection,
+            cluster,
+            &placement.runs,
+            created.map(pod::time).unwrap_or_default(),
+            // The timestamps of records have milliseconds.
+            scope.now.trunc_subsecs(3),
+        );
+        if scope.has_own_worker(&connect.spec) {
+            add_start_times(&starts, &mut checked);
+        }
+        let Rendering {
+            mut objects,
+            leftovers,
+            unmonitored,
+        } = render_objects(observer, &checked, usable, &placement.runs, &recorded).await?;
+        objects
+            .live
+            .extend(config_map.map(|it| (Object::ConfigMap, it)));
+        let in_force = checked.connect;
+        let advice = Advice::observe(
+            observer,
+            &in_force,
+            (cluster, admin),
+            &usable.topics,
+            scope.now,
+        )
+        .await;
+        worker_tls::copy_ca(usable.ca.clone(), &mut objects);
+        let comparison = compare_connect(observer, key, &mut objects).await?;
+        let (mut compared, mut prerequisites) = (comparison.objects, Vec::new());
+        match issuer::observe(scope, key, &compared).await? {
+            Issuance::Unchecked => {}
+            Issuance::Required(secret) => prerequisites.push(secret),
+            Issuance::Awaited => compared.retain(|(object, _)| *object == Object::Certificate),
+        }
+        Ok(Self {
+            rendered: Rendered {
+                in_force,
+                objects,
+                reads: checked.outcome.reads,
+                starts,
+            },
+            topics,
+            placement,
+            compared,
+            leftovers,
+            unmonitored,
+            unsupported: comparison.unsupported,
+            prerequisites,
+            slots: checked.outcome.slots,
+            kept_secrets: checked.kept.into_values().flatten().collect(),
+            advice,
+        })
+    }
 }
 
 /// The validation must not get these times: until they are stored, each reconcile would replace its Job.
@@ -134,28 +208,21 @@ fn place(
     )
 }
 
-async fn add_advice(scope: &Scope<'_>, topics: &BTreeSet<String>, view: &mut ConnectView) {
-    view.findings.ignored_topic_configs = advice::ignored_topic_configs(scope.observer, view).await;
-    let (caches, connect, findings) = (&scope.observer.caches, &view.in_force, &mut view.findings);
-    findings.unreliable_sinks = render::risks::losses(&connect.spec);
-    findings.unexpiring_topics = advice::unexpiring_topics(caches, connect, topics).await;
-    let dead_letters = advice::dead_letters(caches, connect).await;
-    findings.matched_dead_letters = dead_letters.matched;
-    findings.connector_warnings = dead_letters.loops;
-    findings
-        .connector_warnings
-        .extend(advice::future_starts(connect, scope.now));
+struct Rendering {
+    objects: Objects,
+    leftovers: Vec<(Object, String)>,
+    unmonitored: bool,
 }
 
-/// Renders the desired objects. `noted` lists the unwatched objects that are recorded as created.
-async fn render_connect(
+/// Renders the desired objects. `recorded` lists the unwatched objects that are recorded as created.
+async fn render_objects(
     observer: &Observer,
     checked: &Checked,
-    tls: Option<&WorkerTls>,
-    login: Option<&Login>,
-    noted: &BTreeSet<Object>,
-    view: &mut ConnectView,
-) -> Result<(), ObserveError> {
+    usable: &Usable,
+    runs: &Runs,
+    recorded: &BTreeSet<Object>,
+) -> Result<Rendering, ObserveError> {
+    let (tls, login) = (usable.tls.as_ref(), usable.access.login.as_ref());
     let (connect, translated) = (&*checked.connect, &checked.outcome.translated);
     let (key, spec) = (ObjectKey::of(connect), &connect.spec);
     let (cluster_ns, cluster) = spec.cluster_ref.target(key.namespace);
@@ -165,8 +232,8 @@ async fn render_connect(
         _ => (&*broker, tls),
     };
     let mut files = BTreeMap::new();
-    for run in view.observation.placement.runs.clone() {
-        files.extend(render::config_files(
+    for run in runs.clone() {
+        files.extend(render::files(
             spec,
             address,
             own_tls,
@@ -179,22 +246,19 @@ async fn render_connect(
         let password = login.map(|it| (PASSWORD_KEY.to_owned(), it.password.clone()));
         file.variables.extend(password);
     }
-    let secrets = worker_secrets(&observer.reader, key, &files, view).await?;
-    let mut remaining =
-        find_leftovers(&observer.caches, &observer.reader, key, spec, noted, view).await?;
-    let is_placed = |id| {
-        view.observation
-            .placement
-            .runs
-            .values()
-            .any(|it| it.contains(id))
-    };
+    let mut objects = Objects::default();
+    let secrets = worker_secrets(&observer.reader, key, &files, &mut objects).await?;
+    let Leftovers {
+        to_delete,
+        mut remaining,
+    } = find_leftovers(observer, key, spec, recorded, &mut objects).await?;
+    let is_placed = |id| runs.values().any(|it| it.contains(id));
     let mut kept = checked.kept.keys().filter(|id| translated.contains_key(id));
     let emptied = if kept.all(is_placed) {
-        emptied_secrets(&observer.reader, key, &files, noted, view).await?
+        emptied_secrets(&observer.reader, key, &files, recorded, &mut objects).await?
     } else {
         // Until a refused connector has a worker again, its accepted values are only in its previous Secret.
-        remaining.extend(noted.iter().filter(|it| matches!(it, Object::Secret(_))));
+        remaining.extend(recorded.iter().filter(|it| matches!(it, Object::Secret(_))));
         BTreeSet::new()
     };
     let metrics = &spec.settings.metrics;
@@ -203,19 +267,19 @@ async fn render_connect(
     } else {
         Monitor::Disabled
     };
-    view.observation.unmonitored = matches!(monitor, Monitor::NoSuchKind);
+    let unmonitored = matches!(monitor, Monitor::NoSuchKind);
     let input = render::Input {
         name: key.name,
         namespace: key.namespace,
         uid: key.uid,
         spec,
         restarted_at: None,
-        runs: &view.observation.placement.runs,
+        runs,
         files: &files,
         secrets: &secrets,
         monitors: matches!(monitor, Monitor::Missing | Monitor::Exists(_)),
         emptied: &emptied,
-        noted: &remaining,
+        recorded: &remaining,
     };
     let mut workers = BTreeMap::new();
     for (index, file) in &files {
@@ -231,7 +295,7 @@ async fn render_connect(
         }));
         yield_now().await;
     }
-    view.desired = render::with_shared_objects(&input, workers);
+    objects.desired = render::with_shared_objects(&input, workers);
     let policy = observer
         .caches
         .policies
@@ -240,10 +304,14 @@ async fn render_connect(
         || policy.is_some_and(|live| is_controlled(&live.metadata, key.uid))
     {
         let policy = render::network_policy(&input, observer.settings.namespace.as_deref());
-        view.desired.insert(Object::NetworkPolicy, json!(policy));
+        objects.desired.insert(Object::NetworkPolicy, json!(policy));
     }
     if let Monitor::Exists(Some(live)) = monitor {
-        view.live.insert(Object::ServiceMonitor, live);
+        objects.live.insert(Object::ServiceMonitor, live);
     }
-    Ok(())
+    Ok(Rendering {
+        objects,
+        leftovers: to_delete,
+        unmonitored,
+    })
 }

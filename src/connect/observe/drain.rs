@@ -2,11 +2,12 @@
 
 use rivven_fsm::connect::Connector;
 use rivven_fsm::connect::choice::{Backlog, Settings};
-use rivven_fsm::topic::Cluster;
+use rivven_fsm::facts::Cluster;
 
 use super::accepted::Entry;
 use super::scope::Scope;
-use super::view::{ConnectView, sink_id};
+use super::spec::SpecView;
+use super::view::sink_id;
 use crate::api::RivvenConnect;
 use crate::api::connectors::SinkConnector;
 use crate::broker::{BrokerAddress, Error, committed_offsets, next_record};
@@ -18,17 +19,17 @@ use crate::shared::sinks::subscription;
 pub(super) async fn backlog(
     scope: &Scope<'_>,
     requested: &RivvenConnect,
-    view: &ConnectView,
+    view: &SpecView,
     sinks: &[(Connector, Settings)],
 ) -> Backlog {
     let (Some((address, container)), Cluster::Ready { replicates, .. }) =
-        (&view.broker, &view.observation.cluster)
+        (&view.admin.broker, &view.observed.cluster)
     else {
         let why = "its broker could not be asked".to_owned();
         return Backlog::Unknown { why };
     };
     let (caches, namespace) = (&scope.observer.caches, ObjectKey::of(requested).namespace);
-    let (cluster_ns, cluster) = view.in_force.spec.cluster_ref.target(namespace);
+    let (cluster_ns, cluster) = view.rendered.in_force.spec.cluster_ref.target(namespace);
     let mut awaited = Vec::new();
     for (id, settings) in sinks {
         let entry = scope.accepted.selected(&requested.spec, id, *settings);
@@ -62,12 +63,12 @@ pub(super) async fn backlog(
 /// Asks the broker, because the lag in the status is cached, and also counts the markers of transactions.
 async fn undelivered(
     scope: &Scope<'_>,
-    view: &ConnectView,
+    view: &SpecView,
     sinks: &[(&SinkConnector, Settings)],
     broker @ (address, container): (&BrokerAddress, &str),
     replicates: bool,
 ) -> Result<Backlog, Error> {
-    let (brokers, token) = (&scope.observer.brokers, view.token.as_ref());
+    let (brokers, token) = (&scope.observer.brokers, view.admin.token.as_ref());
     let topics = brokers
         .topics(address, container, replicates, token)
         .await?

@@ -2,33 +2,38 @@
 
 use std::collections::BTreeSet;
 
-use rivven_fsm::cluster::Presence;
 use rivven_fsm::connect::Object;
+use rivven_fsm::facts::Presence;
 use serde_json::Value;
 
 use super::objects::{Monitor, monitor_key, read_monitor};
-use super::view::ConnectView;
+use super::view::Objects;
 use crate::api::RivvenConnectSpec;
 use crate::connect::render::service_ports;
-use crate::k8s::caches::Caches;
 use crate::k8s::error::ObserveError;
 use crate::k8s::key::ObjectKey;
 use crate::k8s::object;
 use crate::k8s::ownership::{ownership, uid_of};
-use crate::k8s::read::Reader;
 use crate::names;
+use crate::observer::Observer;
 
-/// Adds the Service and the `ServiceMonitor` to the view for deletion if the spec disables them.
-/// The `ServiceMonitor` is not watched, and is read only if it is `recorded` as created. Returns
-/// the objects that still exist and must stay recorded.
+pub(super) struct Leftovers {
+    /// The objects to delete, each with its uid.
+    pub to_delete: Vec<(Object, String)>,
+    /// The objects that still exist and must stay recorded.
+    pub remaining: BTreeSet<Object>,
+}
+
+/// Finds the Service and the `ServiceMonitor` if the spec disables them, and adds them to the live `objects`.
+/// The `ServiceMonitor` is not watched, and is read only if it is `recorded` as created.
 pub(super) async fn find_leftovers(
-    caches: &Caches,
-    reader: &Reader,
+    observer: &Observer,
     connect: ObjectKey<'_>,
     spec: &RivvenConnectSpec,
     recorded: &BTreeSet<Object>,
-    view: &mut ConnectView,
-) -> Result<BTreeSet<Object>, ObserveError> {
+    objects: &mut Objects,
+) -> Result<Leftovers, ObserveError> {
+    let (caches, reader) = (&observer.caches, &observer.reader);
     let metrics = &spec.settings.metrics;
     let mut found: Vec<(Object, Value)> = Vec::new();
     if service_ports(spec).is_empty() {
@@ -42,18 +47,20 @@ pub(super) async fn find_leftovers(
             found.push((Object::ServiceMonitor, live));
         }
     }
-    let mut remaining = BTreeSet::new();
+    let (mut to_delete, mut remaining) = (Vec::new(), BTreeSet::new());
     for (object, live) in found {
         match ownership(&object::metadata(&live), connect.uid) {
             Presence::Current => {
-                let uid = uid_of(&live);
-                view.observation.leftovers.push((object, uid));
-                view.live.insert(object, live);
+                to_delete.push((object, uid_of(&live)));
+                objects.live.insert(object, live);
                 remaining.insert(object);
             }
             Presence::Deleting => drop(remaining.insert(object)),
             _ => {}
         }
     }
-    Ok(remaining)
+    Ok(Leftovers {
+        to_delete,
+        remaining,
+    })
 }

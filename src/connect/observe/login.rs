@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use rivven_broker_client::access::{Policy, Right, User};
-use rivven_fsm::Cause;
 use rivven_fsm::connect::Connector;
+use rivven_fsm::status::Cause;
 
 use super::view::{sink_id, source_id};
 use crate::api::{RivvenCluster, RivvenConnect};
@@ -18,14 +18,14 @@ use crate::shared::access::logins::{Client, add_sink, add_source};
 use crate::shared::access::{state, tenants};
 
 #[derive(Default)]
-pub(super) struct Observed {
+pub(super) struct Access {
     /// `None`: the cluster needs none.
     pub login: Option<Login>,
     /// The cluster and its policy, if they confine the connect's namespace.
     confinement: Option<(Box<RivvenCluster>, Arc<AccessSecret>)>,
 }
 
-impl Observed {
+impl Access {
     pub(super) fn forbidden(&self, connect: &RivvenConnect) -> BTreeMap<Connector, Cause> {
         let confinement = self.confinement.as_ref();
         confinement.map_or_else(BTreeMap::new, |(cluster, written)| {
@@ -37,17 +37,13 @@ impl Observed {
 pub(super) async fn observe(
     observer: &Observer,
     connect: &RivvenConnect,
-) -> Result<Observed, String> {
-    let (caches, key, mut seen) = (
-        &observer.caches,
-        ObjectKey::of(connect),
-        Observed::default(),
-    );
+) -> Result<Access, String> {
+    let (caches, key) = (&observer.caches, ObjectKey::of(connect));
     let (namespace, name) = connect.spec.cluster_ref.target(key.namespace);
     let found = caches.clusters.get(namespace, name);
     let cluster = found.as_ref().and_then(|found| found.0.as_ref().ok());
     let Some(cluster) = cluster.filter(|it| state::needs_login(caches, ObjectKey::of(*it))) else {
-        return Ok(seen);
+        return Ok(Access::default());
     };
     let access = state::current(observer, ObjectKey::of(cluster)).await;
     let written = access.written.as_ref();
@@ -57,15 +53,15 @@ pub(super) async fn observe(
         Some(image) => Some(image.to_string()),
         None => return Err("this worker logs in through a container of the operator's image: start the operator with --backup-image, as its chart does".to_owned()),
     };
-    if tenants::is_confined(caches, cluster, key.namespace) {
-        seen.confinement = Some((Box::new(cluster.clone()), Arc::clone(written)));
-    }
-    seen.login = Some(Login {
-        password: state::password(written.seed(), &connect.login(), key.uid),
-        username: connect.login(),
-        forwarder,
-    });
-    Ok(seen)
+    let is_confined = tenants::is_confined(caches, cluster, key.namespace);
+    Ok(Access {
+        login: Some(Login {
+            password: state::password(written.seed(), &connect.login(), key.uid),
+            username: connect.login(),
+            forwarder,
+        }),
+        confinement: is_confined.then(|| (Box::new(cluster.clone()), Arc::clone(written))),
+    })
 }
 
 /// The proxy would refuse these connectors, but the operator itself creates their topics and commits

@@ -29,7 +29,7 @@ pub(super) async fn matched(
 ) -> Matched {
     let (reader, limits) = (&observer.reader, &observer.limits);
     let mut sinks = BTreeMap::<&String, Vec<&String>>::new();
-    for sink in connect.spec.sinks.iter().filter(|sink| sink.enabled) {
+    for sink in connect.spec.enabled_sinks() {
         for pattern in sink.topics.iter().filter(|topic| topic.contains('*')) {
             sinks.entry(&sink.name).or_default().push(pattern);
         }

@@ -1,14 +1,13 @@
 //! The live objects of a connect, compared with the desired ones.
 
-use rivven_fsm::cluster::Presence;
 use rivven_fsm::connect::{self as fsm, Object};
+use rivven_fsm::facts::Presence;
 use serde_json::Value;
 
 use super::secrets::compare_worker_secret;
-use super::view::ConnectView;
+use super::view::Objects;
 use crate::annotations::{self, Annotations};
-use crate::k8s::caches::Caches;
-use crate::k8s::compare::hash;
+use crate::k8s::compare::{hash, is_stale};
 use crate::k8s::error::ObserveError;
 use crate::k8s::key::ObjectKey;
 use crate::k8s::object;
@@ -27,14 +26,21 @@ pub(super) enum Monitor {
     Exists(Option<Value>),
 }
 
-/// Compares the desired objects with the live ones.
+pub(super) struct Comparison {
+    pub objects: Vec<(Object, Presence)>,
+    /// What the spec asks for, and this Kubernetes cluster lacks.
+    pub unsupported: Vec<String>,
+}
+
+/// Compares the desired objects with the live ones, which it adds.
 pub(super) async fn compare_connect(
     observer: &Observer,
     connect: ObjectKey<'_>,
-    view: &mut ConnectView,
-) -> Result<(), ObserveError> {
+    objects: &mut Objects,
+) -> Result<Comparison, ObserveError> {
+    let (mut compared, mut unsupported) = (Vec::new(), Vec::new());
     let cached_monitor = observer.reader.cache.get::<String>(&monitor_key(connect));
-    for (object, desired) in &view.desired {
+    for (object, desired) in &objects.desired {
         tokio::task::yield_now().await;
         let found = match object {
             Object::ServiceMonitor
@@ -46,29 +52,34 @@ pub(super) async fn compare_connect(
                 read_object(&observer.reader, connect, *object).await?
             }
             Object::Secret(_) | Object::ConfigMap | Object::ServiceMonitor => {
-                view.live.get(object).cloned()
+                objects.live.get(object).cloned()
             }
             Object::Certificate => match observer.reader.certificate(connect, desired).await {
                 Err(ObserveError::NoSuchKind { .. }) => {
                     let why = "tls.issuerRef: cert-manager is not installed; install it, or set tls.certSecretName";
-                    view.observation.requested.unsupported.push(why.to_owned());
+                    unsupported.push(why.to_owned());
                     None
                 }
                 found => found?,
             },
             Object::Service | Object::Worker(_) | Object::NetworkPolicy | Object::CheckJob => {
-                connect_object(&observer.caches, &observer.reader, connect, *object).await?
+                // A cache miss proves nothing, because watches select by the operator's labels, which a foreign
+                // object may lack.
+                let name = object_name(connect.name, *object);
+                observer
+                    .reader
+                    .owned(&observer.caches, object.kind(), connect.namespace, &name)
+                    .await?
             }
         };
         let presence = match object {
             Object::Secret(index) => compare_worker_secret(
-                &observer.reader,
-                &observer.memory,
+                observer,
                 connect,
                 *index,
                 desired,
                 found.as_ref(),
-                view.secrets.get(index),
+                objects.secrets.get(index),
             ),
             // It was up to date recently, so it was not read again.
             Object::ServiceMonitor if found.is_none() && cached_monitor == Some(hash(desired)) => {
@@ -87,11 +98,34 @@ pub(super) async fn compare_connect(
                 .insert(monitor_key(connect), hash(desired), 0);
         }
         if let Some(found) = found {
-            view.live.insert(*object, found);
+            objects.live.insert(*object, found);
         }
-        view.observation.objects.push((*object, presence));
+        compared.push((*object, presence));
     }
-    Ok(())
+    Ok(Comparison {
+        objects: compared,
+        unsupported,
+    })
+}
+
+/// Compares the ConfigMap again, because it gets its records only after the workers were observed.
+pub(super) fn with_staleness(
+    compared: Vec<(Object, Presence)>,
+    objects: &Objects,
+) -> Vec<(Object, Presence)> {
+    let [desired, live] = [&objects.desired, &objects.live].map(|it| it.get(&Object::ConfigMap));
+    let again = |entry| match (entry, desired.zip(live)) {
+        ((Object::ConfigMap, Presence::Current | Presence::Stale), Some((desired, live))) => {
+            let presence = if is_stale(desired, live) {
+                Presence::Stale
+            } else {
+                Presence::Current
+            };
+            (Object::ConfigMap, presence)
+        }
+        (entry, _) => entry,
+    };
+    compared.into_iter().map(again).collect()
 }
 
 /// Reads the `ServiceMonitor`. It is not watched, and its CRD may not be installed.
@@ -108,18 +142,6 @@ pub(super) async fn read_monitor(
         Err(ObserveError::NoSuchKind { .. }) => Ok(Monitor::NoSuchKind),
         Err(error) => Err(error),
     }
-}
-
-/// Reads an object of a connect from the cache or the API server. A cache miss proves nothing,
-/// because watches select by the operator's labels, which a foreign object may lack.
-pub(super) async fn connect_object(
-    caches: &Caches,
-    reader: &Reader,
-    connect: ObjectKey<'_>,
-    object: Object,
-) -> Result<Option<Value>, ObserveError> {
-    let (kind, name) = (object.kind(), object_name(connect.name, object));
-    reader.owned(caches, kind, connect.namespace, &name).await
 }
 
 /// Reads an object of a connect from the API server.

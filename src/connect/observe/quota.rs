@@ -3,7 +3,7 @@
 use rivven_broker_client::access::Direction;
 use rivven_fsm::connect::Role;
 
-use super::view::ConnectView;
+use super::spec::SpecView;
 use crate::api::RivvenConnect;
 use crate::k8s::key::ObjectKey;
 use crate::observer::Observer;
@@ -12,21 +12,24 @@ use crate::shared::access::logins::Client;
 use crate::shared::access::quotas;
 
 /// Returns a warning for each connector whose direction the proxy has recently delayed. They all share one login.
-pub(crate) fn warnings(
+pub(super) fn warnings(
     observer: &Observer,
     connect: &RivvenConnect,
-    view: &ConnectView,
+    view: &SpecView,
 ) -> Option<Vec<String>> {
-    let (namespace, (home, name)) = (ObjectKey::of(connect).namespace, view.in_force.cluster()?);
+    let (namespace, (home, name)) = (
+        ObjectKey::of(connect).namespace,
+        view.rendered.in_force.cluster()?,
+    );
     let cluster = observer.caches.clusters.get(home, name)?;
     let limits = quotas::limits(quotas::of_namespace(cluster.0.as_ref().ok()?, namespace)?);
-    let (broker, _) = view.broker.as_ref()?;
+    let (broker, _) = view.admin.broker.as_ref()?;
     let delayed = observer
         .brokers
         .proxy_health(broker)?
         .limited_logins
         .remove(&connect.login())?;
-    let warnings = view.stats.keys().filter_map(|connector| {
+    let warnings = view.reports.stats.keys().filter_map(|connector| {
         let direction = match connector.role {
             Role::Source => Direction::Produce,
             Role::Sink => Direction::Consume,

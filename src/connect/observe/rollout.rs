@@ -5,19 +5,19 @@ use std::sync::Arc;
 use chrono::{DateTime, Utc};
 use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::core::v1::ConfigMap;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use rivven_fsm::certificate::Validity;
 use rivven_fsm::change::pod_check::DryRun;
-use rivven_fsm::change::{Checks, Facts, JobProgress, Workload, check_and_choose};
-use rivven_fsm::cluster::Presence;
-use rivven_fsm::connect::Object;
-use rivven_fsm::connect::attempt::{self, Attempt, Chosen};
+use rivven_fsm::change::{Checks, Inputs, JobProgress, Workload, check_and_choose};
 use rivven_fsm::connect::choice::{self, Tls};
+use rivven_fsm::connect::{Attempt, Chosen, Deployed, Object, Rollout, rollout_history};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::restart::restarted_at;
 use super::scope::Scope;
 use super::transport::{self, Transport};
-use super::view::ConnectView;
+use super::view::Rendered;
 use super::workers::Existing;
 use crate::annotations::{self, Annotation, Annotations, Json};
 use crate::api::{RivvenConnect, TlsSpec};
@@ -25,7 +25,7 @@ use crate::connect::resolve::{Revision, Settings, WorkerPods, settings, with_set
 use crate::k8s::jobs::compare_job;
 use crate::k8s::key::ObjectKey;
 use crate::k8s::metadata::Owner;
-use crate::k8s::{compare, dry_run, object};
+use crate::k8s::{dry_run, object};
 use crate::names;
 use crate::observer::Observer;
 use crate::shared::pod_check::{self, Change};
@@ -35,10 +35,10 @@ const MAX_RECORD_BYTES: usize = 64 << 10;
 
 /// The annotation `rivven.io/rollout`.
 #[derive(Default, Serialize, Deserialize)]
-struct Record {
+pub(crate) struct Record {
     /// The last settings with which the container of every worker has started.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    proven: Option<Settings>,
+    #[serde(rename = "proven", default, skip_serializing_if = "Option::is_none")]
+    last_good: Option<Settings>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     attempt: Option<Attempt>,
     /// The last settings with TLS, for the time until the broker has turned it off too.
@@ -51,9 +51,8 @@ struct Record {
 
 const RECORD: Annotation<Json<Record>> = annotations::ROLLOUT.holding();
 
-#[derive(Default)]
 pub(super) struct SettingsInForce {
-    /// The connect with the proven settings, if the requested ones are not in force.
+    /// The connect with the last good settings, if the requested ones are not in force.
     fallback: Option<Box<RivvenConnect>>,
     rollout: Chosen,
     /// Why the requested `tls` is not in force.
@@ -72,21 +71,29 @@ pub(super) async fn choose(
 ) -> SettingsInForce {
     let record = config_map.and_then(|map| object::metadata(map).load(RECORD));
     let record = record.unwrap_or_default();
-    let mut chosen = SettingsInForce::default();
-    chosen.record.tls = transport::remembered(&observer.memory, connect).or(record.tls);
-    chosen.record.proven = record.proven;
-    chosen.record.insists = record.insists;
+    let mut chosen = SettingsInForce {
+        fallback: None,
+        rollout: Chosen::default(),
+        transport: None,
+        record: Record {
+            last_good: record.last_good,
+            attempt: None,
+            tls: transport::remembered(&observer.memory, connect).or(record.tls),
+            insists: record.insists,
+        },
+        job: None,
+    };
     // Settings that this installation no longer allows are nothing to return to.
-    let proven = (chosen.record.proven.as_ref())
-        .filter(|proven| **proven != settings(&connect.spec))
-        .and_then(|proven| with_settings(&connect.spec, proven))
-        .filter(|proven| {
+    let last_good = (chosen.record.last_good.as_ref())
+        .filter(|last_good| **last_good != settings(&connect.spec))
+        .and_then(|last_good| with_settings(&connect.spec, last_good))
+        .filter(|last_good| {
             observer
                 .settings
-                .refused_of_connect(ObjectKey::of(connect).namespace, proven)
+                .refused_of_connect(ObjectKey::of(connect).namespace, last_good)
                 .is_empty()
         });
-    let (Some(proven), Some(recorded)) = (proven, &chosen.record.proven) else {
+    let (Some(last_good), Some(recorded)) = (last_good, &chosen.record.last_good) else {
         return chosen;
     };
     let restarted_at = restarted_at(&observer.caches, connect, 0);
@@ -97,14 +104,14 @@ pub(super) async fn choose(
     };
     let requested = Revision::of(connect.spec.clone());
     let attempt = record.attempt.as_ref();
-    let history = attempt::history(&pods, Revision::of(proven), &requested, attempt);
-    let was_tried = history.halt.is_some() || history.accepted != history.proven;
+    let history = rollout_history(&pods, Revision::of(last_good), &requested, attempt);
+    let was_tried = history.halt.is_some() || history.accepted != history.last_good;
     let running = existing.any_pod();
-    let facts = Facts {
+    let facts = Inputs {
         now,
         lacks_pod: running.is_none() && was_tried && connect.spec.replicas > 0,
         checks_nothing: running.is_none() || pod_check::is_skipped(connect),
-        ..Facts::default()
+        ..Inputs::default()
     };
     let mut checks = WorkerChecks {
         observer,
@@ -139,9 +146,13 @@ impl Checks<Revision> for WorkerChecks<'_> {
         let name = names::worker(key.name, 0);
         let workload = self.observer.caches.deployments.get(key.namespace, &name);
         let workload = workload.unwrap_or_else(|| {
-            let mut absent = Deployment::default();
-            absent.metadata.name = Some(name);
-            Arc::new(absent)
+            Arc::new(Deployment {
+                metadata: ObjectMeta {
+                    name: Some(name),
+                    ..ObjectMeta::default()
+                },
+                ..Deployment::default()
+            })
         });
         let pod = dry_run::pod_of(&*workload, self.pods.template(revision).into());
         dry_run::admit(&self.observer.reader, key.namespace, &pod, self.running_pod).await
@@ -171,13 +182,7 @@ fn check_job(pods: &WorkerPods<'_>, before: &Revision, after: &Revision) -> Opti
         before: &pods.template(before),
         after: &pods.template(after),
     };
-    let owner = Owner {
-        kind: "RivvenConnect",
-        name: key.name,
-        namespace: key.namespace,
-        uid: key.uid,
-        inherited: &after.spec.inherited_metadata,
-    };
+    let owner = Owner::of("RivvenConnect", key, &after.spec.inherited_metadata);
     let labels = names::connect_check_labels(key.name);
     let beside = names::connect_selector(key.name);
     change
@@ -233,60 +238,65 @@ impl SettingsInForce {
             "TLS stays {state} until the broker of RivvenCluster {name} has restarted with its own change, which may wait for a maintenance window"
         ));
     }
+}
 
-    /// Adds the Job and the next record to a view whose workers are observed.
-    pub(super) fn add(
-        mut self,
-        observer: &Observer,
-        connect: &RivvenConnect,
-        view: &mut ConnectView,
-        now: DateTime<Utc>,
-    ) {
-        let (key, live) = (
-            ObjectKey::of(connect),
-            live_job(observer, ObjectKey::of(connect)),
-        );
-        view.findings.rollout.job = compare_job(self.job.as_ref(), live.as_ref(), key.uid);
-        view.live.extend(live.map(|live| (Object::CheckJob, live)));
-        view.desired
-            .extend(self.job.take().map(|job| (Object::CheckJob, job)));
-        let requested = settings(&connect.spec);
-        let has_new_image = self.record.proven.as_ref().is_some_and(|proven| {
-            ["image", "version"]
-                .iter()
-                .any(|it| proven.get(*it) != requested.get(*it))
-        });
-        let outcome = self.rollout.outcome(&view.observation, has_new_image, now);
-        if outcome.is_proven {
-            self.record.proven = Some(requested);
-        }
-        self.record.attempt = outcome.attempt;
-        view.findings.rollout.refusal = outcome.refusal;
-        view.findings.rollout.outlook = outcome.outlook;
-        view.findings.rollout.pending_tls = self.transport;
-
-        let Some(desired) = view.desired.get_mut(&Object::ConfigMap) else {
-            return;
+/// Judges the `pods` by what is `deployed`, and adds the Job and the next record to the `rendered` objects.
+pub(super) fn observe(
+    scope: &Scope<'_>,
+    connect: &RivvenConnect,
+    pods: Option<SettingsInForce>,
+    deployed: Deployed<'_>,
+    certificate: Option<Validity>,
+    rendered: &mut Rendered,
+) -> Rollout {
+    let needs_offsets = rendered.starts.may_forget_time();
+    let Some(pods) = pods else {
+        return Rollout {
+            refusal: None,
+            outlook: None,
+            job: None,
+            certificate,
+            pending_tls: None,
+            needs_offsets,
         };
-        if self.record.proven.is_some() && json!(self.record).to_string().len() <= MAX_RECORD_BYTES
-        {
-            object::edit(desired, |map: &mut ConfigMap| {
-                map.metadata.store(RECORD, &self.record);
-            });
-        }
-        // The comparison did not have the record yet.
-        let live = view.live.get(&Object::ConfigMap);
-        let is_stale = live.is_some_and(|live| compare::is_stale(desired, live));
-        for (object, presence) in &mut view.observation.objects {
-            if *object == Object::ConfigMap
-                && matches!(presence, Presence::Current | Presence::Stale)
-            {
-                *presence = if is_stale {
-                    Presence::Stale
-                } else {
-                    Presence::Current
-                };
-            }
-        }
+    };
+    let (key, objects) = (ObjectKey::of(connect), &mut rendered.objects);
+    let live = live_job(scope.observer, key);
+    let job = compare_job(pods.job.as_ref(), live.as_ref(), key.uid);
+    objects.live.extend(live.map(|it| (Object::CheckJob, it)));
+    objects
+        .desired
+        .extend(pods.job.map(|it| (Object::CheckJob, it)));
+
+    let requested = settings(&connect.spec);
+    let has_new_image = pods.record.last_good.as_ref().is_some_and(|last_good| {
+        ["image", "version"]
+            .iter()
+            .any(|it| last_good.get(*it) != requested.get(*it))
+    });
+    let outcome = pods.rollout.outcome(deployed, has_new_image, scope.now);
+    let record = Record {
+        last_good: outcome
+            .is_verified
+            .then_some(requested)
+            .or(pods.record.last_good),
+        attempt: outcome.attempt,
+        ..pods.record
+    };
+    if let Some(desired) = objects.desired.get_mut(&Object::ConfigMap)
+        && record.last_good.is_some()
+        && json!(record).to_string().len() <= MAX_RECORD_BYTES
+    {
+        object::edit(desired, |map: &mut ConfigMap| {
+            map.metadata.store(RECORD, &record);
+        });
+    }
+    Rollout {
+        refusal: outcome.refusal,
+        outlook: outcome.outlook,
+        job,
+        certificate,
+        pending_tls: pods.transport,
+        needs_offsets,
     }
 }

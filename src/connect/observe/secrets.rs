@@ -5,14 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Secret;
-use rivven_fsm::cluster::Presence;
 use rivven_fsm::connect::{self as fsm, Object};
+use rivven_fsm::facts::Presence;
 use serde_json::{Value, json};
 use tokio::task::yield_now;
 
 use super::matching::MAX_CONFIG_MAP_BYTES;
 use super::unreadable;
-use super::view::{ConnectView, WorkerSecret};
+use super::view::{Objects, WorkerSecret};
 use crate::api::RivvenConnect;
 use crate::connect::render::text::trimmed;
 use crate::connect::render::translate::SecretData;
@@ -24,9 +24,8 @@ use crate::k8s::permits::Permit;
 use crate::k8s::read::Reader;
 use crate::k8s::read_cache::{Key, OVERHEAD, memory_of};
 use crate::k8s::{object, redact};
-use crate::memory::Memory;
 use crate::names;
-use crate::observer::Limits;
+use crate::observer::Observer;
 
 /// The Secrets that connectors refer to, by name.
 #[derive(Default)]
@@ -35,6 +34,8 @@ pub(super) struct Secrets {
     pub data: BTreeMap<String, Option<Arc<SecretData>>>,
     /// Why the operator cannot read the others.
     pub unreadable: BTreeMap<String, String>,
+    /// Why the rest was not read: they exceed a size limit.
+    pub problem: Option<String>,
     /// It is held for as long as large Secrets are.
     permit: Option<Permit>,
 }
@@ -90,26 +91,19 @@ impl Size {
     }
 }
 
-/// Reads the Secrets of the enabled connectors. Stops and adds to `problems` if they exceed a size
-/// limit.
+/// Reads the Secrets of the enabled connectors.
 pub(super) async fn connector_secrets(
-    reader: &Reader,
-    limits: &Limits,
+    observer: &Observer,
     connect: &RivvenConnect,
-    problems: &mut Vec<String>,
 ) -> Result<Secrets, ObserveError> {
     let namespace = ObjectKey::of(connect).namespace;
     let sources = connect
         .spec
-        .sources
-        .iter()
-        .filter(|s| s.enabled)
+        .enabled_sources()
         .filter_map(|s| s.config_secret_ref.as_ref());
     let sinks = connect
         .spec
-        .sinks
-        .iter()
-        .filter(|s| s.enabled)
+        .enabled_sinks()
         .filter_map(|s| s.config_secret_ref.as_ref());
     let mut uses = BTreeMap::<&String, usize>::new();
     for name in sources.chain(sinks) {
@@ -117,7 +111,7 @@ pub(super) async fn connector_secrets(
     }
     let (mut secrets, mut size) = (Secrets::default(), Size::default());
     for (name, connectors) in uses {
-        let mut secret = match secret_data(reader, limits, namespace, name).await {
+        let mut secret = match secret_data(observer, namespace, name).await {
             Err(error @ ObserveError::Kubernetes { .. }) => {
                 secrets
                     .unreadable
@@ -129,15 +123,15 @@ pub(super) async fn connector_secrets(
         if let Some(data) = &secret {
             size.add(data, connectors);
         }
-        if let Some(problem) = size.problem() {
-            problems.push(problem);
+        secrets.problem = size.problem();
+        if secrets.problem.is_some() {
             break;
         }
         if size.copies > LARGE_BYTES && secrets.permit.is_none() {
             // Many connects may wait here, and none may hold a large Secret meanwhile.
             drop(secret);
-            secrets.permit = Some(limits.large_secrets.acquire(namespace).await);
-            secret = secret_data(reader, limits, namespace, name).await?;
+            secrets.permit = Some(observer.limits.large_secrets.acquire(namespace).await);
+            secret = secret_data(observer, namespace, name).await?;
         }
         secrets.data.insert(name.clone(), secret);
     }
@@ -168,18 +162,16 @@ fn data_key(namespace: &str, secret: &str) -> Key {
 
 /// Returns the content of a Secret. The cache entry expires, so that changes are observed.
 pub(super) async fn secret_data(
-    reader: &Reader,
-    limits: &Limits,
+    observer: &Observer,
     namespace: &str,
     name: &str,
 ) -> Result<Option<Arc<SecretData>>, ObserveError> {
-    let found = versioned_secret(reader, limits, namespace, name).await?;
+    let found = versioned_secret(observer, namespace, name).await?;
     Ok(found.map(|(data, _)| data))
 }
 
 pub(super) async fn versioned_secret(
-    reader: &Reader,
-    limits: &Limits,
+    observer: &Observer,
     namespace: &str,
     name: &str,
 ) -> Result<Option<Versioned>, ObserveError> {
@@ -191,12 +183,12 @@ pub(super) async fn versioned_secret(
     {
         return Ok(None);
     }
-    let key = data_key(namespace, name);
+    let (reader, key) = (&observer.reader, data_key(namespace, name));
     if let Some(data) = reader.cache.get(&key) {
         return Ok(Some(data));
     }
     // The size is not known before the Secret is in memory.
-    let _reading = limits.secret_reads.acquire(namespace).await;
+    let _reading = observer.limits.secret_reads.acquire(namespace).await;
     let Some(secret) = reader.get::<Secret>(namespace, name).await? else {
         return Ok(None);
     };
@@ -218,12 +210,12 @@ pub(super) async fn versioned_secret(
     Ok(Some(found))
 }
 
-/// Adds the workers' Secrets to the view, and returns the salted hashes of their desired content.
+/// Adds the workers' Secrets to the `objects`, and returns the salted hashes of their desired content.
 pub(super) async fn worker_secrets(
     reader: &Reader,
     connect: ObjectKey<'_>,
     files: &BTreeMap<u32, File>,
-    view: &mut ConnectView,
+    objects: &mut Objects,
 ) -> Result<BTreeMap<u32, String>, ObserveError> {
     let mut hashes = BTreeMap::new();
     for (index, file) in files.iter().filter(|(_, file)| !file.variables.is_empty()) {
@@ -237,9 +229,9 @@ pub(super) async fn worker_secrets(
             hashes.insert(*index, render::secret_hash(salt, &file.variables));
         }
         if let Some(found) = found {
-            view.live.insert(Object::Secret(*index), json!(*found));
+            objects.live.insert(Object::Secret(*index), json!(*found));
         }
-        view.secrets.insert(
+        objects.secrets.insert(
             *index,
             WorkerSecret {
                 variables: file.variables.clone(),
@@ -257,7 +249,7 @@ pub(super) async fn emptied_secrets(
     connect: ObjectKey<'_>,
     files: &BTreeMap<u32, File>,
     recorded: &BTreeSet<Object>,
-    view: &mut ConnectView,
+    objects: &mut Objects,
 ) -> Result<BTreeSet<u32>, ObserveError> {
     let (none, mut emptied) = (BTreeMap::new(), BTreeSet::new());
     for object in recorded {
@@ -278,8 +270,8 @@ pub(super) async fn emptied_secrets(
             salt: salt(&live),
         };
         if secret_presence(Some(&live), Some(&content), connect.uid) == Presence::Drifted {
-            view.secrets.insert(index, content);
-            view.live.insert(*object, json!(*live));
+            objects.secrets.insert(index, content);
+            objects.live.insert(*object, json!(*live));
             emptied.insert(index);
         }
     }
@@ -332,8 +324,7 @@ async fn worker_secret(
 
 /// Compares the content and then the metadata, which may still be that of an earlier spec.
 pub(super) fn compare_worker_secret(
-    reader: &Reader,
-    memory: &Memory,
+    observer: &Observer,
     connect: ObjectKey<'_>,
     index: u32,
     desired: &Value,
@@ -341,12 +332,12 @@ pub(super) fn compare_worker_secret(
     content: Option<&WorkerSecret>,
 ) -> Presence {
     let presence = match secret_presence(live.map(object::typed).as_ref(), content, connect.uid) {
-        Presence::Current => compare_object(memory, desired, live, connect.uid),
+        Presence::Current => compare_object(&observer.memory, desired, live, connect.uid),
         other => other,
     };
     if presence != Presence::Current {
         // The Secret is about to be written, which makes the cache entry stale.
-        reader.cache.remove(&worker_key(connect, index));
+        observer.reader.cache.remove(&worker_key(connect, index));
     }
     presence
 }
@@ -364,10 +355,7 @@ pub(super) fn secret_values<'a>(
     connect: &RivvenConnect,
     secrets: impl Iterator<Item = &'a Arc<SecretData>>,
 ) -> Vec<String> {
-    let (namespace, cluster) = connect
-        .spec
-        .cluster_ref
-        .target(ObjectKey::of(connect).namespace);
+    let (namespace, cluster) = connect.target();
     let broker = format!("{}.{namespace}", names::client_service(cluster));
     let is_public = |key: &str, value: &str| {
         matches!(key, "user" | "username" | "database") && broker.contains(value)

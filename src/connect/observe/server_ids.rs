@@ -1,6 +1,7 @@
 //! Gives each server ID to one MySQL source.
 
-use rivven_fsm::{Cause, Reason};
+use rivven_fsm::connect::{Contender, worker_of, yields_to};
+use rivven_fsm::status::{Cause, Reason};
 use serde_json::Value;
 
 use super::accepted::{Accepted, Entry};
@@ -10,7 +11,7 @@ use crate::api::connectors::{SnapshotMode, SourceConnector};
 use crate::connect::render::translate::SecretData;
 
 /// Refuses a second source with one server ID: MySQL disconnects a replica when another one has its ID.
-/// A source that runs with the ID is never stopped. Without an ID, the worker gives each source its own.
+/// Without an ID, the worker gives each source its own.
 pub(super) fn check(
     connect: &RivvenConnect,
     source: &SourceConnector,
@@ -24,21 +25,18 @@ pub(super) fn check(
     let sharing = sources.filter(|other| own.is_some() && replica(other, is_in_secret) == own);
     let runs = |source| match accepted.entry(&source_id(source)) {
         Some(Entry::Source(before)) => replica(before, is_in_secret) == own,
-        _ => accepted
-            .placement
-            .values()
-            .any(|all| all.contains(&source_id(source))),
+        _ => worker_of(&accepted.placement, &source_id(source)).is_some(),
     };
-    match sharing.min_by_key(|other| !runs(*other)) {
-        Some(first) if first.name != source.name && !runs(source) => Err(Cause::new(
-            Reason::ConnectorRefused,
-            format!(
-                "mysqlCdc.serverId: source {} uses the same ID on this server; set another",
-                first.name
-            ),
-        )),
-        _ => Ok(()),
-    }
+    let contenders = sharing.map(|other| Contender {
+        source: &other.name,
+        is_holder: runs(other),
+    });
+    let Some(keeper) = yields_to(&source.name, contenders) else {
+        return Ok(());
+    };
+    let message =
+        format!("mysqlCdc.serverId: source {keeper} uses the same ID on this server; set another");
+    Err(Cause::new(Reason::ConnectorRefused, message))
 }
 
 /// Identifies the server and the server ID of a source, as far as its spec shows them.

@@ -1,13 +1,12 @@
 //! Identifies the PostgreSQL replication slots of sources, and compares them with those of other connects.
 
 use kube::ResourceExt;
-use rivven_fsm::connect::{Object, Role, Slot};
-use rivven_fsm::{Cause, Reason};
+use rivven_fsm::connect::{AbandonedSlots, Contender, Role, Slot, yields_to};
+use rivven_fsm::status::{Cause, Reason};
 use serde_json::Value;
 
 use super::accepted::SLOTS;
 use super::scope::Scope;
-use super::view::ConnectView;
 use super::workers::running;
 use crate::annotations::{self, Annotations};
 use crate::api::RivvenConnect;
@@ -17,8 +16,7 @@ use crate::connect::render::translate::SecretData;
 use crate::k8s::caches::Caches;
 use crate::k8s::key::ObjectKey;
 use crate::k8s::metadata::hash;
-use crate::k8s::ownership::is_controlled;
-use crate::names;
+use crate::shared::accepted_connect::own_config_map;
 
 const DEFAULT_SLOT: &str = "rivven_slot";
 const DEFAULT_PORT: &str = "5432";
@@ -73,13 +71,16 @@ impl<'a> Claims<'a> {
         };
         let recorded = self.recorded.iter().find(|it| it.location == own.location);
         let sharing = self.wanted.iter().filter(|it| it.location == own.location);
-        let first =
-            sharing.min_by_key(|it| recorded.is_none_or(|holder| holder.source != it.source));
+        let contenders = sharing.map(|it| Contender {
+            source: &it.source,
+            is_holder: recorded.is_some_and(|holder| holder.source == it.source),
+        });
+        let keeper = yields_to(&own.source, contenders);
         let rival = self.rivals.iter().find(|it| {
             it.location == own.location && Slot::yields(recorded, it.connect.is_some(), it.is_older)
         });
-        let holder = match (first, rival.map(|it| &it.connect)) {
-            (Some(first), _) if first.source != own.source => format!("source {}", first.source),
+        let holder = match (keeper, rival.map(|it| &it.connect)) {
+            (Some(keeper), _) => format!("source {keeper}"),
             (_, Some(Some(name))) => format!("RivvenConnect {name}"),
             (_, Some(None)) => "a RivvenConnect of another namespace".to_owned(),
             (_, None) => return Ok(()),
@@ -108,11 +109,7 @@ fn rivals(caches: &Caches, connect: &RivvenConnect) -> Vec<Rival> {
         {
             continue;
         }
-        let map = caches
-            .config_maps
-            .get(key.namespace, &names::connect_config(key.name));
-        let map = map.filter(|it| is_controlled(&it.metadata, key.uid));
-        let slots = map
+        let slots = own_config_map(caches, key)
             .and_then(|it| it.metadata.load(SLOTS))
             .unwrap_or_default();
         rivals.extend(slots.into_iter().filter(|it| it.is_read).map(|slot| Rival {
@@ -124,32 +121,29 @@ fn rivals(caches: &Caches, connect: &RivvenConnect) -> Vec<Rival> {
     rivals
 }
 
-/// Reports the slots that no source of any connect reads, and returns the next record.
+pub(super) struct Slots {
+    pub in_use: Vec<Slot>,
+    /// The next record.
+    pub record: Vec<Slot>,
+    /// Those that no source of any connect reads.
+    pub abandoned: AbandonedSlots,
+}
+
+/// `wanted` is `None` if nothing is rendered, so that the deployed sources keep their slots.
 pub(super) fn report(
     scope: &Scope<'_>,
     connect: &RivvenConnect,
-    view: &mut ConnectView,
-) -> Vec<Slot> {
-    if !view.desired.contains_key(&Object::ConfigMap) {
-        let deployed = running(scope.existing);
-        let sources = || {
-            deployed
-                .values()
-                .flatten()
-                .filter(|id| id.role == Role::Source)
-        };
-        view.slots.clone_from(&scope.accepted.slots);
-        view.slots
-            .retain(|it| it.is_read && sources().any(|id| id.name == it.source));
-    }
-    let is_deleted = view.observation.deletion.is_some();
+    wanted: Option<Vec<Slot>>,
+) -> Slots {
+    let in_use = wanted.unwrap_or_else(|| deployed_slots(scope));
+    let is_deleted = connect.metadata.deletion_timestamp.is_some();
     let read = if is_deleted || connect.spec.replicas == 0 {
         Vec::new()
     } else {
-        view.slots.clone()
+        in_use.clone()
     };
     let recorded = if is_unrecorded(scope) {
-        &view.slots
+        &in_use
     } else {
         &scope.accepted.slots
     };
@@ -170,11 +164,36 @@ pub(super) fn report(
         unread.retain(|slot| rivals.iter().all(|it| it.location != slot.location));
     }
     unread.truncate(MAX_REPORTED);
-    view.findings.abandoned_slots = unread.iter().map(|it| describe(it, &record)).collect();
-    if !is_deleted {
-        view.findings.slot_ids = unread.iter().map(|it| it.id()).collect();
+    let abandoned = AbandonedSlots {
+        descriptions: unread.iter().map(|it| describe(it, &record)).collect(),
+        ids: unread
+            .iter()
+            .filter(|_| !is_deleted)
+            .map(|it| it.id())
+            .collect(),
+    };
+    Slots {
+        in_use,
+        record,
+        abandoned,
     }
-    record
+}
+
+fn deployed_slots(scope: &Scope<'_>) -> Vec<Slot> {
+    let deployed = running(scope.existing);
+    let sources = deployed
+        .values()
+        .flatten()
+        .filter(|id| id.role == Role::Source);
+    let is_deployed =
+        |slot: &&Slot| slot.is_read && sources.clone().any(|id| id.name == slot.source);
+    scope
+        .accepted
+        .slots
+        .iter()
+        .filter(is_deployed)
+        .cloned()
+        .collect()
 }
 
 fn describe(Slot { source, name, .. }: &Slot, all: &[Slot]) -> String {

@@ -1,5 +1,5 @@
-//! Observes one spec of a connect in stages that fill in a [`ConnectView`]: its Secrets and pod settings, the
-//! checks of its connectors, and then the desired objects and its workers.
+//! Observes one spec of a connect in stages: its Secrets and pod settings, the checks of its connectors, and then
+//! the desired objects and its workers.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,53 +8,108 @@ use std::mem::take;
 use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::batch::v1::Job;
 use rivven_fsm::Phase;
-use rivven_fsm::connect::choice::{Facts, Refusals, Selection, Spec, Starts, Transport, Verdict};
-use rivven_fsm::connect::{self as fsm, Connector, Object, Topics, Unvalidated};
-use rivven_fsm::topic::Cluster;
+use rivven_fsm::certificate::Validity;
+use rivven_fsm::connect::choice::{Inputs, Refusals, Selection, Spec, Transport, Verdict};
+use rivven_fsm::connect::{
+    self as fsm, AbandonedSlots, Connector, Object, SpecObservation, Topics, Unvalidated,
+};
+use rivven_fsm::facts::Cluster;
 use rivven_fsm::versions::NEWEST;
 use serde_json::Value;
 use tokio::task::yield_now;
 
 use super::admission::{self, Checked};
+use super::advice::Advice;
 use super::connection::Connection;
-use super::desired::add_desired;
-use super::objects::read_object;
+use super::desired::Desired;
+use super::objects::{read_object, with_staleness};
 use super::rollout::SettingsInForce;
 use super::scope::Scope;
 use super::secrets::{Secrets, connector_secrets, expire_secrets, redact_output, secret_values};
-use super::view::{ConnectView, enabled_connectors, sink_id};
-use super::workers::{observe_workers, running};
-use super::{
-    accepted, certificate, groups, rollout, slots, tables, transport, unreadable, validation,
-    webhooks,
-};
+use super::validation::{self, Validation};
+use super::view::{Rendered, Reports, enabled_connectors};
+use super::workers::observe_workers;
+use super::{accepted, certificate, rollout, slots, tables, transport, unreadable};
 use crate::annotations::{self, Annotations};
-use crate::api::{RivvenConnect, RivvenConnectSpec};
-use crate::broker::{BrokerStart, Brokers, connector_stats};
-use crate::connect::render::{self, translate};
+use crate::api::RivvenConnect;
+use crate::broker::{BrokerStart, ConnectorStats, connector_stats};
+use crate::connect::render::checks;
 use crate::k8s::caches::Caches;
 use crate::k8s::error::ObserveError;
 use crate::k8s::key::ObjectKey;
-use crate::k8s::ownership::{has_finalizer, is_controlled};
+use crate::k8s::object;
+use crate::k8s::ownership::is_controlled;
 use crate::k8s::status::CommonStatus;
-use crate::k8s::{object, pod};
 use crate::names;
-use crate::shared::accepted_connect::overlaid;
+use crate::shared::brokers::Admin;
 use crate::shared::brokers::newest_broker;
 use crate::shared::cluster_ref::{has_own_users, resolve_cluster};
-use crate::shared::retention;
 
-/// The observation of one spec, while the choice asks about it.
+/// One spec, as it was observed and rendered.
+pub(super) struct SpecView {
+    pub observed: SpecObservation,
+    pub rendered: Rendered,
+    pub admin: Admin,
+    pub reports: Reports,
+    pub validation: Validation,
+    pub advice: Advice,
+    pub abandoned_slots: AbandonedSlots,
+    /// Why the ConfigMap cannot record the spec.
+    pub unrecorded_spec: Option<String>,
+}
+
+/// The reads for one spec, while the choice asks about it.
 pub(super) struct Draft<'a> {
     scope: Scope<'a>,
     connect: Cow<'a, RivvenConnect>,
-    pub view: ConnectView,
     pub secrets: Secrets,
+    reads: Reads,
+}
+
+/// What a failed read discards.
+struct Reads {
+    cluster: Cluster,
+    problems: Vec<String>,
+    unsupported: Vec<String>,
+    not_allowed: Vec<String>,
+    /// The read that has failed.
+    unreadable: Option<String>,
     /// `None`: nothing can be rendered.
     pods: Option<SettingsInForce>,
+    config_map: Option<Value>,
     connection: Option<Connection>,
     /// The last round of checks.
     checked: Option<Checked>,
+    validation: Validation,
+}
+
+impl Reads {
+    /// Begins with the spec itself and the cluster that it refers to.
+    fn new(scope: &Scope<'_>, connect: &RivvenConnect, unreadable: Option<String>) -> Self {
+        let (caches, settings) = (&scope.observer.caches, &scope.observer.settings);
+        let (key, spec) = (ObjectKey::of(connect), &connect.spec);
+        Self {
+            cluster: resolve_cluster(caches, key.namespace, &spec.cluster_ref),
+            problems: spec.problems(key.name),
+            unsupported: [
+                spec.unsupported(),
+                checks::unsupported(spec),
+                login_unsupported(caches, connect.target()),
+            ]
+            .concat(),
+            not_allowed: settings.refused_of_connect(key.namespace, spec),
+            unreadable,
+            pods: None,
+            config_map: None,
+            connection: None,
+            checked: None,
+            validation: Validation::default(),
+        }
+    }
+
+    const fn is_accepted(&self) -> bool {
+        self.problems.is_empty() && self.unsupported.is_empty() && self.not_allowed.is_empty()
+    }
 }
 
 impl<'a> Draft<'a> {
@@ -64,230 +119,276 @@ impl<'a> Draft<'a> {
         connect: Cow<'a, RivvenConnect>,
         spec: Spec,
     ) -> Box<Self> {
-        let mut draft = Self::new(scope, connect);
+        let mut draft = Box::new(Self {
+            reads: Reads::new(&scope, &connect, scope.accepted.unreadable.clone()),
+            scope,
+            connect,
+            secrets: Secrets::default(),
+        });
         let read = draft.read(spec).await;
         draft.unless_failed(read);
         draft
     }
 
-    fn new(scope: Scope<'a>, connect: Cow<'a, RivvenConnect>) -> Box<Self> {
-        Box::new(Self {
-            view: initial_view(&scope, &connect),
-            scope,
-            connect,
-            secrets: Secrets::default(),
-            pods: None,
-            connection: None,
-            checked: None,
-        })
-    }
-
     async fn read(&mut self, spec: Spec) -> Result<(), ObserveError> {
-        let (scope, connect, view) = (&self.scope, &*self.connect, &mut self.view);
+        let (scope, connect, reads) = (&self.scope, &*self.connect, &mut self.reads);
         let (observer, key) = (scope.observer, ObjectKey::of(connect));
         if connect.phase() == Some(Phase::Degraded) {
             expire_secrets(&observer.reader, connect);
         }
         // The Secrets are read even if nothing can run, to redact them from worker output.
-        let problems = &mut view.observation.requested.problems;
-        self.secrets =
-            connector_secrets(&observer.reader, &observer.limits, connect, problems).await?;
-        if is_accepted(&view.observation) && spec == Spec::Requested {
+        self.secrets = connector_secrets(observer, connect).await?;
+        reads.problems.extend(self.secrets.problem.clone());
+        if reads.is_accepted() && spec == Spec::Requested {
             transport::remember(&observer.memory, connect);
         }
-        if !can_run(&view.observation) || scope.accepted.unreadable.is_some() {
+        let can_run = connect.metadata.deletion_timestamp.is_none()
+            && reads.is_accepted()
+            && matches!(reads.cluster, Cluster::Ready { .. });
+        if !can_run || reads.unreadable.is_some() {
             return Ok(());
         }
-        let config_map = match scope.accepted.config_map.clone() {
+        reads.config_map = match scope.accepted.config_map.clone() {
             // The cache lacks a foreign object.
             None => read_object(&observer.reader, key, Object::ConfigMap).await?,
             found => found,
         };
-        let own = config_map
-            .as_ref()
-            .filter(|map| is_controlled(&object::metadata(map), key.uid));
-        let pods = Box::pin(rollout::choose(
-            observer,
-            connect,
-            scope.existing,
-            own,
-            scope.now,
-        ));
-        self.pods = Some(pods.await);
-        view.live
-            .extend(config_map.map(|it| (Object::ConfigMap, it)));
+        let own = reads.config_map.as_ref();
+        let own = own.filter(|map| is_controlled(&object::metadata(map), key.uid));
+        let pods = rollout::choose(observer, connect, scope.existing, own, scope.now);
+        reads.pods = Some(Box::pin(pods).await);
         Ok(())
     }
 
-    /// Discards all that was rendered if a read has failed. Only the workers are observed after it, so that they
-    /// can still be stopped.
+    /// Discards all that was read if a read has failed. Only the workers are observed after it, so that they can
+    /// still be stopped.
     fn unless_failed<T>(&mut self, result: Result<T, ObserveError>) -> Option<T> {
-        let error = match result {
-            Ok(value) => return Some(value),
-            Err(error) => error,
-        };
-        self.view = initial_view(&self.scope, &self.connect);
-        self.view.findings.edit.unreadable = Some(unreadable::describe(&error));
-        self.pods = None;
-        None
+        if let Err(error) = &result {
+            self.reads = Reads::new(
+                &self.scope,
+                &self.connect,
+                Some(unreadable::describe(error)),
+            );
+        }
+        result.ok()
     }
 
     pub(super) fn has_own_worker(&self) -> bool {
-        let in_force = self.pods.as_ref().map(|it| it.applied_to(&self.connect));
+        let in_force = self
+            .reads
+            .pods
+            .as_ref()
+            .map(|it| it.applied_to(&self.connect));
         in_force.is_some_and(|it| self.scope.has_own_worker(&it.spec))
     }
 
     pub(super) fn transport(&self) -> Transport {
-        let pods = self.pods.as_ref();
+        let pods = self.reads.pods.as_ref();
         pods.map(|it| it.transport(&self.scope, &self.connect))
             .unwrap_or_default()
     }
 
     pub(super) async fn refusals(&mut self, selection: &Selection) -> Option<Refusals> {
         // The previous round has a copy of each Secret.
-        self.checked = None;
+        self.reads.checked = None;
         let checked = self.check(selection).await;
-        self.checked = self.unless_failed(checked)?;
-        Some(take(&mut self.checked.as_mut()?.outcome.refused))
+        self.unless_failed(checked)?;
+        Some(take(&mut self.reads.checked.as_mut()?.outcome.refused))
     }
 
-    async fn check(&mut self, selection: &Selection) -> Result<Option<Checked>, ObserveError> {
-        let (scope, view) = (&self.scope, &mut self.view);
-        let Some(pods) = &mut self.pods else {
-            return Ok(None);
+    async fn check(&mut self, selection: &Selection) -> Result<(), ObserveError> {
+        let (scope, reads) = (&self.scope, &mut self.reads);
+        let Some(pods) = &mut reads.pods else {
+            return Ok(());
         };
         pods.set_tls(&self.connect, selection.tls);
-        let connect = pods.applied_to(&self.connect);
-        if self.connection.is_none() {
-            self.connection = Connection::observe(scope, connect, view).await?;
-        }
-        let Some(connection) = &self.connection else {
-            return Ok(None);
+        let (connect, cluster) = (pods.applied_to(&self.connect), &reads.cluster);
+        let connection = match &mut reads.connection {
+            Some(connection) => connection,
+            none => none.insert(Connection::observe(scope, connect, cluster).await?),
         };
-        let observed = &mut view.observation;
-        admission::check(
-            scope,
-            connect,
-            selection,
-            connection,
-            &self.secrets,
-            observed,
-        )
-        .await
+        if let Ok(usable) = &connection.usable {
+            match admission::check(scope, connect, selection, usable, &self.secrets, cluster)
+                .await?
+            {
+                Ok(checked) => reads.checked = Some(checked),
+                Err(problem) => reads.problems.push(problem),
+            }
+        }
+        Ok(())
     }
 
     pub(super) async fn validation(&mut self, changed: &BTreeSet<Connector>) -> Verdict {
-        let checked = self.checked.as_ref().ok_or(Unvalidated::Wait)?;
-        let verdict =
-            validation::verdict(&self.scope, checked, changed, &self.secrets, &mut self.view).await;
-        self.unless_failed(verdict).ok_or(Unvalidated::Wait)?
+        let checked = self.reads.checked.as_ref().ok_or(Unvalidated::Wait)?;
+        let validated = validation::verdict(&self.scope, checked, changed, &self.secrets).await;
+        let (verdict, validation) = self.unless_failed(validated).ok_or(Unvalidated::Wait)?;
+        self.reads.validation = validation;
+        verdict
     }
 
-    /// Completes the view, and frees the Secrets, whose permit the next spec may need.
-    pub(super) async fn finish(&mut self, facts: &Facts<'_>, selection: &Selection) {
-        let rendered = Box::pin(self.render(facts, selection)).await;
-        self.unless_failed(rendered);
-        let (scope, connect, view) = (&self.scope, &*self.connect, &mut self.view);
-        let observer = scope.observer;
-        let (secrets, kept) = (take(&mut self.secrets), take(&mut view.kept_secrets));
-        let values = secret_values(connect, secrets.data.values().flatten().chain(&kept));
-        add_workers(scope, connect, &values, view).await;
-        drop((secrets, kept, values));
-
-        let slots = slots::report(scope, connect, view);
-        accepted::record(scope.accepted, view, &slots);
-        // Without the desired objects, no pod is known to have the settings in force.
-        if let Some(pods) = self.pods.take()
-            && view.desired.contains_key(&Object::ConfigMap)
-        {
-            pods.add(observer, connect, view, scope.now);
-        }
-        view.findings.rollout.needs_offsets = view.starts.may_forget_time();
-        let in_force = &view.in_force;
-        view.stale_tables = tables::stale(connect, &view.stats);
-        view.addresses = webhooks::addresses(in_force, &observer.settings.domain);
-        view.observation.lags = sink_lags(&observer.brokers, in_force, view).await;
-        view.findings.risks = retention::risks(&observer.caches, &observer.memory, in_force);
-        view.findings.shared_groups = groups::shared(&observer.caches, in_force, &view.reads);
-    }
-
+    /// Returns the desired objects if the connectors have passed their checks, and the state of the certificate.
     async fn render(
         &mut self,
-        facts: &Facts<'_>,
+        inputs: &Inputs<'_>,
         selection: &Selection,
-    ) -> Result<(), ObserveError> {
-        let (scope, view) = (&self.scope, &mut self.view);
-        let checked = self.checked.take().filter(|_| selection.is_checked());
-        let Some(pods) = &self.pods else {
-            return Ok(());
+    ) -> Result<(Option<Box<Desired>>, Option<Validity>), ObserveError> {
+        let (scope, reads) = (&self.scope, &mut self.reads);
+        let checked = reads.checked.take().filter(|_| selection.is_checked());
+        let Some(pods) = &reads.pods else {
+            return Ok((None, None));
         };
         let connect = pods.applied_to(&self.connect);
-        selection.report(&mut view.observation, &mut view.findings.edit);
-        if let Some((connection, checked)) = self.connection.take().zip(checked) {
-            if view.findings.edit.job.is_none() {
-                validation::add_surplus_job(scope, ObjectKey::of(connect), view);
+        let mut desired = None;
+        if let Some((connection, checked)) = reads.connection.as_ref().zip(checked)
+            && let Ok(usable) = &connection.usable
+        {
+            if reads.validation.job.is_none() {
+                reads.validation.job = validation::surplus_job(scope, ObjectKey::of(connect));
             }
-            add_desired(
+            let cluster = (&reads.cluster, &connection.admin, usable);
+            let config_map = reads.config_map.take();
+            let rendering = Desired::render(
                 scope,
                 connect,
-                (facts, selection),
-                connection,
+                (inputs, selection),
+                cluster,
                 checked,
-                view,
-            )
-            .await?;
+                config_map,
+            );
+            desired = Some(Box::new(rendering.await?));
         }
-        view.findings.rollout.certificate =
+        let certificate =
             Box::pin(certificate::observe(scope.observer, connect, scope.now)).await?;
-        Ok(())
+        Ok((desired, certificate))
+    }
+
+    /// Returns the view, and frees the Secrets, whose permit the next spec may need.
+    pub(super) async fn finish(
+        &mut self,
+        inputs: &Inputs<'_>,
+        selection: &Selection,
+    ) -> Box<SpecView> {
+        let rendered = Box::pin(self.render(inputs, selection)).await;
+        let (desired, certificate) = self.unless_failed(rendered).unwrap_or_default();
+        let (scope, connect, reads) = (&self.scope, &*self.connect, &mut self.reads);
+        let connection = reads.connection.take();
+        let topics = connection
+            .as_ref()
+            .map_or(Topics::NotAsked, Connection::unlisted_topics);
+        let is_rendered = desired.is_some();
+        let mut desired =
+            desired.unwrap_or_else(|| Box::new(Desired::nothing(scope, connect, topics)));
+
+        // The Job of a completed source is kept as a record, and no longer counts as a worker.
+        let completed = scope.existing.completed(&desired.rendered.in_force.spec);
+        let jobs: BTreeSet<u32> = completed.values().copied().collect();
+        desired
+            .placement
+            .runs
+            .retain(|index, _| !jobs.contains(index));
+        let (secrets, kept) = (take(&mut self.secrets), take(&mut desired.kept_secrets));
+        let values = secret_values(connect, secrets.data.values().flatten().chain(&kept));
+        let (workers, stats) = active_workers(scope, connect, &desired, &jobs, &values).await;
+        drop((secrets, kept, values));
+
+        let slots = slots::report(scope, connect, is_rendered.then_some(desired.slots));
+        let mut rendered = desired.rendered;
+        let unrecorded_spec = accepted::record(scope.accepted, &mut rendered, &slots.record);
+        // After a failed read, the results of earlier checks do not count.
+        let selection = reads.pods.as_ref().map(|_| selection);
+        let deployed = fsm::Deployed {
+            runs: &desired.placement.runs,
+            workers: &workers,
+            objects: &desired.compared,
+        };
+        // Without the desired objects, no pod is known to have the settings in force.
+        let pods = reads.pods.take().filter(|_| is_rendered);
+        let rollout = rollout::observe(scope, connect, pods, deployed, certificate, &mut rendered);
+        let connector = |id| fsm::RequestedConnector {
+            refusal: selection.and_then(|it| it.refusal(&id)),
+            completed: completed.contains_key(&id),
+            id,
+        };
+        let (admin, prerequisites) = connection
+            .map(|it| (it.admin, it.prerequisites))
+            .unwrap_or_default();
+        let observed = SpecObservation {
+            requested: fsm::RequestedSpec {
+                replicas: connect.spec.replicas,
+                connectors: enabled_connectors(&connect.spec).map(connector).collect(),
+                problems: take(&mut reads.problems),
+                unsupported: [take(&mut reads.unsupported), desired.unsupported].concat(),
+                not_allowed: take(&mut reads.not_allowed),
+            },
+            is_validating: selection.is_some_and(Selection::is_validating),
+            unreadable: selection
+                .and_then(Selection::unreadable)
+                .or(reads.unreadable.take()),
+            cluster: reads.cluster.clone(),
+            prerequisites: [prerequisites, desired.prerequisites].concat(),
+            topics: desired.topics,
+            placement: desired.placement,
+            objects: with_staleness(desired.compared, &rendered.objects),
+            leftovers: desired.leftovers,
+            workers,
+            health: connect.spec.settings.health.enabled,
+            unmonitored: desired.unmonitored,
+            rollout,
+        };
+        Box::new(SpecView {
+            observed,
+            rendered,
+            admin,
+            reports: Reports {
+                stale_tables: tables::stale(connect, &stats),
+                stats,
+                slots: slots.in_use,
+            },
+            validation: take(&mut reads.validation),
+            advice: desired.advice,
+            abandoned_slots: slots.abandoned,
+            unrecorded_spec,
+        })
     }
 }
 
-/// Adds the workers and their reports, without the `values` of Secrets.
-async fn add_workers(
+/// Returns the workers except the `completed` Jobs, and their reports, without the `values` of Secrets.
+async fn active_workers(
     scope: &Scope<'_>,
     connect: &RivvenConnect,
+    desired: &Desired,
+    completed: &BTreeSet<u32>,
     values: &[String],
-    view: &mut ConnectView,
-) {
+) -> (Vec<fsm::Worker>, BTreeMap<Connector, ConnectorStats>) {
     let (observer, key) = (scope.observer, ObjectKey::of(connect));
-    // The Job of a completed source is kept as a record, and no longer counts as a worker.
-    let completed = scope.existing.completed(&view.in_force.spec);
-    let is_active = |index: &u32| !completed.values().any(|job| job == index);
-    for connector in &mut view.observation.requested.connectors {
-        connector.completed = completed.contains_key(&connector.id);
-    }
-    view.observation
-        .placement
-        .runs
-        .retain(|index, _| is_active(index));
-    let runs = &view.observation.placement.runs;
+    let objects = &desired.rendered.objects.desired;
     let mut workers = observe_workers(
         observer,
         connect,
         scope.existing,
-        runs,
-        &templates(&view.desired),
+        &desired.placement.runs,
+        &templates(objects),
         &broker_start(scope, connect),
     )
     .await;
-    workers.retain(|worker| is_active(&worker.index));
+    workers.retain(|worker| !completed.contains(&worker.index));
     for worker in &mut workers {
         redact_output(worker, values).await;
     }
+    let mut all_stats = BTreeMap::new();
     for worker in &workers {
         if matches!(worker.answer, fsm::Answer::Reported(_)) {
             let name = names::worker(key.name, worker.index);
             // Only a pod with the desired template is known to have the values that were just read.
-            let is_desired = view.desired.contains_key(&Object::Worker(worker.index));
+            let is_desired = objects.contains_key(&Object::Worker(worker.index));
             for (id, mut stats) in connector_stats(&observer.brokers, key.namespace, &name).await {
                 tables::redact(&mut stats, is_desired.then_some(values));
-                view.stats.insert(id, stats);
+                all_stats.insert(id, stats);
                 yield_now().await;
             }
         }
     }
-    view.observation.workers = workers;
+    (workers, all_stats)
 }
 
 /// Returns the present start of the broker that the workers use. During a move, that is the accepted spec's.
@@ -299,137 +400,13 @@ fn broker_start(scope: &Scope<'_>, connect: &RivvenConnect) -> BrokerStart {
     BrokerStart::of(broker.filter(|_| matches!(cluster, Cluster::Ready { .. })))
 }
 
-/// Builds the view from the object itself and the cluster that it refers to.
-fn initial_view(scope: &Scope<'_>, connect: &RivvenConnect) -> ConnectView {
-    let (caches, settings) = (&scope.observer.caches, &scope.observer.settings);
-    let (key, spec) = (ObjectKey::of(connect), &connect.spec);
-    let connector = |id| fsm::RequestedConnector {
-        completed: false,
-        id,
-        refusal: None,
-    };
-    let requested = fsm::RequestedSpec {
-        replicas: spec.replicas,
-        connectors: enabled_connectors(spec).map(connector).collect(),
-        problems: spec.problems(key.name),
-        unsupported: [
-            spec.unsupported(),
-            translate::unsupported(spec),
-            login_unsupported(caches, key.namespace, spec),
-        ]
-        .concat(),
-        not_allowed: settings.refused_of_connect(key.namespace, spec),
-    };
-    let observation = fsm::Observation {
-        recorded: connect.phase(),
-        deletion: connect.metadata.deletion_timestamp.as_ref().map(pod::time),
-        finalizer: has_finalizer(connect),
-        paused: spec.paused,
-        requested,
-        cluster: resolve_cluster(caches, key.namespace, &spec.cluster_ref),
-        prerequisites: Vec::new(),
-        topics: Topics::NotAsked,
-        placement: fsm::Placement {
-            runs: running(scope.existing),
-            waiting: Vec::new(),
-        },
-        objects: Vec::new(),
-        leftovers: Vec::new(),
-        workers: Vec::new(),
-        health: spec.settings.health.enabled,
-        unmonitored: false,
-        lags: BTreeMap::new(),
-    };
-    let mut findings = fsm::Findings {
-        unreliable_sinks: render::risks::losses(spec),
-        created: connect.metadata.creation_timestamp.as_ref().map(pod::time),
-        ..fsm::Findings::default()
-    };
-    findings
-        .edit
-        .unreadable
-        .clone_from(&scope.accepted.unreadable);
-    let accepted = scope.accepted.spec.as_deref();
-    ConnectView {
-        observation,
-        in_force: Box::new(accepted.map_or_else(|| connect.clone(), |it| overlaid(connect, it))),
-        observed_at: scope.now,
-        validation_job: None,
-        kept_secrets: Vec::new(),
-        desired: BTreeMap::new(),
-        live: BTreeMap::new(),
-        secrets: BTreeMap::new(),
-        broker: None,
-        cluster: spec.cluster_ref.name.clone(),
-        token: None,
-        reads: BTreeMap::new(),
-        starts: Starts::default(),
-        stats: BTreeMap::new(),
-        slots: Vec::new(),
-        addresses: BTreeMap::new(),
-        stale_tables: BTreeMap::new(),
-        findings,
-    }
-}
-
 /// Refuses a cluster for which the operator cannot generate a login.
-fn login_unsupported(caches: &Caches, namespace: &str, spec: &RivvenConnectSpec) -> Vec<String> {
-    let cluster_ns = spec.cluster_ref.namespace.as_deref().unwrap_or(namespace);
-    let needs_login = caches.is_cluster(cluster_ns, &spec.cluster_ref.name, has_own_users);
+fn login_unsupported(caches: &Caches, (namespace, cluster): (&str, &str)) -> Vec<String> {
+    let needs_login = caches.is_cluster(namespace, cluster, has_own_users);
     let why = format!(
         "clusterRef: the brokers require a login (auth.mechanism: scram), which workers get only from Rivven {NEWEST}; refer to a cluster without SCRAM"
     );
     needs_login.then_some(why).into_iter().collect()
-}
-
-/// Returns the consumer lag of each running sink.
-async fn sink_lags(
-    brokers: &Brokers,
-    connect: &RivvenConnect,
-    view: &ConnectView,
-) -> BTreeMap<Connector, u64> {
-    let Some((address, container_id)) = &view.broker else {
-        return BTreeMap::new();
-    };
-    let running: BTreeSet<Connector> = fsm::states(&view.observation)
-        .into_iter()
-        .filter(|connector| connector.state == fsm::State::Running)
-        .map(|connector| connector.id)
-        .collect();
-    let mut lags = BTreeMap::new();
-    for sink in connect
-        .spec
-        .sinks
-        .iter()
-        .filter(|sink| running.contains(&sink_id(sink)))
-    {
-        let Some(topics) = view.reads.get(&sink_id(sink)) else {
-            continue;
-        };
-        if let Some(lag) = brokers
-            .lag(address, container_id, &sink.consumer_group, topics)
-            .await
-        {
-            lags.insert(sink_id(sink), lag);
-        }
-    }
-    lags
-}
-
-/// Returns true if the connect is not being deleted, its spec is accepted and its cluster is Ready.
-fn can_run(observed: &fsm::Observation) -> bool {
-    observed.deletion.is_none()
-        && is_accepted(observed)
-        && matches!(observed.cluster, Cluster::Ready { .. })
-}
-
-fn is_accepted(observed: &fsm::Observation) -> bool {
-    let refused = [
-        &observed.requested.problems,
-        &observed.requested.unsupported,
-        &observed.requested.not_allowed,
-    ];
-    refused.into_iter().all(Vec::is_empty)
 }
 
 /// Returns the hash of each worker's desired pod template.

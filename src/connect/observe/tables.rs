@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use rivven_fsm::connect::{Connector, Role, StaleTables};
 use rivven_fsm::shell;
 
-use super::view::{ConnectView, sink_id, source_id};
+use super::view::{Reports, enabled_connectors};
 use crate::api::RivvenConnect;
 use crate::api::connect::{ConnectorType, StaleTable};
 use crate::broker::{ConnectorStats, ReportedTable, Verdict};
@@ -51,13 +51,11 @@ pub(super) fn stale(
             all.find(|it| (it.type_ == ConnectorType::Source) == is_source && it.name == id.name)?;
         Some(&found.stale_tables)
     };
-    let sources = connect.spec.sources.iter().filter(|source| source.enabled);
-    let sinks = connect.spec.sinks.iter().filter(|sink| sink.enabled);
     let table = |stale: &ReportedTable| StaleTable {
         table: stale.table.clone(),
         cause: stale.cause.clone(),
     };
-    let lists = sources.map(source_id).chain(sinks.map(sink_id)).map(|id| {
+    let lists = enabled_connectors(&connect.spec).map(|id| {
         let tables = match stats.get(&id).and_then(|stats| stats.stale_tables.as_ref()) {
             Some(reported) => reported.iter().map(table).collect(),
             None => recorded(&id).cloned().unwrap_or_default(),
@@ -68,23 +66,15 @@ pub(super) fn stale(
 }
 
 /// Returns the stale tables with the commands that copy them, and what comparisons have found.
-pub(crate) fn with_commands(connect: &RivvenConnect, view: &ConnectView) -> StaleTables {
-    let (
-        ObjectKey {
-            namespace, name, ..
-        },
-        mut all,
-    ) = (ObjectKey::of(connect), StaleTables::default());
-    for (
-        Connector {
-            role,
-            name: connector,
-        },
-        tables,
-    ) in &view.stale_tables
-    {
+pub(super) fn with_commands(connect: &RivvenConnect, reports: &Reports) -> StaleTables {
+    let ObjectKey {
+        namespace, name, ..
+    } = ObjectKey::of_meta(&connect.metadata);
+    let mut all = StaleTables::default();
+    for (id, tables) in &reports.stale_tables {
+        let connector = &id.name;
         for StaleTable { table, cause } in tables {
-            if *role == Role::Sink {
+            if id.role == Role::Sink {
                 all.add_finding(format!(
                     "table {table} of sink {connector} has wrong or missing rows ({cause}): unless that names another remedy, run `kubectl rivven copy` for its source"
                 ));
@@ -98,24 +88,24 @@ pub(crate) fn with_commands(connect: &RivvenConnect, view: &ConnectView) -> Stal
             all.add(connector, table, cause, &command);
         }
     }
-    comparisons(view, Verdict::Differs).for_each(|it| all.add_finding(it));
+    comparisons(reports, Verdict::Differs).for_each(|it| all.add_finding(it));
     all
 }
 
 /// Returns the warnings of running connectors, and the comparisons that have no result.
-pub(crate) fn warnings(view: &ConnectView) -> Vec<String> {
-    let reported = view.stats.iter().flat_map(|(id, stats)| {
+pub(super) fn warnings(reports: &Reports) -> Vec<String> {
+    let reported = reports.stats.iter().flat_map(|(id, stats)| {
         let named = move |text| format!("{} {}: {text}", id.role.as_str(), id.name);
         stats.warnings.iter().map(named)
     });
     reported
-        .chain(comparisons(view, Verdict::Unknown))
+        .chain(comparisons(reports, Verdict::Unknown))
         .take(MAX_WARNINGS)
         .collect()
 }
 
-fn comparisons(view: &ConnectView, verdict: Verdict) -> impl Iterator<Item = String> {
-    view.stats.iter().filter_map(move |(id, stats)| {
+fn comparisons(reports: &Reports, verdict: Verdict) -> impl Iterator<Item = String> {
+    reports.stats.iter().filter_map(move |(id, stats)| {
         let found = stats
             .comparison
             .as_ref()

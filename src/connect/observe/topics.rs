@@ -2,63 +2,41 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rivven_fsm::cluster::RejectedRequest;
-use rivven_fsm::connect::topics::is_checkpoint;
 use rivven_fsm::connect::{Asked, Connector, NewTopic, TopicRules, Topics};
-use rivven_fsm::topic::Cluster;
-use rivven_fsm::{Cause, Reason};
+use rivven_fsm::facts::{Cluster, is_checkpoint};
+use rivven_fsm::status::{Cause, Reason};
 
-use super::view::{ConnectView, sink_id, source_id};
+use super::view::{sink_id, source_id};
 use crate::api::RivvenConnect;
 use crate::api::connectors::{SinkConnector, SourceConnector};
 use crate::broker::topic_config;
 use crate::k8s::caches::Caches;
-use crate::k8s::key::ObjectKey;
 use crate::observer::Observer;
-use crate::shared::auth_secret::read_auth_secret;
-use crate::shared::brokers::admin_broker;
+use crate::shared::brokers::Admin;
 use crate::shared::canary;
 use crate::shared::cluster_ref::{may_manage, place_of_unknown_topics};
 
 /// The topics of a cluster, or why they are not known.
 pub(super) type Names = Result<BTreeSet<String>, String>;
 
-/// Lists all topic names from the controller leader, or else from any running broker.
 pub(super) async fn list_topics(
     observer: &Observer,
     connect: &RivvenConnect,
-    view: &mut ConnectView,
+    cluster: &Cluster,
+    admin: &Admin,
 ) -> Names {
-    let Cluster::Ready {
-        uid,
-        replicates,
-        brokers,
-        ..
-    } = &view.observation.cluster
+    let (Cluster::Ready { replicates, .. }, Some((address, container_id))) =
+        (cluster, &admin.broker)
     else {
-        return Err("the cluster is not Ready".to_owned());
-    };
-    let (cluster_ns, name) = connect
-        .spec
-        .cluster_ref
-        .target(ObjectKey::of(connect).namespace);
-    let cluster = ObjectKey {
-        namespace: cluster_ns,
-        name,
-        uid,
-    };
-    let keys = read_auth_secret(observer, cluster).await.keys;
-    view.broker = admin_broker(observer, cluster, *brokers, keys.as_ref()).await;
-    view.token = keys.map(|keys| keys.token);
-    let Some((address, container_id)) = &view.broker else {
         return Err("no broker runs".to_owned());
     };
+    let (cluster_ns, name) = connect.target();
     if let Some(why) = canary::blocks_topic_changes(observer, cluster_ns, name).await {
         return Err(why);
     }
     let listing = observer
         .brokers
-        .topics(address, container_id, *replicates, view.token.as_ref())
+        .topics(address, container_id, *replicates, admin.token.as_ref())
         .await;
     listing
         .map(|listing| listing.names())
@@ -96,23 +74,10 @@ pub(super) fn topic_owner(
 /// Returns the topics of this connect that a permitted `RivvenTopic` manages, each with a message.
 /// If `RivvenTopic` objects cannot be read in some scope, every topic counts as managed.
 fn managed_topics(caches: &Caches, connect: &RivvenConnect) -> BTreeMap<String, String> {
-    let (cluster_ns, cluster) = connect
-        .spec
-        .cluster_ref
-        .target(ObjectKey::of(connect).namespace);
+    let (cluster_ns, cluster) = connect.target();
     let owner = |topic| topic_owner(caches, (cluster_ns, cluster), topic);
-    let sources = connect
-        .spec
-        .sources
-        .iter()
-        .filter(|source| source.enabled)
-        .map(|source| &source.topic);
-    let sinks = connect
-        .spec
-        .sinks
-        .iter()
-        .filter(|sink| sink.enabled)
-        .flat_map(|sink| &sink.topics);
+    let sources = connect.spec.enabled_sources().map(|source| &source.topic);
+    let sinks = connect.spec.enabled_sinks().flat_map(|sink| &sink.topics);
     let unread = place_of_unknown_topics(caches, cluster_ns, cluster).map(|place| {
         format!("a RivvenTopic in {place}, which the operator cannot read, may create it")
     });
@@ -125,63 +90,41 @@ fn managed_topics(caches: &Caches, connect: &RivvenConnect) -> BTreeMap<String, 
     promised.collect()
 }
 
-/// What decides whether and how the topics of a spec are created.
-pub(super) struct TopicFacts {
-    promised: BTreeMap<String, String>,
-    asked: BTreeMap<String, Asked>,
-    refused: BTreeMap<NewTopic, RejectedRequest>,
-}
-
-impl TopicFacts {
-    pub(super) fn of(observer: &Observer, connect: &RivvenConnect, cluster: &Cluster) -> Self {
-        let refused = match cluster {
-            Cluster::Ready { uid, .. } => observer.memory.update(uid, |state| {
+/// Returns what decides whether and how the topics of a spec are created, besides those that `exist`.
+pub(super) fn rules<'a>(
+    observer: &Observer,
+    connect: &RivvenConnect,
+    cluster: &Cluster,
+    exist: &'a BTreeSet<String>,
+) -> TopicRules<'a> {
+    let (refused, replicates, brokers) = match cluster {
+        Cluster::Ready {
+            uid,
+            replicates,
+            brokers,
+        } => {
+            let refused = observer.memory.update(uid, |state| {
                 let rejected = state.rejected_topics.iter();
                 rejected
                     .filter(|(_, rejection)| !rejection.is_expired())
                     .map(|(topic, rejection)| (topic.clone(), rejection.observed()))
                     .collect()
-            }),
-            _ => BTreeMap::new(),
-        };
-        Self {
-            promised: managed_topics(&observer.caches, connect),
-            asked: requested_topics(connect),
-            refused,
+            });
+            (refused, *replicates, *brokers)
         }
-    }
-
-    pub(super) fn rules<'a>(
-        &'a self,
-        connect: &RivvenConnect,
-        cluster: &Cluster,
-        exist: &'a BTreeSet<String>,
-    ) -> TopicRules<'a> {
-        let Self {
-            promised,
-            asked,
-            refused,
-        } = self;
-        let settings = &connect.spec.settings.topic;
-        let (replicates, brokers) = match cluster {
-            Cluster::Ready {
-                replicates,
-                brokers,
-                ..
-            } => (*replicates, *brokers),
-            _ => (false, 0),
-        };
-        TopicRules {
-            exist,
-            promised,
-            asked,
-            refused,
-            auto_create: settings.auto_create,
-            partitions: settings.default_partitions,
-            replication: settings.default_replication_factor,
-            brokers,
-            replicates,
-        }
+        _ => (BTreeMap::new(), false, 0),
+    };
+    let settings = &connect.spec.settings.topic;
+    TopicRules {
+        exist,
+        promised: managed_topics(&observer.caches, connect),
+        asked: requested_topics(connect),
+        refused,
+        auto_create: settings.auto_create,
+        partitions: settings.default_partitions,
+        replication: settings.default_replication_factor,
+        brokers,
+        replicates,
     }
 }
 
@@ -195,19 +138,15 @@ fn requested_topics(connect: &RivvenConnect) -> BTreeMap<String, Asked> {
         };
         Some((source.topic.clone(), asked))
     };
-    connect
-        .spec
-        .sources
-        .iter()
-        .filter(|source| source.enabled)
-        .filter_map(asked)
-        .collect()
+    connect.spec.enabled_sources().filter_map(asked).collect()
 }
 
 pub(super) fn check_name(topic: &str) -> Result<(), Cause> {
-    topic_config::check_name(topic).map_err(|problem| Cause {
-        reason: Reason::ConnectorRefused,
-        message: format!("topic {topic:?}: {problem}"),
+    topic_config::check_name(topic).map_err(|problem| {
+        Cause::new(
+            Reason::ConnectorRefused,
+            format!("topic {topic:?}: {problem}"),
+        )
     })
 }
 
@@ -234,8 +173,7 @@ pub(super) fn to_create(
     starts: impl Fn(&Connector) -> bool,
     refusals: &BTreeMap<Connector, Cause>,
 ) -> Topics {
-    let facts = TopicFacts::of(observer, connect, cluster);
-    let rules = facts.rules(connect, cluster, exist);
+    let rules = rules(observer, connect, cluster, exist);
     let waits = |id: &Connector| {
         refusals
             .get(id)

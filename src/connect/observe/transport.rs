@@ -42,10 +42,7 @@ pub(super) struct Transport {
 impl Transport {
     /// Returns `None` if there is no such cluster.
     pub(super) fn of(observer: &Observer, connect: &RivvenConnect) -> Option<Self> {
-        let (namespace, name) = connect
-            .spec
-            .cluster_ref
-            .target(ObjectKey::of(connect).namespace);
+        let (namespace, name) = connect.target();
         let found = observer.caches.clusters.get(namespace, name)?;
         let cluster = found.0.as_ref().ok()?;
         Some(Self {

@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rivven_fsm::cluster::Presence;
 use rivven_fsm::connect::choice::{Refusals, Verdict};
 use rivven_fsm::connect::{Connector, Role, Unvalidated};
-use rivven_fsm::{Cause, Reason};
+use rivven_fsm::facts::Presence;
+use rivven_fsm::status::{Cause, Reason};
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -13,7 +13,7 @@ use super::accepted::Entry;
 use super::admission::Checked;
 use super::scope::Scope;
 use super::secrets::{Secrets, secret_values, versioned_secret};
-use super::view::{ConnectView, enabled_connectors};
+use super::view::enabled_connectors;
 use crate::api::RivvenConnect;
 use crate::connect::render::login::FORWARDER_ADDRESS;
 use crate::connect::render::translate::{Translated, variable};
@@ -48,22 +48,28 @@ impl Errors {
     }
 }
 
-/// Adds to the view a Job that is left from an earlier validation.
-pub(super) fn add_surplus_job(scope: &Scope<'_>, key: ObjectKey<'_>, view: &mut ConnectView) {
-    let name = names::connect_validation(key.name);
-    let live = scope.observer.caches.json("Job", key.namespace, &name);
-    view.findings.edit.job = compare_job(None, live.as_ref(), key.uid).map(|it| (name, it));
+/// The Job that validates changed connectors.
+#[derive(Default)]
+pub(super) struct Validation {
+    /// Its name and its state, if it is desired or exists.
+    pub job: Option<(String, Presence)>,
+    pub desired: Option<Value>,
 }
 
-/// Also adds the Job to the view. It stays for as long as a connector is refused, because its pod has the only
-/// record of that.
+/// Returns a Job that is left from an earlier validation.
+pub(super) fn surplus_job(scope: &Scope<'_>, key: ObjectKey<'_>) -> Option<(String, Presence)> {
+    let name = names::connect_validation(key.name);
+    let live = scope.observer.caches.json("Job", key.namespace, &name);
+    compare_job(None, live.as_ref(), key.uid).map(|it| (name, it))
+}
+
+/// The Job stays for as long as a connector is refused, because its pod has the only record of that.
 pub(super) async fn verdict(
     scope: &Scope<'_>,
     checked: &Checked,
     changed: &BTreeSet<Connector>,
     secrets: &Secrets,
-    view: &mut ConnectView,
-) -> Result<Verdict, ObserveError> {
+) -> Result<(Verdict, Validation), ObserveError> {
     let (connect, translated) = (&*checked.connect, &checked.outcome.translated);
     let (key, caches) = (ObjectKey::of(connect), &scope.observer.caches);
     // A source that has completed does not run again.
@@ -111,9 +117,8 @@ pub(super) async fn verdict(
     if verdict == Err(Unvalidated::Repeat) {
         presence = Some(Presence::Surplus { uid });
     }
-    view.findings.edit.job = presence.map(|it| (name, it));
-    view.validation_job = desired;
-    Ok(verdict)
+    let job = presence.map(|it| (name, it));
+    Ok((verdict, Validation { job, desired }))
 }
 
 /// The Job gets all connectors, so that it stays the same when the valid ones have been accepted.
@@ -123,16 +128,15 @@ async fn desired_job(
     translated: &BTreeMap<Connector, Translated>,
 ) -> Result<Option<Value>, ObserveError> {
     let (key, spec, observer) = (ObjectKey::of(connect), &connect.spec, scope.observer);
-    let mut variables = Variables::default();
+    let (mut references, mut versions) = (Vec::new(), BTreeMap::new());
     for id in translated.keys() {
         if let Some(name) = Entry::of(spec, id).and_then(Entry::secret)
-            && let Some((data, version)) =
-                versioned_secret(&observer.reader, &observer.limits, key.namespace, name).await?
+            && let Some((data, version)) = versioned_secret(observer, key.namespace, name).await?
         {
             let reference =
                 |key: &String| container::env_from_secret(&variable(id, key), name, key);
-            variables.references.extend(data.keys().map(reference));
-            variables.versions.insert(name.clone(), version);
+            references.extend(data.keys().map(reference));
+            versions.insert(name.clone(), version);
         }
     }
     let all: BTreeSet<_> = enabled_connectors(spec).collect();
@@ -145,6 +149,10 @@ async fn desired_job(
         translated,
     )
     .remove(&0);
+    let variables = Variables {
+        references,
+        versions,
+    };
     Ok(file.and_then(|file| job(key, spec, &bare_template(key, spec), &file.text, variables)))
 }
 

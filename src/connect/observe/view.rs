@@ -1,59 +1,61 @@
-//! The view that the stages of observing a connect fill in.
+//! What the stages of observing a connect return.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
-use chrono::{DateTime, Utc};
-use rivven_fsm::Reason;
 use rivven_fsm::connect::{self as fsm, Connector, Object, Role};
+use rivven_fsm::status::Reason;
 use serde_json::Value;
 
 use crate::api::connect::{ConnectorStatus, ConnectorType, StaleTable};
 use crate::api::connectors::{SinkConnector, SourceConnector};
 use crate::api::{RivvenConnect, RivvenConnectSpec};
-use crate::broker::{BrokerAddress, ConnectorStats, Token};
-use crate::connect::render::translate::SecretData;
+use crate::broker::ConnectorStats;
+use crate::shared::brokers::Admin;
 
 /// The observed state of a connect, and the data that its steps write.
-pub struct ConnectView {
-    /// The input of the decision.
+pub(crate) struct ConnectView {
     pub observation: fsm::Observation,
-    /// The desired objects.
+    pub rendered: Rendered,
+    pub admin: Admin,
+    pub reports: Reports,
+    /// The desired Job that validates changed connectors.
+    pub validation_job: Option<Value>,
+    /// The number of unread records of each sink, if known.
+    pub lags: BTreeMap<Connector, u64>,
+    /// The address of each webhook source, by its name.
+    pub addresses: BTreeMap<String, String>,
+}
+
+/// What one spec is rendered to.
+pub(crate) struct Rendered {
+    /// The connect with the cluster and the connectors that are in force.
+    pub in_force: Box<RivvenConnect>,
+    pub objects: Objects,
+    /// The topics that each sink reads.
+    pub reads: BTreeMap<Connector, Vec<String>>,
+    /// From when records are new to the sinks with `startOffset: latest`.
+    pub starts: fsm::choice::Starts,
+}
+
+#[derive(Default)]
+pub(crate) struct Objects {
     pub desired: BTreeMap<Object, Value>,
-    /// The objects that exist.
     pub live: BTreeMap<Object, Value>,
     /// The desired content of each worker's Secret.
     pub secrets: BTreeMap<u32, WorkerSecret>,
-    /// The address and container id of the broker to query: the controller leader, if there is one.
-    pub broker: Option<(BrokerAddress, String)>,
-    /// Name of the cluster, from which the node ids of its brokers are derived.
-    pub cluster: String,
-    /// The token of the brokers' admin API, if the cluster replicates.
-    pub token: Option<Token>,
-    /// The connect with the cluster and the connectors that are in force.
-    pub(crate) in_force: Box<RivvenConnect>,
-    pub(crate) observed_at: DateTime<Utc>,
-    /// The desired Job that validates changed connectors.
-    pub(crate) validation_job: Option<Value>,
-    /// The accepted values that refused connectors run with, until they are redacted from the workers' output.
-    pub(crate) kept_secrets: Vec<Arc<SecretData>>,
-    /// The topics that each sink reads.
-    pub(crate) reads: BTreeMap<Connector, Vec<String>>,
-    /// From when records are new to the sinks with `startOffset: latest`.
-    pub(crate) starts: fsm::choice::Starts,
-    pub(crate) stats: BTreeMap<Connector, ConnectorStats>,
-    /// The replication slot of each PostgreSQL source.
-    pub(crate) slots: Vec<fsm::Slot>,
-    /// The address of each webhook source, by its name.
-    pub(crate) addresses: BTreeMap<String, String>,
+}
+
+/// What the status says about connectors, besides their states.
+pub(crate) struct Reports {
+    pub stats: BTreeMap<Connector, ConnectorStats>,
     /// The tables of each connector that differ from their topic.
-    pub(crate) stale_tables: BTreeMap<Connector, Vec<StaleTable>>,
-    /// The other input of the decision.
-    pub(crate) findings: fsm::Findings,
+    pub stale_tables: BTreeMap<Connector, Vec<StaleTable>>,
+    /// The replication slot of each PostgreSQL source.
+    pub slots: Vec<fsm::Slot>,
 }
 
 /// The desired content of a worker's Secret.
-pub struct WorkerSecret {
+pub(crate) struct WorkerSecret {
     /// The environment variables.
     pub variables: BTreeMap<String, String>,
     /// The salt for the hash of the variables, if the Secret exists.
@@ -61,8 +63,8 @@ pub struct WorkerSecret {
 }
 
 pub(super) fn enabled_connectors(spec: &RivvenConnectSpec) -> impl Iterator<Item = Connector> {
-    let sources = spec.sources.iter().filter(|it| it.enabled).map(source_id);
-    sources.chain(spec.sinks.iter().filter(|it| it.enabled).map(sink_id))
+    let sources = spec.enabled_sources().map(source_id);
+    sources.chain(spec.enabled_sinks().map(sink_id))
 }
 
 /// Returns the sinks that the status reports as waiting for a first matching topic.

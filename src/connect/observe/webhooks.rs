@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use rivven_fsm::{Cause, Reason};
+use rivven_fsm::connect::{Contender, yields_to};
+use rivven_fsm::status::{Cause, Reason};
 
 use crate::api::RivvenConnect;
 use crate::api::connectors::SourceConnector;
@@ -32,12 +33,17 @@ pub(super) fn own_port(
     };
     let sources = spec.sources.iter();
     let sharing = sources.filter(|other| listens(spec, other) && port(spec, other) == Ok(own));
-    match sharing.min_by_key(|other| !has_it(other)) {
-        Some(first) if first.name != source.name => Err(refusal(format!(
-            "config.port: source {} listens on {own}; set another",
-            first.name
+    // Only one source can listen, even if the status names several.
+    let holder = sharing.clone().find(|other| has_it(other));
+    let contenders = sharing.map(|other| Contender {
+        source: &other.name,
+        is_holder: holder.is_some_and(|it| it.name == other.name),
+    });
+    match yields_to(&source.name, contenders) {
+        Some(keeper) => Err(refusal(format!(
+            "config.port: source {keeper} listens on {own}; set another"
         ))),
-        _ => Ok(Some(own)),
+        None => Ok(Some(own)),
     }
 }
 

@@ -1,13 +1,13 @@
 //! Observes where workers get their CA, their client certificate and the name to verify.
 
 use k8s_openapi::api::core::v1::ConfigMap;
-use rivven_fsm::cluster::Prerequisite;
 use rivven_fsm::connect::Object;
+use rivven_fsm::facts::Prerequisite;
 
 use super::scope::Scope;
 use super::secrets::secret_data;
 use super::transport::Transport;
-use super::view::ConnectView;
+use super::view::Objects;
 use crate::api::RivvenConnect;
 use crate::connect::render::tls::WorkerTls;
 use crate::connect::render::translate::SecretData;
@@ -34,7 +34,7 @@ pub(super) async fn observe(
     // Workers that insist on TLS keep the last CA while their broker serves none.
     let ca = served.map_or_else(|| copied_ca(scope), |it| it.authorities.clone());
     if let Some(name) = tls.secret.clone().filter(|_| !tls.copies_ca) {
-        let data = secret_data(&observer.reader, &observer.limits, key.namespace, &name).await?;
+        let data = secret_data(observer, key.namespace, &name).await?;
         prerequisites.push(Prerequisite {
             what: format!("tls.certSecretName: Secret {name}"),
             present: Some(data.is_some()),
@@ -72,8 +72,8 @@ fn copied_ca(scope: &Scope<'_>) -> Option<String> {
 }
 
 /// Copies the brokers' CAs to the workers' ConfigMap, because the workers may be in another namespace.
-pub(super) fn copy_ca(ca: Option<String>, view: &mut ConnectView) {
-    if let (Some(ca), Some(map)) = (ca, view.desired.get_mut(&Object::ConfigMap)) {
+pub(super) fn copy_ca(ca: Option<String>, objects: &mut Objects) {
+    if let (Some(ca), Some(map)) = (ca, objects.desired.get_mut(&Object::ConfigMap)) {
         object::edit(map, |map: &mut ConfigMap| {
             let files = map.data.get_or_insert_default();
             files.insert(names::AUTHORITIES_KEY.to_owned(), ca);

@@ -29,7 +29,6 @@ use crate::names;
 use crate::observer::Observer;
 
 /// The workers that exist.
-#[derive(Default)]
 pub(super) struct Existing {
     /// Deployments and Jobs.
     deployments: BTreeMap<u32, Deployed>,
@@ -56,31 +55,25 @@ fn index<K: Resource>(object: &K) -> Option<u32> {
 }
 
 impl Existing {
-    /// Collects the pods, and the Deployments and Jobs that the connect with this uid controls.
-    fn of(
-        uid: &str,
-        deployments: impl IntoIterator<Item = Arc<Deployment>>,
-        jobs: impl IntoIterator<Item = Arc<Job>>,
-        pods: impl IntoIterator<Item = Arc<Pod>>,
-    ) -> Self {
-        let mut existing = Self::default();
-        for found in deployments
-            .into_iter()
-            .filter(|found| is_controlled(found.meta(), uid))
-        {
-            existing
-                .deployments
-                .extend(index(found.as_ref()).map(|index| (index, deployment(&found))));
-        }
-        for found in jobs
-            .into_iter()
-            .filter(|found| is_controlled(found.meta(), uid))
-        {
-            existing
-                .deployments
-                .extend(index(found.as_ref()).map(|index| (index, job(&found))));
-        }
-        for pod in pods {
+    /// Collects the cached pods of a connect, and the Deployments and Jobs that it controls.
+    pub(super) fn cached(caches: &Caches, connect: ObjectKey<'_>) -> Self {
+        let namespace = connect.namespace;
+        let belongs = |meta: &ObjectMeta| has_label(meta, names::CONNECT, connect.name);
+        let deployments = caches.deployments.select_by_metadata(namespace, belongs);
+        let deployments = deployments
+            .iter()
+            .filter(|it| is_controlled(&it.metadata, connect.uid))
+            .filter_map(|it| Some((index(&**it)?, deployment(it))));
+        let jobs = caches.jobs.select_by_metadata(namespace, belongs);
+        let jobs = jobs
+            .iter()
+            .filter(|it| is_controlled(&it.metadata, connect.uid))
+            .filter_map(|it| Some((index(&**it)?, job(it))));
+        let mut existing = Self {
+            deployments: deployments.chain(jobs).collect(),
+            pods: BTreeMap::new(),
+        };
+        for pod in caches.pods.select_by_metadata(namespace, belongs) {
             let Some(index) = index(pod.as_ref()) else {
                 continue;
             };
@@ -95,14 +88,6 @@ impl Existing {
             }
         }
         existing
-    }
-
-    pub(super) fn indices(&self) -> BTreeSet<u32> {
-        self.deployments
-            .keys()
-            .chain(self.pods.keys())
-            .copied()
-            .collect()
     }
 
     /// Returns whether the workers run from the operator's image. `None`: there is no worker.
@@ -148,23 +133,8 @@ impl Existing {
             let (index, _) = self.deployments.iter().find(|(_, job)| proves(job))?;
             Some((id, *index))
         };
-        spec.sources
-            .iter()
-            .filter(|source| source.enabled)
-            .filter_map(completed_by)
-            .collect()
+        spec.enabled_sources().filter_map(completed_by).collect()
     }
-}
-
-pub(super) fn cached_workers(caches: &Caches, connect: ObjectKey<'_>) -> Existing {
-    let namespace = connect.namespace;
-    let belongs = |meta: &ObjectMeta| has_label(meta, names::CONNECT, connect.name);
-    Existing::of(
-        connect.uid,
-        caches.deployments.select_by_metadata(namespace, belongs),
-        caches.jobs.select_by_metadata(namespace, belongs),
-        caches.pods.select_by_metadata(namespace, belongs),
-    )
 }
 
 /// Returns the desired and the existing workers, each with its health report.
@@ -177,11 +147,8 @@ pub(super) async fn observe_workers(
     broker: &BrokerStart,
 ) -> Vec<fsm::Worker> {
     let (key, health) = (ObjectKey::of(connect), &connect.spec.settings.health);
-    let indices: BTreeSet<u32> = existing
-        .indices()
-        .into_iter()
-        .chain(runs.keys().copied())
-        .collect();
+    let live = existing.deployments.keys().chain(existing.pods.keys());
+    let indices: BTreeSet<u32> = live.chain(runs.keys()).copied().collect();
     let worker = |index: u32| async move {
         let pods = existing.pods.get(&index).map_or(&[][..], Vec::as_slice);
         let deployed = existing.deployments.get(&index);

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rivven_fsm::connect::{Object, Runs};
+use rivven_fsm::connect::{Object, Role, Runs};
 
 use crate::api::RivvenConnectSpec;
 use crate::k8s::metadata::hash;
@@ -37,7 +37,14 @@ pub struct Input<'a> {
     /// The workers whose Secret is no longer needed and must be emptied.
     pub emptied: &'a BTreeSet<u32>,
     /// The objects that stay recorded as created, in addition to the desired ones.
-    pub noted: &'a BTreeSet<Object>,
+    pub recorded: &'a BTreeSet<Object>,
+}
+
+impl Input<'_> {
+    pub(super) fn runs_source(&self, worker: u32, name: &str) -> bool {
+        let mut runs = self.runs.get(&worker).into_iter().flatten();
+        runs.any(|id| id.role == Role::Source && id.name == name)
+    }
 }
 
 /// The config file of a worker, and the environment variables that it refers to.

@@ -1,5 +1,6 @@
 //! Renders the objects of a connect.
 
+pub mod checks;
 pub(super) mod connector_type;
 pub(super) mod image;
 mod input;
@@ -8,7 +9,7 @@ mod pod;
 pub(crate) mod risks;
 mod tables;
 pub mod text;
-pub(super) mod tls;
+pub mod tls;
 pub mod translate;
 pub(super) mod validation;
 pub(super) mod webhook;
@@ -60,21 +61,6 @@ pub fn secret_hash(salt: &[u8], variables: &BTreeMap<String, String>) -> String 
 
 /// Renders the config files of the workers. `broker` is the bootstrap address as `host:port`.
 pub fn files(
-    spec: &RivvenConnectSpec,
-    broker: &str,
-    tls: Option<&BTreeSet<String>>,
-    runs: &Runs,
-    translated: &BTreeMap<Connector, Translated>,
-) -> BTreeMap<u32, File> {
-    let tls = tls.map(|files| WorkerTls {
-        files: files.clone(),
-        ..WorkerTls::default()
-    });
-    config_files(spec, broker, tls.as_ref(), runs, translated)
-}
-
-/// Like [`files`], with a server name that may differ from the host.
-pub(super) fn config_files(
     spec: &RivvenConnectSpec,
     broker: &str,
     tls: Option<&WorkerTls>,
@@ -206,7 +192,7 @@ pub(crate) fn with_shared_objects(
     );
     let unwatched = all
         .keys()
-        .chain(input.noted)
+        .chain(input.recorded)
         .copied()
         .filter_map(unwatched)
         .collect();
@@ -224,14 +210,14 @@ fn unwatched(object: Object) -> Option<String> {
 }
 
 /// Returns the unwatched objects that a connect's ConfigMap records as created.
-pub fn noted(config_map: &Value) -> BTreeSet<Object> {
+pub(crate) fn recorded_objects(config_map: &Value) -> BTreeSet<Object> {
     let metadata = object::metadata(config_map);
     let text = metadata
         .load(annotations::UNWATCHED)
         .map_or("", String::as_str);
-    let object = |noted: &str| match noted.parse() {
+    let object = |entry: &str| match entry.parse() {
         Ok(index) => Some(Object::Secret(index)),
-        Err(_) => (noted == Object::ServiceMonitor.kind()).then_some(Object::ServiceMonitor),
+        Err(_) => (entry == Object::ServiceMonitor.kind()).then_some(Object::ServiceMonitor),
     };
     text.split(',').filter_map(object).collect()
 }
@@ -348,7 +334,7 @@ pub(crate) fn bare_template(key: ObjectKey<'_>, spec: &RivvenConnectSpec) -> Tem
         secrets: &BTreeMap::new(),
         monitors: false,
         emptied: &BTreeSet::new(),
-        noted: &BTreeSet::new(),
+        recorded: &BTreeSet::new(),
     };
     let file = File {
         text: String::new(),
@@ -382,13 +368,11 @@ fn service_monitor(input: &Input<'_>) -> Value {
 fn job(input: &Input<'_>, index: u32, pod: Template) -> Job {
     let mut metadata = metadata(input, &names::worker(input.name, index));
     metadata::set_label(&mut metadata, names::WORKER, &index.to_string());
-    let runs = input.runs.get(&index);
-    let source = input.spec.sources.iter().find(|source| {
-        runs.is_some_and(|runs| {
-            runs.iter()
-                .any(|id| id.role == Role::Source && id.name == source.name)
-        })
-    });
+    let source = input
+        .spec
+        .sources
+        .iter()
+        .find(|it| input.runs_source(index, &it.name));
     metadata.set_text(annotations::SOURCE.key, source.map(source_hash));
     let spec = JobSpec {
         backoff_limit: Some(i32::MAX),

@@ -2,7 +2,7 @@
 
 use k8s_openapi::api::core::v1::{Container, PodSpec, PodTemplateSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use rivven_fsm::connect::{Role, is_job};
+use rivven_fsm::connect::is_job;
 use rivven_fsm::shell;
 
 use super::input::{CONFIG_DIR, File, Input, TLS_DIR, ports};
@@ -122,9 +122,8 @@ fn main_container(input: &Input<'_>, index: u32, file: &File) -> Container {
         ..container::restricted(names::CONTAINER, &reference(&spec.image, &spec.version))
     };
     let mut ports = ports(spec);
-    ports.extend(webhook::ports(spec, |source| {
-        let mut runs = input.runs.get(&index).into_iter().flatten();
-        runs.any(|id| id.role == Role::Source && id.name == source.name)
+    ports.extend(webhook::ports(spec, |it| {
+        input.runs_source(index, &it.name)
     }));
     for (name, port) in ports {
         push(&mut worker.ports, container::port(&name, port));

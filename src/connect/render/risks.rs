@@ -2,9 +2,9 @@
 
 use serde_json::Value;
 
+use super::checks::is_credential;
 use super::connector_type::ConnectorType;
 use super::image::{LAST_TESTED, has_released_name, is_newer};
-use super::translate::is_credential;
 use crate::api::RivvenConnectSpec;
 use crate::api::connectors::SinkConnector;
 use crate::broker::without_secrets;

@@ -9,7 +9,7 @@ use crate::k8s::volume;
 use crate::names;
 
 #[derive(Default)]
-pub(crate) struct WorkerTls {
+pub struct WorkerTls {
     /// The files that a worker has, of `ca.crt`, `tls.crt` and `tls.key`.
     pub files: BTreeSet<String>,
     pub secret: Option<String>,

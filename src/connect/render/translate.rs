@@ -4,17 +4,16 @@ use std::collections::BTreeMap;
 
 use chrono::{DateTime, Utc};
 use rivven_fsm::connect::{Connector, Role};
-use rivven_fsm::{Cause, Reason};
+use rivven_fsm::status::Cause;
 use serde_json::{Map, Value, json};
 
+use super::checks::{self, refusal};
 use super::connector_type::ConnectorType;
 pub use super::image::RELEASED_IMAGE;
-use super::image::{LAST_TESTED, USE_SHIPPED, is_newer, is_released, is_shipped};
+use super::image::{USE_SHIPPED, is_shipped};
 use super::text::{Node, escaped, trimmed};
 use super::{tables, webhook};
-use crate::api::RivvenConnectSpec;
-use crate::api::connect::BUNDLED;
-use crate::api::connectors::{SinkConnector, SnapshotMode, SourceConnector, StartOffset, Table};
+use crate::api::connectors::{SinkConnector, SnapshotMode, SourceConnector, StartOffset};
 use crate::broker::topic_config;
 
 /// The data of a Secret, by key.
@@ -53,32 +52,6 @@ impl Translated {
 
 const NUMERIC_KEYS: &[&str] = &["port", "server_id"];
 const MAX_SECRET_KEY_LEN: usize = 253;
-/// The suffixes of credential keys, in lower case and without separators.
-const CREDENTIALS: [&str; 14] = [
-    "password",
-    "passwd",
-    "passphrase",
-    "secret",
-    "token",
-    "apikey",
-    "accesskey",
-    "accountkey",
-    "secretkey",
-    "privatekey",
-    "credentials",
-    "credentialsjson",
-    "authorization",
-    "cookie",
-];
-/// The placeholders that `topicRouting` allows.
-const PLACEHOLDERS: &[&str] = &["database", "schema", "table"];
-
-fn refusal(message: impl Into<String>) -> Cause {
-    Cause {
-        reason: Reason::ConnectorRefused,
-        message: message.into(),
-    }
-}
 
 /// Translates a source into worker configuration.
 pub fn source(
@@ -106,7 +79,7 @@ pub fn source(
                 "topicRouting: the worker routes the records of postgres-cdc and mysql-cdc only; remove it",
             ));
         }
-        check_routing(pattern)?;
+        checks::check_routing(pattern)?;
         typed.insert("topic_routing".to_owned(), json!(pattern));
     }
     let tables = tables::config(source, image).map_err(refusal)?;
@@ -133,26 +106,23 @@ pub fn source(
         )));
     }
     if config.at(&["pack_changes"]).is_some() {
-        check_packing(source, image)?;
+        checks::check_packing(source, image)?;
     }
     let ends = is_finite(source, &config);
     // `rivven-worker` takes the other settings from a connection URL.
     if !(cdc && is_shipped(image) && has_url(source, secret)) {
-        required(&config, source_needs(&source.connector))?;
+        checks::required(&config, checks::source_needs(&source.connector))?;
     }
     // `rivven-worker` checks its settings itself, and fails only the one connector.
     if source.connector == "postgres-cdc" && !is_shipped(image) {
-        check_postgres(&config)?;
+        checks::check_postgres(&config)?;
     }
     if source.connector == webhook::CONNECTOR && is_shipped(image) {
-        check_webhook(&config)?;
+        checks::check_webhook(&config)?;
     }
-    let topic_config = source
-        .topic_config
-        .as_ref()
-        .map(|topic| json!({ "partitions": topic.partitions, "replication_factor": topic.replication_factor }));
     let mut entry: Node = json!({ "connector": source.connector, "topic": source.topic }).into();
-    if let Some(topic_config) = topic_config {
+    if let Some(topic) = &source.topic_config {
+        let topic_config = json!({ "partitions": topic.partitions, "replication_factor": topic.replication_factor });
         entry.put(&["topic_config"], topic_config.into());
     }
     entry.put(&["config"], config);
@@ -161,26 +131,6 @@ pub fn source(
         variables,
         ends,
     })
-}
-
-fn check_packing(source: &SourceConnector, image: &str) -> Result<(), Cause> {
-    if !is_shipped(image) {
-        return Err(refusal(format!(
-            "pack_changes: this worker is not known to pack; {USE_SHIPPED}, or remove the setting"
-        )));
-    }
-    // The operator looks for the setting in the spec when it checks other objects.
-    if !source.config.contains_key("pack_changes") {
-        return Err(refusal("pack_changes: move it from the Secret to config"));
-    }
-    Ok(())
-}
-
-/// Refuses a sink whose worker would deliver a pack as one change. `why` names the topic that has packs.
-pub(crate) fn cannot_unpack(why: &str) -> Cause {
-    refusal(format!(
-        "{why}, and this worker cannot unpack them; {USE_SHIPPED}"
-    ))
 }
 
 /// Translates a sink that reads `topics` into worker configuration.
@@ -203,7 +153,7 @@ pub fn sink(
     let (config, variables) = config(&id, Value::Object(typed), &sink.config, secret, |key| {
         secret_path(connector, shipped, key)
     })?;
-    required(&config, sink_needs(connector))?;
+    checks::required(&config, checks::sink_needs(connector))?;
     let start = match start_time(sink)? {
         Some(time) if shipped => json!({ "timestamp": time }),
         // The operator commits the offsets. The released worker would use that of partition 0 for all.
@@ -290,80 +240,6 @@ pub(crate) fn start_time(sink: &SinkConnector) -> Result<Option<DateTime<Utc>>, 
         )),
         (_, None) => Ok(None),
     }
-}
-
-/// Refuses settings that crash the released worker with all its connectors, or that it silently
-/// ignores. All were observed on 0.0.22.
-pub fn check_source(source: &SourceConnector, image: &str, version: &str) -> Result<(), Cause> {
-    if is_released(image) && is_newer(image, version) && tables::hide_columns(source) {
-        return Err(refusal(format!(
-            "tables: this release of the worker is not known to apply columns or columnMasks; {USE_SHIPPED}, or remove them"
-        )));
-    }
-    if !is_released(image) || is_newer(image, version) {
-        return Ok(());
-    }
-    match source.connector.as_str() {
-        // The worker parses its connection string as a URL, and the failure ends the process.
-        "postgres-cdc" => Err(refusal(format!(
-            "postgres-cdc: the released worker ({LAST_TESTED}) cannot follow PostgreSQL and would crash, with every connector on it; {USE_SHIPPED}, or remove the source"
-        ))),
-        "mysql-cdc" => check_mysql(source),
-        _ => Ok(()),
-    }
-}
-
-fn check_mysql(source: &SourceConnector) -> Result<(), Cause> {
-    let cdc = source.mysql_cdc.as_ref();
-    let free = |key: &str| source.config.contains_key(key);
-    let is_exact = |table: &Table| {
-        let schema = table.schema.as_ref();
-        schema.is_some_and(|schema| !schema.contains('*')) && !table.table.contains('*')
-    };
-    let snapshot = cdc
-        .and_then(|cdc| cdc.snapshot_mode)
-        .is_some_and(|mode| mode != SnapshotMode::Never);
-    let lacks = [
-        (
-            !source.captured_tables().iter().all(is_exact) || free("include_tables"),
-            format!(
-                "tables: the released worker ({LAST_TESTED}) publishes nothing for a table without its schema, with a pattern, or in config.include_tables; list each table in tables, with its exact name and schema"
-            ),
-        ),
-        (
-            source.topic_routing.is_some() || free("topic_routing"),
-            format!(
-                "topicRouting: the released worker ({LAST_TESTED}) publishes every record to topic; remove it"
-            ),
-        ),
-        (
-            snapshot,
-            format!(
-                "mysqlCdc.snapshotMode: the released worker ({LAST_TESTED}) does not read existing rows; set never"
-            ),
-        ),
-    ];
-    lacks
-        .into_iter()
-        .find(|(is_set, _)| *is_set)
-        .map_or(Ok(()), |(_, message)| {
-            Err(refusal(format!("{message}, or {USE_SHIPPED}")))
-        })
-}
-
-/// Returns the settings that the worker does not support. Any of them blocks the whole spec.
-pub fn unsupported(spec: &RivvenConnectSpec) -> Vec<String> {
-    if spec.image == BUNDLED {
-        let why = "image: the operator does not know its own image, which has the bundled worker; start it with --backup-image, as its chart does";
-        return vec![why.to_owned()];
-    }
-    if !spec.tls.enabled || !is_released(&spec.image) || is_newer(&spec.image, &spec.version) {
-        return Vec::new();
-    }
-    // The worker has no crypto provider, so it panics and exits with code 0 (observed on 0.0.22).
-    vec![format!(
-        "tls: the released worker ({LAST_TESTED}) crashes at its first TLS connection; {USE_SHIPPED}, or remove tls"
-    )]
 }
 
 fn source_fields(source: &SourceConnector, typed: &mut Map<String, Value>) -> Result<(), Cause> {
@@ -591,159 +467,4 @@ fn has_url(source: &SourceConnector, secret: Option<&SecretData>) -> bool {
         None => source.config.get("host").and_then(Value::as_str),
     };
     host.is_some_and(|host| host.contains("://"))
-}
-
-fn source_needs(connector: &str) -> &'static [&'static str] {
-    match connector {
-        "http" => &["url"],
-        "postgres-cdc" => &["host", "database", "user", "password"],
-        "mysql-cdc" => &["host", "user", "password"],
-        _ => &[],
-    }
-}
-
-fn sink_needs(connector: &str) -> &'static [&'static str] {
-    match connector {
-        "http-webhook" => &["url"],
-        "s3" => &["bucket"],
-        _ => &[],
-    }
-}
-
-pub(crate) fn is_credential(key: &str) -> bool {
-    let key = key.to_ascii_lowercase().replace(['_', '-', '.'], "");
-    CREDENTIALS.iter().any(|ending| key.ends_with(ending))
-}
-
-fn required(config: &Node, keys: &[&str]) -> Result<(), Cause> {
-    let lacks: Vec<&str> = keys
-        .iter()
-        .copied()
-        .filter(|key| config.at(&[key]).is_none())
-        .collect();
-    if lacks.is_empty() {
-        return Ok(());
-    }
-    // Everybody with the role `view` can read `config`.
-    let in_config = if lacks.iter().any(|key| is_credential(key)) {
-        ""
-    } else {
-        "in config, or "
-    };
-    Err(refusal(format!(
-        "{} is missing: give it {in_config}in the Secret that configSecretRef names",
-        lacks.join(", ")
-    )))
-}
-
-/// Refuses what would make the source listen elsewhere than its Service expects.
-fn check_webhook(config: &Node) -> Result<(), Cause> {
-    if matches!(config.at(&["port"]), Some(Node::Variable { .. })) {
-        return Err(refusal(
-            "port: the Service needs it; set it in config, not in the Secret",
-        ));
-    }
-    if config.at(&["address"]).is_some() {
-        return Err(refusal(
-            "address: the Service reaches the source at its pod's address; remove it",
-        ));
-    }
-    Ok(())
-}
-
-/// An invalid value crashes the worker and all its connectors at startup (observed on 0.0.22).
-fn check_postgres(config: &Node) -> Result<(), Cause> {
-    type Rule<'a> = (&'a str, &'a dyn Fn(&Value) -> bool, &'a str);
-    let text = |value: &Value, max: usize| {
-        value
-            .as_str()
-            .is_some_and(|t| !t.is_empty() && t.chars().count() <= max)
-    };
-    let number = |value: &Value, max: u64| {
-        value
-            .as_u64()
-            .is_some_and(|number| (1..=max).contains(&number))
-    };
-    let texts = |value: &Value| {
-        value
-            .as_array()
-            .is_some_and(|list| list.iter().all(Value::is_string))
-    };
-    let rules: [Rule<'_>; 15] = [
-        ("host", &|v| text(v, 4096), "a text"),
-        ("database", &|v| text(v, 4096), "a text"),
-        ("user", &|v| text(v, 4096), "a text"),
-        ("password", &Value::is_string, "a text"),
-        (
-            "slot_name",
-            &|v| text(v, 63),
-            "a string of at most 63 characters",
-        ),
-        (
-            "publication_name",
-            &|v| text(v, 63),
-            "a string of at most 63 characters",
-        ),
-        ("port", &|v| number(v, 65535), "a port"),
-        (
-            "connect_timeout_secs",
-            &|v| number(v, 300),
-            "a number from 1 to 300",
-        ),
-        (
-            "heartbeat_interval_secs",
-            &|v| number(v, 3600),
-            "a number from 1 to 3600",
-        ),
-        ("schemas", &texts, "a list of strings"),
-        ("tables", &texts, "a list of strings"),
-        ("auto_create_slot", &Value::is_boolean, "true or false"),
-        (
-            "auto_create_publication",
-            &Value::is_boolean,
-            "true or false",
-        ),
-        ("drop_slot_on_stop", &Value::is_boolean, "true or false"),
-        ("topic_routing", &Value::is_string, "a text"),
-    ];
-    for (key, is_valid, what) in rules {
-        let wrong = match config.at(&[key]) {
-            None | Some(Node::Variable { .. }) => false,
-            Some(Node::Plain(value)) => !is_valid(value),
-            Some(Node::Map(_)) => true,
-        };
-        if wrong {
-            return Err(refusal(format!("config.{key}: must be {what}")));
-        }
-    }
-    match config.at(&["topic_routing"]) {
-        Some(Node::Plain(Value::String(pattern))) => check_routing(pattern),
-        _ => Ok(()),
-    }
-}
-
-fn check_routing(pattern: &str) -> Result<(), Cause> {
-    let wrong = |what: &str| Err(refusal(format!("topicRouting: {pattern:?} {what}")));
-    let mut rest = pattern;
-    while let Some(at) = rest.find(['{', '}']) {
-        let Some((name, after)) = rest[at..]
-            .strip_prefix('{')
-            .and_then(|inner| inner.split_once('}'))
-        else {
-            return wrong("has an unmatched brace");
-        };
-        if !PLACEHOLDERS.contains(&name) {
-            return wrong(&format!(
-                "has a placeholder other than {}",
-                PLACEHOLDERS.join(", ")
-            ));
-        }
-        rest = after;
-    }
-    let legal = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-' | '{' | '}');
-    if pattern.chars().all(legal) {
-        Ok(())
-    } else {
-        wrong("has characters that are not allowed in a topic name")
-    }
 }

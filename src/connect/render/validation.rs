@@ -38,13 +38,7 @@ pub(crate) fn job(
     if file.len() > MAX_CONFIG_BYTES {
         return None;
     }
-    let owner = Owner {
-        kind: "RivvenConnect",
-        name: key.name,
-        namespace: key.namespace,
-        uid: key.uid,
-        inherited: &spec.inherited_metadata,
-    };
+    let owner = Owner::of("RivvenConnect", key, &spec.inherited_metadata);
     let labels = names::connect_check_labels(key.name);
     let mut pod = Change {
         before: worker,

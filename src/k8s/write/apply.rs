@@ -119,14 +119,8 @@ const TOKEN_BYTES: usize = 32;
 
 /// Generates a random secret, such as a token for the brokers' admin API.
 pub(crate) fn random_hex() -> Result<String, StepError> {
-    use std::fmt::Write;
     let mut bytes = [0_u8; TOKEN_BYTES];
     getrandom::fill(&mut bytes)
         .map_err(|error| StepError::Internal(format!("no randomness: {error}")))?;
-    Ok(bytes
-        .iter()
-        .fold(String::with_capacity(2 * TOKEN_BYTES), |mut hex, byte| {
-            let _ = write!(hex, "{byte:02x}");
-            hex
-        }))
+    Ok(hex::encode(bytes))
 }

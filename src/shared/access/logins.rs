@@ -1,14 +1,14 @@
 //! The name and the rights of each login: of users, and of the pods that the operator runs.
 
 use kube::Resource;
-use rivven_broker_client::access::Right::{Alter, Create, Describe, Read, Write};
-use rivven_broker_client::access::{Right, User};
+use rivven_broker_client::access::Right::{self, Alter, Create, Describe, Read, Write};
+use rivven_broker_client::access::User;
 use rivven_broker_client::scram;
-use rivven_fsm::access::{Confirmation, Proxy};
-use rivven_fsm::{Cause, Reason};
+use rivven_fsm::access::{PolicySync, Proxy};
+use rivven_fsm::status::{Cause, Reason};
 use sha2::{Digest, Sha256};
 
-use super::roles::{Roles, grant};
+use super::roles::{Roles, add_rights, grant};
 use super::{quotas, state, tenants};
 use crate::api::backup::TopicChoice;
 use crate::api::connectors::{SinkConnector, SourceConnector};
@@ -57,8 +57,11 @@ pub(crate) fn user_rights(
     roles: &Roles,
 ) -> (User, Vec<Cause>) {
     let (namespace, spec) = (ObjectKey::of(object).namespace, &object.spec);
-    let (mut user, mut refusals) = (User::default(), Vec::new());
-    user.quota = quotas::limits(spec.quota.unwrap_or_default());
+    let mut user = User {
+        quota: quotas::limits(spec.quota.unwrap_or_default()),
+        ..User::default()
+    };
+    let mut refusals = Vec::new();
     let own_group = [of_user(object)];
     for group in spec.groups.as_deref().unwrap_or(&own_group) {
         if tenants::is_given(cluster, namespace, group) {
@@ -115,14 +118,7 @@ pub(crate) trait Client: Resource + Sized {
         using
             .filter_map(|it| it.rights(cluster))
             .reduce(|mut all, more| {
-                for (grants, more) in [
-                    (&mut all.topics, more.topics),
-                    (&mut all.groups, more.groups),
-                ] {
-                    for (name, rights) in more {
-                        grant(grants, &name, &Vec::from_iter(rights));
-                    }
-                }
+                add_rights(&mut all, more);
                 all
             })
     }
@@ -139,19 +135,12 @@ pub(crate) fn generated_salt(seed: &str, login: &str, uid: &str) -> Vec<u8> {
 }
 
 /// Returns whether the object's pods can start, and asks the access controller for what they lack.
+/// The pods may use another `cluster` than the spec names.
 pub(crate) async fn confirmation<K: Client + Reconciler>(
     ctx: &Context,
     object: &K,
-) -> Confirmation {
-    confirmation_on(ctx, object, object.cluster()).await
-}
-
-/// Like [`confirmation`], for an object whose pods may use another `cluster` than its spec names.
-pub(crate) async fn confirmation_on<K: Client + Reconciler>(
-    ctx: &Context,
-    object: &K,
     cluster: Option<(&str, &str)>,
-) -> Confirmation {
+) -> PolicySync {
     let (caches, key) = (&ctx.observer.caches, ObjectKey::of(object));
     let found = cluster.and_then(|(namespace, name)| caches.clusters.get(namespace, name));
     let cluster = found.as_ref().and_then(|found| found.0.as_ref().ok());
@@ -161,7 +150,7 @@ pub(crate) async fn confirmation_on<K: Client + Reconciler>(
             && state::has_logins(caches, ObjectKey::of(*cluster))
     };
     let Some(cluster) = cluster.filter(applies) else {
-        return Confirmation::Confirmed;
+        return PolicySync::Confirmed;
     };
     let access = state::current(&ctx.observer, ObjectKey::of(cluster)).await;
     let (login, rights, written) = (
@@ -176,12 +165,12 @@ pub(crate) async fn confirmation_on<K: Client + Reconciler>(
     };
     let confirmation = access.confirms(&login, is_desired);
     let user = written.and_then(|it| it.policy.users.get(&login));
-    if !user.map_or(rights.is_none(), is_desired) && confirmation != Confirmation::LeftOut {
+    if !user.map_or(rights.is_none(), is_desired) && confirmation != PolicySync::LeftOut {
         ctx.access_inputs.send(name_of(&cluster.metadata));
     }
     // While the broker is down, a backup must still be suspended or record its result.
     if rights.is_none() || access.proxy == Proxy::Absent {
-        return Confirmation::Confirmed;
+        return PolicySync::Confirmed;
     }
     confirmation
 }
@@ -267,10 +256,10 @@ impl Client for RivvenConnect {
 
     fn rights(&self, cluster: &RivvenCluster) -> Option<User> {
         let mut user = User::default();
-        for source in self.spec.sources.iter().filter(|it| it.enabled) {
+        for source in self.spec.enabled_sources() {
             add_source(&mut user, source);
         }
-        for sink in self.spec.sinks.iter().filter(|it| it.enabled) {
+        for sink in self.spec.enabled_sinks() {
             add_sink(&mut user, sink);
         }
         let namespace = ObjectKey::of(self).namespace;

@@ -42,22 +42,22 @@ impl Roles {
     }
 
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
-        let mut roles = Self::default();
         if text.is_empty() {
-            return Ok(roles);
+            return Ok(Self::default());
         }
         let file: File = serde_saphyr::from_str(text).map_err(|error| {
             let error = error.to_string();
             format!("{:.200}", error.lines().next().unwrap_or_default())
         })?;
+        let mut roles = BTreeMap::new();
         for (name, role) in file.roles {
             let mut rights = User::default();
             for permission in &role.permissions {
                 add(&mut rights, permission).map_err(|why| format!("role {name:.63}: {why}"))?;
             }
-            roles.0.insert(name, rights);
+            roles.insert(name, rights);
         }
-        Ok(roles)
+        Ok(Self(roles))
     }
 
     /// Gives the user the rights of a role. Returns false if there is no such role.
@@ -65,16 +65,20 @@ impl Roles {
         let Some(role) = self.0.get(name).cloned().or_else(|| built_in(name)) else {
             return false;
         };
-        user.admin |= role.admin;
-        for (own, more) in [
-            (&mut user.topics, role.topics),
-            (&mut user.groups, role.groups),
-        ] {
-            for (pattern, rights) in more {
-                own.entry(pattern).or_default().extend(rights);
-            }
-        }
+        add_rights(user, role);
         true
+    }
+}
+
+pub(super) fn add_rights(user: &mut User, more: User) {
+    user.admin |= more.admin;
+    for (own, more) in [
+        (&mut user.topics, more.topics),
+        (&mut user.groups, more.groups),
+    ] {
+        for (pattern, rights) in more {
+            own.entry(pattern).or_default().extend(rights);
+        }
     }
 }
 

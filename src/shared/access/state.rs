@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt;
 use rivven_broker_client::access::{self, User};
 use rivven_broker_client::scram::{Key, hmac};
-use rivven_fsm::access::{Confirmation, Proxy, RuleAudit};
+use rivven_fsm::access::{PolicySync, Proxy, RuleAudit};
 use rivven_fsm::user::Connection;
 use sha2::{Digest, Sha256};
 use tokio::sync::OwnedMutexGuard;
@@ -204,19 +204,19 @@ impl Access {
     }
 
     /// Returns whether the proxy has a login for which `is_desired` holds.
-    pub(crate) fn confirms(&self, login: &str, is_desired: impl Fn(&User) -> bool) -> Confirmation {
+    pub(crate) fn confirms(&self, login: &str, is_desired: impl Fn(&User) -> bool) -> PolicySync {
         let confirmed = self.confirmed.as_ref();
         let user = confirmed.and_then(|it| it.policy.users.get(login));
         self.confirmation(&format!("user:{login}"), user.is_some_and(is_desired))
     }
 
-    pub(super) fn confirmation(&self, entry: &str, is_confirmed: bool) -> Confirmation {
+    pub(super) fn confirmation(&self, entry: &str, is_confirmed: bool) -> PolicySync {
         if self.left_out.contains(entry) {
-            Confirmation::LeftOut
+            PolicySync::LeftOut
         } else if is_confirmed {
-            Confirmation::Confirmed
+            PolicySync::Confirmed
         } else {
-            Confirmation::Pending
+            PolicySync::Pending
         }
     }
 

@@ -1,13 +1,11 @@
 //! Keeps other namespaces to the topics and groups that a cluster gives them.
 
-use rivven_broker_client::access::Right;
-use rivven_fsm::{Cause, Reason};
+use rivven_fsm::status::{Cause, Reason};
 
-use super::state::{current, has_logins};
+use super::state::has_logins;
 use crate::api::RivvenCluster;
 use crate::k8s::caches::Caches;
 use crate::k8s::key::ObjectKey;
-use crate::observer::Observer;
 
 /// Returns true if objects in `namespace` can get rights on this name or pattern.
 pub(crate) fn is_given(cluster: &RivvenCluster, namespace: &str, name: &str) -> bool {
@@ -31,23 +29,6 @@ pub(crate) fn is_withheld(
     is_confined(caches, cluster, namespace) && !is_given(cluster, namespace, topic)
 }
 
-/// Returns true if a connect may know the name and the size of a topic, and hold up its retention.
-pub(crate) async fn may_read(
-    observer: &Observer,
-    cluster: &RivvenCluster,
-    (namespace, login): (&str, &str),
-    topic: &str,
-) -> bool {
-    if !is_withheld(&observer.caches, cluster, namespace, topic) {
-        return true;
-    }
-    let access = current(observer, ObjectKey::of(cluster)).await;
-    access
-        .written
-        .as_ref()
-        .is_some_and(|it| it.policy.allows_topic(login, Right::Read, topic))
-}
-
 /// `kind` is `topic` or `group`.
 pub(crate) fn refusal(cluster: &RivvenCluster, namespace: &str, kind: &str, name: &str) -> Cause {
     let given = cluster.spec.auth.rbac.names.get(namespace);
@@ -60,7 +41,9 @@ pub(crate) fn refusal(cluster: &RivvenCluster, namespace: &str, kind: &str, name
 
 /// The same for a `RivvenTopic`, whose name at the broker is immutable.
 pub(crate) fn refusal_of_topic(cluster: &RivvenCluster, namespace: &str, name: &str) -> Cause {
-    let Cause { reason, message } = refusal(cluster, namespace, "topic", name);
+    let Cause {
+        reason, message, ..
+    } = refusal(cluster, namespace, "topic", name);
     let how = "topicName cannot change, so another name needs a new RivvenTopic";
     Cause::new(reason, format!("{message}; {how}"))
 }

@@ -2,7 +2,7 @@
 
 use rivven_broker_client::access::{EVERYBODY, Grants, Mode, Policy, Right};
 use rivven_fsm::access::TopicRules;
-use rivven_fsm::{Cause, Reason};
+use rivven_fsm::status::{Cause, Reason};
 
 use super::tenants;
 use crate::api::topic::{AclOperation, TopicAcl};
@@ -49,11 +49,9 @@ const fn rights(operation: AclOperation) -> &'static [Right] {
 /// would change the status of all.
 pub(crate) fn observe(access: &Access, cluster: &RivvenCluster, topic: &RivvenTopic) -> TopicRules {
     let (namespace, name) = (ObjectKey::of(topic).namespace, topic.topic_name());
-    let (acls, mut rules) = (&topic.spec.acls, TopicRules::default());
+    let acls = &topic.spec.acls;
     let policy = access.confirmed.as_ref().map(|it| &it.policy);
-    rules.are_off = policy.is_some_and(|it| !it.rules && !it.audit_rules);
-    rules.are_audited = policy.is_some_and(|it| it.mode == Mode::Audit || it.audit_rules);
-    rules.refusal = if tenants::is_given(cluster, namespace, &name) {
+    let refusal = if tenants::is_given(cluster, namespace, &name) {
         let wrong = acls.iter().find(|acl| login(&acl.principal).is_none());
         wrong.map(|TopicAcl { principal, .. }| {
             let message = format!("acls: the principal {principal:?} has no effect; write user:LOGIN, or * for every login");
@@ -63,14 +61,18 @@ pub(crate) fn observe(access: &Access, cluster: &RivvenCluster, topic: &RivvenTo
         Some(tenants::refusal_of_topic(cluster, namespace, &name))
     };
     let is_confirmed = policy.and_then(|it| it.topics.get(&name)) == Some(&grants(acls));
-    rules.confirmation = access.confirmation(&format!("topic:{name}"), is_confirmed);
-    rules.are_required = cluster.auth().enforces_rules();
-    // With `mtls`, every certificate is a login, and the policy does not list them.
-    if let Some(policy) = policy.filter(|it| !it.certificates) {
-        let team = Some(namespace).filter(|it| *it != ObjectKey::of(cluster).namespace);
-        rules.unknown_principal = unknown_principal(policy, acls, team);
+    let team = Some(namespace).filter(|it| *it != ObjectKey::of(cluster).namespace);
+    TopicRules {
+        are_off: policy.is_some_and(|it| !it.rules && !it.audit_rules),
+        are_audited: policy.is_some_and(|it| it.mode == Mode::Audit || it.audit_rules),
+        refusal,
+        confirmation: access.confirmation(&format!("topic:{name}"), is_confirmed),
+        are_required: cluster.auth().enforces_rules(),
+        // With `mtls`, every certificate is a login, and the policy does not list them.
+        unknown_principal: policy
+            .filter(|it| !it.certificates)
+            .and_then(|it| unknown_principal(it, acls, team)),
     }
-    rules
 }
 
 /// Describes the first principal that matches no login. `team` is the topic's namespace, unless that is the

@@ -47,6 +47,18 @@ async fn a_broker_starts_without_a_refused_budget_and_the_operator_then_stays_si
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_refused_budget_does_not_leave_the_volume_unprotected() {
+    let world = started(1);
+    world
+        .sim
+        .refuse(|it| (it["kind"] == "PodDisruptionBudget").then(|| REFUSAL.into()));
+    world.apply_and_settle(one_broker(&json!({}))).await;
+    let set = world.get(crate::support::SETS, "rivven-x");
+    let placeholder = &set["spec"]["volumeClaimTemplates"][0]["spec"]["volumeName"];
+    assert!(placeholder.is_string(), "{set}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_refused_network_policy_holds_the_broker_until_it_is_turned_off() {
     let world = started(1);
     world

@@ -21,7 +21,7 @@ pub struct Fixture {
     pub groups: Vec<Group>,
     /// The passwords that clients use.
     pub logins: Vec<Login>,
-    /// The custom resources as their owner wrote them, without defaults.
+    /// The custom resources of the namespace `default` as their owner wrote them, without defaults.
     manifests: Vec<Value>,
     pub objects: Vec<Value>,
 }
@@ -126,7 +126,9 @@ impl Fixture {
 /// Returns what has become of a stored object, or null.
 pub fn current(world: &World, stored: &Value) -> Value {
     let name = text(&stored["metadata"]["name"]);
-    world.find(&resource(stored), &name).unwrap_or_default()
+    let namespace = stored["metadata"]["namespace"].as_str().unwrap_or_default();
+    let object = world.sim.get(&resource(stored), namespace, &name);
+    object.unwrap_or_default()
 }
 
 fn resource(object: &Value) -> String {

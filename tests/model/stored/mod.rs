@@ -4,6 +4,7 @@
 //! Kubernetes. Never write one again. Its keys and passwords were made for it, and protect nothing.
 
 mod fixture;
+mod new_defaults;
 mod placeholders;
 mod upgrade;
 

@@ -4,6 +4,10 @@
 //! overload can affect a single file. So only time tells them apart. A read reports a file as unreadable within
 //! seconds, so that a command can find all such files. Before the command gives up any records, it must
 //! [wait](Archive::wait_for_unreadable) for them, or find [a mark](super::damage) that is old enough.
+//!
+//! A backup run repairs an unreadable file at once, and waits in only two cases: records seem to be missing, but
+//! may be in an unreadable file of the journal; or the store forbids deletion, and a file that had recovered from
+//! an earlier failure is unreadable again.
 
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! Restore points: what an archive held at a time, and in which files.
 
 use std::collections::BTreeMap;
-use std::fmt::{self, Write};
+use std::fmt;
 use std::str::FromStr;
 
 use anyhow::{Context, Error, Result};
@@ -299,11 +299,5 @@ impl<'de> Deserialize<'de> for File {
 /// In hexadecimal.
 pub fn sha256(content: &[u8]) -> String {
     // On processors without SHA instructions, ring is much faster than sha2.
-    digest(&SHA256, content)
-        .as_ref()
-        .iter()
-        .fold(String::new(), |mut text, byte| {
-            let _ = write!(text, "{byte:02x}");
-            text
-        })
+    hex::encode(digest(&SHA256, content))
 }

@@ -4,6 +4,14 @@
 //! them. Older files of records and restore points stand on a ring, ordered by a hash of their paths, and the
 //! journal is ordered by time. Each run takes the next part of all three. It notes where that ends in the
 //! restore point that it writes anyway.
+//!
+//! Each day's first run does most of the check of the newest restore point. Further runs on that day each read up
+//! to 64 files or 8 MiB of it. Older files still get at least a quarter of the daily limit, if they need that
+//! much.
+//!
+//! A file that exceeds the limit does not stop the checks. Each day's first run reads at least one file of the
+//! newest restore point, and one of the journal. An older file waits until the runs have saved up enough of their
+//! limit for it.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashSet};

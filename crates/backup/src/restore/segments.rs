@@ -1,4 +1,7 @@
 //! The files in which the broker keeps a partition.
+//!
+//! A partition gets up to 16 segments of at least 1 MiB. It gets fewer if the volume has over 64 partitions, and
+//! more if a segment would exceed 128 MiB.
 
 use std::collections::VecDeque;
 use std::fs::{self, File};

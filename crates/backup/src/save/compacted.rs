@@ -2,6 +2,9 @@
 //!
 //! Compaction removes a deleted key's values together with the record that deleted it. If the archive kept
 //! such a value and only appended new records, a restore would bring the key back.
+//!
+//! A topic counts as compacted if the broker or any retained restore point says so, because the broker forgets
+//! topic settings when it restarts.
 
 use std::collections::BTreeMap;
 

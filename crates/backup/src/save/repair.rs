@@ -2,6 +2,9 @@
 //!
 //! A repair only adds files, so it also works where nothing may be deleted or overwritten. Its steps leave
 //! [marks](crate::archive::damage), from which the next run continues if this one is killed.
+//!
+//! In an outage of the store, a run still tries to save the records of the failing files again. It stops at the
+//! first new file that it cannot read.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 

@@ -10,7 +10,7 @@ use anyhow::{Result, ensure};
 use chrono::{DateTime, SubsecRound, Utc};
 use futures::TryStreamExt;
 use rivven_fsm::cluster::canary;
-use rivven_fsm::connect::topics::is_checkpoint;
+use rivven_fsm::facts::is_checkpoint;
 
 use super::replay::State;
 use crate::archive::manifest::Manifest;

@@ -133,3 +133,11 @@ async fn a_stored_repair_replaces_its_file_and_stored_damage_is_reported_until_i
     let expected = json!({ "orders": 3, "payments": 1 });
     assert_eq!(restored(&site, "").await, expected);
 }
+
+#[tokio::test]
+async fn an_archive_with_canaries_is_verified_and_restored_with_its_journal() {
+    let site = site_with("0.2.0-canaries");
+    site.read("verify").await.ok();
+    let expected = json!({ "new": 1, "orders": 3, "payments": 2 });
+    assert_eq!(restored(&site, "").await, expected);
+}

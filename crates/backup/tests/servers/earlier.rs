@@ -1,5 +1,8 @@
 //! Archives that earlier releases wrote are restored and continued. `tests/data/README.md` describes them.
 
+use std::fs;
+
+use rivven_fsm::cluster::canary;
 use serde_json::json;
 
 use crate::broker::Released;
@@ -141,5 +144,32 @@ async fn backups_report_stored_gaps_and_damage_under_the_same_id_until_it_is_con
         let result = site.create(&broker, &format!("--confirm-loss {id}")).await;
         assert_eq!(result["missed"]["records"], 0, "{result}");
         assert_backups_continue(&site, &broker).await;
+    }
+}
+
+#[tokio::test]
+async fn an_archive_with_canaries_is_restored_and_continued() {
+    let site = site_with("0.2.0-canaries");
+    let first = format!("--point {}", site.points().await[0]);
+    assert_has(&site.restored(&first).await, 3, 2).await;
+    let broker = site.restored("").await;
+    assert_eq!(values(&broker, "new").await, ["0: new 0"]);
+    publish(&broker, "orders", 2).await;
+    assert_backups_continue(&site, &broker).await;
+}
+
+#[tokio::test]
+async fn stored_canaries_show_that_a_volume_without_a_topic_has_gone_back() {
+    for (has_journal, topic) in [(true, "new"), (false, "payments")] {
+        let site = site_with("0.2.0-canaries");
+        if !has_journal {
+            // Its canaries would replace those of the restore point.
+            fs::remove_dir_all(site.path().join("journal")).unwrap();
+        }
+        let broker = site.restored("").await;
+        broker.client().await.delete_topic(topic).await.unwrap();
+        broker.create_topic(&canary::topic("uid-1"), 1).await;
+        let outcome = site.try_create(&broker, "").await;
+        outcome.prints(&format!("gone back in time, and lacks the topic {topic}"));
     }
 }

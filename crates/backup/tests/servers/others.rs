@@ -1,7 +1,6 @@
 //! With programs that others wrote: an S3 server, a reader of Avro files, and the published client as
 //! the measure of how fast records can be read at all.
 
-use std::fmt::Write;
 use std::net::TcpStream;
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -94,25 +93,19 @@ fn run_python(site: &Site, script: &str) -> String {
 
 /// What [`READER`] prints of the same records.
 fn digests(everything: &Everything) -> String {
-    let hex = |bytes: &[u8]| {
-        bytes.iter().fold(String::new(), |mut text, byte| {
-            write!(text, "{byte:02x}").unwrap();
-            text
-        })
-    };
     let line = |record: &Record| {
         let headers = record
             .headers
             .iter()
-            .map(|(name, value)| format!("{name}={}", hex(value)));
+            .map(|(name, value)| format!("{name}={}", hex::encode(value)));
         let headers = headers.collect::<Vec<_>>().join(",");
-        let key = record.key.as_ref().map_or("-".to_owned(), |key| hex(key));
+        let key = record.key.as_ref().map_or("-".to_owned(), hex::encode);
         let Record {
             offset, timestamp, ..
         } = record;
         format!(
             "{offset} {timestamp} {key} {} {headers}\n",
-            hex(&record.value)
+            hex::encode(&record.value)
         )
     };
     let partitions = everything.iter().map(|((topic, partition), (_, records))| {

@@ -1,5 +1,6 @@
 //! Reads the manifest that is passed to `plan`, and validates the names in it.
 
+use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
@@ -10,14 +11,23 @@ use super::observe::Place;
 use crate::name;
 use crate::server::{Error, Server, Target, invalid};
 
+/// The most that all files may have together. Their objects take many times as much memory.
+const MAX_MIB: u64 = 32;
+
 /// Every object in these files and folders.
 pub fn read(paths: &[PathBuf]) -> Result<Vec<Value>> {
-    let mut objects = Vec::new();
+    // All files are read before any is parsed, so that too much input is refused at once.
+    let (mut contents, mut left) = (Vec::new(), MAX_MIB << 20);
     for path in paths {
         for file in files(path).with_context(|| path.display().to_string())? {
-            let parsed = content(&file).and_then(|bytes| parse(&bytes));
-            objects.extend(parsed.with_context(|| file.display().to_string())?);
+            let name = file.display().to_string();
+            let bytes = content(&file, &mut left).context(name.clone())?;
+            contents.push((name, bytes));
         }
+    }
+    let mut objects = Vec::new();
+    for (name, bytes) in contents {
+        objects.extend(parse(&bytes).context(name)?);
     }
     Ok(objects)
 }
@@ -39,12 +49,18 @@ fn files(path: &Path) -> Result<Vec<PathBuf>> {
     Ok(files)
 }
 
-fn content(file: &Path) -> Result<Vec<u8>> {
-    if file.as_os_str() != "-" {
-        return Ok(std::fs::read(file)?);
-    }
+/// Reads a file, and subtracts its size from the bytes that are `left`.
+fn content(file: &Path, left: &mut u64) -> Result<Vec<u8>> {
+    let reader: Box<dyn Read> = if file.as_os_str() == "-" {
+        Box::new(std::io::stdin())
+    } else {
+        Box::new(File::open(file)?)
+    };
     let mut bytes = Vec::new();
-    std::io::stdin().read_to_end(&mut bytes)?;
+    let size = reader.take(*left + 1).read_to_end(&mut bytes)?;
+    *left = left.checked_sub(u64::try_from(size)?).with_context(|| {
+        format!("the input is larger than {MAX_MIB} MiB: pass only the files with RivvenClusters")
+    })?;
     Ok(bytes)
 }
 
@@ -167,6 +183,20 @@ mod tests {
     fn a_file_can_have_thousands_of_documents() {
         let file = "name: orders\n---\n".repeat(5_000);
         assert_eq!(parse(file.as_bytes()).unwrap().len(), 5_000);
+    }
+
+    #[test]
+    fn input_over_the_limit_is_refused_before_any_of_it_is_parsed() {
+        let folder = tempfile::tempdir().unwrap();
+        for name in ["a.yaml", "b.yaml"] {
+            let file = File::create(folder.path().join(name)).unwrap();
+            file.set_len((MAX_MIB << 19) + 1).unwrap();
+        }
+        for (path, named) in [(folder.path(), "b.yaml"), (Path::new("/dev/zero"), "zero")] {
+            let error = format!("{:#}", read(&[path.to_owned()]).unwrap_err());
+            let expected = format!("{named}: the input is larger than 32 MiB");
+            assert!(error.contains(&expected), "{error}");
+        }
     }
 
     #[test]

@@ -17,12 +17,12 @@ use chrono::{DateTime, SecondsFormat, Utc};
 use clap::Args;
 use kube::ResourceExt;
 use kube::api::{Api, ListParams};
+use rivven_fsm::Phase;
 use rivven_fsm::cluster::forecast::{self, Event, Forecast};
-use rivven_fsm::cluster::{Object, Observation, Operations, Step};
-use rivven_fsm::status::Finding;
-use rivven_fsm::{Cause, Phase, Reason};
+use rivven_fsm::cluster::{Object, Observation, Step};
+use rivven_fsm::status::{Cause, Finding, Reason};
 use rivven_operator::api::{BlockedBy, RivvenCluster, RivvenClusterSpec};
-use rivven_operator::names;
+use rivven_operator::{names, offline};
 use serde_json::{Value, json};
 
 use crate::server::{Error, Server, Target, typed};
@@ -111,9 +111,9 @@ async fn plan(server: &Server, target: &Target, changed: &Value) -> Result<Plan,
     }
     let reported = Observed::of(server, &place, before.as_ref()).await?;
     let look = async |cluster| {
-        rivven_operator::cluster::view::observe_cluster(&reported.observer, cluster, now)
-            .await
-            .map_err(|error| Error::Usage(error.to_string()))
+        let observed =
+            offline::observe_cluster(server.client.clone(), &reported.objects, cluster, now);
+        observed.await.map_err(Error::Usage)
     };
     let sight = look(&after).await?;
     // Brokers restart if the new pod template differs from that of the last spec that the operator
@@ -157,11 +157,7 @@ async fn plan(server: &Server, target: &Target, changed: &Value) -> Result<Plan,
         refusals.extend(problem.map(|why| Cause::new(Reason::NoNodeFits, why)));
     }
     if !refusals.is_empty() {
-        text.push_str(&refused(
-            &refusals,
-            &sight.operations.refusals,
-            before.is_none(),
-        ));
+        text.push_str(&refused(&refusals, before.is_none()));
         return Ok(Plan { text, good: false });
     }
     if after.spec.paused {
@@ -177,17 +173,18 @@ async fn plan(server: &Server, target: &Target, changed: &Value) -> Result<Plan,
         return Ok(Plan { text, good: false });
     }
     let (clustering, replicas) = (
-        sight.observation.capabilities.clustering,
-        sight.observation.replicas,
+        sight.observation.spec.capabilities.clustering,
+        sight.observation.spec.replicas,
     );
-    let mut operations = sight.operations;
-    text.push_str(&caveats(&operations));
-    if !operations.resizes.is_empty() && !can_resize(server).await? {
-        operations.resizes.clear();
+    // The plan asks what would happen on this Kubernetes, and compared with the accepted spec.
+    let mut observed = sight.observation;
+    text.push_str(&caveats(&observed));
+    if !observed.rollout.resizes.is_empty() && !can_resize(server).await? {
+        observed.rollout.resizes.clear();
     }
-    operations.same_template = template_before.is_none_or(|before| before == sight.template);
-    let is_stopping = is_stopping(&sight.observation);
-    let mut outcome = forecast::simulate(&sight.observation, &operations, now);
+    observed.rollout.same_template = template_before.is_none_or(|before| before == sight.template);
+    let is_stopping = is_stopping(&observed);
+    let mut outcome = forecast::simulate(&observed);
     if is_stopping && outcome.downtime.is_empty() {
         outcome
             .downtime
@@ -217,19 +214,15 @@ async fn plan(server: &Server, target: &Target, changed: &Value) -> Result<Plan,
         before.is_none(),
         clustering && before.is_some(),
     ));
-    let good = is_carried_out(&outcome) && operations.kept_size.is_none();
+    let good = is_carried_out(&outcome) && observed.admission.kept_size.is_none();
     Ok(Plan { text, good })
 }
 
-/// A cause has only the nearest released reason, so the remedy comes from `of_guards`.
-fn refused(refusals: &[Cause], of_guards: &[Finding], is_new: bool) -> String {
+fn refused(refusals: &[Cause], is_new: bool) -> String {
     let mut text = String::new();
     for refusal in refusals {
         text.push_str(&wrapped("  Refused   ", &plain(&refusal.message), width()));
-        let own = of_guards.iter().find(|it| it.text() == refusal.message);
-        text.push_str(&remedy(
-            own.map_or(refusal.reason.into(), Finding::reason).remedy(),
-        ));
+        text.push_str(&remedy(refusal.reason.remedy()));
     }
     let then = if is_new {
         "Nothing is created."
@@ -239,10 +232,10 @@ fn refused(refusals: &[Cause], of_guards: &[Finding], is_new: bool) -> String {
     text + &wrapped("  So        ", then, width())
 }
 
-fn caveats(operations: &Operations) -> String {
+fn caveats(observed: &Observation) -> String {
     let lines = [
-        ("  Refused   ", &operations.kept_size),
-        ("  Loses     ", &operations.lost_safeguards),
+        ("  Refused   ", &observed.admission.kept_size),
+        ("  Loses     ", &observed.admission.lost_safeguards),
     ];
     lines
         .into_iter()
@@ -333,7 +326,8 @@ fn differ(before: &Value, after: &Value, path: &str, paths: &mut Vec<String>) {
 
 /// Whether an earlier change stops the brokers. A revert comes too late to keep their pods.
 fn is_stopping(seen: &Observation) -> bool {
-    seen.stateful_set
+    seen.objects
+        .stateful_set
         .as_ref()
         .is_some_and(|set| set.replicas == 0)
         && seen.brokers.iter().any(|broker| broker.pod.is_some())
@@ -476,7 +470,19 @@ fn in_words(step: &Step) -> Option<String> {
         | Step::RecordEmpty { .. }
         | Step::KeepVolume { .. }
         | Step::TryExpansion { .. }
-        | Step::RecordGrowth { .. } => return None,
+        | Step::RecordGrowth { .. }
+        | Step::RecordAborted { .. }
+        | Step::RecordLosses { .. }
+        | Step::LabelClaim { .. }
+        | Step::RecordNamespaces { .. }
+        | Step::CreateCa
+        | Step::RecordCa { .. }
+        | Step::RecordCaPublication { .. }
+        | Step::IssueCertificate { .. }
+        | Step::UpdateSecret { .. }
+        | Step::RecordCaReplacement
+        | Step::RefreshPod { .. }
+        | Step::Job(_) => return None,
     })
 }
 

@@ -1,11 +1,9 @@
-//! Builds the input of the operator's observer for one cluster, from the API server alone.
+//! Collects what the operator needs to observe one cluster, from the API server alone.
 //!
-//! The observer writes nothing, and here it reads no Secret. Brokers are not queried: their last
+//! No Secret is read. Brokers are not queried: their last
 //! reports come from the status, and replica placement is guessed from the topics.
 
-use std::any::Any;
 use std::collections::BTreeSet;
-use std::fmt::Debug;
 
 use futures::TryFutureExt;
 use k8s_openapi::api::apps::v1::StatefulSet;
@@ -13,24 +11,17 @@ use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim, Pod, Service}
 use k8s_openapi::api::networking::v1::{Ingress, NetworkPolicy};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::api::ListParams;
-use kube::runtime::reflector::store;
-use kube::runtime::watcher::Event;
 use kube::{Resource, ResourceExt};
-use rivven_fsm::cluster::partitions::Partition;
-use rivven_fsm::cluster::{Answer, Membership, Partitions};
-use rivven_operator::Observer;
+use rivven_fsm::cluster::{Partition, Partitions};
+use rivven_fsm::facts::{Answer, Membership};
 use rivven_operator::api::{RivvenCluster, RivvenClusterSpec, RivvenTopic};
-use rivven_operator::broker::{Access, BrokerAddress, Brokers, capabilities};
-use rivven_operator::k8s::caches::{Cache, Caches};
-use rivven_operator::k8s::pod;
+use rivven_operator::broker::capabilities;
 use rivven_operator::names;
+use rivven_operator::offline::Objects;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::server::{Error, Server, accepted};
-
-/// The operator's default cluster domain. Only certificates depend on it.
-const DOMAIN: &str = "cluster.local";
 
 /// The namespace and name of a cluster.
 pub struct Place<'a> {
@@ -38,12 +29,10 @@ pub struct Place<'a> {
     pub name: &'a str,
 }
 
-/// The operator's observer, and the cache writers that must stay alive while it runs.
 pub struct Observed {
-    pub observer: Observer,
+    pub objects: Objects,
     /// Topics with a replication factor of one.
     pub single: Vec<String>,
-    _writers: Vec<Box<dyn Any>>,
 }
 
 impl Observed {
@@ -53,7 +42,6 @@ impl Observed {
         place: &Place<'_>,
         stored: Option<&RivvenCluster>,
     ) -> Result<Self, Error> {
-        let mut writers = Vec::new();
         let params = ListParams::default().labels(&format!("{}={}", names::CLUSTER, place.name));
         macro_rules! list {
             ($kind:ty) => {
@@ -83,25 +71,26 @@ impl Observed {
             list!(PersistentVolumeClaim),
             topics(server, place),
         )?;
-        let typed_pods: Vec<Pod> = pods
+        let brokers = stored
             .iter()
-            .filter_map(|pod| serde_json::from_value(pod.clone()).ok())
+            .flat_map(|it| &it.status)
+            .flat_map(|it| &it.brokers);
+        let ordinals = brokers
+            .filter(|it| it.revision.is_some())
+            .map(|it| it.ordinal)
             .collect();
-        let caches = Caches {
-            stateful_sets: cache(stateful_sets, &mut writers)?,
-            services: cache(services, &mut writers)?,
-            config_maps: cache(config_maps, &mut writers)?,
-            budgets: cache(budgets, &mut writers)?,
-            policies: cache(policies, &mut writers)?,
-            ingresses: cache(ingresses, &mut writers)?,
-            pods: cache(pods, &mut writers)?,
-            claims: cache(claims, &mut writers)?,
-            ..Caches::default()
+        let objects = Objects {
+            stateful_sets: typed(stateful_sets)?,
+            services: typed(services)?,
+            config_maps: typed(config_maps)?,
+            budgets: typed(budgets)?,
+            policies: typed(policies)?,
+            ingresses: typed(ingresses)?,
+            pods: typed(pods)?,
+            claims: typed(claims)?,
+            answers: stored.map(|it| answers(it, &ordinals)).unwrap_or_default(),
+            partitions: Partitions::Known(partitions(&topics, &ordinals).into()),
         };
-        let brokers = Brokers::new(Access::Nobody);
-        if let Some(cluster) = stored {
-            say_again(&brokers, place, cluster, &typed_pods, &topics).await;
-        }
         let is_single = |topic: &&RivvenTopic| {
             topic
                 .status
@@ -113,42 +102,22 @@ impl Observed {
             .filter(is_single)
             .map(|topic| crate::text::plain(&topic.name_any()))
             .collect();
-        let observer =
-            Observer::new(server.client.clone(), caches, brokers, DOMAIN.to_owned()).plan_only();
-        Ok(Self {
-            observer,
-            single,
-            _writers: writers,
-        })
+        Ok(Self { objects, single })
     }
 
     /// The last spec that the operator accepted, if the cluster has a StatefulSet.
     pub fn accepted(&self, cluster: &RivvenCluster) -> Option<RivvenClusterSpec> {
-        let sets = &self.observer.caches().stateful_sets;
-        let set = sets.get(
-            &cluster.namespace()?,
-            &names::stateful_set(&cluster.name_any()),
-        )?;
-        accepted(&*set, cluster)
+        let name = names::stateful_set(&cluster.name_any());
+        let mut sets = self.objects.stateful_sets.iter();
+        accepted(sets.find(|it| it.name_any() == name)?, cluster)
     }
 }
 
-fn cache<K>(objects: Vec<Value>, writers: &mut Vec<Box<dyn Any>>) -> Result<Cache<K>, Error>
-where
-    K: Resource<DynamicType = ()> + Clone + Debug + DeserializeOwned + Send + Sync + 'static,
-{
-    let (reader, mut writer) = store::<K>();
-    writer.apply_watcher_event(&Event::Init);
-    for object in objects {
-        let object = serde_json::from_value(object)
-            .map_err(|error| Error::Usage(format!("{}: {error}", K::kind(&()))))?;
-        writer.apply_watcher_event(&Event::InitApply(object));
-    }
-    writer.apply_watcher_event(&Event::InitDone);
-    writers.push(Box::new(writer));
-    let mut cache = Cache::default();
-    cache.add(None, reader);
-    Ok(cache)
+fn typed<K: Resource<DynamicType = ()> + DeserializeOwned>(
+    objects: Vec<Value>,
+) -> Result<Vec<K>, Error> {
+    let objects: Result<_, _> = objects.into_iter().map(serde_json::from_value).collect();
+    objects.map_err(|error| Error::Usage(format!("{}: {error}", K::kind(&()))))
 }
 
 /// The cluster's topics. Covers only its own namespace if the user may not list all namespaces.
@@ -172,30 +141,12 @@ async fn topics(server: &Server, place: &Place<'_>) -> Result<Vec<RivvenTopic>, 
     Ok(topics.filter(refers).collect())
 }
 
-/// Fills `brokers` with reports that are reconstructed from the cluster's status.
-async fn say_again(
-    brokers: &Brokers,
-    place: &Place<'_>,
-    cluster: &RivvenCluster,
-    pods: &[Pod],
-    topics: &[RivvenTopic],
-) {
-    let Some(status) = &cluster.status else {
-        return;
-    };
-    let ordinals: BTreeSet<u32> = status
-        .brokers
-        .iter()
-        .filter(|b| b.revision.is_some())
-        .map(|b| b.ordinal)
-        .collect();
+/// Reconstructs the brokers' reports from the cluster's status.
+fn answers(cluster: &RivvenCluster, ordinals: &BTreeSet<u32>) -> Vec<(u32, Answer)> {
     let is_formed = cluster.annotations().get(names::FORMED) == cluster.uid().as_ref();
-    let partitions = Partitions::Known(partitions(topics, &ordinals).into());
-    for reported in &status.brokers {
-        let pod = pods.iter().find(|pod| pod.name_any() == reported.name);
-        let (Some(container_id), Some(version)) =
-            (pod.and_then(pod::container_id), &reported.version)
-        else {
+    let mut answers = Vec::new();
+    for reported in cluster.status.iter().flat_map(|it| &it.brokers) {
+        let Some(version) = &reported.version else {
             continue;
         };
         let membership = match (is_formed, capabilities(version).clustering) {
@@ -215,19 +166,9 @@ async fn say_again(
             leader: reported.leader,
             membership,
         };
-        let address = BrokerAddress {
-            namespace: place.namespace.to_owned(),
-            pod: names::pod(place.name, reported.ordinal),
-            host: names::host(place.name, place.namespace, reported.ordinal, DOMAIN),
-            client_port: names::CLIENT_PORT,
-            api_port: names::API_PORT,
-            tls: None,
-            logins: Vec::new(),
-        };
-        brokers
-            .assume(&address, container_id, answer, partitions.clone())
-            .await;
+        answers.push((reported.ordinal, answer));
     }
+    answers
 }
 
 /// Generates each topic's partitions, and places their replicas round-robin, because the status has only

@@ -7,8 +7,8 @@ use anyhow::{Result, ensure};
 use chrono::{DateTime, SubsecRound, Utc};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use kube::api::ListParams;
-use rivven_fsm::Reason;
 use rivven_fsm::recovery::{self, Evidence, KnownVolume, Ownership, Request, Source, rank};
+use rivven_fsm::status::Reason;
 use rivven_operator::names;
 use serde_json::Value;
 

@@ -1,6 +1,11 @@
 //! `kubectl rivven recover`: lists the copies of a single broker's records, or puts the cluster on one of them.
 //!
 //! [`rivven_fsm::recovery`] chooses each step. This module observes, asks, executes and reports.
+//!
+//! A recovery first sets the reclaim policy of the current and the chosen volume to `Retain`. It then pauses the
+//! cluster, and deletes the broker's StatefulSet, restore Job, pod and volume claim. Last, it creates the new
+//! claim or requests the rebuild, and resumes the cluster. Its progress is in the cluster's annotation
+//! `rivven.io/recovery`.
 
 mod copies;
 mod evidence;

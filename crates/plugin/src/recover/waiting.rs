@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use anyhow::Result;
-use rivven_fsm::Reason;
 use rivven_fsm::recovery::{Object, Wait};
+use rivven_fsm::status::Reason;
 use tokio::time::{Instant, sleep};
 
 use super::messages::{object, status, taint};

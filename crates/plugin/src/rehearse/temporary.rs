@@ -9,7 +9,7 @@ use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use kube::api::{Api, DeleteParams, ListParams, Preconditions};
 use kube::{Resource, ResourceExt};
-use rivven_fsm::Reason;
+use rivven_fsm::status::Reason;
 use rivven_operator::api::{RivvenCluster, RivvenUser};
 use rivven_operator::names;
 use serde::Deserialize;

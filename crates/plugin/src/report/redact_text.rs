@@ -1,43 +1,21 @@
 //! Redacts secrets in free text. Known secrets are found by value, and others by the preceding key
 //! or by their shape.
 
-use rivven_broker_client::redact::{REDACTED, without_values};
+use rivven_broker_client::redact::{REDACTED, without_assigned_secrets, without_values};
+use rivven_broker_client::secret_words::{self, Certainty};
 use serde_json::Value;
 
 /// The placeholder for a redacted value.
 pub const OUT: &str = REDACTED;
 
-/// Substrings of keys that name a secret, in lowercase and without punctuation.
-const SECRETS: [&str; 17] = [
-    "accesskey",
-    "accountkey",
-    "apikey",
-    "authkey",
-    "authorization",
-    "connectionstring",
-    "cookie",
-    "credential",
-    "licensekey",
-    "passphrase",
-    "passwd",
-    "password",
-    "privatekey",
-    "secret",
-    "signature",
-    "token",
-    "webhook",
-];
-/// Short suffixes of keys that name a secret.
-const SHORT: [&str; 3] = ["dsn", "pass", "pwd"];
 /// Suffixes of keys that refer to a secret but do not hold it: `secretName`, `tokenFile`.
 const ABOUT: [&str; 6] = ["file", "name", "path", "ref", "refs", "seconds"];
 
 /// Whether a key with this name holds a secret.
 pub fn names_a_secret(name: &str) -> bool {
-    let letters = name.chars().filter(char::is_ascii_alphanumeric);
-    let name: String = letters.map(|letter| letter.to_ascii_lowercase()).collect();
-    let ends = |ends: &[&str]| ends.iter().any(|end| name.ends_with(end));
-    !ends(&ABOUT) && (ends(&SHORT) || SECRETS.iter().any(|secret| name.contains(secret)))
+    let name = secret_words::normalized(name);
+    !ABOUT.iter().any(|end| name.ends_with(end))
+        && secret_words::anywhere(&name) >= Some(Certainty::Likely)
 }
 
 /// Redacts secrets in text.
@@ -56,7 +34,7 @@ impl Cleaner {
     /// The text without secrets.
     pub fn clean(&self, text: &str) -> String {
         let text = without_values(text, &self.known);
-        opaque(&named(&logins(&blocks(&text))))
+        opaque(&without_assigned_secrets(&named(&logins(&blocks(&text)))))
     }
 
     /// Redacts secrets in every string of an object.
@@ -248,6 +226,7 @@ mod tests {
                 "DB_PASS='hunter 2' run --api-key hunter2 now",
                 "DB_PASS='[redacted]' run --api-key [redacted] now",
             ),
+            ("client_key=hunter2", "client_key=[redacted]"),
             ("Authorization: Basic aHU=", "Authorization: [redacted]"),
             ("sent bearer hunter2 to it", "sent bearer [redacted] to it"),
             (
@@ -256,6 +235,18 @@ mod tests {
             ),
         ] {
             assert_eq!(clean(text), left);
+        }
+    }
+
+    #[test]
+    fn a_long_word_counts_anywhere_in_a_name_and_a_short_one_at_its_end() {
+        let long = "access_key account_key api_key auth_key authorization connection_string cookie credential \
+                    license_key passphrase passwd password private_key secret signature token webhook";
+        let long = long.split(' ').map(|word| format!("my_{word}_2"));
+        let short = ["dsn", "pass", "pwd"].map(|word| format!("my_{word}"));
+        for name in long.chain(short) {
+            assert!(names_a_secret(&name.to_uppercase()), "{name}");
+            assert_eq!(clean(&format!("{name}: abc")), format!("{name}: {OUT}"));
         }
     }
 
@@ -302,6 +293,7 @@ mod tests {
             "0f1ed5a0-1f67-4a2c-9f0e-3d1b2a4c5e6f",
             "rivven-connect-orders-w1-5d4f8c7b9d-x2x4z",
             "NotSupportedByOperator",
+            r#"{"key":"zone-1","topologyKey":"kubernetes.io/hostname"} sort_key=created_at"#,
             "cannot pull image: dial tcp 10.0.0.3:10250: i/o timeout",
         ] {
             assert_eq!(clean(text), text);

@@ -1,6 +1,6 @@
 //! How urgently a cluster needs attention.
 
-use rivven_fsm::Reason;
+use rivven_fsm::status::Reason;
 use serde_json::Value;
 
 use crate::server::condition;

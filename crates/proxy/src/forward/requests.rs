@@ -1,6 +1,9 @@
 //! Reads an application's requests, so that they can be kept until they are answered.
 //!
 //! Bound: one [`Budget`] for the connection, and one for all. Further requests wait in the socket.
+//!
+//! A connection keeps up to 256 KiB of unanswered requests, or one larger request. All connections together keep
+//! at most 24 MiB of large requests (over 32 KiB each).
 
 use std::sync::Arc;
 

@@ -1,4 +1,7 @@
 //! Turns the bytes that a page may have into a number of records, which is all that a fetch can limit.
+//!
+//! The estimate comes from the last page of the same topic and connection, so a connection's first page has one
+//! record.
 
 use std::collections::HashMap;
 

@@ -5,6 +5,9 @@
 //! broker's files tell where to try next, so that no record is passed and no partition is scanned.
 //!
 //! Bound: the last [`REMEMBERED`] gaps of the partitions in a [`Table`]. Others are looked up again.
+//!
+//! The operator, backups and workers must notice lost records, so no gap is skipped for them. They ask where a
+//! gap ends, with a `Consume` request at isolation level 255.
 
 use std::collections::VecDeque;
 use std::ops::Range;

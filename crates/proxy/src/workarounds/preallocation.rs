@@ -1,5 +1,8 @@
 //! XFS allocates space behind the end of a growing file, and takes it back when another write needs
 //! it. So that space counts as free.
+//!
+//! The space is measured every one to ten seconds. If the result cannot be saved in `wal/.preallocated`, the
+//! space counts as used.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;

@@ -1,6 +1,8 @@
 //! A random id on the broker's volume, by which a forwarder tells a restart from a rebuilt volume.
 //!
 //! The file is not synced, because losing it only makes forwarders close their connections.
+//!
+//! A volume snapshot contains the same file, so a forwarder does not notice when a snapshot is restored.
 
 use std::fs;
 use std::io::ErrorKind;

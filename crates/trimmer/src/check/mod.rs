@@ -1,4 +1,4 @@
-//! Checks and repairs the volume of a stopped broker. `docs/reference/volume-check.md` lists the repairs.
+//! Checks and repairs the volume of a stopped broker. `docs/repair/power-cuts.md` lists the repairs.
 //!
 //! Each change is synced before the next one, and leaves a state from which a new run finishes the
 //! repair.

@@ -4,13 +4,13 @@ use std::fs;
 
 use serde_json::Value;
 
-use crate::stored_volume::copy;
+use crate::stored_volume::{WITH_DELETIONS, WITH_TRANSACTIONS, copy};
 use crate::support::files::snapshot;
 use crate::support::pod::{Summary, assert_left_alone, check};
 
 #[test]
 fn the_check_brings_back_a_topic_that_was_set_aside_and_changes_nothing_else() {
-    let volume = copy();
+    let volume = copy(WITH_TRANSACTIONS);
     let (data, list) = (volume.path(), volume.path().join("topic_metadata.json"));
     let topics = || serde_json::from_slice::<Vec<Value>>(&fs::read(&list).unwrap()).unwrap();
     let stored = topics();
@@ -27,4 +27,9 @@ fn the_check_brings_back_a_topic_that_was_set_aside_and_changes_nothing_else() {
     before.insert(list.clone(), fs::read(&list).unwrap());
     assert!(snapshot(data) == before);
     assert_left_alone(data);
+}
+
+#[test]
+fn the_check_leaves_stored_deletions_and_waits_alone() {
+    assert_left_alone(copy(WITH_DELETIONS).path());
 }

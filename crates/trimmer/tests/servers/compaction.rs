@@ -167,7 +167,7 @@ async fn close_segment(pod: &Pod) -> u64 {
     records.last_key_value().unwrap().0 + 1
 }
 
-async fn assert_waits(pod: &Pod, proxy: &Proxy) {
+pub async fn assert_waits(pod: &Pod, proxy: &Proxy) {
     eventually("the wait", async || {
         proxy.health().await["disk"]["compactionWaits"] == json!({TOPIC: "cache"})
     })

@@ -1,11 +1,14 @@
 //! Today's pod starts on a volume that an earlier release has left.
 
 use std::fs;
+use std::time::UNIX_EPOCH;
 
-use rivven_protocol::{PROTOCOL_VERSION, Request, Response};
+use rivven_protocol::{PROTOCOL_VERSION, Request, Response, TopicConfigEntry};
 use rivven_test_support::wire;
+use serde_json::{Value, json};
 
-use crate::stored_volume::copy;
+use crate::compaction::assert_waits;
+use crate::stored_volume::{WITH_DELETIONS, WITH_TRANSACTIONS, copy};
 use crate::support::client::Client;
 use crate::support::pod::{Pod, Summary, check};
 
@@ -29,13 +32,13 @@ async fn committed(client: &mut Client, topic: &str, partition: u32) -> Vec<Stri
 
 #[tokio::test]
 async fn a_stored_volume_keeps_its_records_its_id_and_the_outcome_of_each_transaction() {
-    let volume = copy();
+    let volume = copy(WITH_TRANSACTIONS);
     let id = fs::read_to_string(volume.path().join(".proxy/volume-id")).unwrap();
     assert_eq!(check(volume.path()), Summary::default());
     let pod = Pod::new(volume.path());
     let _broker = pod.broker().await;
     let mut proxy = pod.proxy().await;
-    assert_eq!(proxy.health().await["losses"], serde_json::json!([]));
+    assert_eq!(proxy.health().await["losses"], json!([]));
 
     let mut client = Client::at(proxy.address).await;
     assert_eq!(committed(&mut client, "wide", 7).await, ["set aside"]);
@@ -82,4 +85,49 @@ async fn a_stored_volume_keeps_its_records_its_id_and_the_outcome_of_each_transa
     };
     let offer = format!("{:?}", client.send(request).await.unwrap());
     assert!(offer.contains(&id), "{offer}");
+}
+
+#[tokio::test]
+async fn stored_deletions_stay_in_force_and_an_undecided_one_follows_the_managed_topics() {
+    let volume = copy(WITH_DELETIONS);
+    assert_eq!(check(volume.path()), Summary::default());
+    let pod = Pod::new(volume.path());
+    let _broker = pod.broker().await;
+    let proxy = pod.proxy().await;
+    let mut client = Client::at(proxy.address).await;
+    let new = wire::publish("payments", 0, "new");
+    client.send(new).await.unwrap();
+    let payments = committed(&mut client, "payments", 0).await;
+    assert_eq!(payments, ["payment 2", "new"]);
+
+    client.send(wire::create_topic("clicks", 1)).await.unwrap();
+    assert_eq!(committed(&mut client, "clicks", 0).await, ["click"]);
+    let managed = Request::AlterTopicConfig {
+        topic: "rivven-operator-canary-uid-1".into(),
+        configs: vec![TopicConfigEntry {
+            key: "rivven.managed.topics".into(),
+            value: Some("orders".into()),
+        }],
+    };
+    client.send(managed).await.unwrap();
+    assert_eq!(committed(&mut client, "clicks", 0).await, [""; 0]);
+}
+
+#[tokio::test]
+async fn compaction_keeps_waiting_for_a_stored_group() {
+    let volume = copy(WITH_DELETIONS);
+    // The proxy forgets both times after a day, so the copy gets the present time.
+    let file = volume.path().join(".proxy/compaction-waits.json");
+    let mut state: Value = serde_json::from_slice(&fs::read(&file).unwrap()).unwrap();
+    for time in ["/commits/orders/cache/at", "/waits/orders/since"] {
+        *state.pointer_mut(time).unwrap() = json!(UNIX_EPOCH.elapsed().unwrap().as_millis());
+    }
+    fs::write(&file, state.to_string()).unwrap();
+
+    let pod = Pod::new(volume.path());
+    let _broker = pod.broker().await;
+    let proxy = pod.proxy().await;
+    let mut client = Client::at(proxy.address).await;
+    client.set_policy("orders", "compact").await.unwrap();
+    assert_waits(&pod, &proxy).await;
 }

@@ -5,9 +5,8 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
-
-use crate::lock::Lock;
 
 /// How long the worker uses fewer connections after the broker refuses one. Probing the limit again
 /// briefly takes all connections allowed for this address, so it must be rare.
@@ -17,7 +16,7 @@ const REDUCED_FOR: Duration = Duration::from_mins(5);
 const PUBLISH_INTERVAL: Duration = Duration::from_micros(250);
 const PUBLISH_BURST: Duration = Duration::from_millis(200);
 
-static BUDGET: Lock<Budget> = Lock::new(Budget {
+static BUDGET: Mutex<Budget> = Mutex::new(Budget {
     clients: 0,
     shares: BTreeMap::new(),
     reduced: None,

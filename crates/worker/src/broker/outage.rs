@@ -2,6 +2,8 @@
 //!
 //! Shorter pauses would use up the retries sooner, and so restart a copy. They would also make a source
 //! connect to its database every second. A ping does neither.
+//!
+//! The connector pings the broker every second, and the pings do not count towards `max_retries`.
 
 use std::time::Duration;
 

@@ -4,11 +4,11 @@
 use std::collections::{HashMap, HashSet};
 use std::fmt::Display;
 
+use parking_lot::Mutex;
 use rivven_broker_client::pack::Id;
 use rivven_protocol::MessageData;
 
 use crate::http::InternalError;
-use crate::lock::Lock;
 
 /// What the destination has done with a record.
 enum Settlement {
@@ -17,7 +17,7 @@ enum Settlement {
 }
 
 #[derive(Default)]
-pub(crate) struct Delivery(Lock<State>);
+pub(crate) struct Delivery(Mutex<State>);
 
 #[derive(Default)]
 struct State {

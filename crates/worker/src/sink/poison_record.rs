@@ -1,5 +1,9 @@
 //! Decides whether repeated internal server errors (status 500) are the fault of one record. The status
 //! alone does not say so: the record must keep failing while the destination takes other requests.
+//!
+//! The sink first keeps halving the failed request, until one record is left. When that record has failed 8
+//! times, a sink with a dead-letter topic sends a probe before each further retry. It rejects the record if 3
+//! probes in a row succeed while the record keeps failing.
 
 use anyhow::Result;
 use rivven_broker_client::pack::{Id, unpack};

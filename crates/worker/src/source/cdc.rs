@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::OnceLock;
 use std::sync::atomic::AtomicBool;
 
+use parking_lot::Mutex;
+
 use super::copy_times::CopyTimes;
 use super::event::Generation;
 use super::publisher::Target;
 use super::selection::SnapshotMode;
 use super::verify_results::VerifyResults;
-use crate::lock::Lock;
 
 /// The settings that PostgreSQL and MySQL sources share, and their state in memory.
 pub(crate) struct Cdc {
@@ -43,12 +44,12 @@ pub(crate) struct ProcessState {
     /// copies apply once for each start of the worker, and not after each error.
     pub(super) has_started: AtomicBool,
     /// The generation of the last saved checkpoint.
-    pub(super) generation: Lock<Option<Generation>>,
+    pub(super) generation: Mutex<Option<Generation>>,
     pub(super) copies: CopyTimes,
     pub(super) verify_results: VerifyResults,
     /// Set if a new source has found records of another database in its topics, and so must not start. It is
     /// cached, because each retry would otherwise search the topics again.
     pub(super) overlap: OnceLock<String>,
     /// The topics of the tables that have got records of another database since their last copy.
-    pub(super) overlapping: Lock<BTreeMap<String, String>>,
+    pub(super) overlapping: Mutex<BTreeMap<String, String>>,
 }

@@ -6,12 +6,11 @@
 use std::collections::BTreeMap;
 
 use chrono::Utc;
-
-use crate::lock::Lock;
+use parking_lot::Mutex;
 
 /// When this process last planned or began a copy of each table, in microseconds.
 #[derive(Default)]
-pub(crate) struct CopyTimes(Lock<BTreeMap<String, i64>>);
+pub(crate) struct CopyTimes(Mutex<BTreeMap<String, i64>>);
 
 impl CopyTimes {
     /// Records a copy of the table. Its time is later than `saved`, the last time in the checkpoint, and than

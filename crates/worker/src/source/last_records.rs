@@ -10,6 +10,9 @@
 //!
 //! Both bring data back from a backup: a *restore* can go back to earlier offsets, and a *rebuild* of the
 //! broker's volume continues after a gap.
+//!
+//! The check runs every 5 seconds, at startup, after an outage of the broker, and before each checkpoint or
+//! confirmation of WAL.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::ops::Range;

@@ -58,6 +58,14 @@ struct HiddenColumn {
     inputs: BTreeSet<String>,
 }
 
+/// A generated column that PostgreSQL does not send. It sends the column, with all its computed values, as soon as
+/// the column loses its expression. The catalog then no longer has the inputs.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct UnsentColumn {
+    pub(crate) id: ColumnId,
+    pub(crate) inputs: BTreeSet<String>,
+}
+
 /// The columns that come before this one, if they have numbers.
 fn preceding(name: &str, columns: &Columns) -> Option<BTreeSet<String>> {
     let own = (*columns.get(name)?)?.number;
@@ -81,6 +89,9 @@ struct TableHistory {
     /// The columns that the setting `columns` leaves out, if the catalog has numbers.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     unlisted: BTreeMap<String, ColumnId>,
+    /// A dropped column stays listed, because waiting changes may have it.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    unsent: BTreeMap<String, UnsentColumn>,
     /// Columns that the present rule shows, but that some changes lack. If the table has one later, it needs
     /// a copy.
     withheld: BTreeSet<String>,
@@ -116,13 +127,23 @@ impl TableHistory {
         })
     }
 
-    /// The hidden columns that this one was computed from. Its values stay when it loses its expression.
+    /// The columns that this one was computed from. Its values stay when it loses its expression.
     fn earlier_inputs(&self, column: &str, id: Option<ColumnId>) -> impl Iterator<Item = &String> {
-        let same = self.hidden.iter().filter(move |(name, it)| match id {
-            Some(_) => it.id == id,
-            None => *name == column,
-        });
-        same.flat_map(|(_, it)| &it.inputs)
+        let hidden = self
+            .hidden
+            .iter()
+            .map(|(name, it)| (name, it.id, &it.inputs));
+        let unsent = self
+            .unsent
+            .iter()
+            .map(|(name, it)| (name, Some(it.id), &it.inputs));
+        let same = hidden
+            .chain(unsent)
+            .filter(move |(name, known, _)| match id {
+                Some(_) => *known == id,
+                None => *name == column,
+            });
+        same.flat_map(|(.., inputs)| inputs)
     }
 
     /// Notes which columns the setting `columns` leaves out. It may keep listing one that was renamed.
@@ -473,6 +494,9 @@ impl SchemaHistory {
         };
         history.note_columns(columns);
         history.note_unlisted(rule, columns);
+        // If such a column has hidden inputs, the next loop notes them.
+        let is_sent = |id: ColumnId| columns.values().any(|it| *it == Some(id));
+        history.unsent.retain(|_, it| !is_sent(it.id));
         for name in rule.hidden() {
             if let Some((hidden, id)) = history.hidden.get_mut(name).zip(columns.get(name)) {
                 hidden.id = *id;
@@ -490,6 +514,13 @@ impl SchemaHistory {
         history
             .at_start
             .get_or_insert_with(|| names.cloned().collect());
+    }
+
+    /// Adds to [`Self::note_catalog`] the generated columns that changes do not have.
+    pub(crate) fn note_unsent(&mut self, table: &str, columns: BTreeMap<String, UnsentColumn>) {
+        if let Some(history) = self.tables.get_mut(table) {
+            history.unsent.extend(columns);
+        }
     }
 
     /// Returns the rule for the changes that the log has with these columns.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use crate::lock::Lock;
+use parking_lot::Mutex;
 
 struct Comparison {
     is_equal: bool,
@@ -18,7 +18,7 @@ pub(crate) enum Verdict {
 }
 
 #[derive(Default)]
-pub(crate) struct VerifyResults(Lock<BTreeMap<String, Entry>>);
+pub(crate) struct VerifyResults(Mutex<BTreeMap<String, Entry>>);
 
 #[derive(Default)]
 struct Entry {

@@ -110,6 +110,17 @@ fn damaged(text: &str, random: &mut Rng) -> String {
 }
 
 #[test]
+fn bytes_are_pairs_of_digits_in_either_case_and_are_read_in_lowercase() {
+    let all = [r"\x00aB", r"\x", r"\x0", r"\x+1", r"\xä"].map(str::to_owned);
+    let cells = stored(&ColumnType::Bytes, &all.clone().map(Some));
+    assert!(cells[0] == Cell::Text(r"\x00ab".to_owned()));
+    assert!(cells[1] == Cell::Text(r"\x".to_owned()));
+    for (text, cell) in all.into_iter().zip(cells).skip(2) {
+        assert!(cell == Cell::Unfit(text.clone()), "{text}");
+    }
+}
+
+#[test]
 fn any_text_in_a_column_of_any_type_survives_a_merge() {
     let cases = depth::size(500, 5000, 50_000);
     let mut random = Rng::with_seed(seed(cases * 21));

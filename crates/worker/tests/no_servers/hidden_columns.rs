@@ -283,3 +283,13 @@ fn without_a_history_the_hash_of_a_table_tells_that_it_had_a_hidden_column() {
         assert!(is_refused(&history, "s.absent") && is_refused(&history, tables[0]));
     }
 }
+
+#[test]
+fn a_stored_unsent_column_is_hidden_once_it_is_sent_under_any_name() {
+    let unsent = json!({ "mail": { "id": { "table": 1, "number": 4 }, "inputs": ["email"] } });
+    let stored = json!({ "s.t": { "unsent": unsent } });
+    let history: SchemaHistory = serde_json::from_value(stored).unwrap();
+    let (mut rule, columns) = (hiding(&["email"]), columns("v:2 email:3 renamed:4"));
+    history.exclude_computed(&mut rule, &columns, &rule::Inputs::new());
+    assert!(!rule.hides("v") && rule.hides("renamed"));
+}

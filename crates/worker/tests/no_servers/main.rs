@@ -12,6 +12,7 @@ mod json_tokens;
 mod operator;
 mod packs;
 mod pgoutput;
+mod redaction;
 mod rejections;
 mod statements;
 mod table_states;
@@ -19,6 +20,11 @@ mod topic_names;
 
 // What the worker's queue imports, in `batches`.
 use rivven_broker_client as broker;
+
+// What the worker's redactor imports, in `redaction`.
+#[path = "../../src/trim.rs"]
+#[expect(dead_code, reason = "the worker uses the rest")]
+mod trim;
 
 // The parts of the sinks that parse records, under the paths by which they import each other.
 #[path = "../../src/change_record.rs"]

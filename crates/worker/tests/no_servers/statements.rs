@@ -1,5 +1,6 @@
 //! The parser of MySQL's statements and its sets of GTIDs, without the rest of the worker.
 
+use self::binlog::charset::Charset;
 use self::binlog::definition::Definition;
 use self::binlog::effect::{Effect, Session};
 use self::binlog::gtid::{Group, Gtid, Gtids};
@@ -236,4 +237,10 @@ fn a_gtid_set_contains_exactly_the_added_transactions() {
             "{set} {range}"
         );
     }
+}
+
+#[test]
+fn binary_text_is_written_in_lowercase_hexadecimal() {
+    assert_eq!(Charset::Binary.decode(&[0x00, 0xab]), r"\x00ab");
+    assert_eq!(Charset::Binary.decode(&[]), r"\x");
 }

@@ -2,12 +2,9 @@
 
 use std::time::Duration;
 
-use crate::cluster::facts::Observation;
 use crate::cluster::retry;
 use crate::cluster::step::Step;
-use crate::decision::Blocked;
-use crate::reason::{Cause, Reason};
-use crate::reconcile::{Guard, causes};
+use crate::status::{Cause, Reason};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Plan {
@@ -15,14 +12,14 @@ pub enum Plan {
     Done,
     /// These steps may run now.
     Act { steps: Vec<Step>, because: Cause },
-    /// The next step is blocked. `on` has the most relevant cause first. `look_again` is set if no watch
+    /// The next step is blocked. `on` has the most relevant cause first. `requeue_after` is set if no watch
     /// reports the end of the wait.
     Wait {
-        on: Vec<Blocked>,
-        look_again: Option<Duration>,
+        on: Vec<Cause>,
+        requeue_after: Option<Duration>,
     },
     /// The problem needs manual action.
-    NeedsPerson(Cause),
+    Stalled(Cause),
 }
 
 impl Plan {
@@ -30,46 +27,43 @@ impl Plan {
         Self::act_all(vec![step], reason, message)
     }
 
-    pub fn act_all(steps: Vec<Step>, reason: Reason, message: impl Into<String>) -> Self {
+    pub(crate) fn act_all(steps: Vec<Step>, reason: Reason, message: impl Into<String>) -> Self {
         Self::Act {
             steps,
             because: Cause::new(reason, message),
         }
     }
 
-    pub fn wait(reason: Reason, message: impl Into<String>, look_again: Option<Duration>) -> Self {
+    pub fn wait(
+        reason: Reason,
+        message: impl Into<String>,
+        requeue_after: Option<Duration>,
+    ) -> Self {
         Self::Wait {
-            on: vec![Cause::new(reason, message).into()],
-            look_again,
+            on: vec![Cause::new(reason, message)],
+            requeue_after,
+        }
+    }
+
+    /// Waits without a poll of its own.
+    pub(crate) fn blocked_by(cause: Cause) -> Self {
+        Self::Wait {
+            on: vec![cause],
+            requeue_after: None,
         }
     }
 
     /// Waits for a change in the brokers, and polls because no watch reports it.
-    pub fn wait_for_brokers(reason: Reason, message: impl Into<String>) -> Self {
+    pub(crate) fn wait_for_brokers(reason: Reason, message: impl Into<String>) -> Self {
         Self::wait(reason, message, Some(retry::BROKERS))
     }
 
-    pub fn needs_person(reason: Reason, message: impl Into<String>) -> Self {
-        Self::NeedsPerson(Cause::new(reason, message))
-    }
-
-    /// Returns a plan that waits if any guard refuses. `None`: all guards pass.
-    pub(crate) fn refused_by(
-        guards: &[Guard<Observation>],
-        observed: &Observation,
-    ) -> Option<Self> {
-        let on: Vec<Blocked> = causes(guards, observed)
-            .into_iter()
-            .map(Blocked::from)
-            .collect();
-        (!on.is_empty()).then_some(Self::Wait {
-            on,
-            look_again: Some(retry::BROKERS),
-        })
+    pub fn needs_user_action(reason: Reason, message: impl Into<String>) -> Self {
+        Self::Stalled(Cause::new(reason, message))
     }
 
     /// Whether the plan acts or waits, and so completes without manual action.
-    pub const fn is_in_progress(&self) -> bool {
+    pub(crate) const fn is_in_progress(&self) -> bool {
         matches!(self, Self::Act { .. } | Self::Wait { .. })
     }
 
@@ -77,8 +71,8 @@ impl Plan {
     pub fn cause(&self) -> Option<Cause> {
         match self {
             Self::Done => None,
-            Self::Act { because, .. } | Self::NeedsPerson(because) => Some(because.clone()),
-            Self::Wait { on, .. } => on.first().map(Blocked::cause),
+            Self::Act { because, .. } | Self::Stalled(because) => Some(because.clone()),
+            Self::Wait { on, .. } => on.first().map(|it| Cause::new(it.reason, &it.message)),
         }
     }
 }

@@ -1,23 +1,23 @@
 //! Creates the canary topic, and records the results of its probes.
 
-use super::facts::Facts;
 use super::rollout::io_error;
-use crate::cluster::facts::Pod;
-use crate::cluster::facts::canary::{State, Topic};
+use crate::cluster::observation::Observation;
+use crate::cluster::observation::canary::{State, Topic};
 use crate::cluster::step::Step;
+use crate::facts::Pod;
 
 /// Returns the canary topic's steps, which run before the steps in `others`.
-pub fn steps(facts: &Facts<'_>, others: &[Step]) -> Vec<Step> {
-    let (observed, canary) = (facts.observed, facts.canary);
+pub(crate) fn steps(observed: &Observation, others: &[Step]) -> Vec<Step> {
+    let canary = &observed.recovery.canary;
     // A restored pod may run before the adoption. Its probe must not replace the earlier cluster's record.
     if let Some(earlier) = &canary.inheritable {
         return Vec::from_iter(inherit(earlier, others));
     }
-    if !observed.finalizer || observed.paused {
+    if !observed.finalizer || observed.spec.paused {
         return Vec::new();
     }
     let Some(probe) = &canary.probe else {
-        return Vec::from_iter(while_down(facts));
+        return Vec::from_iter(while_down(observed));
     };
     let state = canary.state();
     let lacks_own = match probe.topic {
@@ -33,7 +33,7 @@ pub fn steps(facts: &Facts<'_>, others: &[Step]) -> Vec<Step> {
     });
     let state = State {
         created: state.created || creates,
-        replaced_pod: io_error::replaced_pod(facts),
+        replaced_pod: io_error::replaced_pod(observed),
         inherited_from: state.inherited_from.filter(|_| !creates),
         // A new topic can begin at a lower offset.
         end: state.end.filter(|_| !creates),
@@ -49,15 +49,15 @@ pub fn steps(facts: &Facts<'_>, others: &[Step]) -> Vec<Step> {
 }
 
 /// Saves what the next probe needs if the operator restarts before the broker does.
-pub fn while_down(facts: &Facts<'_>) -> Option<Step> {
-    let canary = facts.canary;
-    let pod = facts.observed.broker(0).and_then(|it| it.pod.as_ref());
-    if !canary.recorded.created || facts.observed.paused || pod.is_some_and(Pod::is_up) {
+pub(crate) fn while_down(observed: &Observation) -> Option<Step> {
+    let canary = &observed.recovery.canary;
+    let pod = observed.pod(0);
+    if !canary.recorded.created || observed.spec.paused || pod.is_some_and(Pod::is_up) {
         return None;
     }
     let state = State {
         end: canary.recorded.end.max(canary.ends.durable()),
-        is_recovering: canary.recorded.is_recovering || canary.recovery.is_some(),
+        is_recovering: canary.recorded.is_recovering || observed.recovery.request.is_some(),
         ..canary.recorded.clone()
     };
     (state != canary.recorded).then_some(Step::RecordCanary(state))

@@ -5,21 +5,40 @@
 
 use std::time::Duration;
 
-use crate::cluster::facts::{
-    Broker, Claim, Deletion, Object, Observation, Presence, ReclaimPolicy,
-};
+use crate::cluster::observation::{Deletion, Object, Observation, ReclaimPolicy};
 use crate::cluster::retry;
 use crate::cluster::step::Step;
+use crate::facts::{Broker, Claim, Presence};
 use crate::phase::Phase;
 use crate::reconcile::Intent;
 use crate::status::{Finding, Reason};
+
+impl ReclaimPolicy {
+    /// Returns the policy by which a cluster is deleted. `Retain` applies at once, but `Delete` waits with the edit
+    /// that brought it. No pod is checked during a deletion, so a changed one counts as refused.
+    ///
+    /// `earlier` has the policies of the accepted spec and of the spec in force, and whether their pods are the same.
+    #[must_use]
+    pub const fn in_force(self, earlier: Option<(Self, Self, bool)>) -> Self {
+        match (self, earlier) {
+            (Self::Delete, Some((accepted, in_force, has_same_pod))) => {
+                if has_same_pod {
+                    in_force
+                } else {
+                    accepted
+                }
+            }
+            _ => self,
+        }
+    }
+}
 
 struct Stage {
     message: String,
     steps: Vec<Step>,
     /// What must be deleted before the next stage begins.
     waits_for: Option<String>,
-    look_again: Option<Duration>,
+    requeue_after: Option<Duration>,
 }
 
 impl Stage {
@@ -28,7 +47,7 @@ impl Stage {
             message: message.into(),
             steps,
             waits_for: None,
-            look_again: None,
+            requeue_after: None,
         }
     }
 
@@ -39,9 +58,9 @@ impl Stage {
         }
     }
 
-    fn look_again_in(self, after: Duration) -> Self {
+    fn requeue_after(self, after: Duration) -> Self {
         Self {
-            look_again: Some(after),
+            requeue_after: Some(after),
             ..self
         }
     }
@@ -67,10 +86,13 @@ pub(crate) fn intent(observed: &Observation, deletion: Deletion) -> Intent<Step>
             format!("{what} is still being deleted"),
         )
     });
-    let dependents = (!observed.dependents.is_empty()).then(|| {
+    let dependents = (!observed.objects.dependents.is_empty()).then(|| {
         Finding::note(
             Reason::Deleting,
-            format!("still referenced by: {}", observed.dependents.join(", ")),
+            format!(
+                "still referenced by: {}",
+                observed.objects.dependents.join(", ")
+            ),
         )
     });
     Intent::new(Phase::Terminating, Reason::Deleting, stage.message)
@@ -79,7 +101,7 @@ pub(crate) fn intent(observed: &Observation, deletion: Deletion) -> Intent<Step>
         .blocked_by(awaited)
         .with_steps(keep_volumes(observed, deletion))
         .with_steps(stage.steps)
-        .look_again_in(stage.look_again)
+        .requeue_after(stage.requeue_after)
 }
 
 /// Keeps the brokers, and the volumes as under `Retain`.
@@ -103,11 +125,10 @@ fn leave_without_finalizer(observed: &Observation, _: Deletion) -> Option<Stage>
 
 /// Deletes the restore Job, whose pod keeps the volume in use.
 fn end_restore(observed: &Observation, _: Deletion) -> Option<Stage> {
-    let is_job = |(object, _): &&(Object, Presence)| *object == Object::RestoreJob;
-    let (object, presence) = observed.objects.iter().find(is_job)?;
-    let delete = match presence {
+    let object = Object::RestoreJob;
+    let delete = match observed.objects.presence(object)? {
         Presence::Surplus { uid } => Some(Step::DeleteObject {
-            object: *object,
+            object,
             uid: uid.clone(),
         }),
         Presence::Deleting => None,
@@ -120,7 +141,7 @@ fn end_restore(observed: &Observation, _: Deletion) -> Option<Stage> {
 }
 
 fn delete_stateful_set(observed: &Observation, _: Deletion) -> Option<Stage> {
-    let set = observed.stateful_set.as_ref()?;
+    let set = observed.objects.stateful_set.as_ref()?;
     let delete = (!set.deleting).then(|| Step::DeleteStatefulSet {
         uid: set.uid.clone(),
     });
@@ -134,21 +155,11 @@ fn delete_stateful_set(observed: &Observation, _: Deletion) -> Option<Stage> {
 /// orphaned pod that uses one of its volumes.
 fn delete_orphans(observed: &Observation, _: Deletion) -> Option<Stage> {
     let has_our_volume = |broker: &&Broker| broker.claim.as_ref().is_some_and(|claim| claim.ours);
-    let delete = |broker: &Broker| {
-        let pod = broker
-            .pod
-            .as_ref()
-            .filter(|pod| pod.orphan && !pod.terminating)?;
-        Some(Step::DeletePod {
-            ordinal: broker.ordinal,
-            uid: pod.uid.clone(),
-        })
-    };
     let steps: Vec<Step> = observed
         .brokers
         .iter()
         .filter(has_our_volume)
-        .filter_map(delete)
+        .filter_map(Broker::delete_orphan)
         .collect();
     (!steps.is_empty())
         .then(|| Stage::new("brokers are being stopped", steps).waits_for("a broker"))
@@ -170,13 +181,13 @@ fn wait_for_brokers(observed: &Observation, _: Deletion) -> Option<Stage> {
 fn delete_volumes(observed: &Observation, deletion: Deletion) -> Option<Stage> {
     let to_delete =
         |claim: &&Claim| deletion.reclaim == ReclaimPolicy::Delete && claim.ours && !claim.deleting;
-    let delete = |claim: &Claim| Step::DeleteVolume {
-        claim: claim.name.clone(),
-        uid: claim.uid.clone(),
-    };
-    let steps: Vec<Step> = observed.claims().filter(to_delete).map(delete).collect();
+    let steps: Vec<Step> = observed
+        .claims()
+        .filter(to_delete)
+        .map(Claim::delete)
+        .collect();
     (!steps.is_empty())
-        .then(|| Stage::new("volume claims are being deleted", steps).look_again_in(Duration::ZERO))
+        .then(|| Stage::new("volume claims are being deleted", steps).requeue_after(Duration::ZERO))
 }
 
 /// The finalizer stays until the claims are gone. Otherwise nothing would report a stuck claim.
@@ -184,16 +195,16 @@ fn wait_for_volumes(observed: &Observation, deletion: Deletion) -> Option<Stage>
     if deletion.reclaim == ReclaimPolicy::Retain {
         return None;
     }
-    let names = names(observed, |claim| claim.ours)?;
+    let names = Claim::names(observed.claims().filter(|it| it.ours))?;
     let stage = Stage::new(
         format!("volume claims {names} are being deleted"),
         Vec::new(),
     );
-    Some(stage.waits_for(names).look_again_in(retry::PREREQUISITE))
+    Some(stage.waits_for(names).requeue_after(retry::PREREQUISITE))
 }
 
 fn remove_finalizer(observed: &Observation, deletion: Deletion) -> Stage {
-    let kept = names(observed, |_| true);
+    let kept = Claim::names(observed.claims());
     let message = match (deletion.reclaim, kept) {
         (ReclaimPolicy::Delete, None) => "brokers stopped, volumes deleted".to_owned(),
         (ReclaimPolicy::Delete, Some(kept)) => {
@@ -207,15 +218,6 @@ fn remove_finalizer(observed: &Observation, deletion: Deletion) -> Stage {
         }
     };
     Stage::new(message, vec![Step::RemoveFinalizer])
-}
-
-fn names(observed: &Observation, holds: impl Fn(&Claim) -> bool) -> Option<String> {
-    let names: Vec<&str> = observed
-        .claims()
-        .filter(|claim| holds(claim))
-        .map(|claim| claim.name.as_str())
-        .collect();
-    (!names.is_empty()).then(|| names.join(", "))
 }
 
 /// Removes the application label from retained claims. Without their StatefulSet, a deployment tool

@@ -5,15 +5,13 @@
 
 use std::collections::BTreeSet;
 
-use crate::cluster::facts::members::{leader, voters};
-use crate::cluster::facts::{Broker, Observation};
+use crate::cluster::observation::Observation;
+use crate::cluster::observation::members::{leader, voters};
 use crate::cluster::plan::answer::Plan;
 use crate::cluster::step::Step;
-use crate::reason::{Cause, Reason};
-use crate::reconcile::{Guard, causes};
-use crate::status;
-
-pub use crate::cluster::facts::Membership;
+use crate::facts::{Broker, Membership};
+use crate::reconcile::{Group, Guard, refusals};
+use crate::status::{self, Cause, Reason};
 
 /// The broker that is bootstrapped. Duplicate requests, from two operators or after a lost reply, must
 /// reach the same broker, which then refuses the second.
@@ -40,12 +38,12 @@ pub const GUARD_TABLE: &[Guard<Observation>] = &[
 ];
 
 pub fn plan(observed: &Observation) -> Plan {
-    if !observed.capabilities.clustering {
+    if !observed.spec.capabilities.clustering {
         return Plan::Done;
     }
-    let refusals = causes(GUARD_TABLE, observed);
+    let refusals = refusals(Group::Formation, GUARD_TABLE, observed);
     match voters(observed) {
-        Some(voters) if observed.formed => keep_formed(observed, voters, refusals),
+        Some(voters) if observed.membership.formed => keep_formed(observed, voters, refusals),
         _ => form(observed, refusals),
     }
 }
@@ -56,19 +54,24 @@ fn keep_formed(observed: &Observation, voters: &BTreeSet<u32>, refusals: Vec<Cau
         .into_iter()
         .find(|refusal| refusal.reason == Reason::StaleVolume);
     if let Some(stale) = stale {
-        return Plan::NeedsPerson(stale);
+        return Plan::Stalled(stale);
     }
     match disagreement(observed, voters) {
-        Some(Cause { reason, message }) => Plan::wait_for_brokers(reason, message),
+        Some(Cause {
+            reason, message, ..
+        }) => Plan::wait_for_brokers(reason, message),
         None => Plan::Done,
     }
 }
 
 fn form(observed: &Observation, refusals: Vec<Cause>) -> Plan {
-    let Some(Cause { reason, message }) = refusals.into_iter().next() else {
+    let Some(Cause {
+        reason, message, ..
+    }) = refusals.into_iter().next()
+    else {
         let message = format!(
             "all {} brokers answer; forming the cluster",
-            observed.replicas
+            observed.spec.replicas
         );
         return Plan::act(
             Step::Bootstrap { founder: FOUNDER },
@@ -77,7 +80,7 @@ fn form(observed: &Observation, refusals: Vec<Cause>) -> Plan {
         );
     };
     match reason {
-        Reason::StaleVolume | Reason::MembershipLost => Plan::needs_person(reason, message),
+        Reason::StaleVolume | Reason::MembershipLost => Plan::needs_user_action(reason, message),
         Reason::Forming => finish_forming(observed),
         _ => Plan::wait_for_brokers(reason, message),
     }
@@ -89,7 +92,7 @@ fn finish_forming(observed: &Observation) -> Plan {
     // spec may have changed since the bootstrap. Scaling corrects that once the cluster is recorded as
     // formed.
     let agreed = voters(observed).is_some_and(|voters| disagreement(observed, voters).is_none());
-    if !observed.formed && agreed {
+    if !observed.membership.formed && agreed {
         return Plan::act(
             Step::MarkFormed,
             Reason::Forming,
@@ -97,7 +100,7 @@ fn finish_forming(observed: &Observation) -> Plan {
         );
     }
     if let Some(message) = not_all_voters(observed) {
-        let reason = if observed.formed {
+        let reason = if observed.membership.formed {
             Reason::MembershipDiffers
         } else {
             Reason::Forming
@@ -107,7 +110,7 @@ fn finish_forming(observed: &Observation) -> Plan {
     if !observed.desired_brokers().any(Broker::leads_controller) {
         return Plan::wait_for_brokers(Reason::NoLeader, "no broker leads the cluster");
     }
-    if observed.formed {
+    if observed.membership.formed {
         return Plan::Done;
     }
     Plan::wait_for_brokers(Reason::Forming, "the brokers do not agree on a leader yet")
@@ -116,7 +119,7 @@ fn finish_forming(observed: &Observation) -> Plan {
 /// Finds a desired voter that disagrees with the controller's leader about the voters. Differences from
 /// the desired brokers are left to scaling, which adds and removes voters.
 fn disagreement(observed: &Observation, voters: &BTreeSet<u32>) -> Option<Cause> {
-    let mut desired = voters.range(..observed.replicas);
+    let mut desired = voters.range(..observed.spec.replicas);
     desired.find_map(
         |ordinal| match observed.broker(*ordinal).and_then(Broker::membership) {
             None => Some(Cause::new(
@@ -166,7 +169,7 @@ fn already_bootstrapped(observed: &Observation) -> Option<String> {
 /// The cluster was formed, but no broker knows its members any more, so the volumes are lost. A new,
 /// empty cluster would hide that.
 fn formed_before(observed: &Observation) -> Option<String> {
-    observed.formed.then(|| {
+    observed.membership.formed.then(|| {
         "this cluster was formed before, and no broker has its membership any more: all volumes are new or empty".to_owned()
     })
 }
@@ -176,7 +179,7 @@ fn formed_before(observed: &Observation) -> Option<String> {
 /// The controller's leader is checked even if it is being removed, because its member list counts for
 /// all brokers. Other surplus brokers are removed regardless of what they report.
 fn foreign_members(observed: &Observation) -> Option<String> {
-    let surplus_leader = leader(observed).filter(|leader| *leader >= observed.replicas);
+    let surplus_leader = leader(observed).filter(|leader| *leader >= observed.spec.replicas);
     let surplus_leader = surplus_leader.and_then(|ordinal| observed.broker(ordinal));
     observed.desired_brokers().chain(surplus_leader).find_map(|broker| match broker.membership() {
         Some(Membership::Of { foreign, .. }) if !foreign.is_empty() => Some(format!(
@@ -198,10 +201,11 @@ fn not_all_voters(observed: &Observation) -> Option<String> {
             ));
         };
         let eyes = format!("according to broker {}", broker.ordinal);
-        if let Some(missing) = (0..observed.replicas).find(|ordinal| !voters.contains(ordinal)) {
+        if let Some(missing) = (0..observed.spec.replicas).find(|ordinal| !voters.contains(ordinal))
+        {
             return Some(format!("broker {missing} is not a voter {eyes}"));
         }
-        let surplus = voters.range(observed.replicas..).next()?;
+        let surplus = voters.range(observed.spec.replicas..).next()?;
         Some(format!("broker {surplus} is an unexpected voter {eyes}"))
     })
 }

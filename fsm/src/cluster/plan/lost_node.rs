@@ -3,29 +3,28 @@
 //! Until the claim is deleted, a node that returns cancels this: `rebuild::protect` then finds a volume.
 
 use super::answer::Plan;
-use super::facts::Facts;
 use super::rebuild::{may_run, remove_claim, start};
 use super::restore::BROKER;
-use crate::cluster::facts::FailedNode;
-use crate::cluster::facts::rebuild::Stage;
+use crate::cluster::observation::rebuild::Stage;
+use crate::cluster::observation::{FailedNode, Observation};
 use crate::cluster::retry;
 use crate::cluster::step::Step;
-use crate::guard::is_on;
-use crate::reason::{Cause, Reason};
+use crate::reconcile::Group;
+use crate::status::{Cause, Reason};
 
 /// Returns `None` unless the broker's volume is to be given up.
-pub fn plan(facts: &Facts<'_>) -> Option<Plan> {
-    let (observed, rebuild) = (facts.observed, &facts.operations.rebuild);
+pub(crate) fn plan(observed: &Observation) -> Option<Plan> {
+    let rebuild = &observed.recovery.rebuild;
     let (node, delay) = (rebuild.failed_node.as_ref()?, rebuild.on_node_loss?);
     let (volume, claim) = (node.local_volume.as_ref()?, observed.claim(BROKER)?);
-    let guard = is_on::<FailedNode>;
+    let guard = |reason| Group::LostNode.is_on(reason);
     if (!node.is_dead && guard(Reason::NodeUnreachable)) || !claim.ours || claim.deleting {
         return None;
     }
-    let (lost, now) = (lost(node, volume), observed.seen_at);
+    let (lost, now) = (lost(node, volume), observed.meta.now);
     let wait = |reason, why: &str| Plan::wait(reason, format!("{lost}; {why}"), Some(retry::NODE));
     Some(match rebuild.stage {
-        _ if observed.paused => wait(
+        _ if observed.spec.paused => wait(
             Reason::NodeLost,
             "nothing is rebuilt while reconciliation is paused",
         ),
@@ -64,13 +63,13 @@ pub fn plan(facts: &Facts<'_>) -> Option<Plan> {
             Reason::Rebuilding,
             format!("{lost}; its reclaim policy is set to Retain before its claim is deleted"),
         ),
-        Stage::Lost { since } => start(observed, rebuild, since),
+        Stage::Lost { since } => start(observed, since),
         Stage::Rebuilding { .. } => remove_claim(observed),
     })
 }
 
 /// Describes a failed node that [`plan`] does nothing about.
-pub fn describe(node: &FailedNode) -> Cause {
+pub(crate) fn describe(node: &FailedNode) -> Cause {
     let name = &node.name;
     match &node.local_volume {
         _ if !node.is_dead => Cause::new(

@@ -1,10 +1,11 @@
-//! One module for each part of a change to a cluster. Each computes a [`Plan`] from the [`Facts`]
+//! One module for each part of a change to a cluster. Each computes a [`Plan`] from the [`PlanContext`]
 //! alone; nothing is carried over from the last reconcile.
 
 mod answer;
+pub(super) mod background;
 pub(super) mod canary;
+mod context;
 pub mod deletion;
-mod facts;
 pub mod formation;
 pub(super) mod lost_node;
 pub mod objects;
@@ -15,7 +16,8 @@ pub mod restore;
 pub mod rollout;
 pub mod scaling;
 pub mod storage;
+mod targets;
 
 pub use answer::Plan;
-pub use facts::Facts;
-pub(crate) use facts::Faults;
+pub(crate) use context::Faults;
+pub use context::PlanContext;

@@ -3,39 +3,40 @@
 //! An object that has another owner, is unreadable or is being deleted blocks all writes, so that a
 //! cluster is never half created.
 
-use crate::cluster::facts::{Broker, Claim, Object, Observation, Presence};
+use crate::cluster::observation::{Object, Observation};
 use crate::cluster::plan::answer::Plan;
 use crate::cluster::plan::restore;
 use crate::cluster::step::Step;
-use crate::decision::Blocked;
-use crate::guard::is_on;
-use crate::reason::{Cause, Reason};
+use crate::facts::{Broker, Claim, Presence};
+use crate::reconcile::Group;
+use crate::status::{Cause, Reason};
 
 /// The advice for a claim that may hold the only copy of its records.
 pub(super) const ADOPT_OR_DELETE: &str = "to keep the records, adopt the claims with the annotation rivven.io/adopt-volumes: \"true\" (deleting a claim destroys its records)";
 
 pub fn plan(observed: &Observation) -> Plan {
     let blocked = blocking_object(observed).or_else(|| blocking_volume(observed));
-    if let Some(blocked) = blocked.filter(|it| is_on::<Object>(it.reason)) {
-        return Plan::Wait {
-            on: vec![blocked],
-            look_again: None,
-        };
+    if let Some(blocked) = blocked.filter(|it| Group::Objects.is_on(it.reason)) {
+        return Plan::blocked_by(blocked);
     }
-    let adoptions: Vec<Step> = match &observed.stateful_set {
-        None => foreign_volumes(observed).map(adopt).collect(),
-        Some(_) if observed.adopt_volumes => replaced_volumes(observed).map(adopt).collect(),
+    let adoptions: Vec<Step> = match &observed.objects.stateful_set {
+        None => foreign_volumes(observed).map(Claim::adopt).collect(),
+        Some(_) if observed.spec.adopt_volumes => {
+            replaced_volumes(observed).map(Claim::adopt).collect()
+        }
         Some(_) => Vec::new(),
     };
     let writes = observed
         .objects
+        .compared
         .iter()
         .filter_map(|(object, presence)| write(*object, presence));
     let steps: Vec<Step> = adoptions.into_iter().chain(writes).collect();
     if let Some(wanted) = observed
+        .recovery
         .restore
         .as_ref()
-        .filter(|_| observed.stateful_set.is_none())
+        .filter(|_| observed.objects.stateful_set.is_none())
     {
         return restore::first(observed, wanted, steps).map_or_else(|plan| plan, apply);
     }
@@ -44,6 +45,20 @@ pub fn plan(observed: &Observation) -> Plan {
         None if steps.is_empty() => Plan::Done,
         None => apply(steps),
     }
+}
+
+/// Whether the brokers run without this object if Kubernetes refuses it. `is_unused_policy`: it is a new
+/// `NetworkPolicy` that selects no pod. Without one that is turned on, the brokers would be open to every pod.
+pub fn is_optional(object: Object, is_unused_policy: bool) -> bool {
+    object == Object::PodDisruptionBudget || object == Object::NetworkPolicy && is_unused_policy
+}
+
+/// Only the budget is reported, because nobody misses a network policy that is turned off.
+pub(crate) fn refused_budget(observed: &Observation) -> Option<&String> {
+    observed.objects.compared.iter().find_map(|it| match it {
+        (Object::PodDisruptionBudget, Presence::Refused { why }) => Some(why),
+        _ => None,
+    })
 }
 
 /// A plan that runs these steps, with a message that says what they do to which objects.
@@ -96,9 +111,8 @@ fn name(step: &Step) -> Option<String> {
 /// Creates or deletes the Job that asks the image of a new cluster for its version. It needs no finalizer,
 /// because it holds no data.
 pub(crate) fn write_version_job(observed: &Observation) -> Option<Step> {
-    let mut all = observed.objects.iter();
-    let (job, presence) = all.find(|(it, _)| *it == Object::ImageCheckJob && !observed.paused)?;
-    write(*job, presence)
+    let presence = observed.objects.presence(Object::ImageCheckJob)?;
+    write(Object::ImageCheckJob, presence).filter(|_| !observed.spec.paused)
 }
 
 fn write(object: Object, presence: &Presence) -> Option<Step> {
@@ -112,32 +126,36 @@ fn write(object: Object, presence: &Presence) -> Option<Step> {
     }
 }
 
-fn blocking_object(observed: &Observation) -> Option<Blocked> {
-    observed.objects.iter().find_map(|(object, presence)| {
-        let kind = object.kind();
-        let (reason, message) = match presence {
-            Presence::Foreign { owner } => return Some(name_collision(observed, kind, owner)),
-            // The `Monitored` condition reports an unreadable `ServiceMonitor`.
-            Presence::Unknown { .. } if *object == Object::ServiceMonitor => return None,
-            Presence::Unknown { why } => (Reason::Unreadable, format!("{kind}: {why}")),
-            Presence::Deleting => (
-                Reason::WaitingForDeletion,
-                format!("{kind} is still being deleted"),
-            ),
-            _ => return None,
-        };
-        Some(Blocked {
-            reason,
-            on: Some(kind.to_owned()),
-            message,
+fn blocking_object(observed: &Observation) -> Option<Cause> {
+    observed
+        .objects
+        .compared
+        .iter()
+        .find_map(|(object, presence)| {
+            let kind = object.kind();
+            let (reason, message) = match presence {
+                Presence::Foreign { owner } => return Some(name_collision(observed, kind, owner)),
+                // The `Monitored` condition reports an unreadable `ServiceMonitor`.
+                Presence::Unknown { .. } if *object == Object::ServiceMonitor => return None,
+                Presence::Unknown { why } => (Reason::Unreadable, format!("{kind}: {why}")),
+                Presence::Deleting => (
+                    Reason::WaitingForDeletion,
+                    format!("{kind} is still being deleted"),
+                ),
+                _ => return None,
+            };
+            Some(Cause {
+                reason,
+                on: Some(kind.to_owned()),
+                message,
+            })
         })
-    })
 }
 
 /// Reports all name collisions at once: after a restore from a backup, every object lacks an owner.
-fn name_collision(observed: &Observation, kind: &str, owner: &str) -> Blocked {
+fn name_collision(observed: &Observation, kind: &str, owner: &str) -> Cause {
     let is_foreign = |(_, presence): &&(_, Presence)| matches!(presence, Presence::Foreign { .. });
-    let foreign = observed.objects.iter().filter(is_foreign);
+    let foreign = observed.objects.compared.iter().filter(is_foreign);
     let mut kinds: Vec<&str> = foreign.map(|(object, _)| object.kind()).collect();
     kinds.dedup();
     let (on, message) = if kinds.len() > 1 {
@@ -152,7 +170,7 @@ fn name_collision(observed: &Observation, kind: &str, owner: &str) -> Blocked {
         );
         (kind.to_owned(), message)
     };
-    Blocked {
+    Cause {
         reason: Reason::NameCollision,
         on: Some(on),
         message,
@@ -161,21 +179,20 @@ fn name_collision(observed: &Observation, kind: &str, owner: &str) -> Blocked {
 
 /// Volumes are checked before the StatefulSet is created, because its controller would start brokers on
 /// any claim that it finds.
-fn blocking_volume(observed: &Observation) -> Option<Blocked> {
-    if observed.stateful_set.is_some() {
+fn blocking_volume(observed: &Observation) -> Option<Cause> {
+    if observed.objects.stateful_set.is_some() {
         return None;
     }
     deleting_volume(observed).or_else(|| foreign_volume(observed))
 }
 
 /// A pod never starts on a terminating claim. A broker that already runs on one is not affected.
-fn deleting_volume(observed: &Observation) -> Option<Blocked> {
-    let runs = |broker: &&Broker| broker.pod.as_ref().is_some_and(|pod| !pod.terminating);
-    let stopped = observed.brokers.iter().filter(|broker| !runs(broker));
+fn deleting_volume(observed: &Observation) -> Option<Cause> {
+    let stopped = observed.brokers.iter().filter(|it| !it.has_live_pod());
     let claim = stopped
         .filter_map(|broker| broker.claim.as_ref())
         .find(|claim| claim.deleting)?;
-    Some(Blocked {
+    Some(Cause {
         reason: Reason::WaitingForDeletion,
         on: Some(claim.name.clone()),
         message: format!("volume claim {} is still being deleted", claim.name),
@@ -183,14 +200,8 @@ fn deleting_volume(observed: &Observation) -> Option<Blocked> {
 }
 
 /// A claim that has the expected name but not this cluster's uid may hold another cluster's records.
-fn foreign_volume(observed: &Observation) -> Option<Blocked> {
-    let names: Vec<&str> = foreign_volumes(observed)
-        .map(|claim| claim.name.as_str())
-        .collect();
-    if names.is_empty() || observed.adopt_volumes {
-        return None;
-    }
-    let names = names.join(", ");
+fn foreign_volume(observed: &Observation) -> Option<Cause> {
+    let names = Claim::names(foreign_volumes(observed)).filter(|_| !observed.spec.adopt_volumes)?;
     let advice = if foreign_volumes(observed).any(|claim| claim.bound || claim.volume.is_some()) {
         ADOPT_OR_DELETE
     } else {
@@ -198,7 +209,7 @@ fn foreign_volume(observed: &Observation) -> Option<Blocked> {
     };
     let message =
         format!("volume claims {names} exist and are not marked as this cluster's; {advice}");
-    Some(Blocked {
+    Some(Cause {
         reason: Reason::StaleVolume,
         on: Some(names),
         message,
@@ -212,7 +223,7 @@ fn foreign_volumes(observed: &Observation) -> impl Iterator<Item = &Claim> {
 /// The claims that a person has put in place of the StatefulSet's own, as from a snapshot. A scale-out checks
 /// those of the brokers that it adds.
 fn replaced_volumes(observed: &Observation) -> impl Iterator<Item = &Claim> {
-    let set = observed.stateful_set.as_ref();
+    let set = observed.objects.stateful_set.as_ref();
     let is_in_set = move |broker: &&Broker| {
         set.is_some_and(|set| set.replicas == 0 || broker.ordinal < set.replicas)
     };
@@ -225,26 +236,13 @@ fn replaced_volumes(observed: &Observation) -> impl Iterator<Item = &Claim> {
 
 /// Describes the claims that brokers use, although the operator may not manage them.
 pub(crate) fn unadopted_volumes(observed: &Observation) -> Option<String> {
-    let names: Vec<&str> = replaced_volumes(observed)
-        .map(|it| it.name.as_str())
-        .collect();
-    (!names.is_empty() && !observed.adopt_volumes).then(|| {
-        format!(
-            "volume claims {} are not marked as this cluster's, and do not grow",
-            names.join(", ")
-        )
-    })
-}
-
-fn adopt(claim: &Claim) -> Step {
-    Step::AdoptVolume {
-        claim: claim.name.clone(),
-        uid: claim.uid.clone(),
-    }
+    let names = Claim::names(replaced_volumes(observed))?;
+    (!observed.spec.adopt_volumes)
+        .then(|| format!("volume claims {names} are not marked as this cluster's, and do not grow"))
 }
 
 pub(crate) fn awaited_certificate(observed: &Observation) -> Option<Cause> {
-    let why = observed.certificate.as_ref()?.awaited.as_ref()?;
+    let why = observed.security.certificate.as_ref()?.awaited.as_ref()?;
     let message = format!("waiting for the brokers' certificate: {why}");
     Some(Cause::new(Reason::CertificateNotIssued, message))
 }
@@ -254,10 +252,7 @@ pub(crate) fn awaited_certificate(observed: &Observation) -> Option<Cause> {
 fn without_certificate(mut steps: Vec<Step>, cause: Cause) -> Plan {
     steps.retain(|step| !matches!(step, Step::Apply(Object::ConfigMap | Object::StatefulSet)));
     if steps.is_empty() {
-        Plan::Wait {
-            on: vec![cause.into()],
-            look_again: None,
-        }
+        Plan::blocked_by(cause)
     } else {
         apply(steps)
     }
@@ -265,9 +260,10 @@ fn without_certificate(mut steps: Vec<Step>, cause: Cause) -> Plan {
 
 /// Updates the stale objects: they match the spec, but other contents are out of date. The phase does
 /// not change, because all topics wait while a cluster is not Ready.
-pub fn quiet_updates(observed: &Observation) -> Vec<Step> {
+pub(crate) fn quiet_updates(observed: &Observation) -> Vec<Step> {
     let behind = observed
         .objects
+        .compared
         .iter()
         .filter(|(_, presence)| *presence == Presence::Stale);
     behind.map(|(object, _)| Step::Apply(*object)).collect()
@@ -278,22 +274,18 @@ pub fn quiet_updates(observed: &Observation) -> Vec<Step> {
 ///
 /// External access blocks nothing: a quota that refuses a load balancer must not keep a full disk from
 /// growing. Every object is checked, because one that waits for its certificate differs but has no step.
-pub fn leave_brokers_alone(observed: &Observation, steps: &[Step]) -> bool {
+pub(crate) fn leave_brokers_alone(observed: &Observation, steps: &[Step]) -> bool {
     let differs = |presence: &Presence| matches!(presence, Presence::Missing | Presence::Drifted);
     let is_ready =
         |(object, presence): &(Object, Presence)| object.is_external_access() || !differs(presence);
-    steps.iter().all(Step::is_external_access) && observed.objects.iter().all(is_ready)
+    steps.iter().all(Step::is_external_access) && observed.objects.compared.iter().all(is_ready)
 }
 
 /// Whether the StatefulSet is being replaced. Its brokers keep running without it, or were stopped so
 /// that their volumes can grow.
-pub fn is_stateful_set_replaced(observed: &Observation) -> bool {
-    let is_gone = observed
-        .stateful_set
-        .as_ref()
-        .is_none_or(|set| set.deleting);
-    let stays = |broker: &Broker| broker.pod.as_ref().is_some_and(|pod| !pod.terminating);
+pub(crate) fn is_stateful_set_replaced(observed: &Observation) -> bool {
+    let stays = observed.desired_brokers().any(Broker::has_live_pod);
     observed.has_served()
-        && is_gone
-        && (observed.is_stopped_to_grow() || observed.desired_brokers().any(stays))
+        && observed.objects.lasting_set().is_none()
+        && (observed.is_stopped_to_grow() || stays)
 }

@@ -10,9 +10,9 @@ use std::collections::BTreeSet;
 
 use chrono::{DateTime, TimeDelta, Utc};
 
-use crate::cluster::facts::Presence;
-use crate::cluster::facts::tls::{Ca, Issued, OwnCa, OwnSecret};
-use crate::reconcile::CommonStep;
+use crate::cluster::observation::{Ca, Issued, OwnCa, OwnSecret};
+use crate::cluster::step::Step;
+use crate::facts::Presence;
 use crate::status::{ConditionType, Confirmation, Finding, Reason};
 
 /// How long a CA is valid.
@@ -25,7 +25,7 @@ const CA_RENEWAL: TimeDelta = TimeDelta::days(730);
 const CERTIFICATE_RENEWAL: TimeDelta = TimeDelta::days(122);
 
 /// Returns the next steps. Each leaves a state from which a new process continues.
-pub fn steps(own: &OwnCa, now: DateTime<Utc>) -> Vec<CommonStep> {
+pub fn steps(own: &OwnCa, now: DateTime<Utc>) -> Vec<Step> {
     if secrets(own).any(|it| unwritable(it).is_some()) {
         return Vec::new();
     }
@@ -34,11 +34,11 @@ pub fn steps(own: &OwnCa, now: DateTime<Utc>) -> Vec<CommonStep> {
         && own.certificate_secret.is_restored
     {
         let id = restored.issuer.clone();
-        return vec![CommonStep::RecordCa { id }];
+        return vec![Step::RecordCa { id }];
     }
     let updates: Vec<_> = secrets(own)
         .filter(|it| it.presence == Presence::Drifted)
-        .map(|it| CommonStep::UpdateSecret {
+        .map(|it| Step::UpdateSecret {
             name: it.name.clone(),
         })
         .collect();
@@ -47,18 +47,18 @@ pub fn steps(own: &OwnCa, now: DateTime<Utc>) -> Vec<CommonStep> {
     }
     let has_lasting_ca = own.cas.iter().any(|it| now < it.expires - CA_RENEWAL);
     let Some(signer) = signer(own, now).filter(|_| has_lasting_ca) else {
-        return vec![CommonStep::CreateCa];
+        return vec![Step::CreateCa];
     };
     let mut successors = valid_cas(own, now).skip(1);
     if let Some(ca) =
         successors.find(|it| it.published_at.is_none() && own.published.contains(&it.id))
     {
-        return vec![CommonStep::RecordCaPublication { id: ca.id.clone() }];
+        return vec![Step::RecordCaPublication { id: ca.id.clone() }];
     }
     let mut steps = Vec::new();
     if own.recorded.as_ref() != Some(&signer.id) {
         let id = signer.id.clone();
-        steps.push(CommonStep::RecordCa { id });
+        steps.push(Step::RecordCa { id });
     }
     let trusted: BTreeSet<_> = valid_cas(own, now).map(|it| it.id.clone()).collect();
     let is_current = |it: &Issued| {
@@ -69,7 +69,7 @@ pub fn steps(own: &OwnCa, now: DateTime<Utc>) -> Vec<CommonStep> {
     };
     if !own.certificate.as_ref().is_some_and(is_current) {
         let issuer = signer.id.clone();
-        steps.push(CommonStep::IssueCertificate { issuer, trusted });
+        steps.push(Step::IssueCertificate { issuer, trusted });
     }
     steps
 }

@@ -5,25 +5,26 @@
 use chrono::{DateTime, Utc};
 
 use super::answer::Plan;
-use super::facts::Facts;
 use super::restore::BROKER;
-use crate::cluster::facts::rebuild::{Mode, Rebuild, Stage, is_placeholder};
-use crate::cluster::facts::{Claim, Object, Observation, Pod, Presence};
+use crate::cluster::observation::rebuild::{Mode, Rebuild, Stage, is_placeholder};
+use crate::cluster::observation::{Object, Observation};
 use crate::cluster::retry;
 use crate::cluster::step::Step;
-use crate::reason::Reason;
+use crate::facts::{Claim, Presence};
+use crate::status::Reason;
 
 const GONE: &str = "the volume claim of broker 0 is gone, and no empty broker starts";
 const BLANK: &str = "the volume of broker 0 is blank, and no empty broker starts";
 const STARTS_EMPTY: &str = "broker 0 starts on an empty volume";
 
 /// Returns the step that turns on or off the protection against replacing a lost volume with an empty one.
-pub fn protect(facts: &Facts<'_>) -> Option<Step> {
-    let (observed, rebuild) = (facts.observed, &facts.operations.rebuild);
+pub(crate) fn protect(observed: &Observation) -> Option<Step> {
+    let rebuild = &observed.recovery.rebuild;
     // Until the first claim is bound there is nothing to protect, and its settings can still be corrected.
     let counts = |claim: &Claim| !claim.deleting && (claim.bound || rebuild.stage != Stage::Off);
-    let has_volume =
-        volume(observed).is_some_and(counts) && observed.restore.is_none() && !is_blank(facts);
+    let has_volume = volume(observed).is_some_and(counts)
+        && observed.recovery.restore.is_none()
+        && !is_blank(observed);
     let stage = match (rebuild.mode, rebuild.stage) {
         (None, _) => Stage::Off,
         // This includes a volume that a user has recovered, which takes precedence over a rebuild.
@@ -33,21 +34,22 @@ pub fn protect(facts: &Facts<'_>) -> Option<Step> {
     };
     // Clear the rebuild request, because a leftover one would approve the next rebuild in advance.
     let is_outdated = rebuild.requested || rebuild.unrecorded_bytes.is_some();
-    if stage != rebuild.stage || (is_outdated && (has_volume || is_blank(facts))) {
+    if stage != rebuild.stage || (is_outdated && (has_volume || is_blank(observed))) {
         return Some(Step::RecordRebuild(stage));
     }
     // The claim template is immutable. Brokers that are stopped must not start with the new StatefulSet.
     let set = observed
-        .stateful_set
-        .as_ref()
-        .filter(|set| !set.deleting && set.replicas > 0)?;
+        .objects
+        .lasting_set()
+        .filter(|it| it.replicas > 0)?;
     if rebuild.refused_replacement.is_some() {
         return None;
     }
-    let is_applied = observed
-        .objects
-        .iter()
-        .all(|(object, presence)| object.is_external_access() || *presence == Presence::Current);
+    // The brokers run without a refused object, so the protection must not wait for it.
+    let is_applied = observed.objects.compared.iter().all(|(object, presence)| {
+        object.is_external_access()
+            || matches!(presence, Presence::Current | Presence::Refused { .. })
+    });
     (has_volume && is_applied && rebuild.creates_placeholders != (stage != Stage::Off)).then(|| {
         Step::OrphanStatefulSet {
             uid: set.uid.clone(),
@@ -56,11 +58,11 @@ pub fn protect(facts: &Facts<'_>) -> Option<Step> {
 }
 
 /// Plans the preparation of a rebuild. Done if a volume exists, or once the new volume can be written.
-pub fn plan(facts: &Facts<'_>) -> Plan {
-    let (observed, rebuild) = (facts.observed, &facts.operations.rebuild);
+pub(crate) fn plan(observed: &Observation) -> Plan {
+    let rebuild = &observed.recovery.rebuild;
     if let Some(claim) = volume(observed) {
         return if rebuild.is_blank && !claim.deleting {
-            on_blank_volume(facts)
+            on_blank_volume(observed)
         } else {
             release_deleted_claim(observed, claim)
         };
@@ -96,9 +98,9 @@ pub fn plan(facts: &Facts<'_>) -> Plan {
             )
         }
         (Stage::Lost { since }, Some(Mode::Automatic(delay)))
-            if !rebuild.requested && observed.seen_at < since.min(observed.seen_at) + delay =>
+            if !rebuild.requested && observed.meta.now < since.min(observed.meta.now) + delay =>
         {
-            let start = since.min(observed.seen_at) + delay;
+            let start = since.min(observed.meta.now) + delay;
             let message = format!(
                 "{GONE}; the rebuild starts at {} unless the cluster is paused",
                 start.format("%H:%M:%S UTC")
@@ -106,25 +108,27 @@ pub fn plan(facts: &Facts<'_>) -> Plan {
             Plan::wait(
                 Reason::VolumeLost,
                 message,
-                (start - observed.seen_at).to_std().ok(),
+                (start - observed.meta.now).to_std().ok(),
             )
         }
-        (Stage::Lost { since }, _) => start(observed, rebuild, since),
+        (Stage::Lost { since }, _) => start(observed, since),
         (Stage::Rebuilding { .. }, _) => match remove_claim(observed) {
             // Records that reach the archive after it was read would be missing from the volume.
-            Plan::Done if rebuild.backup_running || observed.restore.is_none() => Plan::wait(
-                Reason::Rebuilding,
-                "the backup's pod saves its last records and stops; if its node is unreachable, make sure that the machine is off, and then delete the node",
-                Some(retry::BACKUP_STOPPED),
-            ),
+            Plan::Done if rebuild.backup_running || observed.recovery.restore.is_none() => {
+                Plan::wait(
+                    Reason::Rebuilding,
+                    "the backup's pod saves its last records and stops; if its node is unreachable, make sure that the machine is off, and then delete the node",
+                    Some(retry::BACKUP_STOPPED),
+                )
+            }
             plan => plan,
         },
     }
 }
 
 /// The pod refuses its volume, and the cluster still remembers another one.
-pub fn is_blank(facts: &Facts<'_>) -> bool {
-    facts.operations.rebuild.is_blank && facts.canary.recorded.created
+pub(crate) fn is_blank(observed: &Observation) -> bool {
+    observed.recovery.rebuild.is_blank && observed.recovery.canary.recorded.created
 }
 
 fn is_confirmed(rebuild: &Rebuild) -> bool {
@@ -132,7 +136,7 @@ fn is_confirmed(rebuild: &Rebuild) -> bool {
 }
 
 fn record_loss(observed: &Observation, message: &str) -> Plan {
-    let since = observed.seen_at;
+    let since = observed.meta.now;
     Plan::act(
         Step::RecordRebuild(Stage::Lost { since }),
         Reason::VolumeLost,
@@ -141,9 +145,9 @@ fn record_loss(observed: &Observation, message: &str) -> Plan {
 }
 
 /// The claim stays, and no rebuild starts by itself, because the real disk may return.
-fn on_blank_volume(facts: &Facts<'_>) -> Plan {
-    let (observed, rebuild) = (facts.observed, &facts.operations.rebuild);
-    if !is_blank(facts) {
+fn on_blank_volume(observed: &Observation) -> Plan {
+    let rebuild = &observed.recovery.rebuild;
+    if !is_blank(observed) {
         return restart_refusing_pod(observed);
     }
     if !rebuild.stage.lacks_volume() {
@@ -157,10 +161,8 @@ fn on_blank_volume(facts: &Facts<'_>) -> Plan {
 
 /// A new pod reads at once that a blank volume is allowed. The kubelet would retry the old pod only after minutes.
 fn restart_refusing_pod(observed: &Observation) -> Plan {
-    let is_told = observed
-        .objects
-        .contains(&(Object::ConfigMap, Presence::Current));
-    match pod(observed).filter(|it| is_told && !it.terminating) {
+    let is_told = observed.objects.presence(Object::ConfigMap) == Some(&Presence::Current);
+    match observed.pod(BROKER).filter(|it| is_told && !it.terminating) {
         Some(pod) => Plan::act(
             Step::RestartPod {
                 ordinal: BROKER,
@@ -185,15 +187,18 @@ fn start_anew(observed: &Observation, last: Step) -> Plan {
 
 /// A pod that has a node may run, even if that node is unreachable.
 pub(super) fn may_run(observed: &Observation) -> bool {
-    pod(observed).is_some_and(|pod| pod.unschedulable.is_none())
+    observed
+        .pod(BROKER)
+        .is_some_and(|pod| pod.unschedulable.is_none())
 }
 
-pub(super) fn start(observed: &Observation, rebuild: &Rebuild, since: DateTime<Utc>) -> Plan {
+pub(super) fn start(observed: &Observation, since: DateTime<Utc>) -> Plan {
     let bytes = observed
+        .objects
         .stateful_set
         .as_ref()
-        .map_or(observed.storage_bytes, |set| set.claim_bytes)
-        .max(rebuild.volume_bytes().unwrap_or(0));
+        .map_or(observed.spec.storage_bytes, |set| set.claim_bytes)
+        .max(observed.recovery.rebuild.volume_bytes().unwrap_or(0));
     Plan::act(
         Step::RecordRebuild(Stage::Rebuilding { since, bytes }),
         Reason::Rebuilding,
@@ -205,8 +210,8 @@ pub(super) fn start(observed: &Observation, rebuild: &Rebuild, since: DateTime<U
 pub(super) fn remove_claim(observed: &Observation) -> Plan {
     let message = "the StatefulSet and the claim of the lost volume are being removed";
     let step = match (
-        &observed.stateful_set,
-        pod(observed),
+        &observed.objects.stateful_set,
+        observed.pod(BROKER),
         observed.claim(BROKER),
     ) {
         (None, None, None) => return Plan::Done,
@@ -217,10 +222,7 @@ pub(super) fn remove_claim(observed: &Observation) -> Plan {
             ordinal: BROKER,
             uid: pod.uid.clone(),
         },
-        (None, None, Some(claim)) if !claim.deleting => Step::DeleteVolume {
-            claim: claim.name.clone(),
-            uid: claim.uid.clone(),
-        },
+        (None, None, Some(claim)) if !claim.deleting => claim.delete(),
         _ => return Plan::wait(Reason::Rebuilding, message, None),
     };
     Plan::act(step, Reason::Rebuilding, message)
@@ -228,14 +230,11 @@ pub(super) fn remove_claim(observed: &Observation) -> Plan {
 
 /// The pod of the last rebuild blocks the deletion of the claim, even after the pod has finished.
 fn release_deleted_claim(observed: &Observation, claim: &Claim) -> Plan {
-    match observed
-        .objects
-        .iter()
-        .find(|(object, _)| *object == Object::RestoreJob)
-    {
-        Some((object, Presence::Surplus { uid })) if claim.deleting => Plan::act(
+    let object = Object::RestoreJob;
+    match observed.objects.presence(object) {
+        Some(Presence::Surplus { uid }) if claim.deleting => Plan::act(
             Step::DeleteObject {
-                object: *object,
+                object,
                 uid: uid.clone(),
             },
             Reason::WaitingForDeletion,
@@ -249,8 +248,4 @@ fn volume(observed: &Observation) -> Option<&Claim> {
     observed
         .claim(BROKER)
         .filter(|claim| !is_placeholder(claim))
-}
-
-fn pod(observed: &Observation) -> Option<&Pod> {
-    observed.broker(BROKER)?.pod.as_ref()
 }

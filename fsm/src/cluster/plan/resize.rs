@@ -1,17 +1,14 @@
 //! Resizes running pods, one at a time. That causes no downtime, so it needs no maintenance window.
 
 use super::answer::Plan;
-use super::facts::Facts;
-use crate::cluster::facts::PodResize;
+use crate::cluster::observation::{Observation, PodResize};
 use crate::cluster::step::Step;
-use crate::reason::Reason;
+use crate::status::Reason;
 
-pub fn plan(facts: &Facts<'_>) -> Plan {
-    let (observed, operations) = (facts.observed, facts.operations);
-    let mut pods = operations.resizes.iter().filter_map(|(ordinal, resize)| {
-        Some((*ordinal, observed.broker(*ordinal)?.pod.as_ref()?, resize))
-    });
-    let Some((ordinal, pod, resize)) = pods.next() else {
+pub(crate) fn plan(observed: &Observation) -> Plan {
+    let mut resizes = observed.rollout.resizes.iter();
+    let next = resizes.find_map(|(it, resize)| Some((*it, observed.pod(*it)?, resize)));
+    let Some((ordinal, pod, resize)) = next else {
         return Plan::Done;
     };
     let message = format!("broker {ordinal} gets its new CPU and memory without a restart");

@@ -1,13 +1,11 @@
 //! Restores a backup to the first broker's volume. The StatefulSet is created only afterwards, because
 //! its controller would start brokers on an incomplete volume.
 
-use crate::cluster::facts::{Claim, Object, Observation, Restore, Restored, attempts};
+use crate::cluster::observation::{Object, Observation, Restore, Restored};
 use crate::cluster::plan::answer::Plan;
 use crate::cluster::step::Step;
-use crate::decision::Blocked;
-use crate::facts::damaged_files;
-use crate::reason::{Cause, Reason};
-use crate::status::Finding;
+use crate::facts::{Claim, attempts, damaged_files};
+use crate::status::{Cause, Finding, Reason};
 
 /// The broker whose volume is restored. The versions that support such a restore run only one broker.
 pub const BROKER: u32 = 0;
@@ -52,10 +50,7 @@ fn volume_step(observed: &Observation, restore: &Restore) -> Option<Step> {
     match (restore, observed.claim(BROKER)) {
         (Restore::Wanted, None) => Some(Step::CreateVolume),
         // Safe to delete: no broker ever ran on this volume.
-        (Restore::Outdated, Some(claim)) if claim.ours => Some(Step::DeleteVolume {
-            claim: claim.name.clone(),
-            uid: claim.uid.clone(),
-        }),
+        (Restore::Outdated, Some(claim)) if claim.ours => Some(claim.delete()),
         _ => None,
     }
 }
@@ -82,10 +77,7 @@ fn wait(observed: &Observation, restore: &Restore) -> Plan {
             "the records of the backup are being written to the volume of broker 0",
         ),
     });
-    Plan::Wait {
-        on: vec![Blocked::from(cause)],
-        look_again: None,
-    }
+    Plan::blocked_by(cause)
 }
 
 /// Diagnoses the last failed attempt, or else the running one.
@@ -94,7 +86,7 @@ pub fn fault(observed: &Observation) -> Option<Cause> {
         done: None,
         failed,
         running,
-    }) = &observed.restore
+    }) = &observed.recovery.restore
     else {
         return None;
     };
@@ -102,14 +94,14 @@ pub fn fault(observed: &Observation) -> Option<Cause> {
         ("restore", Reason::RestoreFailed),
         failed.as_deref(),
         running.as_deref(),
-        observed.seen_at,
+        observed.meta.now,
     )
 }
 
 /// Whether the restore gets a new Job when its present one has used up its attempts. The cluster has no broker
 /// meanwhile, and perhaps nobody watches it. A Job whose pods are gone shows no failure, and is retried too.
 pub(crate) fn is_retried(observed: &Observation) -> bool {
-    match &observed.restore {
+    match &observed.recovery.restore {
         Some(Restore::Writing {
             done: None, failed, ..
         }) => failed.as_deref().is_none_or(attempts::may_pass),
@@ -119,7 +111,7 @@ pub(crate) fn is_retried(observed: &Observation) -> bool {
 
 /// Returns the damaged files for whose confirmation the restore waits.
 pub(crate) fn unconfirmed_damage(observed: &Observation) -> Option<Finding> {
-    match &observed.restore {
+    match &observed.recovery.restore {
         Some(Restore::Writing {
             done: None, failed, ..
         }) => damaged_files::finding(failed.as_deref()),

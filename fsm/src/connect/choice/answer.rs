@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use super::choose::{Choice, choose};
-use super::facts::Facts;
-use super::questions::{Answers, Ask, Backlog, SpecState, Verdict};
+use super::inputs::Inputs;
+use super::questions::{Answers, Backlog, Query, SpecState, Verdict};
 use super::selection::{Refusals, Selection, Settings};
 use super::tls::Transport;
 use crate::connect::connector::Connector;
@@ -33,19 +33,19 @@ pub trait Checks {
 }
 
 /// Chooses, and answers what that asks for. Only `checks` waits or does I/O.
-pub async fn check_and_choose(facts: &Facts<'_>, checks: &mut impl Checks) -> Choice {
+pub async fn check_and_choose(inputs: &Inputs<'_>, checks: &mut impl Checks) -> Choice {
     let mut answers = Answers::default();
     loop {
-        let ask = match choose(facts, &answers) {
+        let query = match choose(inputs, &answers) {
             Ok(choice) => return choice,
-            Err(ask) => ask,
+            Err(query) => query,
         };
-        match ask {
-            Ask::Transport(selection) => {
+        match query {
+            Query::Transport(selection) => {
                 let transport = checks.transport(&selection).await;
                 answers.transports.insert(selection.spec, transport);
             }
-            Ask::Refusals(selection) => {
+            Query::Refusals(selection) => {
                 let refusals = checks.refusals(&selection).await;
                 answers
                     .refusals
@@ -53,14 +53,14 @@ pub async fn check_and_choose(facts: &Facts<'_>, checks: &mut impl Checks) -> Ch
                     .or_default()
                     .push(refusals);
             }
-            Ask::Validation(changed) => {
+            Query::Validation(changed) => {
                 answers.validation = Some(checks.validation(&changed).await);
             }
-            Ask::Observation(selection) => {
+            Query::Observation(selection) => {
                 let state = checks.observe(&selection).await;
                 answers.states.insert(selection.spec, state);
             }
-            Ask::Backlog(sinks) => answers.backlog = Some(checks.backlog(&sinks).await),
+            Query::Backlog(sinks) => answers.backlog = Some(checks.backlog(&sinks).await),
         }
     }
 }

@@ -5,14 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::selection::{Refusals, Selection, Settings, Spec};
 use super::tls::Transport;
 use crate::connect::connector::Connector;
-use crate::connect::edit::{Hold, has_active_source};
-use crate::connect::input::Findings;
-use crate::connect::observation::Observation;
+use crate::connect::edit::{failed_read, has_active_source};
+use crate::connect::observation::{Hold, SpecObservation};
 use crate::connect::validation::Unvalidated;
 use crate::facts::Cluster;
 
 /// `Checks` describes each.
-pub(super) enum Ask {
+pub(super) enum Query {
     Transport(Box<Selection>),
     Refusals(Box<Selection>),
     Validation(BTreeSet<Connector>),
@@ -51,7 +50,7 @@ pub enum Backlog {
 #[derive(Clone, Debug)]
 pub struct SpecState {
     /// Its sources have replication slots.
-    pub has_slots: bool,
+    pub(super) has_slots: bool,
     pub(super) refusal: Option<Hold>,
     pub(super) unreadable: Option<Hold>,
     pub(super) tls_problem: Option<Hold>,
@@ -61,13 +60,13 @@ pub struct SpecState {
 }
 
 impl SpecState {
-    pub fn of(observed: &Observation, findings: &Findings) -> Self {
+    pub fn of(observed: &SpecObservation, has_slots: bool) -> Self {
         Self {
-            has_slots: false,
+            has_slots,
             refusal: Hold::of_spec(observed),
-            unreadable: findings.edit.failed_read().map(Hold::Refused),
-            tls_problem: Hold::of_tls(&findings.rollout),
-            target_problem: Hold::of_target(observed, &findings.edit, &findings.rollout),
+            unreadable: failed_read(observed).map(Hold::Refused),
+            tls_problem: Hold::of_tls(observed),
+            target_problem: Hold::of_target(observed),
             is_cluster_ready: matches!(observed.cluster, Cluster::Ready { .. }),
             has_active_source: has_active_source(observed),
         }

@@ -2,14 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use super::facts::{Change, ConnectorFacts, Facts};
+use super::inputs::{Change, ConnectorFacts, Inputs};
 use super::tls::Tls;
 use crate::connect::connector::{Connector, Role};
-use crate::connect::edit::Edit;
-use crate::connect::observation::Observation;
 use crate::connect::subscription::Subscription;
-use crate::guard::is_on;
-use crate::reason::{Cause, Reason};
+use crate::reconcile::Group;
+use crate::status::{Cause, Reason};
 
 /// Why connectors cannot run. A connector whose Secret cannot be read has the reason `Unreadable`.
 pub type Refusals = BTreeMap<Connector, Cause>;
@@ -52,21 +50,21 @@ pub struct Selection {
 
 impl Selection {
     /// The settings that this spec has before any check.
-    pub(super) fn of(facts: &Facts<'_>, spec: Spec) -> Self {
+    pub(super) fn of(inputs: &Inputs<'_>, spec: Spec) -> Self {
         let settings = |it: &ConnectorFacts<'_>| match (spec, it.change) {
             (Spec::Requested, Change::Removed) => Settings::Stopped,
             (Spec::Requested, _) => Settings::Requested,
             // Its successor starts only on the next cluster, so nobody else would deliver its backlog.
-            (_, Change::Removed) if facts.moves && facts.has_successor(it) => Settings::Accepted,
+            (_, Change::Removed) if inputs.moves && inputs.has_successor(it) => Settings::Accepted,
             (_, change) => fallback(change),
         };
-        let connectors = facts.connectors.iter();
+        let connectors = inputs.connectors.iter();
         Self {
             spec,
             // Neither a stop nor its end needs a valid spec.
-            replicas: match facts.accepted_replicas {
-                Some(accepted @ 1..) if spec != Spec::Requested && facts.replicas > 0 => accepted,
-                _ => facts.replicas,
+            replicas: match inputs.accepted_replicas {
+                Some(accepted @ 1..) if spec != Spec::Requested && inputs.replicas > 0 => accepted,
+                _ => inputs.replicas,
             },
             tls: Tls::default(),
             connectors: connectors
@@ -95,22 +93,22 @@ impl Selection {
         self.progress == Progress::Checked
     }
 
-    /// Adds the results of the checks to the input of the decision.
-    pub fn report(&self, observed: &mut Observation, edit: &mut Edit) {
+    /// Whether the worker has yet to validate the changed connectors.
+    pub fn is_validating(&self) -> bool {
+        self.progress == Progress::Validating
+    }
+
+    /// Returns the failed read that has ended the checks.
+    pub fn unreadable(&self) -> Option<String> {
         match &self.progress {
-            Progress::Unchecked => {}
-            Progress::Validating => edit.is_validating = true,
-            Progress::Unreadable(why) => edit.unreadable = Some(why.clone()),
-            Progress::Checked => {
-                for connector in &mut observed.requested.connectors {
-                    connector.refusal = self.refusal(&connector.id);
-                }
-            }
+            Progress::Unreadable(why) => Some(why.clone()),
+            _ => None,
         }
     }
 
-    fn refusal(&self, id: &Connector) -> Option<Cause> {
-        let mut refusal = self.refusals.get(id)?.clone();
+    /// Returns why a connector is refused, once all checks have ended.
+    pub fn refusal(&self, id: &Connector) -> Option<Cause> {
+        let mut refusal = self.refusals.get(id).filter(|_| self.is_checked())?.clone();
         if self.settings(id) == Settings::Accepted {
             refusal.message += " (it keeps its last accepted settings)";
         }
@@ -120,10 +118,10 @@ impl Selection {
     /// Returns what a sink reads with its selected settings.
     pub(super) fn subscription<'a>(
         &self,
-        facts: &Facts<'a>,
+        inputs: &Inputs<'a>,
         id: &Connector,
     ) -> Option<Subscription<'a>> {
-        let sink = facts.connectors.get(id)?;
+        let sink = inputs.connectors.get(id)?;
         match self.settings(id) {
             Settings::Requested => sink.requested,
             Settings::Accepted => sink.accepted,
@@ -132,18 +130,18 @@ impl Selection {
     }
 
     /// Gives a connector its accepted settings. Stops it if it has them already, or may not keep them.
-    pub(super) fn refuse(&mut self, facts: &Facts<'_>, id: Connector, refusal: Cause) {
+    pub(super) fn refuse(&mut self, inputs: &Inputs<'_>, id: Connector, refusal: Cause) {
         let before = self.settings(&id);
         // A failed read says nothing about the connector, so it must not stop one that may be running.
-        let may_be_running = before == Settings::Accepted || facts.accepted_replicas.is_none();
+        let may_be_running = before == Settings::Accepted || inputs.accepted_replicas.is_none();
         if refusal.reason == Reason::Unreadable
             && may_be_running
-            && is_on::<Self>(Reason::Unreadable)
+            && Group::Edit.is_on(Reason::Unreadable)
         {
             self.progress = Progress::Unreadable(format!("{id}: {}", refusal.message));
             return;
         }
-        let settings = match (before, facts.connectors.get(&id)) {
+        let settings = match (before, inputs.connectors.get(&id)) {
             (Settings::Requested, Some(connector)) => fallback(connector.change),
             _ => Settings::Stopped,
         };
@@ -156,7 +154,7 @@ impl Selection {
 fn fallback(change: Change) -> Settings {
     match change {
         Change::Added | Change::Removed => Settings::Stopped,
-        Change::Restricted if is_on::<Selection>(Reason::ConnectorRefused) => Settings::Stopped,
+        Change::Restricted if Group::Edit.is_on(Reason::ConnectorRefused) => Settings::Stopped,
         Change::Restricted | Change::Unchanged | Change::Edited => Settings::Accepted,
     }
 }

@@ -6,11 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use chrono::{DateTime, Utc};
 use serde::{Deserialize, Serialize};
 
-use super::facts::Facts;
+use super::inputs::Inputs;
 use super::selection::{Selection, Settings};
-use crate::connect::latest::Committed;
-use crate::connect::observation::Observation;
-use crate::connect::subscription::Subscription;
+use crate::connect::placement::Runs;
+use crate::connect::subscription::{Committed, Subscription};
 use crate::facts::Cluster;
 use crate::pattern::matches;
 
@@ -54,32 +53,27 @@ pub struct Starts {
 }
 
 impl Starts {
-    /// `observed` has the placement of the `selection`.
+    /// `runs` is the placement of the `selection`.
     pub fn new(
         stored: &PatternTimes,
-        facts: &Facts<'_>,
+        inputs: &Inputs<'_>,
         selection: &Selection,
-        observed: &Observation,
+        cluster: &Cluster,
+        runs: &Runs,
         created: DateTime<Utc>,
         now: DateTime<Utc>,
     ) -> Self {
-        let replicates = matches!(
-            observed.cluster,
-            Cluster::Ready {
-                replicates: true,
-                ..
-            }
-        );
+        let replicates = cluster.replicating_brokers().is_some();
         let mut known = stored.clone();
         let mut in_use = BTreeSet::new();
         // Offsets are committed only for a sink that has a worker. Until then its group needs the old times.
-        let mut waiting_groups = facts.disabled_groups.clone();
-        for (id, sink) in &facts.connectors {
-            let is_placed = observed.placement.runs.values().any(|it| it.contains(id));
+        let mut waiting_groups = inputs.disabled_groups.clone();
+        for (id, sink) in &inputs.connectors {
+            let is_placed = runs.values().any(|it| it.contains(id));
             if !is_placed || selection.settings(id) != Settings::Requested {
                 waiting_groups.extend(sink.requested.map(|it| it.group));
             }
-            let Some(selected) = selection.subscription(facts, id) else {
+            let Some(selected) = selection.subscription(inputs, id) else {
                 continue;
             };
             waiting_groups.extend((!is_placed).then_some(selected.group));

@@ -3,8 +3,8 @@
 
 use rivven_fsm::change::image_check::ImageCheck;
 use rivven_fsm::change::pod_check::DryRun;
-use rivven_fsm::change::{Answers, Ask, Choice, Facts, Halt, Workload, choose};
-use rivven_fsm::cluster::Pod;
+use rivven_fsm::change::{Answers, Choice, Halt, Inputs, Query, Workload, choose};
+use rivven_fsm::facts::Pod;
 
 use crate::common::edit::pod_mut;
 use crate::common::values::{secret, text, waiting};
@@ -18,7 +18,7 @@ pub const FAILED: &str = "failed";
 
 pub struct Case {
     pub world: Cluster,
-    pub facts: Facts<'static>,
+    pub facts: Inputs<'static>,
     pub dry_run: Box<dyn Fn(&Spec) -> DryRun>,
     pub job: ImageCheck,
     pub lacks_reference: bool,
@@ -28,10 +28,10 @@ impl Case {
     /// A broker that serves on the requested spec. Every check passes.
     pub fn serving() -> Self {
         let world = Run::<Cluster>::after(&[RELEASED, SETTLE]).world;
-        let facts = Facts {
-            now: world.objects.seen_at,
+        let facts = Inputs {
+            now: world.objects.meta.now,
             image: Some("1"),
-            ..Facts::default()
+            ..Inputs::default()
         };
         Self {
             world,
@@ -42,10 +42,10 @@ impl Case {
         }
     }
 
-    /// A new setting and this change are accepted, and not yet proven.
+    /// A new setting and this change are accepted, and not yet verified.
     pub fn edited(change: impl Fn(&mut Spec)) -> Self {
         let mut case = Self::serving();
-        case.world.history.proven = case.world.history.accepted.clone();
+        case.world.history.last_good = case.world.history.accepted.clone();
         for spec in case
             .world
             .history
@@ -78,8 +78,8 @@ impl Case {
         self.world.history.accepted.as_mut().unwrap()
     }
 
-    pub fn proven(&mut self) -> &mut Spec {
-        self.world.history.proven.as_mut().unwrap()
+    pub fn last_good(&mut self) -> &mut Spec {
+        self.world.history.last_good.as_mut().unwrap()
     }
 
     pub fn pod(&mut self) -> &mut Pod {
@@ -101,9 +101,9 @@ impl Case {
         }
     }
 
-    fn all_facts(&self) -> Facts<'_> {
-        let mut facts: Facts<'_> = self.facts.clone();
-        facts.set = self.world.objects.stateful_set.as_ref();
+    fn all_facts(&self) -> Inputs<'_> {
+        let mut facts: Inputs<'_> = self.facts.clone();
+        facts.set = self.world.objects.objects.stateful_set.as_ref();
         facts.brokers = &self.world.objects.brokers[..1];
         facts.start.broker = self.world.pod(0).cloned();
         facts
@@ -119,7 +119,7 @@ impl Case {
         loop {
             match choose(&self.pods(), history, spec, &self.all_facts(), &answers) {
                 Ok(choice) => return choice,
-                Err(Ask::DryRun(spec)) => {
+                Err(Query::DryRun(spec)) => {
                     answers.dry_runs.push((spec.clone(), (self.dry_run)(&spec)));
                 }
                 _ => panic!("only dry runs are unanswered"),

@@ -4,10 +4,10 @@ mod case;
 mod pods;
 mod rollbacks;
 
-use rivven_fsm::Reason;
 use rivven_fsm::change::pod_check::DryRun;
-use rivven_fsm::change::{Answers, Ask, Choice, Facts, Generation, ImageVersion, choose};
-use rivven_fsm::cluster::Admission;
+use rivven_fsm::change::{Answers, Choice, Generation, ImageVersion, Inputs, Query, choose};
+use rivven_fsm::facts::Admission;
+use rivven_fsm::status::Reason;
 
 use crate::common::values::text;
 use crate::sequences::cluster::spec::{BrokerPods, Spec};
@@ -17,9 +17,9 @@ use crate::sequences::world::SETTLE;
 
 fn choice(
     cluster: &Cluster,
-    facts: &Facts<'_>,
+    facts: &Inputs<'_>,
     answers: &Answers<Spec>,
-) -> Result<Choice<Spec>, Box<Ask<Spec>>> {
+) -> Result<Choice<Spec>, Box<Query<Spec>>> {
     let pods = BrokerPods {
         seen: &cluster.objects,
         history: &cluster.history,
@@ -40,17 +40,17 @@ fn new_cluster_of_three() -> Cluster {
 fn only_the_image_of_a_first_spec_is_asked_for_its_version() {
     let running = Run::<Cluster>::after(&[SETTLE]).world;
     for (cluster, is_first) in [(&new_cluster_of_three(), true), (&running, false)] {
-        for set in [None, running.objects.stateful_set.as_ref()] {
+        for set in [None, running.objects.objects.stateful_set.as_ref()] {
             for (is_unknown, checks_nothing) in [(true, false), (true, true), (false, false)] {
-                let facts = Facts {
+                let facts = Inputs {
                     set,
                     is_version_unknown: is_unknown,
                     checks_nothing,
-                    ..Facts::default()
+                    ..Inputs::default()
                 };
                 let ask = choice(cluster, &facts, &Answers::default()).err();
                 assert_eq!(
-                    matches!(ask.as_deref(), Some(Ask::Version(_))),
+                    matches!(ask.as_deref(), Some(Query::Version(_))),
                     is_first && set.is_none() && is_unknown && !checks_nothing,
                     "{facts:?}"
                 );
@@ -61,9 +61,9 @@ fn only_the_image_of_a_first_spec_is_asked_for_its_version() {
 
 #[test]
 fn new_brokers_get_the_newest_pod_unless_their_image_cannot_form_a_cluster() {
-    let facts = Facts {
+    let facts = Inputs {
         is_version_unknown: true,
-        ..Facts::default()
+        ..Inputs::default()
     };
     for (version, starts) in [
         (ImageVersion::Unknown, true),
@@ -86,7 +86,7 @@ fn new_brokers_get_the_newest_pod_unless_their_image_cannot_form_a_cluster() {
         let mut refusals = choice.admission.refusals().iter();
         let waits = refusals.any(|it| it.reason == Reason::CheckingImage);
         assert_eq!(waits, version == ImageVersion::Awaited);
-        let generation = choice.in_force.map(|it| it.variant.generation);
+        let generation = choice.in_force.map(|it| it.options.generation);
         assert_eq!(generation, starts.then_some(Generation::NEWEST));
     }
 }
@@ -94,17 +94,17 @@ fn new_brokers_get_the_newest_pod_unless_their_image_cannot_form_a_cluster() {
 #[test]
 fn a_rollback_is_given_up_only_if_its_pod_cannot_start_and_another_spec_is_requested() {
     let mut cluster = Run::<Cluster>::after(&[RELEASED, SETTLE]).world;
-    let proven = cluster.history.accepted.clone().unwrap();
-    let mut edited = proven.clone();
+    let last_good = cluster.history.accepted.clone().unwrap();
+    let mut edited = last_good.clone();
     edited.pod.setting += 1;
-    cluster.history.proven = Some(proven.clone());
+    cluster.history.last_good = Some(last_good.clone());
     cluster.history.accepted = Some(edited.clone());
-    let facts = Facts {
+    let facts = Inputs {
         lacks_pod: true,
         checks_nothing: true,
-        ..Facts::default()
+        ..Inputs::default()
     };
-    for (requested, is_reverted) in [(&proven, true), (&edited, false)] {
+    for (requested, is_reverted) in [(&last_good, true), (&edited, false)] {
         cluster.spec = requested.clone();
         for (lacks_reference, dry_run, may_start) in [
             (false, DryRun::Passed, true),
@@ -116,7 +116,7 @@ fn a_rollback_is_given_up_only_if_its_pod_cannot_start_and_another_spec_is_reque
                 format!("reverted: {is_reverted}, lacks a Secret: {lacks_reference}, {dry_run:?}");
             let answers = Answers {
                 lacks_reference: Some(lacks_reference),
-                dry_runs: vec![(proven.clone(), dry_run)],
+                dry_runs: vec![(last_good.clone(), dry_run)],
                 ..Answers::default()
             };
             let choice = choice(&cluster, &facts, &answers).ok().unwrap();

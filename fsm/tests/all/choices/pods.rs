@@ -1,10 +1,10 @@
 //! Which containers a pod gets, and what changes while its spec is refused.
 
-use rivven_fsm::Reason;
 use rivven_fsm::change::image_check::ImageCheck;
 use rivven_fsm::change::pod_check::DryRun;
 use rivven_fsm::change::{Generation, Revision};
-use rivven_fsm::cluster::Admission;
+use rivven_fsm::facts::Admission;
+use rivven_fsm::status::Reason;
 
 use super::case::Case;
 use crate::common::values::{exit, text};
@@ -64,9 +64,9 @@ fn a_broker_gets_a_new_pod_unasked_only_if_it_is_killed_at_its_start_and_lacks_t
         case.keep_waiting("CrashLoopBackOff");
         case.pod().last_exit = Some(exit(1, if is_killed { "OOMKilled" } else { "Error" }, ""));
         // Any new template would bring the launcher back.
-        case.accepted().variant.omits_launcher = true;
+        case.accepted().options.omits_launcher = true;
         if has_old_generation {
-            case.accepted().variant.generation = Generation::FIRST;
+            case.accepted().options.generation = Generation::FIRST;
         }
         if has_old_image {
             case.facts.image = Some("2");
@@ -74,16 +74,16 @@ fn a_broker_gets_a_new_pod_unasked_only_if_it_is_killed_at_its_start_and_lacks_t
         if is_refused {
             case.name_missing_secret();
         }
-        let variant = case.in_force().variant;
+        let options = case.in_force().options;
         if is_killed && (has_old_generation || has_old_image) {
-            assert_eq!(variant.generation, Generation::NEWEST, "{flags:?}");
+            assert_eq!(options.generation, Generation::NEWEST, "{flags:?}");
             assert_eq!(
-                variant.trimmer_image.as_deref(),
+                options.trimmer_image.as_deref(),
                 case.facts.image,
                 "{flags:?}"
             );
         } else {
-            assert_eq!(variant, case.accepted().variant, "{flags:?}");
+            assert_eq!(options, case.accepted().options, "{flags:?}");
         }
     }
 }
@@ -93,13 +93,13 @@ fn a_template_without_a_safeguard_lasts_for_one_pod() {
     for flags @ [lacks_proxy, is_recorded, is_replaced, is_terminating] in combinations() {
         let mut case = Case::serving();
         let uid = case.pod().uid.clone();
-        let variant = &mut case.accepted().variant;
+        let options = &mut case.accepted().options;
         if lacks_proxy {
-            variant.proxy_image = None;
+            options.proxy_image = None;
         } else {
-            variant.check_image = None;
+            options.check_image = None;
         }
-        variant.unprotected_pod = is_recorded.then(|| uid.clone());
+        options.unprotected_pod = is_recorded.then(|| uid.clone());
         if is_replaced {
             case.keep_waiting("");
             case.pod().uid = "next".to_owned();
@@ -109,7 +109,7 @@ fn a_template_without_a_safeguard_lasts_for_one_pod() {
         let is_over = is_recorded && (is_replaced || is_terminating);
         assert_eq!(in_force.lacks_safeguard(), !is_over, "{flags:?}");
         let expected = (!is_terminating && !is_over).then(|| case.pod().uid.clone());
-        assert_eq!(in_force.variant.unprotected_pod, expected, "{flags:?}");
+        assert_eq!(in_force.options.unprotected_pod, expected, "{flags:?}");
     }
 }
 
@@ -122,7 +122,7 @@ fn the_check_is_skipped_only_for_the_named_pod_while_that_does_not_start() {
         }
         case.pod().uid = "held".to_owned();
         case.facts.skips_check_of = Some(if is_named { "held" } else { "earlier" });
-        let has_check = case.in_force().variant.check_image.is_some();
+        let has_check = case.in_force().options.check_image.is_some();
         assert_eq!(has_check, conditions != [true; 2], "{conditions:?}");
     }
 }
@@ -133,12 +133,12 @@ fn the_proxy_follows_its_switch_in_both_directions() {
         let mut case = Case::serving();
         case.accepted().pod.disables_proxy = was_disabled;
         case.accepted()
-            .variant
+            .options
             .proxy_image
             .take_if(|_| was_disabled);
         case.world.spec.pod.disables_proxy = is_disabled;
         assert_eq!(
-            case.in_force().variant.proxy_image.is_none(),
+            case.in_force().options.proxy_image.is_none(),
             is_disabled,
             "{flags:?}"
         );
@@ -207,5 +207,27 @@ fn an_edit_waits_for_the_check_of_exactly_what_is_new_and_not_skipped() {
             expected,
             "{flags:?}"
         );
+    }
+}
+
+#[test]
+fn a_spec_is_held_by_its_check_only_if_no_guard_refuses_it() {
+    for flags @ [is_refused, is_halted, fails_dry_run, awaits_job] in combinations() {
+        let mut case = Case::edited(|_| {});
+        case.world.spec.pod.setting += 1;
+        if is_refused {
+            case.name_missing_secret();
+        }
+        if is_halted {
+            case.halt();
+        }
+        if fails_dry_run {
+            case.dry_run = Box::new(|_| DryRun::Refused(text()));
+        }
+        if awaits_job {
+            case.job = ImageCheck::Pending;
+        }
+        let is_held = (fails_dry_run || awaits_job) && !is_refused && !is_halted;
+        assert_eq!(case.choice().is_held_by_check(), is_held, "{flags:?}");
     }
 }

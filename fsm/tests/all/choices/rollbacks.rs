@@ -3,14 +3,17 @@
 use chrono::TimeDelta;
 use rivven_fsm::change::image_check::ImageCheck;
 use rivven_fsm::change::pod_check::DryRun;
-use rivven_fsm::change::{Generation, Variant};
-use rivven_fsm::cluster::{Admission, Answer, Container};
+use rivven_fsm::change::{Generation, PodOptions};
+use rivven_fsm::facts::{Admission, Answer, Container};
 
 use super::case::{Case, FAILED};
+use crate::common::decide::decide;
+use crate::common::edit::pod_mut;
 use crate::common::values::{text, waiting};
-use crate::common::{combinations, now};
+use crate::common::{State, cluster, combinations, now};
 use crate::sequences::connect::a_connect;
 use crate::sequences::worker_settings::{PodSettings, Record};
+use crate::sequences::workers::deployed;
 
 #[test]
 fn a_rollback_has_only_the_ways_in_that_both_specs_have() {
@@ -19,8 +22,8 @@ fn a_rollback_has_only_the_ways_in_that_both_specs_have() {
             it.network.has_ingress = has_ingress;
             it.network.has_external_access = is_external;
         });
-        case.proven().network.has_ingress = had_ingress;
-        case.proven().network.has_external_access = was_external;
+        case.last_good().network.has_ingress = had_ingress;
+        case.last_good().network.has_external_access = was_external;
         case.halt();
         let network = case.in_force().network;
         assert_eq!(network.has_ingress, had_ingress && has_ingress, "{flags:?}");
@@ -37,9 +40,12 @@ fn a_rollback_keeps_new_logins_only_if_the_earlier_pod_can_check_them() {
     for obstacles @ [lacks_proxy, is_old, by_certificate] in combinations() {
         let mut case =
             Case::edited(|it| it.logins.get_or_insert_default().by_certificate = by_certificate);
-        case.proven().variant.proxy_image.take_if(|_| lacks_proxy);
+        case.last_good()
+            .options
+            .proxy_image
+            .take_if(|_| lacks_proxy);
         if is_old {
-            case.proven().variant.generation = Generation::FIRST;
+            case.last_good().options.generation = Generation::FIRST;
         }
         case.halt();
         assert_eq!(
@@ -55,10 +61,13 @@ fn no_rollback_shows_aborted_records_that_are_hidden_now() {
     for flags @ [has_aborted, has_proxy, lacked_proxy, was_old] in combinations() {
         let mut case = Case::edited(|_| {});
         case.facts.has_aborted_records = has_aborted;
-        case.accepted().variant.proxy_image.take_if(|_| !has_proxy);
-        case.proven().variant.proxy_image.take_if(|_| lacked_proxy);
+        case.accepted().options.proxy_image.take_if(|_| !has_proxy);
+        case.last_good()
+            .options
+            .proxy_image
+            .take_if(|_| lacked_proxy);
         if was_old {
-            case.proven().variant.generation = Generation::FIRST;
+            case.last_good().options.generation = Generation::FIRST;
         }
         let would_show = has_aborted && has_proxy && (lacked_proxy || was_old);
         assert_eq!(case.choice().can_roll_back, !would_show, "{flags:?}");
@@ -95,7 +104,7 @@ fn a_revert_waits_for_no_check_and_is_held_back_only_if_its_pod_is_refused() {
         (DryRun::Refused(text()), false),
     ] {
         let mut case = Case::edited(|_| {});
-        case.world.spec.pod = case.proven().pod;
+        case.world.spec.pod = case.last_good().pod;
         case.job = ImageCheck::Pending;
         case.dry_run = Box::new(move |_| answer.clone());
         assert_eq!(case.choice().admission == Admission::Accepted, is_accepted);
@@ -130,9 +139,9 @@ fn a_halt_ends_once_a_new_version_has_started_whichever_spec_still_names_it() {
             FAILED.clone_into(&mut case.pod().revision);
         }
         if is_still_requested {
-            *case.accepted() = case.proven().clone();
+            *case.accepted() = case.last_good().clone();
         } else {
-            case.world.spec = case.proven().clone();
+            case.world.spec = case.last_good().clone();
             case.name_missing_secret();
         }
         assert_eq!(
@@ -175,24 +184,24 @@ fn workers_without_a_pod_are_rolled_back_after_five_minutes_if_it_is_refused() {
         number,
         is_refused: false,
         cannot_start: false,
-        variant: Variant::default(),
+        options: PodOptions::default(),
     };
     for is_refused in [false, true] {
-        let seen = a_connect(|o| {
-            o.workers[0].pods.clear();
-            o.workers[0].deployment.as_mut().unwrap().refused = is_refused.then(text);
+        let observed = a_connect(|o| {
+            o.spec.workers[0].pods.clear();
+            o.spec.workers[0].deployment.as_mut().unwrap().refused = is_refused.then(text);
         });
         let mut record = Record {
-            proven: settings(0),
+            last_good: settings(0),
             attempt: None,
         };
         for seconds in [0, 1, 299, 300, 301] {
             let at = now() + TimeDelta::seconds(seconds);
             let (_, chosen, _) = record.choose(&settings(1), false, at);
-            record.attempt = chosen.outcome(&seen, false, at).attempt;
+            record.attempt = chosen.outcome(deployed(&observed), false, at).attempt;
             let (in_force, ..) = record.choose(&settings(1), false, at);
             assert_eq!(
-                in_force == record.proven,
+                in_force == record.last_good,
                 is_refused && seconds >= 300,
                 "{seconds}"
             );
@@ -223,4 +232,19 @@ fn a_rollback_is_due_at_the_third_crash_and_not_while_the_container_runs() {
             );
         }
     }
+}
+
+#[test]
+fn a_broker_that_still_recovers_at_its_deadline_causes_no_busy_loop() {
+    let requeue = |millis| {
+        let mut observed = cluster(&[State::Starting]);
+        observed.objects.stateful_set.as_mut().unwrap().last_good = true;
+        let pod = pod_mut(&mut observed, 0);
+        pod.container = Container::Running;
+        pod.created = now() - TimeDelta::milliseconds(millis);
+        pod.ready_changed = Some(now());
+        decide(&observed, now()).requeue().map(|it| it.as_millis())
+    };
+    assert_eq!(requeue(299_900), Some(100), "no watch reports the deadline");
+    assert_ne!(requeue(300_000), Some(0));
 }

@@ -2,11 +2,11 @@
 
 use chrono::Duration;
 use rivven_fsm::Phase;
-use rivven_fsm::backup::{Object, Observation, RequestedSpec, Success};
-use rivven_fsm::cluster::Presence;
+use rivven_fsm::backup::{Archive, Object, Observation, RequestedSpec, Runs, Schedule, Success};
+use rivven_fsm::facts::Presence;
 
 use super::now;
-use super::values::ready_cluster;
+use super::values::{archive_job, in_phase, ready_cluster};
 
 /// A successful backup with this many records, and this many missing ones.
 pub fn saved(records: u64, gaps: u64) -> Success {
@@ -23,17 +23,25 @@ pub fn saved(records: u64, gaps: u64) -> Success {
 /// A scheduled backup that has succeeded, modified by `change`.
 pub fn a_backup(change: impl FnOnce(&mut Observation)) -> Observation {
     let mut observed = Observation {
-        recorded: Some(Phase::Ready),
+        meta: in_phase(Phase::Ready),
         deletion: false,
         requested: RequestedSpec::default(),
         cluster: ready_cluster(1),
         prerequisites: Vec::new(),
+        unreadable_store: None,
         objects: vec![(Object::CronJob, Presence::Current)],
-        noted: Some(saved(10, 0)),
-        unnoted: None,
-        failed: None,
-        running: None,
-        due: Some(now() + Duration::hours(1)),
+        runs: Runs {
+            recorded: Some(saved(10, 0)),
+            ..Runs::default()
+        },
+        schedule: Schedule {
+            due: Some(now() + Duration::hours(1)),
+            ..Schedule::default()
+        },
+        archive: Archive::default(),
+        follower: None,
+        archive_job: archive_job(),
+        unauthorized_pods: Vec::new(),
     };
     change(&mut observed);
     observed

@@ -8,20 +8,25 @@ pub mod restores;
 pub mod situations;
 pub mod sources;
 pub mod topics;
+pub mod users;
 pub mod values;
 
 use std::sync::Arc;
 
 use chrono::{DateTime, Duration, Utc};
-use rivven_fsm::cluster::partitions::Partition;
+use rivven_fsm::Phase;
+use rivven_fsm::cluster::plan::Plan;
 use rivven_fsm::cluster::{
-    Admission, Answer, Broker, Capabilities, Claim, Container, Membership, MissingPod, Move,
-    Object, Observation, Partitions, Plan, Pod, Presence, ReclaimPolicy, RequestedSpec, Resize,
-    StatefulSet, Step, Unschedulable, Usage, diagnosis,
+    AdmissionState, Capabilities, MembershipState, Move, Object, Objects, Observation, Partition,
+    Partitions, ReclaimPolicy, Recovery, RequestedSpec, Retention, Rollout, Security, Sidecars,
+    Spec, Step, Storage, diagnosis,
 };
-use rivven_fsm::reconcile::Decision;
-use rivven_fsm::status::Reason;
-use rivven_fsm::{Cause, Phase};
+use rivven_fsm::facts::{
+    Answer, Broker, Claim, Container, Membership, MissingPod, Pod, Presence, Resize, StatefulSet,
+    Unschedulable, Usage,
+};
+use rivven_fsm::reconcile::{Decision, Meta};
+use rivven_fsm::status::{Cause, Reason};
 
 pub use decide::next;
 pub use invariants::{cluster_holds, sound, whole_decision_holds};
@@ -227,33 +232,14 @@ pub fn broker(ordinal: u32, state: State, leader: bool, claim: Option<Claim>) ->
 pub fn cluster(states: &[State]) -> Observation {
     let replicas = u32::try_from(states.len()).unwrap_or_default();
     let mut observed = Observation {
-        seen_at: now(),
-        windows: Vec::new(),
-        min_ready: std::time::Duration::ZERO,
-        recorded: Some(Phase::Ready),
+        meta: Meta {
+            last_phase: Some(Phase::Ready),
+            ..decide::meta(now())
+        },
         deletion: None,
         finalizer: true,
-        paused: false,
-        adopt_volumes: false,
-        exposure: None,
-        admission: Admission::Accepted,
-        certificate: None,
-        objects: Object::ALL
-            .iter()
-            .map(|object| (*object, Presence::Current))
-            .collect(),
-        stateful_set: Some(StatefulSet {
-            uid: "set".to_owned(),
-            replicas,
-            update_revision: Some(WANTED.to_owned()),
-            claim_bytes: 1 << 30,
-            proven: true,
-            outdated: None,
-            deleting: false,
-        }),
         // The leader has the highest ordinal, so it would restart first without the rule that leaders
         // restart last.
-        restore: None,
         brokers: (0..replicas)
             .zip(states)
             .map(|(ordinal, state)| {
@@ -265,16 +251,47 @@ pub fn cluster(states: &[State]) -> Observation {
                 )
             })
             .collect(),
-        replicas,
-        storage_bytes: 1 << 30,
-        auto_expand: None,
-        capabilities: clustered(),
-        dependents: Vec::new(),
-        formed: true,
-        partitions: Partitions::Unreplicated,
-        moves: Vec::new(),
-        rebalance: false,
-        scale_in: ReclaimPolicy::Delete,
+        spec: Spec {
+            paused: false,
+            stopped: false,
+            adopt_volumes: false,
+            windows: Vec::new(),
+            min_ready: std::time::Duration::ZERO,
+            replicas,
+            rebalance: false,
+            scale_in: ReclaimPolicy::Delete,
+            storage_bytes: 1 << 30,
+            auto_expand: None,
+            capabilities: clustered(),
+        },
+        admission: AdmissionState::default(),
+        objects: Objects {
+            compared: Object::ALL
+                .iter()
+                .map(|object| (*object, Presence::Current))
+                .collect(),
+            stateful_set: Some(StatefulSet {
+                uid: "set".to_owned(),
+                replicas,
+                update_revision: Some(WANTED.to_owned()),
+                claim_bytes: 1 << 30,
+                last_good: true,
+                outdated: None,
+                deleting: false,
+            }),
+            ..Objects::default()
+        },
+        membership: MembershipState {
+            formed: true,
+            partitions: Partitions::Unreplicated,
+            moves: Vec::new(),
+        },
+        rollout: Rollout::default(),
+        storage: Storage::default(),
+        security: Security::default(),
+        sidecars: Sidecars::default(),
+        retention: Retention::default(),
+        recovery: Recovery::default(),
     };
     for ordinal in 0..replicas {
         knows(&mut observed, ordinal, members(replicas));
@@ -348,7 +365,10 @@ pub fn requested(replicas: u32, version: &str) -> RequestedSpec {
 }
 
 pub fn refusal() -> Cause {
-    Cause::new(rivven_fsm::Reason::InvalidSpec, "replicas: must be odd")
+    Cause::new(
+        rivven_fsm::status::Reason::InvalidSpec,
+        "replicas: must be odd",
+    )
 }
 
 pub fn well(broker: &Broker) -> bool {

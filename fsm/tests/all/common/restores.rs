@@ -1,11 +1,11 @@
 //! Builders of restore observations.
 
 use rivven_fsm::Phase;
-use rivven_fsm::cluster::Presence;
-use rivven_fsm::restore::{Observation, Outcome, RequestedSpec};
+use rivven_fsm::facts::Presence;
+use rivven_fsm::restore::{Observation, Outcome, RequestedSpec, Sinks};
 
 use super::now;
-use super::values::ready_cluster;
+use super::values::{archive_job, in_phase, ready_cluster};
 
 /// The outcome of a Job for the spec `what`.
 pub fn restored(what: &str, dry_run: bool) -> Outcome {
@@ -22,7 +22,7 @@ pub fn restored(what: &str, dry_run: bool) -> Outcome {
 /// A running restore, modified by `change`.
 pub fn a_restore(change: impl FnOnce(&mut Observation)) -> Observation {
     let mut observed = Observation {
-        recorded: Some(Phase::Provisioning),
+        meta: in_phase(Phase::Provisioning),
         deletion: false,
         requested: RequestedSpec {
             what: "this".to_owned(),
@@ -31,10 +31,13 @@ pub fn a_restore(change: impl FnOnce(&mut Observation)) -> Observation {
         cluster: ready_cluster(1),
         prerequisites: Vec::new(),
         job: Some(Presence::Current),
-        noted: None,
-        unnoted: None,
+        recorded: None,
+        unrecorded: None,
         failed: None,
         running: None,
+        incomplete: None,
+        archive_job: archive_job(),
+        sinks: Sinks::default(),
     };
     change(&mut observed);
     observed

@@ -1,7 +1,8 @@
 //! Builders of clusters for the tests of guards and planners.
 
-use rivven_fsm::Reason;
-use rivven_fsm::cluster::{Admission, Answer, Membership, Observation, Partitions};
+use rivven_fsm::cluster::{Observation, Partitions};
+use rivven_fsm::facts::{Admission, Answer, Membership};
+use rivven_fsm::status::Reason;
 use rivven_fsm::window::Window;
 
 use super::edit::pod_mut;
@@ -26,11 +27,11 @@ pub fn upgrading(change: impl FnOnce(&mut Observation)) -> Observation {
 
 /// Broker 0 is outdated, and the given replicas are in sync.
 pub fn partitions(in_sync: &[u32]) -> Observation {
-    upgrading(|o| o.partitions = one_partition(&[0, 1, 2], in_sync, 2))
+    upgrading(|o| o.membership.partitions = one_partition(&[0, 1, 2], in_sync, 2))
 }
 
 pub fn kept(reason: Reason) -> Admission {
-    Admission::Kept(vec![rivven_fsm::Cause::new(
+    Admission::Kept(vec![rivven_fsm::status::Cause::new(
         reason,
         "broker 2 did not come back",
     )])
@@ -39,7 +40,7 @@ pub fn kept(reason: Reason) -> Admission {
 /// Broker 1 has been ready for `seconds`, and `minReadySeconds` is 10.
 pub fn settled(seconds: i64) -> Observation {
     upgrading(|o| {
-        o.min_ready = std::time::Duration::from_secs(10);
+        o.spec.min_ready = std::time::Duration::from_secs(10);
         let since = now() - chrono::Duration::seconds(seconds);
         pod_mut(o, 1).ready_changed = Some(since);
     })
@@ -66,7 +67,7 @@ pub fn never() -> Window {
 /// Three brokers that respond and were never bootstrapped.
 pub fn unformed(change: impl FnOnce(&mut Observation)) -> Observation {
     let mut observed = cluster(&[State::Well; 3]);
-    observed.formed = false;
+    observed.membership.formed = false;
     for ordinal in 0..3 {
         knows(&mut observed, ordinal, Membership::Unknown);
     }
@@ -78,8 +79,8 @@ pub fn unformed(change: impl FnOnce(&mut Observation)) -> Observation {
 /// empty three seconds ago.
 pub fn shrinking(change: impl FnOnce(&mut Observation)) -> Observation {
     let mut observed = cluster(&[State::Well; 5]);
-    observed.replicas = 3;
-    observed.partitions = on(&[&[0, 1, 2]]);
+    observed.spec.replicas = 3;
+    observed.membership.partitions = on(&[&[0, 1, 2]]);
     for broker in &mut observed.brokers {
         if let Answer::Reported { leader, .. } = &mut broker.answer {
             *leader = broker.ordinal == 0;

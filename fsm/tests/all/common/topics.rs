@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 
 use rivven_fsm::{Phase, topic};
 
-use super::values::ready_cluster;
+use super::values::{in_phase, ready_cluster};
 
 /// A topic that matches its spec, modified by `change`.
 pub(crate) fn a_topic(change: impl FnOnce(&mut topic::Observation)) -> topic::Observation {
     let mut observed = topic::Observation {
-        recorded: Some(Phase::Ready),
+        meta: in_phase(Phase::Ready),
+        created_at: None,
         deletion: None,
         finalizer: true,
         requested: topic::RequestedSpec {
@@ -19,12 +20,15 @@ pub(crate) fn a_topic(change: impl FnOnce(&mut topic::Observation)) -> topic::Ob
             config: BTreeMap::new(),
             problems: Vec::new(),
         },
+        ignored: Vec::new(),
         cluster: ready_cluster(1),
-        mark: Some("here".to_owned()),
+        withheld: None,
+        owners: topic::Owners {
+            owned_on_cluster: Some("here".to_owned()),
+            ..topic::Owners::default()
+        },
         adopt: false,
         adoptable: true,
-        older: None,
-        heir: None,
         unread: None,
         reported: topic::Reported::Present {
             partitions: 3,
@@ -32,6 +36,8 @@ pub(crate) fn a_topic(change: impl FnOnce(&mut topic::Observation)) -> topic::Ob
             config: BTreeMap::new(),
         },
         acls: topic::Acls::None,
+        rules: None,
+        retention: topic::Retention::default(),
     };
     change(&mut observed);
     observed

@@ -1,8 +1,9 @@
 //! Values that the tests of several kinds use.
 
 use rivven_fsm::Phase;
-use rivven_fsm::cluster::{Container, LastExit, Prerequisite, Presence};
-use rivven_fsm::topic::Cluster;
+use rivven_fsm::access::PolicySync;
+use rivven_fsm::facts::{ArchiveJob, Cluster, Container, LastExit, Prerequisite, Presence};
+use rivven_fsm::reconcile::Meta;
 
 /// Any text, where only its presence matters.
 pub fn text() -> String {
@@ -69,5 +70,20 @@ pub fn unavailable(n: u32) -> Cluster {
         1 => Cluster::Terminating,
         2 => Cluster::Unknown { why: text() },
         _ => not_ready(Phase::Degraded),
+    }
+}
+
+pub fn in_phase(last_phase: Phase) -> Meta {
+    Meta {
+        last_phase: Some(last_phase),
+        ..super::decide::meta(super::now())
+    }
+}
+
+/// The Job of a backup or restore that has its login, and nothing to report.
+pub fn archive_job() -> ArchiveJob {
+    ArchiveJob {
+        login: PolicySync::Confirmed,
+        ..ArchiveJob::default()
     }
 }

@@ -2,23 +2,29 @@
 //! files.
 
 mod restarts;
+mod steps;
 
 use std::fmt::{Debug, Write};
 use std::path::Path;
 
+use crate::common::decide::Foreground;
 use crate::common::values::{exit, not_ready, ready_cluster};
 use crate::sequences::backup::Backup;
 use crate::sequences::cluster::state::GIB;
 use crate::sequences::cluster::{CRASH, Cluster, RELEASED, SETTING, STORAGE, replicas};
 use crate::sequences::connect::with_sources;
+use crate::sequences::restore::Restore;
 use crate::sequences::run::Run;
 use crate::sequences::topic::Topic;
+use crate::sequences::user::User;
 use crate::sequences::workers::connector;
 use crate::sequences::world::{SETTLE, World};
-use rivven_fsm::cluster::{AutoExpand, quantity};
-use rivven_fsm::connect::placement::FIRST_JOB;
-use rivven_fsm::reconcile::Decision;
-use rivven_fsm::{Cause, Phase, Reason};
+use rivven_fsm::Phase;
+use rivven_fsm::cluster::AutoExpand;
+use rivven_fsm::connect::FIRST_JOB;
+use rivven_fsm::facts::quantity;
+use rivven_fsm::reconcile::{Decision, ReconcileStep};
+use rivven_fsm::status::{Cause, Reason};
 
 #[derive(Default)]
 struct Trace {
@@ -44,7 +50,7 @@ impl Trace {
             decision.status().reason(),
             decision.status().message()
         );
-        for step in decision.own_steps() {
+        for step in decision.steps() {
             let _ = writeln!(line, "     step    {step:?}");
         }
         for blocked in decision.status().blocked_by() {
@@ -107,7 +113,7 @@ impl Trace {
             if decision.is_transient() {
                 let _ = writeln!(self.text, "     passes, and is not written");
             }
-            steps.extend(decision.own_steps().cloned());
+            steps.extend(decision.foreground().cloned());
             run.react();
         }
         run.assert_safe(&self.text);
@@ -241,7 +247,7 @@ fn filling_volume_expands_automatically() {
     let mut trace = Trace::default();
     let mut run = released();
     trace.happens("the broker writes, storage.autoExpand: {atPercent: 80, max: 3Gi}");
-    run.world.objects.auto_expand = Some(AutoExpand {
+    run.world.objects.spec.auto_expand = Some(AutoExpand {
         at_percent: 80,
         max_bytes: 3 * GIB,
     });
@@ -283,7 +289,7 @@ fn two_brokers_join_and_are_given_replicas() {
     let mut trace = Trace::default();
     let mut run = serving(3);
     trace.play(&mut run, &[replicas(5), ("rebalance is set", 0)], 30);
-    assert!(run.world.members.voters.len() == 5 && run.world.objects.moves.is_empty());
+    assert!(run.world.members.voters.len() == 5 && run.world.objects.membership.moves.is_empty());
     trace.is_golden("cluster-scale-out.txt");
 }
 
@@ -310,12 +316,12 @@ fn topic_lifecycle_matches_its_golden_file() {
     trace.happens("a topic of three partitions is created");
     trace.play(&mut run, &[], 8);
     trace.happens("five partitions are asked for");
-    run.world.seen.requested.partitions = 5;
+    run.world.observed.requested.partitions = 5;
     trace.play(&mut run, &[], 4);
     trace.play(&mut run, &[("a setting becomes {n}", 2)], 4);
     trace.play(&mut run, &[("the broker forgets the settings", 0)], 4);
     trace.happens("four partitions are asked for");
-    run.world.seen.requested.partitions = 4;
+    run.world.observed.requested.partitions = 4;
     trace.play(&mut run, &[], 2);
     trace.happens("the object is deleted, deleteOnRemove: true");
     run.script(&[("the object is deleted", 1)]);
@@ -346,15 +352,15 @@ fn connect_lifecycle_matches_its_golden_file() {
         Reason::ConnectorRefused,
         "tables: the worker has no columnMasks",
     );
-    run.world.workers.o.requested.connectors[2].refusal = Some(refusal);
+    run.world.workers.o.spec.requested.connectors[2].refusal = Some(refusal);
     trace.play(&mut run, &[], 6);
-    run.world.workers.o.requested.connectors[2].refusal = None;
+    run.world.workers.o.spec.requested.connectors[2].refusal = None;
     trace.play(&mut run, &[], 6);
     trace.play(&mut run, &[("replicas is set to {n}", 1)], 8);
     trace.happens("the cluster is upgraded");
-    run.world.workers.o.cluster = not_ready(Phase::Upgrading);
+    run.world.workers.o.spec.cluster = not_ready(Phase::Upgrading);
     trace.play(&mut run, &[], 2);
-    run.world.workers.o.cluster = ready_cluster(1);
+    run.world.workers.o.spec.cluster = ready_cluster(1);
     trace.play(&mut run, &[], 2);
     trace.play(&mut run, &[("the object is deleted", 0)], 6);
     assert!(run.is_gone);
@@ -368,7 +374,8 @@ fn backup_lifecycle_matches_its_golden_file() {
     let mut run = Run::<Backup>::after(&[]);
     trace.play(&mut run, &[], 1);
     trace.look(&run.reconcile(None));
-    run.world.seen.running.as_mut().unwrap().last_exit = Some(exit(1, "Error", "access is denied"));
+    run.world.observed.runs.running.as_mut().unwrap().last_exit =
+        Some(exit(1, "Error", "access is denied"));
     trace.play(&mut run, &[("the attempt fails", 0)], 1);
     trace.happens("the second succeeds, and the others are left to Kubernetes");
     trace.play(&mut run, &[], 4);
@@ -383,4 +390,39 @@ fn backup_lifecycle_matches_its_golden_file() {
     trace.play(&mut run, &[("a run is skipped", 0)], 1);
     trace.play(&mut run, &[("the object is deleted", 0)], 1);
     trace.is_golden("backup.txt");
+}
+
+#[test]
+fn restore_lifecycle_matches_its_golden_file() {
+    let mut trace = Trace::default();
+    let mut run = Run::<Restore>::after(&[]);
+    trace.play(&mut run, &[("dryRun is set", 0)], 6);
+    let edit = ("point {n} is to be written", 1);
+    trace.play(&mut run, &[edit, ("a Secret is deleted", 0)], 2);
+    trace.happens("the Secret is created again");
+    run.world.repair();
+    trace.play(&mut run, &[], 2);
+    trace.play(&mut run, &[("the attempt fails", 0)], 1);
+    trace.play(&mut run, &[("a sidecar holds a Job of kind {n}", 0)], 6);
+    trace.play(&mut run, &[("point {n} is to be written", 2)], 2);
+    trace.play(&mut run, &[("the object is deleted", 0)], 1);
+    trace.is_golden("restore.txt");
+}
+
+#[test]
+fn user_lifecycle_matches_its_golden_file() {
+    let mut trace = Trace::default();
+    let mut run = Run::<User>::after(&[]);
+    trace.happens("a user is created");
+    trace.play(&mut run, &[], 5);
+    for event in [
+        "a rotation is requested",
+        "a password leaks",
+        "the Secret is deleted",
+        "the object is deleted",
+    ] {
+        trace.play(&mut run, &[(event, 0)], 5);
+    }
+    assert!(run.is_gone);
+    trace.is_golden("user.txt");
 }

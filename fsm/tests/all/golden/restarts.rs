@@ -41,7 +41,7 @@ fn a_change_of_version_waits_for_the_window() {
     let (mut trace, mut run) = (trace(), released());
     assert!(!stops(&trace.play(&mut run, &[CLOSED, VERSION], 4)));
     trace.happens("the window opens");
-    run.world.objects.windows.clear();
+    run.world.objects.spec.windows.clear();
     assert_eq!(restarts(&trace.play(&mut run, &[], 7)), [0]);
     trace.is_golden("restart-version.txt");
 }
@@ -125,7 +125,7 @@ fn a_window_frees_the_disk_and_a_failed_write_does_not_wait_for_it() {
     let mut trace = trace();
     trace.happens("a window that frees the disk opens in 12 hours");
     run.script(&[CLOSED]);
-    run.world.objects.windows[0].frees_disk = true;
+    run.world.objects.spec.windows[0].frees_disk = true;
     // The world's properties know no restart that frees the disk.
     run.checks.only = Some(Property::RecordsStay);
     assert!(!stops(&trace.play(&mut run, &[], 1)));

@@ -3,21 +3,20 @@
 use rivven_fsm::Phase;
 use rivven_fsm::cluster::canary::{Canary, Probe, Topic};
 use rivven_fsm::cluster::rebuild::{Mode, Stage};
-use rivven_fsm::cluster::{Input, Observation, Operations, Partitions};
+use rivven_fsm::cluster::{Observation, Partitions, Recovery};
 use rivven_fsm::recovery::Request;
 use rivven_fsm::status::{Reason, Status};
 
-use crate::common::decide::decide_input;
 use crate::common::{State, assert_contains, cluster, combinations, now, standalone};
 
 fn single() -> Observation {
     let mut seen = cluster(&[State::Well]);
-    (seen.capabilities, seen.partitions) = (standalone(), Partitions::Unreplicated);
+    (seen.spec.capabilities, seen.membership.partitions) = (standalone(), Partitions::Unreplicated);
     seen
 }
 
-/// The canary after the broker has started on each of these volumes.
-fn after(starts: &[(&str, Topic)]) -> Canary {
+/// What is known after the broker has started on each of these volumes.
+fn after(starts: &[(&str, Topic)]) -> Recovery {
     let mut canary = Canary::default();
     for (volume, topic) in starts {
         canary.recorded = canary.state();
@@ -29,18 +28,20 @@ fn after(starts: &[(&str, Topic)]) -> Canary {
             refusal: None,
         });
     }
-    canary
+    Recovery {
+        canary,
+        ..Recovery::default()
+    }
 }
 
-fn status(seen: &Observation, stage: Stage, canary: &Canary) -> Status {
-    let mut operations = Operations::default();
-    operations.rebuild.stage = stage;
-    operations.rebuild.mode = (stage != Stage::Off).then_some(Mode::OnRequest);
-    "b".clone_into(&mut operations.rebuild.backup);
-    operations.rebuild.creates_placeholders = stage != Stage::Off;
-    decide_input(&Input::new(seen, &operations, Some(canary), now()))
-        .status()
-        .clone()
+fn status(seen: &Observation, stage: Stage, known: &Recovery) -> Status {
+    let mut seen = seen.clone();
+    seen.recovery = known.clone();
+    seen.recovery.rebuild.stage = stage;
+    seen.recovery.rebuild.mode = (stage != Stage::Off).then_some(Mode::OnRequest);
+    "b".clone_into(&mut seen.recovery.rebuild.backup);
+    seen.recovery.rebuild.creates_placeholders = stage != Stage::Off;
+    rivven_fsm::cluster::decide(&seen).status().clone()
 }
 
 fn flags(status: &Status) -> Vec<&str> {
@@ -55,13 +56,13 @@ fn flags(status: &Status) -> Vec<&str> {
 fn the_old_volume_comes_first_then_the_journal_and_a_restore_point_last() {
     for [is_emptied, has_journal, is_prepared] in combinations() {
         let last = if is_emptied { "old" } else { "new" };
-        let mut canary = after(&[
+        let mut known = after(&[
             ("replaced", Topic::Found),
             ("old", Topic::Found),
             (last, Topic::Missing),
         ]);
-        canary.restore_point = Some(("b".to_owned(), "POINT".to_owned()));
-        canary.saved_until = has_journal.then(|| ("b".to_owned(), now()));
+        known.copies.restore_point = Some(("b".to_owned(), "POINT".to_owned()));
+        known.copies.saved_until = has_journal.then(|| ("b".to_owned(), now()));
         let status = status(
             &single(),
             if is_prepared {
@@ -69,7 +70,7 @@ fn the_old_volume_comes_first_then_the_journal_and_a_restore_point_last() {
             } else {
                 Stage::Off
             },
-            &canary,
+            &known,
         );
         let expected = [
             (!is_emptied, "--volume"),
@@ -86,20 +87,24 @@ fn the_old_volume_comes_first_then_the_journal_and_a_restore_point_last() {
 #[test]
 fn a_lost_claim_leads_to_its_volume_unless_a_recovery_is_replacing_that() {
     for [is_paused, is_recovering] in combinations() {
-        let mut canary = after(&[
+        let mut known = after(&[
             ("old", Topic::Found),
             ("other", Topic::Unknown { why: String::new() }),
         ]);
-        (canary.recorded, canary.probe, canary.volume) = (canary.state(), None, None);
-        canary.recovery = is_recovering.then(|| Request::of_backup(Some("TIME".to_owned())));
+        (
+            known.canary.recorded,
+            known.canary.probe,
+            known.canary.volume,
+        ) = (known.canary.state(), None, None);
+        known.request = is_recovering.then(|| Request::of_backup(Some("TIME".to_owned())));
         let mut seen = single();
         (
             seen.brokers[0].pod,
             seen.brokers[0].claim,
-            seen.stateful_set,
-            seen.paused,
+            seen.objects.stateful_set,
+            seen.spec.paused,
         ) = (None, None, None, is_paused);
-        let status = status(&seen, Stage::Lost { since: now() }, &canary);
+        let status = status(&seen, Stage::Lost { since: now() }, &known);
         let expected = if is_recovering {
             ["--from-backup", "--until"]
         } else {
@@ -132,12 +137,12 @@ fn only_a_cluster_without_the_volume_of_its_predecessor_has_started_empty() {
         } else {
             Topic::Found
         };
-        let mut canary = after(&[("new", Topic::Found), ("new", topic)]);
-        canary.other_topic = is_unconfirmed.then(|| "other".to_owned());
-        canary.predecessors_backup = is_refused.then(|| "b".to_owned());
-        canary.recorded.accepted_at = is_accepted.then(now);
-        canary.recovery = is_recovering.then(Request::default);
-        let status = status(&single(), Stage::Off, &canary);
+        let mut known = after(&[("new", Topic::Found), ("new", topic)]);
+        known.canary.other_topic = is_unconfirmed.then(|| "other".to_owned());
+        known.copies.predecessors_backup = is_refused.then(|| "b".to_owned());
+        known.canary.recorded.accepted_at = is_accepted.then(now);
+        known.request = is_recovering.then(Request::default);
+        let status = status(&single(), Stage::Off, &known);
         let is_empty = is_refused && !is_accepted && !is_unconfirmed && !is_recovering;
         assert_eq!(
             status.reason() == Reason::ArchiveOwnedByAnotherCluster,
@@ -150,21 +155,25 @@ fn only_a_cluster_without_the_volume_of_its_predecessor_has_started_empty() {
 
 #[test]
 fn no_volume_is_called_the_most_complete_copy_without_evidence() {
-    let mut canary = after(&[("old", Topic::Found), ("new", Topic::Missing)]);
-    canary.is_best_copy_unknown = true;
-    let message = status(&single(), Stage::Off, &canary).message().to_owned();
+    let mut known = after(&[("old", Topic::Found), ("new", Topic::Missing)]);
+    known.copies.is_best_copy_unknown = true;
+    let message = status(&single(), Stage::Off, &known).message().to_owned();
     assert_contains(&message, "PersistentVolume old last had the records");
 
-    let mut canary = after(&[("old", Topic::Found)]);
-    (canary.recorded, canary.probe, canary.volume) = (canary.state(), None, None);
-    canary.is_best_copy_unknown = true;
+    let mut known = after(&[("old", Topic::Found)]);
+    (
+        known.canary.recorded,
+        known.canary.probe,
+        known.canary.volume,
+    ) = (known.canary.state(), None, None);
+    known.copies.is_best_copy_unknown = true;
     let mut seen = single();
     (
         seen.brokers[0].pod,
         seen.brokers[0].claim,
-        seen.stateful_set,
+        seen.objects.stateful_set,
     ) = (None, None, None);
-    let status = status(&seen, Stage::Lost { since: now() }, &canary);
+    let status = status(&seen, Stage::Lost { since: now() }, &known);
     assert_contains(
         status.message(),
         "compare the copies: kubectl rivven recover",
@@ -175,10 +184,10 @@ fn no_volume_is_called_the_most_complete_copy_without_evidence() {
 #[test]
 fn the_pause_of_a_recovery_is_ended_only_by_a_command_that_checks_the_claim() {
     for can_abandon in [false, true] {
-        let (mut canary, mut seen) = (after(&[("old", Topic::Found)]), single());
-        (canary.recovery, canary.can_abandon_recovery) = (Some(Request::default()), can_abandon);
-        seen.paused = true;
-        let status = status(&seen, Stage::Protected, &canary);
+        let (mut known, mut seen) = (after(&[("old", Topic::Found)]), single());
+        (known.request, known.can_abandon) = (Some(Request::default()), can_abandon);
+        seen.spec.paused = true;
+        let status = status(&seen, Stage::Protected, &known);
         assert_eq!(flags(&status), ["--from-backup"], "{}", status.message());
         assert_eq!(
             status.message().contains("kubectl rivven resume"),
@@ -191,8 +200,8 @@ fn the_pause_of_a_recovery_is_ended_only_by_a_command_that_checks_the_claim() {
 fn a_new_cluster_is_not_ready_while_its_first_stateful_set_is_replaced() {
     for is_deleting in [false, true] {
         let mut seen = single();
-        seen.recorded = Some(Phase::Provisioning);
-        seen.stateful_set.as_mut().unwrap().deleting = is_deleting;
+        seen.meta.last_phase = Some(Phase::Provisioning);
+        seen.objects.stateful_set.as_mut().unwrap().deleting = is_deleting;
         let status = status(&seen, Stage::Protected, &after(&[("new", Topic::Found)]));
         assert_eq!(status.phase() == Phase::Ready, !is_deleting);
     }

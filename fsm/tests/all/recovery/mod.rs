@@ -15,6 +15,7 @@ use rivven_fsm::recovery::{
 };
 
 use self::world::{ACTORS, Claim, OWNER, REBUILT, Rebuild, VOLUMES, World};
+use crate::common::combinations;
 
 fn volume(index: usize) -> Request {
     Request::of_volume(VOLUMES[index].to_owned())
@@ -208,6 +209,21 @@ fn the_last_volume_gets_a_new_claim_if_that_of_a_rebuild_has_taken_it() {
     let expected = [Step::Delete(Object::Claim), Step::CreateClaim, Step::Bind];
     assert!(steps.windows(3).any(|it| it == expected), "{steps:?}");
     assert_eq!(steps[0], Step::Retain(VOLUMES[0].to_owned()));
+}
+
+#[test]
+fn a_rebuild_begins_anew_if_its_claim_is_lost_again() {
+    let request = Request::of_backup(None);
+    let mut world = serving();
+    assert_eq!(run(&mut world, &request).1, None);
+    for flags @ [is_bound, is_deleting] in combinations() {
+        let mut seen = world.observe(&request);
+        let claim = seen.claim.as_mut().unwrap();
+        (claim.is_bound, claim.is_deleting) = (is_bound, is_deleting);
+        let steps = plan(&request, &seen).unwrap();
+        let rebuilds = steps.iter().any(|it| matches!(it, Step::Start(_)));
+        assert_eq!(rebuilds, !is_bound || is_deleting, "{flags:?}: {steps:?}");
+    }
 }
 
 #[test]

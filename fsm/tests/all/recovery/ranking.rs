@@ -272,3 +272,13 @@ fn an_empty_broker_is_offered_the_last_state_before_its_loss() {
         );
     }
 }
+
+#[test]
+fn nothing_is_called_the_most_complete_after_a_loss_that_only_the_backup_knows() {
+    let evidence = Evidence {
+        volumes: vec![volume(0, None)],
+        archives: vec![archive(70, &[(40, Some(50))])],
+        ..Evidence::default()
+    };
+    assert!(!rank(&evidence).is_decided);
+}

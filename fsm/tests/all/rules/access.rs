@@ -2,13 +2,12 @@
 
 use std::time::Duration;
 
-use rivven_fsm::access::{Confirmation, Delivery, Proxy, Step, TopicRules};
+use rivven_fsm::access::{Delivery, PolicySync, Proxy, Step, TopicRules};
 use rivven_fsm::change::{ClientChecks, Logins, Opening};
 use rivven_fsm::status::ConditionType;
-use rivven_fsm::topic;
 
 use super::{Case, for_all};
-use crate::common::decide::Observed;
+use crate::common::decide::decide;
 use crate::common::topics::a_topic;
 use crate::common::values::text;
 use crate::common::{State, now};
@@ -96,21 +95,17 @@ fn a_proxy_that_lags_is_refreshed_at_growing_intervals_and_reported_after_two_mi
 #[test]
 fn rules_count_as_applied_only_if_enforced_and_a_deployment_waits_only_for_required_ones() {
     for confirmation in [
-        Confirmation::Pending,
-        Confirmation::LeftOut,
-        Confirmation::Confirmed,
+        PolicySync::Pending,
+        PolicySync::LeftOut,
+        PolicySync::Confirmed,
     ] {
         for_all(|[are_off, are_audited, are_required, is_unknown]| {
             let mut rules = TopicRules::default();
             (rules.are_off, rules.are_audited, rules.are_required) =
                 (are_off, are_audited, are_required);
             (rules.confirmation, rules.unknown_principal) = (confirmation, is_unknown.then(text));
-            let found = topic::Findings {
-                rules: Some(rules),
-                ..topic::Findings::default()
-            };
-            let decision = a_topic(|_| {}).decision(&found, now());
-            let are_enforced = confirmation == Confirmation::Confirmed && !are_off && !are_audited;
+            let decision = decide(&a_topic(|it| it.rules = Some(rules)), now());
+            let are_enforced = confirmation == PolicySync::Confirmed && !are_off && !are_audited;
             let applied = decision
                 .status()
                 .condition(ConditionType::AclsApplied)
@@ -128,8 +123,11 @@ fn rules_count_as_applied_only_if_enforced_and_a_deployment_waits_only_for_requi
 fn a_deployment_waits_for_a_missing_file_of_users_only_if_that_locks_them_out() {
     for_all(|[lacks_file, is_audited]| {
         let mut case = Case::released(State::Well);
-        case.found.access_problems = vec![text()];
-        (case.found.lacks_access_file, case.found.is_audited) = (lacks_file, is_audited);
+        case.seen.security.access_problems = vec![text()];
+        (
+            case.seen.security.lacks_access_file,
+            case.seen.security.is_audited,
+        ) = (lacks_file, is_audited);
         assert_eq!(
             case.decide().status().is_finished(),
             !lacks_file || is_audited

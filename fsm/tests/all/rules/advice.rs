@@ -1,9 +1,8 @@
 //! A cluster advises only what can help, and names what the user needs for it.
 
 use rivven_fsm::cluster::rebuild::{Mode, Stage};
-use rivven_fsm::cluster::{
-    CompactionLimit, CompactionNeed, Figures, Outdated, Restore, TopicFiles, canary,
-};
+use rivven_fsm::cluster::{CompactionLimit, CompactionNeed, Restore, TopicFiles, canary};
+use rivven_fsm::facts::{Figures, Outdated};
 use rivven_fsm::retention::{Enforcement, Scope};
 use rivven_fsm::status::Reason;
 
@@ -30,7 +29,7 @@ fn full_disk(topic: &str, change: impl FnOnce(&mut TopicFiles)) -> Case {
     let (mut case, mut files) = (Case::released(State::Well), TopicFiles::default());
     topic.clone_into(&mut files.topic);
     change(&mut files);
-    let disk = case.operations.disk.get_or_insert_default();
+    let disk = case.seen.storage.disk.get_or_insert_default();
     (disk.is_full, disk.contents.largest) = (true, vec![files]);
     disk.figures = Some(Figures {
         used: 16 * GIB,
@@ -58,9 +57,10 @@ fn a_full_disk_advises_only_a_deletion_that_frees_space_with_all_that_it_needs()
                     (it.closed_bytes, it.closable_bytes) =
                         (64 * MIB + u64::from(has_closed), has_last.into());
                 });
-                case.found.retention = Some(enforcement(is_on.then_some(Scope::All), MIB));
-                case.found.kept_records = is_restored.into();
-                case.found.lost_in_rebuilds.extend(has_loss.then(text));
+                case.seen.retention.enforcement =
+                    Some(enforcement(is_on.then_some(Scope::All), MIB));
+                case.seen.retention.kept_records = is_restored.into();
+                case.seen.recovery.losses.extend(has_loss.then(text));
                 let (decision, frees) = (case.decide(), has_closed || has_last);
                 let expires = frees && topic == "orders" && !is_compacted && !is_deleted;
                 assert_eq!(says(&decision, "shorten the retention of topic"), expires);
@@ -103,7 +103,8 @@ fn topics_whose_compaction_lacks_the_same_share_one_advice_that_is_enough_for_al
     for_all::<5>(|[is_withheld, present @ ..]| {
         let mut case = Case::released(State::Well);
         let limits = &mut case
-            .operations
+            .seen
+            .storage
             .disk
             .get_or_insert_default()
             .contents
@@ -139,13 +140,16 @@ fn a_crash_is_blamed_on_compaction_or_on_clustering_only_where_that_can_be_its_c
         } else {
             Case::released(state)
         };
-        case.seen.formed = is_formed;
-        set_mut(&mut case.seen).proven = false;
+        case.seen.membership.formed = is_formed;
+        set_mut(&mut case.seen).last_good = false;
         if is_killed && crashes {
             pod_mut(&mut case.seen, 0).last_exit = Some(exit(137, "OOMKilled", ""));
         }
-        case.found.unguarded_compactions.extend(compacts.then(text));
-        case.found.single_broker_edit = Some("replicas: 1".to_owned());
+        case.seen
+            .sidecars
+            .unguarded_compactions
+            .extend(compacts.then(text));
+        case.seen.admission.single_broker_edit = Some("replicas: 1".to_owned());
         let decision = case.decide();
         assert_eq!(
             says(&decision, "above the largest partition"),
@@ -166,8 +170,8 @@ fn an_outdated_pod_names_its_risks_and_unguarded_compaction_refers_only_to_those
             risks: Vec::from_iter(has_risk.then_some("a risk")),
             restart: text(),
         });
-        case.operations.outdated_image = has_old_image.then(|| "old:1".to_owned());
-        case.found.unguarded_compactions = (0..6).map(|it| it.to_string()).collect();
+        case.seen.rollout.outdated_image = has_old_image.then(|| "old:1".to_owned());
+        case.seen.sidecars.unguarded_compactions = (0..6).map(|it| it.to_string()).collect();
         let decision = case.decide();
         assert_eq!(
             [says(&decision, "a risk"), says(&decision, "old:1")],
@@ -186,8 +190,8 @@ fn segments_are_too_large_if_the_last_ones_can_take_half_of_the_volume() {
     for (partitions, largest) in [(1, GIB), (8, GIB), (16, GIB / 2), (64, GIB / 8)] {
         for_all(|[is_larger, has_failed]| {
             let mut case = Case::released(State::Well);
-            case.found.partitions = partitions;
-            case.found.retention = Some(Enforcement {
+            case.seen.retention.partitions = partitions;
+            case.seen.retention.enforcement = Some(Enforcement {
                 failure: has_failed.then(text),
                 ..enforcement(Some(Scope::Managed), largest + u64::from(is_larger))
             });
@@ -212,14 +216,14 @@ fn a_failed_rebuild_advises_a_larger_volume_only_if_that_was_full() {
         let mut case = Case::released(State::Absent);
         let mut failed = pod(0, "", false);
         failed.last_exit = Some(exit(code, "Error", ""));
-        case.seen.stateful_set = None;
-        case.seen.restore = Some(Restore::Writing {
+        case.seen.objects.stateful_set = None;
+        case.seen.recovery.restore = Some(Restore::Writing {
             done: None,
             failed: Some(failed.into()),
             running: None,
         });
-        case.operations.rebuild.mode = Some(Mode::OnRequest);
-        case.operations.rebuild.stage = Stage::Rebuilding {
+        case.seen.recovery.rebuild.mode = Some(Mode::OnRequest);
+        case.seen.recovery.rebuild.stage = Stage::Rebuilding {
             since: now(),
             bytes: GIB,
         };
@@ -230,6 +234,11 @@ fn a_failed_rebuild_advises_a_larger_volume_only_if_that_was_full() {
             Reason::RestoreFailed,
         );
         assert_eq!(says(&decision, "storage.size above"), code == 7);
+        assert_eq!(
+            says(&decision, "another attempt follows"),
+            code < 3,
+            "{code}"
+        );
     }
 }
 
@@ -249,7 +258,8 @@ fn an_unscheduled_pod_is_blamed_on_its_volume_only_if_the_scheduler_or_the_claim
             .unwrap()
             .message = format!("{what} {state}");
         claim_mut(&mut case.seen, 0).bound = is_bound;
-        case.operations
+        case.seen
+            .storage
             .provisioning
             .overdue
             .extend(is_overdue.then(|| (text(), text())));

@@ -1,14 +1,15 @@
 //! When backups and restores run, what they write, and how their failures are reported.
 
-use rivven_fsm::backup::{self, Missed};
+use rivven_fsm::Phase;
+use rivven_fsm::backup::Missed;
 use rivven_fsm::cluster::rebuild::Stage;
-use rivven_fsm::cluster::{Container, Object, Permissions, Presence, Restore, Step, Summary};
+use rivven_fsm::cluster::{Object, Permissions, Restore, Step, Summary};
+use rivven_fsm::facts::{Container, Presence};
 use rivven_fsm::status::{ConditionType, Reason};
-use rivven_fsm::{Phase, restore};
 
 use super::{Case, for_all, says};
 use crate::common::backups::a_backup;
-use crate::common::decide::Observed;
+use crate::common::decide::{Foreground, decide};
 use crate::common::edit::claim_mut;
 use crate::common::restores::a_restore;
 use crate::common::values::{exit, text};
@@ -68,14 +69,15 @@ fn a_backup_is_written_only_to_a_new_volume_or_to_one_that_is_being_written() {
 #[test]
 fn the_job_of_an_earlier_rebuild_does_not_keep_a_deleted_claim() {
     let mut case = Case::released(State::Absent);
-    case.operations.rebuild.mode = Some(rivven_fsm::cluster::rebuild::Mode::OnRequest);
-    case.operations.rebuild.stage = Stage::Protected;
+    case.seen.recovery.rebuild.mode = Some(rivven_fsm::cluster::rebuild::Mode::OnRequest);
+    case.seen.recovery.rebuild.stage = Stage::Protected;
     claim_mut(&mut case.seen, 0).deleting = true;
-    case.seen.stateful_set = None;
+    case.seen.objects.stateful_set = None;
     case.seen
         .objects
+        .compared
         .push((Object::RestoreJob, Presence::Surplus { uid: text() }));
-    assert!(case.decide().own_steps().eq(&[Step::DeleteObject {
+    assert!(case.decide().foreground().eq(&[Step::DeleteObject {
         object: Object::RestoreJob,
         uid: text()
     }]));
@@ -124,17 +126,11 @@ fn a_failed_attempt_is_reported_from_its_exit_on_with_its_cause_and_what_follows
             } else {
                 (None, Some(attempt))
             };
-            let backup = a_backup(|it| (it.failed, it.running) = pods.clone());
-            assert_eq!(
-                backup
-                    .decision(&backup::Observation::no_findings(), now())
-                    .status()
-                    .reason(),
-                of_backup
-            );
-            let mut found = restore::Observation::no_findings();
-            found.job.jobs.retries = Some(retries);
-            let decision = a_restore(|it| (it.failed, it.running) = pods).decision(&found, now());
+            let backup = a_backup(|it| (it.runs.failed, it.runs.running) = pods.clone());
+            assert_eq!(decide(&backup, now()).status().reason(), of_backup);
+            let mut restore = a_restore(|it| (it.failed, it.running) = pods);
+            restore.archive_job.jobs.retries = Some(retries);
+            let decision = decide(&restore, now());
             crate::common::assert_status(&decision, Phase::Degraded, of_restore);
             assert_eq!(says(&decision, "another attempt follows"), retries);
             assert!(

@@ -2,14 +2,15 @@
 
 use rivven_fsm::Phase;
 use rivven_fsm::cluster::canary::{Probe, State as Recorded, Topic};
-use rivven_fsm::cluster::plan::objects;
+use rivven_fsm::cluster::plan::{Plan, objects, storage};
 use rivven_fsm::cluster::rebuild::{Mode, NO_VOLUME, Stage};
-use rivven_fsm::cluster::{
-    AutoExpand, Deletion, Object, Plan, Presence, ReclaimPolicy, Resize, Restore, Step, storage,
-};
+use rivven_fsm::cluster::{AutoExpand, Deletion, Object, ReclaimPolicy, Restore, Step};
+use rivven_fsm::facts::{Figures, Presence, Resize, Usage};
+use rivven_fsm::reconcile::ReconcileStep;
 use rivven_fsm::status::Reason;
 
 use super::{Case, for_all, reports, says};
+use crate::common::decide::Foreground;
 use crate::common::edit::{claim_mut, pod_mut, set_mut};
 use crate::common::values::text;
 use crate::common::{State, now};
@@ -18,7 +19,7 @@ const GIB: u64 = 1 << 30;
 
 impl Case {
     fn has_step(&self, name: &str) -> bool {
-        self.decide().own_steps().any(|it| it.name() == name)
+        self.decide().foreground().any(|it| it.name() == name)
     }
 }
 
@@ -27,7 +28,10 @@ fn a_replaced_claim_is_adopted_or_reported_if_the_stateful_set_uses_it() {
     for (replicas, is_used) in [(0, true), (1, false), (2, true)] {
         for_all(|[is_ours, is_deleting, adopts]| {
             let mut case = Case::of(&[State::Well, State::Absent]);
-            (set_mut(&mut case.seen).replicas, case.seen.adopt_volumes) = (replicas, adopts);
+            (
+                set_mut(&mut case.seen).replicas,
+                case.seen.spec.adopt_volumes,
+            ) = (replicas, adopts);
             let claim = claim_mut(&mut case.seen, 1);
             (claim.ours, claim.deleting) = (is_ours, is_deleting);
             let is_replaced = is_used && !is_ours && !is_deleting;
@@ -47,7 +51,7 @@ fn a_replaced_claim_is_adopted_or_reported_if_the_stateful_set_uses_it() {
 fn a_deleted_claim_holds_back_the_stateful_set_unless_its_broker_keeps_running() {
     for_all(|[is_stopping]| {
         let mut seen = Case::released(State::Well).seen;
-        seen.stateful_set = None;
+        seen.objects.stateful_set = None;
         claim_mut(&mut seen, 0).deleting = true;
         pod_mut(&mut seen, 0).terminating = is_stopping;
         assert_eq!(
@@ -61,7 +65,7 @@ fn a_deleted_claim_holds_back_the_stateful_set_unless_its_broker_keeps_running()
 fn deleting_a_foreign_claim_is_advised_only_if_it_has_no_volume() {
     for_all(|[is_bound, names_volume]| {
         let mut case = Case::released(State::Absent);
-        case.seen.stateful_set = None;
+        case.seen.objects.stateful_set = None;
         let claim = claim_mut(&mut case.seen, 0);
         (claim.ours, claim.bound, claim.volume) = (false, is_bound, names_volume.then(text));
         assert_eq!(
@@ -93,7 +97,7 @@ fn a_deletion_removes_the_label_only_from_its_own_claims_that_stay() {
 fn an_automatic_size_is_recorded_only_on_the_own_claims_that_stay() {
     for_all(|[is_ours, is_deleting]| {
         let mut case = Case::of(&[State::Well, State::Absent]);
-        case.seen.auto_expand = Some(AutoExpand {
+        case.seen.spec.auto_expand = Some(AutoExpand {
             at_percent: 80,
             max_bytes: 4 * GIB,
         });
@@ -102,7 +106,7 @@ fn an_automatic_size_is_recorded_only_on_the_own_claims_that_stay() {
         (claim.ours, claim.deleting) = (is_ours, is_deleting);
         let records = |step: &Step| matches!(step, Step::RecordGrowth { .. });
         assert_eq!(
-            case.decide().own_steps().any(records),
+            case.decide().foreground().any(records),
             is_ours && !is_deleting
         );
     });
@@ -138,14 +142,14 @@ fn the_template_of_a_cluster_without_a_volume_is_corrected_after_an_edit_or_befo
         ]| {
             let mut case = Case::released(State::Absent);
             case.seen.brokers[0].claim = None;
-            case.seen.recorded = Some(if is_pending {
+            case.seen.meta.last_phase = Some(if is_pending {
                 Phase::Pending
             } else {
                 Phase::Provisioning
             });
-            case.seen.storage_bytes += u64::from(has_other_size);
+            case.seen.spec.storage_bytes += u64::from(has_other_size);
             set_mut(&mut case.seen).replicas = (!is_stopped).into();
-            let provisioning = &mut case.operations.provisioning;
+            let provisioning = &mut case.seen.storage.provisioning;
             (provisioning.has_other_class, provisioning.is_edited) = (has_other_class, is_edited);
             assert_eq!(
                 case.has_step("DeleteStatefulSet"),
@@ -163,8 +167,9 @@ fn the_template_gets_its_protection_only_while_its_brokers_run_on_a_volume() {
         (set.replicas, set.deleting) = ((!is_stopped).into(), is_deleting);
         case.seen
             .objects
+            .compared
             .extend(is_drifted.then_some((Object::ConfigMap, Presence::Drifted)));
-        let rebuild = &mut case.operations.rebuild;
+        let rebuild = &mut case.seen.recovery.rebuild;
         (rebuild.mode, rebuild.stage) = (Some(Mode::OnRequest), Stage::Protected);
         assert_eq!(
             case.has_step("OrphanStatefulSet"),
@@ -181,7 +186,7 @@ fn without_a_rebuild_a_placeholder_claim_is_removed_once_its_pod_cannot_run() {
         } else {
             State::Unschedulable
         });
-        case.seen.stateful_set.take_if(|_| !has_set);
+        case.seen.objects.stateful_set.take_if(|_| !has_set);
         pod_mut(&mut case.seen, 0).terminating = is_stopping;
         let claim = claim_mut(&mut case.seen, 0);
         (claim.bound, claim.volume) = (false, Some(NO_VOLUME.to_owned()));
@@ -197,9 +202,9 @@ fn without_a_rebuild_a_placeholder_claim_is_removed_once_its_pod_cannot_run() {
 fn a_rebuild_creates_its_volume_only_after_the_backup_has_stopped() {
     for_all(|[is_backup_running, is_restore_known]| {
         let mut case = Case::released(State::Absent);
-        (case.seen.stateful_set, case.seen.brokers[0].claim) = (None, None);
-        case.seen.restore = is_restore_known.then_some(Restore::Wanted);
-        let rebuild = &mut case.operations.rebuild;
+        (case.seen.objects.stateful_set, case.seen.brokers[0].claim) = (None, None);
+        case.seen.recovery.restore = is_restore_known.then_some(Restore::Wanted);
+        let rebuild = &mut case.seen.recovery.rebuild;
         (rebuild.mode, rebuild.backup_running) = (Some(Mode::OnRequest), is_backup_running);
         rebuild.stage = Stage::Rebuilding {
             since: now(),
@@ -216,9 +221,9 @@ fn a_rebuild_creates_its_volume_only_after_the_backup_has_stopped() {
 fn creating_the_canary_records_it_as_the_own_one() {
     for_all(|[is_inherited]| {
         let mut case = Case::released(State::Well);
-        let recorded = &mut case.canary.recorded;
+        let recorded = &mut case.seen.recovery.canary.recorded;
         (recorded.created, recorded.inherited_from) = (is_inherited, is_inherited.then(text));
-        case.canary.probe = Some(Probe {
+        case.seen.recovery.canary.probe = Some(Probe {
             container: text(),
             started_at: now(),
             topic: if is_inherited {
@@ -236,6 +241,46 @@ fn creating_the_canary_records_it_as_the_own_one() {
             Step::CreateCanary { container: text() },
             Step::RecordCanary(own),
         ];
-        assert!(case.decide().own_steps().eq(&steps));
+        assert!(case.decide().foreground().eq(&steps));
     });
+}
+
+#[test]
+fn a_new_canary_forgets_the_end_offset_of_the_deleted_one() {
+    let mut case = Case::released(State::Well);
+    let canary = &mut case.seen.recovery.canary;
+    (canary.recorded.created, canary.recorded.end) = (true, Some(7));
+    canary.ends.written = Some(9);
+    canary.probe = Some(Probe {
+        container: text(),
+        started_at: now(),
+        topic: Topic::Deleted,
+        refusal: None,
+    });
+    let recorded = Recorded {
+        created: true,
+        ..Recorded::default()
+    };
+    let steps = [
+        Step::CreateCanary { container: text() },
+        Step::RecordCanary(recorded),
+    ];
+    assert_eq!(case.decide().only_foreground(), steps);
+}
+
+#[test]
+fn a_volume_grows_as_soon_as_it_reaches_the_percentage() {
+    for (used, grows) in [(799, false), (800, true)] {
+        let mut case = Case::of(&[State::Well]);
+        case.seen.spec.auto_expand = Some(AutoExpand {
+            at_percent: 80,
+            max_bytes: 4 * GIB,
+        });
+        claim_mut(&mut case.seen, 0).usage = Usage::Known(Figures {
+            used,
+            capacity: 1000,
+            percent: 75,
+        });
+        assert_eq!(case.has_step("NoteGrowth"), grows);
+    }
 }

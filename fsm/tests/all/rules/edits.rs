@@ -3,27 +3,24 @@
 use std::collections::BTreeSet;
 
 use chrono::TimeDelta;
-use rivven_fsm::access::Confirmation;
+use rivven_fsm::Phase;
+use rivven_fsm::access::PolicySync;
 use rivven_fsm::change::image_check::ImageCheck;
-use rivven_fsm::cluster::Presence;
-use rivven_fsm::connect::attempt::Chosen;
 use rivven_fsm::connect::choice::{
-    Backlog, Change, Checks, ConnectorFacts, Facts, PatternTimes, Refusals, Selection, Settings,
+    Backlog, Change, Checks, ConnectorFacts, Inputs, PatternTimes, Refusals, Selection, Settings,
     Spec, SpecState, Starts, Transport, Verdict, check_and_choose,
 };
-use rivven_fsm::connect::{
-    Connector, Hold, Observation, Role, Step, Subscription, Topics, Unvalidated,
-};
-use rivven_fsm::status::{ConditionType, Reason};
-use rivven_fsm::{Cause, Phase, Reason as Refusal};
+use rivven_fsm::connect::{Chosen, Connector, Hold, Role, Step, Subscription, Topics, Unvalidated};
+use rivven_fsm::facts::Presence;
+use rivven_fsm::status::{Cause, ConditionType, Reason, Reason as Refusal};
 
 use super::{for_all, reports, says};
-use crate::common::decide::Observed;
+use crate::common::decide::{Foreground, decide};
 use crate::common::now;
 use crate::common::values::{stopped, text, waiting};
 use crate::sequences::at_once;
 use crate::sequences::connect::a_connect;
-use crate::sequences::workers::connector;
+use crate::sequences::workers::{connector, deployed};
 
 /// Gives the same answers about the connector `a` each time.
 #[derive(Default)]
@@ -56,8 +53,8 @@ impl Checks for Answers {
     async fn observe(&mut self, selection: &Selection) -> SpecState {
         let problem = self.invalid.contains(&selection.spec).then(text);
         SpecState::of(
-            &a_connect(|it| it.requested.problems.extend(problem)),
-            &Observation::no_findings(),
+            &a_connect(|it| it.spec.requested.problems.extend(problem)).spec,
+            false,
         )
     }
 
@@ -66,12 +63,12 @@ impl Checks for Answers {
     }
 }
 
-fn edit<'a>(accepted: Option<Subscription<'a>>, requested: Option<Subscription<'a>>) -> Facts<'a> {
-    let (mut facts, mut it) = (Facts::default(), ConnectorFacts::default());
+fn edit<'a>(accepted: Option<Subscription<'a>>, requested: Option<Subscription<'a>>) -> Inputs<'a> {
+    let (mut inputs, mut it) = (Inputs::default(), ConnectorFacts::default());
     (it.change, it.accepted, it.requested) = (Change::Edited, accepted, requested);
-    facts.connectors.insert(connector("a"), it);
-    (facts.replicas, facts.accepted_replicas) = (1, Some(1));
-    facts
+    inputs.connectors.insert(connector("a"), it);
+    (inputs.replicas, inputs.accepted_replicas) = (1, Some(1));
+    inputs
 }
 
 #[test]
@@ -106,10 +103,11 @@ fn a_refused_connector_says_that_it_keeps_its_settings_and_stops_only_if_those_a
                 selection.runs(&connector("a")),
                 of_accepted != Some(Refusal::InvalidSpec)
             );
-            let (mut seen, mut found) = (a_connect(|_| {}), Observation::no_findings());
-            selection.report(&mut seen, &mut found.edit);
+            let mut observed = a_connect(|_| {});
+            observed.spec.requested.connectors[0].refusal = selection.refusal(&connector("a"));
+            observed.spec.unreadable = selection.unreadable();
             assert_eq!(
-                says(&seen.decision(&found, now()), "keeps its last accepted"),
+                says(&decide(&observed, now()), "keeps its last accepted"),
                 of_accepted.is_none()
             );
         }
@@ -120,7 +118,7 @@ fn a_refused_connector_says_that_it_keeps_its_settings_and_stops_only_if_those_a
 fn the_time_of_an_old_pattern_is_kept_while_a_sink_of_its_group_has_yet_to_start() {
     let (old, new) = (["old*".to_owned()], [text()]);
     for_all(|[is_placed, is_refused, is_of_next_group]| {
-        let facts = edit(
+        let inputs = edit(
             Some(Subscription::new("last", &new, None)),
             Some(Subscription::new("next", &new, None)),
         );
@@ -128,21 +126,31 @@ fn the_time_of_an_old_pattern_is_kept_while_a_sink_of_its_group_has_yet_to_start
         answers
             .refused
             .extend(is_refused.then_some((Settings::Requested, Refusal::InvalidSpec)));
-        let selection = at_once(check_and_choose(&facts, &mut answers)).in_force;
+        let selection = at_once(check_and_choose(&inputs, &mut answers)).in_force;
         let mut stored = PatternTimes::default();
         stored.add_since_creation(Subscription::new(
             if is_of_next_group { "next" } else { "last" },
             &old,
             None,
         ));
-        let seen = a_connect(|it| it.placement.runs.retain(|_, _| is_placed));
+        let observed = a_connect(|it| it.spec.placement.runs.retain(|_, _| is_placed));
         let waits = if is_of_next_group {
             is_refused || !is_placed
         } else {
             is_refused && !is_placed
         };
         assert_eq!(
-            Starts::new(&stored, &facts, &selection, &seen, now(), now()).next == stored,
+            Starts::new(
+                &stored,
+                &inputs,
+                &selection,
+                &observed.spec.cluster,
+                &observed.spec.placement.runs,
+                now(),
+                now()
+            )
+            .next
+                == stored,
             waits
         );
     });
@@ -151,8 +159,8 @@ fn the_time_of_an_old_pattern_is_kept_while_a_sink_of_its_group_has_yet_to_start
 #[test]
 fn a_move_waits_for_everything_except_the_topic_of_a_sink() {
     for_all(|[is_sink, lacks_topic, is_silent, is_checking]| {
-        let (mut seen, mut found) = (a_connect(|_| {}), Observation::no_findings());
-        let it = &mut seen.requested.connectors[0];
+        let mut observed = a_connect(|_| {});
+        let it = &mut observed.spec.requested.connectors[0];
         it.id.role = if is_sink { Role::Sink } else { Role::Source };
         it.refusal = Some(Cause::new(
             if lacks_topic {
@@ -163,11 +171,12 @@ fn a_move_waits_for_everything_except_the_topic_of_a_sink() {
             text(),
         ));
         if is_silent {
-            seen.topics = Topics::Unknown { why: text() };
+            observed.spec.topics = Topics::Unknown { why: text() };
         }
-        found.rollout.refusal = is_checking.then(|| Cause::new(Refusal::CheckingPod, text()));
+        observed.spec.rollout.refusal =
+            is_checking.then(|| Cause::new(Refusal::CheckingPod, text()));
         assert_eq!(
-            Hold::of_target(&seen, &found.edit, &found.rollout).is_none(),
+            Hold::of_target(&observed.spec).is_none(),
             is_sink && lacks_topic && !is_silent && !is_checking
         );
     });
@@ -176,13 +185,17 @@ fn a_move_waits_for_everything_except_the_topic_of_a_sink() {
 #[test]
 fn a_failed_read_is_always_reported_and_hides_no_other_obstacle() {
     for_all(|[is_stopped, is_invalid]| {
-        let (mut seen, mut found) = (a_connect(|_| {}), Observation::no_findings());
-        seen.requested.problems.extend(is_invalid.then(text));
+        let mut observed = a_connect(|_| {});
+        observed
+            .spec
+            .requested
+            .problems
+            .extend(is_invalid.then(text));
         if is_stopped {
-            seen.cluster = stopped();
+            observed.spec.cluster = stopped();
         }
-        found.edit.unreadable = Some("a failed read".to_owned());
-        let decision = seen.decision(&found, now());
+        observed.spec.unreadable = Some("a failed read".to_owned());
+        let decision = decide(&observed, now());
         assert!(says(&decision, "a failed read"));
         assert_eq!(
             decision.status().reason() == Reason::Unreadable,
@@ -194,12 +207,9 @@ fn a_failed_read_is_always_reported_and_hides_no_other_obstacle() {
 #[test]
 fn a_held_edit_is_an_upgrade_only_while_healthy_sinks_drain_and_hides_no_warning() {
     for_all(|[drains, has_fault]| {
-        let (mut seen, mut found) = (
-            a_connect(|it| it.unmonitored = true),
-            Observation::no_findings(),
-        );
-        seen.workers[0].pods[0].pod.ready = !has_fault;
-        found.edit.hold = Some(if drains {
+        let mut observed = a_connect(|it| it.spec.unmonitored = true);
+        observed.spec.workers[0].pods[0].pod.ready = !has_fault;
+        observed.edit.hold = Some(if drains {
             Hold::Draining {
                 why: text(),
                 generation: 1,
@@ -207,7 +217,7 @@ fn a_held_edit_is_an_upgrade_only_while_healthy_sinks_drain_and_hides_no_warning
         } else {
             Hold::Target(stopped())
         });
-        let decision = seen.decision(&found, now());
+        let decision = decide(&observed, now());
         assert_eq!(
             decision.status().phase() == Phase::Upgrading,
             drains && !has_fault
@@ -225,18 +235,21 @@ fn a_held_edit_is_an_upgrade_only_while_healthy_sinks_drain_and_hides_no_warning
 #[test]
 fn a_worker_with_a_forbidden_connector_stops_if_it_cannot_be_rendered_without_it() {
     for_all(|[lacks_login, is_invalid, is_silent]| {
-        let (mut seen, mut found) = (a_connect(|_| {}), Observation::no_findings());
-        found.edit.must_stop.insert(connector("a"));
-        seen.requested.problems.extend(is_invalid.then(text));
+        let mut observed = a_connect(|_| {});
+        observed.edit.must_stop.insert(connector("a"));
+        observed
+            .spec
+            .requested
+            .problems
+            .extend(is_invalid.then(text));
         if lacks_login {
-            found.login = Confirmation::LeftOut;
+            observed.login = PolicySync::LeftOut;
         }
         if is_silent {
-            seen.topics = Topics::NotAsked;
+            observed.spec.topics = Topics::NotAsked;
         }
-        let stops = seen
-            .decision(&found, now())
-            .own_steps()
+        let stops = decide(&observed, now())
+            .foreground()
             .filter(|it| matches!(it, Step::DeleteWorker { .. }))
             .count();
         assert_eq!(stops, usize::from(lacks_login || is_invalid || is_silent));
@@ -246,8 +259,8 @@ fn a_worker_with_a_forbidden_connector_stops_if_it_cannot_be_rendered_without_it
 #[test]
 fn the_check_of_a_pod_holds_other_changes_only_to_protect_workers_that_may_go_on() {
     for_all(|[is_halted, must_stop, has_change, runs]| {
-        let (mut seen, mut found) = (a_connect(|_| {}), Observation::no_findings());
-        found.rollout.refusal = Some(Cause::new(
+        let mut observed = a_connect(|_| {});
+        observed.spec.rollout.refusal = Some(Cause::new(
             if is_halted {
                 Refusal::RolloutHalted
             } else {
@@ -255,17 +268,17 @@ fn the_check_of_a_pod_holds_other_changes_only_to_protect_workers_that_may_go_on
             },
             text(),
         ));
-        found
+        observed
             .edit
             .must_stop
             .extend(must_stop.then(|| connector("a")));
         if has_change {
-            seen.objects[0].1 = Presence::Drifted;
+            observed.spec.objects[0].1 = Presence::Drifted;
         }
-        for worker in &mut seen.workers {
+        for worker in &mut observed.spec.workers {
             worker.pods[0].pod.ready = runs;
         }
-        let decision = seen.decision(&found, now());
+        let decision = decide(&observed, now());
         assert_eq!(
             !decision.steps().is_empty(),
             has_change && (is_halted || must_stop || !runs)
@@ -280,8 +293,9 @@ fn the_check_of_a_pod_holds_other_changes_only_to_protect_workers_that_may_go_on
 #[test]
 fn there_is_no_way_back_from_a_new_image_once_one_worker_has_started() {
     for_all(|[has_new_image, first, second]| {
-        let mut seen = a_connect(|_| {});
-        for (worker, _) in seen
+        let mut observed = a_connect(|_| {});
+        for (worker, _) in observed
+            .spec
             .workers
             .iter_mut()
             .zip([first, second])
@@ -297,8 +311,8 @@ fn there_is_no_way_back_from_a_new_image_once_one_worker_has_started() {
         };
         assert_eq!(
             Chosen::default()
-                .outcome(&seen, has_new_image, now())
-                .is_proven,
+                .outcome(deployed(&observed), has_new_image, now())
+                .is_verified,
             is_final
         );
     });

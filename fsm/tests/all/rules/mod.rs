@@ -1,6 +1,7 @@
 //! Rules about facts that do not depend on the order of events, each checked for all combinations of its facts.
 
 mod access;
+mod adoptions;
 mod advice;
 mod archives;
 mod claims;
@@ -9,47 +10,39 @@ mod edits;
 mod limits;
 mod planners;
 mod reports;
+mod requests;
 mod restarts;
 mod scaling;
 mod workers;
 
-use rivven_fsm::cluster::canary::Canary;
-use rivven_fsm::cluster::{Findings, Input, Membership, Observation, Operations, Step};
+use rivven_fsm::cluster::{Observation, Step};
+use rivven_fsm::facts::Membership;
 use rivven_fsm::reconcile::Decision;
 use rivven_fsm::status::Reason;
 
-use crate::common::decide::subject;
-use crate::common::{State, cluster, knows, now, standalone};
+use crate::common::{State, cluster, knows, standalone};
 
 /// All inputs of a cluster's decision.
 struct Case {
     seen: Observation,
-    operations: Operations,
-    canary: Canary,
-    found: Findings,
 }
 
 impl Case {
     fn of(states: &[State]) -> Self {
         Self {
             seen: cluster(states),
-            operations: Operations::default(),
-            canary: Canary::default(),
-            found: Findings::default(),
         }
     }
 
     fn released(state: State) -> Self {
         let mut case = Self::of(&[state]);
-        (case.seen.capabilities, case.seen.formed) = (standalone(), false);
+        (case.seen.spec.capabilities, case.seen.membership.formed) = (standalone(), false);
         knows(&mut case.seen, 0, Membership::Alone);
         case
     }
 
     fn decide(&self) -> Decision<Step> {
-        Input::new(&self.seen, &self.operations, Some(&self.canary), now())
-            .with_findings(&subject(now()), &self.found)
-            .decision()
+        rivven_fsm::cluster::decide(&self.seen)
     }
 }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use rivven_fsm::cluster::{Object, Step};
-use rivven_fsm::reconcile::{CommonStep, Decision, HasRules};
+use rivven_fsm::reconcile::{Decision, JobStep, ReconcileStep};
 use rivven_fsm::status::{ConditionType, Ignored, Reason};
 use rivven_fsm::{Kind, Phase, topic};
 
@@ -26,7 +26,7 @@ fn every_reason_is_read_back_from_its_code() {
 fn a_panic_is_reported_in_every_phase_of_every_kind() {
     for kind in Kind::ALL {
         for recorded in phases() {
-            let decision = Decision::panicked(kind, recorded);
+            let decision = Decision::<Step>::panicked(kind, recorded);
             assert_eq!(decision.status().reason(), Reason::ReconcilePanicked);
             assert!(kind.table().allows(recorded, decision.status().phase()));
             assert_ne!(decision.status().phase(), Phase::Ready);
@@ -43,11 +43,12 @@ fn an_override_without_effect_is_reported_only_while_its_guard_holds() {
         } else {
             &[]
         };
-        case.found
+        case.seen
+            .admission
             .ignored
             .extend(Ignored::advice(["one", "two"], text()).map(|it| it.while_held_by(guards)));
         if is_held {
-            case.seen.admission = kept(rivven_fsm::Reason::DowngradeRefused);
+            case.seen.admission.outcome = kept(rivven_fsm::status::Reason::DowngradeRefused);
         }
         assert_eq!(
             says(&case.decide(), "one, two need"),
@@ -60,8 +61,8 @@ fn an_override_without_effect_is_reported_only_while_its_guard_holds() {
 fn a_long_error_is_cut_only_if_the_message_has_no_room_for_it() {
     for length in [2_000, 9_000] {
         let mut case = Case::released(State::Well);
-        case.operations.rebuild.unreadable_node = Some("x".repeat(length));
-        case.found.incomplete_restore = Some("y".repeat(length / 4));
+        case.seen.recovery.rebuild.unreadable_node = Some("x".repeat(length));
+        case.seen.recovery.incomplete_restore = Some("y".repeat(length / 4));
         let decision = case.decide();
         let message = decision.status().message();
         assert!(message.len() < 4096);
@@ -72,8 +73,8 @@ fn a_long_error_is_cut_only_if_the_message_has_no_room_for_it() {
 #[test]
 fn a_condition_that_reports_a_problem_leaves_out_the_good_news() {
     let mut case = Case::released(State::Well);
-    case.seen.certificate = Some(rivven_fsm::cluster::Certificate::default());
-    case.operations.certificate.get_or_insert_default().problem = Some(text());
+    case.seen.security.certificate = Some(rivven_fsm::cluster::Certificate::default());
+    case.seen.security.served.get_or_insert_default().problem = Some(text());
     assert_eq!(
         case.decide()
             .status()
@@ -89,24 +90,24 @@ fn deletions_get_an_event_and_routine_steps_do_not() {
     let (name, uid) = (text, text);
     for (deletion, routine) in [
         (
-            topic::Step::DeleteTopic.rules(),
-            topic::Step::Grow { partitions: 1 }.rules(),
+            topic::Step::DeleteTopic.policy(),
+            topic::Step::Grow { partitions: 1 }.policy(),
         ),
         (
-            Step::DeleteStatefulSet { uid: uid() }.rules(),
-            Step::CreateCanary { container: name() }.rules(),
+            Step::DeleteStatefulSet { uid: uid() }.policy(),
+            Step::CreateCanary { container: name() }.policy(),
         ),
         (
-            CommonStep::DeleteJob {
+            Step::Job(JobStep::DeleteJob {
                 job: name(),
                 uid: uid(),
-            }
-            .rules(),
-            CommonStep::VouchForPod {
+            })
+            .policy(),
+            rivven_fsm::backup::Step::AuthorizePod {
                 pod: name(),
                 uid: uid(),
             }
-            .rules(),
+            .policy(),
         ),
     ] {
         assert!(
@@ -130,7 +131,7 @@ fn only_the_back_off_of_external_access_lets_polls_go_on_and_none_becomes_a_busy
         } else {
             backoff
         };
-        assert_eq!(step.rules().retry_after(backoff, Some(requeue)), expected);
+        assert_eq!(step.policy().retry_after(backoff, Some(requeue)), expected);
     });
 }
 

@@ -3,11 +3,13 @@
 use std::time::Duration;
 
 use chrono::TimeDelta;
+use rivven_fsm::cluster::Step;
 use rivven_fsm::cluster::canary::{Probe, Topic};
-use rivven_fsm::cluster::{Answer, Container, Step};
+use rivven_fsm::facts::{Answer, Container};
 use rivven_fsm::status::Reason;
 
 use super::{Case, for_all, says};
+use crate::common::decide::Foreground;
 use crate::common::edit::{pod_mut, set_mut};
 use crate::common::situations::{nightly, on};
 use crate::common::values::text;
@@ -18,15 +20,15 @@ use crate::sequences::world::{SETTLE, rounds};
 
 impl Case {
     fn restarted_broker(&self) -> Option<u32> {
-        self.decide().own_steps().find_map(|step| match step {
+        self.decide().foreground().find_map(|step| match step {
             Step::RestartPod { ordinal, .. } => Some(*ordinal),
             _ => None,
         })
     }
 
     fn probe_canary(&mut self, is_write_refused: bool) {
-        self.canary.recorded.created = true;
-        self.canary.probe = Some(Probe {
+        self.seen.recovery.canary.recorded.created = true;
+        self.seen.recovery.canary.probe = Some(Probe {
             container: text(),
             started_at: now(),
             topic: Topic::Found,
@@ -39,10 +41,10 @@ impl Case {
 fn a_pod_is_replaced_after_an_io_error_unless_that_cannot_help() {
     for_all(|[has_error, is_full, is_paused, is_replacement]| {
         let mut case = Case::released(State::Well);
-        (case.seen.windows, case.seen.paused) = (vec![nightly(now(), 5)], is_paused);
-        let disk = case.operations.disk.get_or_insert_default();
+        (case.seen.spec.windows, case.seen.spec.paused) = (vec![nightly(now(), 5)], is_paused);
+        let disk = case.seen.storage.disk.get_or_insert_default();
         (disk.io_error, disk.is_full) = (has_error.then(text), is_full);
-        case.canary.recorded.replaced_pod = is_replacement.then(text);
+        case.seen.recovery.canary.recorded.replaced_pod = is_replacement.then(text);
         let is_due = has_error && !is_full && !is_paused && !is_replacement;
         assert_eq!(case.restarted_broker().is_some(), is_due);
         assert_eq!(!case.decide().status().plan().is_empty(), is_due);
@@ -53,8 +55,8 @@ fn a_pod_is_replaced_after_an_io_error_unless_that_cannot_help() {
 fn a_failed_write_skips_the_window_whether_the_proxy_or_the_canary_reports_it() {
     for_all(|[has_error, is_write_refused]| {
         let mut case = Case::released(State::OutdatedWell);
-        case.seen.windows = vec![nightly(now(), 5)];
-        let disk = case.operations.disk.get_or_insert_default();
+        case.seen.spec.windows = vec![nightly(now(), 5)];
+        let disk = case.seen.storage.disk.get_or_insert_default();
         // A full disk keeps the pod from being replaced for the error itself.
         (disk.io_error, disk.is_full) = (has_error.then(text), true);
         case.probe_canary(is_write_refused);
@@ -75,13 +77,13 @@ fn a_replacement_is_forgotten_after_ten_minutes_without_a_fault() {
         });
         let ready_for = TimeDelta::minutes(10) - TimeDelta::seconds(is_recent.into());
         pod_mut(&mut case.seen, 0).ready_changed = Some(now() - ready_for);
-        case.operations.disk.get_or_insert_default().io_error = has_error.then(text);
+        case.seen.storage.disk.get_or_insert_default().io_error = has_error.then(text);
         case.probe_canary(is_write_refused);
-        case.canary.recorded.replaced_pod = Some(text());
+        case.seen.recovery.canary.recorded.replaced_pod = Some(text());
         let forgets =
             |step: &Step| matches!(step, Step::RecordCanary(it) if it.replaced_pod.is_none());
         assert_eq!(
-            case.decide().own_steps().any(forgets),
+            case.decide().foreground().any(forgets),
             !(is_recent || is_silent || has_error || is_write_refused)
         );
     });
@@ -91,8 +93,8 @@ fn a_replacement_is_forgotten_after_ten_minutes_without_a_fault() {
 fn a_broker_frees_its_disk_from_its_twentieth_hour_on() {
     for_all(|[is_younger]| {
         let mut case = Case::released(State::Well);
-        case.seen.windows = vec![nightly(now(), 0)];
-        case.seen.windows[0].frees_disk = true;
+        case.seen.spec.windows = vec![nightly(now(), 0)];
+        case.seen.spec.windows[0].frees_disk = true;
         let age = TimeDelta::hours(20) - TimeDelta::seconds(is_younger.into());
         pod_mut(&mut case.seen, 0).created = now() - age;
         assert_eq!(case.restarted_broker().is_some(), !is_younger);
@@ -104,17 +106,18 @@ fn a_broker_hands_over_early_only_if_nothing_but_the_readiness_of_another_is_lat
     for_all(|[is_unhealthy, must_settle, is_window_closed]| {
         let mut case = Case::of(&[State::OutdatedWell, State::Well, State::Well]);
         let seen = &mut case.seen;
-        seen.partitions = on(&[&[0, 1, 2]]);
+        seen.membership.partitions = on(&[&[0, 1, 2]]);
         pod_mut(seen, 1).ready = false;
         if is_unhealthy {
             seen.brokers[1].answer = electing();
         }
-        seen.min_ready = Duration::from_secs(must_settle.into());
-        seen.windows
+        seen.spec.min_ready = Duration::from_secs(must_settle.into());
+        seen.spec
+            .windows
             .extend(is_window_closed.then(|| nightly(now(), 5)));
         let elects = |step: &Step| matches!(step, Step::ElectLeaders { .. });
         assert_eq!(
-            case.decide().own_steps().any(elects),
+            case.decide().foreground().any(elects),
             !(is_unhealthy || must_settle || is_window_closed)
         );
     });
@@ -124,8 +127,14 @@ fn a_broker_hands_over_early_only_if_nothing_but_the_readiness_of_another_is_lat
 fn a_held_mount_ends_the_rollout_but_not_the_restart_of_another_broker_with_now() {
     for_all(|[is_urgent]| {
         let mut case = Case::of(&[State::OutdatedWell, State::OutdatedWell, State::Well]);
-        case.operations.expansions.entry(1).or_default().node_error = Some(text());
-        case.operations
+        case.seen
+            .storage
+            .expansions
+            .entry(1)
+            .or_default()
+            .node_error = Some(text());
+        case.seen
+            .rollout
             .urgent_restarts
             .extend(is_urgent.then_some(0));
         assert_eq!(case.restarted_broker(), is_urgent.then_some(0));
@@ -137,7 +146,7 @@ fn no_serving_broker_restarts_while_a_voter_that_is_being_removed_is_silent() {
     for_all(|[is_silent]| {
         let mut case = Case::of(&[State::Well; 4]);
         OLD.clone_into(&mut pod_mut(&mut case.seen, 0).revision);
-        case.seen.replicas = 3;
+        case.seen.spec.replicas = 3;
         case.seen.brokers.swap(2, 3);
         (case.seen.brokers[2].ordinal, case.seen.brokers[3].ordinal) = (2, 3);
         if is_silent {
@@ -150,12 +159,12 @@ fn no_serving_broker_restarts_while_a_voter_that_is_being_removed_is_silent() {
 #[test]
 fn the_rollback_is_announced_only_while_the_new_pod_of_the_only_broker_fails() {
     let run = Run::<Cluster>::after(&[RELEASED, SETTLE, CRASH, rounds(2)]);
-    let unproven = run.world.operations.unproven;
+    let unverified = run.world.objects.rollout.unverified;
     for_all(
         |[is_old, is_ready, is_stopping, has_no_fault, grows, shrinks]| {
             let mut case = Case::released(State::Starting);
-            case.operations.unproven.clone_from(&unproven);
-            case.seen.replicas += u32::from(grows);
+            case.seen.rollout.unverified.clone_from(&unverified);
+            case.seen.spec.replicas += u32::from(grows);
             set_mut(&mut case.seen).replicas += u32::from(shrinks);
             let pod = pod_mut(&mut case.seen, 0);
             (pod.ready, pod.terminating) = (is_ready, is_stopping);
@@ -180,7 +189,7 @@ fn a_halt_names_the_log_of_a_pod_only_if_no_rollback_deletes_that_pod() {
             Case::of(&[State::CrashLoop, State::OutdatedWell, State::OutdatedWell])
         };
         let decision = case.decide();
-        let halt = decision.own_steps().find_map(|step| match step {
+        let halt = decision.foreground().find_map(|step| match step {
             Step::HaltRollout { message, .. } => Some(message),
             _ => None,
         });
@@ -191,7 +200,7 @@ fn a_halt_names_the_log_of_a_pod_only_if_no_rollback_deletes_that_pod() {
 #[test]
 fn a_closed_window_wakes_the_operator_when_it_opens() {
     let mut case = Case::released(State::OutdatedWell);
-    case.seen.windows = vec![nightly(now(), 5)];
+    case.seen.spec.windows = vec![nightly(now(), 5)];
     let decision = case.decide();
     assert_eq!(decision.status().reason(), Reason::OutsideMaintenanceWindow);
     assert_eq!(decision.requeue(), Some(Duration::from_hours(5)));

@@ -1,8 +1,9 @@
 //! What scaling does with the brokers and volumes that an earlier change has left behind.
 
-use rivven_fsm::Reason;
-use rivven_fsm::cluster::plan::{formation, scaling};
-use rivven_fsm::cluster::{Answer, Membership, Observation, Partitions, Plan, ReclaimPolicy, Step};
+use rivven_fsm::cluster::plan::{Plan, formation, scaling};
+use rivven_fsm::cluster::{Observation, Partitions, ReclaimPolicy, Step};
+use rivven_fsm::facts::{Answer, Membership};
+use rivven_fsm::status::Reason;
 
 use super::for_all;
 use crate::common::edit::{claim_mut, set_mut};
@@ -16,7 +17,7 @@ use crate::common::{
 fn with_stopped_fourth(is_member: bool) -> Observation {
     let mut seen = cluster(&[State::Well, State::Well, State::Well, State::Absent]);
     set_mut(&mut seen).replicas = 3;
-    (seen.partitions, seen.scale_in) = (on(&[&[0, 1]]), ReclaimPolicy::Retain);
+    (seen.membership.partitions, seen.spec.scale_in) = (on(&[&[0, 1]]), ReclaimPolicy::Retain);
     for ordinal in 0..3 {
         knows(&mut seen, ordinal, members(3 + u32::from(is_member)));
     }
@@ -37,13 +38,13 @@ fn scales_to(seen: &Observation) -> Option<u32> {
 fn a_new_broker_starts_on_a_leftover_volume_only_after_its_adoption() {
     for_all(|[is_ours, is_emptied, adopts]| {
         let mut seen = with_stopped_fourth(false);
-        seen.adopt_volumes = adopts;
+        seen.spec.adopt_volumes = adopts;
         let claim = claim_mut(&mut seen, 3);
         (claim.ours, claim.empty_since) = (is_ours, is_emptied.then(now));
         let is_leftover = !is_ours || is_emptied;
         assert_eq!(scales_to(&seen), (!is_leftover).then_some(4));
         assert_eq!(
-            matches!(scaling::plan_out(&seen), Plan::NeedsPerson(_)),
+            matches!(scaling::plan_out(&seen), Plan::Stalled(_)),
             is_leftover && !adopts
         );
     });
@@ -53,7 +54,7 @@ fn a_new_broker_starts_on_a_leftover_volume_only_after_its_adoption() {
 fn a_stopped_member_that_is_not_desired_starts_again_only_on_its_own_volume() {
     for_all(|[has_claim, is_ours, is_deleting]| {
         let mut seen = with_stopped_fourth(true);
-        seen.replicas = 3;
+        seen.spec.replicas = 3;
         let claim = claim_mut(&mut seen, 3);
         (claim.ours, claim.deleting) = (is_ours, is_deleting);
         seen.brokers[3].claim.take_if(|_| !has_claim);
@@ -85,7 +86,7 @@ fn a_removed_broker_that_still_knows_the_members_joins_only_after_an_adoption() 
         let mut seen = with_stopped_fourth(false);
         set_mut(&mut seen).replicas = 4;
         seen.brokers[3] = broker(3, State::Well, false, None);
-        seen.adopt_volumes = adopts;
+        seen.spec.adopt_volumes = adopts;
         if !knows_members {
             knows(&mut seen, 3, Membership::Unknown);
         }
@@ -123,7 +124,7 @@ fn a_recorded_move_begins_only_while_the_other_partitions_are_in_sync() {
         let in_sync = |is_behind| if is_behind { &[0][..] } else { &[0, 1] };
         let moved = partition(0, &[0, 1], in_sync(is_moved_behind), 1);
         let other = partition(1, &[0, 1], in_sync(is_other_behind), 1);
-        (seen.partitions, seen.moves) =
+        (seen.membership.partitions, seen.membership.moves) =
             (Partitions::Known([moved, other].into()), one_move(1, 2, 2));
         let plan = scaling::plan_out(&seen);
         assert_eq!(matches!(plan, Plan::Act { .. }), !is_other_behind);
@@ -138,7 +139,8 @@ fn a_recorded_move_begins_only_while_the_other_partitions_are_in_sync() {
 #[test]
 fn a_recorded_move_between_two_regular_replicas_is_dropped() {
     let mut seen = cluster(&[State::Well; 3]);
-    (seen.partitions, seen.moves) = (one_partition(&[0, 1], &[0, 1], 1), one_move(0, 1, 2));
+    (seen.membership.partitions, seen.membership.moves) =
+        (one_partition(&[0, 1], &[0, 1], 1), one_move(0, 1, 2));
     let moves = Vec::new();
     assert_eq!(
         steps_of(scaling::plan_out(&seen)),

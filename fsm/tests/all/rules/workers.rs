@@ -1,16 +1,16 @@
 //! What a connect does and reports about its workers, its topics and its replication slots.
 
 use chrono::TimeDelta;
-use rivven_fsm::cluster::{Container, Presence};
-use rivven_fsm::connect::placement::FIRST_JOB;
+use rivven_fsm::Phase;
 use rivven_fsm::connect::{
-    Answer, Assignment, NewTopic, Observation, Runs, Slot, StaleTables, Topics, states,
+    Answer, Assignment, FIRST_JOB, NewTopic, Runs, Slot, StaleTables, Topics, states,
 };
-use rivven_fsm::status::Reason;
-use rivven_fsm::{Cause, Phase, Reason as Refusal};
+use rivven_fsm::facts::{Container, Presence};
+use rivven_fsm::reconcile::ReconcileStep;
+use rivven_fsm::status::{Cause, Reason, Reason as Refusal};
 
 use super::{for_all, reports, says};
-use crate::common::decide::{Observed, decide};
+use crate::common::decide::{Foreground, decide};
 use crate::common::now;
 use crate::common::values::{exit, text};
 use crate::sequences::connect::a_connect;
@@ -19,24 +19,23 @@ use crate::sequences::workers::connector;
 #[test]
 fn a_worker_without_a_report_is_a_fault_unless_it_is_new_or_has_no_health_endpoint() {
     for_all(|[has_endpoint, has_report, is_new, is_change]| {
-        let seen = a_connect(|it| {
-            it.health = has_endpoint;
-            it.recorded = Some(if is_change {
+        let mut observed = a_connect(|it| {
+            it.spec.health = has_endpoint;
+            it.meta.last_phase = Some(if is_change {
                 Phase::Upgrading
             } else {
                 Phase::Ready
             });
             if !has_report {
-                it.workers[0].answer = Answer::NotAsked;
+                it.spec.workers[0].answer = Answer::NotAsked;
             }
-            for pod in it.workers.iter_mut().flat_map(|it| &mut it.pods) {
+            for pod in it.spec.workers.iter_mut().flat_map(|it| &mut it.pods) {
                 pod.pod.ready_changed = Some(now() - TimeDelta::seconds(30 - i64::from(is_new)));
             }
         });
-        let mut found = Observation::no_findings();
-        found.matched_dead_letters = Some("dead letters".to_owned());
-        found.rollout.pending_tls = Some("pending TLS".to_owned());
-        let (decision, is_known) = (seen.decision(&found, now()), has_report || !has_endpoint);
+        observed.warnings.matched_dead_letters = Some("dead letters".to_owned());
+        observed.spec.rollout.pending_tls = Some("pending TLS".to_owned());
+        let (decision, is_known) = (decide(&observed, now()), has_report || !has_endpoint);
         let waiting = if is_new && is_change {
             Phase::Upgrading
         } else {
@@ -47,7 +46,7 @@ fn a_worker_without_a_report_is_a_fault_unless_it_is_new_or_has_no_health_endpoi
             if is_known { Phase::Ready } else { waiting }
         );
         assert_eq!(
-            states(&seen)
+            states(&observed)
                 .iter()
                 .all(|it| it.state.as_str() == "Running"),
             is_known
@@ -67,16 +66,19 @@ fn a_worker_without_a_report_is_a_fault_unless_it_is_new_or_has_no_health_endpoi
 #[test]
 fn only_an_expired_certificate_is_blamed_for_failing_connectors() {
     for_all(|[has_expired, fails]| {
-        let mut seen = a_connect(|_| {});
-        if let Answer::Reported(all) = &mut seen.workers[0].answer {
+        let mut observed = a_connect(|_| {});
+        if let Answer::Reported(all) = &mut observed.spec.workers[0].answer {
             for report in all.values_mut() {
                 report.failing = fails;
             }
         }
-        let mut found = Observation::no_findings();
-        found.rollout.certificate.get_or_insert_default().expires =
-            Some(now() + TimeDelta::days(if has_expired { -1 } else { 1 }));
-        let decision = seen.decision(&found, now());
+        observed
+            .spec
+            .rollout
+            .certificate
+            .get_or_insert_default()
+            .expires = Some(now() + TimeDelta::days(if has_expired { -1 } else { 1 }));
+        let decision = decide(&observed, now());
         assert_eq!(decision.status().phase() == Phase::Degraded, fails);
         assert_eq!(
             decision.status().reason() == Reason::ConnectorFailing,
@@ -89,13 +91,13 @@ fn only_an_expired_certificate_is_blamed_for_failing_connectors() {
 #[test]
 fn only_an_exit_without_an_error_is_blamed_on_a_source_that_has_ended() {
     for code in 0..3 {
-        let seen = a_connect(|it| {
-            let pod = &mut it.workers[0].pods[0].pod;
+        let observed = a_connect(|it| {
+            let pod = &mut it.spec.workers[0].pods[0].pod;
             (pod.ready, pod.container, pod.last_exit) =
                 (false, Container::Terminated, Some(exit(code, "", "")));
         });
         assert_eq!(
-            says(&decide(&seen, now()), "one of its sources ended"),
+            says(&decide(&observed, now()), "one of its sources ended"),
             code == 0
         );
     }
@@ -104,15 +106,15 @@ fn only_an_exit_without_an_error_is_blamed_on_a_source_that_has_ended() {
 #[test]
 fn a_ban_stops_every_worker_except_the_finished_job_of_a_completed_source() {
     for_all(|[is_job, has_pod, is_completed]| {
-        let mut seen = a_connect(|it| it.cluster = rivven_fsm::topic::Cluster::NotAllowed);
-        seen.workers.truncate(1);
-        seen.workers[0].index = if is_job { FIRST_JOB } else { 0 };
-        seen.workers[0].pods.truncate(has_pod.into());
-        for connector in &mut seen.requested.connectors {
+        let mut observed = a_connect(|it| it.spec.cluster = rivven_fsm::facts::Cluster::NotAllowed);
+        observed.spec.workers.truncate(1);
+        observed.spec.workers[0].index = if is_job { FIRST_JOB } else { 0 };
+        observed.spec.workers[0].pods.truncate(has_pod.into());
+        for connector in &mut observed.spec.requested.connectors {
             connector.completed = is_completed;
         }
         assert_eq!(
-            decide(&seen, now()).steps().is_empty(),
+            decide(&observed, now()).steps().is_empty(),
             is_job && is_completed && !has_pod
         );
     });
@@ -126,8 +128,8 @@ fn a_topic_is_created_if_missing_or_refused_by_the_broker_but_not_in_the_first_s
             partitions: 1,
             replication: 1,
         };
-        let mut seen = a_connect(|_| {});
-        seen.topics = Topics::Known {
+        let mut observed = a_connect(|_| {});
+        observed.spec.topics = Topics::Known {
             missing: Vec::from_iter(is_missing.then(|| topic.clone())),
             again: vec![topic],
         };
@@ -136,16 +138,15 @@ fn a_topic_is_created_if_missing_or_refused_by_the_broker_but_not_in_the_first_s
         } else {
             Refusal::InvalidSpec
         };
-        seen.requested.connectors[0].refusal = Some(Cause::new(reason, text()));
+        observed.spec.requested.connectors[0].refusal = Some(Cause::new(reason, text()));
         if has_drift {
-            seen.objects[0].1 = Presence::Drifted;
+            observed.spec.objects[0].1 = Presence::Drifted;
         }
-        let mut found = Observation::no_findings();
-        found.created = Some(now() - TimeDelta::seconds(3 - i64::from(is_new)));
-        let decision = seen.decision(&found, now());
+        observed.created = Some(now() - TimeDelta::seconds(3 - i64::from(is_new)));
+        let decision = decide(&observed, now());
         let is_due = is_missing || was_refused && !has_drift;
         assert_eq!(
-            decision.own_steps().any(|it| it.name() == "CreateTopic"),
+            decision.foreground().any(|it| it.name() == "CreateTopic"),
             is_due && !is_new
         );
         assert_eq!(
@@ -202,14 +203,14 @@ fn a_newcomer_takes_no_slot_and_another_namespace_stops_no_reader() {
 
 #[test]
 fn stale_tables_are_listed_up_to_a_limit_and_only_a_running_source_clears_them() {
-    let (seen, mut found) = (a_connect(|_| {}), Observation::no_findings());
+    let mut observed = a_connect(|_| {});
     for count in 0..7 {
         assert!(StaleTables::is_conclusive(count, true));
         assert_eq!(StaleTables::is_conclusive(count, false), count > 0);
         assert_eq!(
-            says(&seen.decision(&found, now()), "status.connectors has more"),
+            says(&decide(&observed, now()), "status.connectors has more"),
             count > 4
         );
-        found.stale_tables.add_finding(text());
+        observed.warnings.stale_tables.add_finding(text());
     }
 }

@@ -2,13 +2,12 @@
 
 use std::time::Duration;
 
-use rivven_fsm::access::Confirmation;
-use rivven_fsm::backup::guards::GUARD_TABLE;
-use rivven_fsm::backup::{Findings, Input, Object, Observation, RequestedSpec, Step};
-use rivven_fsm::cluster::Presence;
-use rivven_fsm::reconcile::{CommonStep, Decision};
-use rivven_fsm::status::Finding;
-use rivven_fsm::{Kind, Phase, Reason, Subject};
+use rivven_fsm::access::PolicySync;
+use rivven_fsm::backup::{Archive, GUARD_TABLE, Object, Observation, RequestedSpec, Step, decide};
+use rivven_fsm::facts::Presence;
+use rivven_fsm::reconcile::{Decision, Meta};
+use rivven_fsm::status::{Finding, Reason};
+use rivven_fsm::{Kind, Phase};
 
 use super::catalog::Property::{
     self, HonestStatus, LoginFirst, OnlyOwnObjects, PodsCanStart, ResultsAreRecorded, RunsOnce,
@@ -18,15 +17,15 @@ use super::jobs;
 use super::run::Checks;
 use super::world::{Event, RECONCILE, SETTLE, Script, World};
 use crate::common::backups::{a_backup, saved};
+use crate::common::decide::Foreground;
 use crate::common::values::{
-    foreign, not_ready, ready_cluster, secret, stopped, text, unavailable,
+    archive_job, foreign, not_ready, ready_cluster, secret, stopped, text, unavailable,
 };
 use crate::common::{now, pod};
 
 #[derive(Clone)]
 pub struct Backup {
-    pub seen: Observation,
-    findings: Findings,
+    pub observed: Observation,
     /// The Job, the CronJob and the Deployment, in the order of [`Object`].
     objects: [Presence; 3],
     /// A run is to start, or to be retried.
@@ -41,41 +40,41 @@ impl World for Backup {
 
     const EVENTS: &[Event<Self>] = events! { |w, n|
         "the spec changes" => w.objects = [Presence::Surplus { uid: text() }, Presence::Drifted, Presence::Drifted],
-        "suspend is set" => w.seen.requested.suspended = true,
-        "a run is due" => w.is_due = w.seen.noted.is_some() || w.is_due,
-        "a run is skipped" => w.seen.due = Some(now() - Duration::from_hours(2)),
+        "suspend is set" => w.observed.requested.suspended = true,
+        "a run is due" => w.is_due = w.observed.runs.recorded.is_some() || w.is_due,
+        "a run is skipped" => w.observed.schedule.due = Some(now() - Duration::from_hours(2)),
         "an object is deleted" => w.objects[n as usize % 3] = Presence::Missing,
         "somebody else takes an object's name" => w.objects[n as usize % 3] = foreign(),
-        "the broker loses records" => (w.lost_records, w.findings.protected) = (w.lost_records + 1, vec![text()]),
-        "records expire before they are saved" => w.findings.missed.get_or_insert_default().records = 1,
-        "a run is incomplete" => (w.findings.incomplete, w.findings.not_pruned) = (Some(text()), Some(text())),
+        "the broker loses records" => (w.lost_records, w.observed.archive.protected) = (w.lost_records + 1, vec![text()]),
+        "records expire before they are saved" => w.observed.archive.missed.get_or_insert_default().records = 1,
+        "a run is incomplete" => (w.observed.archive.incomplete, w.observed.archive.not_pruned) = (Some(text()), Some(text())),
         "the continuous backup is {n} minutes behind" => {
-            w.findings.follower.get_or_insert_default().behind = Duration::from_mins(n.into());
-            (w.findings.is_unrecorded, w.findings.recoverable_until) = (true, Some(now()));
+            w.observed.follower.get_or_insert_default().behind = Duration::from_mins(n.into());
+            (w.observed.archive.is_unrecorded, w.observed.archive.recoverable_until) = (true, Some(now()));
         },
-        "the spec becomes invalid" => w.seen.requested.problems = vec![text()],
-        "the spec asks for something unsupported" => w.seen.requested.unsupported = vec![text()],
-        "the spec becomes risky" => (w.findings.job.not_allowed, w.findings.job.on_broker_volume) = (vec![text()], Some(text())),
-        "the store's Secret becomes unreadable" => w.findings.unreadable_store = Some(text()),
-        "a Secret is deleted" => w.seen.prerequisites = secret(Some(false)),
-        "the object is deleted with --cascade=orphan" => { w.seen.deletion = true; w.is_orphaning = true; },
-        "the object is deleted" => w.seen.deletion = true,
-        "the attempt fails" => w.seen.failed = w.seen.running.take(),
-        "a sidecar holds a Job of kind {n}" => jobs::hold(&mut w.findings.job.jobs, n),
-        "the broker reuses offsets" => w.findings.follower.get_or_insert_default().diverged = Some(text()),
-        "the proxy lacks the login" => w.findings.job.login = Confirmation::Pending,
-        "the policy becomes too large" => w.findings.job.login = Confirmation::LeftOut,
-        "the cluster is upgraded" => w.seen.cluster = not_ready(Phase::Upgrading),
-        "the cluster is stopped" => w.seen.cluster = stopped(),
-        "the cluster becomes unavailable" => w.seen.cluster = unavailable(n),
+        "the spec becomes invalid" => w.observed.requested.problems = vec![text()],
+        "the spec asks for something unsupported" => w.observed.requested.unsupported = vec![text()],
+        "the spec becomes risky" => (w.observed.archive_job.not_allowed, w.observed.archive_job.on_broker_volume) = (vec![text()], Some(text())),
+        "the store's Secret becomes unreadable" => w.observed.unreadable_store = Some(text()),
+        "a Secret is deleted" => w.observed.prerequisites = secret(Some(false)),
+        "the object is deleted with --cascade=orphan" => { w.observed.deletion = true; w.is_orphaning = true; },
+        "the object is deleted" => w.observed.deletion = true,
+        "the attempt fails" => w.observed.runs.failed = w.observed.runs.running.take(),
+        "a sidecar holds a Job of kind {n}" => jobs::hold(&mut w.observed.archive_job.jobs, n),
+        "the broker reuses offsets" => w.observed.follower.get_or_insert_default().diverged = Some(text()),
+        "the proxy lacks the login" => w.observed.archive_job.login = PolicySync::Pending,
+        "the policy becomes too large" => w.observed.archive_job.login = PolicySync::LeftOut,
+        "the cluster is upgraded" => w.observed.cluster = not_ready(Phase::Upgrading),
+        "the cluster is stopped" => w.observed.cluster = stopped(),
+        "the cluster becomes unavailable" => w.observed.cluster = unavailable(n),
     };
     const ACTORS: &[Event<Self>] = events! { |w, n|
-        "the attempt succeeds" => if w.seen.running.take().is_some() {
-            (w.seen.unnoted, w.seen.failed) = (Some(saved(10, w.lost_records)), None);
-            (w.seen.due, w.is_due) = (None, false);
+        "the attempt succeeds" => if w.observed.runs.running.take().is_some() {
+            (w.observed.runs.unrecorded, w.observed.runs.failed) = (Some(saved(10, w.lost_records)), None);
+            (w.observed.schedule.due, w.is_due) = (None, false);
         },
-        "an attempt starts" => if w.is_due || w.seen.last().is_some_and(|it| it.new_gaps > 0) {
-            w.seen.running = Some(pod(0, "", true));
+        "an attempt starts" => if w.is_due || w.observed.runs.last().is_some_and(|it| it.new_gaps > 0) {
+            w.observed.runs.running = Some(pod(0, "", true));
         },
     };
     const STARTS: &[Script] = &[&[], &[SETTLE]];
@@ -95,11 +94,8 @@ impl World for Backup {
     const PROPERTIES: &[Property] = &[ResultsAreRecorded, RunsOnce, Property::LossesStayVisible];
 
     fn new() -> Self {
-        let mut findings = Findings::default();
-        findings.job.login = Confirmation::Confirmed;
         Self {
-            seen: a_backup(|it| (it.noted, it.due) = (None, None)),
-            findings,
+            observed: a_backup(|it| (it.runs.recorded, it.schedule.due) = (None, None)),
             objects: [const { Presence::Missing }; 3],
             is_due: false,
             lost_records: 0,
@@ -107,40 +103,35 @@ impl World for Backup {
         }
     }
 
-    fn decide(
-        &mut self,
-        recorded: Option<Phase>,
-        subject: &Subject<'_>,
-        checks: &mut Checks,
-    ) -> Decision<Step> {
-        let seen = &mut self.seen;
-        let desired: &[Object] = match seen.last() {
+    fn decide(&mut self, meta: &Meta, checks: &mut Checks) -> Decision<Step> {
+        let observed = &mut self.observed;
+        let desired: &[Object] = match observed.runs.last() {
             None => &[Object::Job],
             Some(_) => &[Object::CronJob, Object::Follower],
         };
-        seen.recorded = recorded;
-        seen.objects = desired
+        observed.meta = meta.clone();
+        observed.objects = desired
             .iter()
             .map(|it| (*it, self.objects[*it as usize].clone()))
             .collect();
-        let decision = Input::new(subject, seen, &self.findings).decision();
-        checks.guards("spec", GUARD_TABLE, seen);
+        let decision = decide(observed);
+        checks.guards("spec", GUARD_TABLE, observed);
         checks.refusing(
             "login",
             decision.status().blocked_by().last().map(Finding::reason),
         );
         checks.require_if(
             ResultsAreRecorded,
-            seen.unnoted.is_some() && !seen.deletion,
-            matches!(decision.own_steps().next(), Some(Step::Note(_))),
+            observed.runs.unrecorded.is_some() && !observed.deletion,
+            matches!(decision.foreground().next(), Some(Step::RecordResult(_))),
         );
-        let found = &self.findings;
+        let found = &observed.archive;
         let is_whole =
             found.protected.is_empty() && found.missed.is_none() && found.incomplete.is_none();
         checks.require_if(
             HonestStatus,
             decision.status().phase() == Phase::Ready,
-            is_whole && seen.last().is_some() && seen.failed.is_none(),
+            is_whole && observed.runs.last().is_some() && observed.runs.failed.is_none(),
         );
         // The protected points say more about a loss than the count of its records.
         checks.require_if(
@@ -152,53 +143,63 @@ impl World for Backup {
     }
 
     fn execute(&mut self, step: &Step, checks: &mut Checks) {
-        let seen = &mut self.seen;
+        let observed = &mut self.observed;
         match step {
-            Step::Note(success) => {
-                (seen.noted, seen.unnoted) = (Some(success.clone()), None);
-                self.findings.is_unrecorded = false;
+            Step::RecordResult(success) => {
+                (observed.runs.recorded, observed.runs.unrecorded) = (Some(success.clone()), None);
+                observed.archive.is_unrecorded = false;
+            }
+            Step::Job(step) => {
+                let is_stored =
+                    observed.runs.recorded.is_some() && observed.runs.unrecorded.is_none();
+                jobs::end(&mut observed.archive_job.jobs, step, is_stored, checks);
+            }
+            Step::AuthorizePod { .. } | Step::ReplaceJob { .. } | Step::SuspendBackup => {
+                checks.require(RunsOnce, false);
             }
             Step::Delete { object, .. } => self.objects[*object as usize] = Presence::Missing,
             Step::Apply(object) => {
                 checks.require(
                     ValidSpec,
-                    seen.requested.problems.is_empty() && seen.requested.unsupported.is_empty(),
+                    observed.requested.problems.is_empty()
+                        && observed.requested.unsupported.is_empty(),
                 );
-                checks.require(PodsCanStart, seen.prerequisites.is_empty());
+                checks.require(PodsCanStart, observed.prerequisites.is_empty());
                 checks.require(
                     LoginFirst,
-                    self.findings.job.login == Confirmation::Confirmed,
+                    observed.archive_job.login == PolicySync::Confirmed,
                 );
                 checks.require(
                     OnlyOwnObjects,
-                    seen.objects.iter().all(|it| it.1 != foreign()),
+                    observed.objects.iter().all(|it| it.1 != foreign()),
                 );
                 checks.require_if(
                     PodsCanStart,
                     *object == Object::Job,
-                    seen.cluster == ready_cluster(1),
+                    observed.cluster == ready_cluster(1),
                 );
-                checks.require(PodsCanStart, self.findings.unreadable_store.is_none());
-                checks.require_if(RunsOnce, *object == Object::Job, seen.last().is_none());
+                checks.require(PodsCanStart, observed.unreadable_store.is_none());
+                checks.require_if(
+                    RunsOnce,
+                    *object == Object::Job,
+                    observed.runs.last().is_none(),
+                );
                 self.objects[*object as usize] = Presence::Current;
                 self.is_due |= *object == Object::Job;
             }
         }
     }
 
-    fn execute_common(&mut self, step: &CommonStep, checks: &mut Checks) {
-        let is_stored = self.seen.noted.is_some() && self.seen.unnoted.is_none();
-        jobs::end(&mut self.findings.job.jobs, step, is_stored, checks);
-    }
-
     fn unconfirmed(&self) -> Vec<&'static str> {
         let lost = self
-            .findings
+            .observed
+            .archive
             .protected
             .first()
             .map(|_| "rivven.io/confirm-loss");
         let missed = self
-            .findings
+            .observed
+            .archive
             .missed
             .as_ref()
             .map(|_| "rivven.io/confirm-gaps");
@@ -206,9 +207,12 @@ impl World for Backup {
     }
 
     fn repair(&mut self) {
-        (self.seen.requested, self.findings) = (RequestedSpec::default(), Self::new().findings);
-        (self.seen.cluster, self.seen.prerequisites) = (ready_cluster(1), Vec::new());
-        self.is_due |= self.seen.last().is_some();
+        (self.observed.requested, self.observed.unreadable_store) =
+            (RequestedSpec::default(), None);
+        (self.observed.archive, self.observed.follower) = (Archive::default(), None);
+        self.observed.archive_job = archive_job();
+        (self.observed.cluster, self.observed.prerequisites) = (ready_cluster(1), Vec::new());
+        self.is_due |= self.observed.runs.last().is_some();
         for object in self.objects.iter_mut().filter(|it| **it == foreign()) {
             *object = Presence::Missing;
         }
@@ -216,15 +220,15 @@ impl World for Backup {
 
     fn has_event_since(&self, before: &Self) -> bool {
         self.objects != before.objects
-            || self.findings.protected != before.findings.protected
-            || self.findings.incomplete != before.findings.incomplete
-            || self.findings.missed.is_some() != before.findings.missed.is_some()
-            || self.seen.requested != before.seen.requested
-            || self.seen.cluster != before.seen.cluster
-            || self.seen.running != before.seen.running
-            || self.seen.failed != before.seen.failed
-            || self.seen.noted != before.seen.noted
-            || self.seen.unnoted != before.seen.unnoted
+            || self.observed.archive.protected != before.observed.archive.protected
+            || self.observed.archive.incomplete != before.observed.archive.incomplete
+            || self.observed.archive.missed.is_some() != before.observed.archive.missed.is_some()
+            || self.observed.requested != before.observed.requested
+            || self.observed.cluster != before.observed.cluster
+            || self.observed.runs.running != before.observed.runs.running
+            || self.observed.runs.failed != before.observed.runs.failed
+            || self.observed.runs.recorded != before.observed.runs.recorded
+            || self.observed.runs.unrecorded != before.observed.runs.unrecorded
     }
 
     fn is_orphaning(&self) -> bool {
@@ -232,6 +236,6 @@ impl World for Backup {
     }
 
     fn is_deleted(&self) -> bool {
-        self.seen.deletion
+        self.observed.deletion
     }
 }

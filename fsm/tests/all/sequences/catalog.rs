@@ -1,11 +1,8 @@
 //! The properties, and what each guard is for. `docs/reference/guards.md` is generated from this file.
 
-use std::any::type_name;
-
 use rivven_fsm::Phase::{self, Degraded, Pending, Provisioning, Ready, Scaling, Upgrading};
-use rivven_fsm::access::Confirmation;
 use rivven_fsm::status::Reason;
-use rivven_fsm::{Kind, backup, change, cluster, connect, restore, topic, user};
+use rivven_fsm::{Kind, reconcile};
 
 macro_rules! properties {
     ($($name:ident: $text:literal,)+) => {
@@ -110,8 +107,8 @@ pub enum Purpose {
 pub struct Group {
     pub kind: Kind,
     pub name: &'static str,
-    /// The name of the type that the guards check. With a reason, it identifies a guard.
-    pub checks: fn() -> &'static str,
+    /// What `cargo xtask guards` switches off.
+    pub switch: reconcile::Group,
     /// Where the guards are, below `fsm/src/`. Of several files, the first that names a guard's reason counts.
     pub files: &'static [&'static str],
     pub steps: &'static [&'static str],
@@ -133,7 +130,7 @@ const GROUPS: &[Group] = &[
     Group {
         kind: Kind::Cluster,
         name: "spec",
-        checks: type_name::<cluster::Candidate>,
+        switch: reconcile::Group::Spec,
         files: &["cluster/admission.rs"],
         steps: &["Apply"],
         transitions: &[
@@ -164,7 +161,7 @@ const GROUPS: &[Group] = &[
     Group {
         kind: Kind::Cluster,
         name: "pod check",
-        checks: type_name::<cluster::Admission>,
+        switch: reconcile::Group::PodCheck,
         files: &["change/pod_check.rs", "change/image_check.rs"],
         steps: &["Apply"],
         transitions: &[(Ready, Upgrading)],
@@ -176,7 +173,7 @@ const GROUPS: &[Group] = &[
     Group {
         kind: Kind::Cluster,
         name: "containers",
-        checks: type_name::<change::Generation>,
+        switch: reconcile::Group::Containers,
         files: &["change/containers.rs"],
         steps: &["Apply"],
         transitions: &[(Ready, Upgrading)],
@@ -187,7 +184,7 @@ const GROUPS: &[Group] = &[
     Group {
         kind: Kind::Cluster,
         name: "proxy",
-        checks: type_name::<change::start::Start>,
+        switch: reconcile::Group::Proxy,
         files: &["change/rollback.rs"],
         steps: &["Apply"],
         transitions: &[(Degraded, Ready)],
@@ -198,7 +195,7 @@ const GROUPS: &[Group] = &[
     Group {
         kind: Kind::Cluster,
         name: "rollback",
-        checks: type_name::<change::Halt>,
+        switch: reconcile::Group::Rollback,
         files: &["change/rollback.rs"],
         steps: &["Apply"],
         transitions: &[(Degraded, Ready)],
@@ -209,7 +206,7 @@ const GROUPS: &[Group] = &[
     Group {
         kind: Kind::Cluster,
         name: "access",
-        checks: type_name::<change::Network>,
+        switch: reconcile::Group::Access,
         files: &["change/rollback.rs"],
         steps: &["Apply"],
         transitions: &[(Degraded, Ready)],
@@ -220,7 +217,7 @@ const GROUPS: &[Group] = &[
     Group {
         kind: Kind::Cluster,
         name: "objects",
-        checks: type_name::<cluster::Object>,
+        switch: reconcile::Group::Objects,
         files: &["cluster/plan/objects.rs"],
         steps: &["Apply", "AdoptVolume"],
         transitions: &[(Pending, Provisioning)],
@@ -234,7 +231,7 @@ const GROUPS: &[Group] = &[
     Group {
         kind: Kind::Cluster,
         name: "formation",
-        checks: type_name::<cluster::Observation>,
+        switch: reconcile::Group::Formation,
         files: &["cluster/plan/formation.rs"],
         steps: &["Bootstrap", "MarkFormed"],
         transitions: &[(Provisioning, Ready)],
@@ -248,7 +245,7 @@ const GROUPS: &[Group] = &[
     Group {
         kind: Kind::Cluster,
         name: "restart",
-        checks: type_name::<cluster::plan::rollout::Restart<'_>>,
+        switch: reconcile::Group::Restart,
         files: &["cluster/plan/rollout/guards.rs"],
         steps: &["ElectLeaders", "TransferController", "RestartPod"],
         transitions: &[(Upgrading, Ready)],
@@ -271,7 +268,7 @@ const GROUPS: &[Group] = &[
     Group {
         kind: Kind::Cluster,
         name: "next pod",
-        checks: type_name::<cluster::successor::Successor>,
+        switch: reconcile::Group::NextPod,
         files: &["cluster/successor.rs"],
         steps: &["RestartPod", "Scale", "DeleteStatefulSet"],
         transitions: &[(Upgrading, Ready), (Scaling, Ready)],
@@ -282,7 +279,7 @@ const GROUPS: &[Group] = &[
     Group {
         kind: Kind::Cluster,
         name: "mounts",
-        checks: type_name::<cluster::ResizeReport>,
+        switch: reconcile::Group::Mounts,
         files: &["cluster/plan/storage/mounts.rs"],
         steps: &["RestartPod", "Scale"],
         transitions: &[(Degraded, Upgrading), (Degraded, Scaling)],
@@ -293,7 +290,7 @@ const GROUPS: &[Group] = &[
     Group {
         kind: Kind::Cluster,
         name: "scaling",
-        checks: type_name::<cluster::Observation>,
+        switch: reconcile::Group::Scaling,
         files: &["cluster/plan/scaling/guards.rs"],
         steps: &[
             "Scale",
@@ -316,7 +313,7 @@ const GROUPS: &[Group] = &[
     Group {
         kind: Kind::Cluster,
         name: "deleted claims",
-        checks: type_name::<cluster::Claim>,
+        switch: reconcile::Group::DeletedClaims,
         files: &["cluster/deleted_claims.rs"],
         steps: &[
             "RestartPod",
@@ -333,7 +330,7 @@ const GROUPS: &[Group] = &[
     Group {
         kind: Kind::Cluster,
         name: "lost node",
-        checks: type_name::<cluster::FailedNode>,
+        switch: reconcile::Group::LostNode,
         files: &["cluster/plan/lost_node.rs"],
         steps: &[
             "RetainVolume",
@@ -353,7 +350,7 @@ const GROUPS: &[Group] = &[
     Group {
         kind: Kind::Topic,
         name: "spec",
-        checks: type_name::<topic::Observation>,
+        switch: reconcile::Group::Spec,
         files: &["topic/guards.rs"],
         steps: &["Claim", "Create", "Empty", "Grow", "Configure"],
         transitions: &[
@@ -376,7 +373,7 @@ const GROUPS: &[Group] = &[
     Group {
         kind: Kind::Connect,
         name: "spec",
-        checks: type_name::<connect::Observation>,
+        switch: reconcile::Group::Spec,
         files: &["connect/guards.rs"],
         steps: &["CreateTopic", "CommitStartOffsets", "Apply", "DeleteWorker"],
         transitions: &[
@@ -395,7 +392,7 @@ const GROUPS: &[Group] = &[
     Group {
         kind: Kind::Connect,
         name: "edit",
-        checks: type_name::<connect::choice::Selection>,
+        switch: reconcile::Group::Edit,
         files: &["connect/choice/selection.rs", "connect/choice/choose.rs"],
         steps: &["CommitStartOffsets", "Apply", "DeleteWorker"],
         transitions: &[(Upgrading, Ready), (Degraded, Ready)],
@@ -409,7 +406,7 @@ const GROUPS: &[Group] = &[
     Group {
         kind: Kind::Connect,
         name: "login",
-        checks: type_name::<Confirmation>,
+        switch: reconcile::Group::Login,
         files: &["access.rs"],
         steps: &["CreateTopic", "CommitStartOffsets", "Apply", "DeleteWorker"],
         transitions: &[(Provisioning, Ready), (Scaling, Ready), (Upgrading, Ready)],
@@ -421,7 +418,7 @@ const GROUPS: &[Group] = &[
     Group {
         kind: Kind::Backup,
         name: "spec",
-        checks: type_name::<backup::Observation>,
+        switch: reconcile::Group::Spec,
         files: &["backup/guards.rs"],
         steps: &["Apply", "Delete"],
         transitions: &[(Pending, Provisioning)],
@@ -435,7 +432,7 @@ const GROUPS: &[Group] = &[
     Group {
         kind: Kind::Backup,
         name: "login",
-        checks: type_name::<Confirmation>,
+        switch: reconcile::Group::Login,
         files: &["access.rs"],
         steps: &["Apply", "Delete"],
         transitions: &[(Provisioning, Ready)],
@@ -447,7 +444,7 @@ const GROUPS: &[Group] = &[
     Group {
         kind: Kind::Restore,
         name: "spec",
-        checks: type_name::<restore::Observation>,
+        switch: reconcile::Group::Spec,
         files: &["restore/guards.rs"],
         steps: &["Apply", "Delete"],
         transitions: &[(Pending, Provisioning), (Ready, Provisioning)],
@@ -461,7 +458,7 @@ const GROUPS: &[Group] = &[
     Group {
         kind: Kind::Restore,
         name: "sinks",
-        checks: type_name::<restore::Findings>,
+        switch: reconcile::Group::Spec,
         files: &["restore/guards.rs"],
         steps: &["Apply", "Delete"],
         transitions: &[(Pending, Provisioning), (Ready, Provisioning)],
@@ -473,7 +470,7 @@ const GROUPS: &[Group] = &[
     Group {
         kind: Kind::Restore,
         name: "login",
-        checks: type_name::<Confirmation>,
+        switch: reconcile::Group::Login,
         files: &["access.rs"],
         steps: &["Apply", "Delete"],
         transitions: &[(Provisioning, Ready)],
@@ -485,8 +482,8 @@ const GROUPS: &[Group] = &[
     Group {
         kind: Kind::User,
         name: "Secret",
-        checks: type_name::<user::Observation>,
-        files: &["user/decide.rs"],
+        switch: reconcile::Group::Secret,
+        files: &["user/guards.rs"],
         steps: &[
             "Apply",
             "StagePassword",
@@ -504,8 +501,8 @@ const GROUPS: &[Group] = &[
     Group {
         kind: Kind::User,
         name: "deletion",
-        checks: type_name::<Confirmation>,
-        files: &["user/decide.rs"],
+        switch: reconcile::Group::Deletion,
+        files: &["user/guards.rs"],
         steps: &["RemoveFinalizer"],
         transitions: &[],
         guards: guards! {

@@ -3,17 +3,16 @@
 use std::collections::BTreeMap;
 
 use chrono::{DateTime, TimeDelta, Utc};
+use rivven_fsm::Kind;
 use rivven_fsm::Phase::{self, Ready, Scaling, Upgrading};
-use rivven_fsm::access::Confirmation;
-use rivven_fsm::change::Variant;
-use rivven_fsm::cluster::Presence;
-use rivven_fsm::connect::guards::GUARD_TABLE;
-use rivven_fsm::connect::placement::FIRST_JOB;
-use rivven_fsm::connect::{Findings, Input, Object, Observation, Role, Step, Subscription, Topics};
-use rivven_fsm::reconcile::{AnyStep, CommonStep, Decision};
-use rivven_fsm::status::{Finding, Status};
-use rivven_fsm::topic::Cluster;
-use rivven_fsm::{Cause, Kind, Reason, Subject};
+use rivven_fsm::access::PolicySync;
+use rivven_fsm::change::PodOptions;
+use rivven_fsm::connect::{
+    FIRST_JOB, GUARD_TABLE, Object, Observation, Role, Step, Subscription, Topics, decide,
+};
+use rivven_fsm::facts::{Cluster, Presence};
+use rivven_fsm::reconcile::{Decision, Meta};
+use rivven_fsm::status::{Cause, Finding, Reason, Status};
 
 use super::catalog::Property::{
     self, CheckedFirst, HaltContainsDamage, HaltNamesFailure, HonestStatus, LoginFirst,
@@ -23,7 +22,7 @@ use super::catalog::Property::{
 use super::jobs;
 use super::run::{Checks, Run};
 use super::worker_settings::{PodSettings, Record};
-use super::workers::{Workers, connector, wanted};
+use super::workers::{Workers, connector, deployed, wanted};
 use super::world::{Event, RECONCILE, SETTLE, Script, World, rounds};
 use crate::common::now;
 use crate::common::values::{
@@ -52,7 +51,6 @@ pub fn a_connect(change: impl FnOnce(&mut Observation)) -> Observation {
 #[derive(Clone)]
 pub struct Connect {
     pub workers: Workers,
-    findings: Findings,
     service: Presence,
     /// The workers whose Deployment lacks a changed setting.
     outdated: Vec<u32>,
@@ -77,11 +75,16 @@ impl Connect {
         let (in_force, chosen, needs_job) =
             self.record.choose(&self.requested, self.is_job_slow, now);
         if needs_job {
-            self.findings.rollout.job.get_or_insert(Presence::Missing);
+            self.workers
+                .o
+                .spec
+                .rollout
+                .job
+                .get_or_insert(Presence::Missing);
         }
         self.workers.look();
-        let seen = &mut self.workers.o;
-        for worker in &mut seen.workers {
+        let observed = &mut self.workers.o;
+        for worker in &mut observed.spec.workers {
             let Some((settings, since)) = self.applied.get(&worker.index) else {
                 continue;
             };
@@ -95,7 +98,8 @@ impl Connect {
         }
         let has_other_settings =
             |index: &u32| self.applied.get(index).is_some_and(|it| it.0 != in_force);
-        for (object, presence) in seen
+        for (object, presence) in observed
+            .spec
             .objects
             .iter_mut()
             .filter(|it| it.1 == Presence::Current)
@@ -105,29 +109,32 @@ impl Connect {
                 *presence = Presence::Drifted;
             }
         }
-        let outcome = chosen.outcome(seen, false, now);
+        let outcome = chosen.outcome(deployed(observed), false, now);
         self.next_record = Record {
-            proven: if outcome.is_proven {
+            last_good: if outcome.is_verified {
                 &self.requested
             } else {
-                &self.record.proven
+                &self.record.last_good
             }
             .clone(),
             attempt: outcome.attempt,
         };
-        self.findings.rollout.refusal = outcome.refusal;
-        self.findings.rollout.outlook = outcome.outlook;
-        if seen.objects[0] == (Object::ConfigMap, Presence::Current)
+        observed.spec.rollout.refusal = outcome.refusal;
+        observed.spec.rollout.outlook = outcome.outlook;
+        if observed.spec.objects[0] == (Object::ConfigMap, Presence::Current)
             && self.next_record != self.record
         {
-            seen.objects[0].1 = Presence::Stale;
+            observed.spec.objects[0].1 = Presence::Stale;
         }
-        seen.objects.push((Object::Service, self.service.clone()));
+        observed
+            .spec
+            .objects
+            .push((Object::Service, self.service.clone()));
         self.in_force = in_force;
     }
 
     fn check_rollout(&self, status: &Status, checks: &mut Checks) {
-        let refusal = self.findings.rollout.refusal.as_ref();
+        let refusal = self.workers.o.spec.rollout.refusal.as_ref();
         let is_halted = refusal.is_some_and(|it| it.reason == Reason::RolloutHalted);
         checks.require_if(
             HaltNamesFailure,
@@ -137,12 +144,12 @@ impl Connect {
         checks.require_if(
             HaltContainsDamage,
             is_halted,
-            self.in_force == self.record.proven,
+            self.in_force == self.record.last_good,
         );
         checks.require_if(
             RollbackCanStart,
-            self.next_record.proven != self.record.proven,
-            !self.next_record.proven.cannot_start,
+            self.next_record.last_good != self.record.last_good,
+            !self.next_record.last_good.cannot_start,
         );
         let fails = status.reason() == Reason::ContainerConfigError && self.workers.o.finalizer;
         let is_late = self
@@ -174,7 +181,7 @@ impl Connect {
     }
 
     fn toggle(&mut self, name: &str) {
-        let all = &mut self.workers.o.requested.connectors;
+        let all = &mut self.workers.o.spec.requested.connectors;
         match all.iter().position(|it| it.id.name == name) {
             Some(index) => drop(all.remove(index)),
             None => all.push(wanted(name)),
@@ -182,7 +189,7 @@ impl Connect {
     }
 
     fn warn(&mut self, n: u32) {
-        let (found, topics) = (&mut self.findings, [text()]);
+        let (found, topics) = (&mut self.workers.o.warnings, [text()]);
         let sink = Subscription::new("group", &topics, None);
         match n {
             0 => found
@@ -192,16 +199,16 @@ impl Connect {
             1 => found.risks = Some(Cause::new(Reason::SinkBehindRetention, text())),
             2 => {
                 found.stale_tables.add("a", "table", "cause", "command");
-                found.connector_warnings = vec![text()];
+                found.connectors = vec![text()];
             }
             3 => found
                 .shared_groups
                 .compare(("s", sink), &topics, ("other", sink)),
             _ => {
-                found.slot_ids = vec![text()];
+                found.abandoned_slots.ids = vec![text()];
                 [
                     found.unreliable_sinks,
-                    found.abandoned_slots,
+                    found.abandoned_slots.descriptions,
                     found.credentials_in_spec,
                 ] = [(); 3].map(|()| vec![text()]);
             }
@@ -214,7 +221,7 @@ impl World for Connect {
     type Step = Step;
 
     const EVENTS: &[Event<Self>] = events! { |w, n|
-        "replicas is set to {n}" => w.workers.o.requested.replicas = n,
+        "replicas is set to {n}" => w.workers.o.spec.requested.replicas = n,
         "a setting changes" => w.outdated = (0..5).collect(),
         "source {n} is added or removed" => w.toggle(SOURCES[n as usize]),
         "source {n} gets a new, finite spec" => {
@@ -223,20 +230,20 @@ impl World for Connect {
         },
         "source {n} becomes continuous" => w.workers.ends.remove(&connector(SOURCES[n as usize])),
         "the source of Job {n} ends" => w.jobs(Workers::complete, n),
-        "the spec becomes invalid" => w.workers.o.requested.problems = vec![text()],
-        "the spec asks for something unsupported" => w.workers.o.requested.unsupported = vec![text()],
-        "the spec asks for something forbidden" => w.workers.o.requested.not_allowed = vec![text()],
-        "a connector is refused" => w.workers.o.requested.connectors[0].refusal = Some(Cause::new(Reason::ConnectorRefused, text())),
+        "the spec becomes invalid" => w.workers.o.spec.requested.problems = vec![text()],
+        "the spec asks for something unsupported" => w.workers.o.spec.requested.unsupported = vec![text()],
+        "the spec asks for something forbidden" => w.workers.o.spec.requested.not_allowed = vec![text()],
+        "a connector is refused" => w.workers.o.spec.requested.connectors[0].refusal = Some(Cause::new(Reason::ConnectorRefused, text())),
         "the topics have yet to be created" => if !w.workers.o.finalizer && w.applied.is_empty() {
-            for it in &mut w.workers.o.requested.connectors { it.refusal = Some(Cause::new(Reason::TopicMissing, text())); }
+            for it in &mut w.workers.o.spec.requested.connectors { it.refusal = Some(Cause::new(Reason::TopicMissing, text())); }
         },
-        "an object is no longer needed" => w.workers.o.leftovers = vec![(Object::NetworkPolicy, text())],
+        "an object is no longer needed" => w.workers.o.spec.leftovers = vec![(Object::NetworkPolicy, text())],
         "a connector fails" => w.workers.failing.insert(connector("b")),
         "paused is set" => w.workers.o.paused = true,
         "the object is deleted with --cascade=orphan" => { w.workers.o.deletion = Some(now()); w.is_orphaning = true; },
         "the object is deleted" => w.workers.o.deletion = Some(now()),
         "the finalizer is removed" => w.workers.o.finalizer = false,
-        "a Secret is deleted" => w.workers.o.prerequisites = secret(Some(false)),
+        "a Secret is deleted" => w.workers.o.spec.prerequisites = secret(Some(false)),
         "somebody else takes the Service's name" => w.service = foreign(),
         "worker {n} is evicted" => w.workers.stop(n, |_| true),
         "Job {n} is evicted" => w.workers.stop(FIRST_JOB + n, |_| true),
@@ -246,17 +253,17 @@ impl World for Connect {
         "a policy refuses the pod settings" => { w.requested.number += 1; w.requested.is_refused = true; },
         "the Job of a check is slow" => w.is_job_slow = true,
         "the pod settings cannot start" => { w.requested.number += 1; w.requested.cannot_start = true; },
-        "the certificate expires" => w.findings.rollout.certificate.get_or_insert_default().expires = Some(now()),
+        "the certificate expires" => w.workers.o.spec.rollout.certificate.get_or_insert_default().expires = Some(now()),
         "a warning of kind {n} applies" => w.warn(n),
-        "a sidecar holds a Job of kind {n}" => jobs::hold(&mut w.findings.jobs, n),
-        "a source packs its changes" => w.findings.has_unrecorded_packs = true,
-        "the proxy lacks the login" => w.findings.login = Confirmation::Pending,
-        "the policy becomes too large" => w.findings.login = Confirmation::LeftOut,
+        "a sidecar holds a Job of kind {n}" => jobs::hold(&mut w.workers.o.jobs, n),
+        "a source packs its changes" => w.workers.o.has_unrecorded_packs = true,
+        "the proxy lacks the login" => w.workers.o.login = PolicySync::Pending,
+        "the policy becomes too large" => w.workers.o.login = PolicySync::LeftOut,
         "the broker stops answering" => w.is_silent = true,
-        "the cluster is upgraded" => w.workers.o.cluster = not_ready(Phase::Upgrading),
-        "the cluster is stopped" => w.workers.o.cluster = stopped(),
-        "the cluster becomes unavailable" => w.workers.o.cluster = unavailable(n),
-        "the cluster bans the namespace" => w.workers.o.cluster = Cluster::NotAllowed,
+        "the cluster is upgraded" => w.workers.o.spec.cluster = not_ready(Phase::Upgrading),
+        "the cluster is stopped" => w.workers.o.spec.cluster = stopped(),
+        "the cluster becomes unavailable" => w.workers.o.spec.cluster = unavailable(n),
+        "the cluster bans the namespace" => w.workers.o.spec.cluster = Cluster::NotAllowed,
     };
     const ACTORS: &[Event<Self>] = events! { |w, n|
         "the controller syncs worker {n}" => w.workers.controller(n),
@@ -312,20 +319,16 @@ impl World for Connect {
 
     fn new() -> Self {
         let mut workers = Workers::new(2, &["a", "b", "c", "sink"]);
-        workers.o.requested.connectors[3].id.role = Role::Sink;
+        workers.o.spec.requested.connectors[3].id.role = Role::Sink;
         workers.ends.insert(connector("d"), 0);
-        let findings = Findings {
-            login: Confirmation::Confirmed,
-            ..Findings::default()
-        };
         let requested = PodSettings {
             number: 0,
             is_refused: false,
             cannot_start: false,
-            variant: Variant::newest(),
+            options: PodOptions::newest(),
         };
         let record = Record {
-            proven: requested.clone(),
+            last_good: requested.clone(),
             attempt: None,
         };
         Self {
@@ -338,7 +341,6 @@ impl World for Connect {
             now: now(),
             is_job_slow: false,
             workers,
-            findings,
             service: Presence::Missing,
             outdated: Vec::new(),
             is_silent: false,
@@ -346,39 +348,31 @@ impl World for Connect {
         }
     }
 
-    fn decide(
-        &mut self,
-        recorded: Option<Phase>,
-        subject: &Subject<'_>,
-        checks: &mut Checks,
-    ) -> Decision<Step> {
-        self.observe(subject.now);
-        let seen = &mut self.workers.o;
-        seen.recorded = recorded;
+    fn decide(&mut self, meta: &Meta, checks: &mut Checks) -> Decision<Step> {
+        self.observe(meta.now);
+        let observed = &mut self.workers.o;
+        observed.meta = meta.clone();
         if self.is_silent {
-            seen.topics = Topics::Unknown { why: text() };
+            observed.spec.topics = Topics::Unknown { why: text() };
         }
-        let decision = Input::new(subject, seen, &self.findings).decision();
-        checks.guards("spec", GUARD_TABLE, seen);
+        let decision = decide(observed);
+        checks.guards("spec", GUARD_TABLE, &observed.spec);
         checks.refusing(
             "login",
             decision.status().blocked_by().last().map(Finding::reason),
         );
         checks.require(RunsOnce, !self.workers.ran_twice);
-        let must_stop = seen.deletion.is_some() || seen.cluster == Cluster::NotAllowed;
+        let must_stop = observed.deletion.is_some() || observed.spec.cluster == Cluster::NotAllowed;
         checks.require_if(
             PauseStopsWrites,
-            seen.paused && !must_stop,
-            matches!(
-                decision.steps(),
-                [] | [AnyStep::Common(CommonStep::RecordPacks)]
-            ),
+            observed.paused && !must_stop,
+            matches!(decision.steps(), [] | [Step::RecordPacks]),
         );
-        if seen.cluster == Cluster::NotAllowed && seen.deletion.is_none() {
-            let mut stops = seen.workers.iter().filter_map(Step::delete);
+        if observed.spec.cluster == Cluster::NotAllowed && observed.deletion.is_none() {
+            let mut stops = observed.spec.workers.iter().filter_map(Step::delete);
             checks.require(
                 WithinPolicy,
-                stops.all(|stop| decision.steps().contains(&AnyStep::Own(stop))),
+                stops.all(|stop| decision.steps().contains(&(stop))),
             );
         }
         let runs = |id| {
@@ -388,15 +382,16 @@ impl World for Connect {
                 .any(|pod| pod.ready && pod.runs.contains(id))
                 && !self.workers.failing.contains(id)
         };
-        let all_run = seen
+        let all_run = observed
+            .spec
             .requested
             .connectors
             .iter()
             .all(|it| it.completed || runs(&it.id));
         checks.require_if(
             HonestStatus,
-            decision.status().phase() == Ready && seen.requested.replicas > 0,
-            all_run && seen.leftovers.is_empty(),
+            decision.status().phase() == Ready && observed.spec.requested.replicas > 0,
+            all_run && observed.spec.leftovers.is_empty(),
         );
         self.check_rollout(decision.status(), checks);
         decision
@@ -404,19 +399,19 @@ impl World for Connect {
 
     fn execute(&mut self, step: &Step, checks: &mut Checks) {
         if let Step::Apply(Object::Worker(index)) = step {
-            let (seen, spec) = (&self.workers.o, &self.workers.o.requested);
+            let (observed, spec) = (&self.workers.o, &self.workers.o.spec.requested);
             checks.require(
                 ValidSpec,
                 spec.problems.is_empty() && spec.unsupported.is_empty(),
             );
             checks.require(
                 WithinPolicy,
-                spec.not_allowed.is_empty() && seen.cluster != Cluster::NotAllowed,
+                spec.not_allowed.is_empty() && observed.spec.cluster != Cluster::NotAllowed,
             );
-            checks.require(PodsCanStart, seen.prerequisites.is_empty());
+            checks.require(PodsCanStart, observed.spec.prerequisites.is_empty());
             checks.require(CheckedFirst, !self.in_force.is_refused);
             checks.require(OnlyOwnObjects, self.service != foreign());
-            checks.require(LoginFirst, self.findings.login == Confirmation::Confirmed);
+            checks.require(LoginFirst, self.workers.o.login == PolicySync::Confirmed);
             self.tried.push(self.in_force.number);
             let before = self
                 .applied
@@ -433,28 +428,30 @@ impl World for Connect {
             Step::DeleteObject {
                 object: Object::NetworkPolicy,
                 ..
-            } => self.workers.o.leftovers.clear(),
+            } => self.workers.o.spec.leftovers.clear(),
+            Step::RecordPacks => self.workers.o.has_unrecorded_packs = false,
+            Step::Job(step) => jobs::end(&mut self.workers.o.jobs, step, true, checks),
             Step::Apply(Object::Service) => self.service = Presence::Current,
-            Step::Apply(Object::CheckJob) => self.findings.rollout.job = Some(Presence::Current),
+            Step::Apply(Object::CheckJob) => {
+                self.workers.o.spec.rollout.job = Some(Presence::Current);
+            }
             _ => checks.require(RunsOnce, self.workers.run(step).is_ok()),
         }
     }
 
-    fn execute_common(&mut self, step: &CommonStep, checks: &mut Checks) {
-        match step {
-            CommonStep::RecordPacks => self.findings.has_unrecorded_packs = false,
-            _ => jobs::end(&mut self.findings.jobs, step, true, checks),
-        }
-    }
-
     fn unconfirmed(&self) -> Vec<&'static str> {
-        self.findings
+        self.workers
+            .o
+            .warnings
             .undelivered
             .iter()
             .map(|_| "rivven.io/undelivered")
             .chain(
-                self.findings
-                    .slot_ids
+                self.workers
+                    .o
+                    .warnings
+                    .abandoned_slots
+                    .ids
                     .iter()
                     .map(|_| rivven_fsm::status::Confirmation::SLOTS),
             )
@@ -463,9 +460,13 @@ impl World for Connect {
     }
 
     fn repair(&mut self) {
-        let seen = &mut self.workers.o;
-        (seen.cluster, seen.paused, seen.prerequisites) = (ready_cluster(1), false, Vec::new());
-        let spec = &mut seen.requested;
+        let observed = &mut self.workers.o;
+        (
+            observed.spec.cluster,
+            observed.paused,
+            observed.spec.prerequisites,
+        ) = (ready_cluster(1), false, Vec::new());
+        let spec = &mut observed.spec.requested;
         [spec.problems, spec.unsupported, spec.not_allowed] = Default::default();
         for it in &mut spec.connectors {
             it.refusal = None;
@@ -474,7 +475,10 @@ impl World for Connect {
         self.requested.is_refused = false;
         self.requested.number += u32::from(std::mem::take(&mut self.requested.cannot_start));
         self.is_job_slow = false;
-        (self.findings, self.is_silent) = (Self::new().findings, false);
+        self.is_silent = false;
+        let observed = &mut self.workers.o;
+        (observed.spec.rollout, observed.warnings, observed.jobs) = Default::default();
+        (observed.login, observed.has_unrecorded_packs) = (PolicySync::Confirmed, false);
         if self.service == foreign() {
             self.service = Presence::Missing;
         }
@@ -493,12 +497,12 @@ impl World for Connect {
         self.requested != before.requested
             || self.record != before.record
             || self.applied != before.applied
-            || self.findings.rollout.job != before.findings.rollout.job
+            || self.workers.o.spec.rollout.job != before.workers.o.spec.rollout.job
             || self.workers.pods != before.workers.pods
             || self.workers.deployments != before.workers.deployments
             || self.workers.ledger != before.workers.ledger
-            || self.workers.o.requested != before.workers.o.requested
-            || self.workers.o.cluster != before.workers.o.cluster
+            || self.workers.o.spec.requested != before.workers.o.spec.requested
+            || self.workers.o.spec.cluster != before.workers.o.spec.cluster
             || self.workers.o.paused != before.workers.o.paused
             || self.workers.o.finalizer != before.workers.o.finalizer
     }

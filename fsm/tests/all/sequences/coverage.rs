@@ -203,15 +203,24 @@ fn the_catalog_has_every_listed_guard_and_only_legal_transitions() {
             "next pod",
             reasons(cluster::successor::GUARD_TABLE),
         ),
-        (Kind::Topic, "spec", reasons(topic::guards::GUARD_TABLE)),
-        (Kind::Connect, "spec", reasons(connect::guards::GUARD_TABLE)),
-        (Kind::Backup, "spec", reasons(backup::guards::GUARD_TABLE)),
-        (Kind::Restore, "spec", reasons(restore::guards::GUARD_TABLE)),
+        (Kind::Topic, "spec", reasons(topic::GUARD_TABLE)),
+        (Kind::Connect, "spec", reasons(connect::GUARD_TABLE)),
+        (Kind::Backup, "spec", reasons(backup::GUARD_TABLE)),
     ] {
         let group = groups(kind).find(|group| group.name == name).unwrap();
         let described: Vec<_> = group.guards.iter().map(|guard| guard.0).collect();
         assert_eq!(described, listed, "{kind} {name}: update catalog.rs");
     }
+    let of_restores = groups(Kind::Restore).filter(|it| matches!(it.name, "spec" | "sinks"));
+    let described: Vec<_> = of_restores
+        .flat_map(|it| it.guards)
+        .map(|it| it.0)
+        .collect();
+    assert_eq!(
+        described,
+        reasons(restore::GUARD_TABLE),
+        "update catalog.rs"
+    );
     for group in Kind::ALL.into_iter().flat_map(groups) {
         for (from, to) in group.transitions {
             assert!(

@@ -73,7 +73,7 @@ const CORRECTION: Event<Cluster> = ("the wrong settings are taken back", |w, _| 
     }
 });
 
-const WINDOW: Event<Cluster> = ("the window opens", |w, _| w.objects.windows.clear());
+const WINDOW: Event<Cluster> = ("the window opens", |w, _| w.objects.spec.windows.clear());
 
 #[derive(Clone, Debug)]
 struct Edit {
@@ -103,7 +103,7 @@ fn edit() -> impl Strategy<Value = Edit> {
 /// Only a person can decide what happens to the volume of a removed broker that is requested again.
 fn asks_about_removed_broker(run: &mut Run<Cluster>) -> bool {
     let world = &run.world;
-    let has_returned = (0..world.objects.replicas)
+    let has_returned = (0..world.objects.spec.replicas)
         .any(|n| !world.is_member(n) && world.process(n).members.is_some());
     has_returned && run.reconcile(None).status().reason() == Reason::StaleVolume
 }
@@ -143,7 +143,7 @@ fn the_last_valid_spec_alone_makes_a_cluster_ready() {
         run.event(&CORRECTION, 0);
         if !run.world.is_clustered() && run.world.serves_expired(0) {
             // It is an outage, so its repair waits for no window.
-            expiries.set(expiries.get() + u32::from(!run.world.objects.windows.is_empty()));
+            expiries.set(expiries.get() + u32::from(!run.world.objects.spec.windows.is_empty()));
             run.play(None, MAX_RECONCILES);
             run.checks.require(
                 EditsCanBeCorrected,
@@ -241,7 +241,11 @@ fn a_mistyped_version_is_taken_back_at_any_point_of_a_rollout() {
         ]);
         run.event(&CORRECTION, 0);
         run.script(&[RECONCILE]);
-        assert_eq!(run.world.objects.admission.refusals(), [], "{count}");
+        assert_eq!(
+            run.world.objects.admission.outcome.refusals(),
+            [],
+            "{count}"
+        );
     }
 }
 
@@ -257,5 +261,5 @@ fn a_version_that_starts_after_its_halt_cannot_be_taken_back() {
     (0..3).for_each(|_| run.react());
     run.script(&[RECONCILE, ("the version falls", 0), RECONCILE]);
     run.assert_safe("a downgrade");
-    assert_ne!(run.world.objects.admission.refusals(), []);
+    assert_ne!(run.world.objects.admission.outcome.refusals(), []);
 }

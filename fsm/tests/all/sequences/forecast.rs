@@ -4,12 +4,14 @@ use std::time::Duration;
 
 use rivven_fsm::cluster::Step;
 use rivven_fsm::cluster::forecast::{Event, Forecast, simulate};
+use rivven_fsm::reconcile::ReconcileStep;
 use rivven_fsm::status::ConditionType;
 
 use super::catalog::Property::ForecastComesTrue;
 use super::cluster::{Cluster, RELEASED, SETTING, STORAGE, replicas};
 use super::run::{MAX_RECONCILES, Run};
 use super::world::{SETTLE, Script, minutes, rounds};
+use crate::common::decide::Foreground;
 
 const STOP: (&str, u32) = ("stopped is toggled", 0);
 
@@ -36,8 +38,8 @@ fn forecast(run: &mut Run<Cluster>) -> Forecast {
     // The world learns what its brokers can do only at the end of its first observation.
     run.world.observe(&mut run.checks);
     let mut seen = run.world.observe(&mut run.checks);
-    seen.recorded = run.recorded;
-    simulate(&seen, &run.world.operations, run.world.objects.seen_at)
+    seen.meta.last_phase = run.recorded;
+    simulate(&seen)
 }
 
 /// Describes the steps that brokers or clients notice, without the uids that no forecast knows.
@@ -62,14 +64,14 @@ fn noticed(step: &Step) -> Option<(&'static str, u64)> {
 
 fn play(run: &mut Run<Cluster>) {
     let predicted = forecast(run);
-    let has_plan = run.world.objects.stateful_set.is_some();
+    let has_plan = run.world.objects.objects.stateful_set.is_some();
     let (mut done, mut plan, mut has_downtime) = (Vec::new(), None, false);
     for _ in 0..MAX_RECONCILES {
         run.checks.forecast = plan.is_none();
         let decision = run.reconcile(None);
         let status = decision.status();
         plan.get_or_insert_with(|| status.plan().to_vec());
-        done.extend(decision.own_steps().filter_map(noticed));
+        done.extend(decision.foreground().filter_map(noticed));
         has_downtime |= status.condition(ConditionType::DowntimeExpected).is_some();
         if run.is_gone || status.is_finished() && decision.steps().is_empty() {
             break;
@@ -120,7 +122,7 @@ fn the_forecast_comes_true_from_any_point_of_a_change() {
             // Only a StatefulSet says which pods are outdated, and there is none while it is recreated.
             let world = &run.world;
             let is_outdated = world.process(0).template != world.template;
-            if world.objects.stateful_set.is_some() || !is_outdated {
+            if world.objects.objects.stateful_set.is_some() || !is_outdated {
                 let mut rest = run.clone();
                 play(&mut rest);
                 rest.assert_safe(format_args!("{change:?} after {count} rounds"));
@@ -145,8 +147,8 @@ fn the_forecast_names_the_time_at_which_a_waiting_restart_runs() {
     };
     run.script(&[minutes(12 * 60 - 1)]);
     assert_eq!(run.reconcile(None).steps(), []);
-    let at = run.world.objects.seen_at;
+    let at = run.world.objects.meta.now;
     assert!((at..at + Duration::from_mins(1)).contains(&until));
     run.script(&[minutes(1)]);
-    assert!(run.reconcile(None).own_steps().any(Step::is_disruptive));
+    assert!(run.reconcile(None).foreground().any(Step::is_disruptive));
 }

@@ -1,7 +1,7 @@
 //! The Jobs that an injected container keeps from ending.
 
-use rivven_fsm::reconcile::CommonStep;
-use rivven_fsm::{Held, Jobs};
+use rivven_fsm::facts::{Held, Jobs};
+use rivven_fsm::reconcile::JobStep;
 
 use super::catalog::Property::{ResultsAreRecorded, RunsOnce};
 use super::run::Checks;
@@ -23,15 +23,15 @@ pub fn hold(jobs: &mut Jobs, n: u32) {
 }
 
 /// `is_stored`: the result would outlast the Job's pod.
-pub fn end(jobs: &mut Jobs, step: &CommonStep, is_stored: bool, checks: &mut Checks) {
+pub fn end(jobs: &mut Jobs, step: &JobStep, is_stored: bool, checks: &mut Checks) {
     match (jobs.held.pop(), step) {
-        (Some(Held::Failed { .. }), CommonStep::StopAttempt { .. }) => {}
-        (Some(Held::Succeeded { .. }), CommonStep::SuspendJob { .. })
+        (Some(Held::Failed { .. }), JobStep::StopAttempt { .. }) => {}
+        (Some(Held::Succeeded { .. }), JobStep::SuspendJob { .. })
         | (
             Some(Held::Succeeded {
                 is_record: false, ..
             }),
-            CommonStep::DeleteJob { .. },
+            JobStep::DeleteJob { .. },
         ) => {
             checks.require(ResultsAreRecorded, is_stored);
         }

@@ -1,4 +1,4 @@
-//! Property tests of `Input::decision`, which the operator calls, for all six kinds.
+//! Property tests of `decide`, which the operator calls, for all six kinds.
 //!
 //! Proptest draws events, and the order in which the operator and the other actors react to them. Each
 //! kind has a small [`World`] that carries out the steps and checks the properties in [`catalog`].
@@ -26,13 +26,13 @@ mod jobs;
 mod necessity;
 mod owners;
 pub mod pipeline;
-mod restore;
+pub mod restore;
 pub mod run;
 mod search;
 mod status;
 mod steps;
 pub mod topic;
-mod user;
+pub mod user;
 pub mod worker_settings;
 pub mod workers;
 pub mod world;

@@ -1,7 +1,7 @@
 //! `cargo xtask guards`: switches off one guard at a time, and searches for a sequence that shows why
 //! it is needed.
 
-use rivven_fsm::guard::OFF;
+use rivven_fsm::reconcile::OFF;
 
 use super::catalog::{Purpose, groups};
 use super::search::{each_event, with_faults};
@@ -28,7 +28,7 @@ fn account_groups<W: World>(runs: fn(&str) -> bool) -> Vec<Result<String, String
                 continue;
             }
             println!("\nWithout {guard}");
-            OFF.set(Some(((group.checks)(), *reason)));
+            OFF.set(Some((group.switch, *reason)));
             let trace = match purpose {
                 Purpose::Upholds(it) => each_event::<W>(Some(*it))
                     .err()

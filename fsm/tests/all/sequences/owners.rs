@@ -1,8 +1,8 @@
 //! The objects that name one topic, and the rules between them.
 
 use chrono::TimeDelta;
+use rivven_fsm::facts::{Claimant, Ownership};
 use rivven_fsm::retention::{Config, Kept, topic_limits};
-use rivven_fsm::topic::{Claimant, Ownership};
 
 use super::catalog::Property::{OnlyOwnersExpire, OwnerKeepsTopic};
 use super::run::Checks;

@@ -4,14 +4,15 @@ use std::panic::Location;
 use std::time::Duration;
 
 use chrono::TimeDelta;
-use rivven_fsm::reconcile::{AnyStep, Decision, Guard, HasRules};
+use rivven_fsm::reconcile::{Decision, Guard, Meta, ReconcileStep};
 use rivven_fsm::status::{ConditionType, Reason, Status};
-use rivven_fsm::{Kind, Phase, Subject};
+use rivven_fsm::{Kind, Phase};
 
 use super::catalog::Property::{self, Convergence, HonestStatus, LegalTransitions};
 use super::coverage::{Coverage, Item};
 use super::world::{Event, FAILURE, RECONCILE, SETTLE, World, minutes, rounds};
 use super::{status, steps};
+use crate::common::decide::Foreground;
 use crate::common::{Random, now};
 
 pub const MAX_RECONCILES: usize = 150;
@@ -73,7 +74,7 @@ impl Checks {
             group,
             guards
                 .iter()
-                .filter_map(|guard| Some(guard.check(observed)?.reason())),
+                .filter_map(|guard| Some(guard.check(observed)?.reason)),
         );
     }
 }
@@ -95,7 +96,7 @@ pub enum Turn {
 #[derive(Clone)]
 pub struct Run<W> {
     pub world: W,
-    subject: Subject<'static>,
+    meta: Meta,
     pub recorded: Option<Phase>,
     pub is_gone: bool,
     /// The number of consecutive decisions that had nothing to do.
@@ -110,12 +111,13 @@ pub struct Run<W> {
 
 impl<W: World> Run<W> {
     pub fn new(only: Option<Property>, trace: Option<Vec<String>>) -> Self {
-        let mut subject = Subject::default();
-        (subject.key, subject.now) = (("default", "x"), now());
-        subject.missing_cluster = Some("RivvenCluster default/c does not exist".to_owned());
+        let meta = Meta {
+            missing_cluster: Some("RivvenCluster default/c does not exist".to_owned()),
+            ..crate::common::decide::meta(now())
+        };
         Self {
             world: W::new(),
-            subject,
+            meta,
             recorded: None,
             is_gone: false,
             idle: 0,
@@ -217,7 +219,7 @@ impl<W: World> Run<W> {
             if actor < W::ACTORS.len() {
                 (0..5).for_each(|n| self.turn(Turn::Actor(actor, n)));
             } else if !self.has_ended() {
-                steps.extend(self.reconcile(None).own_steps().cloned());
+                steps.extend(self.reconcile(None).foreground().cloned());
             }
         }
         steps
@@ -233,8 +235,8 @@ impl<W: World> Run<W> {
     }
 
     fn pass(&mut self, time: TimeDelta) {
-        self.subject.now += time;
-        self.world.set_time(self.subject.now);
+        self.meta.now += time;
+        self.world.set_time(self.meta.now);
     }
 
     /// Plays until the object is finished, without a person.
@@ -268,11 +270,8 @@ impl<W: World> Run<W> {
             self.react();
             // A finished object is reconciled once more, to show that it stays so.
             let is_finished = decision.status().is_finished();
-            // The common steps write to watched objects.
-            let has_written = decision
-                .steps()
-                .iter()
-                .any(|it| matches!(it, AnyStep::Common(_)));
+            // The background steps write to watched objects.
+            let has_written = decision.steps().iter().any(|it| it.policy().is_background);
             if is_finished
                 || has_written
                 || self.has_ended()
@@ -329,13 +328,12 @@ impl<W: World> Run<W> {
     /// Follows the operator's loop: the status first, and then the steps until one fails.
     pub fn reconcile(&mut self, failure: Option<(usize, bool)>) -> Decision<W::Step> {
         self.pass(TimeDelta::seconds(1));
-        self.subject.is_orphaning = self.world.is_orphaning();
-        let decision = self
-            .world
-            .decide(self.recorded, &self.subject, &mut self.checks);
+        self.meta.last_phase = self.recorded;
+        self.meta.is_orphaning = self.world.is_orphaning();
+        let decision = self.world.decide(&self.meta, &mut self.checks);
         self.record(&decision, decision.status());
-        if self.subject.is_orphaning && W::KIND != Kind::Cluster {
-            let mut names = decision.steps().iter().map(|it| it.rules().name);
+        if self.meta.is_orphaning && W::KIND != Kind::Cluster {
+            let mut names = decision.steps().iter().map(ReconcileStep::name);
             self.checks.require(
                 Property::OrphansStay,
                 names.all(|it| matches!(it, "HandOver" | "RemoveFinalizer")),
@@ -370,13 +368,10 @@ impl<W: World> Run<W> {
             let failure = failure.filter(|(at, _)| *at == index);
             self.log(|| format!("    step {step:?}"));
             if failure.is_none_or(|(_, takes_effect)| takes_effect) {
-                self.coverage.count(Item::Step(step.rules().name));
-                match step {
-                    AnyStep::Own(step) => self.world.execute(step, &mut self.checks),
-                    AnyStep::Common(step) => self.world.execute_common(step, &mut self.checks),
-                }
+                self.coverage.count(Item::Step(step.name()));
+                self.world.execute(step, &mut self.checks);
             }
-            if let Some((_, takes_effect)) = failure.filter(|_| !step.rules().blocks_nothing) {
+            if let Some((_, takes_effect)) = failure.filter(|_| !step.policy().is_background) {
                 let error = if takes_effect {
                     "the reply was lost"
                 } else {

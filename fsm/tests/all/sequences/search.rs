@@ -207,9 +207,9 @@ fn explain<W: World>(
     };
     // A violation proves nothing about a guard if it also happens with that guard.
     #[cfg(feature = "guard-switch")]
-    if let Some(off) = rivven_fsm::guard::OFF.take() {
+    if let Some(off) = rivven_fsm::reconcile::OFF.take() {
         replay().assert_safe("with all guards");
-        rivven_fsm::guard::OFF.set(Some(off));
+        rivven_fsm::reconcile::OFF.set(Some(off));
     }
     let run = replay();
     let Some(property) = run.checks.violated else {

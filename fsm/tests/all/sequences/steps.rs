@@ -1,6 +1,6 @@
 //! The properties of steps that hold for all kinds.
 
-use rivven_fsm::reconcile::{Decision, HasRules};
+use rivven_fsm::reconcile::{Decision, ReconcileStep};
 
 use super::catalog::Property::{HarmNeedsLiveRead, LegalTransitions};
 use super::run::Checks;
@@ -17,10 +17,10 @@ fn can_harm(step: &str) -> Option<bool> {
     }
 }
 
-pub fn check<S: HasRules>(decision: &Decision<S>, checks: &mut Checks) {
+pub fn check<S: ReconcileStep>(decision: &Decision<S>, checks: &mut Checks) {
     for step in decision.steps() {
-        let rules = step.rules();
-        if let Some(can_harm) = can_harm(rules.name) {
+        let policy = step.policy();
+        if let Some(can_harm) = can_harm(policy.name) {
             checks.require(
                 HarmNeedsLiveRead,
                 decision.needs_live_read(step) == can_harm,
@@ -28,7 +28,7 @@ pub fn check<S: HasRules>(decision: &Decision<S>, checks: &mut Checks) {
         }
         checks.require(
             LegalTransitions,
-            rules.removes_finalizer == (rules.name == "RemoveFinalizer"),
+            policy.removes_finalizer == (policy.name == "RemoveFinalizer"),
         );
     }
 }

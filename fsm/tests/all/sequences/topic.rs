@@ -3,15 +3,15 @@
 use std::collections::BTreeMap;
 
 use chrono::{DateTime, TimeDelta, Utc};
+use rivven_fsm::Kind;
 use rivven_fsm::Phase::{self, Ready, Scaling, Upgrading};
-use rivven_fsm::access::{Confirmation, TopicRules};
-use rivven_fsm::reconcile::{AnyStep, Decision};
-use rivven_fsm::status::Status;
-use rivven_fsm::topic::guards::GUARD_TABLE;
+use rivven_fsm::access::{PolicySync, TopicRules};
+use rivven_fsm::facts::Cluster;
+use rivven_fsm::reconcile::{Decision, Meta};
+use rivven_fsm::status::{Cause, Reason, Status};
 use rivven_fsm::topic::{
-    Acls, Adoption, Cluster, Deletion, Findings, Heir, Input, Observation, Reported, Step,
+    Acls, Adoption, Deletion, GUARD_TABLE, NextOwner, Observation, Reported, Step, decide,
 };
-use rivven_fsm::{Cause, Kind, Reason, Subject};
 
 use super::catalog::Property::{
     self, HonestStatus, OnlyOwnObjects, OnlyOwnersExpire, OwnerKeepsTopic, RecordsStay, ValidSpec,
@@ -37,8 +37,7 @@ pub struct Stored {
 
 #[derive(Clone)]
 pub struct Topic {
-    pub seen: Observation,
-    findings: Findings,
+    pub observed: Observation,
     owners: Owners,
     adoption: Adoption,
     pub stored: Option<Stored>,
@@ -58,18 +57,20 @@ fn deletes_records(config: &BTreeMap<String, String>) -> bool {
 
 impl Topic {
     fn observe_owners(&mut self) {
-        let (seen, own) = (&mut self.seen, &mut self.owners.own);
-        own.is_permitted = seen.cluster != Cluster::NotAllowed;
-        own.is_marked = seen.is_marked() || !own.is_permitted && seen.mark.is_some();
-        own.is_deleted = seen.deletion.is_some();
-        self.adoption.has_had_topic = seen.mark.is_some();
+        let (observed, own) = (&mut self.observed, &mut self.owners.own);
+        own.is_permitted = observed.cluster != Cluster::NotAllowed;
+        own.is_marked =
+            observed.is_marked() || !own.is_permitted && observed.owners.owned_on_cluster.is_some();
+        own.is_deleted = observed.deletion.is_some();
+        self.adoption.has_had_topic = observed.owners.owned_on_cluster.is_some();
         self.adoption.is_in_cluster_namespace = own.is_in_cluster_namespace;
-        (self.adoption.created_at, self.findings.created_at) = (own.created_at, own.created_at);
-        seen.adopt = self.adoption.is_wanted();
-        seen.adoptable = self.adoption.is_allowed(&seen.requested.topic);
+        (self.adoption.created_at, observed.created_at) = (own.created_at, own.created_at);
+        observed.adopt = self.adoption.is_wanted();
+        observed.adoptable = self.adoption.is_allowed(&observed.requested.topic);
         let ownership = self.owners.seen_by(&self.owners.own);
-        (seen.older, self.findings.rival) = (ownership.other_owner(), ownership.rival());
-        seen.heir = ownership.heir().map(|it| Heir {
+        (observed.owners.other_owner, observed.owners.competing_owner) =
+            (ownership.other_owner(), ownership.competing_owner());
+        observed.owners.next_owner = ownership.next_owner().map(|it| NextOwner {
             name: it.name.clone(),
             uid: text(),
         });
@@ -79,7 +80,7 @@ impl Topic {
     fn consents(&self) -> (bool, bool) {
         let it = &self.adoption;
         let is_empty = it.created_for_connect_at > Some(now() - TimeDelta::minutes(5));
-        let is_own = is_empty && self.seen.mark.is_none();
+        let is_own = is_empty && self.observed.owners.owned_on_cluster.is_none();
         let is_given = matches!(it.adoptable_topics.as_deref(), None | Some(ADOPTABLE));
         (
             it.is_requested || is_own,
@@ -88,12 +89,12 @@ impl Topic {
     }
 
     fn check_steps(&self, decision: &Decision<Step>, checks: &mut Checks) {
-        let seen = &self.seen;
+        let observed = &self.observed;
         for step in decision.steps() {
-            if let AnyStep::Own(Step::Configure { entries }) = step {
-                let has_records = seen.adopt || seen.has_served();
+            if let Step::Configure { entries } = step {
+                let has_records = observed.adopt || observed.has_served();
                 let broker_expires = matches!(
-                    seen.cluster,
+                    observed.cluster,
                     Cluster::Ready {
                         replicates: true,
                         ..
@@ -112,11 +113,11 @@ impl Topic {
         }
         // No watch reports that a connect has recorded the topic, which it does only around their creation.
         let is_refused = decision.status().reason() == Reason::TopicExists;
-        let is_at_rest =
-            decision.steps().is_empty() && seen.recorded == Some(decision.status().phase());
+        let is_at_rest = decision.steps().is_empty()
+            && observed.meta.last_phase == Some(decision.status().phase());
         checks.require_if(
             Property::Convergence,
-            is_at_rest && (is_refused || seen.recorded == Some(Ready)),
+            is_at_rest && (is_refused || observed.meta.last_phase == Some(Ready)),
             decision.requeue().is_some() == (is_refused && self.now < now() + Adoption::WINDOW),
         );
     }
@@ -156,13 +157,13 @@ impl World for Topic {
     type Step = Step;
 
     const EVENTS: &[Event<Self>] = events! { |w, n|
-        "a partition is added" => w.seen.requested.partitions += 1,
-        "partitions is set to 1" => w.seen.requested.partitions = 1,
-        "replicationFactor is set to {n} + 1" => w.seen.requested.replication = n + 1,
-        "a setting becomes {n}" => w.seen.requested.config.insert("retention.ms".to_owned(), n.to_string()),
-        "compaction is requested" => w.seen.requested.config.insert("cleanup.policy".to_owned(), "compact".to_owned()),
-        "the spec becomes invalid" => w.seen.requested.problems = vec![text()],
-        "access rules are added" => (w.seen.acls, w.findings.rules) = (Acls::Written, Some(unconfirmed_rules())),
+        "a partition is added" => w.observed.requested.partitions += 1,
+        "partitions is set to 1" => w.observed.requested.partitions = 1,
+        "replicationFactor is set to {n} + 1" => w.observed.requested.replication = n + 1,
+        "a setting becomes {n}" => w.observed.requested.config.insert("retention.ms".to_owned(), n.to_string()),
+        "compaction is requested" => w.observed.requested.config.insert("cleanup.policy".to_owned(), "compact".to_owned()),
+        "the spec becomes invalid" => w.observed.requested.problems = vec![text()],
+        "access rules are added" => (w.observed.acls, w.observed.rules) = (Acls::Written, Some(unconfirmed_rules())),
         "adoption is toggled" => w.adoption.is_requested ^= true,
         "the cluster's owner forbids adoption" => w.adoption.adoptable_topics = Some("tt,u".to_owned()),
         "the cluster's owner allows adoption" => w.adoption.adoptable_topics = Some(ADOPTABLE.to_owned()),
@@ -171,39 +172,39 @@ impl World for Topic {
             w.stored = Some(Stored { partitions: 3, replicas: 1, ..Stored::default() });
             w.adoption.created_for_connect_at = Some(now() - TimeDelta::minutes((2 * n).into()));
         },
-        "the object is deleted with its topic" => w.seen.deletion = Some(Deletion { requested_at: w.now, delete_topic: true }),
-        "the object is deleted" => w.seen.deletion = Some(Deletion { requested_at: w.now, delete_topic: n > 0 }),
-        "the object is deleted with --cascade=orphan" => (w.seen.deletion, w.is_orphaning) = (Some(Deletion { requested_at: w.now, delete_topic: true }), true),
-        "the finalizer is removed" => w.seen.finalizer = false,
+        "the object is deleted with its topic" => w.observed.deletion = Some(Deletion { requested_at: w.now, delete_topic: true }),
+        "the object is deleted" => w.observed.deletion = Some(Deletion { requested_at: w.now, delete_topic: n > 0 }),
+        "the object is deleted with --cascade=orphan" => (w.observed.deletion, w.is_orphaning) = (Some(Deletion { requested_at: w.now, delete_topic: true }), true),
+        "the finalizer is removed" => w.observed.finalizer = false,
         "an older object of kind {n} names the topic" => w.owners.add(n, -1),
         "a newer object of kind {n} names the topic" => w.owners.add(n, 1),
         "another namespace is allowed or banned" => if let Some(it) = w.owners.others.last_mut() { it.is_permitted ^= !it.is_in_cluster_namespace; },
         "another object is deleted" => if let Some(it) = w.owners.others.first_mut() { it.is_deleted = true; },
-        "a namespace becomes unreadable" => w.seen.unread = Some(text()),
+        "a namespace becomes unreadable" => w.observed.unread = Some(text()),
         "a client creates the topic" => w.stored.get_or_insert(Stored { partitions: 3, replicas: 1, ..Stored::default() }),
         // The operator takes its claim back when its own creation fails.
         "a client creates the topic just before the operator" => if w.stored.is_none() {
             w.stored = Some(Stored { partitions: 1, replicas: 1, ..Stored::default() });
-            w.seen.mark = None;
+            w.observed.owners.owned_on_cluster = None;
         },
         "an earlier topic has left records" => w.has_leftovers = true,
         "a client deletes the topic" => w.stored = None,
         "the broker forgets the settings" => if let Some(it) = &mut w.stored { it.config.clear(); },
         "the broker stops answering" => w.is_silent = true,
-        "the cluster has {n} + 1 brokers" => w.seen.cluster = ready_cluster(n + 1),
-        "the cluster is replaced" => if let Cluster::Ready { uid, .. } = &mut w.seen.cluster { uid.push('2'); },
-        "the cluster is upgraded" => w.seen.cluster = not_ready(Phase::Upgrading),
-        "the cluster is stopped" => w.seen.cluster = stopped(),
-        "the cluster becomes unavailable" => w.seen.cluster = unavailable(n),
+        "the cluster has {n} + 1 brokers" => w.observed.cluster = ready_cluster(n + 1),
+        "the cluster is replaced" => if let Cluster::Ready { uid, .. } = &mut w.observed.cluster { uid.push('2'); },
+        "the cluster is upgraded" => w.observed.cluster = not_ready(Phase::Upgrading),
+        "the cluster is stopped" => w.observed.cluster = stopped(),
+        "the cluster becomes unavailable" => w.observed.cluster = unavailable(n),
         "the cluster withholds the name" => {
-            w.seen.cluster = Cluster::NotAllowed;
-            w.findings.withheld = Some(Cause::new(Reason::NameNotAllowed, text()));
+            w.observed.cluster = Cluster::NotAllowed;
+            w.observed.withheld = Some(Cause::new(Reason::NameNotAllowed, text()));
         },
-        "retention waits for a backup" => w.findings.hold = Some(Cause::new(Reason::WaitingForBackup, text())),
+        "retention waits for a backup" => w.observed.retention.hold = Some(Cause::new(Reason::WaitingForBackup, text())),
     };
     const ACTORS: &[Event<Self>] = &[("the proxy confirms the rules", |w, _| {
-        if let Some(rules) = &mut w.findings.rules {
-            rules.confirmation = Confirmation::Confirmed;
+        if let Some(rules) = &mut w.observed.rules {
+            rules.confirmation = PolicySync::Confirmed;
         }
     })];
     const STARTS: &[Script] = &[
@@ -248,9 +249,9 @@ impl World for Topic {
 
     fn new() -> Self {
         Self {
-            seen: a_topic(|it| {
+            observed: a_topic(|it| {
                 it.finalizer = false;
-                it.mark = None;
+                it.owners.owned_on_cluster = None;
                 // A spec has defaults for all of these.
                 let config = [
                     ("cleanup.policy", "delete"),
@@ -261,7 +262,6 @@ impl World for Topic {
                     .config
                     .extend(config.map(|(key, value)| (key.to_owned(), value.to_owned())));
             }),
-            findings: Findings::default(),
             owners: Owners {
                 own: claimant(NAMESPACES[0], 0),
                 others: Vec::new(),
@@ -275,17 +275,12 @@ impl World for Topic {
         }
     }
 
-    fn decide(
-        &mut self,
-        recorded: Option<Phase>,
-        subject: &Subject<'_>,
-        checks: &mut Checks,
-    ) -> Decision<Step> {
+    fn decide(&mut self, meta: &Meta, checks: &mut Checks) -> Decision<Step> {
         self.observe_owners();
-        let seen = &mut self.seen;
-        seen.recorded = recorded;
-        seen.reported = match &self.stored {
-            _ if !matches!(seen.cluster, Cluster::Ready { .. }) => Reported::NotAsked,
+        let observed = &mut self.observed;
+        observed.meta = meta.clone();
+        observed.reported = match &self.stored {
+            _ if !matches!(observed.cluster, Cluster::Ready { .. }) => Reported::NotAsked,
             _ if self.is_silent => Reported::Unknown { why: text() },
             None => Reported::Absent,
             Some(it) if it.has_old_records => Reported::LeftOver {
@@ -297,9 +292,9 @@ impl World for Topic {
                 config: it.config.clone(),
             },
         };
-        let decision = Input::new(subject, seen, &self.findings).decision();
-        checks.guards("spec", GUARD_TABLE, seen);
-        let spec = &seen.requested;
+        let decision = decide(observed);
+        checks.guards("spec", GUARD_TABLE, observed);
+        let spec = &observed.requested;
         let matches = |it: &Stored| {
             (it.partitions, it.replicas, &it.config)
                 == (spec.partitions, spec.replication, &spec.config)
@@ -314,8 +309,8 @@ impl World for Topic {
         checks.require_if(
             OnlyOwnersExpire,
             decision.status().phase() == Ready
-                && seen.older.is_none()
-                && self.findings.rival.is_some()
+                && observed.owners.other_owner.is_none()
+                && observed.owners.competing_owner.is_some()
                 && decision.status().is_finished(),
             !self.stored.iter().any(|it| deletes_records(&it.config)),
         );
@@ -327,21 +322,23 @@ impl World for Topic {
     fn execute(&mut self, step: &Step, checks: &mut Checks) {
         let (is_wanted, is_given) = self.consents();
         let is_shared = self.owners.has_other_owner();
-        let seen = &mut self.seen;
-        let is_ours =
-            matches!(&seen.cluster, Cluster::Ready { uid, .. } if seen.mark.as_ref() == Some(uid));
+        let observed = &mut self.observed;
+        let is_ours = matches!(&observed.cluster, Cluster::Ready { uid, .. } if observed.owners.owned_on_cluster.as_ref() == Some(uid));
         if step.asks_broker() {
             checks.require_if(
                 RecordsStay,
-                seen.deletion.is_some(),
+                observed.deletion.is_some(),
                 *step == Step::DeleteTopic,
             );
-            checks.require(OnlyOwnObjects, is_ours && seen.older.is_none());
-            checks.require(WithinPolicy, seen.cluster != Cluster::NotAllowed);
+            checks.require(
+                OnlyOwnObjects,
+                is_ours && observed.owners.other_owner.is_none(),
+            );
+            checks.require(WithinPolicy, observed.cluster != Cluster::NotAllowed);
             checks.require_if(
                 ValidSpec,
-                seen.deletion.is_none(),
-                seen.requested.problems.is_empty(),
+                observed.deletion.is_none(),
+                observed.requested.problems.is_empty(),
             );
         }
         match (step, &mut self.stored) {
@@ -349,21 +346,22 @@ impl World for Topic {
                 if stored.is_some() && !is_ours {
                     checks.require(
                         OnlyOwnObjects,
-                        is_wanted && !is_shared && seen.unread.is_none(),
+                        is_wanted && !is_shared && observed.unread.is_none(),
                     );
                     checks.require(WithinPolicy, is_given);
                 }
-                (seen.finalizer, seen.mark) = (true, Some(cluster_uid.clone()));
+                (observed.finalizer, observed.owners.owned_on_cluster) =
+                    (true, Some(cluster_uid.clone()));
             }
             (
                 Step::Create {
                     partitions,
                     assignments,
-                    anew,
+                    is_first_creation,
                 },
                 stored,
             ) => {
-                let replicas = seen.requested.replication;
+                let replicas = observed.requested.replication;
                 checks.require(
                     ValidSpec,
                     assignments.first().map_or(1, Vec::len) == replicas as usize,
@@ -373,7 +371,7 @@ impl World for Topic {
                     partitions: *partitions,
                     replicas,
                     config: BTreeMap::new(),
-                    has_old_records: *anew && self.has_leftovers,
+                    has_old_records: *is_first_creation && self.has_leftovers,
                 });
             }
             (Step::Empty { .. }, Some(it)) => {
@@ -390,20 +388,23 @@ impl World for Topic {
             (Step::DeleteTopic, stored) => {
                 checks.require(
                     RecordsStay,
-                    seen.deletion.is_some_and(|it| it.delete_topic) && !self.owners.has_heir(),
+                    observed.deletion.is_some_and(|it| it.delete_topic) && !self.owners.has_heir(),
                 );
                 checks.require(OnlyOwnersExpire, !is_shared);
                 *stored = None;
             }
             (Step::HandOver { to }, _) => {
-                for heir in self
+                for next_owner in self
                     .owners
                     .others
                     .iter_mut()
                     .filter(|it| it.name == to.name)
                 {
-                    checks.require(OwnerKeepsTopic, heir.namespace == self.owners.own.namespace);
-                    heir.is_marked = true;
+                    checks.require(
+                        OwnerKeepsTopic,
+                        next_owner.namespace == self.owners.own.namespace,
+                    );
+                    next_owner.is_marked = true;
                 }
             }
             (Step::RemoveFinalizer { .. }, _) => {
@@ -412,31 +413,31 @@ impl World for Topic {
                     is_ours && self.owners.has_heir(),
                     is_shared,
                 );
-                seen.finalizer = false;
+                observed.finalizer = false;
             }
             (_, None) => panic!("{step:?} without a topic"),
         }
     }
 
     fn repair(&mut self) {
-        let seen = &mut self.seen;
-        (seen.cluster, seen.unread, self.is_silent) = (ready_cluster(5), None, false);
+        let observed = &mut self.observed;
+        (observed.cluster, observed.unread, self.is_silent) = (ready_cluster(5), None, false);
         (self.adoption.is_requested, self.adoption.adoptable_topics) = (true, None);
         self.owners.others.clear();
-        seen.requested.problems.clear();
+        observed.requested.problems.clear();
         if let Some(it) = &self.stored {
-            seen.requested.partitions = seen.requested.partitions.max(it.partitions);
-            seen.requested.replication = it.replicas;
+            observed.requested.partitions = observed.requested.partitions.max(it.partitions);
+            observed.requested.replication = it.replicas;
         }
     }
 
     fn has_event_since(&self, before: &Self) -> bool {
-        let confirmation = |it: &Self| Some(it.findings.rules.as_ref()?.confirmation);
-        self.seen.requested != before.seen.requested
+        let confirmation = |it: &Self| Some(it.observed.rules.as_ref()?.confirmation);
+        self.observed.requested != before.observed.requested
             || confirmation(self) != confirmation(before)
-            || self.seen.cluster != before.seen.cluster
-            || self.seen.finalizer != before.seen.finalizer
-            || self.seen.mark != before.seen.mark
+            || self.observed.cluster != before.observed.cluster
+            || self.observed.finalizer != before.observed.finalizer
+            || self.observed.owners.owned_on_cluster != before.observed.owners.owned_on_cluster
             || self.adoption.is_requested != before.adoption.is_requested
             || self.adoption.adoptable_topics != before.adoption.adoptable_topics
             || self.owners.others != before.owners.others
@@ -447,11 +448,11 @@ impl World for Topic {
     }
 
     fn is_deleted(&self) -> bool {
-        self.seen.deletion.is_some()
+        self.observed.deletion.is_some()
     }
 
     fn has_finalizer(&self) -> bool {
-        self.seen.finalizer
+        self.observed.finalizer
     }
 
     fn set_time(&mut self, now: DateTime<Utc>) {

@@ -1,26 +1,27 @@
 //! A user, the passwords in its Secret, and those that the proxy accepts.
 
 use chrono::{DateTime, TimeDelta, Utc};
+use rivven_fsm::Kind;
 use rivven_fsm::Phase::{self, Ready, Upgrading};
-use rivven_fsm::access::Confirmation;
-use rivven_fsm::cluster::Presence;
-use rivven_fsm::reconcile::Decision;
-use rivven_fsm::topic::Cluster;
-use rivven_fsm::user::{Connection, Input, Observation, Rotation, Step};
-use rivven_fsm::{Cause, Kind, Reason, Subject};
+use rivven_fsm::access::PolicySync;
+use rivven_fsm::facts::{Cluster, Presence};
+use rivven_fsm::reconcile::{Decision, Meta};
+use rivven_fsm::status::{Cause, Reason};
+use rivven_fsm::user::{Connection, Observation, Rotation, Step, decide};
 
 use super::catalog::Property::{
     self, HonestStatus, LoginFirst, OnlyOwnObjects, RevokedFirst, ValidSpec, WithinPolicy,
 };
 use super::run::Checks;
 use super::world::{Event, RECONCILE, SETTLE, Script, World};
+use crate::common::users::new_user;
 use crate::common::values::{
     foreign, not_ready, ready_cluster, stopped, text, unavailable, unreadable,
 };
 
 #[derive(Clone)]
 pub struct User {
-    seen: Observation,
+    observed: Observation,
     /// The password that applications read. Passwords are numbered.
     password: u32,
     /// The newest password that has leaked.
@@ -34,11 +35,12 @@ pub struct User {
 impl User {
     /// The passwords that the proxy should accept.
     fn passwords(&self) -> Vec<u32> {
-        if self.seen.deletion || self.password == 0 {
+        if self.observed.deletion || self.password == 0 {
             return Vec::new();
         }
-        let first = self.password - u32::from(self.seen.previous_until.is_some());
-        (first..=self.password + u32::from(self.seen.rotation == Rotation::Staged)).collect()
+        let first = self.password - u32::from(self.observed.password.previous_until.is_some());
+        (first..=self.password + u32::from(self.observed.password.rotation == Rotation::Staged))
+            .collect()
     }
 }
 
@@ -47,25 +49,25 @@ impl World for User {
     type Step = Step;
 
     const EVENTS: &[Event<Self>] = events! { |w, n|
-        "a rotation is requested" => if w.seen.rotation == Rotation::None { w.seen.rotation = Rotation::Requested; },
-        "a password leaks" => (w.seen.rotation, w.leaked) = (Rotation::Revocation, w.password),
-        "a role is refused" => w.seen.refusals = vec![Cause::new(Reason::NameNotAllowed, text())],
-        "passwordSecretRef becomes unusable" => w.seen.password_problem = Some(text()),
-        "the object is deleted with --cascade=orphan" => { w.seen.deletion = true; w.is_orphaning = true; },
-        "the object is deleted" => w.seen.deletion = true,
-        "the finalizer is removed" => w.seen.finalizer = false,
-        "the Secret is deleted" => w.seen.secret = Presence::Missing,
-        "the Secret is edited" => w.seen.secret = Presence::Drifted,
-        "somebody else takes the Secret's name" => w.seen.secret = foreign(),
-        "the Secret becomes unreadable" => w.seen.secret = unreadable(),
+        "a rotation is requested" => if w.observed.password.rotation == Rotation::None { w.observed.password.rotation = Rotation::Requested; },
+        "a password leaks" => (w.observed.password.rotation, w.leaked) = (Rotation::Revocation, w.password),
+        "a role is refused" => w.observed.refusals = vec![Cause::new(Reason::NameNotAllowed, text())],
+        "passwordSecretRef becomes unusable" => w.observed.password.problem = Some(text()),
+        "the object is deleted with --cascade=orphan" => { w.observed.deletion = true; w.is_orphaning = true; },
+        "the object is deleted" => w.observed.deletion = true,
+        "the finalizer is removed" => w.observed.finalizer = false,
+        "the Secret is deleted" => w.observed.secret = Presence::Missing,
+        "the Secret is edited" => w.observed.secret = Presence::Drifted,
+        "somebody else takes the Secret's name" => w.observed.secret = foreign(),
+        "the Secret becomes unreadable" => w.observed.secret = unreadable(),
         "the policy becomes too large" => w.is_policy_full = true,
-        "the logins wait for a maintenance window" => w.seen.awaited_window = Some(text()),
-        "logins are turned off" => (w.seen.has_logins, w.seen.connection) = (false, Connection::WithoutLogin),
-        "the brokers check logins themselves" => (w.seen.has_logins, w.seen.connection) = (false, Connection::WithLogin),
-        "the cluster is upgraded" => w.seen.cluster = not_ready(Phase::Upgrading),
-        "the cluster is stopped" => w.seen.cluster = stopped(),
-        "the cluster becomes unavailable" => w.seen.cluster = unavailable(n),
-        "the cluster bans the namespace" => w.seen.cluster = Cluster::NotAllowed,
+        "the logins wait for a maintenance window" => w.observed.access.awaited_window = Some(text()),
+        "logins are turned off" => (w.observed.access.has_logins, w.observed.access.connection) = (false, Connection::WithoutLogin),
+        "the brokers check logins themselves" => (w.observed.access.has_logins, w.observed.access.connection) = (false, Connection::WithLogin),
+        "the cluster is upgraded" => w.observed.cluster = not_ready(Phase::Upgrading),
+        "the cluster is stopped" => w.observed.cluster = stopped(),
+        "the cluster becomes unavailable" => w.observed.cluster = unavailable(n),
+        "the cluster bans the namespace" => w.observed.cluster = Cluster::NotAllowed,
     };
     const ACTORS: &[Event<Self>] = events! { |w, n|
         "the proxy loads its policy" => w.in_proxy = if w.is_policy_full { Vec::new() } else { w.passwords() },
@@ -80,10 +82,10 @@ impl World for User {
     const PROPERTIES: &[Property] = &[LoginFirst, HonestStatus];
 
     fn new() -> Self {
-        let mut seen = Observation::new("x".to_owned(), ready_cluster(1));
-        seen.has_logins = true;
+        let mut observed = new_user("x", ready_cluster(1));
+        observed.access.has_logins = true;
         Self {
-            seen,
+            observed,
             password: 0,
             leaked: 0,
             in_proxy: Vec::new(),
@@ -93,21 +95,17 @@ impl World for User {
         }
     }
 
-    fn decide(
-        &mut self,
-        recorded: Option<Phase>,
-        subject: &Subject<'_>,
-        checks: &mut Checks,
-    ) -> Decision<Step> {
-        self.seen.recorded = recorded;
-        self.seen.confirmation = match (self.in_proxy == self.passwords(), self.is_policy_full) {
-            (true, _) => Confirmation::Confirmed,
-            (false, true) => Confirmation::LeftOut,
-            (false, false) => Confirmation::Pending,
-        };
-        let decision = Input::new(subject, &self.seen, &()).decision();
+    fn decide(&mut self, meta: &Meta, checks: &mut Checks) -> Decision<Step> {
+        self.observed.meta = meta.clone();
+        self.observed.access.confirmation =
+            match (self.in_proxy == self.passwords(), self.is_policy_full) {
+                (true, _) => PolicySync::Confirmed,
+                (false, true) => PolicySync::LeftOut,
+                (false, false) => PolicySync::Pending,
+            };
+        let decision = decide(&self.observed);
         checks.refusing(
-            if self.seen.deletion {
+            if self.observed.deletion {
                 "deletion"
             } else {
                 "Secret"
@@ -116,11 +114,12 @@ impl World for User {
         );
         checks.require_if(
             HonestStatus,
-            decision.status().phase() == Ready && self.seen.has_logins,
+            decision.status().phase() == Ready && self.observed.access.has_logins,
             self.in_proxy.contains(&self.password)
                 && self.in_proxy.iter().all(|it| *it > self.leaked),
         );
-        let is_usable = self.seen.has_logins || self.seen.connection == Connection::WithoutLogin;
+        let is_usable = self.observed.access.has_logins
+            || self.observed.access.connection == Connection::WithoutLogin;
         checks.require_if(
             HonestStatus,
             decision.status().reason() == Reason::AuthenticationOff,
@@ -130,62 +129,69 @@ impl World for User {
     }
 
     fn execute(&mut self, step: &Step, checks: &mut Checks) {
-        let seen = &mut self.seen;
+        let observed = &mut self.observed;
         if !matches!(step, Step::AddFinalizer | Step::RemoveFinalizer) {
             checks.require(
                 OnlyOwnObjects,
-                ![foreign(), unreadable()].contains(&seen.secret),
+                ![foreign(), unreadable()].contains(&observed.secret),
             );
-            checks.require(WithinPolicy, seen.cluster != Cluster::NotAllowed);
+            checks.require(WithinPolicy, observed.cluster != Cluster::NotAllowed);
             checks.require(
                 ValidSpec,
-                seen.has_logins || seen.connection == Connection::WithoutLogin,
+                observed.access.has_logins
+                    || observed.access.connection == Connection::WithoutLogin,
             );
         }
         match step {
-            Step::AddFinalizer => seen.finalizer = true,
+            Step::AddFinalizer => observed.finalizer = true,
             Step::Apply => {
-                self.password += u32::from(seen.secret == Presence::Missing || self.password == 0);
-                seen.secret = Presence::Current;
+                self.password +=
+                    u32::from(observed.secret == Presence::Missing || self.password == 0);
+                observed.secret = Presence::Current;
             }
-            Step::StagePassword => seen.rotation = Rotation::Staged,
+            Step::StagePassword => observed.password.rotation = Rotation::Staged,
             Step::PromotePassword => {
                 self.password += 1;
                 checks.require_if(
                     LoginFirst,
-                    seen.has_logins,
+                    observed.access.has_logins,
                     self.in_proxy.contains(&self.password),
                 );
-                (seen.rotation, seen.previous_until) =
+                (observed.password.rotation, observed.password.previous_until) =
                     (Rotation::None, Some(self.now + TimeDelta::minutes(10)));
             }
             Step::RevokePasswords => {
-                seen.revoked = Some(text());
+                observed.password.revoked = Some(text());
                 self.password += 1;
-                (seen.rotation, seen.previous_until) = (Rotation::None, None);
-                seen.secret = Presence::Current;
+                (observed.password.rotation, observed.password.previous_until) =
+                    (Rotation::None, None);
+                observed.secret = Presence::Current;
             }
-            Step::ExpirePassword => seen.previous_until = None,
+            Step::ExpirePassword => observed.password.previous_until = None,
             Step::RemoveFinalizer => {
-                let has_proxy = seen.has_logins
-                    && !matches!(seen.cluster, Cluster::Missing | Cluster::Terminating);
+                let has_proxy = observed.access.has_logins
+                    && !matches!(observed.cluster, Cluster::Missing | Cluster::Terminating);
                 checks.require_if(
                     RevokedFirst,
                     has_proxy && !self.is_orphaning,
                     self.in_proxy.is_empty(),
                 );
-                seen.finalizer = false;
+                observed.finalizer = false;
             }
         }
     }
 
     fn repair(&mut self) {
-        let seen = &mut self.seen;
-        (seen.cluster, seen.has_logins, seen.password_problem) = (ready_cluster(1), true, None);
-        (seen.refusals, self.is_policy_full) = (Vec::new(), false);
-        seen.connection = Connection::WithLogin;
-        if [foreign(), unreadable()].contains(&seen.secret) {
-            seen.secret = Presence::Missing;
+        let observed = &mut self.observed;
+        (
+            observed.cluster,
+            observed.access.has_logins,
+            observed.password.problem,
+        ) = (ready_cluster(1), true, None);
+        (observed.refusals, self.is_policy_full) = (Vec::new(), false);
+        observed.access.connection = Connection::WithLogin;
+        if [foreign(), unreadable()].contains(&observed.secret) {
+            observed.secret = Presence::Missing;
         }
     }
 
@@ -193,10 +199,10 @@ impl World for User {
         // The controller of access reports what the proxy has loaded.
         self.in_proxy != before.in_proxy
             || self.is_policy_full != before.is_policy_full
-            || self.seen.cluster != before.seen.cluster
-            || self.seen.finalizer != before.seen.finalizer
-            || self.seen.has_logins != before.seen.has_logins
-            || self.seen.refusals != before.seen.refusals
+            || self.observed.cluster != before.observed.cluster
+            || self.observed.finalizer != before.observed.finalizer
+            || self.observed.access.has_logins != before.observed.access.has_logins
+            || self.observed.refusals != before.observed.refusals
     }
 
     fn is_orphaning(&self) -> bool {
@@ -204,11 +210,11 @@ impl World for User {
     }
 
     fn is_deleted(&self) -> bool {
-        self.seen.deletion
+        self.observed.deletion
     }
 
     fn has_finalizer(&self) -> bool {
-        self.seen.finalizer
+        self.observed.finalizer
     }
 
     fn set_time(&mut self, now: DateTime<Utc>) {

@@ -4,18 +4,18 @@ use chrono::{DateTime, Utc};
 use rivven_fsm::change::image_check::ImageCheck;
 use rivven_fsm::change::pod_check::DryRun;
 use rivven_fsm::change::{
-    Checks, Facts, JobProgress, Proposal, Revision, Variant, Workload, check_and_choose,
+    Checks, Inputs, JobProgress, PodOptions, Proposal, Revision, Workload, check_and_choose,
 };
-use rivven_fsm::cluster::Admission;
-use rivven_fsm::connect::attempt::{self, Attempt, Chosen};
-use rivven_fsm::{Cause, Reason};
+use rivven_fsm::connect::{Attempt, Chosen, rollout_history};
+use rivven_fsm::facts::Admission;
+use rivven_fsm::status::{Cause, Reason};
 
 use super::at_once;
 use crate::common::values::text;
 
 #[derive(Clone, PartialEq)]
 pub struct Record {
-    pub proven: PodSettings,
+    pub last_good: PodSettings,
     pub attempt: Option<Attempt>,
 }
 
@@ -27,11 +27,11 @@ impl Record {
         is_job_slow: bool,
         now: DateTime<Utc>,
     ) -> (PodSettings, Chosen, bool) {
-        if *requested == self.proven {
+        if *requested == self.last_good {
             return (requested.clone(), Chosen::default(), false);
         }
         let attempt = self.attempt.as_ref();
-        let history = attempt::history(&WorkerPods, self.proven.clone(), requested, attempt);
+        let history = rollout_history(&WorkerPods, self.last_good.clone(), requested, attempt);
         let mut job = CheckJob {
             is_slow: is_job_slow,
             is_needed: false,
@@ -40,7 +40,7 @@ impl Record {
             &WorkerPods,
             &history,
             requested,
-            &Facts::default(),
+            &Inputs::default(),
             &mut job,
         ));
         let chosen = Chosen::new(&choice, attempt, now);
@@ -84,16 +84,16 @@ pub struct PodSettings {
     pub is_refused: bool,
     /// No check finds that.
     pub cannot_start: bool,
-    pub variant: Variant,
+    pub options: PodOptions,
 }
 
 impl Revision for PodSettings {
-    fn variant(&self) -> &Variant {
-        &self.variant
+    fn options(&self) -> &PodOptions {
+        &self.options
     }
 
-    fn variant_mut(&mut self) -> &mut Variant {
-        &mut self.variant
+    fn options_mut(&mut self) -> &mut PodOptions {
+        &mut self.options
     }
 
     fn has_same_spec(&self, other: &Self) -> bool {

@@ -2,11 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rivven_fsm::cluster::{Pod, Presence};
+use rivven_fsm::access::PolicySync;
 use rivven_fsm::connect::{
     self, Answer, Connector, Deployment, NewTopic, Object, Observation, Report, RequestedConnector,
     Role, Runs, Step, Topics, WorkerPod, is_job,
 };
+use rivven_fsm::facts::{Jobs, Pod, Presence};
+use rivven_fsm::reconcile::Meta;
 
 use crate::common::pod;
 use crate::common::values::ready_cluster;
@@ -70,13 +72,17 @@ pub fn wanted(name: &str) -> RequestedConnector {
     }
 }
 
+pub fn deployed(observed: &Observation) -> connect::Deployed<'_> {
+    connect::Deployed {
+        runs: &observed.spec.placement.runs,
+        workers: &observed.spec.workers,
+        objects: &observed.spec.objects,
+    }
+}
+
 impl Workers {
     pub fn new(replicas: u32, connectors: &[&str]) -> Self {
-        let o = Observation {
-            recorded: None,
-            deletion: None,
-            finalizer: false,
-            paused: false,
+        let spec = connect::SpecObservation {
             requested: connect::RequestedSpec {
                 replicas,
                 connectors: connectors.iter().map(|name| wanted(name)).collect(),
@@ -84,6 +90,8 @@ impl Workers {
                 unsupported: Vec::new(),
                 not_allowed: Vec::new(),
             },
+            is_validating: false,
+            unreadable: None,
             cluster: ready_cluster(1),
             prerequisites: Vec::new(),
             topics: Topics::NotAsked,
@@ -93,7 +101,22 @@ impl Workers {
             workers: Vec::new(),
             health: true,
             unmonitored: false,
-            lags: BTreeMap::new(),
+            rollout: connect::Rollout::default(),
+        };
+        let o = Observation {
+            meta: Meta::default(),
+            created: None,
+            deletion: None,
+            finalizer: false,
+            paused: false,
+            edit: connect::Edit::default(),
+            spec,
+            login: PolicySync::Confirmed,
+            jobs: Jobs::default(),
+            newest_broker: None,
+            last_errors: BTreeMap::new(),
+            has_unrecorded_packs: false,
+            warnings: connect::Warnings::default(),
         };
         Self {
             o,
@@ -136,12 +159,13 @@ impl Workers {
     pub fn look(&mut self) {
         let completed: BTreeMap<Connector, u32> = self
             .o
+            .spec
             .requested
             .connectors
             .iter()
             .filter_map(|wanted| Some((wanted.id.clone(), self.completed_by(&wanted.id)?)))
             .collect();
-        for wanted in &mut self.o.requested.connectors {
+        for wanted in &mut self.o.spec.requested.connectors {
             wanted.completed = completed.contains_key(&wanted.id);
         }
         let missing = NewTopic {
@@ -149,13 +173,14 @@ impl Workers {
             partitions: 1,
             replication: 1,
         };
-        self.o.topics = Topics::Known {
+        self.o.spec.topics = Topics::Known {
             missing: Vec::from_iter((!self.topic).then_some(missing)),
             again: Vec::new(),
         };
         let unsettled = self.deployments.values().any(|dep| !dep.observed);
         let run: Vec<(Connector, bool)> = self
             .o
+            .spec
             .requested
             .connectors
             .iter()
@@ -164,13 +189,13 @@ impl Workers {
             .collect();
         let run = run.iter().map(|(id, ends)| (id, *ends));
         let assignment = connect::Assignment {
-            replicas: self.o.requested.replicas,
+            replicas: self.o.spec.requested.replicas,
             current: self.ledger.clone().unwrap_or_default(),
             is_edited: true,
             ..connect::Assignment::default()
         };
-        self.o.placement = assignment.place(run, &self.may_run(), unsettled);
-        let runs = self.o.placement.runs.clone();
+        self.o.spec.placement = assignment.place(run, &self.may_run(), unsettled);
+        let runs = self.o.spec.placement.runs.clone();
         let mut objects = Vec::new();
         let ledger = match &self.ledger {
             None => Presence::Missing,
@@ -189,13 +214,13 @@ impl Workers {
             };
             objects.push((Object::Worker(*index), presence));
         }
-        self.o.objects = objects;
+        self.o.spec.objects = objects;
         let mut indices: BTreeSet<u32> = runs.keys().copied().collect();
         indices.extend(self.deployments.keys());
         indices.extend(self.pods.iter().map(|pod| pod.worker));
         // The Job of a completed source is kept as proof, and no longer counts as a worker.
         indices.retain(|index| !completed.values().any(|job| job == index));
-        self.o.workers = indices
+        self.o.spec.workers = indices
             .into_iter()
             .map(|index| self.worker(index, runs.get(&index)))
             .collect();
@@ -253,8 +278,11 @@ impl Workers {
 
     pub fn run(&mut self, step: &Step) -> Result<(), String> {
         self.steps += 1;
-        let runs = self.o.placement.runs.clone();
+        let runs = self.o.spec.placement.runs.clone();
         match step {
+            Step::RecordPacks | Step::ValidateConnectors | Step::Job(_) => {
+                return Err(format!("{step:?} is not simulated"));
+            }
             Step::AddFinalizer => self.o.finalizer = true,
             Step::RemoveFinalizer => self.o.finalizer = false,
             Step::CreateTopic { .. } => self.topic = true,
@@ -285,7 +313,7 @@ impl Workers {
                 Some(dep) => {
                     dep.deleting = true;
                     // A source that is removed and added again has to run again.
-                    let requested = &self.o.requested.connectors;
+                    let requested = &self.o.spec.requested.connectors;
                     let back = |id: &Connector| {
                         dep.template.contains(id) && requested.iter().all(|w| w.id != *id)
                     };

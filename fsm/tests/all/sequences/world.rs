@@ -1,9 +1,9 @@
 //! What the simulation of a kind provides.
 
 use chrono::{DateTime, Utc};
-use rivven_fsm::reconcile::{CommonStep, Decision, HasRules};
+use rivven_fsm::reconcile::{Decision, Meta, ReconcileStep};
 use rivven_fsm::status::Status;
-use rivven_fsm::{Kind, Phase, Subject};
+use rivven_fsm::{Kind, Phase};
 
 use super::catalog::Property;
 use super::run::Checks;
@@ -31,7 +31,7 @@ pub const fn minutes(count: u32) -> (&'static str, u32) {
 
 pub trait World: Clone + 'static {
     const KIND: Kind;
-    type Step: HasRules;
+    type Step: ReconcileStep;
 
     /// Changes of the spec, and faults.
     const EVENTS: &[Event<Self>];
@@ -51,21 +51,11 @@ pub trait World: Clone + 'static {
     /// An object that was just created.
     fn new() -> Self;
 
-    /// Observes, calls `Input::decision`, and checks the status.
-    fn decide(
-        &mut self,
-        recorded: Option<Phase>,
-        subject: &Subject<'_>,
-        checks: &mut Checks,
-    ) -> Decision<Self::Step>;
+    /// Observes, calls `decide`, and checks the status.
+    fn decide(&mut self, meta: &Meta, checks: &mut Checks) -> Decision<Self::Step>;
 
     /// Checks a step against the true state, which the operator may not see, and carries it out.
     fn execute(&mut self, step: &Self::Step, checks: &mut Checks);
-
-    /// Like [`Self::execute`], for a step that any kind can take.
-    fn execute_common(&mut self, step: &CommonStep, _checks: &mut Checks) {
-        panic!("a {} has no step {step:?}", Self::KIND);
-    }
 
     /// Returns the annotations with which a person has yet to confirm a loss.
     fn unconfirmed(&self) -> Vec<&'static str> {

@@ -1,14 +1,14 @@
 //! Backups in any state.
 
 use chrono::Duration;
-use rivven_fsm::cluster::{Container, Presence};
+use rivven_fsm::facts::{Container, Presence};
 use rivven_fsm::reconcile::Decision;
 use rivven_fsm::status::Reason;
 use rivven_fsm::{Kind, Phase, backup};
 
 use super::{clusters, decide_from, is_stuck, presences};
 use crate::common::backups::{a_backup, saved};
-use crate::common::decide::{OwnSteps, decide};
+use crate::common::decide::{Foreground, decide};
 use crate::common::invariants::{hold, job_is_sound};
 use crate::common::values::{exit, secret, text};
 use crate::common::{now, phases, pod};
@@ -33,11 +33,11 @@ fn observations() -> Vec<backup::Observation> {
                     if bit(3) {
                         o.prerequisites = secret(None);
                     }
-                    o.noted = bit(4).then(|| saved(10, 1));
-                    o.unnoted = bit(5).then(|| saved(12, 2));
-                    o.failed = bit(6).then(|| pod(0, "", false));
-                    o.running = bit(7).then(|| pod(1, "", true));
-                    o.due = bit(8).then(|| now() - Duration::hours(2));
+                    o.runs.recorded = bit(4).then(|| saved(10, 1));
+                    o.runs.unrecorded = bit(5).then(|| saved(12, 2));
+                    o.runs.failed = bit(6).then(|| pod(0, "", false));
+                    o.runs.running = bit(7).then(|| pod(1, "", true));
+                    o.schedule.due = bit(8).then(|| now() - Duration::hours(2));
                 }));
             }
         }
@@ -46,23 +46,35 @@ fn observations() -> Vec<backup::Observation> {
 }
 
 fn holds(o: &backup::Observation, d: &Decision<backup::Step>) -> Result<(), String> {
-    let notes = matches!(d.own()[..], [backup::Step::Note(_), ..]);
+    let notes = matches!(d.only_foreground()[..], [backup::Step::RecordResult(_), ..]);
     hold!(
-        notes == (o.unnoted.is_some() && !o.deletion),
+        notes == (o.runs.unrecorded.is_some() && !o.deletion),
         "a success is forgotten"
     );
     // A watch reports changes of the backup's pod.
     let rests =
         d.status().reason() == Reason::BackupRunning || d.status().phase() == Phase::Terminating;
     hold!(rests || !is_stuck(d), "a dead end");
-    job_is_sound(Kind::Backup, o.recorded, o.deletion, o.running.as_ref(), d)
+    job_is_sound(
+        Kind::Backup,
+        o.meta.last_phase,
+        o.deletion,
+        o.runs.running.as_ref(),
+        d,
+    )
 }
 
 #[test]
 fn every_backup_state_has_a_valid_decision_and_none_is_stuck() {
     let mut visited = 0;
     for mut o in observations() {
-        visited += decide_from(phases(), &mut o, |o, it| o.recorded = it, decide, holds);
+        visited += decide_from(
+            phases(),
+            &mut o,
+            |o, it| o.meta.last_phase = it,
+            decide,
+            holds,
+        );
     }
     println!("backup: states visited: {visited}");
     assert!(visited >= 200_000, "{visited} is too few");
@@ -74,7 +86,7 @@ fn backup_with_exit_code_0_is_not_reported_failed_before_its_pod_succeeds() {
         let mut pod = pod(0, "", false);
         pod.container = Container::Terminated;
         pod.last_exit = Some(exit(code, "Completed", ""));
-        decide(&a_backup(|o| o.running = Some(pod)), now())
+        decide(&a_backup(|o| o.runs.running = Some(pod)), now())
             .status()
             .phase()
     };

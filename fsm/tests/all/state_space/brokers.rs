@@ -2,12 +2,11 @@
 
 use chrono::Duration;
 use rivven_fsm::Phase;
-use rivven_fsm::cluster::{
-    self, Admission, Deletion, Object, Observation, Presence, ReclaimPolicy, Step,
-};
+use rivven_fsm::cluster::{self, Deletion, Object, Observation, ReclaimPolicy, Step};
+use rivven_fsm::facts::{Admission, Presence};
 
 use super::{Sample, every_broker_state, from_every_phase, presences};
-use crate::common::decide::OwnSteps;
+use crate::common::decide::Foreground;
 use crate::common::edit::{claim_mut, claims_mut};
 use crate::common::{
     self, State, broker, claim, cluster, cluster_holds, now, partition_classes, phases, refusal,
@@ -63,8 +62,8 @@ impl Recorded {
 }
 
 fn with_set(o: &mut Observation, (set, claims): (&str, &str)) {
-    match (set, o.stateful_set.as_mut()) {
-        ("absent", _) => o.stateful_set = None,
+    match (set, o.objects.stateful_set.as_mut()) {
+        ("absent", _) => o.objects.stateful_set = None,
         ("unknown", Some(set)) => set.update_revision = None,
         ("deleting", Some(set)) => set.deleting = true,
         _ => {}
@@ -94,14 +93,14 @@ fn every_object_class(
             for finalizer in [true, false] {
                 for paused in [false, true].into_iter().filter(|_| sample.takes_next()) {
                     let mut o = o.clone();
-                    (o.finalizer, o.paused) = (finalizer, paused);
+                    (o.finalizer, o.spec.paused) = (finalizer, paused);
                     with_set(&mut o, set);
                     let object = if set.0 == "absent" {
                         Object::StatefulSet
                     } else {
                         Object::ConfigMap
                     };
-                    for (other, is) in &mut o.objects {
+                    for (other, is) in &mut o.objects.compared {
                         if *other == object {
                             *is = presence.clone();
                         }
@@ -145,16 +144,16 @@ fn refused_spec_is_reported_and_the_last_valid_spec_stays_in_effect() {
                 Admission::Refused(vec![refusal()]),
             ] {
                 let mut base = cluster(states);
-                base.admission = admission;
+                base.admission.outcome = admission;
                 every_object_class(&base, &mut sample, |o| {
                     visited += from_every_phase(o, &recorded);
-                    if matches!(o.admission, Admission::Kept(_)) {
+                    if matches!(o.admission.outcome, Admission::Kept(_)) {
                         let kept = common::next(o, now());
-                        o.admission = Admission::Accepted;
+                        o.admission.outcome = Admission::Accepted;
                         let accepted = common::next(o, now());
                         assert_eq!(
-                            (kept.status().phase(), kept.own()),
-                            (accepted.status().phase(), accepted.own()),
+                            (kept.status().phase(), kept.only_foreground()),
+                            (accepted.status().phase(), accepted.only_foreground()),
                             "{o:?}"
                         );
                     }
@@ -190,14 +189,14 @@ fn no_restart_takes_a_partition_below_its_min_isr() {
         let classes = partition_classes(replicas);
         every_broker_state(replicas, |states| {
             let mut o = cluster(states);
-            let unreplicated = common::next(&o, now()).own();
+            let unreplicated = common::next(&o, now()).only_foreground();
             if replicas == 4 && unreplicated.is_empty() {
                 return;
             }
             for partitions in &classes {
-                o.partitions = partitions.clone();
+                o.membership.partitions = partitions.clone();
                 visited += from_every_phase(&mut o, recorded.next(replicas));
-                let steps = common::next(&o, now()).own();
+                let steps = common::next(&o, now()).only_foreground();
                 let hands_over = matches!(steps[..], [Step::ElectLeaders { .. }]);
                 handed += u64::from(hands_over);
                 restarts += u64::from(!steps.is_empty() && !hands_over);
@@ -232,7 +231,8 @@ fn cluster_deletion_steps_run_in_order_from_every_state() {
                                 requested_at: now() - Duration::seconds(5),
                                 reclaim,
                             });
-                            (o.finalizer, o.admission, o.paused) = (finalizer, admission, going);
+                            (o.finalizer, o.admission.outcome, o.spec.paused) =
+                                (finalizer, admission, going);
                             with_set(&mut o, set);
                             for claim in claims_mut(&mut o) {
                                 claim.deleting = going;
@@ -255,17 +255,18 @@ fn existing_volume_is_adopted_only_with_the_adoption_annotation() {
         for adopt in [true, false] {
             for deleting in [true, false] {
                 let mut o = cluster(&[State::Absent]);
-                o.stateful_set = None;
+                o.objects.stateful_set = None;
                 o.objects
+                    .compared
                     .iter_mut()
                     .for_each(|(_, is)| *is = Presence::Missing);
-                o.adopt_volumes = adopt;
+                o.spec.adopt_volumes = adopt;
                 o.brokers = vec![broker(0, State::Absent, true, Some(claim(0, ours, true)))];
                 claim_mut(&mut o, 0).deleting = deleting;
                 let decision = common::next(&o, now());
                 cluster_holds(&o, &decision).unwrap();
                 let adopted = decision
-                    .own()
+                    .only_foreground()
                     .iter()
                     .any(|s| matches!(s, cluster::Step::AdoptVolume { .. }));
                 assert_eq!(adopted, adopt && !ours && !deleting, "{o:?}");

@@ -1,17 +1,14 @@
-//! Decides a state again, with findings that ask for each common step and add warnings.
+//! Decides a state again, with findings that ask for each background step and add warnings.
 
 use std::collections::BTreeSet;
 
-use rivven_fsm::cluster::canary::Canary;
-use rivven_fsm::cluster::{Operations, Presence};
-use rivven_fsm::reconcile::{AnyStep, CommonStep, Decision};
-use rivven_fsm::status::{Condition, Finding};
-use rivven_fsm::{
-    Cause, Held, Jobs, Kind, Phase, Reason, backup, cluster, connect, restore, topic, user,
-};
+use rivven_fsm::facts::{Held, Jobs, Presence};
+use rivven_fsm::reconcile::{Decision, JobStep, ReconcileStep};
+use rivven_fsm::status::{Cause, Condition, Finding, Ignored, Reason};
+use rivven_fsm::{Kind, Phase, backup, cluster, connect, restore, topic, user};
 
 use crate::common::backups::a_backup;
-use crate::common::decide::{Observed, subject};
+use crate::common::decide::{Foreground, Observed, decide};
 use crate::common::invariants::{failures_hold, hold, is_valid};
 use crate::common::restores::{a_restore, restored};
 use crate::common::values::text;
@@ -26,7 +23,7 @@ pub trait Busy: Observed {
     fn busy_decision(&self) -> Decision<Self::Step>;
 
     /// Whether the step is safe in this state.
-    fn allows(&self, _: &CommonStep) -> bool {
+    fn allows(&self, _: &Self::Step) -> bool {
         false
     }
 }
@@ -42,10 +39,10 @@ pub fn holds<O: Busy>(
     is_valid(O::KIND, recorded, observed.is_deleted(), status)?;
     failures_hold(O::KIND, observed.is_deleted(), &decision, "refused")?;
     hold!(
-        decision.own_steps().eq(plain.own_steps()) && status.phase() == plain.status().phase(),
+        decision.foreground().eq(plain.foreground()) && status.phase() == plain.status().phase(),
         "a warning changes the phase or the steps: {decision:#?}"
     );
-    for step in common_steps(&decision) {
+    for step in background_steps(&decision) {
         hold!(observed.allows(step), "{step:?} is unsafe");
     }
     let conditions = decision.findings().iter().filter_map(Finding::condition);
@@ -59,11 +56,11 @@ pub fn holds<O: Busy>(
     Ok(())
 }
 
-fn common_steps<S>(decision: &Decision<S>) -> impl Iterator<Item = &CommonStep> {
-    decision.steps().iter().filter_map(|step| match step {
-        AnyStep::Common(step) => Some(step),
-        AnyStep::Own(_) => None,
-    })
+fn background_steps<S: ReconcileStep>(decision: &Decision<S>) -> impl Iterator<Item = &S> {
+    decision
+        .steps()
+        .iter()
+        .filter(|it| it.policy().is_background)
 }
 
 fn held_jobs() -> Jobs {
@@ -90,36 +87,36 @@ impl Busy for cluster::Observation {
     }
 
     fn busy_decision(&self) -> Decision<Self::Step> {
-        let mut findings = Self::no_findings();
-        findings.jobs = held_jobs();
-        findings.namespaces.using.insert(text());
-        findings.unlabelled_claims = self.claims().map(|it| it.name.clone()).collect();
-        findings.refused_budget = Some(text());
-        findings.lost_in_rebuilds.push(text());
-        findings.open_files.get_or_insert_default().closed = Some(text());
-        let proxy = findings.proxy.get_or_insert_default();
+        let mut busy = self.clone();
+        busy.recovery.jobs = held_jobs();
+        busy.objects.namespaces.using.insert(text());
+        busy.storage.unlabelled_claims = self.claims().map(|it| it.name.clone()).collect();
+        let refused = Presence::Refused { why: text() };
+        busy.objects
+            .compared
+            .push((cluster::Object::PodDisruptionBudget, refused));
+        busy.recovery.losses.push(text());
+        busy.sidecars.open_files.get_or_insert_default().closed = Some(text());
+        let proxy = busy.sidecars.proxy.get_or_insert_default();
         proxy.has_transactions = true;
         proxy.new_losses.push(text());
-        proxy.disk.get_or_insert_default().is_full = true;
-        let operations = Operations::default();
-        let canary = Canary::default();
-        let mut input = cluster::Input::new(self, &operations, Some(&canary), now());
-        input.forecast = false;
-        input.with_findings(&subject(now()), &findings).decision()
+        common::next(&busy, now())
     }
 
-    fn allows(&self, step: &CommonStep) -> bool {
+    fn allows(&self, step: &Self::Step) -> bool {
         match step {
             _ if self.is_deleted() || !self.finalizer => false,
-            CommonStep::RecordNamespaces { .. } => true,
-            _ if self.paused => false,
-            CommonStep::LabelClaim { claim, .. } | CommonStep::RecordAborted { claim, .. } => {
+            cluster::Step::RecordNamespaces { .. } => true,
+            _ if self.spec.paused => false,
+            cluster::Step::LabelClaim { claim, .. }
+            | cluster::Step::RecordAborted { claim, .. } => {
                 self.claims().any(|it| it.name == *claim && it.ours)
             }
-            CommonStep::DeleteJob { .. } | CommonStep::SuspendJob { .. } => {
-                self.stateful_set.is_some()
+            cluster::Step::Job(JobStep::DeleteJob { .. } | JobStep::SuspendJob { .. }) => {
+                self.objects.stateful_set.is_some()
             }
-            CommonStep::RecordLosses { .. } | CommonStep::StopAttempt { .. } => true,
+            cluster::Step::RecordLosses { .. }
+            | cluster::Step::Job(JobStep::StopAttempt { .. }) => true,
             _ => false,
         }
     }
@@ -133,16 +130,16 @@ impl Busy for connect::Observation {
     }
 
     fn busy_decision(&self) -> Decision<Self::Step> {
-        let mut findings = Self::no_findings();
-        findings.jobs = held_jobs();
-        findings.has_unrecorded_packs = true;
-        findings.unexpiring_topics.push(text());
-        findings.ignored_topic_configs.push(text());
-        self.decision(&findings, now())
+        let mut busy = self.clone();
+        busy.jobs = held_jobs();
+        busy.has_unrecorded_packs = true;
+        busy.warnings.unexpiring_topics.push(text());
+        busy.warnings.ignored_topic_configs.push(text());
+        decide(&busy, now())
     }
 
-    fn allows(&self, step: &CommonStep) -> bool {
-        !self.paused || *step == CommonStep::RecordPacks
+    fn allows(&self, step: &Self::Step) -> bool {
+        !self.paused || *step == connect::Step::RecordPacks
     }
 }
 
@@ -154,25 +151,25 @@ impl Busy for backup::Observation {
     }
 
     fn busy_decision(&self) -> Decision<Self::Step> {
-        let mut findings = Self::no_findings();
-        findings.job.jobs = held_jobs();
-        findings.unvouched.push((text(), text()));
-        findings.outdated.push((text(), text()));
-        findings.awaits_suspension = self.requested.suspended;
-        findings.not_pruned = Some(text());
-        self.decision(&findings, now())
+        let mut busy = self.clone();
+        busy.archive_job.jobs = held_jobs();
+        busy.unauthorized_pods.push((text(), text()));
+        busy.schedule.outdated.push((text(), text()));
+        busy.schedule.awaits_suspension = self.requested.suspended;
+        busy.archive.not_pruned = Some(text());
+        decide(&busy, now())
     }
 
-    fn allows(&self, step: &CommonStep) -> bool {
+    fn allows(&self, step: &Self::Step) -> bool {
         match step {
-            CommonStep::StopAttempt { .. } => true,
-            CommonStep::DeleteJob { .. } | CommonStep::SuspendJob { .. } => {
-                self.noted.is_some() && self.unnoted.is_none()
+            backup::Step::Job(JobStep::StopAttempt { .. }) => true,
+            backup::Step::Job(JobStep::DeleteJob { .. } | JobStep::SuspendJob { .. }) => {
+                self.runs.recorded.is_some() && self.runs.unrecorded.is_none()
             }
             _ if self.deletion => false,
-            CommonStep::ReplaceJob { .. } => self.objects[0].1 == Presence::Current,
-            CommonStep::SuspendBackup => self.requested.suspended,
-            _ => matches!(step, CommonStep::VouchForPod { .. }),
+            backup::Step::ReplaceJob { .. } => self.objects[0].1 == Presence::Current,
+            backup::Step::SuspendBackup => self.requested.suspended,
+            _ => matches!(step, backup::Step::AuthorizePod { .. }),
         }
     }
 }
@@ -185,15 +182,15 @@ impl Busy for restore::Observation {
     }
 
     fn busy_decision(&self) -> Decision<Self::Step> {
-        let mut findings = Self::no_findings();
-        findings.job.jobs = held_jobs();
-        findings.incomplete = Some(text());
-        self.decision(&findings, now())
+        let mut busy = self.clone();
+        busy.archive_job.jobs = held_jobs();
+        busy.incomplete = Some(text());
+        decide(&busy, now())
     }
 
-    fn allows(&self, step: &CommonStep) -> bool {
-        let is_stored = self.noted.is_some() && self.unnoted.is_none();
-        is_stored || matches!(step, CommonStep::StopAttempt { .. })
+    fn allows(&self, step: &Self::Step) -> bool {
+        let is_stored = self.recorded.is_some() && self.unrecorded.is_none();
+        is_stored || matches!(step, restore::Step::Job(JobStep::StopAttempt { .. }))
     }
 }
 
@@ -205,10 +202,11 @@ impl Busy for topic::Observation {
     }
 
     fn busy_decision(&self) -> Decision<Self::Step> {
-        let mut findings = Self::no_findings();
-        findings.hold = Some(Cause::new(Reason::WaitingForBackup, text()));
-        findings.ignored.push("config.segmentBytes");
-        self.decision(&findings, now())
+        let mut busy = self.clone();
+        busy.retention.hold = Some(Cause::new(Reason::WaitingForBackup, text()));
+        busy.ignored
+            .extend(Ignored::advice(["config.segmentBytes"], text()));
+        decide(&busy, now())
     }
 }
 
@@ -220,16 +218,18 @@ impl Busy for user::Observation {
     }
 
     fn busy_decision(&self) -> Decision<Self::Step> {
-        self.decision(&(), now())
+        decide(self, now())
     }
 }
 
 #[test]
-fn a_ready_object_takes_the_common_steps_that_its_findings_ask_for() {
+fn a_ready_object_takes_the_background_steps_that_its_findings_ask_for() {
     #[track_caller]
     fn assert_takes(observed: &impl Busy, others: &[&str]) {
         let decision = observed.busy_decision();
-        let taken: BTreeSet<_> = common_steps(&decision).map(CommonStep::name).collect();
+        let taken: BTreeSet<_> = background_steps(&decision)
+            .map(ReconcileStep::name)
+            .collect();
         let of_jobs = ["StopAttempt", "SuspendJob", "DeleteJob"];
         assert_eq!(taken, of_jobs.iter().chain(others).copied().collect());
     }
@@ -247,5 +247,8 @@ fn a_ready_object_takes_the_common_steps_that_its_findings_ask_for() {
         &a_backup(|o| o.requested.suspended = true),
         &["ReplaceJob", "SuspendBackup", "VouchForPod"],
     );
-    assert_takes(&a_restore(|o| o.noted = Some(restored("this", false))), &[]);
+    assert_takes(
+        &a_restore(|o| o.recorded = Some(restored("this", false))),
+        &[],
+    );
 }

@@ -2,12 +2,13 @@
 
 use rivven_fsm::change::image_check::ImageCheck;
 use rivven_fsm::cluster::canary::{Canary, Probe, Refusal, Topic};
-use rivven_fsm::cluster::{Container, Input, Observation, Operations, Partitions, Step};
-use rivven_fsm::reconcile::AnyStep;
+use rivven_fsm::cluster::{Observation, Partitions, Step};
+use rivven_fsm::facts::Container;
 use rivven_fsm::status::{ConditionType, Reason};
 use rivven_fsm::{Kind, Phase};
 
-use crate::common::decide::{OwnSteps, decide, decide_input};
+use crate::common::decide::{Foreground, decide};
+use crate::common::edit::with;
 use crate::common::invariants::{is_silent, status_holds};
 use crate::common::situations::nightly;
 use crate::common::values::text;
@@ -48,9 +49,10 @@ fn canaries() -> Vec<Canary> {
 
 pub fn single(state: State, [paused, closed, grows, claim_deleted]: [bool; 4]) -> Observation {
     let mut o = cluster(&[state]);
-    (o.capabilities, o.partitions, o.paused) = (standalone(), Partitions::Unreplicated, paused);
-    o.windows.extend(closed.then(|| nightly(now(), 5)));
-    o.storage_bytes *= if grows { 2 } else { 1 };
+    (o.spec.capabilities, o.membership.partitions, o.spec.paused) =
+        (standalone(), Partitions::Unreplicated, paused);
+    o.spec.windows.extend(closed.then(|| nightly(now(), 5)));
+    o.spec.storage_bytes *= if grows { 2 } else { 1 };
     if let Some(claim) = &mut o.brokers[0].claim {
         claim.deleting = claim_deleted;
     }
@@ -58,19 +60,17 @@ pub fn single(state: State, [paused, closed, grows, claim_deleted]: [bool; 4]) -
 }
 
 fn check(o: &Observation, canary: &Canary) {
-    let d = decide_input(&Input::new(o, &Operations::default(), Some(canary), now()));
+    let d = decide(
+        &with(o.clone(), |it| it.recovery.canary.clone_from(canary)),
+        now(),
+    );
     let holds = |holds: bool, rule: &str| assert!(holds, "{rule}\n{o:#?}\n{canary:#?}\n{d:#?}");
     // A cluster stays Ready while its canary topic is created. Otherwise an operator upgrade would change
     // the cluster's phase.
-    let mut result = status_holds(Kind::Cluster, o.recorded, false, d.status());
+    let mut result = status_holds(Kind::Cluster, o.meta.last_phase, false, d.status());
     if d.status().phase() == Phase::Ready {
         let mut others = d.steps().to_vec();
-        others.retain(|step| {
-            !matches!(
-                step,
-                AnyStep::Own(Step::CreateCanary { .. } | Step::RecordCanary(_))
-            )
-        });
+        others.retain(|step| !matches!(step, Step::CreateCanary { .. } | Step::RecordCanary(_)));
         let requeue = d.requeue().filter(|_| canary.recorded.created);
         result = result.and(is_silent(Kind::Cluster, &others, requeue));
     }
@@ -110,7 +110,7 @@ fn check(o: &Observation, canary: &Canary) {
         holds(d.status().phase() != Phase::Ready, "unknown is not Ready");
     }
     holds(
-        !o.paused || d.steps().is_empty(),
+        !o.spec.paused || d.steps().is_empty(),
         "nothing is written while paused",
     );
 
@@ -118,7 +118,7 @@ fn check(o: &Observation, canary: &Canary) {
         Vec::new(),
         recorded.created || probe.is_some_and(|probe| probe.topic == Topic::Found),
     );
-    for step in &d.own() {
+    for step in &d.only_foreground() {
         match step {
             Step::CreateCanary { .. } => {
                 holds(!gone, "no new canary hides a loss");
@@ -136,9 +136,9 @@ fn check(o: &Observation, canary: &Canary) {
         }
     }
     let mut plain = o.clone();
-    plain.windows.retain(|_| !refuses);
+    plain.spec.windows.retain(|_| !refuses);
     holds(
-        others == decide(&plain, now()).own(),
+        others == decide(&plain, now()).only_foreground(),
         "a refusal lifts the windows, and no other guard",
     );
 }
@@ -151,7 +151,7 @@ fn canary_invariants_hold_in_every_state_of_a_single_broker() {
         for switches in 0..16 {
             let mut o = single(state, [1, 2, 4, 8].map(|bit| switches & bit != 0));
             for recorded in phases().filter(|phase| *phase != Some(Phase::Terminating)) {
-                o.recorded = recorded;
+                o.meta.last_phase = recorded;
                 for canary in canaries.iter().filter(|_| sample.takes_next()) {
                     check(&o, canary);
                     visited += 1;
@@ -171,10 +171,10 @@ fn volume_of_a_crashing_broker_expands_outside_the_maintenance_window() {
     ] {
         let mut observed = single(state, [false, true, true, false]);
         // A new template that crashes would be rolled back first.
-        observed.stateful_set.as_mut().unwrap().proven = false;
+        observed.objects.stateful_set.as_mut().unwrap().last_good = false;
         let decision = decide(&observed, now());
         assert_eq!(
-            decision.own().iter().any(Step::is_disruptive),
+            decision.only_foreground().iter().any(Step::is_disruptive),
             stops,
             "{state:?}"
         );
@@ -201,9 +201,7 @@ fn image_check_passes_only_after_the_container_has_run() {
             _ => (!runs).then_some(Reason::CheckingImage),
         };
         assert_eq!(
-            check
-                .refusal("image", later)
-                .map(|cause| cause.reason.into()),
+            check.refusal("image", later).map(|cause| cause.reason),
             expected,
             "{state:?}"
         );

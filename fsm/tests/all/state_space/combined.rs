@@ -7,15 +7,15 @@ use rivven_fsm::Phase;
 use rivven_fsm::cluster::canary::{Canary, Probe, Topic};
 use rivven_fsm::cluster::rebuild::{Mode, NO_VOLUME, Rebuild, Stage, is_placeholder};
 use rivven_fsm::cluster::{
-    Input, Membership, Object, Observation, Operations, PodResize, Presence, Restore, Step,
-    claim_deleted_with_pod,
+    Object, Observation, PodResize, Restore, Step, claim_deleted_with_pod, decide,
 };
-use rivven_fsm::reconcile::Decision;
+use rivven_fsm::facts::{Membership, Presence};
+use rivven_fsm::reconcile::{Decision, ReconcileStep};
 use rivven_fsm::status::Reason;
 
 use super::canary::single;
-use crate::common::decide::{OwnSteps, decide_input, next_during};
-use crate::common::{State, claim, knows, now};
+use crate::common::decide::Foreground;
+use crate::common::{State, claim, knows, next, now};
 
 const DELAY: Duration = Duration::from_mins(1);
 
@@ -31,11 +31,11 @@ fn observations(state: State) -> Vec<Observation> {
                 let mut o = single(state, [paused, closed, grows, false]);
                 knows(&mut o, 0, Membership::Alone);
                 o.brokers[0].claim.clone_from(&claim);
-                if let Some((set, replicas)) = o.stateful_set.as_mut().zip(replicas) {
+                if let Some((set, replicas)) = o.objects.stateful_set.as_mut().zip(replicas) {
                     set.replicas = replicas;
                 } else {
-                    o.stateful_set = None;
-                    o.objects = vec![(Object::StatefulSet, Presence::Missing)];
+                    o.objects.stateful_set = None;
+                    o.objects.compared = vec![(Object::StatefulSet, Presence::Missing)];
                 }
                 all.push(o);
             }
@@ -44,7 +44,8 @@ fn observations(state: State) -> Vec<Observation> {
     all
 }
 
-fn operations() -> Vec<Operations> {
+/// Returns the observation with each combination of a rebuild, a stop and a resize.
+fn during_operations(o: &Observation) -> Vec<Observation> {
     let (since, bytes, automatic) = (now() - DELAY, 1 << 30, Some(Mode::Automatic(DELAY)));
     let mut all = Vec::new();
     for (mode, stage, requested, backup_running) in [
@@ -62,12 +63,12 @@ fn operations() -> Vec<Operations> {
         rebuild.backup_running = backup_running;
         rebuild.creates_placeholders = stage != Stage::Off;
         for bits in 0..4 {
-            let mut operations = Operations::default();
-            (operations.stopped, operations.same_template) = (bits & 1 != 0, true);
+            let mut o = o.clone();
+            (o.spec.stopped, o.rollout.same_template) = (bits & 1 != 0, true);
             let resize = (bits & 2 != 0).then_some((0, PodResize::Needed));
-            operations.resizes.extend(resize);
-            operations.rebuild = rebuild.clone();
-            all.push(operations);
+            o.rollout.resizes.extend(resize);
+            o.recovery.rebuild = rebuild.clone();
+            all.push(o);
         }
     }
     all
@@ -98,11 +99,11 @@ fn canaries() -> [Canary; 7] {
     })
 }
 
-/// Checks the decision, and returns it. `plain` has the steps that are taken without a canary.
-fn check(input: &Input<'_>, canary: &Canary, plain: &[Step]) -> Decision<Step> {
-    let (o, operations, d) = (input.observed, input.operations, decide_input(input));
-    let holds = |holds: bool, rule: &str| assert!(holds, "{rule}\n{input:#?}\n{d:#?}");
-    let (rebuild, pod) = (&operations.rebuild, o.brokers[0].pod.as_ref());
+/// Checks the decision. `plain` has the steps that are taken without a canary.
+fn check(o: &Observation, d: &Decision<Step>, plain: &[Step]) {
+    let canary = &o.recovery.canary;
+    let holds = |holds: bool, rule: &str| assert!(holds, "{rule}\n{o:#?}\n{d:#?}");
+    let (rebuild, pod) = (&o.recovery.rebuild, o.brokers[0].pod.as_ref());
     let topic = canary.probe.as_ref().map(|probe| &probe.topic);
     let gone = canary.recorded.created && topic == Some(&Topic::Missing);
     let refuses = canary.refusal().is_some();
@@ -115,7 +116,7 @@ fn check(input: &Input<'_>, canary: &Canary, plain: &[Step]) -> Decision<Step> {
         "the transition is legal",
     );
     holds(
-        !o.paused || d.steps().is_empty(),
+        !o.spec.paused || d.steps().is_empty(),
         "a pause stops all writes",
     );
     holds(
@@ -137,32 +138,36 @@ fn check(input: &Input<'_>, canary: &Canary, plain: &[Step]) -> Decision<Step> {
         );
         let records = |step: &Step| matches!(step, Step::RecordCanary(it) if it.lost_at.is_some());
         holds(
-            !gone || o.paused || d.own().first().is_some_and(records),
+            !gone || o.spec.paused || d.only_foreground().first().is_some_and(records),
             "a loss is recorded before any other step",
         );
     }
     let is_canary =
         |step: &&Step| matches!(step, Step::CreateCanary { .. } | Step::RecordCanary(_));
     holds(
-        refuses || d.own().iter().filter(|step| !is_canary(step)).eq(plain),
+        refuses
+            || d.only_foreground()
+                .iter()
+                .filter(|step| !is_canary(step))
+                .eq(plain),
         "only a refused write changes the other steps",
     );
-    for step in &d.own() {
+    for step in &d.only_foreground() {
         holds(
             !(at_risk && step.stops(0)),
             "a deleted claim keeps its broker",
         );
         holds(
             !(step.is_disruptive() && o.is_available(0) && has_volume)
-                || o.windows.is_empty()
-                || operations.stopped
+                || o.spec.windows.is_empty()
+                || o.spec.stopped
                 || refuses,
             "a broker that serves stops only in a window",
         );
         let is_safe = match step {
             Step::CreateCanary { .. } => !gone && !refuses && plain.is_empty(),
             Step::RecordCanary(state) => state.lost_at.is_some() == gone,
-            Step::CreateVolume => pod.is_none() && !rebuild.backup_running && !operations.stopped,
+            Step::CreateVolume => pod.is_none() && !rebuild.backup_running && !o.spec.stopped,
             Step::DeleteVolume { .. } => !has_volume && pod.is_none(),
             Step::DeleteStatefulSet { .. } | Step::DeletePod { .. } => !has_volume && !may_write,
             Step::RecordRebuild(stage) if stage.lacks_volume() && *stage != rebuild.stage => {
@@ -172,48 +177,52 @@ fn check(input: &Input<'_>, canary: &Canary, plain: &[Step]) -> Decision<Step> {
             Step::RecordRebuild(stage) => {
                 stage.lacks_volume() || !rebuild.stage.lacks_volume() || has_volume
             }
-            Step::ResizePod { .. } => o.is_available(0) && !operations.stopped,
+            Step::ResizePod { .. } => o.is_available(0) && !o.spec.stopped,
             // A new StatefulSet starts a broker, so a stopped cluster gets one only to adopt a pod.
             Step::Apply(Object::StatefulSet) => {
-                pod.is_some()
-                    || (!operations.stopped && (has_volume || !rebuild.stage.lacks_volume()))
+                pod.is_some() || (!o.spec.stopped && (has_volume || !rebuild.stage.lacks_volume()))
             }
-            Step::Scale { replicas: 1.., .. } => !operations.stopped || at_risk,
+            Step::Scale { replicas: 1.., .. } => !o.spec.stopped || at_risk,
             _ => true,
         };
         holds(is_safe, step.name());
     }
-    d
 }
 
 #[test]
 fn canary_rebuild_and_operations_are_safe_together() {
-    let (all_operations, canaries) = (operations(), canaries());
+    let canaries = canaries();
     let (mut visited, mut steps) = (0_u32, BTreeSet::new());
     // Only a long run tests every recorded phase with every case. A normal run rotates the phases.
     let is_long = crate::depth::is_long();
     let mut phases = [Phase::Pending, Phase::Ready, Phase::Scaling]
         .into_iter()
         .cycle();
-    for mut o in State::ALL.into_iter().flat_map(observations) {
+    for o in State::ALL.into_iter().flat_map(observations) {
         // The operator probes only a broker that is up.
         let probes = if o.brokers[0].is_unavailable() {
             1
         } else {
             canaries.len()
         };
-        for operations in &all_operations {
-            let is_blank = o.stateful_set.is_none() && o.claim(0).is_none();
-            let is_rebuilt = is_blank && operations.rebuild.stage.suspends_backups();
-            o.restore = is_rebuilt.then_some(Restore::Wanted);
+        for mut o in during_operations(&o) {
+            let is_blank = o.objects.stateful_set.is_none() && o.claim(0).is_none();
+            let is_rebuilt = is_blank && o.recovery.rebuild.stage.suspends_backups();
+            o.recovery.restore = is_rebuilt.then_some(Restore::Wanted);
             for recorded in phases.by_ref().take(if is_long { 3 } else { 1 }) {
-                o.recorded = Some(recorded);
-                let plain = next_during(&o, operations, now()).own();
+                o.meta.last_phase = Some(recorded);
+                o.recovery.canary = Canary::default();
+                let plain = next(&o, now()).only_foreground();
                 for canary in &canaries[..probes] {
-                    let mut input = Input::new(&o, operations, Some(canary), now());
+                    o.recovery.canary.clone_from(canary);
                     // Predicting later steps is slow and changes no step, so only some cases do it.
-                    input.forecast = visited % 101 == 0;
-                    steps.extend(check(&input, canary, &plain).own().iter().map(Step::name));
+                    let decision = if visited % 101 == 0 {
+                        decide(&o)
+                    } else {
+                        next(&o, now())
+                    };
+                    check(&o, &decision, &plain);
+                    steps.extend(decision.only_foreground().iter().map(Step::name));
                     visited += 1;
                 }
             }

@@ -1,7 +1,8 @@
 //! Connects in any state.
 
 use rivven_fsm::reconcile::Decision;
-use rivven_fsm::{Cause, Kind, Phase, Reason, connect};
+use rivven_fsm::status::{Cause, Reason};
+use rivven_fsm::{Kind, Phase, connect};
 
 use super::{Sample, clusters, decide_from, is_stuck, presences};
 use crate::common::decide::decide;
@@ -24,7 +25,7 @@ fn connects() -> Vec<connect::Observation> {
             workers.create_pod(turn % 2);
             workers.kubelet(turn % 2);
             if turn == 6 {
-                workers.o.requested.replicas = (replicas + 1) % 3;
+                workers.o.spec.requested.replicas = (replicas + 1) % 3;
             }
         }
         run.assert_safe(replicas);
@@ -36,7 +37,7 @@ fn holds(o: &connect::Observation, d: &Decision<connect::Step>) -> Result<(), St
     // The status is Terminating without a deletion, or the object is deleted and has no finalizer.
     let ends = d.status().phase() == Phase::Terminating && (o.deletion.is_none() || !o.finalizer);
     hold!(ends || !d.steps().is_empty() || !is_stuck(d), "a dead end");
-    sound(Kind::Connect, o.recorded, o.deletion.is_some(), d)
+    sound(Kind::Connect, o.meta.last_phase, o.deletion.is_some(), d)
 }
 
 #[test]
@@ -64,29 +65,34 @@ fn every_connect_state_has_a_valid_decision_and_none_is_stuck() {
             for bits in 0..256_u32 {
                 let bit = |nth: u32| bits & (1 << nth) > 0;
                 let mut o = base.clone();
-                o.cluster = cluster.clone();
+                o.spec.cluster = cluster.clone();
                 o.deletion = bit(0).then(now);
                 o.finalizer = bit(1);
                 o.paused = bit(2);
                 if bit(3) {
-                    o.requested.problems = vec!["sources: twice".to_owned()];
+                    o.spec.requested.problems = vec!["sources: twice".to_owned()];
                 }
                 if bit(4) {
-                    o.requested.connectors[0].refusal =
+                    o.spec.requested.connectors[0].refusal =
                         Some(Cause::new(Reason::BrokerRefused, text()));
                 }
                 if bit(5) {
-                    o.prerequisites = secret((!bit(6)).then_some(false));
+                    o.spec.prerequisites = secret((!bit(6)).then_some(false));
                 }
                 if bit(7) {
                     let presence = presences()[bits as usize % presences().len()].clone();
-                    o.objects.push((connect::Object::Service, presence));
+                    o.spec.objects.push((connect::Object::Service, presence));
                 }
                 for topics in &topics {
-                    o.topics = topics.clone();
+                    o.spec.topics = topics.clone();
                     if sample.takes_next() {
-                        visited +=
-                            decide_from(phases(), &mut o, |o, it| o.recorded = it, decide, holds);
+                        visited += decide_from(
+                            phases(),
+                            &mut o,
+                            |o, it| o.meta.last_phase = it,
+                            decide,
+                            holds,
+                        );
                     }
                 }
             }

@@ -1,10 +1,11 @@
 //! Clusters whose brokers report any membership.
 
-use rivven_fsm::Reason;
-use rivven_fsm::cluster::{Answer, Membership, Step};
+use rivven_fsm::cluster::Step;
+use rivven_fsm::facts::{Answer, Membership};
+use rivven_fsm::status::Reason;
 
 use super::from_every_phase;
-use crate::common::decide::OwnSteps;
+use crate::common::decide::Foreground;
 use crate::common::edit::pod_mut;
 use crate::common::{self, State, cluster, health, knows, members, now, phases};
 
@@ -35,7 +36,7 @@ fn cluster_is_bootstrapped_once_and_with_all_brokers() {
         for index in 0..classes.len().pow(replicas) {
             for (formed, is_ready) in [(false, false), (false, true), (true, false), (true, true)] {
                 let mut o = cluster(&vec![State::Well; replicas as usize]);
-                o.formed = formed;
+                o.membership.formed = formed;
                 let mut rest = index;
                 for ordinal in 0..replicas {
                     pod_mut(&mut o, ordinal).ready = is_ready;
@@ -49,8 +50,12 @@ fn cluster_is_bootstrapped_once_and_with_all_brokers() {
                 }
                 visited += from_every_phase(&mut o, &recorded);
                 let decision = common::next(&o, now());
-                begun += u64::from(decision.own().contains(&Step::Bootstrap { founder: 0 }));
-                noted += u64::from(decision.own().contains(&Step::MarkFormed));
+                begun += u64::from(
+                    decision
+                        .only_foreground()
+                        .contains(&Step::Bootstrap { founder: 0 }),
+                );
+                noted += u64::from(decision.only_foreground().contains(&Step::MarkFormed));
                 ready += u64::from(decision.status().reason() == Reason::AsWanted);
             }
         }

@@ -22,9 +22,10 @@ use std::cell::RefCell;
 use std::fmt::Debug;
 
 use chrono::{DateTime, Utc};
-use rivven_fsm::cluster::{Observation, Presence};
+use rivven_fsm::cluster::Observation;
+use rivven_fsm::facts::{self, Presence};
 use rivven_fsm::reconcile::Decision;
-use rivven_fsm::{Kind, Phase, topic};
+use rivven_fsm::{Kind, Phase};
 
 use self::busy::Busy;
 use crate::common::values::{foreign, not_ready, stopped, text, unreadable};
@@ -100,7 +101,13 @@ pub fn decide_from<O: Busy + Debug>(
 
 pub fn from_every_phase(o: &mut Observation, phases: &[Option<Phase>]) -> u64 {
     let phases = phases.iter().copied();
-    decide_from(phases, o, |o, it| o.recorded = it, next, cluster_holds)
+    decide_from(
+        phases,
+        o,
+        |o, it| o.meta.last_phase = it,
+        next,
+        cluster_holds,
+    )
 }
 
 /// Whether a decision neither rests nor waits for anything.
@@ -122,17 +129,17 @@ pub fn every_broker_state(replicas: u32, mut visit: impl FnMut(&[State])) {
     }
 }
 
-pub fn clusters() -> Vec<topic::Cluster> {
-    let ready = |uid: &str, can| topic::Cluster::Ready {
+pub fn clusters() -> Vec<facts::Cluster> {
+    let ready = |uid: &str, can| facts::Cluster::Ready {
         uid: uid.to_owned(),
         replicates: can,
         brokers: 3,
     };
     vec![
-        topic::Cluster::Missing,
-        topic::Cluster::Unknown { why: text() },
-        topic::Cluster::NotAllowed,
-        topic::Cluster::Terminating,
+        facts::Cluster::Missing,
+        facts::Cluster::Unknown { why: text() },
+        facts::Cluster::NotAllowed,
+        facts::Cluster::Terminating,
         stopped(),
         not_ready(Phase::Degraded),
         ready("here", true),
@@ -145,7 +152,11 @@ pub fn clusters() -> Vec<topic::Cluster> {
 fn malformed_spec_is_reported_from_every_phase() {
     for recorded in phases() {
         for kind in Kind::ALL {
-            let decision = Decision::malformed(kind, recorded, "spec.replicas: not a number");
+            let decision = Decision::<rivven_fsm::user::Step>::malformed(
+                kind,
+                recorded,
+                "spec.replicas: not a number",
+            );
             assert_eq!(decision.status().illegal_transition(), None);
             assert!(decision.steps().is_empty());
         }

@@ -1,11 +1,12 @@
 //! Stopping and resizing, in every state of the brokers.
 
 use rivven_fsm::Phase;
-use rivven_fsm::cluster::{Operations, PodResize, Presence, Step};
+use rivven_fsm::cluster::{PodResize, Step};
+use rivven_fsm::facts::Presence;
 use rivven_fsm::status::Reason;
 
 use super::{every_broker_state, presences};
-use crate::common::decide::{OwnSteps, next_during};
+use crate::common::decide::Foreground;
 use crate::common::edit::claim_mut;
 use crate::common::{State, assert_status, cluster, next, now, phases};
 
@@ -19,26 +20,29 @@ fn brokers_stop_only_if_the_spec_sets_stopped_and_are_resized_only_if_healthy() 
             for bits in 0..32 {
                 let [stopped, paused, same_template, resizes, claim_deleted] =
                     [1, 2, 4, 8, 16].map(|bit| bits & bit != 0);
-                let (mut seen, mut operations) = (cluster(states), Operations::default());
-                (seen.recorded, seen.paused, seen.objects[5].1) =
-                    (recorded, paused, objects.clone());
+                let mut seen = cluster(states);
+                (
+                    seen.meta.last_phase,
+                    seen.spec.paused,
+                    seen.objects.compared[5].1,
+                ) = (recorded, paused, objects.clone());
                 claim_mut(&mut seen, 0).deleting = claim_deleted;
-                (operations.stopped, operations.same_template) = (stopped, same_template);
-                operations
+                (seen.spec.stopped, seen.rollout.same_template) = (stopped, same_template);
+                seen.rollout
                     .resizes
                     .extend(resizes.then_some((0, PodResize::Needed)));
 
-                let decision = next_during(&seen, &operations, now());
+                let decision = next(&seen, now());
                 let at_risk =
                     claim_deleted && !matches!(states[0], State::Absent | State::Terminating);
                 assert_eq!(decision.status().illegal_transition(), None, "{seen:#?}");
                 if stopped && !paused && !at_risk {
                     assert_status(&decision, Phase::Pending, Reason::Stopped);
                     assert!(matches!(
-                        decision.own()[..],
+                        decision.only_foreground()[..],
                         [Step::Scale { replicas: 0, .. }]
                     ));
-                } else if let [Step::ResizePod { .. }] = decision.own()[..] {
+                } else if let [Step::ResizePod { .. }] = decision.only_foreground()[..] {
                     assert!(
                         resizes
                             && !paused
@@ -47,7 +51,11 @@ fn brokers_stop_only_if_the_spec_sets_stopped_and_are_resized_only_if_healthy() 
                         "{seen:#?}"
                     );
                 } else {
-                    assert_eq!(decision.own(), next(&seen, now()).own(), "{seen:#?}");
+                    assert_eq!(
+                        decision.only_foreground(),
+                        next(&seen, now()).only_foreground(),
+                        "{seen:#?}"
+                    );
                 }
                 assert!(
                     decision.status().phase() != Phase::Ready

@@ -4,15 +4,15 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use rivven_fsm::Phase;
+use rivven_fsm::cluster::forecast::effects;
 use rivven_fsm::cluster::rebuild::{Mode, NO_VOLUME, Stage, is_placeholder};
-use rivven_fsm::cluster::{
-    Claim, Membership, Object, Observation, Operations, Pod, Presence, Restore, Restored, Step,
-    effects,
-};
+use rivven_fsm::cluster::{Object, Observation, Restore, Restored, Step};
+use rivven_fsm::facts::{Claim, Membership, Pod, Presence};
 use rivven_fsm::status::Reason;
 
-use crate::common::decide::{OwnSteps, next_during};
-use crate::common::{State, WANTED, broker, claim, cluster, knows, now, pod, standalone};
+use crate::common::decide::Foreground;
+use crate::common::edit::with;
+use crate::common::{State, WANTED, broker, claim, cluster, knows, next, now, pod, standalone};
 
 const DELAY: Duration = Duration::from_mins(1);
 
@@ -28,7 +28,6 @@ enum Disk {
 #[derive(Clone, Debug)]
 struct World {
     seen: Observation,
-    operations: Operations,
     disk: Disk,
     unreachable: bool,
     /// The Job fails until the user chooses a time to restore to.
@@ -52,10 +51,17 @@ const FAULTS: [Event; 7] = [
         w.unreachable = true;
         Some(())
     },
-    |w| w.seen.stateful_set.as_mut().map(|set| set.deleting = true),
-    |w| (!w.seen.paused).then(|| w.seen.paused = true),
     |w| {
-        w.operations
+        w.seen
+            .objects
+            .stateful_set
+            .as_mut()
+            .map(|set| set.deleting = true)
+    },
+    |w| (!w.seen.spec.paused).then(|| w.seen.spec.paused = true),
+    |w| {
+        w.seen
+            .recovery
             .rebuild
             .backup_running
             .then(|| w.diverged = true)
@@ -88,21 +94,21 @@ const PROGRESS: [Event; 10] = [
     },
     |w| (w.disk == Disk::BeingWritten && !w.diverged).then(|| w.disk = Disk::Written),
     |w| {
-        let rebuild = &mut w.operations.rebuild;
+        let rebuild = &mut w.seen.recovery.rebuild;
         rebuild.backup_running = !rebuild.stage.suspends_backups();
         Some(())
     },
     |w| {
-        matches!(w.operations.rebuild.stage, Stage::Lost { .. }).then(|| {
-            w.operations.rebuild.stage = Stage::Lost {
+        matches!(w.seen.recovery.rebuild.stage, Stage::Lost { .. }).then(|| {
+            w.seen.recovery.rebuild.stage = Stage::Lost {
                 since: now() - DELAY,
             }
         })
     },
     |w| w.unreachable.then(|| w.unreachable = false),
-    |w| w.seen.paused.then(|| w.seen.paused = false),
+    |w| w.seen.spec.paused.then(|| w.seen.spec.paused = false),
     |w| {
-        let rebuild = &mut w.operations.rebuild;
+        let rebuild = &mut w.seen.recovery.rebuild;
         (w.diverged || rebuild.mode == Some(Mode::OnRequest))
             .then(|| (rebuild.requested, w.diverged) = (true, false))
     },
@@ -110,16 +116,15 @@ const PROGRESS: [Event; 10] = [
 
 impl World {
     fn new(mode: Mode) -> Self {
-        let (mut seen, mut operations) = (cluster(&[State::Well]), Operations::default());
-        seen.capabilities = standalone();
+        let mut seen = cluster(&[State::Well]);
+        seen.spec.capabilities = standalone();
         knows(&mut seen, 0, Membership::Alone);
-        let rebuild = &mut operations.rebuild;
+        let rebuild = &mut seen.recovery.rebuild;
         (rebuild.mode, rebuild.stage, rebuild.creates_placeholders) =
             (Some(mode), Stage::Protected, true);
-        operations.same_template = true;
+        seen.rollout.same_template = true;
         Self {
             seen,
-            operations,
             disk: Disk::Complete,
             unreachable: false,
             diverged: false,
@@ -140,13 +145,13 @@ impl World {
     }
 
     fn stateful_set_controller(&mut self) -> Option<()> {
-        let is_deleting = self.seen.stateful_set.as_ref()?.deleting;
+        let is_deleting = self.seen.objects.stateful_set.as_ref()?.deleting;
         let it = &mut self.seen.brokers[0];
         match &mut it.pod {
             Some(pod) if is_deleting => pod.terminating = true,
-            None if is_deleting => self.seen.stateful_set = None,
+            None if is_deleting => self.seen.objects.stateful_set = None,
             _ => {
-                let is_blank = !self.operations.rebuild.creates_placeholders;
+                let is_blank = !self.seen.recovery.rebuild.creates_placeholders;
                 let volume = Some(if is_blank { "blank" } else { NO_VOLUME }.to_owned());
                 it.claim.get_or_insert(Claim {
                     volume,
@@ -171,10 +176,10 @@ impl World {
 
     /// Derives the rest of the observation, as the operator's observer does.
     fn observed(mut self) -> Self {
-        let presence = match &mut self.seen.stateful_set {
+        let presence = match &mut self.seen.objects.stateful_set {
             None => Presence::Missing,
             Some(set) => {
-                (set.uid, set.proven, set.update_revision) =
+                (set.uid, set.last_good, set.update_revision) =
                     ("set".to_owned(), false, Some(WANTED.to_owned()));
                 if set.deleting {
                     Presence::Deleting
@@ -183,14 +188,14 @@ impl World {
                 }
             }
         };
-        self.seen.objects = vec![(Object::StatefulSet, presence)];
-        let is_rebuilding = self.operations.rebuild.stage.suspends_backups();
+        self.seen.objects.compared = vec![(Object::StatefulSet, presence)];
+        let is_rebuilding = self.seen.recovery.rebuild.stage.suspends_backups();
         let done = (self.disk == Disk::Written).then(|| Restored {
             point: String::new(),
             records: 0,
         });
-        self.seen.restore = match (self.seen.claim(0), self.disk) {
-            _ if self.seen.stateful_set.is_some() => None,
+        self.seen.recovery.restore = match (self.seen.claim(0), self.disk) {
+            _ if self.seen.objects.stateful_set.is_some() => None,
             (None, _) => is_rebuilding.then_some(Restore::Wanted),
             (Some(claim), Disk::BeingWritten | Disk::Written) if !claim.deleting => {
                 Some(Restore::Writing {
@@ -207,9 +212,9 @@ impl World {
     /// Returns the simulated state after each write of one reconcile.
     fn reconcile(&self) -> Vec<Self> {
         let (mut world, mut after) = (self.clone(), Vec::new());
-        for step in next_during(&self.seen, &self.operations, now()).own() {
+        for step in next(&self.seen, now()).only_foreground() {
             world.check(&step);
-            effects::apply(&mut world.seen, &mut world.operations, &step);
+            effects::apply(&mut world.seen, &step);
             match step {
                 Step::CreateVolume => {
                     (world.seen.brokers[0].claim, world.disk) =
@@ -224,11 +229,11 @@ impl World {
     }
 
     fn check(&mut self, step: &Step) {
-        let (may_write, rebuild) = (self.scheduled_pod().is_some(), &self.operations.rebuild);
+        let (may_write, rebuild) = (self.scheduled_pod().is_some(), &self.seen.recovery.rebuild);
         let is_safe = match step {
             Step::CreateVolume => {
                 self.seen.brokers[0].pod.is_none()
-                    && self.seen.stateful_set.is_none()
+                    && self.seen.objects.stateful_set.is_none()
                     && !rebuild.backup_running
             }
             Step::ReleaseVolume { .. } => self.disk == Disk::Written,
@@ -243,7 +248,7 @@ impl World {
             Step::RecordRebuild(_) => self.disk == Disk::Complete,
             _ => !(may_write && step.stops(0)),
         };
-        assert!(is_safe && !self.seen.paused, "{step:?} in {self:#?}");
+        assert!(is_safe && !self.seen.spec.paused, "{step:?} in {self:#?}");
     }
 
     fn after(&self, events: &[Event]) -> Vec<Self> {
@@ -257,22 +262,14 @@ impl World {
     /// Whether nothing is left to do, or a broker still runs on a claim that can be rescued.
     fn is_settled(&self) -> bool {
         for recorded in [Phase::Provisioning, Phase::Ready, Phase::Degraded] {
-            let seen = Observation {
-                recorded: Some(recorded),
-                ..self.seen.clone()
-            };
+            let seen = with(self.seen.clone(), |it| it.meta.last_phase = Some(recorded));
             assert_eq!(
-                next_during(&seen, &self.operations, now())
-                    .status()
-                    .illegal_transition(),
+                next(&seen, now()).status().illegal_transition(),
                 None,
                 "{self:#?}"
             );
         }
-        match next_during(&self.seen, &self.operations, now())
-            .status()
-            .reason()
-        {
+        match next(&self.seen, now()).status().reason() {
             Reason::VolumeClaimDeleted => self.clone().scheduled_pod().is_some(),
             reason => reason == Reason::AsWanted,
         }
@@ -317,11 +314,11 @@ fn no_broker_starts_on_an_incomplete_volume_and_every_lost_volume_recovers() {
 fn setting_the_clock_back_does_not_skip_the_rebuild_delay() {
     let mut world = World::new(Mode::Automatic(DELAY));
     (world.seen.brokers[0].pod, world.seen.brokers[0].claim) = (None, None);
-    world.operations.rebuild.stage = Stage::Lost {
+    world.seen.recovery.rebuild.stage = Stage::Lost {
         since: now() + Duration::from_secs(1),
     };
     let world = world.observed();
-    let decision = next_during(&world.seen, &world.operations, now());
+    let decision = next(&world.seen, now());
     assert_eq!(decision.status().reason(), Reason::VolumeLost);
     assert!(decision.steps().is_empty(), "{decision:#?}");
 }

@@ -6,10 +6,11 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use rivven_fsm::Phase;
-use rivven_fsm::cluster::{Object, Observation, Presence, ReclaimPolicy, Restore, Step};
+use rivven_fsm::cluster::{Object, Observation, ReclaimPolicy, Restore, Step};
+use rivven_fsm::facts::Presence;
 use rivven_fsm::status::Reason;
 
-use crate::common::decide::OwnSteps;
+use crate::common::decide::Foreground;
 use crate::common::{self, State, claim, cluster, cluster_holds, now, pod};
 use rivven_fsm::cluster::{Deletion, Restored};
 
@@ -57,8 +58,9 @@ impl World {
     /// Mirrors the observation in `src/cluster/observe/restore/`.
     fn observe(self) -> Observation {
         let mut o = cluster(&[State::Absent]);
-        o.recorded = Some(Phase::Provisioning);
+        o.meta.last_phase = Some(Phase::Provisioning);
         o.objects
+            .compared
             .retain(|(object, _)| *object != Object::StatefulSet);
         o.deletion = self.deleted.then_some(Deletion {
             requested_at: now(),
@@ -70,17 +72,21 @@ impl World {
             claim
         });
         if !self.serves {
-            o.stateful_set = None;
-            o.objects.push((Object::StatefulSet, Presence::Missing));
+            o.objects.stateful_set = None;
+            o.objects
+                .compared
+                .push((Object::StatefulSet, Presence::Missing));
         }
         let surplus = || Presence::Surplus {
             uid: "job".to_owned(),
         };
         let deleting = self.job.is_some_and(|job| job.deleting);
         if deleting && !self.serves {
-            o.objects.push((Object::RestoreJob, Presence::Deleting));
+            o.objects
+                .compared
+                .push((Object::RestoreJob, Presence::Deleting));
         } else if self.deleted && self.job.is_some() {
-            o.objects.push((Object::RestoreJob, surplus()));
+            o.objects.compared.push((Object::RestoreJob, surplus()));
         }
         if self.serves || self.deleted {
             return o;
@@ -91,7 +97,7 @@ impl World {
             .job
             .filter(|job| job.of_this && Some(job.source) == self.from && writes);
         let is = |run| current.is_some_and(|job| job.run == run);
-        o.restore = Some(match (self.from, self.volume) {
+        o.recovery.restore = Some(match (self.from, self.volume) {
             (None, _) if mark.is_some() => Restore::Abandoned,
             (None, _) | (Some(_), Some(Volume { mark: None, .. })) => return o,
             (Some(_), None) => Restore::Wanted,
@@ -116,7 +122,7 @@ impl World {
             None if writes => Presence::Missing,
             None => return o,
         };
-        o.objects.push((Object::RestoreJob, presence));
+        o.objects.compared.push((Object::RestoreJob, presence));
         o
     }
 
@@ -240,7 +246,7 @@ impl World {
         cluster_holds(&observed, &decision)
             .unwrap_or_else(|what| panic!("{what}\n{self:?}\n{decision:#?}"));
         let mut next = self;
-        for step in decision.own().iter().take(most) {
+        for step in decision.only_foreground().iter().take(most) {
             next.run(step);
         }
         (next, decision.steps().len(), decision.status().reason())
@@ -276,7 +282,10 @@ fn no_broker_starts_on_an_incomplete_volume() {
             world = world.goes_on().first().copied().unwrap_or(world);
         }
         assert!(
-            world.gone || world.serves || reason == Reason::RestoreFailed || reason.needs_person(),
+            world.gone
+                || world.serves
+                || reason == Reason::RestoreFailed
+                || reason.needs_user_action(),
             "{begun:?} ends as {world:?}: {reason}"
         );
     }
@@ -285,8 +294,8 @@ fn no_broker_starts_on_an_incomplete_volume() {
 #[test]
 fn broker_that_outlived_its_stateful_set_is_polled_during_a_restore() {
     let mut o = crate::common::cluster(&[crate::common::State::Unasked]);
-    o.stateful_set = None;
-    o.restore = Some(Restore::Writing {
+    o.objects.stateful_set = None;
+    o.recovery.restore = Some(Restore::Writing {
         done: None,
         failed: None,
         running: None,

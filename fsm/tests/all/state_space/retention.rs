@@ -2,23 +2,23 @@
 
 use std::time::Duration;
 
-use rivven_fsm::Reason;
 use rivven_fsm::retention::{
-    AwaitedBackup, Backups, Circumstances, Expired, Kept, KeptTopics, Listed, Log, Millis,
-    Permission, Progress, Rules, Schedule, Scope, Undelivered, has_room_to_wait,
+    AwaitedBackup, Backups, Expired, Kept, KeptTopics, Listed, Log, Millis, Permission,
+    Preconditions, Progress, Rules, Schedule, Scope, Undelivered, has_room_to_wait,
 };
+use rivven_fsm::status::Reason;
 
 const NOW: Millis = 1_000_000_000;
 const HOUR: Millis = 3_600_000;
 
 #[test]
 fn retention_deletes_records_only_if_every_precondition_holds() {
-    assert_eq!(Circumstances::default().permission(), Permission::Unknown);
+    assert_eq!(Preconditions::default().permission(), Permission::Unknown);
     for scope in [None, Some(Scope::Managed), Some(Scope::All)] {
         for bits in 0..128 {
             let [stale, down, enforced, deleted, paused, lost, restored] =
                 [1, 2, 4, 8, 16, 32, 64].map(|bit| bits & bit != 0);
-            let mut seen = Circumstances::default();
+            let mut seen = Preconditions::default();
             (seen.scope, seen.is_current, seen.serves) = (scope, !stale, !down);
             (seen.brokers_enforce, seen.is_deleted, seen.is_paused) = (enforced, deleted, paused);
             (seen.has_open_loss, seen.awaits_confirmation) = (lost, restored);

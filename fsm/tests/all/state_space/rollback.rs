@@ -1,11 +1,11 @@
 //! A single broker never returns from a version that may have started on its volume.
 
 use chrono::TimeDelta;
-use rivven_fsm::change::is_proven;
+use rivven_fsm::change::is_verified;
 use rivven_fsm::change::release::{
     Release, UpgradeFrom, has_halt_ended, is_first_pod, is_safe_downgrade, may_return,
 };
-use rivven_fsm::cluster::{Admission, Container};
+use rivven_fsm::facts::{Admission, Container};
 
 use super::every_broker_state;
 use crate::common::{State, WANTED, cluster, refusal};
@@ -80,16 +80,16 @@ fn only_a_version_that_never_started_is_rolled_back() {
 #[test]
 fn a_crashing_broker_is_rolled_back_if_its_version_is_unchanged_or_it_has_peers() {
     let brokers = cluster(&[State::CrashLoop]).brokers;
-    for (proven, (image, version, replicas), expected) in [
+    for (last_good, (image, version, replicas), expected) in [
         ("0.0.22", ("mirror", "0.0.22", 1), true),
         ("latest", ("rivven", "latest", 1), true),
         ("latest", ("mirror", "latest", 1), false),
         ("0.1.0", ("rivven", "0.1.1", 3), true),
     ] {
-        let proven = Release::new("rivven", proven, replicas);
+        let last_good = Release::new("rivven", last_good, replicas);
         let accepted = Release::new(image, version, replicas);
         assert_eq!(
-            may_return(proven, accepted, None, &brokers),
+            may_return(last_good, accepted, None, &brokers),
             expected,
             "{accepted:?}"
         );
@@ -100,9 +100,9 @@ fn a_crashing_broker_is_rolled_back_if_its_version_is_unchanged_or_it_has_peers(
 fn a_spec_becomes_the_rollback_target_only_once_every_broker_is_available_on_it() {
     every_broker_state(2, |states| {
         let o = cluster(states);
-        let proven = is_proven(2, o.stateful_set.as_ref(), &o.brokers);
-        assert_eq!(proven, states == [State::Well; 2], "{states:?}");
-        assert!(!is_proven(2, None, &o.brokers));
+        let last_good = is_verified(2, o.objects.stateful_set.as_ref(), &o.brokers);
+        assert_eq!(last_good, states == [State::Well; 2], "{states:?}");
+        assert!(!is_verified(2, None, &o.brokers));
     });
 }
 

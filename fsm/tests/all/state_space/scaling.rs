@@ -3,10 +3,12 @@
 use std::collections::BTreeMap;
 
 use chrono::Duration;
-use rivven_fsm::cluster::{Answer, Membership, Observation, Partitions, ReclaimPolicy};
+use rivven_fsm::cluster::{Observation, Partitions, ReclaimPolicy};
+use rivven_fsm::facts::{Answer, Membership};
+use rivven_fsm::reconcile::ReconcileStep;
 
 use super::from_every_phase;
-use crate::common::decide::OwnSteps;
+use crate::common::decide::Foreground;
 use crate::common::values::text;
 use crate::common::{
     self, State, claim, cluster, health, knows, members, now, one_move, one_partition, partition,
@@ -128,15 +130,20 @@ fn scaling_changes_one_broker_at_a_time_and_loses_no_replica() {
                             (ReclaimPolicy::Delete, false, false, true),
                         ] {
                             let mut o = topped(brokers, top);
-                            (o.replicas, o.scale_in, o.adopt_volumes, o.rebalance) =
-                                (wanted, policy, adopt, rebalance);
-                            (o.partitions, o.moves) = (partitions.clone(), moves.clone());
-                            o.stateful_set.as_mut().unwrap().replicas = set;
+                            (
+                                o.spec.replicas,
+                                o.spec.scale_in,
+                                o.spec.adopt_volumes,
+                                o.spec.rebalance,
+                            ) = (wanted, policy, adopt, rebalance);
+                            (o.membership.partitions, o.membership.moves) =
+                                (partitions.clone(), moves.clone());
+                            o.objects.stateful_set.as_mut().unwrap().replicas = set;
                             if let Some(pod) = o.brokers[0].pod.as_mut().filter(|_| outdated) {
                                 crate::common::OLD.clone_into(&mut pod.revision);
                             }
                             visited += from_every_phase(&mut o, &recorded);
-                            for step in common::next(&o, now()).own() {
+                            for step in common::next(&o, now()).only_foreground() {
                                 *steps.entry(step.name()).or_default() += 1;
                             }
                         }
@@ -165,8 +172,8 @@ fn scaling_changes_one_broker_at_a_time_and_loses_no_replica() {
 #[test]
 fn cluster_is_not_ready_while_a_surplus_broker_also_claims_leadership() {
     let mut o = cluster(&[State::Well; 2]);
-    o.replicas = 1;
-    o.partitions = rivven_fsm::cluster::Partitions::Known([].into());
+    o.spec.replicas = 1;
+    o.membership.partitions = rivven_fsm::cluster::Partitions::Known([].into());
     for ordinal in 0..2 {
         o.brokers[ordinal as usize].answer = health(true, true);
         knows(&mut o, ordinal, members(ordinal + 1));
@@ -174,6 +181,6 @@ fn cluster_is_not_ready_while_a_surplus_broker_also_claims_leadership() {
     let decision = common::next(&o, now());
     assert_eq!(
         decision.status().reason(),
-        rivven_fsm::Reason::MembershipDiffers
+        rivven_fsm::status::Reason::MembershipDiffers
     );
 }

@@ -2,7 +2,8 @@
 
 use rivven_fsm::Phase;
 use rivven_fsm::cluster::rebuild::Stage;
-use rivven_fsm::cluster::{Container, Membership, Observation, Partitions, Permissions, Summary};
+use rivven_fsm::cluster::{Observation, Partitions, Permissions, Summary};
+use rivven_fsm::facts::{Container, Membership};
 
 use crate::common::edit::pod_mut;
 use crate::common::invariants::permissions::permissions;
@@ -52,7 +53,7 @@ fn assert_serves(mut observed: Observation, expected: bool) {
         Phase::Upgrading,
         Phase::Degraded,
     ] {
-        observed.recorded = Some(phase);
+        observed.meta.last_phase = Some(phase);
         let decision = next(&observed, now());
         let permissions = permissions(decision.status());
         assert_eq!(permissions.allows_changes(), expected, "{observed:?}");
@@ -66,7 +67,7 @@ fn a_cluster_serves_if_its_members_do_whatever_an_added_broker_does() {
     for member in states() {
         for added in states() {
             let mut observed = cluster(&[State::Well, State::Well, member, added]);
-            observed.partitions = one_partition(&[0, 1, 2], &[0, 1, 2], 2);
+            observed.membership.partitions = one_partition(&[0, 1, 2], &[0, 1, 2], 2);
             observed.brokers[0].answer = health(true, true);
             observed.brokers[3] = broker(3, added, false, Some(claim(3, true, true)));
             for ordinal in 0..3 {
@@ -83,8 +84,8 @@ fn a_healthy_broker_serves_however_long_a_sidecar_is_not_ready() {
     for bits in 0..8 {
         let [is_healthy, is_named, is_overdue] = [1, 2, 4].map(|bit| bits & bit != 0);
         let mut observed = cluster(&[State::Well]);
-        observed.capabilities = standalone();
-        observed.partitions = Partitions::Unreplicated;
+        observed.spec.capabilities = standalone();
+        observed.membership.partitions = Partitions::Unreplicated;
         observed.brokers[0].answer = health(is_healthy, true);
         knows(&mut observed, 0, Membership::Alone);
         let pod = pod_mut(&mut observed, 0);

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use chrono::Duration;
-use rivven_fsm::reconcile::Decision;
-use rivven_fsm::{Kind, Phase, topic};
+use rivven_fsm::reconcile::{Decision, ReconcileStep};
+use rivven_fsm::{Kind, Phase, facts, topic};
 
 use super::{Sample, clusters, decide_from};
-use crate::common::decide::{OwnSteps, decide};
+use crate::common::decide::{Foreground, decide};
 use crate::common::invariants::hold;
 use crate::common::topics::a_topic;
 use crate::common::values::text;
@@ -41,14 +41,13 @@ fn seen() -> Vec<topic::Reported> {
 }
 
 fn holds(o: &topic::Observation, d: &Decision<topic::Step>) -> Result<(), String> {
-    sound(Kind::Topic, o.recorded, o.deletion.is_some(), d)?;
-    let mine =
-        matches!(&o.cluster, topic::Cluster::Ready { uid, .. } if o.mark.as_ref() == Some(uid));
+    sound(Kind::Topic, o.meta.last_phase, o.deletion.is_some(), d)?;
+    let mine = matches!(&o.cluster, facts::Cluster::Ready { uid, .. } if o.owners.owned_on_cluster.as_ref() == Some(uid));
     let there = matches!(
         o.reported,
         topic::Reported::Present { .. } | topic::Reported::LeftOver { .. }
     );
-    let steps = d.own();
+    let steps = d.only_foreground();
     let absent = o.reported == topic::Reported::Absent;
     for (nth, step) in steps.iter().enumerate() {
         let after = |name: &str| steps[..nth].iter().any(|before| before.name() == name);
@@ -56,26 +55,26 @@ fn holds(o: &topic::Observation, d: &Decision<topic::Step>) -> Result<(), String
         let holds = match step {
             topic::Step::Claim { cluster_uid } => {
                 let this =
-                    matches!(&o.cluster, topic::Cluster::Ready { uid, .. } if uid == cluster_uid);
+                    matches!(&o.cluster, facts::Cluster::Ready { uid, .. } if uid == cluster_uid);
                 let free =
                     absent || (there && (mine || (o.adopt && o.adoptable && o.unread.is_none())));
-                nth == 0 && this && free && o.older.is_none() && o.deletion.is_none()
+                nth == 0 && this && free && o.owners.other_owner.is_none() && o.deletion.is_none()
             }
-            topic::Step::Create { .. } => claimed && absent && o.older.is_none(),
+            topic::Step::Create { .. } => claimed && absent && o.owners.other_owner.is_none(),
             topic::Step::Empty { .. } => {
                 mine && matches!(o.reported, topic::Reported::LeftOver { .. })
-                    && o.older.is_none()
+                    && o.owners.other_owner.is_none()
                     && o.deletion.is_none()
             }
             topic::Step::Configure { .. } if absent => after("Create"),
             topic::Step::Grow { .. } | topic::Step::Configure { .. } => {
-                mine && there && o.older.is_none()
+                mine && there && o.owners.other_owner.is_none()
             }
             topic::Step::DeleteTopic => {
-                let goes =
-                    o.deletion.is_some_and(|deletion| deletion.delete_topic) && o.heir.is_none();
+                let goes = o.deletion.is_some_and(|deletion| deletion.delete_topic)
+                    && o.owners.next_owner.is_none();
                 mine && there
-                    && o.older.is_none()
+                    && o.owners.other_owner.is_none()
                     && goes
                     && o.finalizer
                     && steps.last().is_some_and(topic::Step::releases)
@@ -83,8 +82,8 @@ fn holds(o: &topic::Observation, d: &Decision<topic::Step>) -> Result<(), String
             topic::Step::HandOver { to } => {
                 o.deletion.is_some()
                     && o.finalizer
-                    && o.heir.as_ref() == Some(to)
-                    && o.mark.is_some()
+                    && o.owners.next_owner.as_ref() == Some(to)
+                    && o.owners.owned_on_cluster.is_some()
             }
             topic::Step::RemoveFinalizer { .. } => o.deletion.is_some() && o.finalizer,
         };
@@ -121,7 +120,7 @@ fn every_topic_state_has_a_valid_decision_and_none_is_stuck() {
     let mut sample = Sample::new();
     let mut visited = 0_u64;
     let config = BTreeMap::from([("retention.ms".to_owned(), "1".to_owned())]);
-    let heir = topic::Heir {
+    let next_owner = topic::NextOwner {
         name: "renamed".to_owned(),
         uid: "heir".to_owned(),
     };
@@ -130,12 +129,12 @@ fn every_topic_state_has_a_valid_decision_and_none_is_stuck() {
         (Some((true, 1)), None),
         (Some((true, 1800)), None),
         (Some((false, 1)), None),
-        (Some((true, 1)), Some(heir)),
+        (Some((true, 1)), Some(next_owner)),
     ];
     for cluster in clusters() {
         for seen in seen() {
-            for mark in [None, Some("here".to_owned()), Some("gone".to_owned())] {
-                for (deletion, heir) in &deletions {
+            for owned_on_cluster in [None, Some("here".to_owned()), Some("gone".to_owned())] {
+                for (deletion, next_owner) in &deletions {
                     for bits in 0..=u8::MAX {
                         let bit = |nth: u8| bits & (1 << nth) > 0;
                         let mut o = a_topic(|o| o.requested.config.clone_from(&config));
@@ -145,8 +144,8 @@ fn every_topic_state_has_a_valid_decision_and_none_is_stuck() {
                         });
                         o.cluster = cluster.clone();
                         o.reported = seen.clone();
-                        o.mark.clone_from(&mark);
-                        o.heir.clone_from(heir);
+                        o.owners.owned_on_cluster.clone_from(&owned_on_cluster);
+                        o.owners.next_owner.clone_from(next_owner);
                         o.finalizer = bit(0);
                         o.requested.replication += u32::from(bit(1));
                         if bit(2) {
@@ -154,14 +153,14 @@ fn every_topic_state_has_a_valid_decision_and_none_is_stuck() {
                         }
                         o.requested.problems.extend(bit(3).then(text));
                         o.adopt = bit(4);
-                        o.older = bit(5).then(text);
+                        o.owners.other_owner = bit(5).then(text);
                         o.unread = bit(6).then(text);
                         o.adoptable = bit(7);
                         if sample.takes_next() {
                             visited += decide_from(
                                 phases(),
                                 &mut o,
-                                |o, it| o.recorded = it,
+                                |o, it| o.meta.last_phase = it,
                                 decide,
                                 holds,
                             );

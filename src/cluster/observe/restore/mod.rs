@@ -8,9 +8,10 @@ use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt;
-use rivven_fsm::cluster::attempts::may_pass;
 use rivven_fsm::cluster::rebuild::Stage;
-use rivven_fsm::cluster::{self as fsm, Object, Presence};
+use rivven_fsm::cluster::{self as fsm, Object};
+use rivven_fsm::facts::attempts::may_pass;
+use rivven_fsm::facts::{self, Presence};
 use serde_json::{Value, json};
 
 use self::result::JobResult;
@@ -42,7 +43,7 @@ pub(crate) struct Restoring {
     pub(crate) volume: Option<Value>,
     /// What a completed restore or rebuild could not bring back.
     pub(crate) lost: Option<String>,
-    pub(crate) missing_pod: Option<fsm::MissingPod>,
+    pub(crate) missing_pod: Option<facts::MissingPod>,
 }
 
 /// Observes the restore while no StatefulSet exists, and compares its Job.
@@ -119,7 +120,7 @@ pub(crate) async fn observe_restore_job(
         json!(job)
     });
     let volume = hash
-        .map(|hash| render::restore::growing_volume(input, &set, &hash, storage_bytes))
+        .map(|hash| render::restore::volume(input, &set, &hash, storage_bytes))
         .map(|claim| json!(claim));
     let live = live_object(&observer.caches, &observer.reader, key, Object::RestoreJob).await?;
     let presence = compare(&observer.caches, job.as_ref(), live.as_ref(), key.uid);
@@ -147,11 +148,9 @@ pub(crate) async fn observe_restore_job(
             &uid_of(live),
         )
         .await;
-        missing_pod = Some(
-            why.map_or(fsm::MissingPod::Expected, |why| fsm::MissingPod::Refused {
-                why,
-            }),
-        );
+        missing_pod = Some(why.map_or(facts::MissingPod::Expected, |why| {
+            facts::MissingPod::Refused { why }
+        }));
     }
     let restoring = Restoring {
         missing_pod,

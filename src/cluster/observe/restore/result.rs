@@ -127,3 +127,18 @@ impl JobResult {
         unsaved.unwrap_or_default() + &parts.join(", ")
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::losses::names_volume;
+
+    #[test]
+    fn the_volumes_of_a_loss_are_read_back_from_its_text() {
+        let (result, now) = (JobResult::default(), DateTime::UNIX_EPOCH);
+        let retained = result.describe_loss(now, &["pv-1".into(), "pv-2".into()], None);
+        assert!(names_volume(&retained, "pv-1") && names_volume(&retained, "pv-2"));
+        let last = result.describe_loss(now, &[], Some("pv-10".into()));
+        assert!(names_volume(&last, "pv-10") && !names_volume(&last, "pv-1"));
+    }
+}

@@ -391,7 +391,7 @@ async fn old_records_in_a_recreated_topic_are_identified_by_their_timestamps() {
             let start = broker.incarnation();
             broker
                 .brokers
-                .leftover_records(&broker.address, &start, ("orders", 1), made_at)
+                .leftover_records(&broker.address, &start, ("orders", 0..1), made_at)
                 .await
                 .unwrap()
         };

@@ -86,6 +86,13 @@ fn manifest(resource: &ApiResource, object: &DynamicObject) -> Result<String> {
     {
         spec.retain(|field, _| !field.starts_with("clusterIP"));
     }
+    // The operator keeps a second start from getting a new volume, but this is the copy's first start.
+    if let Some(Value::Object(claim)) = manifest.pointer_mut("/spec/volumeClaimTemplates/0/spec") {
+        claim.remove("volumeName");
+    }
+    if let Some(expects_records) = manifest.pointer_mut("/data/expects-records") {
+        *expects_records = json!("false");
+    }
     manifest["apiVersion"] = json!(resource.api_version);
     manifest["kind"] = json!(resource.kind);
     manifest["metadata"] = json!({ "name": object.name_any(), "labels": object.labels() });

@@ -1,4 +1,7 @@
 //! Reads the broker's memory limit from the files of the downward API.
+//!
+//! During a resize, the operator supplies the old limit in a second file, with the extension `resize`. Other
+//! tools that resize the pod supply no such file, so their limit counts at once.
 
 use std::fs;
 use std::path::Path;

@@ -1,6 +1,9 @@
 //! The requested policies of compacted topics, and what the broker has of them.
 //!
 //! They are kept in the state directory, which outlives both containers and is not on the full disk.
+//!
+//! To pause a compaction, the broker gets the policy `delete`, under which it deletes nothing. Clients still see
+//! the requested policy.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fs;

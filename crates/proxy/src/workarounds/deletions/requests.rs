@@ -2,6 +2,9 @@
 //!
 //! A RivvenTopic gets its records back if a client deletes its topic. A producer can recreate the topic before
 //! the operator notices, so the operator names these *managed* topics in advance.
+//!
+//! The operator sends the list as the setting `rivven.managed.topics` of its canary topic. `takesManagedTopics` in
+//! `/health` is always true, and tells the operator to do so.
 
 use std::collections::HashSet;
 use std::ops::Range;

@@ -1,4 +1,7 @@
 //! Finds out which records the broker has deleted, so that the ledger can forget them.
+//!
+//! Deleting aborted records does not remove their ranges at once. The ledger forgets them only when it has over
+//! 12,500 ranges, or when the topic's compaction is turned on.
 
 use anyhow::{Result, bail};
 use rivven_broker_client::Class;

@@ -1,4 +1,8 @@
 //! Calls the bulk API, and decides whether an error is caused by a document or by its index.
+//!
+//! If an error can mean either, the sink sends a test document with the ID `rivven-probe`, which is never
+//! stored. If the test document gets the same error as the record, the index is at fault. After status 500,
+//! the probe is an empty document, which a healthy index refuses with status 400 or 409.
 
 use std::collections::{BTreeMap, HashSet};
 

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use anyhow::Result;
+use parking_lot::Mutex;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
@@ -15,7 +16,6 @@ use super::cluster::{Cluster, Refusal, Request};
 use super::mapping::Mapping;
 use super::notes::Notes;
 use super::stamps::{self, STAMP, Stamp, deleted_index};
-use crate::lock::Lock;
 
 #[derive(Clone, Copy, PartialEq)]
 enum Form {
@@ -48,11 +48,11 @@ struct Counted {
 
 #[derive(Default)]
 pub(super) struct Forms {
-    known: Lock<HashMap<String, Form>>,
+    known: Mutex<HashMap<String, Form>>,
     /// The indices that get a log only because the login lacks a privilege.
-    denied: Lock<BTreeSet<String>>,
+    denied: Mutex<BTreeSet<String>>,
     /// The tables that are known to have the note [`Note::Keyless`].
-    keyless: Lock<BTreeSet<Table>>,
+    keyless: Mutex<BTreeSet<Table>>,
 }
 
 impl Forms {

@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use chrono::Utc;
 use object_store::path::Path;
+use parking_lot::Mutex;
 
 use super::folder::Folder;
 use super::index::Index;
@@ -16,7 +17,6 @@ use super::schema::TextType;
 use super::table::Table;
 use super::topic_offsets::Offsets;
 use super::uploads::Uploads;
-use crate::lock::Lock;
 use crate::sink::formats::Compression;
 use crate::status::{StaleTable, Status};
 
@@ -54,7 +54,7 @@ pub(crate) struct Catalog {
     compression: Option<Compression>,
     /// The setting `allow_unfit`.
     allows_unfit: bool,
-    tables: Lock<BTreeMap<Path, KnownTable>>,
+    tables: Mutex<BTreeMap<Path, KnownTable>>,
     pub(super) uploads: tokio::sync::Mutex<Uploads>,
     pub(super) status: OnceLock<Arc<Status>>,
 }
@@ -71,7 +71,7 @@ impl Catalog {
             text_types,
             compression,
             allows_unfit,
-            tables: Lock::default(),
+            tables: Mutex::default(),
             uploads: tokio::sync::Mutex::default(),
             status: OnceLock::new(),
         }

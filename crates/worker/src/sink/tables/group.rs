@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result};
 use object_store::path::Path;
+use parking_lot::Mutex;
 use rivven_protocol::MessageData;
 
 use super::change::{Layout, Parser, TableFacts};
@@ -14,7 +15,6 @@ use super::new_object::NewObject;
 use super::numeric::Digits;
 use super::paths;
 use super::row::Row;
-use crate::lock::Lock;
 use crate::sink::formats::Compression;
 use crate::sink::names::{self, Partitioning};
 
@@ -144,7 +144,7 @@ impl Group<'_> {
 
 /// Logs each warning only once, because its cause usually recurs in every batch.
 fn warn_once(message: String) {
-    static LOGGED: Lock<BTreeSet<String>> = Lock::new(BTreeSet::new());
+    static LOGGED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
     let mut logged = LOGGED.lock();
     if !logged.contains(&message) {
         tracing::warn!("{message}");

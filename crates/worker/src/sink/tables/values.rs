@@ -57,10 +57,10 @@ pub(super) fn single(scalar: &ColumnType, text: &str) -> Option<Datum> {
         ColumnType::Time => Datum::Int64(micros_of_day(text)?),
         ColumnType::Timestamp => Datum::Int64(timestamp(text, "")?),
         ColumnType::Timestamptz => Datum::Int64(timestamp(text, "+00")?),
-        ColumnType::Bytes => Datum::Bytes(hex(text.strip_prefix("\\x")?)?),
+        ColumnType::Bytes => Datum::Bytes(hex::decode(text.strip_prefix("\\x")?).ok()?),
         ColumnType::Uuid => {
             let digits = text.strip_prefix("\\x").unwrap_or(text).replace('-', "");
-            Datum::Bytes(hex(&digits).filter(|bytes| bytes.len() == 16)?)
+            Datum::Bytes(hex::decode(digits).ok().filter(|bytes| bytes.len() == 16)?)
         }
         ColumnType::Json => {
             serde_json::from_str::<&RawValue>(text).ok()?;
@@ -184,10 +184,4 @@ fn timestamp(text: &str, zone: &str) -> Option<i64> {
     i64::from(days(date, is_bc)?)
         .checked_mul(MICROS_PER_DAY)?
         .checked_add(micros_of_day(time)?)
-}
-
-pub(super) fn hex(text: &str) -> Option<Vec<u8>> {
-    let digit = |byte: &u8| char::from(*byte).to_digit(16);
-    let byte = |pair: &[u8]| u8::try_from(digit(pair.first()?)? * 16 + digit(pair.get(1)?)?).ok();
-    text.as_bytes().chunks(2).map(byte).collect()
 }

@@ -8,7 +8,7 @@ use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Error, Row};
 use serde::{Deserialize, Serialize};
 
-use super::binlog::charset::{Charset, Charsets, hexadecimal, multi_byte_codes};
+use super::binlog::charset::{Charset, Charsets, multi_byte_codes};
 use super::binlog::gtid::Gtids;
 use super::config::Config;
 use super::connection::{connect, quote};
@@ -259,8 +259,8 @@ async fn charsets(connection: &mut Conn) -> Result<Charsets> {
 /// The characters that the server reads from these bytes. There are none if it refuses the bytes.
 async fn convert(connection: &mut Conn, charset: &str, bytes: &[u8]) -> Result<Vec<char>> {
     let sql = format!(
-        "SELECT CONVERT(CONVERT({} USING {}) USING utf8mb4)",
-        hexadecimal("0x", bytes),
+        "SELECT CONVERT(CONVERT(0x{} USING {}) USING utf8mb4)",
+        hex::encode(bytes),
         quote(charset)
     );
     let row: Option<Row> = connection.query_first(sql).await?;

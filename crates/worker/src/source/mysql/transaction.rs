@@ -1,5 +1,7 @@
 //! Collects the events of a transaction until its end, because the log also has rows that are rolled
 //! back, and those of XA transactions that are only prepared.
+//!
+//! Up to 8 MiB of a transaction are buffered. A larger one is read from the binlog again after its commit.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::ops::Range;

@@ -1,6 +1,6 @@
 //! What the catalog says about a table.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Result;
 use postgres_protocol::escape::{escape_identifier, escape_literal};
@@ -10,7 +10,7 @@ use super::config::Config;
 use super::connection::Connection;
 use crate::json_array::serialize_as_array;
 use crate::source::rule::Inputs;
-use crate::source::schema_history::{ColumnId, Columns};
+use crate::source::schema_history::{ColumnId, Columns, UnsentColumn};
 
 /// The first major version that can send generated columns.
 pub(super) const SENDS_GENERATED_SINCE: u32 = 18;
@@ -135,19 +135,32 @@ impl Description {
         self.attributes.iter().filter(|column| column.is_sent)
     }
 
-    pub(crate) fn columns_with_ids(&self) -> Columns {
-        let id = |it: &Attribute| ColumnId {
+    const fn id_of(&self, column: &Attribute) -> ColumnId {
+        ColumnId {
             table: self.oid,
-            number: it.number,
-        };
+            number: column.number,
+        }
+    }
+
+    pub(crate) fn columns_with_ids(&self) -> Columns {
         self.sent()
-            .map(|it| (it.name.clone(), Some(id(it))))
+            .map(|it| (it.name.clone(), Some(self.id_of(it))))
             .collect()
     }
 
     pub(crate) fn inputs(&self) -> Inputs {
         let entry = |it: &Attribute| (it.name.clone(), it.inputs.clone());
         self.sent().map(entry).collect()
+    }
+
+    /// The generated columns that logical replication does not send.
+    pub(crate) fn unsent(&self) -> BTreeMap<String, UnsentColumn> {
+        let entry = |it: &Attribute| {
+            let (id, inputs) = (self.id_of(it), it.inputs.clone());
+            (it.name.clone(), UnsentColumn { id, inputs })
+        };
+        let generated = self.attributes.iter().filter(|it| !it.inputs.is_empty());
+        generated.filter(|it| !it.is_sent).map(entry).collect()
     }
 
     /// An SQL condition that no column has taken the name of another since this description was read. A query
@@ -185,11 +198,12 @@ impl Description {
     }
 }
 
-/// The query for [`Attribute::inputs`] of `a`. It finds none before PostgreSQL 15, which is harmless, because
-/// generated columns are sent only from version 18 on.
+/// The query for [`Attribute::inputs`] of `a`. From PostgreSQL 15 on, the expression depends on its inputs. Before
+/// that version, the column does.
 pub(super) const INPUTS: &str = "SELECT input.attname FROM pg_attrdef expression
-    JOIN pg_depend d ON (d.classid, d.objid, d.refclassid, d.refobjid)
-        = ('pg_attrdef'::regclass, expression.oid, 'pg_class'::regclass, adrelid)
+    JOIN pg_depend d ON (d.refclassid, d.refobjid) = ('pg_class'::regclass, adrelid)
+        AND (d.classid, d.objid, d.objsubid) IN
+            (('pg_attrdef'::regclass, expression.oid, 0), ('pg_class'::regclass, adrelid, adnum))
     JOIN pg_attribute input ON (input.attrelid, input.attnum) = (adrelid, d.refobjsubid)
     WHERE a.attgenerated <> '' AND (adrelid, adnum) = (a.attrelid, a.attnum) AND input.attnum <> adnum";
 

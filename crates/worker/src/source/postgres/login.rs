@@ -62,7 +62,7 @@ impl Connection {
                 sqlstate => address::advice(
                     !sqlstate.is_empty(),
                     &config.password,
-                    "database, user and password",
+                    "user, password and database",
                 ),
             };
             error.context(format!("cannot connect to PostgreSQL; {advice}"))

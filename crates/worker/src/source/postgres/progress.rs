@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::catalog::CapturedTable;
@@ -16,7 +17,6 @@ use super::replay_window::{ReplayWindow, Signature, is_from_window};
 use super::server::{self, Identity, Server};
 use super::slot::{self, Slot};
 use crate::context::Context;
-use crate::lock::Lock;
 use crate::source::after_checkpoint::AfterCheckpoint;
 use crate::source::checkpoint::Start;
 use crate::source::checkpoint::{CannotResume, Checkpoint, Checkpoints, EarlierRuns};
@@ -69,7 +69,7 @@ struct GenerationLsn {
 pub(crate) struct Shared {
     published: AtomicU64,
     /// [`State::required_lsn`] with its generation, including what no checkpoint has.
-    required_lsn: Lock<Option<GenerationLsn>>,
+    required_lsn: Mutex<Option<GenerationLsn>>,
 }
 
 impl Shared {

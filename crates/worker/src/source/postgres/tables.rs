@@ -194,6 +194,8 @@ impl<'a> Tables<'a> {
             &description.columns_with_ids(),
             &description.key,
         );
+        let history = &mut self.registry.schema_history;
+        history.note_unsent(&name, description.unsent());
         self.registry.apply(&name, Event::Found);
     }
 

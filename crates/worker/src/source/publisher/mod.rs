@@ -2,6 +2,9 @@
 //!
 //! [`queue`] keeps the order, [`pool`] sends the requests, and [`recovery`] continues after one has failed. A
 //! *pack* is one record of the broker that holds many changes (`pack_changes`).
+//!
+//! The buffer of unacknowledged records is full at 4 MiB or at a number of records, whichever comes first.
+//! That number is 128 for each request in flight, but at least 500, and eight times as high with packs.
 
 mod encoder;
 mod pool;

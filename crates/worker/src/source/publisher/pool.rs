@@ -3,9 +3,10 @@
 //! The broker syncs the records of a request one by one, but those of several requests together.
 //! So the rate grows with the number of requests in flight.
 
-use std::sync::{Arc, MutexGuard};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::{Mutex, MutexGuard};
 use rivven_broker_client::pack::pack;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
@@ -14,7 +15,6 @@ use super::queue::{Batch, Queue};
 use crate::broker::Published;
 use crate::broker::{Broker, Share};
 use crate::context::Context;
-use crate::lock::Lock;
 use crate::source::last_records::Receipt;
 
 const MIN_BATCH: usize = 8;
@@ -100,7 +100,7 @@ pub(super) struct Pool {
     pub(super) broker: tokio::sync::Mutex<Broker>,
     /// Notified when a request ends.
     pub(super) changed: Notify,
-    state: Lock<State>,
+    state: Mutex<State>,
     share: Share,
     closed: CancellationToken,
 }
@@ -113,7 +113,7 @@ impl Pool {
             context: context.clone(),
             broker: broker.into(),
             changed: Notify::new(),
-            state: Lock::default(),
+            state: Mutex::default(),
             share: Share::new(context.config.broker.max_connections),
             closed,
         });

@@ -2,6 +2,9 @@
 //!
 //! The broker finishes a request even if its connection is gone, and nothing can cancel it. An old
 //! change could then arrive after a newer one. So a CDC source waits until the partition stops growing.
+//!
+//! A partition has stopped growing after 250 ms without a record, and the wait lasts at most 5 seconds. The
+//! source then resends the failed records, followed by the newer ones.
 
 use std::collections::HashSet;
 use std::time::{Duration, Instant};

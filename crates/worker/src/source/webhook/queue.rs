@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
+use parking_lot::Mutex;
 use rivven_protocol::BatchRecord;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 use tokio::time::timeout;
@@ -10,7 +11,6 @@ use tokio_util::sync::CancellationToken;
 
 use crate::broker::RECONNECT_INTERVAL;
 use crate::context::Context;
-use crate::lock::Lock;
 use crate::source::publisher::{Order, Publisher, Route, Target};
 use crate::status::State;
 
@@ -26,7 +26,7 @@ struct Entry {
 
 pub(super) struct Queue {
     /// Closed while nothing can be published, so that requests do not wait then.
-    sender: Lock<mpsc::UnboundedSender<Entry>>,
+    sender: Mutex<mpsc::UnboundedSender<Entry>>,
     limit: Duration,
 }
 
@@ -35,7 +35,7 @@ impl Queue {
         // Without a receiver, the queue is closed until the source has connected.
         let (sender, _) = mpsc::unbounded_channel();
         Self {
-            sender: Lock::new(sender),
+            sender: Mutex::new(sender),
             limit,
         }
     }

@@ -1,7 +1,8 @@
 //! Warns while a source refuses every request, because only the sender sees the responses.
 
+use parking_lot::Mutex;
+
 use super::outcome::Outcome;
-use crate::lock::Lock;
 use crate::status::Status;
 
 const REASON: &str = "RequestsRefused";
@@ -16,7 +17,7 @@ pub(super) const NOT_GZIP: &str =
 
 /// The number of refusals since the last published request.
 #[derive(Default)]
-pub(super) struct Refusals(Lock<u64>);
+pub(super) struct Refusals(Mutex<u64>);
 
 impl Refusals {
     pub(super) fn note(&self, outcome: Outcome, status: &Status) {

@@ -3,10 +3,11 @@
 
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
+
 use super::outcome::Outcome;
 use super::refusals::NOT_GZIP;
 use crate::context::Context;
-use crate::lock::Lock;
 use crate::status::Status;
 
 const REASON: &str = "BodiesRefused";
@@ -15,7 +16,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The time of the last such refusal.
 #[derive(Default)]
-pub(super) struct RefusedBodies(Lock<Option<Instant>>);
+pub(super) struct RefusedBodies(Mutex<Option<Instant>>);
 
 impl RefusedBodies {
     /// Takes only the outcomes of requests with a valid token or signature, so that no stranger can raise the warning.

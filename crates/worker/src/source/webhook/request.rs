@@ -7,6 +7,7 @@ use bytes::Bytes;
 use hyper::body::{Body as _, Incoming};
 use hyper::header::{CONTENT_ENCODING, HeaderName};
 use hyper::{HeaderMap, Method, Request};
+use parking_lot::Mutex;
 use rivven_protocol::BatchRecord;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout_at};
@@ -18,7 +19,6 @@ use super::config::{Config, header_name};
 use super::envelope::Envelope;
 use super::outcome::Outcome;
 use super::refused_bodies::RefusedBodies;
-use crate::lock::Lock;
 use crate::status::Status;
 
 pub(super) enum Admitted {
@@ -39,7 +39,7 @@ pub(super) struct Checks {
     /// The time between requests at the configured rate. `None` if there is no rate limit.
     interval: Option<Duration>,
     /// The time until which requests have used up the rate.
-    used_until: Lock<Instant>,
+    used_until: Mutex<Instant>,
 }
 
 impl Checks {
@@ -55,7 +55,7 @@ impl Checks {
             decompress: config.decompress,
             envelope: Envelope::new(config)?,
             interval: Duration::from_secs(1).checked_div(config.requests_per_second),
-            used_until: Lock::new(Instant::now()),
+            used_until: Mutex::new(Instant::now()),
         })
     }
 

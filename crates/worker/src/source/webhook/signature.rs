@@ -113,7 +113,7 @@ impl Verifier {
         let text = text.strip_prefix(&self.prefix)?;
         let bytes = match self.encoding {
             Encoding::Base64 => BASE64_STANDARD.decode(text).ok()?,
-            Encoding::Hex => text.as_bytes().chunks(2).map(hex).collect::<Option<_>>()?,
+            Encoding::Hex => hex::decode(text).ok()?,
         };
         bytes.try_into().ok()
     }
@@ -161,9 +161,4 @@ fn key(setting: &str, secret: &str, scheme: Scheme) -> Result<Key> {
     };
     ensure!(!bytes.is_empty(), "{setting} is empty: set the sender's");
     Ok(Key::new_from_slice(&bytes)?)
-}
-
-fn hex(pair: &[u8]) -> Option<u8> {
-    let digit = |index: usize| char::from(*pair.get(index)?).to_digit(16);
-    u8::try_from(digit(0)? * 16 + digit(1)?).ok()
 }

@@ -5,6 +5,7 @@ mod faults;
 mod forms;
 mod mappings;
 mod snapshots;
+mod stored;
 mod tables;
 
 use std::collections::BTreeMap;

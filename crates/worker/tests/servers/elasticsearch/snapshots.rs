@@ -13,11 +13,11 @@ pub(super) async fn all(servers: &Servers) {
     a_stopped_snapshot_is_reported_until_a_later_truncate(servers).await;
 }
 
-fn insert(table: &str, id: u64, number: u64) -> BatchRecord {
+pub(super) fn insert(table: &str, id: u64, number: u64) -> BatchRecord {
     change("insert", table, &json!({ "id": id.to_string() }), number)
 }
 
-fn truncate(table: &str, number: u64) -> BatchRecord {
+pub(super) fn truncate(table: &str, number: u64) -> BatchRecord {
     change("truncate", table, &json!({}), number)
 }
 
@@ -29,7 +29,7 @@ fn edit(mut record: BatchRecord, edit: impl FnOnce(&mut Value)) -> BatchRecord {
 }
 
 /// Makes the record part of the snapshot that began with the change `begin`.
-fn marked(record: BatchRecord, begin: u64) -> BatchRecord {
+pub(super) fn marked(record: BatchRecord, begin: u64) -> BatchRecord {
     let first: Value = serde_json::from_slice(&truncate("", begin).value).unwrap();
     edit(record, |it| {
         it["metadata"]["copy"] = first["metadata"].clone();
@@ -43,7 +43,7 @@ fn last(record: BatchRecord, begin: u64) -> BatchRecord {
 }
 
 impl Servers {
-    async fn ids(&self, index: &str) -> String {
+    pub(super) async fn ids(&self, index: &str) -> String {
         let rows = self.rows(index).await.into_values();
         rows.map(|row| row["id"].as_str().unwrap().to_owned())
             .collect()

@@ -60,7 +60,7 @@ fn select(columns: &str, of: &str, expected: Value) -> Check {
 }
 
 /// Waits until the warning names exactly these columns.
-async fn warns_of(pipeline: &Pipeline, columns: Option<&str>) {
+pub(super) async fn warns_of(pipeline: &Pipeline, columns: Option<&str>) {
     let names_them = |report: &Value| {
         let message = report["warnings"][0]["message"].as_str();
         message.and_then(|it| it.split("columns: ").nth(1)) == columns

@@ -59,6 +59,41 @@ async fn a_publication_that_follows_only_schemas_gets_no_table_until_its_owner_a
     cdc.converges("u").await;
 }
 
+/// PostgreSQL sends no generated column before version 18, but it sends a column that has lost its expression.
+#[tokio::test]
+async fn an_unsent_column_of_hidden_values_stays_hidden_when_it_loses_its_expression() {
+    let cdc = Cdc::start(
+        "CREATE TABLE t (id int PRIMARY KEY, email text,
+            twice int GENERATED ALWAYS AS (id * 2) STORED,
+            running text GENERATED ALWAYS AS (lower(email)) STORED,
+            stopped text GENERATED ALWAYS AS (lower(email)) STORED,
+            dropped text GENERATED ALWAYS AS (lower(email)) STORED);
+        INSERT INTO t VALUES (1, 'classified')",
+    )
+    .await;
+    let tables = json!([{ "table": "t", "exclude_columns": ["email"] }]);
+    let mut worker = cdc.worker(&tables, &json!({}));
+    cdc.converges_to("t", "SELECT id FROM t").await;
+    let free = |column: &str| {
+        let alter = format!("ALTER TABLE t ALTER {column} DROP EXPRESSION");
+        cdc.database.sql(&format!("{alter}; UPDATE t SET id = id"));
+    };
+    free("running");
+    cdc.database.sql("INSERT INTO t VALUES (2, 'classified')");
+    cdc.converges_to("t", "SELECT id FROM t").await;
+
+    assert_eq!(worker.process.terminate().await, Some(0));
+    for column in ["stopped", "dropped", "twice"] {
+        free(column);
+    }
+    cdc.database.sql("ALTER TABLE t DROP dropped");
+    cdc.database.sql("INSERT INTO t VALUES (3, 'classified')");
+    worker.process.restart();
+    cdc.converges_to("t", "SELECT id, twice FROM t").await;
+    let records = json!(cdc.events("t").await).to_string();
+    assert!(!records.contains("classified"), "{records}");
+}
+
 mod long {
     mod with_postgres_18 {
         use serde_json::json;

@@ -54,7 +54,8 @@ fn create(table: &str) -> String {
 }
 
 /// Starts a PostgreSQL whose tables and publication always get the same OIDs and the same transaction.
-async fn postgres() -> Postgres {
+/// `more` are further statements in that transaction.
+async fn postgres(more: &str) -> Postgres {
     let server = Postgres::start("").await;
     server.set("autovacuum = off");
     server.sql("DO $$ BEGIN WHILE txid_current() < 1999 LOOP COMMIT; END LOOP; END $$");
@@ -64,7 +65,7 @@ async fn postgres() -> Postgres {
         let oid = 17_000 + nth * 100;
         format!("DO $$ BEGIN WHILE lo_create(0) < {oid} LOOP END LOOP; END $$; {statement}")
     };
-    server.sql(&statements.zip(0..).map(with_oid).collect::<String>());
+    server.sql(&(statements.zip(0..).map(with_oid).collect::<String>() + more));
     server
 }
 
@@ -76,7 +77,7 @@ fn skip_wal_to(server: &Postgres, position: &str) {
     }
 }
 
-/// Starts a MySQL or MariaDB that writes to `log.000002`. `more` are further tables.
+/// Starts a MySQL or MariaDB that writes to `log.000002`. `more` are further statements.
 async fn mysql(flavor: Flavor, more: &str) -> Mysql {
     let server = Mysql::start(flavor, &[]).await;
     let tables = TABLES.map(create).concat();
@@ -137,8 +138,8 @@ pub(super) struct Installation {
 }
 
 impl Installation {
-    pub(super) async fn on_postgres(name: &str) -> Self {
-        let server = postgres().await;
+    pub(super) async fn on_postgres(name: &str, more: &str) -> Self {
+        let server = postgres(more).await;
         server.sql(STREAMED);
         server.sql("SELECT pg_create_logical_replication_slot('rivven_slot', 'pgoutput')");
         // The checkpoints are in the segment before this one.

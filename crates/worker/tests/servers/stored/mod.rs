@@ -1,15 +1,17 @@
 //! Today's worker continues at the checkpoints of earlier workers.
 //!
-//! Each file in `tests/data/checkpoints` begins with the commit whose worker wrote it. Never write one again.
+//! Each file in `tests/data/checkpoints` begins with the commit or release whose worker wrote it. Never write one
+//! again.
 
 mod installation;
 
-use serde_json::json;
+use rivven_test_support::wait::until;
+use serde_json::{Value, json};
 
 use crate::support::cdc::is_stale;
 use crate::support::mysql::Flavor;
 use crate::support::worker::Worker;
-use installation::{Installation, TABLES};
+use installation::{Database, Installation, TABLES};
 
 /// Asserts that the records add up to the rows of each table.
 async fn verify(worker: &Worker) {
@@ -18,10 +20,10 @@ async fn verify(worker: &Worker) {
 }
 
 /// The earlier worker has copied all tables, with a mask for `people`, and has streamed one change.
-async fn continues(installation: Installation) {
+async fn continues(installation: Installation, has_types: bool) {
     let database = &installation.database;
     database
-        .sql("INSERT INTO orders VALUES (3, 'new'); INSERT INTO people VALUES (2, 'private')")
+        .sql("INSERT INTO orders VALUES (3, 'new'); INSERT INTO people (id, v) VALUES (2, 'private')")
         .await;
     // Only what the checkpoint says about columns and masks can show that these two tables need a copy.
     database
@@ -34,29 +36,103 @@ async fn continues(installation: Installation) {
     let events = installation.new_events().await.into_iter();
     let changes = events.filter(|it| it["metadata"]["snapshot"] != true);
     let inserts = changes.filter(|it| it["event_type"] == "insert");
-    let rows: Vec<_> = inserts.map(|it| it["data"]["v"].clone()).collect();
-    assert_eq!(rows, ["new", "***"]);
+    let row = |it: Value| json!([it["data"]["v"], it["metadata"]["columns"].is_array()]);
+    let rows: Value = inserts.map(row).collect();
+    assert_eq!(rows, json!([["new", has_types], ["***", has_types]]));
     installation.assert_copies(&["items", "notes"]).await;
 }
 
 #[tokio::test]
 async fn a_postgres_source_continues_at_a_stored_checkpoint() {
-    continues(Installation::on_postgres("f5a8e16f-postgres").await).await;
+    for (name, has_types) in [("f5a8e16f-postgres", false), ("0.2.0-postgres", true)] {
+        continues(Installation::on_postgres(name, "").await, has_types).await;
+    }
 }
+
+const COMPUTED: &str =
+    "ALTER TABLE people ADD COLUMN initial varchar(1) GENERATED ALWAYS AS (left(v, 1)) STORED";
 
 #[tokio::test]
 async fn a_mysql_source_continues_at_a_stored_checkpoint() {
-    continues(Installation::on_mysql("f5a8e16f-mariadb", Flavor::Mariadb, "").await).await;
-    // Debian has only MariaDB.
-    if std::env::var_os("RIVVEN_WITHOUT_MYSQL").is_none() {
-        continues(Installation::on_mysql("f5a8e16f-mysql", Flavor::Mysql, "").await).await;
+    for (name, flavor, more, has_types) in [
+        ("f5a8e16f-mariadb", Flavor::Mariadb, "", false),
+        ("f5a8e16f-mysql", Flavor::Mysql, "", false),
+        // Its mask is for `V`. Only `hides_related` says that this has hidden `v`, so that `people` needs no copy.
+        ("0.2.0-mariadb", Flavor::Mariadb, COMPUTED, true),
+    ] {
+        // Debian has only MariaDB.
+        if matches!(flavor, Flavor::Mariadb) || std::env::var_os("RIVVEN_WITHOUT_MYSQL").is_none() {
+            continues(Installation::on_mysql(name, flavor, more).await, has_types).await;
+        }
     }
+}
+
+/// Once the column has lost its expression, only the checkpoint's `inputs` say where its values are from.
+#[tokio::test]
+async fn a_column_that_a_checkpoint_lists_as_computed_from_a_masked_one_stays_hidden() {
+    let installation = Installation::on_mysql("0.2.0-mariadb", Flavor::Mariadb, COMPUTED).await;
+    let database = &installation.database;
+    database
+        .sql("ALTER TABLE people MODIFY initial varchar(1); INSERT INTO people VALUES (2, 'private', 'p')")
+        .await;
+    let _worker = installation.start(&database.source(&TABLES, &["people"]));
+    let row = until("the new row", async || {
+        let mut events = installation.new_events().await.into_iter();
+        events.find(|it| it["data"]["id"] == "2")
+    })
+    .await;
+    assert_eq!(row["data"], json!({ "id": "2", "v": "***" }));
+}
+
+const UNLISTED: &str = "ALTER TABLE notes ADD COLUMN secret varchar(20)";
+
+/// The setting `columns` leaves out `notes.secret`, which the checkpoint has in `unlisted`. The key of `items` was
+/// hidden after its first copy, and an update has then set `lacks_old_rows`.
+async fn with_hidden_columns() -> (Installation, Value) {
+    let installation = Installation::on_postgres("0.2.0-postgres-hidden", UNLISTED).await;
+    let mut source = installation.database.source(&[], &[]);
+    source["config"]["tables"] = json!([
+        { "table": "notes", "columns": ["id", "v"] },
+        { "table": "items", "exclude_columns": ["id"] },
+        "orders",
+        "people",
+    ]);
+    (installation, source)
+}
+
+#[tokio::test]
+async fn a_column_that_a_checkpoint_has_as_unlisted_is_not_published_under_a_listed_name() {
+    let (installation, source) = with_hidden_columns().await;
+    let rename = "ALTER TABLE notes DROP COLUMN v; ALTER TABLE notes RENAME secret TO v";
+    installation.database.sql(rename).await;
+    let worker = installation.start(&source);
+    let refusal = r#"the unpublished column "secret" of public.notes was renamed"#;
+    worker.process.logs(refusal).await;
+    installation.assert_copies(&[]).await;
+}
+
+#[tokio::test]
+async fn a_table_whose_baseline_lacks_old_rows_is_stale_until_it_logs_them() {
+    let (installation, source) = with_hidden_columns().await;
+    let worker = installation.start(&source);
+    // A report from before the source has read the catalog only repeats the checkpoint.
+    let Database::Postgres(server) = &installation.database else {
+        unreachable!()
+    };
+    server.sql("INSERT INTO orders VALUES (3, 'new')");
+    server.published().await;
+    is_stale(&worker, "public.items", "REPLICA IDENTITY FULL").await;
+    installation.assert_copies(&[]).await;
+
+    let remedy = "ALTER TABLE items REPLICA IDENTITY FULL";
+    installation.database.sql(remedy).await;
+    installation.assert_copies(&["items"]).await;
 }
 
 /// The copy of `notes` was waiting for a lock. The checkpoint lists it in `requested`.
 #[tokio::test]
 async fn a_copy_that_a_checkpoint_lists_as_requested_runs_in_the_snapshot_mode_never() {
-    let installation = Installation::on_postgres("c2af79fe-postgres-requested").await;
+    let installation = Installation::on_postgres("c2af79fe-postgres-requested", "").await;
     let mut source = installation.database.source(&TABLES, &["people"]);
     source["config"]["snapshot"] = json!({ "mode": "never" });
     let worker = installation.start(&source);
@@ -67,7 +143,7 @@ async fn a_copy_that_a_checkpoint_lists_as_requested_runs_in_the_snapshot_mode_n
 /// A table that was not captured had begun to inherit from `items`, and has since been dropped.
 #[tokio::test]
 async fn a_table_whose_baseline_has_a_problem_is_copied_once_the_problem_has_ended() {
-    let installation = Installation::on_postgres("c2af79fe-postgres-problem").await;
+    let installation = Installation::on_postgres("c2af79fe-postgres-problem", "").await;
     let worker = installation.start(&installation.database.source(&TABLES, &["people"]));
     installation.assert_copies(&["items"]).await;
     verify(&worker).await;

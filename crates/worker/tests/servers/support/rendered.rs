@@ -6,7 +6,7 @@ use std::process::Command;
 
 use rivven_fsm::connect::{Connector, Role};
 use rivven_operator::api::RivvenConnectSpec;
-use rivven_operator::connect::render::{self, translate};
+use rivven_operator::connect::render::{self, checks, translate};
 use serde_json::{Value, json};
 use tempfile::NamedTempFile;
 
@@ -28,7 +28,7 @@ pub(crate) fn configured(worker: &Path, broker: &str, mut spec: Value) -> (Comma
     };
     let mut all = BTreeMap::new();
     for source in &spec.sources {
-        translate::check_source(source, &spec.image, &spec.version).unwrap();
+        checks::check_source(source, &spec.image, &spec.version).unwrap();
         let secret = secret(&source.config_secret_ref);
         let entry = translate::source(source, &spec.image, Some(&secret));
         all.insert(id(Role::Source, &source.name), entry.unwrap());

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::process::Command;
 
+use rivven_broker_client::redact::without_named_secrets;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use tempfile::NamedTempFile;
@@ -159,7 +160,7 @@ impl Worker {
 
     /// Waits until a connector's entry in `/health` meets a condition.
     pub(crate) async fn reports(&self, name: &str, condition: impl Fn(&Value) -> bool) -> Value {
-        until(&format!("a report of {name}"), async || {
+        let report = until(&format!("a report of {name}"), async || {
             let health: Value = serde_json::from_str(&self.get("/health").await.1).unwrap();
             let mut all = ["sources", "sinks"]
                 .iter()
@@ -167,7 +168,15 @@ impl Worker {
             all.find(|report| report["name"] == name && condition(report))
                 .cloned()
         })
-        .await
+        .await;
+        // The operator redacts what follows `password:`, so advice that ends with that word would hide the cause.
+        let error = report["last_error"].as_str().unwrap_or_default();
+        let advice = error.split(": ").next().unwrap_or_default();
+        if advice.starts_with("cannot connect") {
+            let message = format!("{advice}: cause");
+            assert_eq!(without_named_secrets(&message), message);
+        }
+        report
     }
 
     pub(crate) async fn running(&self, name: &str) {

@@ -1,11 +1,12 @@
 //! The table of why a broker restarts, which guards apply, and whether it waits for a maintenance window.
 
-use chrono::TimeDelta;
+use chrono::{DateTime, TimeDelta, Utc};
 
 use super::guards::{ROLLOUT_GUARDS, RolloutGuard};
 use super::restart::Restart;
 use super::silent;
-use crate::cluster::facts::Partitions;
+use crate::cluster::observation::{Partitions, Spec};
+use crate::facts::{Pod, StatefulSet};
 use crate::status::Reason;
 use crate::window;
 
@@ -74,7 +75,7 @@ pub const RESTART_CAUSES: &[RestartCause] = &[
     },
     RestartCause {
         when: "the broker has met an I/O error, its disk has space, and its pod is not already a replacement",
-        applies: |it| it.facts.faults.pod_to_replace.as_ref() == Some(&it.pod.uid),
+        applies: |it| it.context.faults.pod_to_replace.as_ref() == Some(&it.pod.uid),
         is_sufficient: true,
         priority: Priority::Upgrade,
         counts_as: State::Serving,
@@ -82,7 +83,7 @@ pub const RESTART_CAUSES: &[RestartCause] = &[
     },
     RestartCause {
         when: "a write has failed, or a broker still awaits its `restart --now`",
-        applies: |it| it.facts.skips_windows(),
+        applies: |it| it.context.skips_windows(),
         is_sufficient: false,
         priority: Priority::Upgrade,
         counts_as: State::Serving,
@@ -90,7 +91,7 @@ pub const RESTART_CAUSES: &[RestartCause] = &[
     },
     RestartCause {
         when: "the pod is outdated, after an edit or a request to restart all brokers",
-        applies: is_outdated,
+        applies: |it| is_outdated(it.pod, it.context.observed.objects.stateful_set.as_ref()),
         is_sufficient: true,
         priority: Priority::Upgrade,
         counts_as: State::Serving,
@@ -152,27 +153,43 @@ impl Restart<'_> {
 }
 
 fn has_expired_certificate(restart: &Restart<'_>) -> bool {
-    let tls = &restart.facts.operations.tls;
+    let tls = &restart.context.observed.security.tls;
     tls.expired_pods.contains(&restart.pod.uid) && tls.next_pod_can_serve
 }
 
-fn is_outdated(restart: &Restart<'_>) -> bool {
-    let desired = restart.facts.observed.desired_revision();
-    desired.is_some_and(|desired| restart.pod.revision != desired)
+fn is_outdated(pod: &Pod, set: Option<&StatefulSet>) -> bool {
+    let desired = set.and_then(|it| it.update_revision.as_ref());
+    desired.is_some_and(|desired| pod.revision != *desired)
 }
 
 /// A standalone broker writes each record to both its write-ahead log and a segment, and empties the log only
 /// when it starts.
-pub(super) fn frees_disk(Restart { facts, pod, .. }: &Restart<'_>) -> bool {
-    let observed = facts.observed;
-    let is_standalone = observed.partitions == Partitions::Unreplicated;
-    let is_due = observed.seen_at - pod.created >= DISK_FREED_AFTER;
+fn has_log_to_free(pod: &Pod, partitions: &Partitions, now: DateTime<Utc>) -> bool {
+    *partitions == Partitions::Unreplicated && now - pod.created >= DISK_FREED_AFTER
+}
+
+pub(super) fn frees_disk(Restart { context, pod, .. }: &Restart<'_>) -> bool {
+    let observed = context.observed;
+    let (windows, now) = (&observed.spec.windows, observed.meta.now);
     // The restart that `--now` has requested frees the disk anyway.
-    if !is_standalone || !is_due || facts.is_requested_now() {
+    if !has_log_to_free(pod, &observed.membership.partitions, now) || context.is_requested_now() {
         return false;
     }
-    if facts.faults.has_failed_write {
-        return observed.windows.iter().any(|window| window.frees_disk);
+    if context.faults.has_failed_write {
+        return windows.iter().any(|window| window.frees_disk);
     }
-    window::frees_disk(&observed.windows, observed.seen_at)
+    window::frees_disk(windows, now)
+}
+
+/// Whether this pod is to restart even without a fault. The operator asks that before it observes the faults.
+pub fn is_restart_planned(
+    pod: &Pod,
+    spec: &Spec,
+    set: Option<&StatefulSet>,
+    partitions: &Partitions,
+    now: DateTime<Utc>,
+) -> bool {
+    let frees_disk =
+        has_log_to_free(pod, partitions, now) && window::frees_disk(&spec.windows, now);
+    is_outdated(pod, set) || pod.restart_asked || frees_disk
 }

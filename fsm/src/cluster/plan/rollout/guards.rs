@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use super::restart::Restart;
-use crate::cluster::facts::{Answer, Broker, Observation};
-use crate::guard::is_on;
-use crate::status::{Finding, Reason};
+use crate::cluster::observation::Observation;
+use crate::facts::{Answer, Broker};
+use crate::reconcile::Group;
+use crate::status::{Cause, Reason};
 use crate::window;
 
 /// The brokers to which a guard applies.
@@ -37,9 +38,9 @@ pub struct RolloutGuard {
 
 impl RolloutGuard {
     /// Returns the refusal of this guard. The restart's cause says whether the guard applies.
-    pub fn check(&self, next: &Restart<'_>) -> Option<Finding> {
-        let message = (self.refuses)(next)?;
-        is_on::<Restart<'_>>(self.reason).then(|| Finding::new(self.reason, message))
+    pub fn check(&self, next: &Restart<'_>) -> Option<Cause> {
+        let message = (self.refuses)(next).filter(|_| Group::Restart.is_on(self.reason))?;
+        Some(Cause::new(self.reason, message))
     }
 }
 
@@ -112,15 +113,15 @@ pub const ROLLOUT_GUARDS: &[RolloutGuard] = &[
 ];
 
 fn paused(next: &Restart<'_>) -> Option<String> {
-    let is_paused = next.facts.observed.paused;
+    let is_paused = next.context.observed.spec.paused;
     is_paused.then(|| "reconciliation is paused".to_owned())
 }
 
 /// A halted rollout leaves the broken broker for the user to inspect, and restarts no other. A single
 /// broker returns to the last spec that ran, because nothing else can serve.
 fn halted(next: &Restart<'_>) -> Option<String> {
-    let observed = next.facts.observed;
-    let halt = observed.halt().filter(|_| observed.replicas > 1)?;
+    let observed = next.context.observed;
+    let halt = observed.halt().filter(|_| observed.spec.replicas > 1)?;
     (!next.pod.restart_asked).then(|| halt.message.clone())
 }
 
@@ -165,12 +166,7 @@ fn briefly_unhealthy(next: &Restart<'_>) -> Option<String> {
 
 /// Only one broker may be unavailable at a time.
 fn another_not_available(next: &Restart<'_>) -> Option<String> {
-    let observed = next.facts.observed;
-    let others = next
-        .others()
-        .filter(|ordinal| !observed.is_available(*ordinal));
-    let others: Vec<String> = others.map(|ordinal| ordinal.to_string()).collect();
-    (!others.is_empty()).then(|| format!("broker {} is not known to be healthy", others.join(", ")))
+    next.context.observed.not_available(next.others())
 }
 
 /// Unavailable brokers also restart one at a time, because another broker's restart may be why they are
@@ -180,14 +176,14 @@ fn another_not_available(next: &Restart<'_>) -> Option<String> {
 /// reports that it is unhealthy. It recovers when broker 1 is back. Restarting it would only prolong the
 /// outage.
 fn another_restarting(next: &Restart<'_>) -> Option<String> {
-    let observed = next.facts.observed;
+    let observed = next.context.observed;
     let is_restarting = |ordinal: &u32| {
         observed
             .broker(*ordinal)
             .is_none_or(|it| it.is_restarting() && !needs_repair(it, observed))
     };
     // A broker that has yet to be added is not restarting: the scale-out waits for this repair.
-    let created = observed.stateful_set.as_ref().map_or(0, |set| set.replicas);
+    let created = observed.objects.replicas().unwrap_or(0);
     let restarting = next
         .others()
         .filter(|it| *it < created)
@@ -200,7 +196,7 @@ fn another_restarting(next: &Restart<'_>) -> Option<String> {
 fn needs_repair(broker: &Broker, observed: &Observation) -> bool {
     let desired = observed.desired_revision();
     broker.pod.as_ref().is_some_and(|pod| {
-        !pod.terminating && Some(&*pod.revision) != desired && pod.is_overdue(observed.seen_at)
+        !pod.terminating && Some(&*pod.revision) != desired && pod.is_overdue(observed.meta.now)
     })
 }
 
@@ -215,7 +211,7 @@ fn login_refused(next: &Restart<'_>) -> Option<String> {
 }
 
 fn unknown_because(next: &Restart<'_>, reason: Reason) -> Option<String> {
-    let unknown = next.facts.observed.partitions.unknown()?;
+    let unknown = next.context.observed.membership.partitions.unknown()?;
     (reason == unknown.reason).then_some(unknown.message)
 }
 
@@ -225,8 +221,11 @@ fn unknown_because(next: &Restart<'_>, reason: Reason) -> Option<String> {
 /// `min.insync.replicas` without this broker. The broker's own replicas may be out of sync: its restart
 /// may be what repairs them.
 fn replicas_out_of_sync(next: &Restart<'_>) -> Option<String> {
-    let observed = next.facts.observed;
-    let behind = observed.partitions.out_of_sync(Some(next.broker.ordinal))?;
+    let observed = next.context.observed;
+    let behind = observed
+        .membership
+        .partitions
+        .out_of_sync(Some(next.broker.ordinal))?;
     Some(behind.message)
 }
 
@@ -234,12 +233,12 @@ fn another_settling(next: &Restart<'_>) -> Option<String> {
     let (ordinal, _) = settling(next)?;
     Some(format!(
         "broker {ordinal} has not been ready for {} s yet",
-        next.facts.observed.min_ready.as_secs()
+        next.context.observed.spec.min_ready.as_secs()
     ))
 }
 
 /// Returns the other broker that became ready last, and its remaining `minReadySeconds`.
-pub fn settling(next: &Restart<'_>) -> Option<(u32, Duration)> {
+pub(crate) fn settling(next: &Restart<'_>) -> Option<(u32, Duration)> {
     let settling = next
         .others()
         .filter_map(|ordinal| Some((ordinal, remaining(next, ordinal)?)));
@@ -247,24 +246,22 @@ pub fn settling(next: &Restart<'_>) -> Option<(u32, Duration)> {
 }
 
 fn remaining(next: &Restart<'_>, ordinal: u32) -> Option<Duration> {
-    let observed = next.facts.observed;
-    let pod = observed
-        .broker(ordinal)?
-        .pod
-        .as_ref()
-        .filter(|pod| pod.ready)?;
+    let observed = next.context.observed;
+    let pod = observed.pod(ordinal).filter(|pod| pod.ready)?;
     let ready_for = observed
-        .seen_at
+        .meta
+        .now
         .signed_duration_since(pod.ready_changed?)
         .to_std()
         .unwrap_or_default();
     observed
+        .spec
         .min_ready
         .checked_sub(ready_for)
         .filter(|remaining| !remaining.is_zero())
 }
 
 fn no_window(next: &Restart<'_>) -> Option<String> {
-    let observed = next.facts.observed;
-    window::next_opening(&observed.windows, observed.seen_at)
+    let observed = next.context.observed;
+    window::next_opening(&observed.spec.windows, observed.meta.now)
 }

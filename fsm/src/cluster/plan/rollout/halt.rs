@@ -4,17 +4,17 @@
 use std::time::Duration;
 
 use crate::change::verdict::{Replica, Verdict, judge};
-use crate::change::{Strategy, Unproven};
-use crate::cluster::facts::diagnosis::{Health, diagnose};
-use crate::cluster::facts::{Broker, Observation};
+use crate::change::{Strategy, Unverified};
+use crate::cluster::observation::Observation;
+use crate::cluster::observation::diagnosis::{Health, diagnose};
 use crate::cluster::plan::answer::Plan;
 use crate::cluster::step::Step;
-use crate::reason::{Cause, Reason};
-use crate::status::Finding;
+use crate::facts::StatefulSet;
+use crate::status::{Finding, Reason};
 
 /// Halts a failed rollout, if there is a known-good revision to return to.
-pub fn plan(observed: &Observation) -> Option<Plan> {
-    let set = observed.stateful_set.as_ref().filter(|it| it.proven)?;
+pub(crate) fn plan(observed: &Observation) -> Option<Plan> {
+    let set = revertible_set(observed)?;
     let Verdict::Failed { replica } = verdict(observed)? else {
         return None;
     };
@@ -25,7 +25,11 @@ pub fn plan(observed: &Observation) -> Option<Plan> {
     {
         exit.command.clear();
     }
-    let Cause { reason, message } = why(&broker, observed)?;
+    let (reason, message) = match diagnose(&broker, observed.meta.now) {
+        Health::Faulty(reason, message) => (reason, message),
+        Health::Starting(_, message) => (Reason::BrokerNotBack, message),
+        Health::Available => return None,
+    };
     let step = Step::HaltRollout {
         broker: replica,
         revision: set.update_revision.clone()?,
@@ -36,16 +40,16 @@ pub fn plan(observed: &Observation) -> Option<Plan> {
 }
 
 /// Returns the time that the only broker has left to start on a new revision.
-pub fn time_to_deadline(observed: &Observation) -> Option<Duration> {
-    observed.stateful_set.as_ref().filter(|it| it.proven)?;
+pub(crate) fn time_to_deadline(observed: &Observation) -> Option<Duration> {
+    revertible_set(observed)?;
     let Verdict::Pending { deadline } = verdict(observed)? else {
         return None;
     };
-    (deadline? - observed.seen_at).to_std().ok()
+    (deadline? - observed.meta.now).to_std().ok()
 }
 
 /// Says whether and when the only broker is rolled back, from the first fault of its new pod on.
-pub fn outlook(observed: &Observation, unproven: &Unproven) -> Option<Finding> {
+pub(crate) fn outlook(observed: &Observation, unverified: &Unverified) -> Option<Finding> {
     let broker = observed
         .broker(0)
         .filter(|_| strategy(observed) == Strategy::Recreate)?;
@@ -54,36 +58,34 @@ pub fn outlook(observed: &Observation, unproven: &Unproven) -> Option<Finding> {
         .pod
         .as_ref()
         .filter(|it| it.revision == revision && !it.ready && !it.terminating)?;
-    if pod.restarts == 0 && !matches!(diagnose(broker, observed.seen_at), Health::Faulty(..)) {
+    if pod.restarts == 0 && !matches!(diagnose(broker, observed.meta.now), Health::Faulty(..)) {
         return None;
     }
     match verdict(observed)? {
-        Verdict::Pending { deadline } => Some(unproven.outlook(deadline, true)),
-        _ => (!unproven.can_roll_back()).then(|| unproven.outlook(None, true)),
+        Verdict::Pending { deadline } => Some(unverified.outlook(deadline, true)),
+        _ => (!unverified.can_roll_back()).then(|| unverified.outlook(None, true)),
     }
 }
 
 /// `None`: no rollout is under way that could be halted.
 fn verdict(observed: &Observation) -> Option<Verdict> {
-    if observed.halt().is_some() || observed.paused {
+    if observed.halt().is_some() || observed.spec.paused {
         return None;
     }
     let revision = observed.desired_revision()?;
-    let replicas = Replica::of_brokers(observed.replicas, revision, &observed.brokers);
-    Some(judge(strategy(observed), &replicas, observed.seen_at))
+    let replicas = Replica::of_brokers(observed.spec.replicas, revision, &observed.brokers);
+    Some(judge(strategy(observed), &replicas, observed.meta.now))
+}
+
+/// The StatefulSet, if it has a known-good revision to return to.
+fn revertible_set(observed: &Observation) -> Option<&StatefulSet> {
+    let set = observed.objects.stateful_set.as_ref()?;
+    set.last_good.then_some(set)
 }
 
 fn strategy(observed: &Observation) -> Strategy {
-    match &observed.stateful_set {
-        Some(set) if set.replicas == 1 && observed.replicas == 1 => Strategy::Recreate,
+    match &observed.objects.stateful_set {
+        Some(set) if set.replicas == 1 && observed.spec.replicas == 1 => Strategy::Recreate,
         _ => Strategy::Rolling,
-    }
-}
-
-fn why(broker: &Broker, observed: &Observation) -> Option<Cause> {
-    match diagnose(broker, observed.seen_at) {
-        Health::Faulty(reason, message) => Some(Cause { reason, message }),
-        Health::Starting(_, message) => Some(Cause::new(Reason::BrokerNotBack, message)),
-        Health::Available => None,
     }
 }

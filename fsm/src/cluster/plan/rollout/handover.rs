@@ -4,23 +4,24 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::restart::Restart;
-use crate::cluster::facts::{Broker, Partition, Partitions};
+use crate::cluster::observation::{Partition, Partitions};
 use crate::cluster::plan::answer::Plan;
 use crate::cluster::step::{Leadership, Step};
-use crate::reason::Reason;
+use crate::facts::Broker;
+use crate::status::Reason;
 
 /// How many partitions get another leader at each reconcile.
 const ELECTED_AT_ONCE: usize = 100;
 
 /// Moves the broker's partition leaderships first, then the controller's. `None`: there is nothing that
 /// another broker can take over.
-pub fn plan(next: &Restart<'_>) -> Option<Plan> {
-    let (observed, ordinal) = (next.facts.observed, next.broker.ordinal);
+pub(crate) fn plan(next: &Restart<'_>) -> Option<Plan> {
+    let (observed, ordinal) = (next.context.observed, next.broker.ordinal);
     let successors: Vec<u32> = next
         .others()
         .filter(|ordinal| observed.broker(*ordinal).is_some_and(Broker::serves))
         .collect();
-    let leaders = new_leaders(&observed.partitions, ordinal, &successors);
+    let leaders = new_leaders(&observed.membership.partitions, ordinal, &successors);
     if !leaders.is_empty() {
         let message =
             format!("moving partition leadership away from broker {ordinal} before it restarts");
@@ -30,7 +31,7 @@ pub fn plan(next: &Restart<'_>) -> Option<Plan> {
             message,
         ));
     }
-    let leads_others = next.broker.leads_controller() && observed.capabilities.clustering;
+    let leads_others = next.broker.leads_controller() && observed.spec.capabilities.clustering;
     let to = *successors.first().filter(|_| leads_others)?;
     let message =
         format!("broker {ordinal} hands the controller over to broker {to} before it restarts");

@@ -19,45 +19,55 @@ pub(crate) mod silent;
 
 use std::time::Duration;
 
-use crate::cluster::facts::members::unavailable_surplus_voter;
-use crate::cluster::facts::{Broker, Observation, Pod};
+use crate::cluster::observation::Observation;
+use crate::cluster::observation::members::unavailable_surplus_voter;
 use crate::cluster::plan::answer::Plan;
-use crate::cluster::plan::facts::Facts;
+use crate::cluster::plan::context::PlanContext;
 use crate::cluster::step::Step;
-use crate::decision::Blocked;
+use crate::facts::{Broker, Pod};
 use crate::phase::Phase;
-use crate::reason::{Cause, Reason};
-use crate::status::Finding;
+use crate::status::{Cause, Reason};
 use crate::window;
 
-pub use causes::{Priority, RESTART_CAUSES, RestartCause};
+pub use causes::{Priority, RESTART_CAUSES, RestartCause, is_restart_planned};
 pub use guards::{AppliesTo, ROLLOUT_GUARDS, RolloutGuard};
 pub(crate) use halt::{outlook, time_to_deadline};
 pub use restart::Restart;
 
+/// The guards whose facts the forecast simulates. Any other would hold a restart of `status.plan` for ever.
+const SIMULATED: &[Reason] = &[
+    Reason::RolloutHalted,
+    Reason::BrokerRestarting,
+    Reason::TokenRefused,
+    Reason::BrokerSilent,
+    Reason::BrokerNotReady,
+    Reason::AnotherBrokerDown,
+    Reason::BrokersStarting,
+];
+
 /// Plans the next restart whose cause has this priority.
-pub fn plan_restart(facts: &Facts<'_>, priority: Priority) -> Plan {
+pub fn plan_restart(context: &PlanContext<'_>, priority: Priority) -> Plan {
     let plan = match priority {
         // The next broker gets only the plan of its first cause.
-        Priority::Upgrade if plan_repair(facts, Priority::Repair).is_some() => None,
-        Priority::Upgrade => plan_upgrade(facts),
-        Priority::Emergency | Priority::Repair => plan_repair(facts, priority).or_else(|| {
-            let all = with_surplus_brokers(facts, priority)?;
-            plan_repair(&facts.with(&all), priority)
+        Priority::Upgrade if plan_repair(context, Priority::Repair).is_some() => None,
+        Priority::Upgrade => plan_upgrade(context),
+        Priority::Emergency | Priority::Repair => plan_repair(context, priority).or_else(|| {
+            let all = with_surplus_brokers(context.observed, priority)?;
+            plan_repair(&context.with(&all), priority)
         }),
     };
     plan.unwrap_or(Plan::Done)
 }
 
 /// Restarts a broker that is unavailable or unreachable.
-fn plan_repair(facts: &Facts<'_>, priority: Priority) -> Option<Plan> {
+fn plan_repair(context: &PlanContext<'_>, priority: Priority) -> Option<Plan> {
     // A halt counts as a repair, so that a rollback does not wait for an expansion or for scaling.
     if priority == Priority::Repair
-        && let Some(halt) = halt::plan(facts.observed)
+        && let Some(halt) = halt::plan(context.observed)
     {
         return Some(halt);
     }
-    let next = Restart::next(facts)?;
+    let next = Restart::next(context)?;
     let cause = next.cause_with(priority)?;
     let plan = plan_for(&next, cause);
     (!cause.is_unreachable() || matches!(plan, Plan::Act { .. })).then_some(plan)
@@ -65,41 +75,41 @@ fn plan_repair(facts: &Facts<'_>, priority: Priority) -> Option<Plan> {
 
 /// Counts the brokers that wait for their removal as desired, if one may need a repair. The scale-in may wait for
 /// that broker, so its repair must not wait for the scale-in.
-fn with_surplus_brokers(facts: &Facts<'_>, priority: Priority) -> Option<Observation> {
-    let observed = facts.observed;
-    let replicas = observed.stateful_set.as_ref()?.replicas;
-    let surplus = observed.replicas..replicas;
+fn with_surplus_brokers(observed: &Observation, priority: Priority) -> Option<Observation> {
+    let replicas = observed.objects.replicas()?;
+    let surplus = observed.spec.replicas..replicas;
     let fails =
-        |pod: &Pod| !pod.terminating && (pod.is_backing_off() || pod.is_overdue(observed.seen_at));
+        |pod: &Pod| !pod.terminating && (pod.is_backing_off() || pod.is_overdue(observed.meta.now));
     let counts = if priority == Priority::Emergency {
         !surplus.is_empty()
     } else {
-        let mut pods = surplus.filter_map(|it| observed.broker(it)?.pod.as_ref());
-        observed.formed && pods.any(fails)
+        let mut pods = surplus.filter_map(|it| observed.pod(it));
+        observed.membership.formed && pods.any(fails)
     };
-    counts.then(|| Observation {
-        replicas,
-        ..observed.clone()
+    counts.then(|| {
+        let mut all = observed.clone();
+        all.spec.replicas = replicas;
+        all
     })
 }
 
 /// Restarts a broker that serves.
-fn plan_upgrade(facts: &Facts<'_>) -> Option<Plan> {
-    if stays_ready_without_revision(facts.observed) {
+fn plan_upgrade(context: &PlanContext<'_>) -> Option<Plan> {
+    if stays_ready_without_revision(context.observed) {
         return None;
     }
-    let Some(mut next) = Restart::next(facts) else {
-        return await_revision(facts.observed);
+    let Some(mut next) = Restart::next(context) else {
+        return await_revision(context.observed);
     };
     // The rollout ends at a broker whose volume may not mount again. Only the restarts with `--now` then go on.
-    if let Some(held) = facts.faults.held_mounts.get(&next.broker.ordinal) {
-        match Restart::next_among(facts, Restart::is_urgent) {
+    if let Some(held) = context.faults.held_mounts.get(&next.broker.ordinal) {
+        match Restart::next_among(context, Restart::is_urgent) {
             Some(urgent) => next = urgent,
-            None => return Some(Plan::NeedsPerson(held.clone())),
+            None => return Some(Plan::Stalled(held.clone())),
         }
     }
     let plan = plan_for(&next, next.cause()?);
-    Some(match (plan, unavailable_surplus_voter(facts.observed)) {
+    Some(match (plan, unavailable_surplus_voter(context.observed)) {
         // With both brokers down, the majority may be lost.
         (Plan::Act { .. }, Some(voter)) => {
             let message = format!("broker {voter} is being removed and is not known to be healthy");
@@ -112,9 +122,9 @@ fn plan_upgrade(facts: &Facts<'_>) -> Option<Plan> {
 /// Each change of a StatefulSet's replicas hides its revision for a moment. The only broker stays Ready meanwhile,
 /// because the operator records Upgrading before it changes the template itself.
 fn stays_ready_without_revision(observed: &Observation) -> bool {
-    let set = observed.stateful_set.as_ref();
-    !observed.capabilities.clustering
-        && observed.recorded == Some(Phase::Ready)
+    let set = observed.objects.stateful_set.as_ref();
+    !observed.spec.capabilities.clustering
+        && observed.meta.last_phase == Some(Phase::Ready)
         && set.is_some_and(|it| it.update_revision.is_none())
 }
 
@@ -128,16 +138,17 @@ pub(crate) fn await_revision(observed: &Observation) -> Option<Plan> {
 
 /// Plans this restart with the guards of its cause.
 fn plan_for(next: &Restart<'_>, cause: &RestartCause) -> Plan {
-    let observed = next.facts.observed;
+    let observed = next.context.observed;
     if let Some(wait) = await_revision(observed) {
         return wait;
     }
-    // The forecast simulates only the observation, so a guard that saw other facts would hold the restart for ever.
-    let simulated = next.facts.is_unblocked.then(|| Facts::of(observed));
-    let facts = simulated.as_ref().unwrap_or(next.facts);
-    let checked = Restart { facts, ..*next };
-    let refusals = cause.guards().filter_map(|guard| guard.check(&checked));
-    plan_after_guards(next, cause, refusals.map(Cause::from).collect())
+    let counts =
+        |guard: &&RolloutGuard| !next.context.is_unblocked || SIMULATED.contains(&guard.reason);
+    let refusals = cause
+        .guards()
+        .filter(counts)
+        .filter_map(|guard| guard.check(next));
+    plan_after_guards(next, cause, refusals.collect())
 }
 
 /// Hands over the broker's leaderships and then restarts it, unless a guard has refused.
@@ -147,7 +158,7 @@ pub(crate) fn plan_after_guards(
     refusals: Vec<Cause>,
 ) -> Plan {
     let may_hand_over =
-        refusals.is_empty() || only_readiness_is_late(next.facts.observed, &refusals);
+        refusals.is_empty() || only_readiness_is_late(next.context.observed, &refusals);
     if cause.is_serving()
         && may_hand_over
         && let Some(handover) = handover::plan(next)
@@ -158,14 +169,13 @@ pub(crate) fn plan_after_guards(
         return restart(next);
     }
     let on = Some(next.broker.ordinal.to_string());
-    let blocked = |Cause { reason, message }| Blocked {
-        reason,
+    let blocked = |cause| Cause {
         on: on.clone(),
-        message,
+        ..cause
     };
     Plan::Wait {
         on: refusals.into_iter().map(blocked).collect(),
-        look_again: time_of_release(next),
+        requeue_after: time_of_release(next),
     }
 }
 
@@ -195,7 +205,7 @@ fn only_readiness_is_late(observed: &Observation, refusals: &[Cause]) -> bool {
     refusals
         .iter()
         .all(|refusal| refusal.reason == Reason::AnotherBrokerDown)
-        && observed.min_ready.is_zero()
+        && observed.spec.min_ready.is_zero()
         && observed
             .desired_brokers_without(Broker::serves)
             .next()
@@ -204,21 +214,9 @@ fn only_readiness_is_late(observed: &Observation, refusals: &[Cause]) -> bool {
 
 /// The time until a time-based guard passes: `minReadySeconds` or the maintenance window.
 fn time_of_release(next: &Restart<'_>) -> Option<Duration> {
-    let observed = next.facts.observed;
+    let observed = next.context.observed;
     let settled = guards::settling(next).map(|(_, remaining)| remaining);
-    let opens = window::opens_in(&observed.windows, observed.seen_at)
-        .filter(|wait| !wait.is_zero() && !next.facts.skips_windows());
+    let opens = window::opens_in(&observed.spec.windows, observed.meta.now)
+        .filter(|wait| !wait.is_zero() && !next.context.skips_windows());
     settled.into_iter().chain(opens).min()
-}
-
-/// Returns what any guard refuses for any broker. A [`Plan`] has only the nearest released reason of each.
-pub(crate) fn refusals(facts: &Facts<'_>) -> Vec<Finding> {
-    let brokers = facts.observed.brokers.iter();
-    let restarts = brokers.filter_map(|broker| Restart::of(facts, broker));
-    let check = |restart| {
-        ROLLOUT_GUARDS
-            .iter()
-            .filter_map(move |it| it.check(&restart))
-    };
-    restarts.flat_map(check).collect()
 }

@@ -3,28 +3,37 @@
 use std::cmp::Reverse;
 
 use super::restart::Restart;
-use crate::cluster::facts::{Answer, Broker, Pod};
-use crate::cluster::plan::facts::Facts;
+use crate::cluster::plan::context::PlanContext;
+use crate::facts::{Answer, Broker, Pod};
 
 impl<'a> Restart<'a> {
     /// The first of the restarts that are due.
-    pub fn next(facts: &'a Facts<'a>) -> Option<Self> {
-        Self::next_among(facts, |_| true)
+    pub fn next(context: &'a PlanContext<'a>) -> Option<Self> {
+        Self::next_among(context, |_| true)
     }
 
     /// The first of the restarts that are due and count.
-    pub(super) fn next_among(facts: &'a Facts<'a>, counts: fn(&Self) -> bool) -> Option<Self> {
-        let brokers = facts.observed.desired_brokers();
+    pub(super) fn next_among(
+        context: &'a PlanContext<'a>,
+        counts: fn(&Self) -> bool,
+    ) -> Option<Self> {
+        let brokers = context.observed.desired_brokers();
         brokers
-            .filter_map(|broker| Self::of(facts, broker))
+            .filter_map(|broker| Self::of(context, broker))
             .filter(|it| it.is_due() && counts(it))
             .min_by_key(turn)
     }
 }
 
 /// The sort key of the restart order. Requested restarts come first during a halt, when no others run.
-fn turn(Restart { facts, broker, pod }: &Restart<'_>) -> (bool, u8, Reverse<u32>) {
-    let is_halted = facts.observed.halt().is_some();
+fn turn(
+    Restart {
+        context,
+        broker,
+        pod,
+    }: &Restart<'_>,
+) -> (bool, u8, Reverse<u32>) {
+    let is_halted = context.observed.halt().is_some();
     (
         is_halted && !pod.restart_asked,
         rank(broker),

@@ -1,13 +1,14 @@
 //! The guards on every membership change and every new replica move. A change that has already begun
 //! finishes without them.
 
-use crate::cluster::facts::members::{members, voters};
-use crate::cluster::facts::partitions::ELSEWHERE;
-use crate::cluster::facts::{Observation, Partitions};
-use crate::cluster::plan::facts::Facts;
+use crate::cluster::observation::members::{members, voters};
+use crate::cluster::observation::{ELSEWHERE, Observation, Partitions};
+use crate::cluster::plan::answer::Plan;
+use crate::cluster::plan::context::PlanContext;
 use crate::cluster::plan::formation;
 use crate::cluster::plan::rollout::Restart;
-use crate::reconcile::Guard;
+use crate::cluster::retry;
+use crate::reconcile::{Group, Guard, refusals};
 use crate::status::Reason;
 
 pub const GUARD_TABLE: &[Guard<Observation>] = &[
@@ -33,13 +34,19 @@ pub const GUARD_TABLE: &[Guard<Observation>] = &[
     },
 ];
 
+/// Returns a plan that waits if any guard refuses.
+pub(super) fn wait(observed: &Observation) -> Option<Plan> {
+    let on = refusals(Group::Scaling, GUARD_TABLE, observed);
+    (!on.is_empty()).then_some(Plan::Wait {
+        on,
+        requeue_after: Some(retry::BROKERS),
+    })
+}
+
 /// The broker that is removed next: the highest surplus ordinal that still has a pod, a membership, a
 /// replica or a place in the StatefulSet.
-pub fn leaving(observed: &Observation) -> Option<u32> {
-    let last_of_set = observed
-        .stateful_set
-        .as_ref()
-        .and_then(|set| set.replicas.checked_sub(1));
+pub(crate) fn leaving(observed: &Observation) -> Option<u32> {
+    let last_of_set = observed.objects.replicas().and_then(|it| it.checked_sub(1));
     let members = members(observed)
         .into_iter()
         .flat_map(|members| members.voters.iter().chain(members.learners));
@@ -56,7 +63,8 @@ pub fn leaving(observed: &Observation) -> Option<u32> {
         .chain(members.copied())
         .chain(pods)
         .chain(replicas);
-    left.filter(|ordinal| *ordinal >= observed.replicas).max()
+    left.filter(|ordinal| *ordinal >= observed.spec.replicas)
+        .max()
 }
 
 fn not_one_cluster(observed: &Observation) -> Option<String> {
@@ -71,29 +79,21 @@ fn not_one_cluster(observed: &Observation) -> Option<String> {
 fn voter_not_available(observed: &Observation) -> Option<String> {
     let leaving = leaving(observed);
     let voters = voters(observed)?.iter().copied();
-    let unavailable =
-        voters.filter(|ordinal| Some(*ordinal) != leaving && !observed.is_available(*ordinal));
-    let unavailable: Vec<String> = unavailable.map(|ordinal| ordinal.to_string()).collect();
-    (!unavailable.is_empty()).then(|| {
-        format!(
-            "broker {} is not known to be healthy",
-            unavailable.join(", ")
-        )
-    })
+    observed.not_available(voters.filter(|it| Some(*it) != leaving))
 }
 
 /// An available broker is removed after the upgrade. An unavailable one is removed first, because the
 /// upgrade may wait for its replicas.
 fn upgrading(observed: &Observation) -> Option<String> {
     let leaving = leaving(observed)?;
-    let next = Restart::next(&Facts::of(observed))?.broker.ordinal;
+    let next = Restart::next(&PlanContext::new(observed))?.broker.ordinal;
     observed
         .is_available(leaving)
         .then(|| format!("broker {next} moves to the desired revision first"))
 }
 
 fn partitions_unknown(observed: &Observation) -> Option<String> {
-    match &observed.partitions {
+    match &observed.membership.partitions {
         Partitions::Unknown { why } | Partitions::AccessDenied { why } => {
             Some(format!("the state of the partitions is not known: {why}"))
         }
@@ -107,6 +107,9 @@ fn partitions_unknown(observed: &Observation) -> Option<String> {
 
 /// Ignores the replicas of the broker that is being removed, because they are dropped anyway.
 fn replicas_out_of_sync(observed: &Observation) -> Option<String> {
-    let behind = observed.partitions.out_of_sync(leaving(observed))?;
+    let behind = observed
+        .membership
+        .partitions
+        .out_of_sync(leaving(observed))?;
     Some(behind.message)
 }

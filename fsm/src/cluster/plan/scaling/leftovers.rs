@@ -6,32 +6,25 @@
 use std::ops::Range;
 
 use super::writes::empty_record;
-use crate::cluster::facts::members::members;
-use crate::cluster::facts::{Broker, Claim, Observation, ReclaimPolicy};
+use crate::cluster::observation::members::members;
+use crate::cluster::observation::{Observation, ReclaimPolicy};
 use crate::cluster::plan::answer::Plan;
 use crate::cluster::plan::objects::ADOPT_OR_DELETE;
 use crate::cluster::step::Step;
-use crate::reason::Reason;
+use crate::facts::{Broker, Claim};
+use crate::status::Reason;
 
 /// Handles leftover volumes before the brokers with these ordinals start.
-pub fn plan_leftovers(observed: &Observation, ordinals: Range<u32>) -> Option<Plan> {
-    let has_pod = |ordinal: &u32| {
-        observed
-            .broker(*ordinal)
-            .is_some_and(|broker| broker.pod.is_some())
-    };
+pub(crate) fn plan_leftovers(observed: &Observation, ordinals: Range<u32>) -> Option<Plan> {
+    let has_pod = |ordinal: &u32| observed.pod(*ordinal).is_some();
     if let Some(stopping) = ordinals.clone().find(has_pod) {
         return Some(Plan::wait_for_brokers(
             Reason::ScalingOut,
             format!("broker {stopping} is still stopping"),
         ));
     }
-    if let Some(step) = delete_leftover(observed) {
-        return Some(Plan::act(
-            step,
-            Reason::ScalingOut,
-            "deleting the volume of a removed broker",
-        ));
+    if let Some(plan) = delete_leftover(observed, Reason::ScalingOut) {
+        return Some(plan);
     }
     let claims: Vec<(u32, &Claim)> = ordinals
         .filter_map(|ordinal| Some((ordinal, observed.claim(ordinal)?)))
@@ -46,7 +39,7 @@ pub fn plan_leftovers(observed: &Observation, ordinals: Range<u32>) -> Option<Pl
         .filter(is_leftover)
         .map(|(_, claim)| claim)
         .collect();
-    (!leftovers.is_empty()).then(|| plan_adoption(observed, &leftovers))
+    plan_adoption(observed, &leftovers)
 }
 
 /// A member's volume is not a leftover even if its pod is gone, because it holds the member's latest data.
@@ -54,35 +47,28 @@ fn is_leftover(observed: &Observation, ordinal: u32, claim: &Claim) -> bool {
     !claim.ours || (claim.empty_since.is_some() && !belongs(observed, ordinal))
 }
 
-fn plan_adoption(observed: &Observation, leftovers: &[&Claim]) -> Plan {
-    let names: Vec<&str> = leftovers.iter().map(|claim| claim.name.as_str()).collect();
-    let names = names.join(", ");
-    if !observed.adopt_volumes {
+fn plan_adoption(observed: &Observation, leftovers: &[&Claim]) -> Option<Plan> {
+    let names = Claim::names(leftovers.iter().copied())?;
+    if !observed.spec.adopt_volumes {
         let message = format!(
             "volume claims {names} belong to removed brokers, or are not marked as this cluster's; {ADOPT_OR_DELETE}"
         );
-        return Plan::needs_person(Reason::StaleVolume, message);
+        return Some(Plan::needs_user_action(Reason::StaleVolume, message));
     }
     let steps = leftovers.iter().map(|claim| adopt(claim)).collect();
-    Plan::act_all(
-        steps,
-        Reason::ScalingOut,
-        format!("volume claims {names} are adopted"),
-    )
+    let message = format!("volume claims {names} are adopted");
+    Some(Plan::act_all(steps, Reason::ScalingOut, message))
 }
 
 fn adopt(claim: &Claim) -> Step {
     if claim.ours {
         return empty_record(claim, None);
     }
-    Step::AdoptVolume {
-        claim: claim.name.clone(),
-        uid: claim.uid.clone(),
-    }
+    claim.adopt()
 }
 
 /// Whether the broker is a member, or is missing although the operator did not remove it.
-pub fn belongs(observed: &Observation, ordinal: u32) -> bool {
+pub(crate) fn belongs(observed: &Observation, ordinal: u32) -> bool {
     if let Some(members) = members(observed) {
         return members.has(ordinal);
     }
@@ -95,22 +81,20 @@ pub fn belongs(observed: &Observation, ordinal: u32) -> bool {
         .any(|membership| membership.has(ordinal));
     let claim = observed.claim(ordinal);
     let was_running = claim.is_some_and(|claim| claim.empty_since.is_none());
-    let all_are_stopped = observed
-        .stateful_set
-        .as_ref()
-        .is_some_and(|set| set.replicas == 0);
+    let all_are_stopped = observed.objects.replicas() == Some(0);
     reported
-        || (ordinal < observed.replicas && (was_running || (all_are_stopped && claim.is_none())))
+        || (ordinal < observed.spec.replicas
+            && (was_running || (all_are_stopped && claim.is_none())))
 }
 
 /// Deletes the volume of a removed broker, if the policy requires it. The volume must carry this
 /// cluster's uid, and be both recorded and observed as empty.
-pub fn delete_leftover(observed: &Observation) -> Option<Step> {
-    if observed.scale_in != ReclaimPolicy::Delete {
+pub(crate) fn delete_leftover(observed: &Observation, reason: Reason) -> Option<Plan> {
+    if observed.spec.scale_in != ReclaimPolicy::Delete {
         return None;
     }
     let members = members(observed)?;
-    let set = observed.stateful_set.as_ref()?;
+    let set = observed.objects.stateful_set.as_ref()?;
     let has_left = |broker: &&Broker| {
         broker.ordinal >= set.replicas && broker.pod.is_none() && !members.has(broker.ordinal)
     };
@@ -127,8 +111,6 @@ pub fn delete_leftover(observed: &Observation) -> Option<Step> {
             .as_ref()
             .filter(|claim| is_empty(broker, claim))
     })?;
-    Some(Step::DeleteVolume {
-        claim: claim.name.clone(),
-        uid: claim.uid.clone(),
-    })
+    let message = "deleting the volume of a removed broker";
+    Some(Plan::act(claim.delete(), reason, message))
 }

@@ -1,14 +1,15 @@
 //! Changes the cluster's members and voters.
 
-use super::guards::GUARD_TABLE;
-use crate::cluster::facts::members::Members;
-use crate::cluster::facts::{Broker, Observation};
+use super::guards;
+use crate::cluster::observation::Observation;
+use crate::cluster::observation::members::Members;
 use crate::cluster::plan::answer::Plan;
 use crate::cluster::step::Step;
-use crate::reason::Reason;
+use crate::facts::Broker;
+use crate::status::Reason;
 
 /// Promotes a learner to voter once it has caught up, which it shows by reporting itself as a member.
-pub fn plan_promotion(
+pub(crate) fn plan_promotion(
     observed: &Observation,
     members: &Members<'_>,
     ordinal: u32,
@@ -23,12 +24,12 @@ pub fn plan_promotion(
     }
     let voters = members.voters.iter().copied().chain([ordinal]).collect();
     let message = format!("broker {ordinal} has caught up and becomes a voter");
-    Plan::refused_by(GUARD_TABLE, observed)
+    guards::wait(observed)
         .unwrap_or_else(|| Plan::act(Step::ChangeVoters { voters }, reason, message))
 }
 
-pub fn plan_removal(observed: &Observation, members: &Members<'_>, ordinal: u32) -> Plan {
-    let stays = |voter: &u32| *voter < observed.replicas && observed.is_available(*voter);
+pub(crate) fn plan_removal(observed: &Observation, members: &Members<'_>, ordinal: u32) -> Plan {
+    let stays = |voter: &u32| *voter < observed.spec.replicas && observed.is_available(*voter);
     let Some(successor) = members.voters.iter().copied().find(stays) else {
         let message = format!("no other broker could lead without broker {ordinal}");
         return Plan::wait_for_brokers(Reason::ScalingIn, message);

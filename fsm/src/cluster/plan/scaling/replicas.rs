@@ -6,16 +6,15 @@
 
 use std::collections::BTreeMap;
 
-use super::guards::GUARD_TABLE;
-use crate::cluster::facts::members::Members;
-use crate::cluster::facts::partitions::named;
-use crate::cluster::facts::{Move, Observation, Partition, Partitions};
+use super::guards;
+use crate::cluster::observation::members::Members;
+use crate::cluster::observation::{Move, Observation, Partition, Partitions, named};
 use crate::cluster::plan::answer::Plan;
 use crate::cluster::step::Step;
-use crate::reason::Reason;
+use crate::status::Reason;
 
 /// How many replicas move at once. Each move copies a whole partition, on top of the usual load.
-pub const BATCH: usize = 16;
+pub(crate) const BATCH: usize = 16;
 
 /// What a recorded move needs next.
 enum Next {
@@ -28,16 +27,16 @@ enum Next {
 }
 
 /// Continues the recorded moves. A move whose target can no longer take the replica is rolled back.
-pub fn plan_recorded_moves(observed: &Observation, members: &Members<'_>) -> Plan {
+pub(crate) fn plan_recorded_moves(observed: &Observation, members: &Members<'_>) -> Plan {
     let Some(partitions) = observed.known_partitions() else {
         let message = "replicas are moving, and their placement is not known";
         return Plan::wait_for_brokers(Reason::PartitionsUnknown, message);
     };
-    let blocked = Plan::refused_by(GUARD_TABLE, &without_moved_partitions(observed, partitions));
+    let blocked = guards::wait(&without_moved_partitions(observed, partitions));
     let mut steps = Vec::new();
     let mut moving = Vec::new();
     let mut without_leader = Vec::new();
-    for recorded in observed.moves.iter().take(BATCH) {
+    for recorded in observed.membership.moves.iter().take(BATCH) {
         let Some(partition) = partitions
             .iter()
             .find(|partition| recorded.is_of(partition))
@@ -100,6 +99,7 @@ fn is_catching_up(observed: &Observation, partition: &Partition) -> bool {
 fn without_moved_partitions(observed: &Observation, partitions: &[Partition]) -> Observation {
     let is_moved = |partition: &Partition| {
         observed
+            .membership
             .moves
             .iter()
             .any(|recorded| recorded.is_of(partition))
@@ -109,15 +109,14 @@ fn without_moved_partitions(observed: &Observation, partitions: &[Partition]) ->
         .filter(|partition| !is_moved(partition))
         .cloned()
         .collect();
-    Observation {
-        partitions: Partitions::Known(others.into()),
-        ..observed.clone()
-    }
+    let mut without = observed.clone();
+    without.membership.partitions = Partitions::Known(others.into());
+    without
 }
 
 /// Whether the target broker of the move is desired and is a voter.
 fn may_arrive(recorded: &Move, observed: &Observation, members: &Members<'_>) -> bool {
-    recorded.to < observed.replicas && members.voters.contains(&recorded.to)
+    recorded.to < observed.spec.replicas && members.voters.contains(&recorded.to)
 }
 
 fn next(recorded: &Move, partition: &Partition, may_arrive: bool, is_blocked: bool) -> Next {
@@ -165,7 +164,7 @@ fn reassign(partition: &Partition, replicas: Vec<u32>) -> Step {
 }
 
 /// Moves replicas until the brokers' replica counts differ by at most one.
-pub fn plan_rebalancing(observed: &Observation) -> Plan {
+pub(crate) fn plan_rebalancing(observed: &Observation) -> Plan {
     let Some(partitions) = observed.known_partitions() else {
         return Plan::Done;
     };
@@ -186,14 +185,15 @@ pub fn plan_rebalancing(observed: &Observation) -> Plan {
         "{} replicas will move to brokers that hold fewer",
         moves.len()
     );
-    Plan::refused_by(GUARD_TABLE, observed)
+    guards::wait(observed)
         .unwrap_or_else(|| Plan::act(Step::RecordMoves { moves }, Reason::ReplicasMoving, message))
 }
 
 /// How many replicas each desired broker holds.
 fn loads(observed: &Observation, partitions: &[Partition]) -> BTreeMap<u32, i64> {
-    let mut loads: BTreeMap<u32, i64> =
-        (0..observed.replicas).map(|ordinal| (ordinal, 0)).collect();
+    let mut loads: BTreeMap<u32, i64> = (0..observed.spec.replicas)
+        .map(|ordinal| (ordinal, 0))
+        .collect();
     for replica in partitions.iter().flat_map(|partition| &partition.replicas) {
         loads.entry(*replica).and_modify(|load| *load += 1);
     }
@@ -234,7 +234,7 @@ fn new_move(partition: &Partition, from: u32, to: u32) -> Move {
 }
 
 /// Moves the replicas of a broker that is being removed to the least loaded other brokers.
-pub fn plan_drain(
+pub(crate) fn plan_drain(
     observed: &Observation,
     partitions: &[Partition],
     members: &Members<'_>,
@@ -269,14 +269,14 @@ pub fn plan_drain(
     if let Some(names) = named(&last_replicas) {
         let message =
             format!("broker {ordinal} is down and has the only in-sync replica of {names}");
-        return Plan::needs_person(Reason::LastReplica, message);
+        return Plan::needs_user_action(Reason::LastReplica, message);
     }
     let names = named(&without_place).unwrap_or_default();
     let message = format!(
         "{names} of broker {ordinal} have a replica on each of the {} remaining brokers: raise replicas, or give the topics fewer replicas",
-        observed.replicas
+        observed.spec.replicas
     );
-    Plan::needs_person(Reason::ScaleRefused, message)
+    Plan::needs_user_action(Reason::ScaleRefused, message)
 }
 
 /// The least loaded broker that can take a replica of this partition.

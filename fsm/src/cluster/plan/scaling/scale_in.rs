@@ -4,33 +4,34 @@ use std::time::Duration;
 
 use chrono::{DateTime, Utc};
 
-use super::guards::{GUARD_TABLE, leaving};
+use super::guards::{self, leaving};
 use super::leftovers::delete_leftover;
 use super::members::plan_removal;
 use super::replicas::plan_drain;
-use super::writes::{plan_empty_record, plan_replicas};
-use crate::cluster::facts::members::members;
-use crate::cluster::facts::{Broker, Claim, Membership, Observation, StatefulSet};
+use super::writes::{empty_record, plan_replicas};
+use crate::cluster::observation::Observation;
+use crate::cluster::observation::members::members;
 use crate::cluster::plan::answer::Plan;
 use crate::cluster::plan::formation;
-use crate::reason::Reason;
+use crate::facts::{Broker, Claim, Membership, StatefulSet};
+use crate::status::Reason;
 
 /// How long a broker must be empty before it is removed. A topic that is being created may have replicas
 /// on the broker that are not visible yet.
-pub const EMPTY_FOR: Duration = Duration::from_secs(3);
+pub(crate) const EMPTY_FOR: Duration = Duration::from_secs(3);
 
 /// Plans a scale-in. It is done when nothing is left of any surplus broker.
 pub fn plan_in(observed: &Observation, now: DateTime<Utc>) -> Plan {
-    let Some(set) = &observed.stateful_set else {
+    let Some(set) = &observed.objects.stateful_set else {
         return Plan::Done;
     };
-    if !observed.capabilities.clustering || !observed.formed {
+    if !observed.spec.capabilities.clustering || !observed.membership.formed {
         return plan_in_unformed(observed, set);
     }
     let Some(members) = members(observed) else {
         // The formation plan checks only the desired brokers, but a surplus broker may also claim to lead.
         let is_surplus =
-            |broker: &Broker| broker.ordinal >= observed.replicas && broker.pod.is_some();
+            |broker: &Broker| broker.ordinal >= observed.spec.replicas && broker.pod.is_some();
         if observed.brokers.iter().any(is_surplus) {
             return Plan::wait_for_brokers(
                 Reason::MembershipDiffers,
@@ -39,20 +40,16 @@ pub fn plan_in(observed: &Observation, now: DateTime<Utc>) -> Plan {
         }
         return Plan::Done;
     };
-    if let Some(step) = delete_leftover(observed) {
-        return Plan::act(
-            step,
-            Reason::ScalingIn,
-            "deleting the volume of a removed broker",
-        );
+    if let Some(plan) = delete_leftover(observed, Reason::ScalingIn) {
+        return plan;
     }
     let Some(ordinal) = leaving(observed) else {
         return Plan::Done;
     };
-    if !observed.moves.is_empty() {
+    if !observed.membership.moves.is_empty() {
         return Plan::wait_for_brokers(Reason::ReplicasMoving, "replicas are moving");
     }
-    if let Some(blocked) = Plan::refused_by(GUARD_TABLE, observed) {
+    if let Some(blocked) = guards::wait(observed) {
         return blocked;
     }
     let Some(partitions) = observed.known_partitions() else {
@@ -66,7 +63,7 @@ pub fn plan_in(observed: &Observation, now: DateTime<Utc>) -> Plan {
         return match claim.filter(|claim| claim.empty_since.is_some()) {
             Some(claim) => {
                 let message = format!("broker {ordinal} holds replicas again");
-                plan_empty_record(claim, None, Reason::ScalingIn, message)
+                Plan::act(empty_record(claim, None), Reason::ScalingIn, message)
             }
             None => plan_drain(observed, partitions, &members, ordinal),
         };
@@ -90,7 +87,7 @@ pub fn plan_in(observed: &Observation, now: DateTime<Utc>) -> Plan {
 /// Brokers that have not formed a cluster just stop. Their volumes stay, because the contents are
 /// unknown.
 fn plan_in_unformed(observed: &Observation, set: &StatefulSet) -> Plan {
-    if set.replicas <= observed.replicas {
+    if set.replicas <= observed.spec.replicas {
         return Plan::Done;
     }
     // Broker 0 is bootstrapped first, so if it knows no members, no broker does.
@@ -98,8 +95,8 @@ fn plan_in_unformed(observed: &Observation, set: &StatefulSet) -> Plan {
         .broker(formation::FOUNDER)
         .and_then(Broker::membership);
     let is_unformed = matches!(founder, Some(Membership::Unknown | Membership::Alone));
-    if !observed.capabilities.clustering || is_unformed {
-        return plan_replicas(set, observed.replicas, Reason::ScalingIn);
+    if !observed.spec.capabilities.clustering || is_unformed {
+        return plan_replicas(set, observed.spec.replicas, Reason::ScalingIn);
     }
     let message = "brokers must be removed, but their cluster membership is not known";
     Plan::wait_for_brokers(Reason::ScalingIn, message)
@@ -121,12 +118,8 @@ fn plan_second_look(
         .and_then(|since| now.signed_duration_since(since).to_std().ok());
     let Some(empty_for) = empty_for else {
         let message = format!("recording that broker {ordinal} is empty");
-        return Some(plan_empty_record(
-            claim,
-            Some(now),
-            Reason::ScalingIn,
-            message,
-        ));
+        let step = empty_record(claim, Some(now));
+        return Some(Plan::act(step, Reason::ScalingIn, message));
     };
     // Topics are placed on members only.
     let remaining = EMPTY_FOR

@@ -1,29 +1,30 @@
 //! Adds brokers.
 
-use super::guards::GUARD_TABLE;
+use super::guards;
 use super::leftovers::{belongs, plan_leftovers};
 use super::members::plan_promotion;
 use super::replicas::{plan_rebalancing, plan_recorded_moves};
-use super::writes::{plan_empty_record, plan_replicas};
-use crate::cluster::facts::members::{Members, members};
-use crate::cluster::facts::{Broker, Claim, Membership, Observation, StatefulSet};
+use super::writes::{empty_record, plan_replicas};
+use crate::cluster::observation::Observation;
+use crate::cluster::observation::members::{Members, members};
 use crate::cluster::plan::answer::Plan;
 use crate::cluster::plan::objects::ADOPT_OR_DELETE;
 use crate::cluster::step::Step;
-use crate::reason::Reason;
+use crate::facts::{Broker, Claim, Membership, StatefulSet};
+use crate::status::Reason;
 
 /// Plans a scale-out, and also finishes the moves of a scale-in. It is done when all desired brokers are
 /// members and hold their share of the replicas.
 pub fn plan_out(observed: &Observation) -> Plan {
-    let Some(set) = &observed.stateful_set else {
+    let Some(set) = &observed.objects.stateful_set else {
         return Plan::Done;
     };
     if let Some(replicas) = replicas_to_restore(observed, set) {
         return start_brokers(observed, set, replicas);
     }
-    if !observed.capabilities.clustering || !observed.formed {
-        return if set.replicas < observed.replicas {
-            start_brokers(observed, set, observed.replicas)
+    if !observed.spec.capabilities.clustering || !observed.membership.formed {
+        return if set.replicas < observed.spec.replicas {
+            start_brokers(observed, set, observed.spec.replicas)
         } else {
             Plan::Done
         };
@@ -34,9 +35,9 @@ pub fn plan_out(observed: &Observation) -> Plan {
     };
     if let Some(claim) = wrongly_recorded_as_empty(observed, &members) {
         let message = format!("{} stays and will receive replicas again", claim.name);
-        return plan_empty_record(claim, None, Reason::ScalingOut, message);
+        return Plan::act(empty_record(claim, None), Reason::ScalingOut, message);
     }
-    if !observed.moves.is_empty() {
+    if !observed.membership.moves.is_empty() {
         return plan_recorded_moves(observed, &members);
     }
     // Only the last pod of a StatefulSet can stop, so a broker that has just left does before others start.
@@ -46,14 +47,14 @@ pub fn plan_out(observed: &Observation) -> Plan {
                 .claim(last)
                 .is_some_and(|it| it.empty_since.is_some())
     });
-    if set.replicas < observed.replicas && !has_just_left {
-        return plan_leftovers(observed, set.replicas..observed.replicas)
-            .or_else(|| Plan::refused_by(GUARD_TABLE, observed))
-            .unwrap_or_else(|| plan_replicas(set, observed.replicas, Reason::ScalingOut));
+    if set.replicas < observed.spec.replicas && !has_just_left {
+        return plan_leftovers(observed, set.replicas..observed.spec.replicas)
+            .or_else(|| guards::wait(observed))
+            .unwrap_or_else(|| plan_replicas(set, observed.spec.replicas, Reason::ScalingOut));
     }
-    match (0..observed.replicas).find(|ordinal| !members.voters.contains(ordinal)) {
+    match (0..observed.spec.replicas).find(|ordinal| !members.voters.contains(ordinal)) {
         Some(ordinal) => plan_joining(observed, set, &members, ordinal),
-        None if observed.rebalance => plan_rebalancing(observed),
+        None if observed.spec.rebalance => plan_rebalancing(observed),
         None => Plan::Done,
     }
 }
@@ -67,7 +68,7 @@ fn start_brokers(observed: &Observation, set: &StatefulSet, replicas: u32) -> Pl
 /// the cluster.
 fn replicas_to_restore(observed: &Observation, set: &StatefulSet) -> Option<u32> {
     let can_start = |broker: &Broker| match &broker.claim {
-        None => broker.ordinal < observed.replicas,
+        None => broker.ordinal < observed.spec.replicas,
         Some(claim) => claim.ours && !claim.deleting,
     };
     // A learner must be promoted before it can be removed, and for that it has to run.
@@ -88,17 +89,9 @@ fn wrongly_recorded_as_empty<'a>(
     observed: &'a Observation,
     members: &Members<'_>,
 ) -> Option<&'a Claim> {
-    let staying = observed
-        .brokers
-        .iter()
-        .filter(|broker| broker.ordinal < observed.replicas);
-    let mut voters = staying.filter(|broker| members.voters.contains(&broker.ordinal));
-    voters.find_map(|broker| {
-        broker
-            .claim
-            .as_ref()
-            .filter(|claim| claim.empty_since.is_some())
-    })
+    let voters = members.voters.range(..observed.spec.replicas);
+    let mut claims = voters.filter_map(|it| observed.claim(*it));
+    claims.find(|claim| claim.empty_since.is_some())
 }
 
 /// Adds one broker to the cluster: as a learner until it has caught up, then as a voter.
@@ -123,22 +116,18 @@ fn plan_joining(
         .filter(|claim| claim.empty_since.is_some());
     let has_left =
         matches!(membership, Membership::Of { .. }) && observed.holds_no_replica(ordinal);
-    if has_left && !observed.adopt_volumes {
+    if has_left && !observed.spec.adopt_volumes {
         return plan_return(observed, set, ordinal, recorded_as_empty.is_some());
     }
     if let Some(claim) = recorded_as_empty {
-        return plan_empty_record(
-            claim,
-            None,
-            Reason::ScalingOut,
-            format!("{} will receive replicas", claim.name),
-        );
+        let message = format!("{} will receive replicas", claim.name);
+        return Plan::act(empty_record(claim, None), Reason::ScalingOut, message);
     }
     let message = format!(
         "broker {ordinal} answers and is joining the cluster of {}",
         members.voters.len()
     );
-    Plan::refused_by(GUARD_TABLE, observed)
+    guards::wait(observed)
         .unwrap_or_else(|| Plan::act(Step::AddLearner { ordinal }, Reason::ScalingOut, message))
 }
 
@@ -151,9 +140,9 @@ fn plan_return(
     left_a_moment_ago: bool,
 ) -> Plan {
     if left_a_moment_ago && ordinal + 1 == set.replicas {
-        return Plan::refused_by(GUARD_TABLE, observed)
+        return guards::wait(observed)
             .unwrap_or_else(|| plan_replicas(set, ordinal, Reason::ScalingOut));
     }
     let message = format!("broker {ordinal} has the volume of a removed broker; {ADOPT_OR_DELETE}");
-    Plan::needs_person(Reason::StaleVolume, message)
+    Plan::needs_user_action(Reason::StaleVolume, message)
 }

@@ -2,18 +2,14 @@
 
 use chrono::{DateTime, Utc};
 
-use crate::cluster::facts::{Claim, StatefulSet};
 use crate::cluster::plan::answer::Plan;
 use crate::cluster::step::Step;
-use crate::reason::Reason;
+use crate::facts::{Claim, StatefulSet};
+use crate::status::Reason;
 
-pub fn plan_replicas(set: &StatefulSet, replicas: u32, reason: Reason) -> Plan {
-    let step = Step::Scale {
-        uid: set.uid.clone(),
-        replicas,
-    };
+pub(crate) fn plan_replicas(set: &StatefulSet, replicas: u32, reason: Reason) -> Plan {
     Plan::act(
-        step,
+        set.scale(replicas),
         reason,
         format!(
             "scaling the StatefulSet from {} to {replicas} brokers",
@@ -23,16 +19,7 @@ pub fn plan_replicas(set: &StatefulSet, replicas: u32, reason: Reason) -> Plan {
 }
 
 /// Records since when the broker of this claim has been empty. `None` removes the record.
-pub fn plan_empty_record(
-    claim: &Claim,
-    since: Option<DateTime<Utc>>,
-    reason: Reason,
-    message: String,
-) -> Plan {
-    Plan::act(empty_record(claim, since), reason, message)
-}
-
-pub fn empty_record(claim: &Claim, since: Option<DateTime<Utc>>) -> Step {
+pub(crate) fn empty_record(claim: &Claim, since: Option<DateTime<Utc>>) -> Step {
     Step::RecordEmpty {
         claim: claim.name.clone(),
         uid: claim.uid.clone(),

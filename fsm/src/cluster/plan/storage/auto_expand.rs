@@ -8,10 +8,11 @@ use chrono::{DateTime, TimeDelta, Utc};
 
 use super::claims::{usable, usable_of};
 use super::policy::Policy;
-use crate::cluster::facts::{AutoExpand, Broker, Claim, Observation, Resize, quantity};
+use crate::cluster::observation::{AutoExpand, Observation};
 use crate::cluster::plan::answer::Plan;
 use crate::cluster::step::Step;
-use crate::reason::Reason;
+use crate::facts::{Broker, Claim, Resize, quantity};
+use crate::status::Reason;
 
 const GIB: u64 = 1 << 30;
 /// The minimum growth of a volume. The next expansion may be hours away, and a small volume fills as
@@ -56,16 +57,16 @@ fn is_under_way(size: u64, replicas: u32, brokers: &[Broker]) -> bool {
 }
 
 /// The size that the claims should record. `None`: the recorded expansion no longer counts.
-pub fn recorded_size(observed: &Observation) -> Option<u64> {
-    let size = observed.storage_bytes;
+pub(crate) fn recorded_size(observed: &Observation) -> Option<u64> {
+    let size = observed.spec.storage_bytes;
     let recorded = largest_record(&observed.brokers)?;
-    let counts = size == recorded || (size < recorded && observed.auto_expand.is_some());
+    let counts = size == recorded || (size < recorded && observed.spec.auto_expand.is_some());
     counts.then_some(size)
 }
 
 /// Records this size on every claim that differs, including those of removed brokers, which may come
 /// back.
-pub fn record(observed: &Observation, bytes: Option<u64>) -> Vec<Step> {
+pub(crate) fn record(observed: &Observation, bytes: Option<u64>) -> Vec<Step> {
     let differs = |claim: &&Claim| claim.ours && !claim.deleting && claim.grows_to != bytes;
     let record = |claim: &Claim| Step::RecordGrowth {
         claim: claim.name.clone(),
@@ -76,7 +77,7 @@ pub fn record(observed: &Observation, bytes: Option<u64>) -> Vec<Step> {
 }
 
 /// The end of the cooldown after the last expansion, during which there is no automatic expansion.
-pub fn cooldown_end(observed: &Observation, policy: &Policy) -> Option<DateTime<Utc>> {
+pub(crate) fn cooldown_end(observed: &Observation, policy: &Policy) -> Option<DateTime<Utc>> {
     let rest = if policy.is_online() {
         REST_ONLINE
     } else {
@@ -84,21 +85,22 @@ pub fn cooldown_end(observed: &Observation, policy: &Policy) -> Option<DateTime<
     };
     let requested = usable(observed)
         .filter_map(|claim| claim.asked_at)
-        .filter(|at| *at <= observed.seen_at);
+        .filter(|at| *at <= observed.meta.now);
     let until = requested.max()?.checked_add_signed(rest)?;
-    (until > observed.seen_at && !policy.is_urgent).then_some(until)
+    (until > observed.meta.now && !policy.is_urgent).then_some(until)
 }
 
 /// Expands all volumes if one is too full: the StatefulSet has one template for all.
-pub fn plan(observed: &Observation, policy: &Policy) -> Option<Plan> {
+pub(crate) fn plan(observed: &Observation, policy: &Policy) -> Option<Plan> {
     let auto = observed
+        .spec
         .auto_expand
         .as_ref()
         .filter(|_| cooldown_end(observed, policy).is_none())?;
     let full = usable(observed).filter_map(|claim| Some((next_size(claim, auto, policy)?, claim)));
     let (size, fullest) = full.max_by_key(|(size, _)| *size)?;
     let size = size.min(auto.max_bytes);
-    if size <= observed.storage_bytes {
+    if size <= observed.spec.storage_bytes {
         return None;
     }
     let message = format!(

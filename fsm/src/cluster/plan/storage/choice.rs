@@ -7,33 +7,38 @@ use chrono::{DateTime, Utc};
 
 use super::claims::{desired_request, usable};
 use super::deadlines::{self, GROWS_WITHIN};
-use super::mounts;
+use super::mounts::{self, Mounts};
 use super::policy::{Growth, NodeFailure, Policy};
-use crate::cluster::facts::{Claim, GuardedDisk, Observation, Resize, ResizeReport};
-use crate::cluster::plan::facts::Facts;
+use crate::cluster::observation::{GuardedDisk, Observation, ResizeReport};
+use crate::facts::{Claim, Resize};
 use crate::phase::Phase;
 
-/// Computes `Facts::expansion` from the other facts.
-pub fn choose_policy(facts: &Facts<'_>) -> Policy {
-    let (observed, operations, now) = (facts.observed, facts.operations, facts.now);
+pub(crate) fn choose_policy(observed: &Observation) -> Policy {
+    let now = observed.meta.now;
     let mut policy = Policy::of_version(observed);
+    let mounts = Mounts::of(observed);
     let mut changes = Vec::new();
-    policy.is_urgent = facts.canary.refusal().is_some();
-    if let Some(disk) = &operations.disk {
+    policy.is_urgent = observed.recovery.canary.refusal().is_some();
+    if let Some(disk) = &observed.storage.disk {
         policy.is_guarded = true;
         policy.is_urgent |= disk.refusal().is_some();
         policy.full_capacity = disk.figures.filter(|_| disk.is_full).map(|it| it.capacity);
-        let too_small = usable(observed).find(|it| it.capacity < Some(observed.storage_bytes));
+        let too_small = usable(observed).find(|it| it.capacity < Some(observed.spec.storage_bytes));
         if let Some(claim) = too_small.filter(|_| !policy.is_online()) {
-            let stop_at = stop_at(claim, disk, operations.expansions.get(&0), policy.is_urgent);
+            let stop_at = stop_at(
+                claim,
+                disk,
+                observed.storage.expansions.get(&0),
+                policy.is_urgent,
+            );
             policy.growth = growth(observed, claim, disk, stop_at.is_some_and(|at| at <= now));
             changes.extend(stop_at);
         }
     }
-    policy.may_lose_records = !policy.is_guarded && facts.canary.state().refusal.is_some();
-    add_reports(&mut policy, facts);
+    policy.may_lose_records = mounts.may_lose_records();
+    add_reports(&mut policy, &mounts);
     for broker in &observed.brokers {
-        let deadline = deadlines::of(broker, facts, &policy);
+        let deadline = deadlines::of(broker, observed, &policy);
         match deadline.zip(broker.claim.as_ref()) {
             Some(((at, why), claim)) if at <= now => {
                 policy.overdue.insert(claim.name.clone(), why);
@@ -47,8 +52,8 @@ pub fn choose_policy(facts: &Facts<'_>) -> Policy {
     policy
 }
 
-fn add_reports(policy: &mut Policy, facts: &Facts<'_>) {
-    for (broker, claim, report) in mounts::reports(facts) {
+fn add_reports(policy: &mut Policy, mounts: &Mounts<'_>) {
+    for (broker, claim, report) in mounts.reports() {
         if let Some(warning) = &report.warning {
             policy.warnings.insert(claim.name.clone(), warning.clone());
         }
@@ -71,15 +76,12 @@ fn add_reports(policy: &mut Policy, facts: &Facts<'_>) {
 }
 
 fn growth(observed: &Observation, claim: &Claim, disk: &GuardedDisk, is_stop_due: bool) -> Growth {
-    let is_stopped = observed
-        .stateful_set
-        .as_ref()
-        .is_some_and(|set| set.replicas == 0);
+    let is_stopped = observed.objects.replicas() == Some(0);
     // A user who ends `spec.stopped` has tried the stop already.
     let was_tried = (claim.asked == Some(claim.requested) && !disk.is_asked_online)
-        || observed.recorded == Some(Phase::Pending);
+        || observed.meta.last_phase == Some(Phase::Pending);
     let is_stalled = matches!(claim.resize, Resize::Failing { .. } | Resize::FileSystem)
-        && claim.requested == desired_request(claim, observed.storage_bytes);
+        && claim.requested == desired_request(claim, observed.spec.storage_bytes);
     if is_stalled && !was_tried && (is_stop_due || is_stopped) {
         Growth::OfflineRetry
     } else if !is_stopped {
@@ -98,9 +100,7 @@ fn stop_at(
     report: Option<&ResizeReport>,
     are_writes_refused: bool,
 ) -> Option<DateTime<Utc>> {
-    let asked_at = claim
-        .asked_at
-        .filter(|_| claim.asked == Some(claim.requested));
+    let asked_at = claim.requested_at();
     let needs_mount =
         claim.resize == Resize::FileSystem || report.is_some_and(ResizeReport::needs_new_mount);
     let since = match claim.resize {

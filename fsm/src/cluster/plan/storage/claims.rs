@@ -1,22 +1,22 @@
 //! What a single volume claim needs to reach the desired size.
 
 use super::policy::{Growth, Policy};
-use crate::cluster::facts::{Broker, Claim, Observation, Resize};
-use crate::cluster::plan::facts::Facts;
-use crate::reason::{Cause, Reason};
+use crate::cluster::observation::Observation;
+use crate::facts::{Broker, Claim, Resize};
+use crate::status::{Cause, Reason};
 
 /// A lowered request exceeds the capacity by this much, because the API server rejects an equal value.
 const JUST_ABOVE: u64 = 1 << 20;
 
 /// The end of the message about a stalled expansion, for which the operator does not stop the broker.
-pub const DETACH: &str = "; if the storage needs a detached volume, set spec.stopped until the claim has grown or shows FileSystemResizePending";
+pub(crate) const DETACH: &str = "; if the storage needs a detached volume, set spec.stopped until the claim has grown or shows FileSystemResizePending";
 
 /// The claims of the desired brokers that carry this cluster's uid and can grow.
-pub fn usable(observed: &Observation) -> impl Iterator<Item = &Claim> {
-    usable_of(observed.replicas, &observed.brokers)
+pub(crate) fn usable(observed: &Observation) -> impl Iterator<Item = &Claim> {
+    usable_of(observed.spec.replicas, &observed.brokers)
 }
 
-pub fn usable_of(replicas: u32, brokers: &[Broker]) -> impl Iterator<Item = &Claim> {
+pub(crate) fn usable_of(replicas: u32, brokers: &[Broker]) -> impl Iterator<Item = &Claim> {
     let desired = brokers
         .iter()
         .filter(move |broker| broker.ordinal < replicas);
@@ -38,8 +38,8 @@ pub fn desired_request(claim: &Claim, size: u64) -> u64 {
 }
 
 /// The size to request now, if it is not requested yet.
-pub fn expansion(claim: &Claim, observed: &Observation, policy: &Policy) -> Option<u64> {
-    let bytes = desired_request(claim, observed.storage_bytes);
+pub(crate) fn expansion(claim: &Claim, observed: &Observation, policy: &Policy) -> Option<u64> {
+    let bytes = desired_request(claim, observed.spec.storage_bytes);
     // The driver has rounded the volume up. A request for its capacity would only start the cooldown.
     if claim.capacity >= Some(bytes) {
         return None;
@@ -54,39 +54,25 @@ pub fn expansion(claim: &Claim, observed: &Observation, policy: &Policy) -> Opti
 
 /// Whether the claim must still grow. If its broker is stopped, a pending file system resize counts as done,
 /// because it happens when the pod starts.
-pub fn is_too_small(claim: &Claim, observed: &Observation, policy: &Policy) -> bool {
+pub(crate) fn is_too_small(claim: &Claim, observed: &Observation, policy: &Policy) -> bool {
     let is_pending =
         claim.resize == Resize::FileSystem && !policy.node_failures.contains_key(&claim.name);
     let grows_at_start = match policy.growth {
         Growth::OfflineRetry => false,
         Growth::Online => is_pending && is_scaled_away(claim, observed),
         // A further request grows the volume again, which needs another stop.
-        Growth::Offline => is_pending && claim.requested >= observed.storage_bytes,
+        Growth::Offline => is_pending && claim.requested >= observed.spec.storage_bytes,
         Growth::AtNextMount => true,
     };
-    claim.capacity.unwrap_or(0) < observed.storage_bytes && !grows_at_start
+    claim.capacity.unwrap_or(0) < observed.spec.storage_bytes && !grows_at_start
 }
 
 fn is_scaled_away(claim: &Claim, observed: &Observation) -> bool {
-    let started = observed.stateful_set.as_ref().map_or(0, |it| it.replicas);
+    let started = observed.objects.replicas().unwrap_or(0);
     usable_of(started, &observed.brokers).all(|it| it.name != claim.name)
 }
 
-/// Reports a claim that will not reach its size by waiting, and why.
-pub fn stuck(facts: &Facts<'_>) -> Option<Cause> {
-    let (observed, policy) = (facts.observed, &facts.expansion);
-    let mut too_small = usable(observed).filter(|claim| is_too_small(claim, observed, policy));
-    let held = facts.faults.held_mounts.values().next();
-    let held_stop = held.filter(|_| !policy.is_online());
-    too_small.find_map(|claim| {
-        held_stop
-            .cloned()
-            .or_else(|| refusal(claim, policy))
-            .or_else(|| failure(claim, observed, policy))
-    })
-}
-
-pub fn refusal(claim: &Claim, policy: &Policy) -> Option<Cause> {
+pub(crate) fn refusal(claim: &Claim, policy: &Policy) -> Option<Cause> {
     let refused = claim.refused.as_ref().map(|it| &it.message);
     let words = refused.or(policy.overdue.get(&claim.name))?;
     let by_quota = words.contains("exceeded quota");
@@ -106,9 +92,9 @@ pub fn refusal(claim: &Claim, policy: &Policy) -> Option<Cause> {
     Some(Cause::new(reason, message))
 }
 
-fn failure(claim: &Claim, observed: &Observation, policy: &Policy) -> Option<Cause> {
+pub(crate) fn failure(claim: &Claim, observed: &Observation, policy: &Policy) -> Option<Cause> {
     let message = match &claim.resize {
-        _ if claim.requested != desired_request(claim, observed.storage_bytes) => return None,
+        _ if claim.requested != desired_request(claim, observed.spec.storage_bytes) => return None,
         _ if let Some(failure) = policy.node_failures.get(&claim.name) => {
             return (!failure.needs_stop).then(|| failure.cause.clone());
         }
@@ -130,17 +116,4 @@ fn failure(claim: &Claim, observed: &Observation, policy: &Policy) -> Option<Cau
         _ => return None,
     };
     Some(Cause::new(Reason::VolumeResizeFailed, message))
-}
-
-pub fn names<'a>(claims: impl Iterator<Item = &'a Claim>) -> String {
-    let names: Vec<&str> = claims.map(|claim| claim.name.as_str()).collect();
-    names.join(", ")
-}
-
-/// Whether the brokers are stopped so that their volumes can grow, or will be.
-pub fn needs_stop(facts: &Facts<'_>) -> bool {
-    let (observed, policy) = (facts.observed, &facts.expansion);
-    !policy.is_online()
-        && stuck(facts).is_none()
-        && usable(observed).any(|claim| is_too_small(claim, observed, policy))
 }

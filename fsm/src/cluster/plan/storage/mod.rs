@@ -5,36 +5,37 @@
 //! stopped first, unless their proxy guards the disk.
 
 mod auto_expand;
-mod choice;
+pub(super) mod choice;
 mod claims;
 pub(crate) mod correction;
 mod deadlines;
-mod mounts;
+pub(super) mod mounts;
 pub(super) mod policy;
 pub(crate) mod stopped;
+mod stuck;
 
-use crate::cluster::facts::diagnosis::{Health, diagnose};
-use crate::cluster::facts::{Broker, Claim, Observation, Pod, Resize, StatefulSet};
+use crate::cluster::observation::Observation;
+use crate::cluster::observation::diagnosis::{Health, diagnose};
 use crate::cluster::plan::answer::Plan;
-use crate::cluster::plan::facts::Facts;
+use crate::cluster::plan::context::PlanContext;
 use crate::cluster::step::Step;
-use crate::reason::Reason;
+use crate::facts::{Broker, Claim, Pod, Resize, StatefulSet, quantity};
+use crate::status::Reason;
 use crate::window;
 
 pub(crate) use auto_expand::cooldown_end;
 pub use auto_expand::size;
-pub(crate) use choice::choose_policy;
 pub use claims::desired_request;
-pub(crate) use claims::needs_stop;
-use claims::{expansion, is_too_small, names, stuck, usable};
-pub(crate) use mounts::{held_brokers, refresh_pods};
+use claims::{expansion, is_too_small, usable};
+pub use mounts::Mounts;
+pub(crate) use mounts::refresh_pods;
 pub(crate) use policy::Policy;
-
-pub use crate::cluster::facts::quantity;
+pub(crate) use stuck::needs_stop;
+use stuck::stuck;
 
 /// The state that the stages of an expansion share.
 struct Expansion<'a> {
-    facts: &'a Facts<'a>,
+    context: &'a PlanContext<'a>,
     observed: &'a Observation,
     set: &'a StatefulSet,
     /// The claims that must still grow.
@@ -54,13 +55,13 @@ const STAGES: [fn(&Expansion<'_>) -> Option<Plan>; 8] = [
     expand_if_full,
 ];
 
-pub(crate) fn plan_under(facts: &Facts<'_>) -> Plan {
-    let (observed, policy) = (facts.observed, &facts.expansion);
-    let Some(set) = observed.stateful_set.as_ref().filter(|set| !set.deleting) else {
+pub(crate) fn plan(context: &PlanContext<'_>) -> Plan {
+    let (observed, policy) = (context.observed, &context.expansion);
+    let Some(set) = observed.objects.lasting_set() else {
         return Plan::Done;
     };
     let expansion = Expansion {
-        facts,
+        context,
         observed,
         set,
         too_small: usable(observed)
@@ -75,15 +76,15 @@ pub(crate) fn plan_under(facts: &Facts<'_>) -> Plan {
 }
 
 impl Expansion<'_> {
-    fn scale(&self, replicas: u32) -> Step {
-        Step::Scale {
-            uid: self.set.uid.clone(),
-            replicas,
-        }
+    /// Describes the first expansion that has failed or stalled.
+    fn failure(&self) -> Option<String> {
+        self.too_small
+            .iter()
+            .find_map(|it| failure(it, self.policy))
     }
 
     fn are_brokers_stopped(&self) -> bool {
-        !self.policy.is_online() && self.set.replicas < self.observed.replicas
+        !self.policy.is_online() && self.set.replicas < self.observed.spec.replicas
     }
 }
 
@@ -91,22 +92,22 @@ fn record_size(Expansion { observed, .. }: &Expansion<'_>) -> Option<Plan> {
     let steps = auto_expand::record(observed, auto_expand::recorded_size(observed));
     let message = format!(
         "recording the size {} on every volume claim",
-        quantity(observed.storage_bytes)
+        quantity(observed.spec.storage_bytes)
     );
     (!steps.is_empty()).then(|| Plan::act_all(steps, Reason::VolumesGrowing, message))
 }
 
 /// Volumes that cannot grow need manual action. Brokers that were stopped for them start again.
 fn give_up(expansion: &Expansion<'_>) -> Option<Plan> {
-    let cause = stuck(expansion.facts)?;
+    let cause = stuck(expansion.context)?;
     if expansion.are_brokers_stopped() {
-        let steps = vec![expansion.scale(expansion.observed.replicas)];
+        let steps = vec![expansion.set.scale(expansion.observed.spec.replicas)];
         return Some(Plan::Act {
             steps,
             because: cause,
         });
     }
-    Some(Plan::NeedsPerson(cause))
+    Some(Plan::Stalled(cause))
 }
 
 /// Stops the brokers for an expansion. That causes downtime, so it waits for a maintenance window.
@@ -126,11 +127,7 @@ fn stop_brokers(expansion: &Expansion<'_>) -> Option<Plan> {
         );
         return Some(Plan::wait(Reason::StoppedToGrow, message, None));
     }
-    let why = match expansion
-        .too_small
-        .iter()
-        .find_map(|claim| failure(claim, expansion.policy))
-    {
+    let why = match expansion.failure() {
         Some(failure) => format!(
             "{failure}; the broker must be stopped, because the storage may need a detached volume"
         ),
@@ -148,13 +145,13 @@ fn stop_brokers(expansion: &Expansion<'_>) -> Option<Plan> {
         return Some(Plan::wait_for_brokers(Reason::BrokerSilent, message));
     }
     // Faulty brokers, perhaps with a full disk, serve no clients, so they need no window.
-    let is_faulty = |broker| matches!(diagnose(broker, observed.seen_at), Health::Faulty(..));
+    let is_faulty = |broker| matches!(diagnose(broker, observed.meta.now), Health::Faulty(..));
     if !expansion.policy.is_urgent
-        && !expansion.facts.skips_windows()
+        && !expansion.context.skips_windows()
         && !observed.desired_brokers().all(is_faulty)
-        && let Some(opening) = window::next_opening(&observed.windows, observed.seen_at)
+        && let Some(opening) = window::next_opening(&observed.spec.windows, observed.meta.now)
     {
-        let opens_in = window::opens_in(&observed.windows, observed.seen_at);
+        let opens_in = window::opens_in(&observed.spec.windows, observed.meta.now);
         let message = format!("{why}; {opening}");
         return Some(Plan::wait(
             Reason::OutsideMaintenanceWindow,
@@ -164,7 +161,7 @@ fn stop_brokers(expansion: &Expansion<'_>) -> Option<Plan> {
     }
     let trials =
         usable(observed).filter_map(|claim| expansion_trial(claim, observed, expansion.policy));
-    let steps = trials.chain([expansion.scale(0)]).collect();
+    let steps = trials.chain([expansion.set.scale(0)]).collect();
     Some(Plan::act_all(steps, Reason::StoppedToGrow, why))
 }
 
@@ -176,11 +173,7 @@ fn is_of_unknown_version(broker: &Broker) -> bool {
 
 fn expansion_trial(claim: &Claim, observed: &Observation, policy: &Policy) -> Option<Step> {
     let bytes = expansion(claim, observed, policy)?;
-    Some(Step::TryExpansion {
-        claim: claim.name.clone(),
-        uid: claim.uid.clone(),
-        bytes,
-    })
+    Some(claim.try_expansion(bytes))
 }
 
 fn request_size(
@@ -191,16 +184,12 @@ fn request_size(
     let requests: Vec<(&Claim, u64)> = usable(observed)
         .filter_map(|claim| Some((claim, expansion(claim, observed, policy)?)))
         .collect();
-    if requests.is_empty() {
-        return None;
-    }
-    let names = names(requests.iter().map(|(claim, _)| *claim));
-    let message = format!("expanding {names} to {}", quantity(observed.storage_bytes));
-    let expand = |(claim, bytes): &(&Claim, u64)| Step::ExpandVolume {
-        claim: claim.name.clone(),
-        uid: claim.uid.clone(),
-        bytes: *bytes,
-    };
+    let names = Claim::names(requests.iter().map(|(claim, _)| *claim))?;
+    let message = format!(
+        "expanding {names} to {}",
+        quantity(observed.spec.storage_bytes)
+    );
+    let expand = |(claim, bytes): &(&Claim, u64)| claim.expand(*bytes);
     Some(Plan::act_all(
         requests.iter().map(expand).collect(),
         Reason::VolumesGrowing,
@@ -209,25 +198,20 @@ fn request_size(
 }
 
 fn wait_for_storage(expansion: &Expansion<'_>) -> Option<Plan> {
-    if expansion.too_small.is_empty() {
-        return None;
-    }
+    let names = Claim::names(expansion.too_small.iter().copied())?;
     // The brokers stay stopped. Otherwise the driver's next attempt could expand the volume under a
     // broker that has just started.
     if let Some(why) = expansion
-        .too_small
-        .iter()
-        .find_map(|claim| failure(claim, expansion.policy))
+        .failure()
         .filter(|_| !expansion.policy.is_online())
     {
         let message =
             format!("{why}; the storage driver retries, and the brokers start when it is done");
         return Some(Plan::wait(Reason::VolumeResizeFailed, message, None));
     }
-    let names = names(expansion.too_small.iter().copied());
     let message = format!(
         "waiting for {names} to grow to {}",
-        quantity(expansion.observed.storage_bytes)
+        quantity(expansion.observed.spec.storage_bytes)
     );
     Some(Plan::wait(Reason::VolumesGrowing, message, None))
 }
@@ -255,11 +239,11 @@ fn replace_stateful_set(Expansion { observed, set, .. }: &Expansion<'_>) -> Opti
 }
 
 fn is_template_outdated(observed: &Observation, set: &StatefulSet) -> bool {
-    set.claim_bytes != observed.storage_bytes && usable(observed).next().is_some()
+    set.claim_bytes != observed.spec.storage_bytes && usable(observed).next().is_some()
 }
 
 fn start_brokers(expansion: &Expansion<'_>) -> Option<Plan> {
-    let start = expansion.scale(expansion.observed.replicas);
+    let start = expansion.set.scale(expansion.observed.spec.replicas);
     let (reason, message) = if expansion.observed.is_stopped_to_grow() {
         (
             Reason::StoppedToGrow,
@@ -285,8 +269,8 @@ fn expand_if_full(
 }
 
 /// Retries requests that were refused some time ago. Used only when there are no other steps.
-pub(crate) fn retries_under(facts: &Facts<'_>) -> Vec<Step> {
-    let (observed, policy) = (facts.observed, &facts.expansion);
+pub(crate) fn retries(context: &PlanContext<'_>) -> Vec<Step> {
+    let (observed, policy) = (context.observed, &context.expansion);
     let may_retry = |claim: &&Claim| claim.refused.as_ref().is_some_and(|refused| refused.retry);
     usable(observed)
         .filter(may_retry)
@@ -295,15 +279,11 @@ pub(crate) fn retries_under(facts: &Facts<'_>) -> Vec<Step> {
 }
 
 fn retry(claim: &Claim, observed: &Observation, policy: &Policy) -> Step {
-    let (claim, uid, bytes) = (
-        claim.name.clone(),
-        claim.uid.clone(),
-        desired_request(claim, observed.storage_bytes),
-    );
+    let bytes = desired_request(claim, observed.spec.storage_bytes);
     if policy.is_online() {
-        Step::ExpandVolume { claim, uid, bytes }
+        claim.expand(bytes)
     } else {
         // Dry run only: the broker must be stopped before its volume grows.
-        Step::TryExpansion { claim, uid, bytes }
+        claim.try_expansion(bytes)
     }
 }

@@ -3,14 +3,15 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::cluster::facts::Observation;
-use crate::reason::Cause;
+use crate::cluster::observation::Observation;
+use crate::status::Cause;
 
 /// Whether the brokers run while their volumes grow.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Growth {
     Online,
     /// The brokers are stopped first.
+    #[default]
     Offline,
     /// An online expansion has stalled, so the broker is stopped and the request is repeated. That records
     /// the stop on the claim, and starts the deadline for the broker's return.
@@ -19,7 +20,7 @@ pub(crate) enum Growth {
     AtNextMount,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Policy {
     pub growth: Growth,
     /// A proxy guards the disk, so the user may choose between an online and an offline expansion.
@@ -50,8 +51,8 @@ pub(crate) struct NodeFailure {
 
 impl Policy {
     /// The policy if nothing is known of the disk.
-    pub const fn of_version(observed: &Observation) -> Self {
-        Self::new(if observed.capabilities.online_growth_when_full {
+    pub(crate) fn of_version(observed: &Observation) -> Self {
+        Self::new(if observed.spec.capabilities.online_growth_when_full {
             Growth::Online
         } else {
             Growth::Offline
@@ -59,25 +60,18 @@ impl Policy {
     }
 
     /// The policy for a forecast, in which every expansion succeeds.
-    pub const fn without_faults(&self) -> Self {
+    pub(crate) fn without_faults(&self) -> Self {
         Self::new(self.growth)
     }
 
-    const fn new(growth: Growth) -> Self {
+    fn new(growth: Growth) -> Self {
         Self {
             growth,
-            is_guarded: false,
-            is_urgent: false,
-            full_capacity: None,
-            overdue: BTreeMap::new(),
-            may_lose_records: false,
-            warnings: BTreeMap::new(),
-            node_failures: BTreeMap::new(),
-            changes_in: None,
+            ..Self::default()
         }
     }
 
-    pub fn is_online(&self) -> bool {
+    pub(crate) fn is_online(&self) -> bool {
         self.growth == Growth::Online
     }
 }

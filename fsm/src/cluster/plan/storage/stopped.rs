@@ -3,26 +3,27 @@
 
 use super::claims::{desired_request, expansion, refusal, usable};
 use super::policy::Policy;
-use crate::cluster::facts::{Claim, Observation, Resize, StatefulSet, quantity};
+use crate::cluster::observation::Observation;
 use crate::cluster::plan::answer::Plan;
-use crate::cluster::plan::facts::Facts;
+use crate::cluster::plan::context::PlanContext;
 use crate::cluster::retry;
 use crate::cluster::step::Step;
-use crate::reason::{Cause, Reason};
+use crate::facts::{Claim, Resize, StatefulSet, quantity};
+use crate::status::{Cause, Reason};
 
 /// Plans the expansion of volumes that no pod uses.
-pub fn plan(facts: &Facts<'_>, set: &StatefulSet) -> Plan {
-    let (observed, policy) = (facts.observed, &facts.expansion);
+pub(crate) fn plan(context: &PlanContext<'_>, set: &StatefulSet) -> Plan {
+    let (observed, policy) = (context.observed, &context.expansion);
     // A person has put a claim that is smaller than the template in place, and may be about to lower
     // `storage.size`. Raising it now would undo that move for good.
     let (claims, replaced): (Vec<&Claim>, Vec<&Claim>) =
         usable(observed).partition(|it| it.capacity >= Some(set.claim_bytes));
-    let size = quantity(observed.storage_bytes);
+    let size = quantity(observed.spec.storage_bytes);
     let steps: Vec<Step> = claims
         .iter()
         .filter_map(|it| request(it, observed, policy))
         .collect();
-    let is_small = |claim: &&Claim| claim.capacity < Some(observed.storage_bytes);
+    let is_small = |claim: &&Claim| claim.capacity < Some(observed.spec.storage_bytes);
     let (pending, growing): (Vec<&Claim>, Vec<&Claim>) = claims
         .into_iter()
         .filter(is_small)
@@ -59,15 +60,11 @@ pub fn plan(facts: &Facts<'_>, set: &StatefulSet) -> Plan {
 fn request(claim: &Claim, observed: &Observation, policy: &Policy) -> Option<Step> {
     let is_retried = claim.refused.as_ref().is_some_and(|it| it.retry);
     let bytes = if is_retried {
-        desired_request(claim, observed.storage_bytes)
+        desired_request(claim, observed.spec.storage_bytes)
     } else {
         expansion(claim, observed, policy)?
     };
-    Some(Step::ExpandVolume {
-        claim: claim.name.clone(),
-        uid: claim.uid.clone(),
-        bytes,
-    })
+    Some(claim.expand(bytes))
 }
 
 fn failure(claim: &Claim, policy: &Policy) -> Option<Cause> {

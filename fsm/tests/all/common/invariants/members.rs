@@ -1,10 +1,8 @@
 //! Safety invariants for changes of Raft members, replicas and volumes.
 
 use chrono::{DateTime, Duration, Utc};
-use rivven_fsm::cluster::partitions::Partition;
-use rivven_fsm::cluster::{
-    Answer, Broker, Claim, Membership, Move, Observation, Partitions, Pod, ReclaimPolicy, Step,
-};
+use rivven_fsm::cluster::{Move, Observation, Partition, Partitions, ReclaimPolicy, Step};
+use rivven_fsm::facts::{Answer, Broker, Claim, Membership, Pod};
 
 use super::hold;
 
@@ -51,7 +49,7 @@ pub fn named_claim<'a>(o: &'a Observation, name: &str) -> Result<(&'a Broker, &'
 
 /// The partitions, of which a broker without replication has none. No step may rely on unknown ones.
 pub fn partitions(o: &Observation) -> Result<&[Partition], String> {
-    match &o.partitions {
+    match &o.membership.partitions {
         Partitions::Known(all) => Ok(all),
         Partitions::Unreplicated => Ok(&[]),
         _ => Err("the partitions are unknown".to_owned()),
@@ -77,14 +75,18 @@ pub fn is_healthy(broker: &Broker) -> bool {
 }
 
 pub fn holds_none(o: &Observation, ordinal: u32) -> bool {
-    match &o.partitions {
+    match &o.membership.partitions {
         Partitions::Known(all) => all.iter().all(|p| !p.replicas.contains(&ordinal)),
         _ => false,
     }
 }
 
 pub fn lowers(o: &Observation, step: &Step) -> bool {
-    let now = o.stateful_set.as_ref().map_or(0, |set| set.replicas);
+    let now = o
+        .objects
+        .stateful_set
+        .as_ref()
+        .map_or(0, |set| set.replicas);
     matches!(step, Step::Scale { replicas, .. } if *replicas < now)
 }
 
@@ -95,21 +97,21 @@ pub fn change_holds(o: &Observation, but: u32) -> Result<(), String> {
         let is_well = o
             .broker(*voter)
             .is_some_and(|b| b.pod.as_ref().is_some_and(Pod::is_up) && is_healthy(b));
-        let leaves = *voter >= o.replicas && voters.iter().all(|other| other <= voter);
+        let leaves = *voter >= o.spec.replicas && voters.iter().all(|other| other <= voter);
         hold!(
             is_well || leaves,
             "the members change while broker {voter} is not well"
         );
     }
     for p in partitions(o)? {
-        let mut staying = p.replicas.iter().filter(|r| **r < o.replicas);
+        let mut staying = p.replicas.iter().filter(|r| **r < o.spec.replicas);
         hold!(
             staying.all(|r| p.in_sync.contains(r)),
             "the members change while a replica is behind"
         );
     }
     hold!(
-        o.moves.is_empty(),
+        o.membership.moves.is_empty(),
         "the members change while replicas are on the move"
     );
     Ok(())
@@ -139,7 +141,7 @@ pub fn voters_hold(o: &Observation, wanted: &[u32], at: DateTime<Utc>) -> Result
     for ordinal in go {
         change_holds(o, *ordinal)?;
         hold!(
-            *ordinal >= o.replicas,
+            *ordinal >= o.spec.replicas,
             "broker {ordinal} is wanted and taken out"
         );
         hold!(
@@ -162,7 +164,7 @@ pub fn voters_hold(o: &Observation, wanted: &[u32], at: DateTime<Utc>) -> Result
             );
         }
         hold!(
-            wanted.iter().any(|voter| *voter < o.replicas),
+            wanted.iter().any(|voter| *voter < o.spec.replicas),
             "nobody is left"
         );
     }
@@ -171,7 +173,7 @@ pub fn voters_hold(o: &Observation, wanted: &[u32], at: DateTime<Utc>) -> Result
 
 /// Never scales in while the highest broker is a member or holds a replica, or while that is unknown.
 pub fn scale_holds(o: &Observation, uid: &str, replicas: u32) -> Result<(), String> {
-    let Some(set) = &o.stateful_set else {
+    let Some(set) = &o.objects.stateful_set else {
         return Err("scaled what is not there".to_owned());
     };
     hold!(
@@ -179,17 +181,17 @@ pub fn scale_holds(o: &Observation, uid: &str, replicas: u32) -> Result<(), Stri
         "scaled another set, or to what it is"
     );
     for gone in replicas..set.replicas {
-        if !o.capabilities.clustering {
-            hold!(gone >= o.replicas, "the only broker is taken away");
+        if !o.spec.capabilities.clustering {
+            hold!(gone >= o.spec.replicas, "the only broker is taken away");
             continue;
         }
-        if !o.formed {
+        if !o.membership.formed {
             let alone = matches!(
                 o.broker(0).and_then(knows_of),
                 Some(Membership::Unknown | Membership::Alone)
             );
             hold!(
-                gone >= o.replicas && alone,
+                gone >= o.spec.replicas && alone,
                 "scaled in before it is known who is told"
             );
             continue;
@@ -233,7 +235,7 @@ pub fn scale_holds(o: &Observation, uid: &str, replicas: u32) -> Result<(), Stri
 /// A volume is deleted only if its broker was removed, has stopped, and was empty.
 pub fn discard_holds(o: &Observation, claim: &str) -> Result<(), String> {
     hold!(
-        o.scale_in == ReclaimPolicy::Delete,
+        o.spec.scale_in == ReclaimPolicy::Delete,
         "{claim} deleted although it is to stay"
     );
     let (broker, claim) = named_claim(o, claim)?;
@@ -249,7 +251,8 @@ pub fn discard_holds(o: &Observation, claim: &str) -> Result<(), String> {
         "the volume of a broker that runs is deleted"
     );
     hold!(
-        o.stateful_set
+        o.objects
+            .stateful_set
             .as_ref()
             .is_some_and(|s| ordinal >= s.replicas),
         "the volume of a broker that is to run"
@@ -267,15 +270,18 @@ pub fn discard_holds(o: &Observation, claim: &str) -> Result<(), String> {
 
 pub fn moves_hold(o: &Observation, moves: &[Move]) -> Result<(), String> {
     if moves.is_empty() {
-        hold!(!o.moves.is_empty(), "no note is taken off");
+        hold!(!o.membership.moves.is_empty(), "no note is taken off");
         return Ok(());
     }
-    hold!(o.moves.is_empty(), "a note is written over another");
+    hold!(
+        o.membership.moves.is_empty(),
+        "a note is written over another"
+    );
     let (voters, _) = leaders_membership(o)?;
     hold!(moves.len() <= 16, "{} moves at once", moves.len());
     for m in moves {
         hold!(
-            m.to < o.replicas && voters.contains(&m.to),
+            m.to < o.spec.replicas && voters.contains(&m.to),
             "a replica is to move to broker {}",
             m.to
         );
@@ -296,7 +302,8 @@ pub fn reassign_holds(
     let (voters, _) = leaders_membership(o)?;
     let p = named_partition(o, topic, id)?;
     hold!(
-        o.moves
+        o.membership
+            .moves
             .iter()
             .any(|m| &*m.topic == topic && m.partition == id),
         "{p} is moved without a note"
@@ -317,7 +324,8 @@ pub fn reassign_holds(
         go.len()
     );
     hold!(
-        come.iter().all(|r| voters.contains(r) && **r < o.replicas),
+        come.iter()
+            .all(|r| voters.contains(r) && **r < o.spec.replicas),
         "{p} is moved to {come:?}"
     );
     if !go.is_empty() {

@@ -6,11 +6,10 @@ mod status;
 mod steps;
 mod whole;
 
-use crate::common::decide::OwnSteps;
-use rivven_fsm::cluster::{
-    Admission, Broker, Claim, Observation, Pod, Presence, ReclaimPolicy, Step, diagnosis,
-};
-use rivven_fsm::reconcile::{AnyStep, Decision};
+use crate::common::decide::Foreground;
+use rivven_fsm::cluster::{Observation, ReclaimPolicy, Step, diagnosis};
+use rivven_fsm::facts::{Admission, Broker, Claim, Pod, Presence};
+use rivven_fsm::reconcile::{Decision, ReconcileStep};
 use rivven_fsm::status::{ConditionStatus, ConditionType, Reason};
 use rivven_fsm::{Kind, Phase};
 
@@ -31,20 +30,25 @@ pub(crate) use hold;
 /// Checks the invariants of a decision for a cluster.
 pub fn cluster_holds(o: &Observation, d: &Decision<Step>) -> Result<(), String> {
     let at = now();
-    status_holds(Kind::Cluster, o.recorded, o.deletion.is_some(), d.status())?;
+    status_holds(
+        Kind::Cluster,
+        o.meta.last_phase,
+        o.deletion.is_some(),
+        d.status(),
+    )?;
     if d.status().phase() == Phase::Ready {
         only_retries(o, d)?;
     }
     let disruptive = d
-        .own_steps()
+        .foreground()
         .filter(|step| step.is_disruptive() || lowers(o, step))
         .count();
     hold!(disruptive <= 1, "{disruptive} disruptive steps at once");
-    let in_range = || o.brokers.iter().filter(|b| b.ordinal < o.replicas);
-    let refused = matches!(o.admission, Admission::Refused(_));
+    let in_range = || o.brokers.iter().filter(|b| b.ordinal < o.spec.replicas);
+    let refused = matches!(o.admission.outcome, Admission::Refused(_));
     if o.deletion.is_none() {
         hold!(
-            !(o.paused || refused) || d.steps().is_empty(),
+            !(o.spec.paused || refused) || d.steps().is_empty(),
             "a step while paused or refused"
         );
         for kind in [
@@ -62,13 +66,17 @@ pub fn cluster_holds(o: &Observation, d: &Decision<Step>) -> Result<(), String> 
             .condition(ConditionType::SpecAccepted)
             .map(|c| c.status);
         hold!(
-            accepted == Some((o.admission == Admission::Accepted).into()),
+            accepted == Some((o.admission.outcome == Admission::Accepted).into()),
             "SpecAccepted {accepted:?} for {:?}",
-            o.admission
+            o.admission.outcome
         );
     }
-    if reports_ready(d) && o.paused {
-        let running = o.stateful_set.as_ref().map_or(0, |set| set.replicas);
+    if reports_ready(d) && o.spec.paused {
+        let running = o
+            .objects
+            .stateful_set
+            .as_ref()
+            .map_or(0, |set| set.replicas);
         hold!(
             running > 0 && (0..running).all(|ordinal| o.broker(ordinal).is_some_and(well)),
             "paused and Ready with a broker that is not well"
@@ -80,14 +88,14 @@ pub fn cluster_holds(o: &Observation, d: &Decision<Step>) -> Result<(), String> 
     let unheard = |b: &Broker| !well(b) && b.pod.as_ref().is_some_and(Pod::is_up);
     let held = refused
         || d.status().cause() == Reason::WaitingForDeletion
-        || (o.paused && o.stateful_set.is_none());
+        || (o.spec.paused && o.objects.stateful_set.is_none());
     if o.deletion.is_none() && !held && d.steps().is_empty() && in_range().any(unheard) {
         hold!(
             d.requeue().is_some(),
             "a broker that is not known to be well is never looked at again"
         );
     }
-    for step in &d.own() {
+    for step in &d.only_foreground() {
         records_stay(o, step)?;
         steps::step_holds(o, step, at)?;
     }
@@ -97,7 +105,7 @@ pub fn cluster_holds(o: &Observation, d: &Decision<Step>) -> Result<(), String> 
     let trouble =
         in_range().any(|b| matches!(diagnosis::diagnose(b, at), diagnosis::Health::Faulty(..)));
     let rests = reports_ready(d)
-        || o.paused
+        || o.spec.paused
         || refused
         || trouble
         || (o.deletion.is_some() && !o.finalizer);
@@ -113,18 +121,18 @@ pub fn cluster_holds(o: &Observation, d: &Decision<Step>) -> Result<(), String> 
 /// A Ready cluster is silent, except that it retries a refused expansion, and polls for a Secret or a
 /// quota that its refused spec needs. No watch reports those.
 fn only_retries(o: &Observation, d: &Decision<Step>) -> Result<(), String> {
-    use rivven_fsm::Reason::{
+    use rivven_fsm::status::Reason::{
         CertificateInvalid, CertificateNotTrusted, PodCheckFailed, PrerequisiteMissing,
     };
     let is_due = |claim: &Claim| claim.refused.as_ref().is_some_and(|it| it.retry);
     let mut others = d.steps().to_vec();
     others.retain(|step| match step {
-        AnyStep::Own(Step::TryExpansion { claim, .. } | Step::ExpandVolume { claim, .. }) => {
+        Step::TryExpansion { claim, .. } | Step::ExpandVolume { claim, .. } => {
             !o.claims().any(|it| it.name == *claim && is_due(it))
         }
         _ => true,
     });
-    let polls = o.admission.refusals().iter().any(|it| {
+    let polls = o.admission.outcome.refusals().iter().any(|it| {
         matches!(
             it.reason,
             CertificateInvalid | CertificateNotTrusted | PodCheckFailed | PrerequisiteMissing
@@ -151,7 +159,7 @@ fn records_stay(o: &Observation, step: &Step) -> Result<(), String> {
         else {
             continue;
         };
-        let emptied = broker.ordinal >= o.replicas && claim.empty_since.is_some();
+        let emptied = broker.ordinal >= o.spec.replicas && claim.empty_since.is_some();
         let stops = match step {
             Step::RestartPod { ordinal, .. } | Step::DeletePod { ordinal, .. } => {
                 *ordinal == broker.ordinal
@@ -176,9 +184,9 @@ fn reports_ready(d: &Decision<Step>) -> bool {
 
 /// Ready requires everything to match the spec.
 fn ready_holds(o: &Observation) -> Result<(), String> {
-    let in_range = || o.brokers.iter().filter(|b| b.ordinal < o.replicas);
+    let in_range = || o.brokers.iter().filter(|b| b.ordinal < o.spec.replicas);
     hold!(
-        in_range().count() == o.replicas as usize && in_range().all(well),
+        in_range().count() == o.spec.replicas as usize && in_range().all(well),
         "Ready with a broker that is not well"
     );
     let goes = |b: &Broker| {
@@ -191,6 +199,7 @@ fn ready_holds(o: &Observation) -> Result<(), String> {
         "Ready with a volume that goes when its broker stops"
     );
     let wanted = o
+        .objects
         .stateful_set
         .as_ref()
         .and_then(|set| set.update_revision.as_deref());
@@ -201,28 +210,32 @@ fn ready_holds(o: &Observation) -> Result<(), String> {
     );
     let as_wanted = |p: &Presence| matches!(p, Presence::Current | Presence::Stale);
     hold!(
-        o.objects.iter().all(|(_, p)| as_wanted(p)),
+        o.objects.compared.iter().all(|(_, p)| as_wanted(p)),
         "Ready with objects not as wanted"
     );
-    if o.capabilities.clustering {
+    if o.spec.capabilities.clustering {
         hold!(in_range().any(leads), "Ready without a leader");
         hold!(
-            in_range().all(|b| knows_of(b) == Some(&members(o.replicas))),
+            in_range().all(|b| knows_of(b) == Some(&members(o.spec.replicas))),
             "Ready before all are voters"
         );
-        hold!(o.formed, "Ready before the formation is noted");
-        let beyond = |b: &Broker| b.ordinal >= o.replicas && b.pod.is_some();
+        hold!(o.membership.formed, "Ready before the formation is noted");
+        let beyond = |b: &Broker| b.ordinal >= o.spec.replicas && b.pod.is_some();
         hold!(
             !o.brokers.iter().any(beyond),
             "Ready while a broker is there that is not wanted"
         );
         hold!(
-            o.stateful_set
+            o.objects
+                .stateful_set
                 .as_ref()
-                .is_some_and(|s| s.replicas == o.replicas),
+                .is_some_and(|s| s.replicas == o.spec.replicas),
             "Ready with another number"
         );
-        hold!(o.moves.is_empty(), "Ready while replicas are on the move");
+        hold!(
+            o.membership.moves.is_empty(),
+            "Ready while replicas are on the move"
+        );
     }
     for p in partitions(o)? {
         hold!(

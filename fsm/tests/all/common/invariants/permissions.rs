@@ -2,7 +2,7 @@
 
 use rivven_fsm::Phase;
 use rivven_fsm::cluster::members::serving_members;
-use rivven_fsm::cluster::{Input, Permissions, Step};
+use rivven_fsm::cluster::{Observation, Permissions, Step};
 use rivven_fsm::reconcile::Decision;
 use rivven_fsm::status::{Reason, Status};
 
@@ -12,7 +12,7 @@ pub fn permissions(status: &Status) -> Permissions {
     Permissions::from_conditions(|kind| Some(status.condition(kind)?.status)).unwrap_or_default()
 }
 
-pub fn permissions_hold(input: &Input<'_>, decision: &Decision<Step>) -> Result<(), String> {
+pub fn permissions_hold(observed: &Observation, decision: &Decision<Step>) -> Result<(), String> {
     let status = decision.status();
     let decided = permissions(status);
     for step in decision.steps() {
@@ -23,13 +23,13 @@ pub fn permissions_hold(input: &Input<'_>, decision: &Decision<Step>) -> Result<
         );
     }
     hold!(
-        !decided.is_serving || serving_members(input.observed) > 0,
+        !decided.is_serving || serving_members(observed) > 0,
         "serves without its members"
     );
     hold!(
         status.phase() != Phase::Ready
             || !status.is_finished()
-            || input.observed.paused
+            || observed.spec.paused
             || decided.allows_changes(),
         "Ready, but {decided:?}"
     );
@@ -38,7 +38,7 @@ pub fn permissions_hold(input: &Input<'_>, decision: &Decision<Step>) -> Result<
         "stopped, but {decided:?}"
     );
     let endangers_records = match status.reason() {
-        Reason::WritesRefused => input.operations.disk.is_none(),
+        Reason::WritesRefused => observed.storage.disk.is_none(),
         Reason::RecordsGone
         | Reason::MembershipLost
         | Reason::VolumeClaimDeleted

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use rivven_fsm::cluster::Pod;
-use rivven_fsm::reconcile::{AnyStep, Decision, HasRules};
+use rivven_fsm::facts::Pod;
+use rivven_fsm::reconcile::{Decision, ReconcileStep};
 use rivven_fsm::status::{ConditionStatus, ConditionType, Finding, Reason, Status};
 use rivven_fsm::{Kind, Phase};
 
 use super::hold;
 
-pub fn sound<S: HasRules>(
+pub fn sound<S: ReconcileStep>(
     kind: Kind,
     recorded: Option<Phase>,
     deleting: bool,
@@ -23,7 +23,7 @@ pub fn sound<S: HasRules>(
 }
 
 /// A backup or a restore also polls while an attempt is `running`, because no watch reports its progress.
-pub fn job_is_sound<S: HasRules>(
+pub fn job_is_sound<S: ReconcileStep>(
     kind: Kind,
     recorded: Option<Phase>,
     deleting: bool,
@@ -151,16 +151,16 @@ pub fn is_valid(
 }
 
 /// Checks the steps and the polling of a Ready object.
-pub fn is_silent<S: HasRules>(
+pub fn is_silent<S: ReconcileStep>(
     kind: Kind,
-    steps: &[AnyStep<S>],
+    steps: &[S],
     requeue: Option<Duration>,
 ) -> Result<(), String> {
     // No watch reports a failing connector, so a Ready connect polls its workers.
     let asks = kind == Kind::Connect && requeue == Some(rivven_fsm::connect::ASK_AGAIN);
     let rests = (requeue.is_none() || asks) && steps.is_empty();
     // A Ready object may need this one step, if a user removed its finalizer.
-    let restores_finalizer = matches!(steps, [only] if only.rules().name == "AddFinalizer");
+    let restores_finalizer = matches!(steps, [only] if only.name() == "AddFinalizer");
     // Writing objects does not affect a finished backup or restore, so it stays Ready.
     let by_jobs = matches!(kind, Kind::Backup | Kind::Restore);
     let writes = by_jobs && !steps.is_empty() && requeue.is_some();
@@ -169,7 +169,7 @@ pub fn is_silent<S: HasRules>(
 }
 
 /// Checks the status that the operator writes after the failure of each step that can block others.
-pub fn failures_hold<S: HasRules>(
+pub fn failures_hold<S: ReconcileStep>(
     kind: Kind,
     deleting: bool,
     decision: &Decision<S>,
@@ -179,7 +179,7 @@ pub fn failures_hold<S: HasRules>(
     for step in decision
         .steps()
         .iter()
-        .filter(|it| !it.rules().blocks_nothing)
+        .filter(|it| !it.policy().is_background)
     {
         let failed = decision.status_after_failure(step, error);
         status_holds(kind, Some(before.phase()), deleting, &failed)?;
@@ -188,7 +188,7 @@ pub fn failures_hold<S: HasRules>(
             "the failure of {step:?} leads to {failed:?}"
         );
         hold!(
-            failed.cause() == step.rules().failure && failed.message().contains(error),
+            failed.cause() == step.policy().failure && failed.message().contains(error),
             "the failure of {step:?} is not reported: {failed:?}"
         );
         hold!(

@@ -1,12 +1,11 @@
 //! Safety invariants for each kind of step.
 
 use chrono::{DateTime, Utc};
-use rivven_fsm::Reason;
+use rivven_fsm::cluster::plan::Plan;
 use rivven_fsm::cluster::rebuild::is_placeholder;
-use rivven_fsm::cluster::{
-    Answer, Broker, Claim, Leadership, Membership, MissingPod, Object, Observation, Plan, Pod,
-    Presence, ReclaimPolicy, Restore, Step,
-};
+use rivven_fsm::cluster::{Leadership, Object, Observation, ReclaimPolicy, Restore, Step};
+use rivven_fsm::facts::{Answer, Broker, Claim, Membership, MissingPod, Pod, Presence};
+use rivven_fsm::status::Reason;
 
 use super::hold;
 use super::members::{
@@ -14,13 +13,14 @@ use super::members::{
     moves_hold, named_claim, named_partition, partitions, reassign_holds, scale_holds, voters_hold,
 };
 use crate::common::decide::plan_rollout;
+use crate::common::edit::with;
 
 #[allow(
     clippy::too_many_lines,
     reason = "a list of steps and of what each must not do"
 )]
 pub fn step_holds(o: &Observation, step: &Step, at: DateTime<Utc>) -> Result<(), String> {
-    let in_range = || o.brokers.iter().filter(|b| b.ordinal < o.replicas);
+    let in_range = || o.brokers.iter().filter(|b| b.ordinal < o.spec.replicas);
     let no_pods = o.brokers.iter().all(|b| b.pod.is_none());
     // The placeholder of a lost volume has no records. It is removed once no broker can be running.
     let mut pods = o.brokers.iter().filter_map(|b| b.pod.as_ref());
@@ -29,9 +29,11 @@ pub fn step_holds(o: &Observation, step: &Step, at: DateTime<Utc>) -> Result<(),
     let reclaim = o.deletion.map(|it| it.reclaim);
     let untouchable = o
         .objects
+        .compared
         .iter()
         .any(|(_, p)| matches!(p, Presence::Foreign { .. } | Presence::Unknown { .. }));
-    let stale = !o.adopt_volumes && o.stateful_set.is_none() && o.claims().any(|c| !c.ours);
+    let stale =
+        !o.spec.adopt_volumes && o.objects.stateful_set.is_none() && o.claims().any(|c| !c.ours);
     match step {
         Step::AddFinalizer => hold!(
             o.deletion.is_none() && !o.finalizer,
@@ -41,10 +43,10 @@ pub fn step_holds(o: &Observation, step: &Step, at: DateTime<Utc>) -> Result<(),
             hold!(o.finalizer, "applied without a finalizer");
             // In a real observation, the StatefulSet either exists or is `Missing`.
             let starts = *object == Object::StatefulSet
-                && o.stateful_set.is_none()
-                && o.objects.contains(&(*object, Presence::Missing));
+                && o.objects.stateful_set.is_none()
+                && o.objects.compared.contains(&(*object, Presence::Missing));
             hold!(
-                !starts || o.restore.is_none(),
+                !starts || o.recovery.restore.is_none(),
                 "a broker starts before its volume is written"
             );
             hold!(
@@ -52,7 +54,7 @@ pub fn step_holds(o: &Observation, step: &Step, at: DateTime<Utc>) -> Result<(),
                 "applied {object:?} next to something foreign or unknown"
             );
             hold!(
-                o.objects.iter().any(|(other, p)| other == object
+                o.objects.compared.iter().any(|(other, p)| other == object
                     && matches!(p, Presence::Missing | Presence::Drifted | Presence::Stale)),
                 "applied {object:?} although it is as wanted"
             );
@@ -64,19 +66,19 @@ pub fn step_holds(o: &Observation, step: &Step, at: DateTime<Utc>) -> Result<(),
             );
             let unwanted = Presence::Surplus { uid: uid.clone() };
             hold!(
-                o.objects.contains(&(*object, unwanted)),
+                o.objects.compared.contains(&(*object, unwanted)),
                 "deleted {object:?}, which is wanted or not ours"
             );
         }
         Step::CreateVolume => hold!(
-            o.restore == Some(Restore::Wanted) && o.claim(0).is_none(),
+            o.recovery.restore == Some(Restore::Wanted) && o.claim(0).is_none(),
             "a volume is made that nobody asked for"
         ),
         Step::ReleaseVolume { restored, .. } => hold!(
-            matches!(&o.restore, Some(Restore::Writing { done: Some(done), .. }) if done == restored),
+            matches!(&o.recovery.restore, Some(Restore::Writing { done: Some(done), .. }) if done == restored),
             "a volume is released before it is written"
         ),
-        Step::AdoptVolume { claim, .. } => hold!(o.adopt_volumes, "adopted {claim} unasked"),
+        Step::AdoptVolume { claim, .. } => hold!(o.spec.adopt_volumes, "adopted {claim} unasked"),
         Step::Bootstrap { founder } => bootstrap_holds(o, *founder)?,
         Step::CreateCanary { .. } | Step::RecordCanary(_) => {
             return Err("a step without a canary".to_owned());
@@ -88,9 +90,9 @@ pub fn step_holds(o: &Observation, step: &Step, at: DateTime<Utc>) -> Result<(),
             return Err("a step without an operation".to_owned());
         }
         Step::MarkFormed => {
-            hold!(!o.formed, "marked twice");
+            hold!(!o.membership.formed, "marked twice");
             hold!(
-                in_range().count() == o.replicas as usize,
+                in_range().count() == o.spec.replicas as usize,
                 "marked while a broker was not looked at"
             );
             let has_a_vote = |b: &Broker| matches!(knows_of(b), Some(Membership::Of { voters, .. }) if voters.contains(&b.ordinal));
@@ -122,12 +124,12 @@ pub fn step_holds(o: &Observation, step: &Step, at: DateTime<Utc>) -> Result<(),
                 o.brokers.iter().any(|b| leads(b) && b.ordinal != *to),
                 "nobody hands the controller over"
             );
-            hold!(*to < o.replicas, "broker {to} is to leave itself");
+            hold!(*to < o.spec.replicas, "broker {to} is to leave itself");
         }
         Step::ExpandVolume { claim, bytes, .. } => expand_holds(o, claim, *bytes)?,
         Step::TryExpansion { claim, .. } => {
             let (broker, it) = named_claim(o, claim)?;
-            let ours = it.ours && broker.ordinal < o.replicas;
+            let ours = it.ours && broker.ordinal < o.spec.replicas;
             hold!(ours, "{claim} is not ours to ask for");
         }
         Step::RecordGrowth { claim, bytes, .. } => {
@@ -136,14 +138,14 @@ pub fn step_holds(o: &Observation, step: &Step, at: DateTime<Utc>) -> Result<(),
                 it.ours && it.grows_to != *bytes,
                 "{claim} is not ours, or noted as it is"
             );
-            let size = bytes.unwrap_or(o.storage_bytes);
-            let max = o.auto_expand.map_or(0, |auto| auto.max_bytes);
+            let size = bytes.unwrap_or(o.spec.storage_bytes);
+            let max = o.spec.auto_expand.map_or(0, |auto| auto.max_bytes);
             hold!(
-                size <= o.storage_bytes.max(max),
+                size <= o.spec.storage_bytes.max(max),
                 "volumes grow to {size}, and {max} is allowed"
             );
             hold!(
-                size >= o.storage_bytes,
+                size >= o.spec.storage_bytes,
                 "noted that volumes shrink to {size}"
             );
         }
@@ -151,7 +153,9 @@ pub fn step_holds(o: &Observation, step: &Step, at: DateTime<Utc>) -> Result<(),
             hold!(o.deletion.is_none(), "orphaned while it is deleted");
             // A deleted claim cannot grow. While its broker runs, `records_stay` forbids this step.
             let grown = |c: &Claim| {
-                !c.ours || c.deleting || c.capacity.max(Some(c.requested)) >= Some(o.storage_bytes)
+                !c.ours
+                    || c.deleting
+                    || c.capacity.max(Some(c.requested)) >= Some(o.spec.storage_bytes)
             };
             hold!(
                 in_range().filter_map(|b| b.claim.as_ref()).all(grown),
@@ -159,15 +163,15 @@ pub fn step_holds(o: &Observation, step: &Step, at: DateTime<Utc>) -> Result<(),
             );
         }
         // Brokers that would lose records during an online expansion are stopped for it.
-        Step::Scale { replicas: 0, .. } if !o.capabilities.online_growth_when_full => {
+        Step::Scale { replicas: 0, .. } if !o.spec.capabilities.online_growth_when_full => {
             hold!(o.deletion.is_none(), "scaled while it is deleted");
         }
         Step::HaltRollout {
             broker, revision, ..
         } => {
-            let set = o.stateful_set.as_ref();
+            let set = o.objects.stateful_set.as_ref();
             hold!(
-                set.is_some_and(|set| set.proven),
+                set.is_some_and(|set| set.last_good),
                 "halted with nowhere to go back to"
             );
             hold!(
@@ -181,17 +185,14 @@ pub fn step_holds(o: &Observation, step: &Step, at: DateTime<Utc>) -> Result<(),
             hold!(failed, "halted by a broker that is well");
         }
         // A broker that waits for its removal is only repaired.
-        Step::RestartPod { ordinal, uid } if *ordinal >= o.replicas => {
+        Step::RestartPod { ordinal, uid } if *ordinal >= o.spec.replicas => {
             hold!(
                 o.broker(*ordinal).is_some_and(Broker::is_unavailable),
                 "restart of surplus broker {ordinal}, which may serve"
             );
-            let replicas = o.stateful_set.as_ref().map_or(0, |it| it.replicas);
+            let replicas = o.objects.stateful_set.as_ref().map_or(0, |it| it.replicas);
             restart_holds(
-                &Observation {
-                    replicas,
-                    ..o.clone()
-                },
+                &with(o.clone(), |it| it.spec.replicas = replicas),
                 *ordinal,
                 uid,
             )?;
@@ -199,7 +200,7 @@ pub fn step_holds(o: &Observation, step: &Step, at: DateTime<Utc>) -> Result<(),
         Step::RestartPod { ordinal, uid } => restart_holds(o, *ordinal, uid)?,
         Step::DeletePod { ordinal, uid } => {
             hold!(
-                may_remove && o.stateful_set.is_none(),
+                may_remove && o.objects.stateful_set.is_none(),
                 "a broker stopped that is kept by somebody"
             );
             let it = o.broker(*ordinal);
@@ -215,10 +216,11 @@ pub fn step_holds(o: &Observation, step: &Step, at: DateTime<Utc>) -> Result<(),
         }
         Step::DeleteStatefulSet { .. } => hold!(may_remove, "StatefulSet deleted unasked"),
         Step::DeleteVolume { claim, .. }
-            if o.restore == Some(Restore::Outdated) || is_lost && no_pods =>
+            if o.recovery.restore == Some(Restore::Outdated) || is_lost && no_pods =>
         {
             hold!(
-                o.claim(0).is_some_and(|c| c.ours && c.name == *claim) && o.stateful_set.is_none(),
+                o.claim(0).is_some_and(|c| c.ours && c.name == *claim)
+                    && o.objects.stateful_set.is_none(),
                 "{claim} is not the volume that is to be written"
             );
         }
@@ -227,7 +229,7 @@ pub fn step_holds(o: &Observation, step: &Step, at: DateTime<Utc>) -> Result<(),
         Step::AddLearner { ordinal } => {
             let (voters, learners) = leaders_membership(o)?;
             hold!(
-                *ordinal < o.replicas,
+                *ordinal < o.spec.replicas,
                 "broker {ordinal} is not wanted and is brought in"
             );
             hold!(
@@ -252,7 +254,7 @@ pub fn step_holds(o: &Observation, step: &Step, at: DateTime<Utc>) -> Result<(),
             let (found, it) = named_claim(o, claim)?;
             hold!(it.empty_since != *since, "{claim} is noted as it is");
             hold!(
-                since.is_none() || found.ordinal >= o.replicas,
+                since.is_none() || found.ordinal >= o.spec.replicas,
                 "{claim} is wanted and noted as empty"
             );
             hold!(
@@ -271,7 +273,7 @@ pub fn step_holds(o: &Observation, step: &Step, at: DateTime<Utc>) -> Result<(),
                 "volume deleted unasked"
             );
             hold!(
-                o.stateful_set.is_none() && no_pods,
+                o.objects.stateful_set.is_none() && no_pods,
                 "volume deleted under a broker"
             );
             hold!(
@@ -285,7 +287,7 @@ pub fn step_holds(o: &Observation, step: &Step, at: DateTime<Utc>) -> Result<(),
                 "finalizer removed from a living cluster"
             );
             hold!(
-                o.stateful_set.is_none() && no_pods,
+                o.objects.stateful_set.is_none() && no_pods,
                 "finalizer removed while brokers run"
             );
             let left = o.claims().any(|c| c.ours);
@@ -295,6 +297,7 @@ pub fn step_holds(o: &Observation, step: &Step, at: DateTime<Utc>) -> Result<(),
                 "finalizer removed before the volumes are gone"
             );
         }
+        _ => hold!(step.is_background(), "no rule allows {step:?}"),
     }
     Ok(())
 }
@@ -334,7 +337,7 @@ fn expand_holds(o: &Observation, claim: &str, bytes: u64) -> Result<(), String> 
     let stopped = o.brokers.iter().all(|b| b.pod.is_none());
     let grows = bytes > it.requested;
     hold!(
-        !grows || o.capabilities.online_growth_when_full || stopped,
+        !grows || o.spec.capabilities.online_growth_when_full || stopped,
         "grown under a broker that may lose records"
     );
     Ok(())
@@ -357,16 +360,19 @@ fn leaders_hold(o: &Observation, leaders: &[Leadership]) -> Result<(), String> {
 /// A bootstrap happens once: every desired broker has responded, and none knows any members.
 fn bootstrap_holds(o: &Observation, founder: u32) -> Result<(), String> {
     hold!(
-        o.capabilities.clustering,
+        o.spec.capabilities.clustering,
         "bootstrap of brokers that run alone"
     );
     hold!(
-        o.deletion.is_none() && !o.paused,
+        o.deletion.is_none() && !o.spec.paused,
         "bootstrap of a cluster that is deleted or paused"
     );
     hold!(founder == 0, "another founder than always");
-    hold!(!o.formed, "bootstrap of a cluster that was formed before");
-    for ordinal in 0..o.replicas {
+    hold!(
+        !o.membership.formed,
+        "bootstrap of a cluster that was formed before"
+    );
+    for ordinal in 0..o.spec.replicas {
         let knows = o.broker(ordinal).and_then(knows_of);
         hold!(
             matches!(knows, Some(Membership::Unknown | Membership::Alone)),
@@ -384,10 +390,11 @@ fn restart_holds(o: &Observation, ordinal: u32, uid: &str) -> Result<(), String>
     let is_as_wanted =
         |(object, p): &(Object, Presence)| object.is_external_access() || *p == Presence::Current;
     hold!(
-        o.objects.iter().all(is_as_wanted),
+        o.objects.compared.iter().all(is_as_wanted),
         "restart onto a template that is not as wanted"
     );
     let Some(wanted) = o
+        .objects
         .stateful_set
         .as_ref()
         .and_then(|set| set.update_revision.as_ref())
@@ -397,7 +404,7 @@ fn restart_holds(o: &Observation, ordinal: u32, uid: &str) -> Result<(), String>
     let Some((it, pod)) = o
         .brokers
         .iter()
-        .find(|b| b.ordinal == ordinal && b.ordinal < o.replicas)
+        .find(|b| b.ordinal == ordinal && b.ordinal < o.spec.replicas)
         .and_then(|b| b.pod.as_ref().map(|pod| (b, pod)))
     else {
         return Err(format!("restart of broker {ordinal}, which is not there"));
@@ -409,11 +416,12 @@ fn restart_holds(o: &Observation, ordinal: u32, uid: &str) -> Result<(), String>
     );
     let halted = o
         .admission
+        .outcome
         .refusals()
         .iter()
         .any(|refusal| refusal.reason == Reason::RolloutHalted);
-    // Nothing else can serve, so the only broker returns to the proven spec if it is down.
-    let rolls_back = o.replicas == 1 && !pod.is_up();
+    // Nothing else can serve, so the only broker returns to the last good spec if it is down.
+    let rolls_back = o.spec.replicas == 1 && !pod.is_up();
     hold!(
         !halted || pod.restart_asked || rolls_back,
         "restart in a halted rollout"
@@ -431,10 +439,10 @@ fn restart_holds(o: &Observation, ordinal: u32, uid: &str) -> Result<(), String>
         let others = || {
             o.brokers
                 .iter()
-                .filter(|b| b.ordinal < o.replicas && b.ordinal != ordinal)
+                .filter(|b| b.ordinal < o.spec.replicas && b.ordinal != ordinal)
         };
         hold!(
-            others().count() + 1 == o.replicas as usize,
+            others().count() + 1 == o.spec.replicas as usize,
             "restart of {ordinal} while another was not looked at"
         );
         hold!(

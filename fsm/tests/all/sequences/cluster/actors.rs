@@ -1,10 +1,10 @@
 //! What Kubernetes and the brokers do by themselves. Each does one thing at a time, so that the
 //! operator sees the states in between.
 
-use rivven_fsm::cluster::facts::volume::percent;
+use rivven_fsm::cluster::PodResize;
 use rivven_fsm::cluster::rebuild::{NO_VOLUME, is_placeholder};
-use rivven_fsm::cluster::{
-    Claim, Container, Figures, MissingPod, Pod, PodResize, Resize, Unschedulable, Usage,
+use rivven_fsm::facts::{
+    Claim, Container, Figures, MissingPod, Pod, Resize, Unschedulable, Usage, percent,
 };
 
 use super::csi::{Expansion, volume_bytes};
@@ -26,7 +26,7 @@ pub const ACTORS: &[Event<Cluster>] = events! { |w, n|
     "broker {n} talks to the others" => w.replicate(n),
     "the backup and the proxy sync" => {
         w.load_policy();
-        w.operations.rebuild.backup_running = w.operations.rebuild.mode.is_some() && !w.operations.rebuild.stage.suspends_backups();
+        w.objects.recovery.rebuild.backup_running = w.objects.recovery.rebuild.mode.is_some() && !w.objects.recovery.rebuild.stage.suspends_backups();
         if w.process(0).volume == Volume::BeingRestored {
             w.processes[0].volume = Volume::Restored;
         }
@@ -36,7 +36,7 @@ pub const ACTORS: &[Event<Cluster>] = events! { |w, n|
 impl Cluster {
     fn probe(&mut self, n: u32) {
         let ready = self.works(n) && (!self.is_clustered() || self.members.voters.contains(&n));
-        let now = self.objects.seen_at;
+        let now = self.objects.meta.now;
         self.edit_pod(n, |pod| {
             if pod.ready != ready {
                 (pod.ready, pod.ready_changed) = (ready, Some(now));
@@ -48,9 +48,11 @@ impl Cluster {
         let unschedulable = self.unschedulable(n);
         let has_pods = (0..BROKERS).any(|n| self.pod(n).is_some());
         self.objects
+            .objects
             .stateful_set
             .take_if(|set| set.deleting && !has_pods);
-        let (Some(set), Some(template)) = (&mut self.objects.stateful_set, self.template) else {
+        let (Some(set), Some(template)) = (&mut self.objects.objects.stateful_set, self.template)
+        else {
             return;
         };
         let revision = set
@@ -67,7 +69,8 @@ impl Cluster {
         let volume = broker.claim.get_or_insert_with(|| Claim {
             requested: set.claim_bytes,
             volume: self
-                .operations
+                .objects
+                .recovery
                 .rebuild
                 .creates_placeholders
                 .then(|| NO_VOLUME.to_owned()),
@@ -79,7 +82,7 @@ impl Cluster {
             self.pods_created += 1;
             broker.pod = Some(Pod {
                 uid: format!("pod-{}", self.pods_created),
-                created: self.objects.seen_at,
+                created: self.objects.meta.now,
                 unschedulable,
                 ..pod(n, revision, false)
             });
@@ -105,7 +108,7 @@ impl Cluster {
             Some(it) if it.bound && self.is_storage_broken => {
                 it.resize = Resize::Failed { why: text() }
             }
-            Some(it) if it.bound && self.operations.without_resizer.contains(&n) => {}
+            Some(it) if it.bound && self.objects.storage.without_resizer.contains(&n) => {}
             Some(it) if !it.bound && self.disk.claim_class == MISTYPED => {}
             Some(it) if it.bound && matches!(self.disk.driver, Driver::Csi(_)) => {
                 self.grow_volume(n);
@@ -116,7 +119,7 @@ impl Cluster {
             {
                 // The resizer renews the time of its error at each retry.
                 if resize != Resize::FileSystem || it.resize != resize {
-                    self.disk.stalled_since = Some(self.objects.seen_at);
+                    self.disk.stalled_since = Some(self.objects.meta.now);
                 }
                 it.resize = resize;
             }
@@ -183,7 +186,7 @@ impl Cluster {
             process.node.has_run_broker = true;
         }
         if let (Some(PodResize::InProgress), Some(spec)) =
-            (self.operations.resizes.get(&n), &self.history.accepted)
+            (self.objects.rollout.resizes.get(&n), &self.history.accepted)
         {
             process.memory = spec.pod.memory;
         }
@@ -212,7 +215,7 @@ impl Cluster {
     fn measure(&mut self, n: u32) {
         let written = self.written;
         let runs = self.runs(n);
-        let is_due = !runs || self.objects.seen_at.timestamp() % 3 == 0;
+        let is_due = !runs || self.objects.meta.now.timestamp() % 3 == 0;
         self.edit_claim(n, |claim| {
             // The file system reserves a part of the volume.
             let capacity = claim.capacity.unwrap_or(0) / 100 * 97;

@@ -3,7 +3,7 @@
 use rivven_fsm::Phase;
 use rivven_fsm::change::pod_check::DryRun;
 use rivven_fsm::change::{Logins, Network, Revision};
-use rivven_fsm::cluster::successor::Successor;
+use rivven_fsm::cluster::successor::NextPod;
 use rivven_fsm::cluster::{Object, Step};
 use rivven_fsm::reconcile::Decision;
 use rivven_fsm::status::ConditionType;
@@ -25,7 +25,7 @@ impl Cluster {
             .is_some_and(|it| it.status != true.into());
         if decision.status().phase() == Phase::Ready
             && decision.steps().is_empty()
-            && !self.objects.paused
+            && !self.objects.spec.paused
             && !is_refused
         {
             let owners = self.spec.template(self.restarts).owners;
@@ -43,16 +43,16 @@ impl Cluster {
     pub fn holds_stop(&mut self, step: &Step, checks: &mut Checks) -> bool {
         let is_refused =
             !self.skips_pod_check && self.template.is_some_and(|it| !self.obstacles.admit(&it));
-        let mut successor = Successor::default();
-        if is_refused && Successor::is_needed(&self.objects, &self.operations, step) {
+        let mut successor = NextPod::default();
+        if is_refused && NextPod::is_needed(&self.objects, step) {
             successor.dry_run = DryRun::Refused(text());
         }
         if let Some(why) = successor.refusal() {
             self.edit_pod(0, |pod| pod.held = Some(why));
             return true;
         }
-        let is_only_broker = self.objects.replicas == 1 && self.serves(0);
-        let has_to_serve = !self.operations.stopped && self.objects.deletion.is_none();
+        let is_only_broker = self.objects.spec.replicas == 1 && self.serves(0);
+        let has_to_serve = !self.objects.spec.stopped && self.objects.deletion.is_none();
         checks.require_if(
             CheckedFirst,
             step.is_disruptive() && is_only_broker && has_to_serve,
@@ -69,12 +69,13 @@ impl Cluster {
             return;
         };
         let is_single = before.release().replicas == 1;
-        if let (Step::HaltRollout { .. }, Some(proven)) = (step, &self.history.proven) {
-            let target = proven.template(self.restarts);
+        if let (Step::HaltRollout { .. }, Some(last_good)) = (step, &self.history.last_good) {
+            let target = last_good.template(self.restarts);
             let can_start = self.obstacles.admit(&target) && !self.obstacles.lack_secret(&target);
             // With the same spec, the newer pod lacks the same.
-            let is_checked =
-                is_single && proven.release().replicas == 1 && !proven.has_same_spec(&self.spec);
+            let is_checked = is_single
+                && last_good.release().replicas == 1
+                && !last_good.has_same_spec(&self.spec);
             checks.require_if(RollbackCanStart, is_checked, can_start);
         }
         if *step != Step::Apply(Object::StatefulSet) {
@@ -83,19 +84,19 @@ impl Cluster {
         let loses_proxy = before.hides_aborted_records() && !after.hides_aborted_records();
         checks.require_if(
             AbortedStayHidden,
-            self.findings.has_aborted_records && !self.spec.pod.disables_proxy,
+            self.objects.sidecars.has_aborted_records && !self.spec.pod.disables_proxy,
             !loses_proxy,
         );
-        if let (Some(_), Some(proven)) = (&self.desired.halt, &self.history.proven) {
+        if let (Some(_), Some(last_good)) = (&self.desired.halt, &self.history.last_good) {
             let is_narrow = is_within(&after.network, &before.network)
-                && is_within(&after.network, &proven.network);
+                && is_within(&after.network, &last_good.network);
             checks.require(
                 RollbackKeepsAccess,
-                is_narrow && is_as_strict(after.logins, proven.logins),
+                is_narrow && is_as_strict(after.logins, last_good.logins),
             );
-            let is_stricter = !is_as_strict(proven.logins, before.logins);
+            let is_stricter = !is_as_strict(last_good.logins, before.logins);
             let keeps_logins = is_as_strict(after.logins, before.logins);
-            let is_comparable = proven
+            let is_comparable = last_good
                 .logins
                 .zip(before.logins)
                 .is_some_and(|(a, b)| a.by_certificate == b.by_certificate);
@@ -104,10 +105,10 @@ impl Cluster {
                 is_stricter && is_comparable,
                 keeps_logins,
             );
-            let can_check_passwords = proven.logins.is_none()
+            let can_check_passwords = last_good.logins.is_none()
                 && next.proxy.is_some()
                 && before.logins.is_some_and(|it| !it.by_certificate);
-            let has_other_cause = before.pod != proven.pod;
+            let has_other_cause = before.pod != last_good.pod;
             return checks.require_if(
                 RollbackKeepsAccess,
                 can_check_passwords && has_other_cause,
@@ -115,6 +116,7 @@ impl Cluster {
             );
         }
         let is_running = self
+            .objects
             .objects
             .stateful_set
             .as_ref()
@@ -142,7 +144,7 @@ impl Cluster {
     fn passes_checks(&self, before: &Spec, after: &Spec) -> bool {
         let live = before.template(0);
         let mut next = after.template(0);
-        let is_new = [Some(before), self.history.proven.as_ref()]
+        let is_new = [Some(before), self.history.last_good.as_ref()]
             .iter()
             .flatten()
             .all(|it| it.image_to_run() != after.image_to_run());
@@ -152,12 +154,13 @@ impl Cluster {
         if !self.obstacles.admit(&next) {
             return false;
         }
-        let proven = self.history.proven.as_ref().map(|it| it.template(0));
-        if proven == Some(next) {
+        let last_good = self.history.last_good.as_ref().map(|it| it.template(0));
+        if last_good == Some(next) {
             return true;
         }
         // The broker starts without a proxy that it can do without. A running one may be needed at any time.
-        let may_need_proxy = self.findings.has_aborted_records || before.hides_aborted_records();
+        let may_need_proxy =
+            self.objects.sidecars.has_aborted_records || before.hides_aborted_records();
         next.proxy
             .take_if(|_| after.logins.is_none() && !may_need_proxy);
         !self.obstacles.fail_job(&live, &next, is_new)

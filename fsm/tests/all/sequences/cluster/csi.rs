@@ -1,7 +1,8 @@
 //! Expansion as Kubernetes' resizer and kubelet carry it out: first the volume, then its file system.
 
 use chrono::{DateTime, TimeDelta, Utc};
-use rivven_fsm::cluster::{Container, Resize, ResizeReport, Step, Usage};
+use rivven_fsm::cluster::{ResizeReport, Step};
+use rivven_fsm::facts::{Container, Resize, Usage};
 use rivven_fsm::reconcile::Decision;
 use rivven_fsm::status::Reason;
 
@@ -71,7 +72,7 @@ impl Cluster {
         expansion.report.warning = fails.then(|| NO_SPACE.to_owned());
         if !fails {
             expansion.allocated = self.objects.claim(n).map(|it| it.requested);
-            expansion.report.pending_since = Some(self.objects.seen_at);
+            expansion.report.pending_since = Some(self.objects.meta.now);
             self.disk.stalled_since = expansion.report.pending_since;
             self.update_claim(n);
         }
@@ -89,7 +90,7 @@ impl Cluster {
         let fault = self.csi_fault();
         let expansion = &mut self.processes[n as usize].expansion;
         let is_synced = expansion.report.pod_refreshed_at.is_some()
-            || expansion.report.pending_since <= Some(self.objects.seen_at - SYNC_PERIOD);
+            || expansion.report.pending_since <= Some(self.objects.meta.now - SYNC_PERIOD);
         let error = match fault {
             _ if is_mounted && !is_synced => return true,
             Some(CsiFault::NodeFails | CsiFault::NodeFailsInEvents) => DAMAGED,
@@ -122,7 +123,7 @@ impl Cluster {
     }
 
     pub fn observe_expansions(&mut self) {
-        self.operations.expansions.clear();
+        self.objects.storage.expansions.clear();
         for n in 0..BROKERS {
             // A new request leaves the claim's conditions as they are.
             self.update_claim(n);
@@ -132,7 +133,8 @@ impl Cluster {
                 expansion.report.node_error = None;
             }
             if expansion.report != ResizeReport::default() {
-                self.operations
+                self.objects
+                    .storage
                     .expansions
                     .insert(n, expansion.report.clone());
             }
@@ -140,7 +142,9 @@ impl Cluster {
     }
 
     fn may_lose_records(&self) -> bool {
-        !self.is_clustered() && !self.is_guarded() && self.canary.state().refusal.is_some()
+        !self.is_clustered()
+            && !self.is_guarded()
+            && self.objects.recovery.canary.state().refusal.is_some()
     }
 
     /// Whether the broker serves from a volume that no new pod could mount.
@@ -150,15 +154,15 @@ impl Cluster {
             && self.serves(n)
             && !self.serves_expired(n)
             && (self.is_clustered() || !process.refuses_writes)
-            && !self.operations.urgent_restarts.contains(&n)
+            && !self.objects.rollout.urgent_restarts.contains(&n)
     }
 
     pub fn check_expansion(&self, step: &Step, checks: &mut Checks) {
         let seen = &self.objects;
-        if step.is_disruptive() && !self.operations.stopped && seen.deletion.is_none() {
+        if step.is_disruptive() && !self.objects.spec.stopped && seen.deletion.is_none() {
             checks.require(
                 MountsAreKept,
-                !(0..seen.replicas).any(|n| step.stops(n) && self.depends_on_mount(n)),
+                !(0..seen.spec.replicas).any(|n| step.stops(n) && self.depends_on_mount(n)),
             );
         }
         if let Step::ExpandVolume { claim, bytes, .. } = step
@@ -169,7 +173,7 @@ impl Cluster {
             checks.require_if(
                 NoNeedlessExpansion,
                 *bytes > it.requested,
-                it.capacity < Some(seen.storage_bytes),
+                it.capacity < Some(seen.spec.storage_bytes),
             );
         }
     }
@@ -188,11 +192,11 @@ impl Cluster {
         else {
             return;
         };
-        if seen.paused || seen.deletion.is_some() || !decision.steps().is_empty() {
+        if seen.spec.paused || seen.deletion.is_some() || !decision.steps().is_empty() {
             return;
         }
         let report = &self.process(0).expansion.report;
-        let is_small = claim.capacity < Some(seen.storage_bytes);
+        let is_small = claim.capacity < Some(seen.spec.storage_bytes);
         let has_error = report.warning.is_some() || report.node_error.is_some();
         let is_progress = status.reason() == Reason::VolumesGrowing;
         checks.require_if(StorageErrorsAreQuoted, is_small && has_error, !is_progress);
@@ -207,7 +211,7 @@ impl Cluster {
         );
         checks.require_if(
             StorageErrorsAreQuoted,
-            seen.replicas == 1
+            seen.spec.replicas == 1
                 && self.depends_on_mount(0)
                 && status.reason() == Reason::VolumeResizeFailed,
             status.message().contains(DAMAGED) && !status.message().contains("spec.stopped"),
@@ -218,10 +222,11 @@ impl Cluster {
         let is_full = claim.usage.known().is_some_and(|it| it.percent == 100);
         let has_rested = seen
             .claims()
-            .all(|it| it.asked_at < Some(seen.seen_at - TimeDelta::hours(7)));
+            .all(|it| it.asked_at < Some(seen.meta.now - TimeDelta::hours(7)));
         let may_grow = seen
+            .spec
             .auto_expand
-            .is_some_and(|it| it.max_bytes > seen.storage_bytes);
+            .is_some_and(|it| it.max_bytes > seen.spec.storage_bytes);
         checks.require_if(
             FullVolumesGrow,
             is_full && has_rested && may_grow,

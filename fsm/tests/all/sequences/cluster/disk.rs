@@ -3,7 +3,8 @@
 use chrono::{DateTime, TimeDelta, Utc};
 use rivven_fsm::change::Feature;
 use rivven_fsm::cluster::rebuild::Stage;
-use rivven_fsm::cluster::{Claim, GuardedDisk, Object, Resize, Stall, Step};
+use rivven_fsm::cluster::{GuardedDisk, Object, Stall, Step};
+use rivven_fsm::facts::{Claim, Resize};
 
 use super::csi::CsiFault;
 use super::state::Cluster;
@@ -69,13 +70,19 @@ impl Cluster {
     pub fn is_guarded(&self) -> bool {
         let template = match self.pod(0) {
             Some(_) => self.process(0).template,
-            None => self.objects.stateful_set.as_ref().and(self.template),
+            None => self
+                .objects
+                .objects
+                .stateful_set
+                .as_ref()
+                .and(self.template),
         };
         template.is_some_and(|it| it.proxy.is_some() && it.generation.has(Feature::DiskGuard))
     }
 
     pub fn has_no_volume(&self) -> bool {
-        self.operations.rebuild.stage == Stage::Off && self.objects.claims().all(is_unprovisioned)
+        self.objects.recovery.rebuild.stage == Stage::Off
+            && self.objects.claims().all(is_unprovisioned)
     }
 
     pub fn observe_disk(&mut self) {
@@ -94,13 +101,14 @@ impl Cluster {
             disk.io_error = self.process(0).refuses_writes.then(text);
         }
         if is_guarded && self.objects.is_available(0) {
-            self.findings.proxy.get_or_insert_default();
+            self.objects.sidecars.proxy.get_or_insert_default();
         }
-        self.operations.disk = is_guarded.then_some(disk);
+        self.objects.storage.disk = is_guarded.then_some(disk);
 
-        let found = &mut self.operations.provisioning;
         let unprovisioned = self.objects.claims().filter(|it| is_unprovisioned(it));
-        found.unprovisioned = unprovisioned.map(|it| (it.name.clone(), text())).collect();
+        let unprovisioned = unprovisioned.map(|it| (it.name.clone(), text())).collect();
+        let found = &mut self.objects.storage.provisioning;
+        found.unprovisioned = unprovisioned;
         if let (Some(old), Some(new)) = (&self.history.accepted, &self.desired.accepted) {
             let [old, new] = [old, new].map(|it| &it.candidate.requested);
             found.has_other_class = new.storage_class != self.disk.template_class;
@@ -113,7 +121,7 @@ impl Cluster {
     pub fn check_disk(&mut self, step: &Step, checks: &mut Checks) {
         let seen = &self.objects;
         match step {
-            Step::Apply(Object::StatefulSet) if seen.stateful_set.is_none() => {
+            Step::Apply(Object::StatefulSet) if seen.objects.stateful_set.is_none() => {
                 let spec = self.desired.accepted.as_ref().unwrap_or(&self.spec);
                 self.disk
                     .template_class
@@ -128,13 +136,14 @@ impl Cluster {
                         || seen.claims().all(|it| *bytes <= it.requested),
                 );
                 let is_stopped = seen
+                    .objects
                     .stateful_set
                     .as_ref()
                     .is_some_and(|it| it.replicas == 0);
                 self.disk.is_asked_online = self.is_guarded() && !is_stopped;
                 self.disk.stopped_for = is_stopped.then_some(*bytes);
             }
-            Step::Scale { replicas: 0, .. } if self.is_guarded() && !self.operations.stopped => {
+            Step::Scale { replicas: 0, .. } if self.is_guarded() && !self.objects.spec.stopped => {
                 let takes_records =
                     self.serves(0) && !self.disk.is_full && !self.process(0).refuses_writes;
                 let since = seen.claim(0).and_then(|claim| match claim.resize {
@@ -144,15 +153,16 @@ impl Cluster {
                     _ => None,
                 });
                 let has_stalled =
-                    since.is_some_and(|it| seen.seen_at - it >= TimeDelta::minutes(15));
+                    since.is_some_and(|it| seen.meta.now - it >= TimeDelta::minutes(15));
                 checks.require(
                     GrowsOnline,
-                    has_stalled && self.disk.stopped_for != Some(seen.storage_bytes),
+                    has_stalled && self.disk.stopped_for != Some(seen.spec.storage_bytes),
                 );
                 checks.require_if(
                     AgreedTimes,
                     takes_records,
-                    seen.windows.is_empty() || !self.operations.urgent_restarts.is_empty(),
+                    seen.spec.windows.is_empty()
+                        || !self.objects.rollout.urgent_restarts.is_empty(),
                 );
             }
             Step::RestartPod { .. } if !self.is_clustered() && !self.needs_restart() => {

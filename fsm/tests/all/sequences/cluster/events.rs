@@ -2,15 +2,16 @@
 
 use std::time::Duration;
 
-use rivven_fsm::change::{Generation, Logins, Revision, Variant};
-use rivven_fsm::cluster::admission::version_key;
+use rivven_fsm::change::{Generation, Logins, PodOptions, Revision};
 use rivven_fsm::cluster::rebuild::Mode;
 use rivven_fsm::cluster::{
-    AutoExpand, Certificate, Deletion, Exposure, Figures, Partitions, PodResize, Presence,
-    ReclaimPolicy, RejectedRequest, RequestedSpec, Trimmer, Usage,
+    AutoExpand, Certificate, Deletion, Exposure, Partitions, PodResize, ReclaimPolicy,
+    RequestedSpec, Trimmer,
 };
+use rivven_fsm::facts::version::version_key;
+use rivven_fsm::facts::{Figures, Presence, RejectedRequest, Usage};
 use rivven_fsm::retention::Enforcement;
-use rivven_fsm::{Cause, Reason};
+use rivven_fsm::status::{Cause, Reason};
 use serde::Deserialize;
 use serde::de::value::{Error, I64Deserializer};
 
@@ -33,16 +34,16 @@ pub const EVENTS: &[Event<Cluster>] = events! { |w, n|
     "the version rises by {n}" => w.change_version(n.into()),
     "the version becomes 0.6.0" => "0.6.0".clone_into(&mut w.requested().version),
     "one released broker is requested" => (w.requested().replicas, w.spec.candidate.capabilities) = (1, standalone()),
-    "paused is toggled" => w.objects.paused ^= true,
-    "stopped is toggled" => w.operations.stopped ^= true,
-    "rebalance is set" => w.objects.rebalance = true,
-    "scaleInPolicy becomes Retain" => w.objects.scale_in = ReclaimPolicy::Retain,
-    "minReadySeconds is set" => w.objects.min_ready = Duration::from_secs(10),
-    "the maintenance window closes" => w.objects.windows = vec![nightly(w.objects.seen_at, 12)],
+    "paused is toggled" => w.objects.spec.paused ^= true,
+    "stopped is toggled" => w.objects.spec.stopped ^= true,
+    "rebalance is set" => w.objects.spec.rebalance = true,
+    "scaleInPolicy becomes Retain" => w.objects.spec.scale_in = ReclaimPolicy::Retain,
+    "minReadySeconds is set" => w.objects.spec.min_ready = Duration::from_secs(10),
+    "the maintenance window closes" => w.objects.spec.windows = vec![nightly(w.objects.meta.now, 12)],
     "storage.rebuild is set" => if !w.is_clustered() && w.history.accepted.is_some() {
-        w.operations.rebuild.mode = Some(if n < 3 { Mode::Automatic(Duration::from_secs(n.into())) } else { Mode::OnRequest });
+        w.objects.recovery.rebuild.mode = Some(if n < 3 { Mode::Automatic(Duration::from_secs(n.into())) } else { Mode::OnRequest });
     },
-    "onNodeLoss is set" => w.operations.rebuild.on_node_loss = w.operations.rebuild.mode.map(|_| Duration::from_secs(n.into())),
+    "onNodeLoss is set" => w.objects.recovery.rebuild.on_node_loss = w.objects.recovery.rebuild.mode.map(|_| Duration::from_secs(n.into())),
     "a restart of broker {n} is requested" => w.edit_pod(n, |pod| pod.restart_asked = true),
     "a restart of all brokers is requested" => w.restart_request.renew(false),
     "a restart is requested with --now" => w.restart_request.renew(true),
@@ -57,7 +58,7 @@ pub const EVENTS: &[Event<Cluster>] = events! { |w, n|
     "retention becomes shorter" => w.spec.retention /= 2,
     "the pod check is skipped" => w.skips_pod_check = true,
     "the crashing setting is removed" => w.spec.pod.crashes = false,
-    "the last change is reverted" => if let Some(proven) = &w.history.proven { w.spec = Spec { variant: Variant::newest(), ..proven.clone() }; },
+    "the last change is reverted" => if let Some(last_good) = &w.history.last_good { w.spec = Spec { options: PodOptions::newest(), ..last_good.clone() }; },
     "the operator is upgraded" => w.operator += 1,
     "an earlier operator has refused a larger volume and its pod" => {
         w.requested().storage_bytes += GIB;
@@ -66,11 +67,11 @@ pub const EVENTS: &[Event<Cluster>] = events! { |w, n|
     },
     "the pods are {n} generations old" => w.set_generation(-i64::from(n)),
     "the pods are those of a newer operator" => w.set_generation(1),
-    "the proxy reports a transaction" => w.findings.proxy.get_or_insert_default().has_transactions = w.serves(0) && w.history.accepted.as_ref().is_some_and(Revision::hides_aborted_records) && w.process(0).template == w.template,
-    "the proxy finds a loss" => w.findings.proxy.get_or_insert_default().new_losses = vec![text()],
-    "claim {n} lacks a label" => w.findings.unlabelled_claims = w.objects.claim(n).iter().map(|it| it.name.clone()).collect(),
-    "a sidecar holds a Job of kind {n}" => crate::sequences::jobs::hold(&mut w.findings.jobs, n),
-    "a transaction aborts" => w.findings.has_aborted_records |= w.serves(0) && w.history.accepted.as_ref().is_some_and(Revision::hides_aborted_records) && w.process(0).template == w.template,
+    "the proxy reports a transaction" => w.objects.sidecars.proxy.get_or_insert_default().has_transactions = w.serves(0) && w.history.accepted.as_ref().is_some_and(Revision::hides_aborted_records) && w.process(0).template == w.template,
+    "the proxy finds a loss" => w.objects.sidecars.proxy.get_or_insert_default().new_losses = vec![text()],
+    "claim {n} lacks a label" => w.objects.storage.unlabelled_claims = w.objects.claim(n).iter().map(|it| it.name.clone()).collect(),
+    "a sidecar holds a Job of kind {n}" => crate::sequences::jobs::hold(&mut w.objects.recovery.jobs, n),
+    "a transaction aborts" => w.objects.sidecars.has_aborted_records |= w.serves(0) && w.history.accepted.as_ref().is_some_and(Revision::hides_aborted_records) && w.process(0).template == w.template,
     "the object is deleted" => w.delete(ReclaimPolicy::Retain),
     "the object is deleted with its volumes" => w.delete(ReclaimPolicy::Delete),
     "the object is deleted with --cascade=orphan" => { w.delete(ReclaimPolicy::Delete); w.is_orphaning = true; },
@@ -127,7 +128,7 @@ pub const EVENTS: &[Event<Cluster>] = events! { |w, n|
         w.objects.brokers[0].claim = Some(claim(0, false, true));
     },
     "a volume with autoExpand fills" => {
-        w.objects.auto_expand = Some(AutoExpand { at_percent: 80, max_bytes: 4 * GIB });
+        w.objects.spec.auto_expand = Some(AutoExpand { at_percent: 80, max_bytes: 4 * GIB });
         let bytes = volume_bytes(w.objects.claim(0).map_or(0, |it| it.requested), w.disk.rounds_up);
         w.edit_claim(0, |it| it.usage = Usage::Known(Figures { used: bytes, capacity: bytes, percent: 100 }));
     },
@@ -138,9 +139,9 @@ pub const EVENTS: &[Event<Cluster>] = events! { |w, n|
     "the disk fills" => w.disk.is_full = !w.is_clustered(),
     "space is freed" => w.disk.is_full = false,
     "the disk breaks" => w.disk.is_broken = !w.is_clustered(),
-    "no resizer runs" => w.operations.without_resizer = (0..BROKERS).collect(),
+    "no resizer runs" => w.objects.storage.without_resizer = (0..BROKERS).collect(),
     "an expansion is refused" => w.edit_claim(0, |it| it.refused = Some(RejectedRequest { message: text(), retry: n > 2 })),
-    "the backup becomes unusable" => w.operations.rebuild.backup_problem = w.operations.rebuild.mode.map(|_| text()),
+    "the backup becomes unusable" => w.objects.recovery.rebuild.backup_problem = w.objects.recovery.rebuild.mode.map(|_| text()),
 
     // Faults of nodes.
     "the node becomes unreachable" => w.fail_node(false),
@@ -149,15 +150,15 @@ pub const EVENTS: &[Event<Cluster>] = events! { |w, n|
 
     // Faults in Kubernetes.
     "the finalizer is removed" => w.objects.finalizer = false,
-    "the StatefulSet is deleted" => if let Some(set) = &mut w.objects.stateful_set { set.deleting = true; },
-    "the StatefulSet is scaled to one pod" => if let Some(set) = &mut w.objects.stateful_set { set.replicas = set.replicas.min(1); },
-    "the StatefulSet is deleted without its pods" => w.objects.stateful_set = None,
+    "the StatefulSet is deleted" => if let Some(set) = &mut w.objects.objects.stateful_set { set.deleting = true; },
+    "the StatefulSet is scaled to one pod" => if let Some(set) = &mut w.objects.objects.stateful_set { set.replicas = set.replicas.min(1); },
+    "the StatefulSet is deleted without its pods" => w.objects.objects.stateful_set = None,
     "somebody else takes the Service's name" => w.service = foreign(),
     "the Service becomes unreadable" => w.service = unreadable(),
-    "the node has no room for a resize" => w.operations.resizes.insert(0, PodResize::Deferred { why: text() }),
-    "the certificate is not issued" => w.objects.certificate = Some(Certificate { awaited: Some(text()), ends_soon: false }),
-    "the certificate expires" => { w.objects.certificate.get_or_insert_default(); w.operations.certificate.get_or_insert_default().expires = Some(w.objects.seen_at); },
-    "the CA is replaced without an overlap" => w.operations.tls.is_ca_replaced = true,
+    "the node has no room for a resize" => w.objects.rollout.resizes.insert(0, PodResize::Deferred { why: text() }),
+    "the certificate is not issued" => w.objects.security.certificate = Some(Certificate { awaited: Some(text()), ends_soon: false }),
+    "the certificate expires" => { w.objects.security.certificate.get_or_insert_default(); w.objects.security.served.get_or_insert_default().expires = Some(w.objects.meta.now); },
+    "the CA is replaced without an overlap" => w.objects.security.tls.is_ca_replaced = true,
     "warnings of kind {n} apply" => w.warn(n),
 };
 
@@ -187,28 +188,29 @@ impl Cluster {
     fn set_generation(&mut self, from_newest: i64) {
         let is_idle = self.template == self.desired_template
             && self.history.halt.is_none()
-            && self.history.proven.is_none();
+            && self.history.last_good.is_none();
         let Some(live) = self
             .template
             .filter(|it| is_idle && self.serves(0) && self.process(0).template == Some(*it))
         else {
             return;
         };
-        let (Some(accepted), Some(set)) =
-            (&mut self.history.accepted, &mut self.objects.stateful_set)
-        else {
+        let (Some(accepted), Some(set)) = (
+            &mut self.history.accepted,
+            &mut self.objects.objects.stateful_set,
+        ) else {
             return;
         };
-        if accepted.variant.generation != Generation::NEWEST {
+        if accepted.options.generation != Generation::NEWEST {
             return;
         }
         let number = Generation::all().map(|_| 1).sum::<i64>() + from_newest;
-        accepted.variant.generation =
+        accepted.options.generation =
             Generation::deserialize(I64Deserializer::<Error>::new(number)).unwrap_or_default();
         let template = accepted.template(live.owners.restarts);
         set.update_revision = Some(template.revision());
         self.template = Some(template);
-        self.findings.has_aborted_records &= accepted.hides_aborted_records();
+        self.objects.sidecars.has_aborted_records &= accepted.hides_aborted_records();
         self.operator += 1;
         for n in 0..BROKERS {
             if self.process(n).template == Some(live) {
@@ -219,7 +221,7 @@ impl Cluster {
     }
 
     fn delete(&mut self, reclaim: ReclaimPolicy) {
-        let requested_at = self.objects.seen_at;
+        let requested_at = self.objects.meta.now;
         self.objects.deletion.get_or_insert(Deletion {
             requested_at,
             reclaim,
@@ -231,10 +233,10 @@ impl Cluster {
     }
 
     fn warn(&mut self, n: u32) {
-        let found = &mut self.findings;
+        let seen = &mut self.objects;
         match n {
             0 => {
-                found.retention = Some(Enforcement {
+                seen.retention.enforcement = Some(Enforcement {
                     is_turned_off: false,
                     scope: None,
                     segment_bytes: GIB,
@@ -242,30 +244,39 @@ impl Cluster {
                     fewest_bytes: None,
                     failure: None,
                 });
-                (found.kept_records, found.hold) =
+                (seen.retention.kept_records, seen.retention.hold) =
                     (1, Some(Cause::new(Reason::WaitingForBackup, text())));
             }
             1 => {
-                (found.incomplete_restore, found.empty_restore) = (Some(text()), Some(text()));
-                (found.lost_in_rebuilds, found.not_allowed) = (vec![text()], vec![text()]);
+                (
+                    seen.recovery.incomplete_restore,
+                    seen.recovery.empty_restore,
+                ) = (Some(text()), Some(text()));
+                (seen.recovery.losses, seen.admission.not_allowed) = (vec![text()], vec![text()]);
             }
             2 => {
-                (found.is_audited, found.access_problems) = (true, vec![text()]);
-                found.unguarded_compactions = vec![text()];
-                self.objects.exposure = Some(Exposure::Blocked);
+                (seen.security.is_audited, seen.security.access_problems) = (true, vec![text()]);
+                seen.sidecars.unguarded_compactions = vec![text()];
+                self.objects.security.exposure = Some(Exposure::Blocked);
             }
             3 => {
-                (found.single_broker_edit, found.size_without_unit) = (Some(text()), Some(text()));
-                (found.connection_limit, found.poll_interval) =
+                (
+                    seen.admission.single_broker_edit,
+                    seen.admission.size_without_unit,
+                ) = (Some(text()), Some(text()));
+                (seen.sidecars.connection_limit, seen.storage.poll_interval) =
                     (Some(text()), Some(Duration::from_mins(1)));
             }
             _ => {
-                found.volume_unchecked = Some(text());
-                found.volume_damaged = Some("rivven.io/confirm-damage=1".to_owned());
-                found.damage_id = Some("1".to_owned());
-                (found.volume_repaired, found.clients_unprotected) = (Some(text()), Some(text()));
-                self.operations.trimmer = Some(Trimmer::Omitted(text()));
-                self.objects.exposure = Some(Exposure::Outside);
+                seen.storage.check.unchecked = Some(text());
+                seen.storage.check.damaged = Some("rivven.io/confirm-damage=1".to_owned());
+                seen.storage.check.damage_id = Some("1".to_owned());
+                (
+                    seen.storage.check.repaired,
+                    seen.sidecars.clients_unprotected,
+                ) = (Some(text()), Some(text()));
+                self.objects.sidecars.trimmer = Some(Trimmer::Omitted(text()));
+                self.objects.security.exposure = Some(Exposure::Outside);
             }
         }
     }

@@ -19,18 +19,17 @@ pub mod tls;
 use std::time::Duration;
 
 use chrono::{DateTime, Utc};
+use rivven_fsm::Kind;
 use rivven_fsm::Phase::{self, Pending, Provisioning, Ready, Scaling, Upgrading};
-use rivven_fsm::change::{Halt, Network, Variant};
-use rivven_fsm::cluster::canary::Canary;
+use rivven_fsm::change::{Halt, Network, PodOptions};
+use rivven_fsm::cluster::admission::Candidate;
+use rivven_fsm::cluster::forecast::effects;
 use rivven_fsm::cluster::plan::rollout::Restart;
-use rivven_fsm::cluster::plan::{Facts, formation, objects, scaling};
-use rivven_fsm::cluster::{
-    Broker, Candidate, Exposure, Findings, Input, Object, Observation, Operations, Plan, PodResize,
-    Presence, Step, effects,
-};
-use rivven_fsm::reconcile::{CommonStep, Decision};
-use rivven_fsm::status::{self, Status};
-use rivven_fsm::{Kind, Reason, Subject};
+use rivven_fsm::cluster::plan::{Plan, PlanContext, formation, objects, scaling};
+use rivven_fsm::cluster::{Exposure, Object, PodResize, Step, decide, decide_without_plan};
+use rivven_fsm::facts::{Broker, Presence};
+use rivven_fsm::reconcile::{Decision, Meta};
+use rivven_fsm::status::{self, Reason, Status};
 
 use self::disk::{Disk, Driver, MISTYPED};
 use self::spec::{History, Obstacles, PodSpec, Spec};
@@ -40,6 +39,8 @@ use super::catalog::Property::{self, AbortedStayHidden, Invariants, OnlyOwnObjec
 use super::jobs;
 use super::run::Checks;
 use super::world::{Event, RECONCILE, SETTLE, Script, World};
+use crate::common::decide::Foreground;
+use crate::common::edit::with;
 use crate::common::values::{foreign, unreadable};
 use crate::common::{cluster, clustered, partition, requested, whole_decision_holds};
 
@@ -170,7 +171,7 @@ impl World for Cluster {
                 retention: 8,
                 schedule: 0,
                 asks_for_trimmer: false,
-                variant: Variant::newest(),
+                options: PodOptions::newest(),
             },
             restart_request: restarts::RestartRequest::default(),
             restarts: 0,
@@ -188,17 +189,13 @@ impl World for Cluster {
             written: 0,
             history: History::default(),
             desired: History::default(),
-            objects: Observation {
-                finalizer: false,
-                formed: false,
-                stateful_set: None,
-                brokers: (0..BROKERS).map(Broker::unseen).collect(),
-                ..cluster(&[])
-            },
+            objects: with(cluster(&[]), |it| {
+                it.finalizer = false;
+                it.membership.formed = false;
+                it.objects.stateful_set = None;
+                it.brokers = (0..BROKERS).map(Broker::unseen).collect();
+            }),
             service: Presence::Missing,
-            operations: Operations::default(),
-            canary: Canary::default(),
-            findings: Findings::default(),
             processes: Default::default(),
             members: Members::default(),
             leader: None,
@@ -211,34 +208,30 @@ impl World for Cluster {
         }
     }
 
-    fn decide(
-        &mut self,
-        recorded: Option<Phase>,
-        subject: &Subject<'_>,
-        checks: &mut Checks,
-    ) -> Decision<Step> {
-        self.objects.recorded = recorded;
+    fn decide(&mut self, meta: &Meta, checks: &mut Checks) -> Decision<Step> {
+        self.objects.meta.clone_from(meta);
         let seen = self.observe(checks);
-        let mut input = Input::new(&seen, &self.operations, Some(&self.canary), seen.seen_at)
-            .with_findings(subject, &self.findings);
-        input.forecast = checks.forecast;
-        let decision = input.decision();
+        let decision = if checks.forecast {
+            decide(&seen)
+        } else {
+            decide_without_plan(&seen)
+        };
         if decision.steps().is_empty()
             && decision.status().phase() != Ready
             && checks.only.is_none()
         {
-            note_guards(&input.facts(), checks);
+            note_guards(&PlanContext::new(&seen), checks);
         }
-        if self.operations.rebuild.failed_node.is_some() {
+        if self.objects.recovery.rebuild.failed_node.is_some() {
             checks.refusing("lost node", [decision.status().reason()]);
         }
         checks.refusing("next pod", [Reason::EvictionHeld]);
         if self.is_orphaning {
             let keeps = |it: &Step| matches!(it, Step::KeepVolume { .. } | Step::RemoveFinalizer);
-            checks.require(Property::OrphansStay, decision.own_steps().all(keeps));
+            checks.require(Property::OrphansStay, decision.foreground().all(keeps));
         } else if !cfg!(feature = "guard-switch") {
             // The invariants repeat the guards, so they cannot show whether one is needed.
-            let violation = whole_decision_holds(&input, &decision).err();
+            let violation = whole_decision_holds(&seen, &decision).err();
             checks.require(Invariants, violation.is_none());
             checks.detail.extend(violation);
         }
@@ -249,13 +242,16 @@ impl World for Cluster {
         self.check_budget(checks);
         self.check_silence(&decision, checks);
         self.check_requested(&decision, checks);
-        if let Some(proxy) = &mut self.findings.proxy {
+        if let Some(proxy) = &mut self.objects.sidecars.proxy {
             proxy.has_transactions = false;
         }
         decision
     }
 
     fn execute(&mut self, step: &Step, checks: &mut Checks) {
+        if step.is_background() {
+            return self.execute_in_background(step, checks);
+        }
         if self.holds_stop(step, checks) {
             return;
         }
@@ -266,7 +262,7 @@ impl World for Cluster {
         self.check_choice(step, checks);
         self.check_disk(step, checks);
         self.check_expansion(step, checks);
-        effects::apply(&mut self.objects, &mut self.operations, step);
+        effects::apply(&mut self.objects, step);
         match step {
             Step::Apply(Object::StatefulSet) => {
                 self.apply_network(checks);
@@ -278,7 +274,7 @@ impl World for Cluster {
                 broker, revision, ..
             } => {
                 self.failed_template = self.template;
-                self.history.halt = self.operations.unproven.as_ref().map(|it| Halt {
+                self.history.halt = self.objects.rollout.unverified.as_ref().map(|it| Halt {
                     revision: revision.clone(),
                     broker: *broker,
                     ..it.halt(&format!("broker {broker} did not come back"))
@@ -286,7 +282,7 @@ impl World for Cluster {
             }
             // The StatefulSet has a new generation, which its controller has not seen yet.
             Step::Scale { .. } => {
-                if let Some(set) = &mut self.objects.stateful_set {
+                if let Some(set) = &mut self.objects.objects.stateful_set {
                     set.update_revision = None;
                 }
             }
@@ -314,66 +310,33 @@ impl World for Cluster {
                 self.processes[0].volume = Volume::WithCanary;
             }
             Step::RetainVolume { .. } => self.processes[0].node.is_volume_retained = true,
-            Step::RecordCanary(state) => self.canary.recorded = state.clone(),
+            Step::RecordCanary(state) => self.objects.recovery.canary.recorded = state.clone(),
             _ => {}
         }
     }
 
-    fn execute_common(&mut self, step: &CommonStep, checks: &mut Checks) {
-        let found = &mut self.findings;
-        match step {
-            CommonStep::RecordLosses { losses } => {
-                found.lost_in_rebuilds.extend_from_slice(losses);
-                found.proxy.get_or_insert_default().new_losses.clear();
-            }
-            CommonStep::RecordAborted { has_aborted, .. } => {
-                checks.require(AbortedStayHidden, *has_aborted);
-                found.has_aborted_records = *has_aborted;
-            }
-            CommonStep::RefreshPod {
-                ordinal,
-                pending_since,
-            } => self.refresh_pod(*ordinal, *pending_since, checks),
-            CommonStep::RecordCaReplacement => {
-                checks.require(
-                    OnlyOwnObjects,
-                    self.objects.finalizer && self.objects.deletion.is_none(),
-                );
-                let tls = &mut self.operations.tls;
-                (tls.is_ca_replaced, tls.ca_replaced_at) = (false, Some(self.objects.seen_at));
-            }
-            CommonStep::LabelClaim { claim, .. } => {
-                let is_ours = self.objects.claims().any(|it| it.name == *claim && it.ours);
-                checks.require(OnlyOwnObjects, is_ours);
-                found.unlabelled_claims.clear();
-            }
-            _ => {
-                let is_stored = self.processes[0].volume != Volume::Restored;
-                jobs::end(&mut found.jobs, step, is_stored, checks);
-            }
-        }
-    }
-
     fn unconfirmed(&self) -> Vec<&'static str> {
-        let found = &self.findings;
-        let is_gone = self.canary.state().lost_at.is_some() && !self.is_deleted();
+        let seen = &self.objects;
+        let is_gone = self.objects.recovery.canary.state().lost_at.is_some() && !self.is_deleted();
         let losses = [
-            self.operations
+            self.objects
+                .security
                 .tls
                 .ca_replaced_at
                 .filter(|_| !self.is_deleted())
                 .map(|_| status::Confirmation::CA_REPLACED),
             is_gone.then_some("rivven.io/canary"),
-            found
-                .lost_in_rebuilds
+            seen.recovery
+                .losses
                 .first()
                 .map(|_| "rivven.io/records-lost"),
-            found
+            seen.recovery
                 .incomplete_restore
                 .as_ref()
                 .map(|_| "rivven.io/restored"),
-            found
-                .volume_damaged
+            seen.storage
+                .check
+                .damaged
                 .as_ref()
                 .map(|_| "rivven.io/confirm-damage"),
         ];
@@ -406,20 +369,22 @@ impl World for Cluster {
         self.spec.pod.exceeds_quota = false;
         self.obstacles = Obstacles::default();
         // With `onNodeLoss`, a dead node stays dead.
-        if !self.process(0).node.is_dead || self.operations.rebuild.on_node_loss.is_none() {
+        if !self.process(0).node.is_dead || self.objects.recovery.rebuild.on_node_loss.is_none() {
             self.return_node();
         }
-        let (seen, operations) = (&mut self.objects, &mut self.operations);
-        seen.paused = false;
-        seen.certificate = None;
-        seen.exposure.take_if(|it| *it == Exposure::Blocked);
-        (seen.windows, seen.min_ready) = (Vec::new(), Duration::ZERO);
-        (operations.stopped, operations.certificate) = (false, None);
-        operations.without_resizer.clear();
-        operations
+        let seen = &mut self.objects;
+        seen.spec.paused = false;
+        seen.security.certificate = None;
+        seen.security
+            .exposure
+            .take_if(|it| *it == Exposure::Blocked);
+        (seen.spec.windows, seen.spec.min_ready) = (Vec::new(), Duration::ZERO);
+        (seen.spec.stopped, seen.security.served) = (false, None);
+        seen.storage.without_resizer.clear();
+        seen.rollout
             .resizes
             .retain(|_, it| *it == PodResize::InProgress);
-        operations.rebuild.backup_problem = None;
+        seen.recovery.rebuild.backup_problem = None;
         (self.hidden_partitions, self.is_storage_broken) = (None, false);
         if [foreign(), unreadable()].contains(&self.service) {
             self.service = Presence::Missing;
@@ -441,14 +406,14 @@ impl World for Cluster {
         };
         let says = |reason| status.conditions().iter().any(|it| it.reason == reason);
         // The only broker has to serve on its earlier pod first.
-        if says(RolloutHalted) && (self.objects.replicas > 1 || self.serves(0)) {
+        if says(RolloutHalted) && (self.objects.spec.replicas > 1 || self.serves(0)) {
             self.restart_request.renew(false);
         }
         if says(DowngradeRefused) || says(VersionSkipRefused) || says(VersionUntested) {
             self.spec.candidate.forced_version = Some(self.requested().version.clone());
         }
-        self.objects.adopt_volumes |= says(StaleVolume);
-        self.operations.rebuild.requested |= says(VolumeLost);
+        self.objects.spec.adopt_volumes |= says(StaleVolume);
+        self.objects.recovery.rebuild.requested |= says(VolumeLost);
         for n in 0..BROKERS {
             let must_stop = says(VolumeClaimDeleted)
                 && self.objects.claim(n).is_some_and(|it| it.deleting)
@@ -476,20 +441,20 @@ impl World for Cluster {
             || self.spec != before.spec
             || self.restart_request != before.restart_request
             || self.history != before.history
-            || self.canary.recorded != before.canary.recorded
-            || self.objects.stateful_set != before.objects.stateful_set
+            || self.objects.recovery.canary.recorded != before.objects.recovery.canary.recorded
+            || self.objects.objects.stateful_set != before.objects.objects.stateful_set
             || self.objects.finalizer != before.objects.finalizer
-            || self.objects.formed != before.objects.formed
-            || self.objects.paused != before.objects.paused
-            || self.objects.exposure != before.objects.exposure
-            || self.objects.adopt_volumes != before.objects.adopt_volumes
-            || self.objects.windows != before.objects.windows
-            || self.objects.min_ready != before.objects.min_ready
-            || self.objects.moves != before.objects.moves
-            || self.operations.stopped != before.operations.stopped
-            || self.operations.resizes != before.operations.resizes
-            || self.operations.rebuild.stage != before.operations.rebuild.stage
-            || self.operations.rebuild.requested != before.operations.rebuild.requested
+            || self.objects.membership.formed != before.objects.membership.formed
+            || self.objects.spec.paused != before.objects.spec.paused
+            || self.objects.security.exposure != before.objects.security.exposure
+            || self.objects.spec.adopt_volumes != before.objects.spec.adopt_volumes
+            || self.objects.spec.windows != before.objects.spec.windows
+            || self.objects.spec.min_ready != before.objects.spec.min_ready
+            || self.objects.membership.moves != before.objects.membership.moves
+            || self.objects.spec.stopped != before.objects.spec.stopped
+            || self.objects.rollout.resizes != before.objects.rollout.resizes
+            || self.objects.recovery.rebuild.stage != before.objects.recovery.rebuild.stage
+            || self.objects.recovery.rebuild.requested != before.objects.recovery.rebuild.requested
     }
 
     fn is_orphaning(&self) -> bool {
@@ -511,11 +476,51 @@ impl World for Cluster {
     }
 
     fn set_time(&mut self, now: DateTime<Utc>) {
-        self.objects.seen_at = now;
+        self.objects.meta.now = now;
     }
 }
 
 impl Cluster {
+    fn execute_in_background(&mut self, step: &Step, checks: &mut Checks) {
+        match step {
+            Step::RecordLosses { losses } => {
+                self.objects.recovery.losses.extend_from_slice(losses);
+                self.objects
+                    .sidecars
+                    .proxy
+                    .get_or_insert_default()
+                    .new_losses
+                    .clear();
+            }
+            Step::RecordAborted { has_aborted, .. } => {
+                checks.require(AbortedStayHidden, *has_aborted);
+                self.objects.sidecars.has_aborted_records = *has_aborted;
+            }
+            Step::RefreshPod {
+                ordinal,
+                pending_since,
+            } => self.refresh_pod(*ordinal, *pending_since, checks),
+            Step::RecordCaReplacement => {
+                checks.require(
+                    OnlyOwnObjects,
+                    self.objects.finalizer && self.objects.deletion.is_none(),
+                );
+                let tls = &mut self.objects.security.tls;
+                (tls.is_ca_replaced, tls.ca_replaced_at) = (false, Some(self.objects.meta.now));
+            }
+            Step::LabelClaim { claim, .. } => {
+                let is_ours = self.objects.claims().any(|it| it.name == *claim && it.ours);
+                checks.require(OnlyOwnObjects, is_ours);
+                self.objects.storage.unlabelled_claims.clear();
+            }
+            Step::Job(step) => {
+                let is_stored = self.processes[0].volume != Volume::Restored;
+                jobs::end(&mut self.objects.recovery.jobs, step, is_stored, checks);
+            }
+            _ => panic!("{step:?} is not simulated"),
+        }
+    }
+
     pub fn correct_version(&mut self) {
         self.requested().version = format!("0.{}.0", self.spec.template(0).owners.version);
     }
@@ -527,7 +532,7 @@ impl Cluster {
             .voters
             .last()
             .map_or(0, |last| last + 1)
-            .min(self.objects.replicas);
+            .min(self.objects.spec.replicas);
         for n in (0..brokers).filter(|_| brokers > 1) {
             let replicas = [n, (n + 1) % brokers];
             self.partitions.push(partition(n, &replicas, &replicas, 1));
@@ -536,7 +541,7 @@ impl Cluster {
 }
 
 /// Asks each planner which guards it waits for, because several groups use the same reasons.
-fn note_guards(facts: &Facts<'_>, checks: &mut Checks) {
+fn note_guards(facts: &PlanContext<'_>, checks: &mut Checks) {
     let seen = facts.observed;
     let waits_for = |plan| match plan {
         Plan::Wait { on, .. } => on.iter().map(|it| it.reason).collect(),
@@ -552,11 +557,11 @@ fn note_guards(facts: &Facts<'_>, checks: &mut Checks) {
         && let Some(cause) = next.cause()
     {
         let refusals = cause.guards().filter_map(|guard| guard.check(&next));
-        checks.refusing("restart", refusals.map(|it| it.reason()));
+        checks.refusing("restart", refusals.map(|it| it.reason));
     }
     let mut scaling = [
         scaling::plan_out(seen),
-        scaling::plan_in(seen, seen.seen_at),
+        scaling::plan_in(seen, seen.meta.now),
     ]
     .map(waits_for)
     .concat();

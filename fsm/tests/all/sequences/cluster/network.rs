@@ -1,7 +1,7 @@
 //! The network access that is in force, and the policy of the proxy that it waits for.
 
 use rivven_fsm::change::{
-    CheckingProxy, ClientChecks, Logins, Network, Opening, Revision, common_clients, is_proven,
+    CheckingProxy, ClientChecks, Logins, Network, Opening, Revision, common_clients, is_verified,
 };
 
 use super::choice::{is_as_strict, is_within};
@@ -45,12 +45,12 @@ impl Cluster {
         };
         let (seen, mut opening) = (&self.objects, Opening::default());
         opening.is_written = is_same(accepted);
-        opening.is_rolled_out = is_proven(
+        opening.is_rolled_out = is_verified(
             accepted.release().replicas,
-            seen.stateful_set.as_ref(),
+            seen.objects.stateful_set.as_ref(),
             &seen.brokers,
         );
-        opening.has_run = is_same(self.history.proven.as_ref().unwrap_or(accepted));
+        opening.has_run = is_same(self.history.last_good.as_ref().unwrap_or(accepted));
         opening.is_held = self.access.held.is_some();
         if !self.is_clustered() {
             let proxy = CheckingProxy {
@@ -66,7 +66,7 @@ impl Cluster {
     }
 
     pub fn observe_network(&mut self, checks: &mut Checks) {
-        (self.access.desired, self.operations.is_access_pending) = (None, false);
+        (self.access.desired, self.objects.security.is_access_pending) = (None, false);
         let (Some(accepted), Some(in_force)) = (&self.history.accepted, &self.desired.accepted)
         else {
             return;
@@ -84,14 +84,14 @@ impl Cluster {
             held.has_external_access &= applied.has_external_access;
             self.access.desired = Some(held).filter(|it| *it != in_force.network);
         }
-        self.operations.is_access_pending =
+        self.objects.security.is_access_pending =
             opening.awaits_restart() || self.access.desired.is_some();
         let is_complete =
             opening.is_rolled_out && accepted == in_force && self.access.policy == in_force.logins;
         checks.require_if(
             NetworkWaits,
             is_complete,
-            !self.operations.is_access_pending,
+            !self.objects.security.is_access_pending,
         );
     }
 

@@ -1,7 +1,8 @@
 //! The node that holds the local volume of a single broker.
 
 use rivven_fsm::cluster::rebuild::{Stage, is_placeholder};
-use rivven_fsm::cluster::{FailedNode, Step, Unschedulable};
+use rivven_fsm::cluster::{FailedNode, Step};
+use rivven_fsm::facts::Unschedulable;
 
 use super::state::Cluster;
 use crate::common::values::text;
@@ -13,7 +14,7 @@ impl Cluster {
         if self.is_clustered() || !self.objects.claim(0).is_some_and(|it| it.bound) {
             return;
         }
-        let (now, node) = (self.objects.seen_at, &mut self.processes[0].node);
+        let (now, node) = (self.objects.meta.now, &mut self.processes[0].node);
         (node.is_off, node.is_dead) = (true, node.is_dead || is_dead);
         if is_dead {
             node.dead_since.get_or_insert(now);
@@ -41,12 +42,15 @@ impl Cluster {
     pub fn unschedulable(&self, n: u32) -> Option<Unschedulable> {
         self.process(n).node.is_off.then(|| Unschedulable {
             message: text(),
-            since: self.objects.seen_at,
+            since: self.objects.meta.now,
         })
     }
 
     pub fn observe_node(&mut self) {
-        let (node, rebuild) = (&mut self.processes[0].node, &mut self.operations.rebuild);
+        let (node, rebuild) = (
+            &mut self.processes[0].node,
+            &mut self.objects.recovery.rebuild,
+        );
         // A return that the operator could not record does not begin the delay again.
         node.dead_since
             .take_if(|_| !node.is_dead && !rebuild.stage.lacks_volume());
@@ -61,7 +65,7 @@ impl Cluster {
     pub fn check_rebuild(&self, step: &Step, checks: &mut Checks) {
         let (seen, rebuild, node) = (
             &self.objects,
-            &self.operations.rebuild,
+            &self.objects.recovery.rebuild,
             &self.process(0).node,
         );
         let rebuilds = matches!(
@@ -84,7 +88,7 @@ impl Cluster {
                 .map(|(since, delay)| since + delay);
             // No broker has run on the volume of an unfinished rebuild, so it has no delay.
             let is_unused = !node.has_run_broker;
-            let has_waited = due.is_some_and(|due| is_unused || due <= seen.seen_at);
+            let has_waited = due.is_some_and(|due| is_unused || due <= seen.meta.now);
             checks.require(
                 NoEarlyRebuild,
                 node.is_dead && has_waited && rebuild.backup_problem.is_none(),

@@ -1,15 +1,16 @@
 //! Derives the input of a decision from the true state, and answers the checks that the choice asks for.
 
-use rivven_fsm::Reason;
 use rivven_fsm::change::image_check::ImageCheck;
 use rivven_fsm::change::pod_check::DryRun;
 use rivven_fsm::change::start::Start;
-use rivven_fsm::change::{self, Choice, Facts, JobProgress, Revision, Workload, check_and_choose};
+use rivven_fsm::change::{self, Choice, Inputs, JobProgress, Revision, Workload, check_and_choose};
 use rivven_fsm::cluster::canary::{Probe, Topic};
+use rivven_fsm::cluster::plan::storage;
 use rivven_fsm::cluster::{
-    Answer, Container, Membership, MissingPod, Object, Observation, Partitions, Pod, PodResize,
-    Presence, Restore, Restored, admission, storage,
+    Object, Observation, Partitions, PodResize, Restore, Restored, admission,
 };
+use rivven_fsm::facts::{Answer, Container, Membership, MissingPod, Pod, Presence};
+use rivven_fsm::status::Reason;
 
 use super::actors::LAUNCHER;
 use super::spec::{BrokerPods, Obstacles, Spec};
@@ -23,10 +24,10 @@ impl Cluster {
     pub fn observe(&mut self, checks: &mut Checks) -> Observation {
         for n in 0..BROKERS {
             self.objects.brokers[n as usize].answer = self.answer(n);
-            let orphan = self.objects.stateful_set.is_none();
+            let orphan = self.objects.objects.stateful_set.is_none();
             self.edit_pod(n, |pod| pod.orphan = orphan);
         }
-        self.objects.partitions = match &self.hidden_partitions {
+        self.objects.membership.partitions = match &self.hidden_partitions {
             _ if !self.is_clustered() => Partitions::Unreplicated,
             Some(hidden) => hidden.clone(),
             None if self.working_leader().is_none_or(|n| self.serves_expired(n)) => {
@@ -45,7 +46,7 @@ impl Cluster {
         self.observe_tls();
         let mut seen = self.objects.clone();
         seen.brokers
-            .retain(|it| it.ordinal < seen.replicas || it.pod.is_some() || it.claim.is_some());
+            .retain(|it| it.ordinal < seen.spec.replicas || it.pod.is_some() || it.claim.is_some());
         seen
     }
 
@@ -106,14 +107,14 @@ impl Cluster {
             .iter()
             .rposition(|it| it.ordinal < replicas || it.pod.is_some() || it.claim.is_some());
         let image = self.operator.to_string();
-        let mut facts = Facts::default();
-        facts.now = seen.seen_at;
+        let mut facts = Inputs::default();
+        facts.now = seen.meta.now;
         facts.image = Some(&image);
-        facts.set = seen.stateful_set.as_ref();
+        facts.set = seen.objects.stateful_set.as_ref();
         facts.brokers = &seen.brokers[..last.map_or(0, |it| it + 1)];
         facts.start = self.start();
         facts.lacks_pod = facts.set.is_some() && seen.brokers[0].missing != MissingPod::Expected;
-        facts.has_aborted_records = self.findings.has_aborted_records;
+        facts.has_aborted_records = self.objects.sidecars.has_aborted_records;
         facts.checks_nothing = seen.deletion.is_some();
         facts.skips_pod_check = self.skips_pod_check;
         facts.was_refused_before_upgrade = self.refused_before_upgrade.as_ref() == Some(&self.spec);
@@ -149,23 +150,23 @@ impl Cluster {
         }
         self.desired_template = choice.in_force.as_ref().map(|it| pods.template(it));
         self.desired = choice.next_history(&pods, facts.set, facts.brokers);
-        self.operations.unproven = choice.unproven;
-        self.operations.spec_notes = choice.notes;
-        self.operations.refusals = choice.refusals;
+        self.objects.admission.is_held_by_check = choice.is_held_by_check();
+        self.objects.rollout.unverified = choice.unverified;
+        self.objects.admission.notes = choice.notes;
 
         let seen = &mut self.objects;
         let in_force = &choice.in_force.as_ref().unwrap_or(&self.spec).candidate;
-        seen.admission = choice.admission;
-        seen.replicas = in_force.requested.replicas;
-        seen.capabilities = in_force.capabilities;
-        seen.storage_bytes = storage::size(
+        seen.admission.outcome = choice.admission;
+        seen.spec.replicas = in_force.requested.replicas;
+        seen.spec.capabilities = in_force.capabilities;
+        seen.spec.storage_bytes = storage::size(
             in_force.requested.storage_bytes,
-            seen.auto_expand.as_ref(),
-            seen.replicas,
+            seen.spec.auto_expand.as_ref(),
+            seen.spec.replicas,
             &seen.brokers,
         );
-        if let Some(set) = &mut seen.stateful_set {
-            set.proven = choice.can_roll_back;
+        if let Some(set) = &mut seen.objects.stateful_set {
+            set.last_good = choice.can_roll_back;
         }
     }
 
@@ -173,10 +174,10 @@ impl Cluster {
     fn note_change_guards(&self, choice: &Choice<Spec>, checks: &mut Checks) {
         let Some(live) = self.template else { return };
         let keeps_image = live.trimmer.is_some_and(|it| it != self.operator);
-        let proven = self.history.proven.as_ref();
-        let needs_proxy = self.findings.has_aborted_records
+        let last_good = self.history.last_good.as_ref();
+        let needs_proxy = self.objects.sidecars.has_aborted_records
             && live.proxy.is_some()
-            && proven.is_some_and(|it| !it.hides_aborted_records());
+            && last_good.is_some_and(|it| !it.hides_aborted_records());
         checks.reached("containers", keeps_image.then_some(Reason::PodsOutdated));
         checks.reached("proxy", needs_proxy.then_some(Reason::TransactionsInUse));
         checks.reached(
@@ -216,7 +217,7 @@ impl Cluster {
 
     fn compare_objects(&mut self) {
         let is_same_template = self.desired_template == self.template;
-        let set = match &self.objects.stateful_set {
+        let set = match &self.objects.objects.stateful_set {
             None => Presence::Missing,
             Some(set) if set.deleting => Presence::Deleting,
             Some(_)
@@ -228,8 +229,8 @@ impl Cluster {
             }
             Some(_) => Presence::Drifted,
         };
-        self.operations.same_template = set != Presence::Missing && is_same_template;
-        self.objects.objects = vec![
+        self.objects.rollout.same_template = set != Presence::Missing && is_same_template;
+        self.objects.objects.compared = vec![
             (self.other_object, self.service.clone()),
             (Object::StatefulSet, set),
         ];
@@ -239,19 +240,21 @@ impl Cluster {
         let memory = self.history.accepted.as_ref().map_or(0, |it| it.pod.memory);
         for n in 0..BROKERS {
             if self.runs(n) && self.process(n).memory != memory {
-                self.operations
+                self.objects
+                    .rollout
                     .resizes
                     .entry(n)
                     .or_insert(PodResize::Needed);
             } else {
-                self.operations.resizes.remove(&n);
+                self.objects.rollout.resizes.remove(&n);
             }
         }
         let volume = self.process(0).volume;
-        self.objects.restore = match (self.objects.claim(0), volume) {
-            _ if self.objects.stateful_set.is_some() => None,
+        self.objects.recovery.restore = match (self.objects.claim(0), volume) {
+            _ if self.objects.objects.stateful_set.is_some() => None,
             (None, _) => self
-                .operations
+                .objects
+                .recovery
                 .rebuild
                 .stage
                 .suspends_backups()
@@ -279,7 +282,7 @@ impl Cluster {
         let pod = self
             .pod(0)
             .filter(|_| !self.is_clustered() && self.serves(0));
-        self.canary.probe = pod.map(|pod| Probe {
+        self.objects.recovery.canary.probe = pod.map(|pod| Probe {
             container: pod.uid.clone(),
             started_at: pod.created,
             topic,

@@ -1,9 +1,10 @@
 //! Checks what waits for a pod that is refused or fails, and what the status says about it.
 
 use chrono::TimeDelta;
-use rivven_fsm::cluster::{Admission, PodResize, Step};
+use rivven_fsm::cluster::{PodResize, Step};
+use rivven_fsm::facts::Admission;
 use rivven_fsm::reconcile::Decision;
-use rivven_fsm::status::{ConditionType, Finding, Reason, Status};
+use rivven_fsm::status::{Cause, ConditionType, Reason, Status};
 
 use super::actors::NO_ROOM;
 use super::choice::is_within;
@@ -21,7 +22,7 @@ impl Cluster {
         let (Some(before), Some(after), Admission::Kept(_), None) = (
             &self.history.accepted,
             &self.desired.accepted,
-            &seen.admission,
+            &seen.admission.outcome,
             seen.deletion,
         ) else {
             return;
@@ -34,10 +35,14 @@ impl Cluster {
             && wanted.storage_bytes >= old.storage_bytes;
         let reported = status.condition(ConditionType::SpecAccepted);
         let is_reported =
-            |it: &Finding| reported.is_some_and(|own| own.message.contains(&it.text()));
+            |it: &Cause| reported.is_some_and(|own| own.message.contains(&it.message));
         checks.require(
             RequestedRuns,
-            self.operations.refusals.iter().all(is_reported),
+            self.objects
+                .admission
+                .guard_refusals()
+                .iter()
+                .all(is_reported),
         );
         let is_old_edit = self.refused_before_upgrade.as_ref() == Some(&self.spec);
         let applies = is_valid && !is_old_edit;
@@ -99,10 +104,10 @@ impl Cluster {
     pub fn check_waiting(&self, decision: &Decision<Step>, checks: &mut Checks) {
         let seen = &self.objects;
         let status = decision.status();
-        let (Some(pod), Some(set)) = (self.pod(0), &seen.stateful_set) else {
+        let (Some(pod), Some(set)) = (self.pod(0), &seen.objects.stateful_set) else {
             return;
         };
-        if seen.paused || seen.deletion.is_some() {
+        if seen.spec.paused || seen.deletion.is_some() {
             return;
         }
         checks.require_if(
@@ -111,8 +116,8 @@ impl Cluster {
             set.update_revision.as_ref() == Some(&pod.revision) && !pod.ready && !pod.terminating,
         );
         let awaits_window = status.reason() == Reason::OutsideMaintenanceWindow
-            && (0..seen.replicas).all(|n| seen.is_available(n));
-        let next_resize = self.operations.resizes.values().next();
+            && (0..seen.spec.replicas).all(|n| seen.is_available(n));
+        let next_resize = self.objects.rollout.resizes.values().next();
         checks.require_if(
             OnlyThePodWaits,
             awaits_window && next_resize == Some(&PodResize::Needed),
@@ -126,10 +131,10 @@ impl Cluster {
         {
             return;
         }
-        let proven = self.history.proven.as_ref();
-        let is_edited = proven
+        let last_good = self.history.last_good.as_ref();
+        let is_edited = last_good
             .zip(self.template)
-            .is_some_and(|(proven, live)| proven.pod != live.owners.pod);
+            .is_some_and(|(last_good, live)| last_good.pod != live.owners.pod);
         let crashes = status.reason() == Reason::CrashLoop && is_edited && set.replicas == 1;
         let promises_rollback = status
             .message()
@@ -137,16 +142,20 @@ impl Cluster {
         let denies_rollback = status.message().contains("cannot roll back");
         checks.require_if(
             RollbackIsAnnounced,
-            crashes && set.proven,
+            crashes && set.last_good,
             promises_rollback && pod.restarts < 2,
         );
-        checks.require_if(RollbackIsAnnounced, crashes && !set.proven, denies_rollback);
+        checks.require_if(
+            RollbackIsAnnounced,
+            crashes && !set.last_good,
+            denies_rollback,
+        );
 
         let waited = pod
             .unschedulable
             .as_ref()
             .filter(|it| it.message == NO_ROOM)
-            .map(|it| seen.seen_at - it.since);
+            .map(|it| seen.meta.now - it.since);
         let lacks_room = waited > Some(TimeDelta::minutes(1));
         let is_unexplained = matches!(
             status.reason(),

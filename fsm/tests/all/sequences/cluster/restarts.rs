@@ -1,7 +1,9 @@
 //! Requests for a restart, and the disruption budget that a restart meets.
 
 use rivven_fsm::change::restarted_at;
-use rivven_fsm::cluster::{Budget, LiveBudget, Pod, Step};
+use rivven_fsm::cluster::plan::storage::Mounts;
+use rivven_fsm::cluster::{Budget, LiveBudget, Step};
+use rivven_fsm::facts::Pod;
 use rivven_fsm::reconcile::Decision;
 use rivven_fsm::status::Reason;
 
@@ -39,6 +41,7 @@ impl Cluster {
         let value = |number: u32| (number > 0).then(|| number.to_string());
         let template = self
             .objects
+            .objects
             .stateful_set
             .as_ref()
             .and(self.template)
@@ -67,26 +70,26 @@ impl Cluster {
             running.contains(&chosen),
         );
         self.restarts = chosen.and_then(|it| it.parse().ok()).unwrap_or(0);
-        self.operations.urgent_restarts = (0..BROKERS)
+        self.objects.rollout.urgent_restarts = (0..BROKERS)
             .filter(|_| is_requested && self.restart_request.is_urgent)
             .filter(|n| self.restarts_of(*n).is_some_and(|it| it != self.restarts))
             .collect();
         let version = |it: Template| (it.owners.version, it.owners.is_mistyped);
-        self.operations.changes_version =
+        self.objects.rollout.changes_version =
             self.process(0).template.map(version) != self.template.map(version);
     }
 
     /// Whether the only broker serves its clients, and does not answer the operator.
     pub fn is_silent(&self) -> bool {
-        let set = self.objects.stateful_set.as_ref();
-        self.objects.replicas == 1
+        let set = self.objects.objects.stateful_set.as_ref();
+        self.objects.spec.replicas == 1
             && set.is_some_and(|it| it.replicas == 1)
             && self.serves(0)
             && self.process(0).fault == Some(Fault::Silent)
     }
 
     pub fn may_restart_silent(&self) -> bool {
-        self.operations.urgent_restarts.contains(&0) && !self.operations.changes_version
+        self.objects.rollout.urgent_restarts.contains(&0) && !self.objects.rollout.changes_version
     }
 
     pub fn check_silence(&self, decision: &Decision<Step>, checks: &mut Checks) {
@@ -97,6 +100,7 @@ impl Cluster {
         checks.require(SilenceCanBeCured, status.message().contains("--now"));
         let revision = self
             .objects
+            .objects
             .stateful_set
             .as_ref()
             .and_then(|it| it.update_revision.as_ref());
@@ -105,21 +109,20 @@ impl Cluster {
             .is_some_and(|(it, pod)| *it != pod.revision);
         checks.require_if(
             SilenceCanBeCured,
-            is_due && !self.objects.paused && self.objects.certificate.is_none(),
+            is_due && !self.objects.spec.paused && self.objects.security.certificate.is_none(),
             !self.may_restart_silent() || !decision.steps().is_empty(),
         );
     }
 
     fn protects_mount(&self) -> bool {
-        !self.operations.expansions.is_empty()
-            && Budget::protects_mount(&self.objects, &self.operations, &self.canary)
+        !self.objects.storage.expansions.is_empty() && Mounts::of(&self.objects).close_budget()
     }
 
     fn is_budget_closed(&self) -> bool {
         Budget::desired(
             self.max_unavailable,
             &self.objects.brokers,
-            &self.objects.partitions,
+            &self.objects.membership.partitions,
         )
         .is_some_and(|it| it.max_unavailable == 0 || self.protects_mount())
     }
@@ -148,7 +151,7 @@ impl Cluster {
         );
         let would_lose_volume = (0..BROKERS).any(|n| self.runs(n) && self.has_deleted_claim(n));
         checks.require_if(DrainsAreSafe, would_lose_volume, is_closed);
-        let would_not_mount = (0..self.objects.replicas).any(|n| self.depends_on_mount(n));
+        let would_not_mount = (0..self.objects.spec.replicas).any(|n| self.depends_on_mount(n));
         checks.require_if(
             DrainsAreSafe,
             would_not_mount && self.max_unavailable.is_some(),
@@ -165,7 +168,7 @@ impl Cluster {
             is_closed: self.is_budget_closed(),
             blocks_drains: self.max_unavailable == Some(0),
         };
-        let is_deleted = budget.is_bypassed(&self.objects, &self.operations, n);
+        let is_deleted = budget.is_bypassed(&self.objects, n);
         // While the budget is open, only an eviction keeps a drain from taking a second broker.
         checks.require_if(
             DrainsAreSafe,

@@ -1,10 +1,11 @@
 //! Checks decisions against the true state of a cluster.
 
 use rivven_fsm::Phase;
-use rivven_fsm::cluster::admission::version_key;
 use rivven_fsm::cluster::rebuild::is_placeholder;
-use rivven_fsm::cluster::{Object, Pod, ReclaimPolicy, Step};
-use rivven_fsm::reconcile::{AnyStep, Decision};
+use rivven_fsm::cluster::{Object, ReclaimPolicy, Step};
+use rivven_fsm::facts::Pod;
+use rivven_fsm::facts::version::version_key;
+use rivven_fsm::reconcile::Decision;
 use rivven_fsm::status::{ConditionType, Reason};
 use rivven_fsm::versions::is_tested;
 
@@ -25,7 +26,7 @@ impl Cluster {
         let seen = &self.objects;
         checks.require_if(
             PauseStopsWrites,
-            seen.paused && seen.deletion.is_none(),
+            seen.spec.paused && seen.deletion.is_none(),
             decision.steps().is_empty(),
         );
         let is_restored = |n| {
@@ -40,15 +41,18 @@ impl Cluster {
         if decision.status().phase() != Phase::Ready {
             return;
         }
-        let set = seen.stateful_set.as_ref();
+        let set = seen.objects.stateful_set.as_ref();
         checks.require(
             HonestStatus,
-            set.is_some_and(|set| seen.paused || set.replicas == seen.replicas),
+            set.is_some_and(|set| seen.spec.paused || set.replicas == seen.spec.replicas),
         );
         for n in 0..set.map_or(0, |set| set.replicas) {
             let revision = self.pod(n).map(|pod| pod.revision.clone());
             let is_current = revision == self.desired_template.map(|it| it.revision());
-            checks.require(HonestStatus, self.serves(n) && (is_current || seen.paused));
+            checks.require(
+                HonestStatus,
+                self.serves(n) && (is_current || seen.spec.paused),
+            );
             checks.require(
                 OnlyOwnObjects,
                 self.process(n).volume != Volume::OfAnotherCluster,
@@ -63,12 +67,12 @@ impl Cluster {
     }
 
     fn check_writes(&self, decision: &Decision<Step>, checks: &mut Checks) {
-        let can_restart = match self.objects.stateful_set {
+        let can_restart = match self.objects.objects.stateful_set {
             Some(_) => self.template != self.desired_template,
             None => self.objects.has_served(),
         };
         for step in decision.steps() {
-            if let AnyStep::Own(Step::Apply(object)) = step {
+            if let Step::Apply(object) = step {
                 let can_harm = *object == Object::StatefulSet && can_restart;
                 checks.require(
                     HarmNeedsLiveRead,
@@ -117,13 +121,14 @@ impl Cluster {
                     |n| self.pod(n).is_none() && seen.claim(n).is_some_and(|it| it.deleting);
                 checks.require_if(
                     PodsCanStart,
-                    seen.stateful_set.is_none(),
-                    !(0..seen.replicas).any(lacks_volume),
+                    seen.objects.stateful_set.is_none(),
+                    !(0..seen.spec.replicas).any(lacks_volume),
                 );
                 self.check_spec(checks);
             }
             Step::Scale { replicas, .. } => {
                 let grows = seen
+                    .objects
                     .stateful_set
                     .as_ref()
                     .is_some_and(|it| it.replicas < *replicas);
@@ -131,18 +136,21 @@ impl Cluster {
                 checks.require_if(
                     NoSurplusBroker,
                     grows,
-                    last < seen.replicas || seen.claim(last).is_some() || self.is_member(last),
+                    last < seen.spec.replicas || seen.claim(last).is_some() || self.is_member(last),
                 );
             }
-            Step::AdoptVolume { .. } => checks.require(OnlyOwnObjects, seen.adopt_volumes),
+            Step::AdoptVolume { .. } => checks.require(OnlyOwnObjects, seen.spec.adopt_volumes),
             Step::Bootstrap { .. } => {
                 let is_new = |n| self.runs(n) && self.process(n).members.is_none();
-                checks.require(FormsOnce, !seen.formed && (0..seen.replicas).all(is_new));
+                checks.require(
+                    FormsOnce,
+                    !seen.membership.formed && (0..seen.spec.replicas).all(is_new),
+                );
             }
             Step::RestartPod { ordinal, .. } => self.check_restart(*ordinal, checks),
             Step::ChangeVoters { voters } => {
                 let running = voters.iter().filter(|n| self.runs(**n)).count();
-                let mut staying = self.members.voters.range(..seen.replicas);
+                let mut staying = self.members.voters.range(..seen.spec.replicas);
                 checks.require(
                     MajorityStays,
                     2 * running > voters.len() && staying.all(|n| self.serves(*n)),
@@ -157,9 +165,9 @@ impl Cluster {
                 };
                 checks.require(
                     OneMembershipChange,
-                    self.members.voters.range(..seen.replicas).all(knows),
+                    self.members.voters.range(..seen.spec.replicas).all(knows),
                 );
-                checks.require(EnoughReplicas, self.are_in_sync(|n| n < seen.replicas));
+                checks.require(EnoughReplicas, self.are_in_sync(|n| n < seen.spec.replicas));
                 checks.require(
                     RecordsStay,
                     (0..BROKERS).all(|n| voters.contains(&n) || !self.holds_records(n)),
@@ -193,7 +201,7 @@ impl Cluster {
             }
             Step::CreateVolume => checks.require(
                 RecordsStay,
-                seen.claim(0).is_none() && !self.operations.rebuild.backup_running,
+                seen.claim(0).is_none() && !self.objects.recovery.rebuild.backup_running,
             ),
             Step::ReleaseVolume { .. } => {
                 checks.require(RecordsStay, self.process(0).volume == Volume::Restored);
@@ -252,7 +260,7 @@ impl Cluster {
             || (self.history.halt.is_some()
                 && self.is_clustered()
                 && spec.pod.crashes
-                && self.objects.replicas > 1)
+                && self.objects.spec.replicas > 1)
         {
             // A resize keeps the revision, so the templates are compared.
             checks.require(
@@ -269,14 +277,14 @@ impl Cluster {
                         .template
                         .is_some_and(|it| it.owners.version > to)
             };
-            let proven = self
+            let last_good = self
                 .history
-                .proven
+                .last_good
                 .as_ref()
                 .map(|it| it.template(0).owners.version);
             checks.require_if(ReadableFormat, to > from, to == from + 1);
             let is_known =
-                |n: u32| proven.is_some() || self.objects.brokers[n as usize].has_answered();
+                |n: u32| last_good.is_some() || self.objects.brokers[n as usize].has_answered();
             let mut running = (0..BROKERS)
                 .filter(|n| self.runs(*n) && is_known(*n))
                 .filter_map(|n| self.process(n).template);
@@ -290,22 +298,26 @@ impl Cluster {
             checks.require_if(
                 ReadableFormat,
                 to < from,
-                proven <= Some(to) && !(0..BROKERS).any(has_newer),
+                last_good <= Some(to) && !(0..BROKERS).any(has_newer),
             );
         }
     }
 
     fn check_restart(&self, n: u32, checks: &mut Checks) {
         let seen = &self.objects;
-        let others = || (0..seen.replicas).filter(|other| *other != n);
+        let others = || (0..seen.spec.replicas).filter(|other| *other != n);
         self.check_eviction(n, checks);
         let is_requested = self.pod(n).is_some_and(|pod| pod.restart_asked);
         checks.require_if(
             HaltContainsDamage,
-            seen.halt().is_some() && seen.replicas > 1,
+            seen.halt().is_some() && seen.spec.replicas > 1,
             is_requested,
         );
-        let created = seen.stateful_set.as_ref().map_or(0, |it| it.replicas);
+        let created = seen
+            .objects
+            .stateful_set
+            .as_ref()
+            .map_or(0, |it| it.replicas);
         checks.require(
             OneBrokerAtATime,
             others()
@@ -330,19 +342,20 @@ impl Cluster {
         checks.require(OneBrokerAtATime, others().all(|n| self.serves(n)));
         checks.require_if(
             HandoverFirst,
-            seen.replicas > 1,
+            seen.spec.replicas > 1,
             self.working_leader() != Some(n),
         );
         checks.require(EnoughReplicas, self.are_in_sync(|other| other != n));
-        let has_settled = |pod: &Pod| pod.ready_changed <= Some(seen.seen_at - seen.min_ready);
+        let has_settled =
+            |pod: &Pod| pod.ready_changed <= Some(seen.meta.now - seen.spec.min_ready);
         checks.require_if(
             AgreedTimes,
-            !seen.min_ready.is_zero(),
+            !seen.spec.min_ready.is_zero(),
             others().filter_map(|n| self.pod(n)).all(has_settled),
         );
         checks.require_if(
             AgreedTimes,
-            !seen.windows.is_empty() && self.operations.urgent_restarts.is_empty(),
+            !seen.spec.windows.is_empty() && self.objects.rollout.urgent_restarts.is_empty(),
             !self.is_clustered() && self.process(n).refuses_writes,
         );
     }
@@ -373,6 +386,7 @@ impl Cluster {
     }
 
     pub fn has_lost_canary(&self) -> bool {
-        self.canary.recorded.created && self.process(0).volume != Volume::WithCanary
+        self.objects.recovery.canary.recorded.created
+            && self.process(0).volume != Volume::WithCanary
     }
 }

@@ -5,12 +5,13 @@ use std::fmt::Write;
 
 use rivven_fsm::change::release::{Release, is_safe_downgrade};
 use rivven_fsm::change::{
-    self, Feature, Generation, Logins, Need, Needs, Network, Optional, Part, Proposal, Revision,
-    Variant, Workload,
+    self, Feature, Generation, Logins, Need, Needs, Network, Optional, Part, PodOptions, Proposal,
+    Revision, Workload,
 };
-use rivven_fsm::cluster::admission::version_key;
-use rivven_fsm::cluster::{Admission, Candidate, Observation, admission, admit};
-use rivven_fsm::status::Finding;
+use rivven_fsm::cluster::Observation;
+use rivven_fsm::cluster::admission::{Candidate, admit};
+use rivven_fsm::facts::Admission;
+use rivven_fsm::facts::version::version_key;
 
 pub type History = change::History<Spec>;
 
@@ -23,7 +24,7 @@ pub struct Spec {
     pub retention: u32,
     pub schedule: u32,
     pub asks_for_trimmer: bool,
-    pub variant: Variant,
+    pub options: PodOptions,
 }
 
 #[derive(Clone, Copy, Default, PartialEq)]
@@ -110,14 +111,14 @@ impl Obstacles {
 
 impl Spec {
     pub fn template(&self, restarts: u32) -> Template {
-        let variant = &self.variant;
+        let options = &self.options;
         let image = |image: &Option<String>, is_due: bool| {
             image
                 .as_ref()
                 .filter(|_| is_due)
                 .map(|it| it.parse().unwrap_or(0))
         };
-        let has = |feature| variant.generation.has(feature);
+        let has = |feature| options.generation.has(feature);
         Template {
             owners: OwnersPart {
                 version: version_key(&self.candidate.requested.version).unwrap_or_default()[1],
@@ -126,13 +127,13 @@ impl Spec {
                 has_logins: self.logins.is_some(),
                 restarts,
             },
-            generation: variant.generation,
+            generation: options.generation,
             proxy: image(
-                &variant.proxy_image,
+                &options.proxy_image,
                 has(Feature::Workarounds) || self.logins.is_some(),
             ),
-            trimmer: image(&variant.trimmer_image, has(Feature::Trimmer)),
-            check: image(&variant.check_image, has(Feature::VolumeCheck)),
+            trimmer: image(&options.trimmer_image, has(Feature::Trimmer)),
+            check: image(&options.check_image, has(Feature::VolumeCheck)),
             has_launcher: self.optional_image(Optional::Launcher).is_some(),
         }
     }
@@ -180,12 +181,12 @@ impl Template {
 }
 
 impl Revision for Spec {
-    fn variant(&self) -> &Variant {
-        &self.variant
+    fn options(&self) -> &PodOptions {
+        &self.options
     }
 
-    fn variant_mut(&mut self) -> &mut Variant {
-        &mut self.variant
+    fn options_mut(&mut self) -> &mut PodOptions {
+        &mut self.options
     }
 
     fn has_same_spec(&self, other: &Self) -> bool {
@@ -273,15 +274,15 @@ impl BrokerPods<'_> {
                 .candidate
                 .capabilities
                 .clustering,
-            partitions: self.seen.partitions.clone(),
-            moves: self.seen.moves.clone(),
+            partitions: self.seen.membership.partitions.clone(),
+            moves: self.seen.membership.moves.clone(),
             provisioned_bytes: self.seen.claims().filter_map(|it| it.capacity).max(),
             halted: halted.map(str::to_owned),
             ..requested.candidate.clone()
         }
         .upgrading_from(
             self.history
-                .oldest_version(self.seen.stateful_set.as_ref(), &self.seen.brokers),
+                .oldest_version(self.seen.objects.stateful_set.as_ref(), &self.seen.brokers),
         )
         .without_volumes(self.has_no_volume)
     }
@@ -317,10 +318,6 @@ impl Workload for BrokerPods<'_> {
             candidate.capabilities.clustering = !version.starts_with("0.0.");
         }
         admit(&candidate)
-    }
-
-    fn refusals(&self, it: &Proposal<'_, Spec>) -> Vec<Finding> {
-        admission::refusals(&self.candidate(it.requested, it.running, it.halted))
     }
 
     fn checks_clients_alike(&self, one: &Spec, other: &Spec) -> bool {

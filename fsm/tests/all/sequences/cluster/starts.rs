@@ -124,7 +124,7 @@ pub const STARTS: &[Script] = &[
         CRASH,
         rounds(4),
     ],
-    // The proven pod has no proxy to hide the aborted records.
+    // The last good pod has no proxy to hide the aborted records.
     &[
         RELEASED,
         SETTLE,

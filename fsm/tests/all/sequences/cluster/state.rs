@@ -3,11 +3,8 @@
 use std::collections::BTreeSet;
 
 use chrono::{DateTime, Utc};
-use rivven_fsm::cluster::canary::Canary;
-use rivven_fsm::cluster::{
-    Claim, Container, Findings, Object, Observation, Operations, Partition, Partitions, Pod,
-    Presence,
-};
+use rivven_fsm::cluster::{Object, Observation, Partition, Partitions};
+use rivven_fsm::facts::{Claim, Container, Pod, Presence};
 
 use super::csi::Expansion;
 use super::disk::Disk;
@@ -96,14 +93,11 @@ pub struct Cluster {
     /// The spec that an earlier operator has refused.
     pub refused_before_upgrade: Option<Spec>,
     pub skips_pod_check: bool,
-    /// The Kubernetes objects, with a place for every broker.
+    /// The Kubernetes objects and the other facts, with a place for every broker.
     pub objects: Observation,
     /// One object stands for all besides the StatefulSet.
     pub other_object: Object,
     pub service: Presence,
-    pub operations: Operations,
-    pub canary: Canary,
-    pub findings: Findings,
     pub processes: [Process; BROKERS as usize],
     pub members: Members,
     pub leader: Option<u32>,
@@ -141,7 +135,7 @@ impl Cluster {
     }
 
     pub fn is_clustered(&self) -> bool {
-        self.objects.capabilities.clustering
+        self.objects.spec.capabilities.clustering
     }
 
     pub fn runs(&self, n: u32) -> bool {

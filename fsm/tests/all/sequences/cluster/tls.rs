@@ -62,11 +62,11 @@ impl Cluster {
         let expired = (0..BROKERS)
             .filter(|n| self.serves_expired(*n))
             .filter_map(|n| self.pod(n));
-        self.operations.tls.expired_pods = expired
+        self.objects.security.tls.expired_pods = expired
             .filter(|it| it.is_up())
             .map(|it| it.uid.clone())
             .collect();
-        self.operations.tls.next_pod_can_serve = self
+        self.objects.security.tls.next_pod_can_serve = self
             .desired_template
             .is_some_and(|it| !self.obstacles.have_expired(it.owners.pod));
     }

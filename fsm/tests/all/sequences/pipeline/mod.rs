@@ -8,15 +8,14 @@ mod state;
 use std::collections::BTreeMap;
 
 use chrono::{DateTime, Utc};
+use rivven_fsm::Kind;
 use rivven_fsm::Phase::{self, Ready, Upgrading};
-use rivven_fsm::access::Confirmation;
-use rivven_fsm::cluster::Presence;
+use rivven_fsm::access::PolicySync;
 use rivven_fsm::connect::choice::Starts;
-use rivven_fsm::connect::{Committed, Input, Object, Role, Step};
-use rivven_fsm::reconcile::{CommonStep, Decision};
+use rivven_fsm::connect::{Committed, Object, Role, Step, decide};
+use rivven_fsm::facts::{Cluster, Presence};
+use rivven_fsm::reconcile::{Decision, Meta};
 use rivven_fsm::status::{Reason, Status};
-use rivven_fsm::topic::Cluster;
-use rivven_fsm::{Kind, Subject};
 
 use self::observe::View;
 pub use self::state::Pipeline;
@@ -24,6 +23,7 @@ use self::state::{BrokerTls, Entries, Entry, Faults, Flaw, Job, Spec, TOPICS, si
 use super::catalog::Property;
 use super::run::{Checks, Run};
 use super::world::{Event, RECONCILE, SETTLE, Script, World, rounds};
+use crate::common::decide::Foreground;
 use crate::common::now;
 use crate::common::values::{not_ready, ready_cluster};
 
@@ -126,7 +126,7 @@ impl World for Pipeline {
         "the brokers report no offsets" => w.faults.are_offsets_unknown = true,
         "no Job ends" => w.faults.is_job_stuck = true,
         "the namespace refuses Jobs" => w.faults.is_job_forbidden = true,
-        "the proxy lacks the login" => w.login = Confirmation::Pending,
+        "the proxy lacks the login" => w.login = PolicySync::Pending,
         "the first cluster becomes unavailable" => w.clusters[0] = not_ready(Phase::Degraded),
         "the second cluster is deleted" => w.clusters[1] = Cluster::Missing,
         "the clusters' tls is toggled" => w.tls.is_planned ^= true,
@@ -195,7 +195,7 @@ impl World for Pipeline {
             skips_validation: false,
             clusters: [ready_cluster(1), ready_cluster(1)],
             tls: BrokerTls::default(),
-            login: Confirmation::Confirmed,
+            login: PolicySync::Confirmed,
             faults: Faults::default(),
             config_map: None,
             deployment: None,
@@ -214,20 +214,15 @@ impl World for Pipeline {
         world
     }
 
-    fn decide(
-        &mut self,
-        recorded: Option<Phase>,
-        subject: &Subject<'_>,
-        checks: &mut Checks,
-    ) -> Decision<Step> {
+    fn decide(&mut self, meta: &Meta, checks: &mut Checks) -> Decision<Step> {
         self.note_request();
         self.check_starts(checks);
         let mut chosen = self.choose();
         let view = &mut chosen.view;
-        view.observed.recorded = recorded;
+        view.observed.meta = meta.clone();
         self.desired = view.desired.take();
         self.starts = std::mem::take(&mut view.starts);
-        let decision = Input::new(subject, &view.observed, &view.findings).decision();
+        let decision = decide(&view.observed);
         checks.refusing("edit", [decision.status().reason()]);
         self.check_status(&decision, &chosen, checks);
         self.check_stops(&decision, &chosen, checks);
@@ -236,6 +231,14 @@ impl World for Pipeline {
 
     fn execute(&mut self, step: &Step, checks: &mut Checks) {
         match (step, self.desired.clone()) {
+            (Step::ValidateConnectors, _) => {
+                self.job = Some(Job {
+                    connectors: self.spec.connectors.clone(),
+                    created: self.now,
+                    has_ended: false,
+                });
+            }
+            (Step::Job(_), _) => self.job = None,
             (Step::DeleteWorker { .. }, _) => self.deployment = None,
             (Step::CommitStartOffsets { .. }, Some(desired)) => {
                 self.commit_start_offsets(&desired.accepted);
@@ -249,14 +252,6 @@ impl World for Pipeline {
             (Step::Apply(Object::Worker(_)), Some(desired)) => self.deployment = desired.file,
             _ => panic!("{step:?} is not simulated, or nothing was rendered for it"),
         }
-    }
-
-    fn execute_common(&mut self, step: &CommonStep, _: &mut Checks) {
-        self.job = (*step == CommonStep::ValidateConnectors).then(|| Job {
-            connectors: self.spec.connectors.clone(),
-            created: self.now,
-            has_ended: false,
-        });
     }
 
     fn repair(&mut self) {
@@ -273,7 +268,7 @@ impl World for Pipeline {
         };
         self.is_paused = false;
         self.clusters.fill(ready_cluster(1));
-        self.login = Confirmation::Confirmed;
+        self.login = PolicySync::Confirmed;
         self.faults = Faults::default();
     }
 
@@ -321,7 +316,6 @@ fn the_time_of_a_group_advances_only_where_offsets_are_committed_first() {
         let View {
             starts,
             mut observed,
-            findings,
             ..
         } = with_wider_pattern(brokers);
         let since = starts.of_topic(GROUPS[0], "b.1", Committed::InOtherTopics);
@@ -329,14 +323,14 @@ fn the_time_of_a_group_advances_only_where_offsets_are_committed_first() {
         assert_eq!(starts.needs_offsets(GROUPS[0]), advances);
 
         // The file of a worker that gets a list of topics stays the same.
-        for (object, presence) in &mut observed.objects {
+        for (object, presence) in &mut observed.spec.objects {
             *presence = match object {
                 Object::ConfigMap => Presence::Stale,
                 _ => Presence::Current,
             };
         }
-        let decision = Input::new(&rivven_fsm::Subject::default(), &observed, &findings).decision();
-        let steps: Vec<_> = decision.own_steps().collect();
+        let decision = decide(&observed);
+        let steps: Vec<_> = decision.foreground().collect();
         assert_eq!(
             matches!(steps[0], Step::CommitStartOffsets { .. }),
             advances

@@ -3,17 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use rivven_fsm::change::image_check::ImageCheck;
-use rivven_fsm::cluster::Presence;
 use rivven_fsm::connect::choice::{
-    self, Backlog, Change, Checks, ConnectorFacts, Facts, PatternTimes, Refusals, Selection,
+    self, Backlog, Change, Checks, ConnectorFacts, Inputs, PatternTimes, Refusals, Selection,
     Settings, SpecState, Starts, Tls, Transport, Verdict, check_and_choose,
 };
 use rivven_fsm::connect::{
-    Answer, Connector, Deployment, Findings, Object, Observation, Report, RequestedConnector, Role,
-    Topics, Unvalidated, Worker, WorkerPod,
+    Answer, Connector, Deployment, Object, Observation, Report, RequestedConnector, Role, Topics,
+    Unvalidated, Worker, WorkerPod,
 };
-use rivven_fsm::topic::Cluster;
-use rivven_fsm::{Cause, Reason};
+use rivven_fsm::facts::{Cluster, Presence};
+use rivven_fsm::status::{Cause, Reason};
 
 use super::state::{ConfigMap, Entries, Entry, File, Flaw, Pipeline, Spec, source};
 use crate::common::values::text;
@@ -24,7 +23,6 @@ use crate::sequences::workers::Workers;
 /// The observation of one spec.
 pub struct View {
     pub observed: Observation,
-    pub findings: Findings,
     pub desired: Option<ConfigMap>,
     pub starts: Starts,
 }
@@ -38,22 +36,21 @@ pub struct Chosen {
 
 impl Pipeline {
     pub fn choose(&self) -> Chosen {
-        let facts = self.facts();
+        let inputs = self.inputs();
         let mut answers = Answers {
             world: self,
-            facts: &facts,
+            inputs: &inputs,
             views: BTreeMap::new(),
             job: None,
             questions: 0,
         };
-        let choice = at_once(check_and_choose(&facts, &mut answers));
+        let choice = at_once(check_and_choose(&inputs, &mut answers));
         let Some(mut view) = answers.views.remove(&choice.in_force.spec) else {
             panic!("the chosen spec was not observed");
         };
         let has_stop = choice.has_stop();
-        choice.report(&mut view.findings.edit);
         let surplus = self.job.as_ref().map(|_| Presence::Surplus { uid: text() });
-        view.findings.edit.job = answers.job.or(surplus).map(|it| (text(), it));
+        view.observed.edit = choice.into_edit(answers.job.or(surplus).map(|it| (text(), it)));
         Chosen {
             view,
             has_stop,
@@ -61,8 +58,8 @@ impl Pipeline {
         }
     }
 
-    fn facts(&self) -> Facts<'_> {
-        let mut facts = Facts {
+    fn inputs(&self) -> Inputs<'_> {
+        let mut inputs = Inputs {
             replicas: self.spec.replicas,
             accepted_replicas: self.accepted().map(|it| it.replicas),
             moves: self.moves(),
@@ -71,7 +68,7 @@ impl Pipeline {
             generation: self.generation,
             confirmed_move: self.confirmed_move,
             disabled_groups: self.disabled.values().map(|it| it.group).collect(),
-            ..Facts::default()
+            ..Inputs::default()
         };
         let deployed = self.deployment.as_ref().map(|it| &it.spec);
         let specs = [Some(&self.spec), self.accepted(), deployed];
@@ -101,9 +98,9 @@ impl Pipeline {
                 connector.may_lack_mask =
                     requested.and(deployed).is_some() && !self.is_deployed_as_recorded();
             }
-            facts.connectors.insert(id.clone(), connector);
+            inputs.connectors.insert(id.clone(), connector);
         }
-        facts
+        inputs
     }
 
     fn worker(&self, desired: Option<&File>) -> Option<Worker> {
@@ -158,7 +155,7 @@ fn runs(file: &File) -> BTreeSet<Connector> {
 
 struct Answers<'a> {
     world: &'a Pipeline,
-    facts: &'a Facts<'a>,
+    inputs: &'a Inputs<'a>,
     views: BTreeMap<choice::Spec, View>,
     job: Option<Presence>,
     questions: u32,
@@ -193,7 +190,8 @@ impl Answers<'_> {
             _ => spec.tls,
         };
         if tls != world.tls.is_served {
-            view.findings
+            view.observed
+                .spec
                 .rollout
                 .certificate
                 .get_or_insert_default()
@@ -217,6 +215,7 @@ impl Answers<'_> {
             .retain(|id, _| selection.replicas > 0 && selection.runs(id));
         let has_worker = !file.spec.connectors.is_empty();
         view.observed
+            .spec
             .placement
             .runs
             .extend(has_worker.then(|| (0, runs(&file))));
@@ -231,9 +230,10 @@ impl Answers<'_> {
         }
         view.starts = Starts::new(
             &stored,
-            self.facts,
+            self.inputs,
             selection,
-            &view.observed,
+            &view.observed.spec.cluster,
+            &view.observed.spec.placement.runs,
             now(),
             world.now,
         );
@@ -323,45 +323,43 @@ impl Checks for Answers<'_> {
         let mut observed = Observation {
             finalizer: true,
             paused: world.is_paused,
-            cluster: world.clusters[spec.cluster].clone(),
+            login: world.login,
             ..Workers::new(selection.replicas, &[]).o
         };
+        observed.spec.cluster = world.clusters[spec.cluster].clone();
         observed
+            .spec
             .requested
             .problems
             .extend(spec.is_invalid.then(text));
         for id in spec.connectors.keys().cloned() {
-            observed.requested.connectors.push(RequestedConnector {
+            observed.spec.requested.connectors.push(RequestedConnector {
+                refusal: selection.refusal(&id),
                 id,
-                refusal: None,
                 completed: false,
             });
         }
-        let mut findings = Findings {
-            login: world.login,
-            ..Findings::default()
-        };
-        findings.edit.unreadable = world.faults.is_worker_secret_unreadable.then(text);
-        selection.report(&mut observed, &mut findings.edit);
+        let of_worker = world.faults.is_worker_secret_unreadable.then(text);
+        observed.spec.unreadable = selection.unreadable().or(of_worker);
+        observed.spec.is_validating = selection.is_validating();
         let mut view = View {
             observed,
-            findings,
             desired: None,
             starts: Starts::default(),
         };
         if selection.is_checked() {
             let desired = self.render(selection, &mut view);
-            view.observed.topics = Topics::Known {
+            view.observed.spec.topics = Topics::Known {
                 missing: Vec::new(),
                 again: Vec::new(),
             };
-            view.observed.objects = world.compare(&desired);
-            view.findings.rollout.needs_offsets = view.starts.may_forget_time();
+            view.observed.spec.objects = world.compare(&desired);
+            view.observed.spec.rollout.needs_offsets = view.starts.may_forget_time();
             view.desired = Some(desired);
         }
         let file = view.desired.as_ref().and_then(|it| it.file.as_ref());
-        view.observed.workers.extend(world.worker(file));
-        let state = SpecState::of(&view.observed, &view.findings);
+        view.observed.spec.workers.extend(world.worker(file));
+        let state = SpecState::of(&view.observed.spec, false);
         self.views.insert(selection.spec, view);
         state
     }

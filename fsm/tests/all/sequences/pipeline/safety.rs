@@ -2,12 +2,13 @@
 
 use chrono::TimeDelta;
 use rivven_fsm::Phase;
-use rivven_fsm::access::Confirmation;
+use rivven_fsm::access::PolicySync;
 use rivven_fsm::connect::{Connector, Object, Role, Step};
-use rivven_fsm::reconcile::{AnyStep, Decision};
+use rivven_fsm::reconcile::Decision;
 
 use super::observe::Chosen;
 use super::state::{BrokerTls, ConfigMap, Entry, Flaw, Pipeline, Spec, source};
+use crate::common::decide::Foreground;
 use crate::sequences::catalog::Property::{
     DrainsBeforeMove, HonestStatus, MasksFailClosed, NewSinceAccepted, PauseStopsWrites,
     RefusalKeepsWorkers, RequestedRuns, StopsTakeEffect, UnreadableChangesNothing, ValidSpec,
@@ -17,7 +18,7 @@ use crate::sequences::run::Checks;
 
 fn deletes_worker(decision: &Decision<Step>) -> bool {
     decision
-        .own_steps()
+        .foreground()
         .any(|it| matches!(it, Step::DeleteWorker { .. }))
 }
 
@@ -46,7 +47,7 @@ impl Pipeline {
         checks.require_if(
             RequestedRuns,
             is_idle && self.spec.replicas > 0,
-            !chosen.has_stop && !chosen.view.findings.edit.is_urgent,
+            !chosen.has_stop && !chosen.view.observed.edit.is_urgent,
         );
 
         // After a drain that was called off, the source has yet to start again.
@@ -75,7 +76,7 @@ impl Pipeline {
     }
 
     fn may_write(&self) -> bool {
-        !self.is_paused && self.login == Confirmation::Confirmed
+        !self.is_paused && self.login == PolicySync::Confirmed
     }
 
     pub fn check_stops(&self, decision: &Decision<Step>, chosen: &Chosen, checks: &mut Checks) {
@@ -84,7 +85,7 @@ impl Pipeline {
         };
         let is_deleted = deletes_worker(decision);
         let is_applied = decision
-            .own_steps()
+            .foreground()
             .any(|it| *it == Step::Apply(Object::Worker(0)));
         let next = match &self.desired {
             _ if is_deleted => None,
@@ -94,14 +95,14 @@ impl Pipeline {
         let replaces_job = decision
             .steps()
             .iter()
-            .any(|it| matches!(it, AnyStep::Common(_)));
+            .any(|it| matches!(it, Step::ValidateConnectors | Step::Job(_)));
         let is_job_running = self
             .job
             .as_ref()
             .is_some_and(|it| !it.has_ended && self.now - it.created < TimeDelta::minutes(3));
         let has_verdict = !replaces_job && !is_job_running;
 
-        let is_urgent = chosen.view.findings.edit.is_urgent;
+        let is_urgent = chosen.view.observed.edit.is_urgent;
         let mut may_stop = self.spec.replicas == 0;
         checks.require_if(StopsTakeEffect, may_stop, is_deleted && is_urgent);
         for (id, running) in &deployed.spec.connectors {

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use chrono::{DateTime, Utc};
-use rivven_fsm::access::Confirmation;
+use rivven_fsm::access::PolicySync;
 use rivven_fsm::connect::choice::{PatternTimes, Starts};
 use rivven_fsm::connect::{Connector, Role, Subscription};
-use rivven_fsm::topic::Cluster;
+use rivven_fsm::facts::Cluster;
 
 use crate::sequences::workers::connector;
 
@@ -134,7 +134,7 @@ pub struct Pipeline {
     pub skips_validation: bool,
     pub clusters: [Cluster; 2],
     pub tls: BrokerTls,
-    pub login: Confirmation,
+    pub login: PolicySync,
     pub faults: Faults,
     pub config_map: Option<ConfigMap>,
     pub deployment: Option<File>,

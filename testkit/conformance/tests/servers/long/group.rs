@@ -8,7 +8,7 @@ use anyhow::{Result, bail, ensure};
 use rivven_conformance::cluster::{AGREE, Cluster};
 use rivven_conformance::process::{Node, TOKEN};
 use rivven_conformance::wait::until;
-use rivven_fsm::cluster::{Answer, Membership};
+use rivven_fsm::facts::{Answer, Membership};
 use rivven_operator::broker::{Access, BrokerAddress, Brokers, Freshness, Inquiry, Member, Token};
 use rivven_test_support::process::host;
 

@@ -9,7 +9,7 @@ use rivven_conformance::checks::CHECKS;
 use rivven_conformance::cluster::{A, AGREE, ALL, B, Cluster, create_topic};
 use rivven_conformance::process::Node;
 use rivven_conformance::wait::until;
-use rivven_fsm::cluster::Membership;
+use rivven_fsm::facts::Membership;
 use rivven_test_support::servers::released_broker;
 use rivven_test_support::wire::append;
 

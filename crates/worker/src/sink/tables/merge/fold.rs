@@ -11,12 +11,10 @@ use super::input::Input;
 use super::run::{Purpose, RunWriter};
 use super::sort::Hashed;
 use super::sort::{Hash, Sorter};
-use super::texts;
 use crate::sink::tables::index::Entry;
 use crate::sink::tables::numeric::Digits;
 use crate::sink::tables::row::{Cell, Operation, Row};
 use crate::sink::tables::schema::Schema;
-use crate::sink::tables::values;
 
 /// How long a removed row is remembered, so that a repeated insert does not bring it back. Three days cover
 /// what a source repeats after a restore from a daily backup.
@@ -69,7 +67,7 @@ impl Output<'_> {
     fn remove(&mut self, hash: &Hash, mut row: Row) -> Result<()> {
         if !row.is_tombstone() {
             row.cells.fill(Cell::Null);
-            row.key = row.key.map(|_| texts::hex(hash));
+            row.key = row.key.map(|_| hex::encode(hash));
             row.offset = None;
             row.published_at = self.now;
         }
@@ -84,7 +82,9 @@ impl Output<'_> {
 fn hash_key(row: &Row) -> Hash {
     let key = row.key.as_deref().unwrap_or_default();
     if row.is_tombstone() {
-        let hash = values::hex(key).and_then(|bytes| bytes.try_into().ok());
+        let hash = hex::decode(key)
+            .ok()
+            .and_then(|bytes| bytes.try_into().ok());
         return hash.unwrap_or_default();
     }
     Sha256::digest(key).into()

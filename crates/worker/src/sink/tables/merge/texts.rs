@@ -1,7 +1,5 @@
 //! Turns what Parquet stores back into text, from which [`values`] gets the same value again.
 
-use std::fmt::Write;
-
 use chrono::{Datelike, NaiveDate};
 
 use crate::column_type::ColumnType;
@@ -24,11 +22,11 @@ pub(super) fn single(scalar: &ColumnType, value: Datum) -> Option<String> {
             let time = format!(" {}{zone}", clock(micros.rem_euclid(MICROS_PER_DAY)));
             date(micros.div_euclid(MICROS_PER_DAY).try_into().ok()?, &time)?
         }
-        (Bytes, Datum::Bytes(bytes)) => format!("\\x{}", hex(&bytes)),
+        (Bytes, Datum::Bytes(bytes)) => format!("\\x{}", hex::encode(bytes)),
         (Uuid, Datum::Bytes(bytes)) => {
             let bytes: [u8; 16] = bytes.try_into().ok()?;
             let groups = [0..4, 4..6, 6..8, 8..10, 10..16];
-            groups.map(|range| hex(&bytes[range])).join("-")
+            groups.map(|range| hex::encode(&bytes[range])).join("-")
         }
         (_, Datum::Boolean(value)) => value.to_string(),
         (_, Datum::Int32(value)) => value.to_string(),
@@ -129,13 +127,6 @@ fn cast(text: &str, from: &ColumnType, to: &ColumnType) -> Option<Datum> {
         (_, Timestamptz) if !text.ends_with("+00") => None,
         _ => values::single(to, text),
     }
-}
-
-pub(super) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::new(), |mut text, byte| {
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
 }
 
 fn decimal(units: i128, scale: u8) -> String {

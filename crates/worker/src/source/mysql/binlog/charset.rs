@@ -101,7 +101,7 @@ impl Charset {
     /// Decodes text. Invalid sequences that servers can store, such as a lone surrogate, become U+FFFD.
     pub(crate) fn decode(&self, bytes: &[u8]) -> String {
         match self {
-            Self::Binary => hexadecimal("\\x", bytes),
+            Self::Binary => binary(bytes),
             Self::Bytes(table) => bytes.iter().map(|byte| table[usize::from(*byte)]).collect(),
             Self::Codes(table) => decode_codes(table, bytes),
             Self::Encoding(encoding) => encoding.decode_without_bom_handling(bytes).0.into_owned(),
@@ -134,13 +134,11 @@ fn decode_codes(table: &HashMap<u64, char>, mut bytes: &[u8]) -> String {
     text
 }
 
-pub(crate) fn hexadecimal(prefix: &str, bytes: &[u8]) -> String {
-    const DIGITS: &[u8; 16] = b"0123456789abcdef";
-    let mut text = String::with_capacity(prefix.len() + 2 * bytes.len());
-    text.push_str(prefix);
-    for byte in bytes {
-        text.push(DIGITS[usize::from(byte >> 4)].into());
-        text.push(DIGITS[usize::from(byte & 15)].into());
-    }
-    text
+/// Returns `\x` and the bytes in hexadecimal. A value can be very large, so its digits are not copied.
+fn binary(bytes: &[u8]) -> String {
+    let mut text = br"\x".to_vec();
+    text.resize(2 + 2 * bytes.len(), 0);
+    // Neither call can fail: the length fits, and the digits are ASCII.
+    let _ = hex::encode_to_slice(bytes, &mut text[2..]);
+    String::from_utf8(text).unwrap_or_default()
 }

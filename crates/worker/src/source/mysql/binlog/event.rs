@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use anyhow::Result;
 
 use super::bytes::{Reader, inflate};
-use super::charset::{Charset, Charsets, hexadecimal};
+use super::charset::{Charset, Charsets};
 use super::effect::Session;
 use super::statement::{self, Statement};
 
@@ -160,9 +160,5 @@ pub(crate) fn prepared(data: &[u8]) -> Result<Option<String>> {
 
 /// Formats an XA transaction ID in the same way as [`Statement::XaEnd`].
 pub(crate) fn xid(global: &[u8], branch: &[u8], format: u64) -> String {
-    format!(
-        "{},{},{format}",
-        hexadecimal("", global),
-        hexadecimal("", branch)
-    )
+    format!("{},{},{format}", hex::encode(global), hex::encode(branch))
 }

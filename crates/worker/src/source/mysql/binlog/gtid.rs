@@ -7,7 +7,6 @@ use anyhow::{Context, Result, ensure};
 use serde::{Deserialize, Serialize};
 
 use super::bytes::Reader;
-use super::charset::hexadecimal;
 
 // The flags of MariaDB's GTID event, under its names.
 const FL_STANDALONE: u8 = 1;
@@ -66,7 +65,7 @@ pub(crate) struct Gtids {
 
 impl Gtid {
     pub(crate) fn of_mysql(uuid: [u8; 16], tag: Option<&str>, number: u64) -> Self {
-        let parts = [0..4, 4..6, 6..8, 8..10, 10..16].map(|part| hexadecimal("", &uuid[part]));
+        let parts = [0..4, 4..6, 6..8, 8..10, 10..16].map(|part| hex::encode(&uuid[part]));
         let tag = tag.map(|tag| format!(":{tag}")).unwrap_or_default();
         Self::Mysql {
             source: parts.join("-") + &tag,

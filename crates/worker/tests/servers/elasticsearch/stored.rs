@@ -1,0 +1,60 @@
+//! Today's sink continues the indices that an earlier sink has filled.
+//!
+//! The worker of release 0.2.0 wrote the documents in `tests/data/0.2.0-search.json` to the stand-in, which keeps
+//! no mappings. Never write them again. Each table has an index, and notes in its index of deleted rows:
+//!
+//! - `shop.copied` had the rows 1 and 2 before a snapshot began with change 10. The sink has stored the rows 3 and 4 of
+//!   that snapshot and its end, but not its row 1, which is in another partition.
+//! - `shop.emptied` was truncated by change 5.
+//! - `shop.keyless` has one change without a key.
+
+use std::collections::BTreeMap;
+
+use rivven_test_support::wait::eventually;
+use serde_json::{Value, json};
+
+use super::Servers;
+use super::snapshots::{insert, marked, truncate};
+use crate::support::process::client;
+
+async fn upload(servers: &Servers) {
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/0.2.0-search.json");
+    let fixture = std::fs::read(path).unwrap();
+    let indices: BTreeMap<String, BTreeMap<String, Value>> =
+        serde_json::from_slice(&fixture).unwrap();
+    for (index, documents) in indices {
+        let mappings = json!({ "mappings": { "properties": { "_rivven": {} } } });
+        servers.put(&index, mappings).await;
+        for (id, document) in documents {
+            let action = json!({ "index": { "_index": index, "_id": id } });
+            let request = client().post(format!("{}/_bulk", servers.url));
+            let response = request.body(format!("{action}\n{document}\n")).send().await;
+            assert!(response.unwrap().status().is_success());
+        }
+    }
+}
+
+#[tokio::test]
+async fn stored_notes_finish_a_snapshot_and_decide_what_later_changes_do() {
+    let servers = Servers::with_stand_in().await;
+    upload(&servers).await;
+    assert_eq!(servers.ids("stored-copied").await, "1234");
+
+    servers.broker.create("stored", 2).await;
+    let records = vec![
+        marked(insert("shop.copied", 1, 11), 10),
+        insert("shop.emptied", 1, 4),
+        insert("shop.emptied", 2, 6),
+        truncate("shop.keyless", 20),
+    ];
+    servers.publish("stored", 1, records).await;
+    let sink = servers.sink("stored", "stored-{table}");
+    let _worker = servers.deliver(&sink).await;
+    eventually("the deferred truncate", async || {
+        servers.ids("stored-copied").await == "134"
+    })
+    .await;
+    assert_eq!(servers.ids("stored-emptied").await, "2");
+    // The truncate of a table without a key is a document of its own.
+    assert_eq!(servers.documents("stored-keyless").await.len(), 2);
+}

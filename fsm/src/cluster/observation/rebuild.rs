@@ -1,0 +1,108 @@
+//! The rebuild of a single broker's lost volume from its backup.
+
+use std::time::Duration;
+
+use chrono::{DateTime, Utc};
+use serde::{Deserialize, Serialize};
+
+use super::node::FailedNode;
+use crate::facts::Claim;
+
+/// The name of a volume that does not exist. A StatefulSet recreates a deleted claim at once. With this
+/// name in the template, the new claim is a placeholder that never binds, so no empty broker starts.
+pub const NO_VOLUME: &str = "rivven-awaiting-rebuild";
+
+pub fn is_placeholder(claim: &Claim) -> bool {
+    claim.ours && !claim.bound && claim.volume.as_deref() == Some(NO_VOLUME)
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mode {
+    OnRequest,
+    /// The rebuild starts when the claim has been missing for this long.
+    Automatic(Duration),
+}
+
+/// The progress of a rebuild, which is recorded on the cluster.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "stage")]
+pub enum Stage {
+    #[default]
+    Off,
+    /// The cluster has had a volume, so its StatefulSet may create only placeholder claims, which never
+    /// bind.
+    Protected,
+    /// The claim is gone, its volume is blank, or the only node that reaches its volume is dead.
+    Lost { since: DateTime<Utc> },
+    /// `bytes` is the size of the lost volume, which may have grown beyond the spec.
+    Rebuilding { since: DateTime<Utc>, bytes: u64 },
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[allow(clippy::struct_excessive_bools, reason = "independent context")]
+pub struct Rebuild {
+    /// `None` for clustered brokers, whose volumes have other copies.
+    pub mode: Option<Mode>,
+    pub stage: Stage,
+    /// A user has set the annotation `rivven.io/rebuild`.
+    pub requested: bool,
+    /// The claim template of the live StatefulSet names [`NO_VOLUME`].
+    pub creates_placeholders: bool,
+    /// Why the backup cannot be used.
+    pub backup_problem: Option<String>,
+    /// The problem is only that the backup does not exist or has not succeeded, as right after both were applied.
+    pub awaits_backup: bool,
+    /// What a rebuild from the backup would not bring back.
+    pub shortfalls: Vec<String>,
+    /// A pod may still add records to the archive.
+    pub backup_running: bool,
+    /// The delay after which the volume of a dead node is rebuilt. `None` without `onNodeLoss`.
+    pub on_node_loss: Option<Duration>,
+    /// `None` while the node works, and also if it cannot be read.
+    pub failed_node: Option<FailedNode>,
+    /// Why the node or the volume cannot be read.
+    pub unreadable_node: Option<String>,
+    /// The name of the RivvenBackup, for messages. It is empty if the cluster has none, or a person must choose one.
+    pub backup: String,
+    /// The size of the volume, as it is recorded with the stage.
+    pub recorded_bytes: Option<u64>,
+    /// The size that the volume has now, if that is another.
+    pub unrecorded_bytes: Option<u64>,
+    /// The pod starts no broker, because its volume is blank.
+    pub is_blank: bool,
+    /// No broker has served from the volume, and nothing was restored to it or adopted with it.
+    pub is_unused: bool,
+    /// The id of the loss after which a person has allowed an empty broker.
+    pub confirmed_loss: Option<String>,
+    /// Why Kubernetes refuses the StatefulSet that creates placeholders.
+    pub refused_replacement: Option<String>,
+}
+
+impl Rebuild {
+    /// The last known size of the volume.
+    pub fn volume_bytes(&self) -> Option<u64> {
+        self.unrecorded_bytes.or(self.recorded_bytes)
+    }
+}
+
+impl Stage {
+    /// The id that confirms this loss, and no later one.
+    pub(crate) fn loss_id(self) -> Option<String> {
+        match self {
+            Self::Lost { since } | Self::Rebuilding { since, .. } => {
+                Some(since.format("%Y%m%dT%H%M%SZ").to_string())
+            }
+            Self::Off | Self::Protected => None,
+        }
+    }
+
+    /// Whether backups are suspended, so that the archive stays as it is.
+    pub const fn suspends_backups(self) -> bool {
+        matches!(self, Self::Rebuilding { .. })
+    }
+
+    /// Whether the backup archive is the only copy of the records, so that it must not be pruned.
+    pub const fn lacks_volume(self) -> bool {
+        matches!(self, Self::Lost { .. } | Self::Rebuilding { .. })
+    }
+}

@@ -76,7 +76,7 @@ jobs:
       - uses: actions/checkout@d23441a48e516b6c34aea4fa41551a30e30af803 # v6.1.0
         with:
           persist-credentials: false
-          fetch-depth: 0 # the suite `packages` fetches from this clone, and `serial` and `broker` build the last release
+          fetch-depth: 0 # the suite `serial` builds the last release
       - uses: ./.github/actions/prepare
       - run: sudo env "PATH=$PATH" "HOME=$HOME" cargo xtask test --long ${{ matrix.suite }} --depth "$DEPTH"
         env:

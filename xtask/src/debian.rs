@@ -20,7 +20,7 @@ pub(crate) const FOR_CLUSTER: &[&str] = &[
     "xfsprogs",
 ];
 pub(crate) const FOR_PIPELINES: &[&str] = &[POSTGRESQL, "python3-venv"];
-pub(crate) const FOR_TESTS: &[&str] = &["curl", "e2fsprogs", "strace"];
+pub(crate) const FOR_TESTS: &[&str] = &["curl", "e2fsprogs", "jq", "strace", "time"];
 pub(crate) const FOR_SYSTEMS: &[&str] = &["debian-archive-keyring", "debootstrap"];
 pub(crate) const FOR_MACHINES: &[&str] = &["e2fsprogs", "qemu-system-x86"];
 pub(crate) const FOR_IMAGE: &[&str] = &["buildah"];

@@ -84,6 +84,9 @@ enum Task {
         /// Runs nothing, and prints the results so far.
         #[arg(long)]
         show: bool,
+        /// Runs only the parts whose name in the table contains this.
+        #[arg(long, conflicts_with = "show")]
+        only: Option<String>,
     },
     /// Compiles the tools that the long suites on Kubernetes need. `check-release` calls this.
     #[command(hide = true)]
@@ -248,7 +251,7 @@ fn run(task: Task) -> Result<()> {
             test::run(only.as_deref(), long)
         }
         Task::CheckRelease { show: true, .. } => test::release_check::show(),
-        Task::CheckRelease { again, .. } => test::release_check::run(again),
+        Task::CheckRelease { again, only, .. } => test::release_check::run(again, only.as_deref()),
         Task::LongTools => tools::for_long_suites(),
         Task::Guards { name } => guards::run(name.as_deref()),
         Task::Mutants { sample, size, only } => mutants::run(sample, size, &only),

@@ -1,6 +1,7 @@
 //! Runs tests in groups called parts, one after the other, and prints one summary at the end. A part
 //! that cannot run fails instead of being skipped.
 
+mod campaigns;
 mod checks;
 pub(crate) mod end_to_end;
 mod mode;

@@ -1,7 +1,6 @@
 //! Installs what a bare machine lacks: Debian packages, Kubernetes' programs, and the released
 //! broker from its published crate. Each is built once, and cached by its inputs.
 
-use std::fmt::Write;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
@@ -626,14 +625,7 @@ pub(crate) fn digest(parts: &[&[u8]]) -> String {
         hasher.update(part);
         hasher.update([0]);
     }
-    hasher
-        .finalize()
-        .iter()
-        .take(10)
-        .fold(String::new(), |mut hex, byte| {
-            let _ = write!(hex, "{byte:02x}");
-            hex
-        })
+    hex::encode(&hasher.finalize()[..10])
 }
 
 /// The hash of a file's content.

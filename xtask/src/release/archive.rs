@@ -1,6 +1,5 @@
 //! Reproducible archives, which record no owner, host or time.
 
-use std::fmt::Write as _;
 use std::io::{Read, Write};
 
 use anyhow::Result;
@@ -55,10 +54,5 @@ pub(super) fn untar(content: impl Read) -> Result<Vec<File>> {
 }
 
 pub(super) fn sha256(content: &[u8]) -> String {
-    Sha256::digest(content)
-        .iter()
-        .fold(String::new(), |mut hex, byte| {
-            let _ = write!(hex, "{byte:02x}");
-            hex
-        })
+    hex::encode(Sha256::digest(content))
 }

@@ -7,6 +7,7 @@ use std::process::Stdio;
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
+use super::campaigns::Campaigns;
 use crate::progress::step;
 use crate::shell::{Run, program};
 use crate::{checkout, paths};
@@ -38,6 +39,8 @@ pub(crate) struct Program {
     source: PathBuf,
     /// It is empty until the program is built.
     file: PathBuf,
+    /// They are unknown until the program is built.
+    campaigns: Option<Campaigns>,
 }
 
 pub(crate) fn all() -> Result<Vec<Program>> {
@@ -67,6 +70,7 @@ pub(crate) fn all() -> Result<Vec<Program>> {
                 source: text(&target["src_path"]).into(),
                 package: folder.clone(),
                 file: PathBuf::new(),
+                campaigns: None,
                 name,
                 needs,
             });
@@ -110,6 +114,7 @@ pub(crate) fn build(
         });
         let file = message.and_then(|it| it["executable"].as_str());
         program.file = file.context("cargo has built no test program")?.into();
+        program.campaigns = Some(Campaigns::of(&program.source)?);
     }
     Ok(programs)
 }
@@ -125,6 +130,11 @@ impl Program {
         let folder = self.source.parent().unwrap_or(&self.package);
         let mut words = part.split(':').filter(|word| !word.is_empty());
         words.all(|word| word == "tests" || declares(folder, word))
+    }
+
+    /// Whether the size of this test depends on the depth.
+    pub(super) fn is_campaign(&self, test: &str) -> bool {
+        self.campaigns.as_ref().is_none_or(|it| it.contains(test))
     }
 
     /// Returns the names of its tests.

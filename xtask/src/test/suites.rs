@@ -7,7 +7,7 @@ use clap::ValueEnum;
 
 use super::end_to_end::{self, ALONE, CLUSTER, SOAK, on_new_cluster};
 use super::mode::{Depth, EXACT_BOUNDS, Mode, SEED, seed};
-use super::programs::{self, Needs, Program, is_in_module};
+use super::programs::{self, Needs, Program, is_in_module, is_long};
 use super::tally::{ONE, Part, Tally};
 use super::{optional, selection, systems};
 use crate::{checkout, debian, guards, quick_start, tools};
@@ -22,7 +22,7 @@ const ON_MARIADB: Selection = Selection::Database(["mysql", "mariadb"]);
 /// The tests that one part of a suite runs.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Selection {
-    /// Those for which [`Suite::of`] names this suite.
+    /// The long tests and the campaigns for which [`Suite::of`] names this suite.
     Of(Suite),
     /// The worker's tests whose name contains one of these words.
     Database([&'static str; 2]),
@@ -49,7 +49,9 @@ impl Selection {
 
     fn has_test(self, program: &Program, test: &str) -> bool {
         match self {
-            Self::Of(suite) => Suite::of(program, test) == suite,
+            Self::Of(suite) => {
+                Suite::of(program, test) == suite && (is_long(test) || program.is_campaign(test))
+            }
             // The benchmarks take longest, and measure the worker, not the database's version.
             Self::Database(words) => {
                 words.iter().any(|word| test.contains(word))
@@ -81,7 +83,7 @@ impl Selection {
 
 /// Prints how many tests each suite selects, part by part. Fails if a selection is empty.
 pub(super) fn list(programs: &[Program]) -> Result<()> {
-    println!("\n{:<20} selected tests, short and long", "suite");
+    println!("\n{:<20} selected tests", "suite");
     for suite in Suite::each() {
         let mut counts = Vec::new();
         for selection in suite.selections() {
@@ -121,7 +123,7 @@ pub(crate) enum Suite {
     Machines,
     /// The quick start with the image from the Dockerfile.
     Image,
-    /// The quick start with the programs that cargo installs from their packages, and from git.
+    /// The quick start with the programs that cargo installs from the checkout.
     Packages,
     /// The tight bounds on time, rates and memory, without Kubernetes. It needs an idle machine.
     Benchmarks,
@@ -233,10 +235,9 @@ impl Suite {
                 let archive = systems::image_from_dockerfile()?;
                 on_new_cluster(|| systems::quick_start_with(&archive, CLUSTER).map(|()| ONE))
             })],
-            Self::Packages => vec![
-                ("installed from crates", || installed_from("crates")),
-                ("installed from git", || installed_from("git")),
-            ],
+            Self::Packages => vec![("cargo install", || {
+                on_new_cluster(|| systems::quick_start_after_install(CLUSTER).map(|()| ONE))
+            })],
             Self::Benchmarks => vec![
                 ("bounds without a cluster", || bounds(Selection::Bounds)),
                 ("benchmark of sources", || {
@@ -268,10 +269,6 @@ impl Suite {
             _ => Vec::new(),
         }
     }
-}
-
-fn installed_from(source: &str) -> Result<Tally> {
-    on_new_cluster(|| systems::quick_start_from(source, CLUSTER).map(|()| ONE))
 }
 
 /// Runs tests of the worker on another version of their database.

@@ -74,16 +74,11 @@ pub(super) fn quick_start_with(archive: &Path, cluster: Cluster) -> Result<()> {
     quick_start::test(cluster)
 }
 
-/// Installs the shipped programs from a `source` of `packages.sh`, and runs the quick start with them.
-pub(super) fn quick_start_from(source: &str, cluster: Cluster) -> Result<()> {
-    let root = paths::cache()?.join("packages").join(source);
-    let install = script("packages.sh")?
-        .arg(source)
-        .arg(&root)
-        .args(checkout::shipped());
-    step(&format!("installing the programs from {source}"), || {
-        install.followed()
-    })?;
+/// Installs the shipped programs as the manual does, and runs the quick start with them.
+pub(super) fn quick_start_after_install(cluster: Cluster) -> Result<()> {
+    let root = paths::cache()?.join("packages/installed");
+    let install = script("packages.sh")?.arg(&root).args(checkout::shipped());
+    step("installing the programs", || install.followed())?;
     cluster.up_without_operator(&[])?;
     cluster.load_operator(&root.join("bin/rivven-operator"))?;
     quick_start::test(cluster)?;

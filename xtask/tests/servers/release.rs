@@ -432,40 +432,13 @@ fn the_dockerfile_names_the_pinned_compiler() {
 }
 
 #[test]
-fn published_crates_can_be_packaged() {
-    let root = root();
-    let cargo = |arguments: &str| {
-        let mut cargo = Command::new("cargo");
-        cargo.current_dir(root).args(arguments.split(' '));
-        cargo
-    };
-    let metadata = printed(&mut cargo("metadata --quiet --no-deps --format-version 1"));
+fn no_crate_can_be_published() {
+    let arguments = "metadata --quiet --no-deps --format-version 1".split(' ');
+    let metadata = printed(Command::new("cargo").current_dir(root()).args(arguments));
     let metadata: Value = serde_json::from_str(&metadata).unwrap();
-    let mut shipped = Vec::new();
     for package in metadata["packages"].as_array().unwrap() {
-        let name = package["name"].as_str().unwrap();
-        let manifest = Path::new(package["manifest_path"].as_str().unwrap());
-        let is_in = |folder| manifest.starts_with(root.join(folder));
-        let is_shipped = !is_in("tests") && !is_in("testkit") && !is_in("xtask");
-        assert_eq!(package["publish"].is_null(), is_shipped, "{name}");
-        shipped.extend(is_shipped.then_some(name));
-    }
-
-    let out = new("package");
-    // Cargo writes no lock file for a crate that depends on an unpublished one, as test crates do.
-    for crates in [
-        "--workspace --exclude-lockfile",
-        &format!("-p {}", shipped.join(" -p ")),
-    ] {
-        let package = format!("package {crates} --locked --no-verify --allow-dirty --target-dir");
-        printed(cargo(&package).arg(&out));
-    }
-    let license = fs::read_to_string(root.join("LICENSE")).unwrap();
-    for name in shipped {
-        let mut tar = Command::new("tar");
-        tar.arg("-xOzf")
-            .arg(out.join(format!("package/{name}-{VERSION}.crate")))
-            .arg(format!("{name}-{VERSION}/LICENSE"));
-        assert_eq!(printed(&mut tar), license, "{name}");
+        // Cargo reports `publish = false` as an empty list of registries.
+        let registries = package["publish"].as_array();
+        assert!(registries.is_some_and(Vec::is_empty), "{}", package["name"]);
     }
 }

@@ -77,7 +77,7 @@ impl Check {
     }
 }
 
-pub(crate) fn run(again: bool) -> Result<()> {
+pub(crate) fn run(again: bool, only: Option<&str>) -> Result<()> {
     Depth::Release.select();
     let commit = clean_commit()?;
     let mut results = saved_results()?;
@@ -85,9 +85,13 @@ pub(crate) fn run(again: bool) -> Result<()> {
         results.clear()?;
     }
     let mut due = Check::all();
+    due.retain(|check| check.name().contains(only.unwrap_or_default()));
+    ensure!(!due.is_empty(), "no part has such a name");
     due.retain(|check| check.is_due(&results));
     let mut long_tools = build_long_tools(&due)?;
-    build(&due)?;
+    if only.is_none() {
+        build(&due)?;
+    }
     for check in due {
         // Otherwise the suite would build the same tool into the same file.
         if check.needs_long_tools() {
@@ -185,7 +189,14 @@ fn table(checks: &[Check], results: &Results) -> String {
     };
     let head =
         "| Part | Result | Commit | Passed | Failed | Seconds |\n|---|---|---|---|---|---|\n";
-    head.to_owned() + &checks.iter().map(row).collect::<String>()
+    let outcomes = || checks.iter().filter_map(|it| results.get(&it.name()));
+    let sum = format!(
+        "| Sum | | | {} | {} | {} |\n",
+        outcomes().map(|it| it.passed).sum::<usize>(),
+        outcomes().map(|it| it.failed).sum::<usize>(),
+        outcomes().map(|it| it.seconds).sum::<u64>(),
+    );
+    head.to_owned() + &checks.iter().map(row).collect::<String>() + &sum
 }
 
 #[cfg(test)]
@@ -237,6 +248,7 @@ mod tests {
             assert!(table.contains(&format!("| {name} | {cells} |")), "{table}");
         }
         assert!(table.contains("| machines: stock Debian 12 | not run, because"));
+        assert!(table.ends_with("| Sum | | | 21 | 1 | 0 |\n"), "{table}");
 
         for name in &all[1..] {
             results

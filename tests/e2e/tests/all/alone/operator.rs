@@ -74,11 +74,17 @@ mod long {
                 with.push(ready.duration_since(began));
 
                 // The baseline: the same StatefulSet under another name, without the operator.
-                let set = place.get::<StatefulSet>(&format!("rivven-{name}")).await?;
+                // The operator replaces it at about this time.
+                let set_name = format!("rivven-{name}");
+                let set = wait::until("the StatefulSet", || place.find::<StatefulSet>(&set_name));
+                let set = set.await?;
                 let text = serde_json::to_string(
                     &json!({ "metadata": { "name": format!("rivven-b{name}") }, "spec": set.spec }),
                 )?;
+                // The operator keeps a second start from getting a new volume, but this is the copy's first start.
+                let text = text.replace("RIVVEN_EXPECTS_RECORDS_FILE", "UNUSED");
                 let mut bare: Value = serde_json::from_str(&text)?;
+                bare["spec"]["volumeClaimTemplates"][0]["spec"]["volumeName"].take();
                 for pointer in [
                     "/spec/selector/matchLabels",
                     "/spec/template/metadata/labels",

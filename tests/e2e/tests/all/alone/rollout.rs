@@ -318,7 +318,7 @@ mod long {
                 (
                     json!({ "version": "0.0.9" }),
                     json!({ "version": "0.1.0" }),
-                    "BrokerCannotCluster",
+                    "DowngradeRefused",
                 ),
                 (
                     json!({ "version": "0.4.0" }),

@@ -171,8 +171,8 @@ fn objections(object: &Value) -> Vec<String> {
                 serde_json::from_value(object.clone()).expect("what is accepted can be read");
             let requested = cluster.spec.requested(&cluster.name_any());
             let capabilities = capabilities(&cluster.spec.version);
-            let candidate = cluster::Candidate::first(requested, capabilities);
-            cluster::admit(&candidate)
+            let candidate = cluster::admission::Candidate::first(requested, capabilities);
+            cluster::admission::admit(&candidate)
                 .refusals()
                 .iter()
                 .map(|refusal| format!("{:?}: {}", refusal.reason, refusal.message))

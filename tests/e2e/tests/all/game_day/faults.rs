@@ -100,11 +100,8 @@ async fn deleted_topic(it: &Installation<'_>, person: &Person<'_>, saved: &Recor
         .run("kubectl wait rivventopic/main-orders --for=condition=Ready --timeout=3m")
         .await?;
     person.run(&restore.replace("TIME", &time)).await?;
-    let deleted = it.acknowledged();
     drop(stopped);
-    it.has_records(saved).await?;
-    it.deleted.replace(deleted);
-    Ok(())
+    it.has_records(saved).await.map(drop)
 }
 
 /// The volume would go with its claim, and the first command is interrupted.
@@ -122,7 +119,8 @@ async fn deleted_claim(it: &Installation<'_>, person: &Person<'_>) -> Result<Rec
     ensure!(again == advised && it.place.pods("main").await?.is_empty());
     let [of_page] = page("A volume claim was deleted")?;
     let outcome = finish(person, &again, &of_page).await?;
-    ensure!(outcome.contains("readable again") != it.deleted.borrow().is_empty());
+    // The proxy keeps the records of a deleted topic from returning.
+    ensure!(!outcome.contains("readable again"), "{outcome}");
     Ok(it.acknowledged())
 }
 

@@ -30,8 +30,6 @@ pub struct Installation<'a> {
     pub producer: Mutex<()>,
     /// The records that the broker has had or acknowledged since the last recovery.
     acknowledged: RefCell<Records>,
-    /// The records of a deleted topic. The broker keeps its last segment, so they can return beside restored copies.
-    pub deleted: RefCell<Records>,
     database: Postgres,
     minio: String,
 }
@@ -46,7 +44,6 @@ impl<'a> Installation<'a> {
             place,
             producer: Mutex::default(),
             acknowledged: RefCell::default(),
-            deleted: RefCell::default(),
             database,
             minio,
         };
@@ -176,10 +173,8 @@ impl<'a> Installation<'a> {
             .filter(|it| it.starts_with("order-"))
             .collect();
         let present: Records = read.iter().map(ToString::to_string).collect();
-        let deleted = self.deleted.borrow();
-        let others = read.iter().filter(|it| !deleted.contains(**it));
         ensure!(
-            others.count() == present.difference(&deleted).count(),
+            read.len() == present.len(),
             "a record is repeated: {printed}"
         );
         ensure!(
@@ -187,9 +182,7 @@ impl<'a> Installation<'a> {
             "missing: {:?}",
             expected - &present
         );
-        // The backup does not save a deleted record that has returned.
-        let returned = &*deleted - expected;
-        self.acknowledged.replace(&present - &returned);
+        self.acknowledged.replace(present.clone());
         Ok(present)
     }
 

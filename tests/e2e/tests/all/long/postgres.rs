@@ -230,7 +230,7 @@ async fn a_webhook_publishes_through_its_service(place: &Place) -> Result<()> {
 }
 
 /// If this test fails because the worker streams changes, a release has fixed the crash of 0.0.22.
-/// Then allow that release in `translate::check_source`, and run the test above with it.
+/// Then allow that release in `checks::check_source`, and run the test above with it.
 #[tokio::test]
 async fn the_released_worker_crashes_on_postgres_and_is_refused() -> Result<()> {
     let (place, database) = setting("postgres").await?;

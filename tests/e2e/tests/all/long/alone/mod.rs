@@ -1,6 +1,7 @@
 //! Long tests that run one at a time, as those of [`crate::alone`] do.
 
 mod applications;
+mod commands;
 mod formation;
 mod hostile;
 mod many;

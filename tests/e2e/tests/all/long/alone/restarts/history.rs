@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 
 #[derive(Clone, Default)]
-pub(super) struct History(Arc<Mutex<State>>);
+pub struct History(Arc<Mutex<State>>);
 
 #[derive(Default)]
 struct State {
@@ -21,7 +21,7 @@ impl History {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn add(&self, name: &str, value: &str) {
+    pub fn add(&self, name: &str, value: &str) {
         let record = (Instant::now(), value.to_owned());
         self.lock()
             .records
@@ -31,27 +31,27 @@ impl History {
     }
 
     /// Runs `work`, and records its error.
-    pub(super) async fn watch(self, name: &str, work: impl Future<Output = Result<()>>) {
+    pub async fn watch(self, name: &str, work: impl Future<Output = Result<()>>) {
         if let Err(error) = work.await {
             self.lock().failures.push(format!("{name}: {error:#}"));
         }
     }
 
     /// Fails if anything has failed so far.
-    pub(super) fn check(&self) -> Result<()> {
+    pub fn check(&self) -> Result<()> {
         let failures = self.lock().failures.join("\n");
         ensure!(failures.is_empty(), "{failures}");
         Ok(())
     }
 
-    pub(super) fn values(&self, names: &[&str]) -> BTreeSet<String> {
+    pub fn values(&self, names: &[&str]) -> BTreeSet<String> {
         let state = self.lock();
         let records = names.iter().filter_map(|name| state.records.get(*name));
         records.flatten().map(|(_, value)| value.clone()).collect()
     }
 
     /// The time that an application has waited for each of its records after `since`.
-    pub(super) fn pauses(&self, name: &str, since: Instant) -> Vec<Duration> {
+    pub fn pauses(&self, name: &str, since: Instant) -> Vec<Duration> {
         let state = self.lock();
         let pairs = state
             .records

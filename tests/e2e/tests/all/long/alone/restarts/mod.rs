@@ -2,7 +2,6 @@
 
 mod applications;
 mod benchmark;
-mod history;
-mod tunnel;
-mod upgrade;
+pub(super) mod history;
+pub(super) mod tunnel;
 mod with_python_client;

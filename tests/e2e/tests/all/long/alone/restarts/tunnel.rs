@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 use super::history::History;
 
 /// Forwards each connection by itself. `kubectl port-forward` would end all when a client resets one.
-pub(super) async fn serve(
+pub async fn serve(
     listener: TcpListener,
     pods: Api<Pod>,
     pod: String,

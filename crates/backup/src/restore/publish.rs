@@ -96,16 +96,14 @@ pub(crate) async fn restore(
     dry_run: bool,
 ) -> Result<Published> {
     // Not from the list of topics, in which one that the login may not see would pass for absent.
-    let mut existing = Vec::new();
-    for name in chosen.topics.keys() {
+    let (mut known, mut new) = (Vec::new(), Vec::new());
+    for (name, topic) in &chosen.topics {
         if broker.has_topic(name).await? {
-            existing.push(name);
+            known.push((name, topic));
+        } else {
+            new.push((name, topic));
         }
     }
-    let (known, new): (Vec<_>, Vec<_>) = chosen
-        .topics
-        .iter()
-        .partition(|(name, _)| existing.contains(name));
     settle(broker, &known).await?;
     let mut places = look(broker, source, &known).await?;
     let mut published = Published {

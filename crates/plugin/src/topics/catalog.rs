@@ -1,7 +1,7 @@
 //! Looks up topics and groups. The error for an unknown name lists the existing ones.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use anyhow::{Result, anyhow, bail};
@@ -48,13 +48,35 @@ pub async fn logs(broker: &mut Broker) -> Result<Logs> {
     for topic in topics {
         let mut ranges = listed.remove(&topic).unwrap_or_default();
         if ranges.is_empty() {
-            for partition in partitions(broker, &topic, None).await? {
-                ranges.push(bounds(broker, &partition).await?);
-            }
+            ranges = ranges_of(broker, &topic).await?;
         }
         logs.insert(topic, ranges);
     }
     Ok(logs)
+}
+
+/// The offsets of the topics that these groups read. The broker keeps the commits of deleted topics, which are left out.
+pub async fn logs_read_by<'a>(
+    broker: &mut Broker,
+    groups: impl IntoIterator<Item = &'a Commits>,
+) -> Result<Logs> {
+    let read: BTreeSet<_> = groups.into_iter().flat_map(Commits::keys).collect();
+    let mut logs = Logs::new();
+    for topic in broker.topics().await? {
+        if read.contains(&topic) {
+            let ranges = ranges_of(broker, &topic).await?;
+            logs.insert(topic, ranges);
+        }
+    }
+    Ok(logs)
+}
+
+async fn ranges_of(broker: &mut Broker, topic: &str) -> Result<Vec<Range<u64>>> {
+    let mut ranges = Vec::new();
+    for partition in partitions(broker, topic, None).await? {
+        ranges.push(bounds(broker, &partition).await?);
+    }
+    Ok(ranges)
 }
 
 /// Returns `None` if the broker has no dashboard, or if the caller may not read the cluster's token.
@@ -195,20 +217,22 @@ pub async fn offsets(broker: &mut Broker, group: &str) -> Result<Commits> {
         .collect())
 }
 
-/// Every partition of the topics in `offsets`. The broker keeps the offsets of deleted topics, which are left out.
-pub async fn standings(broker: &mut Broker, offsets: &Commits) -> Result<Vec<Standing>> {
-    let topics = broker.topics().await?;
+/// Where a group stands in every partition of its topics. `logs` is the result of [`logs_read_by`].
+pub fn standings(logs: &Logs, commits: &Commits) -> Vec<Standing> {
     let mut standings = Vec::new();
-    for (topic, offsets) in offsets.iter().filter(|(topic, _)| topics.contains(topic)) {
-        for partition in partitions(broker, topic, None).await? {
+    for (topic, offsets) in commits {
+        for (index, bounds) in (0..).zip(logs.get(topic).into_iter().flatten()) {
             standings.push(Standing {
-                committed: offsets.get(&partition.index).copied(),
-                bounds: bounds(broker, &partition).await?,
-                partition,
+                partition: Partition {
+                    topic: topic.clone(),
+                    index,
+                },
+                committed: offsets.get(&index).copied(),
+                bounds: bounds.clone(),
             });
         }
     }
-    Ok(standings)
+    standings
 }
 
 fn unknown(broker: &Broker, kind: &str, name: &str, mut others: Vec<String>) -> anyhow::Error {

@@ -36,9 +36,8 @@ pub async fn run(args: &DeleteGroupArgs, target: &Target) -> Result<ExitCode> {
     catalog::groups(broker, Some(group)).await?;
     let sinks = Sinks::none(&broker.transport.access, group).await?;
     let offsets = catalog::offsets(broker, group).await?;
-    text::print(&groups::table(
-        &groups::rows(broker, group, &offsets).await?,
-    ))?;
+    let logs = catalog::logs_read_by(broker, [&offsets]).await?;
+    text::print(&groups::table(&groups::rows(&logs, group, &offsets)))?;
     say(
         "\nThese offsets are deleted, and the records stay. A consumer that returns begins as a new one, so it repeats or skips records.",
     )?;

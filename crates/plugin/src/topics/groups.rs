@@ -4,12 +4,12 @@ use std::process::ExitCode;
 
 use anyhow::Result;
 use clap::Args;
-use rivven_fsm::lag::{self, Commits};
+use rivven_fsm::lag::{self, Commits, Logs};
 use serde::Serialize;
 
 use super::access::AccessArgs;
 use super::catalog::{self, Standing};
-use super::tunnel::{self, Broker, Purpose};
+use super::tunnel::{self, Purpose};
 use crate::args::Format;
 use crate::server::{Error, Target};
 use crate::text::{self, Cell, plain};
@@ -42,10 +42,12 @@ pub struct Row {
 /// Prints a row for each group and partition.
 pub async fn run(args: &GroupsArgs, target: &Target) -> Result<ExitCode> {
     let mut broker = tunnel::connect(&args.access, target, Purpose::Read).await?;
-    let mut rows = Vec::new();
-    for (group, commits) in catalog::commits(&mut broker, args.group.as_deref()).await? {
-        rows.extend(self::rows(&mut broker, &group, &commits).await?);
-    }
+    let groups = catalog::commits(&mut broker, args.group.as_deref()).await?;
+    let logs = catalog::logs_read_by(&mut broker, groups.values()).await?;
+    let rows: Vec<_> = groups
+        .iter()
+        .flat_map(|(group, commits)| rows(&logs, group, commits))
+        .collect();
     let shown = match args.output {
         Some(Format::Json) => text::json(&rows)?,
         None if rows.is_empty() => {
@@ -57,7 +59,7 @@ pub async fn run(args: &GroupsArgs, target: &Target) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-pub async fn rows(broker: &mut Broker, group: &str, commits: &Commits) -> Result<Vec<Row>> {
+pub fn rows(logs: &Logs, group: &str, commits: &Commits) -> Vec<Row> {
     let row = |it: Standing| Row {
         group: group.to_owned(),
         topic: it.partition.topic,
@@ -70,11 +72,10 @@ pub async fn rows(broker: &mut Broker, group: &str, commits: &Commits) -> Result
             .committed
             .map_or(0, |offset| it.bounds.start.saturating_sub(offset)),
     };
-    Ok(catalog::standings(broker, commits)
-        .await?
+    catalog::standings(logs, commits)
         .into_iter()
         .map(row)
-        .collect())
+        .collect()
 }
 
 pub fn table(rows: &[Row]) -> String {

@@ -126,8 +126,9 @@ async fn plan(broker: &mut Broker, args: &RewindArgs, offsets: &Commits) -> Resu
         catalog::partitions(broker, topic, None).await?;
         offsets.entry(topic.clone()).or_default();
     }
+    let logs = catalog::logs_read_by(broker, [&offsets]).await?;
     let mut moves = Vec::new();
-    for from in catalog::standings(broker, &offsets).await? {
+    for from in catalog::standings(&logs, &offsets) {
         if (args.topics.is_empty() || args.topics.contains(&from.partition.topic))
             && args
                 .partition

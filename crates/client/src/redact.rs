@@ -70,12 +70,13 @@ pub fn without_logins(text: &str) -> String {
 /// The text without the secrets of the forms `name=value`, `name: value` and `Bearer value`.
 ///
 /// Messages also put a colon before their cause, so only a [certain](Certainty::Certain) word hides what follows a
-/// colon.
+/// colon. A broker's error code, such as `TOPIC_AUTHORIZATION_FAILED`, names no secret.
 pub fn without_named_secrets(text: &str) -> String {
     let mut hide_next = false;
     let words = text.split(' ').map(|word| {
         let is_value = hide_next && !word.is_empty() && !word.eq_ignore_ascii_case("bearer");
-        let is_name = secret_words::anywhere(word) == Some(Certainty::Certain);
+        let is_error_code = word.ends_with("_FAILED:");
+        let is_name = !is_error_code && secret_words::anywhere(word) == Some(Certainty::Certain);
         let name_length = word.find(['=', ':']).map(|at| at + 1);
         hide_next = match name_length {
             Some(length) => is_name && length == word.len(),
@@ -304,6 +305,7 @@ mod tests {
             "sort_key=created_at primary_key=\"id\" key=42 key=",
             "topologyKey=kubernetes.io/hostname passive=true",
             "headers: expected a map",
+            "TOPIC_AUTHORIZATION_FAILED: user app may not Read topic orders",
         ] {
             assert_eq!(without_named_secrets(text), text);
         }

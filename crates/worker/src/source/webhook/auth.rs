@@ -32,7 +32,7 @@ impl Auth {
         );
         ensure!(
             !(has_login && config.allow_unauthenticated),
-            "allow_unauthenticated contradicts token and secret: remove one"
+            "allow_unauthenticated contradicts token and secret, so remove one of these settings"
         );
         let token = ("token", &config.token);
         let secret = ("secret", &config.secret);

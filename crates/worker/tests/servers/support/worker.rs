@@ -172,7 +172,7 @@ impl Worker {
         // The operator redacts what follows `password:`, so advice that ends with that word would hide the cause.
         let error = report["last_error"].as_str().unwrap_or_default();
         let advice = error.split(": ").next().unwrap_or_default();
-        if advice.starts_with("cannot connect") {
+        if advice != error {
             let message = format!("{advice}: cause");
             assert_eq!(without_named_secrets(&message), message);
         }

@@ -78,7 +78,7 @@ enum Task {
     /// Checks a release: `cargo doc`, and every long suite except the benchmarks and `machines`. It takes hours.
     /// A second call runs only what has not passed.
     CheckRelease {
-        /// Forgets the earlier results.
+        /// Forgets the earlier results of the selected parts.
         #[arg(long, conflicts_with = "show")]
         again: bool,
         /// Runs nothing, and prints the results so far.

@@ -81,12 +81,13 @@ pub(crate) fn run(again: bool, only: Option<&str>) -> Result<()> {
     Depth::Release.select();
     let commit = clean_commit()?;
     let mut results = saved_results()?;
-    if again {
-        results.clear()?;
-    }
+    let is_selected = |name: &str| name.contains(only.unwrap_or_default());
     let mut due = Check::all();
-    due.retain(|check| check.name().contains(only.unwrap_or_default()));
+    due.retain(|check| is_selected(&check.name()));
     ensure!(!due.is_empty(), "no part has such a name");
+    if again {
+        results.forget(is_selected)?;
+    }
     due.retain(|check| check.is_due(&results));
     let mut long_tools = build_long_tools(&due)?;
     if only.is_none() {
@@ -105,12 +106,12 @@ pub(crate) fn run(again: bool, only: Option<&str>) -> Result<()> {
         );
         results.save(check.name(), outcome)?;
     }
-    conclude(&results)
+    conclude(&results, is_selected)
 }
 
 /// Prints the results so far.
 pub(crate) fn show() -> Result<()> {
-    conclude(&saved_results()?)
+    conclude(&saved_results()?, |_| true)
 }
 
 /// Builds each profile at once, so that code that does not compile ends the check in its first minutes.
@@ -158,7 +159,8 @@ fn saved_results() -> Result<Results> {
     })
 }
 
-fn conclude(results: &Results) -> Result<()> {
+/// Prints the whole table. Fails if a selected part has not passed.
+fn conclude(results: &Results, is_selected: impl Fn(&str) -> bool) -> Result<()> {
     let checks = Check::all();
     println!("\n{}", table(&checks, results));
     let due: Vec<_> = checks.iter().filter(|it| it.is_due(results)).collect();
@@ -168,12 +170,14 @@ fn conclude(results: &Results) -> Result<()> {
         }
         println!("To repeat it: {}\n", outcome.command);
     }
-    ensure!(
-        due.is_empty(),
-        "{} parts have not passed; `cargo xtask check-release` runs only those",
-        due.len()
-    );
-    println!("The check has passed.");
+    let verdict = match due.len() {
+        0 => "The check has passed.".to_owned(),
+        count => {
+            format!("{count} parts have not passed; `cargo xtask check-release` runs only those")
+        }
+    };
+    ensure!(!due.iter().any(|it| is_selected(&it.name())), verdict);
+    println!("{verdict}");
     Ok(())
 }
 
@@ -235,7 +239,8 @@ mod tests {
             results.save(name.clone(), outcome).unwrap();
         }
         assert_eq!(due(&load()), all[1..]);
-        assert!(conclude(&load()).is_err());
+        assert!(conclude(&load(), |_| true).is_err());
+        assert!(conclude(&load(), |name| name == all[0]).is_ok());
 
         let table = table(&Check::all(), &load());
         let expected = [
@@ -255,8 +260,10 @@ mod tests {
                 .save(name.clone(), outcome("second", 0, &[]))
                 .unwrap();
         }
-        assert!(conclude(&load()).is_ok());
-        results.clear().unwrap();
+        assert!(conclude(&load(), |_| true).is_ok());
+        results.forget(|name| name == all[1]).unwrap();
+        assert_eq!(due(&load()), all[1..2]);
+        results.forget(|_| true).unwrap();
         assert_eq!(due(&load()), all);
     }
 }

@@ -65,8 +65,8 @@ impl Results {
         self.write()
     }
 
-    pub(super) fn clear(&mut self) -> Result<()> {
-        self.by_name.clear();
+    pub(super) fn forget(&mut self, is_selected: impl Fn(&str) -> bool) -> Result<()> {
+        self.by_name.retain(|name, _| !is_selected(name));
         self.write()
     }
 

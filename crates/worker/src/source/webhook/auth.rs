@@ -44,7 +44,7 @@ impl Auth {
         ] {
             ensure!(
                 !is_set || value.is_some(),
-                "{setting} has no effect without {needed}: set {needed}, or remove {setting}"
+                "{setting} has no effect without {needed}, so set {needed} or remove {setting}"
             );
         }
         let tokens = [token, ("previous_token", &config.previous_token)].into_iter();

@@ -25,7 +25,7 @@ async fn every_measurement_runs_and_fills_its_section_of_the_performance_page() 
     // Timing targets are not checked, because they need an idle machine and several runs.
     let written = std::fs::read_to_string(&page)?;
     for line in [
-        "| – objects created | 7 (7 to 7) |",
+        "| – objects created | 8 (8 to 8) |",
         "| **Ratio within a pair** |",
         "| Topics | 200 |",
         "| a restart writes nothing | yes |",

@@ -67,7 +67,7 @@ pub struct SourceConnector {
     /// Generates records.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub datagen: Option<Datagen>,
-    /// See [`SourceConnector::unknown_field`].
+    /// See `SourceConnector::unknown_field`.
     #[serde(flatten)]
     pub unknown: Map<String, Value>,
 }
@@ -166,7 +166,7 @@ pub struct Table {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 500))]
     pub column_masks: BTreeMap<String, String>,
-    /// See [`SourceConnector::unknown_field`].
+    /// See `SourceConnector::unknown_field`.
     #[serde(flatten)]
     pub unknown: Map<String, Value>,
 }
@@ -209,7 +209,7 @@ pub struct PostgresCdc {
     #[schemars(length(max = 500))]
     #[x_kube(merge_strategy = ListMerge::Atomic)]
     pub tables: Vec<Table>,
-    /// See [`SourceConnector::unknown_field`].
+    /// See `SourceConnector::unknown_field`.
     #[serde(flatten)]
     pub unknown: Map<String, Value>,
 }
@@ -229,7 +229,7 @@ pub struct MysqlCdc {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 500))]
     pub tables: Vec<Table>,
-    /// See [`SourceConnector::unknown_field`].
+    /// See `SourceConnector::unknown_field`.
     #[serde(flatten)]
     pub unknown: Map<String, Value>,
 }

@@ -56,7 +56,7 @@ impl Executor {
     ///
     /// The patch carries the uid, so that it cannot apply to a recreated object. It also carries
     /// the observed version: a lagging API server can give a new process stale data, and a phase
-    /// decided from that must not replace a later one ([`StepError::Moved`]).
+    /// decided from that must not replace a later one (`StepError::Moved`).
     pub async fn write_status<K>(
         &self,
         meta: &ObjectMeta,

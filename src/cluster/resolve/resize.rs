@@ -77,18 +77,21 @@ impl Resizable {
                 .flat_map(|broker| &broker.pod)
                 .any(|pod| pod.revision == *revision)
         });
-        // If a policy has rewritten the live template, the one that it was written from counts.
-        let is_rewritten = || {
+        let changes_only_sizes = || {
             let before = accepted();
-            Admitted::of(live).is_some()
-                && is_written(Some(&before), live)
-                && without_sizes(before) == wanted
+            let is_source_of_live = is_written(Some(&before), live);
+            let before = without_sizes(before);
+            // In the live template, a field that is about to be removed looks like a default of the API server.
+            let removes_field = is_source_of_live && !compare::contains(&before, &wanted);
+            // If a policy has rewritten the live template, the one that it was written from counts.
+            let is_rewritten =
+                is_source_of_live && Admitted::of(live).is_some() && before == wanted;
+            (compare::contains(&wanted, &template) && !removes_field) || is_rewritten
         };
-        (!revisions.is_empty() && (compare::contains(&wanted, &template) || is_rewritten()))
-            .then_some(Self {
-                template: hash,
-                revisions,
-            })
+        (!revisions.is_empty() && changes_only_sizes()).then_some(Self {
+            template: hash,
+            revisions,
+        })
     }
 
     /// Returns the brokers, with the `current` revision on the pods that need no restart for the

@@ -153,6 +153,8 @@ async fn the_plan_tells_a_resize_from_a_restart_and_fails_for_a_smaller_volume()
         ),
         ("/cluster/resources/requests/cpu", json!("200m")),
         ("/cluster/resources/limits/memory", json!("2Gi")),
+        ("/cluster/resources/requests/memory", json!("512Mi")),
+        ("/cluster/resources/requests/memory", Value::Null),
         ("/cluster/minReadySeconds", json!(7)),
         ("/cluster/resources/limits/memory", json!("1Gi")),
         ("/cluster/storage/size", json!("1Gi")),

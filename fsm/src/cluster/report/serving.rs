@@ -8,7 +8,7 @@ use crate::cluster::observation::members::{serving_members, voters};
 use crate::cluster::observation::{GuardedDisk, Object, Observation};
 use crate::cluster::plan::PlanContext;
 use crate::cluster::plan::rollout::Restart;
-use crate::facts::{Admission, Presence};
+use crate::facts::{Admission, Broker, Presence};
 use crate::status::{ConditionType, Finding, Reason};
 use crate::window;
 
@@ -100,7 +100,8 @@ fn why_not_safe(observed: &Observation) -> Option<Why> {
     })
 }
 
-/// The brokers of a restored namespace run and answer before anybody has adopted them.
+/// The brokers of a restored namespace run and answer before anybody has adopted them. The broker of a new cluster
+/// also runs without a StatefulSet while the operator replaces that, but its claim shows whose broker it is.
 fn has_foreign_brokers(observed: &Observation) -> bool {
     let is_foreign = |it: &(Object, Presence)| {
         matches!(
@@ -111,8 +112,11 @@ fn has_foreign_brokers(observed: &Observation) -> bool {
             )
         )
     };
+    let runs_on_other_claim = |broker: &Broker| {
+        broker.pod.is_some() && !broker.claim.as_ref().is_some_and(|claim| claim.ours)
+    };
     observed.objects.compared.iter().any(is_foreign)
-        || (observed.has_pods()
+        || (observed.brokers.iter().any(runs_on_other_claim)
             && observed.objects.stateful_set.is_none()
             && !observed.has_served())
 }

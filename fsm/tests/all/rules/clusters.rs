@@ -407,3 +407,16 @@ fn foreign_scaling_is_undone_and_announces_no_outage() {
     let warning = findings.find(|it| it.reason() == Reason::BrokerCannotCluster);
     assert!(!warning.unwrap().ends_in_outage());
 }
+
+#[test]
+fn a_new_broker_without_a_stateful_set_serves_only_on_the_clusters_own_claim() {
+    for (is_own, reason) in [(true, Reason::AsWanted), (false, Reason::NameCollision)] {
+        let mut case = Case::released(State::Well);
+        case.seen.meta.last_phase = Some(Phase::Provisioning);
+        case.seen.objects.stateful_set = None;
+        claim_mut(&mut case.seen, 0).ours = is_own;
+        let decision = case.decide();
+        let serving = decision.status().condition(ConditionType::Serving).unwrap();
+        assert_eq!((serving.status, serving.reason), (is_own.into(), reason));
+    }
+}

@@ -268,6 +268,8 @@ mod long {
             )
             .await?;
         place.topic_is("events", Phase::Ready).await?;
+        // A topic can be Ready first, and an edit of a cluster that is still Provisioning is no upgrade.
+        place.cluster_is("up", Phase::Ready).await?;
         let before = place.get::<Pod>("rivven-up-0").await?.uid();
         let mut connection = place.connect("rivven-up-0").await?;
         let offset = connection

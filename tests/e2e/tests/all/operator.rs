@@ -73,6 +73,18 @@ async fn applied(name: &str, spec: Value) -> Result<Place> {
 }
 
 async fn ready(place: &Place) -> Result<Value> {
+    // The cluster can be Ready before the operator has replaced its first StatefulSet.
+    let names_volume = |set: Option<StatefulSet>| {
+        let claim = set?.spec?.volume_claim_templates?.pop()?;
+        claim.spec?.volume_name
+    };
+    wait::watched(
+        "the final StatefulSet",
+        &place.api(),
+        "rivven-k",
+        names_volume,
+    )
+    .await?;
     place.cluster_is("k", Phase::Ready).await?;
     place.topic_is("t", Phase::Ready).await?;
     world(place).await

@@ -190,10 +190,17 @@ async fn every_change_reaches_the_bucket_while_workers_and_broker_are_killed() -
         arrived.len(),
         records.lines().count()
     );
-    ensure!(
-        by_row(arrived.iter().map(String::as_str)) == by_row(history.lines()),
-        "changes are missing or out of order"
+    let (arrived, history) = (
+        by_row(arrived.iter().map(String::as_str)),
+        by_row(history.lines()),
     );
+    for row in arrived.keys().chain(history.keys()) {
+        let (arrived, made) = (arrived.get(row), history.get(row));
+        ensure!(
+            arrived == made,
+            "{row} had the changes {made:?}, but the bucket has {arrived:?}"
+        );
+    }
     let everything = query("SELECT * EXCLUDE (timestamp) FROM lake").await?;
     ensure!(everything.contains("***@***.***") && !everything.contains("private"));
 

@@ -10,7 +10,7 @@ use rivven_conformance::tls::Tls;
 use rivven_conformance::wire::Wire;
 use rivven_e2e::load::Load;
 use rivven_e2e::{Place, wait};
-use rivven_operator::api::Phase;
+use rivven_operator::api::{Phase, RivvenCluster};
 use rivven_operator::names;
 use serde_json::{Value, json};
 
@@ -218,7 +218,14 @@ async fn the_examples_of_the_readme_run_and_survive_an_invalid_certificate() -> 
     place.topic("later", "production", json!({})).await?;
     place.topic_is("later", Phase::Ready).await?;
     place.shell("kubectl rivven restart production").await?;
-    let held = place.cluster_reports("production", "EvictionHeld").await?;
+    // The invalid certificate stays the cluster's reason, because it is what the user must correct.
+    let is_held = |cluster: Option<RivvenCluster>| {
+        let conditions = cluster?.status?.conditions;
+        conditions
+            .into_iter()
+            .find(|it| it.reason == "EvictionHeld")
+    };
+    let held = wait::watched("a held restart", &place.api(), "production", is_held).await?;
     ensure!(place.pods("production").await? == before, "{held:?}");
     place.done().await
 }

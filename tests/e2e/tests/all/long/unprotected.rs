@@ -11,12 +11,12 @@ async fn a_broker_waits_for_the_image_of_its_sidecars_and_starts_when_that_is_co
     let place = Place::with_operator("unprotected", &["backupImage=localhost/missing:1"]).await?;
     place.cluster("x", json!({})).await?;
     let names_image = |cluster: Option<RivvenCluster>| {
-        let message = cluster?.status?.message?;
-        message.contains("localhost/missing").then_some(message)
+        let status = cluster?.status?;
+        let is_named = status.message.as_ref()?.contains("localhost/missing");
+        is_named.then_some(status)
     };
-    let message = wait::watched("the missing image", &place.api(), "x", names_image).await?;
-    println!("{message}");
-    ensure!(message.contains("0 of 1 broker ready"), "{message}");
+    let status = wait::watched("the missing image", &place.api(), "x", names_image).await?;
+    ensure!(status.ready.as_deref() == Some("0/1"), "{status:?}");
 
     place.operator()?.set("backupImage=").await?;
     place.ready_topic("orders", 1).await?;

@@ -1,8 +1,8 @@
 //! The write-ahead log of the released broker, with and without the sidecar that trims it.
 
 use anyhow::{Result, ensure};
-use rivven_e2e::{Place, broker};
-use rivven_operator::api::Phase;
+use rivven_e2e::{Place, broker, wait};
+use rivven_operator::api::{Phase, RivvenCluster};
 use serde_json::json;
 
 /// Reading a log of this size takes more memory than the broker has.
@@ -13,16 +13,34 @@ async fn write(place: &Place) -> Result<()> {
     place.publish("rivven-x-0", "orders", records).await
 }
 
+async fn serves_without_trimmer(place: &Place) -> Result<()> {
+    let is_so = |cluster: Option<RivvenCluster>| {
+        let status = cluster?.status?;
+        let reports = |reason| status.conditions.iter().any(|it| it.reason == reason);
+        let is_ready = status.phase == Some(Phase::Ready);
+        (is_ready && reports("WalNotTrimmed") && !reports("PodCheckFailed")).then_some(())
+    };
+    wait::watched("a broker without a trimmer", &place.api(), "x", is_so).await
+}
+
 #[tokio::test]
 async fn a_broker_serves_without_a_wal_trimmer_and_is_repaired_if_it_cannot_start() -> Result<()> {
     let place = Place::with_operator("wal", &["backupImage=localhost/missing:1"]).await?;
     let resources = json!({ "limits": { "memory": "96Mi" } });
-    place
-        .cluster("x", json!({ "resources": resources }))
-        .await?;
+    // The proxy and the volume check have the trimmer's image, and the broker would wait for them.
+    let without_proxy = json!({ "proxyDisabled": true });
+    let spec = json!({ "resources": resources, "sidecars": without_proxy });
+    place.cluster("x", spec).await?;
+    let advice = |cluster: Option<RivvenCluster>| {
+        let message = cluster?.status?.message?;
+        let mut parts = message.split('`');
+        let command = parts.find(|it| it.starts_with("kubectl annotate"));
+        command.map(str::to_owned)
+    };
+    let skip_check = wait::watched("the waiting pod", &place.api(), "x", advice).await?;
+    place.shell(&skip_check).await?;
     place.ready_topic("orders", 1).await?;
-    let status = place.cluster_reports("x", "WalNotTrimmed").await?;
-    ensure!(status.phase == Some(Phase::Ready), "{status:?}");
+    serves_without_trimmer(&place).await?;
     let operator = place.operator()?;
     let exchange = format!(
         "\"$RIVVEN_BIN/kubectl\" --namespace {} exec deployment/rivven-operator -- /rivven-operator exchange --broker rivven-x.$NAMESPACE.svc:9292",
@@ -33,18 +51,21 @@ async fn a_broker_serves_without_a_wal_trimmer_and_is_repaired_if_it_cannot_star
     // The TLS proxy uses the trimmer's image, and the broker cannot serve without the proxy.
     let before = place.pods("x").await?["rivven-x-0"].clone();
     let tls = json!({ "enabled": true, "issuerRef": { "name": "any" } });
-    place.change("x", json!({ "tls": tls })).await?;
+    let with_proxy = json!({ "proxyDisabled": null });
+    let spec = json!({ "tls": tls, "sidecars": with_proxy });
+    place.change("x", spec).await?;
     let message = place
         .cluster_reports("x", "PodCheckFailed")
         .await?
         .message
         .unwrap_or_default();
     ensure!(
-        message.starts_with("tls: ") && message.contains("localhost/missing"),
+        message.contains("tls: ") && message.contains("localhost/missing"),
         "{message}"
     );
-    place.change("x", json!({ "tls": null })).await?;
-    place.cluster_reports("x", "WalNotTrimmed").await?;
+    let spec = json!({ "tls": null, "sidecars": without_proxy });
+    place.change("x", spec).await?;
+    serves_without_trimmer(&place).await?;
     ensure!(place.pods("x").await?["rivven-x-0"] == before);
 
     write(&place).await?;

@@ -112,7 +112,7 @@ pub struct Figures {
 /// The granularity of reported percentages. The exact number would change the status with every record.
 pub(crate) const PERCENT_STEP: u32 = 5;
 
-/// How full a volume is, rounded down to a multiple of [`PERCENT_STEP`].
+/// How full a volume is, rounded down to a multiple of `PERCENT_STEP`.
 ///
 /// The previous value, `before`, is kept until the usage has clearly left that step. Otherwise a volume
 /// that hovers around 85 % would change the status at every reconcile.

@@ -23,7 +23,7 @@ pub struct Meta {
     pub missing_cluster: Option<String>,
     /// The settings that the object itself shows to have no effect.
     pub ignored: Vec<Ignored>,
-    /// The [ids](HasRules::id) of the background steps that Kubernetes has refused, each with the error.
+    /// The [ids](ReconcileStep::id) of the background steps that Kubernetes has refused, each with the error.
     pub refused_steps: Vec<(String, String)>,
     /// The types of the conditions that the stored status has as False, and since when.
     pub false_since: Vec<(String, DateTime<Utc>)>,

@@ -298,7 +298,7 @@ impl Finding {
         }
     }
 
-    /// Whether it was [marked](Self::ending_in_outage) as a coming outage.
+    /// Whether it was marked as a coming outage.
     pub fn ends_in_outage(&self) -> bool {
         self.has_event && self.rank == Rank::Risk
     }

@@ -84,9 +84,9 @@ pub struct NextOwner {
 pub struct Owners {
     /// The ownership mark: the uid of the cluster on which this object created or adopted its topic.
     pub owned_on_cluster: Option<String>,
-    /// The object that has [precedence](super::Ownership::other_owner) for the same topic.
+    /// The object that has [precedence](crate::facts::Ownership::other_owner) for the same topic.
     pub other_owner: Option<String>,
-    /// An object that [owns the topic too](super::Ownership::competing_owner).
+    /// An object that [owns the topic too](crate::facts::Ownership::competing_owner).
     pub competing_owner: Option<String>,
     /// The object that takes over the topic when this one is deleted: a renamed copy or a duplicate.
     pub next_owner: Option<NextOwner>,

@@ -22,7 +22,7 @@ pub struct Spec {
     /// What happens to the volume of a removed broker.
     pub scale_in: ReclaimPolicy,
     /// The desired size of the volumes, from the spec in force or from automatic expansion
-    /// ([`size`](crate::cluster::storage::size)).
+    /// ([`size`](crate::cluster::plan::storage::size)).
     pub storage_bytes: u64,
     pub auto_expand: Option<AutoExpand>,
     /// What the running brokers can do.

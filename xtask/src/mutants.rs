@@ -14,8 +14,6 @@ pub(crate) fn run(sample: usize, size: NonZeroUsize, only: &[String]) -> Result<
         program(&tool)
             .args(["mutants", "--package", "rivven-fsm"])
             .args(only.iter().flat_map(|place| filters(place)))
-            // The operator runs none of the forwarders.
-            .args(["--exclude", "fsm/src/compat/*"])
             .dir(paths::root())
     };
     let samples = (mutants().arg("--list").read()?.lines().count() / size).max(1);

@@ -28,6 +28,8 @@ const SCHEMA: &str = "
     END $$;
     CREATE TRIGGER history AFTER INSERT OR UPDATE OR DELETE ON orders FOR EACH ROW EXECUTE FUNCTION remember();
     CREATE TRIGGER history AFTER INSERT OR UPDATE OR DELETE ON customers FOR EACH ROW EXECUTE FUNCTION remember();
+    -- The snapshot of an empty table has no row that could mark its end, so it is a single truncate.
+    INSERT INTO history (change) VALUES ('public.orders/ truncate:');
     INSERT INTO customers SELECT generate_series(0, 9), 0";
 
 const WRITER: &str = "

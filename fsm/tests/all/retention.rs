@@ -364,3 +364,17 @@ fn records_stop_waiting_for_a_backup_that_is_replaced_or_corrected_even_if_nothi
         assert_eq!(still_waits, before == after, "{before:?}, {after:?}");
     }
 }
+
+#[test]
+fn new_records_are_read_once_they_are_a_twentieth_of_the_limit() {
+    const LIMIT: u64 = 20_000;
+    for (new_records, is_read) in [(9, false), (10, true)] {
+        let (mut schedule, mut partition) = (Schedule::default(), Partition::default());
+        (0..10).for_each(|_| partition.publish(100, true, false));
+        look(&mut schedule, &mut partition, LIMIT, 0, 0);
+        let reads = partition.reads;
+        (0..new_records).for_each(|_| partition.publish(100, true, false));
+        look(&mut schedule, &mut partition, LIMIT, 0, 59 * MINUTE);
+        assert_eq!(partition.reads > reads, is_read, "{new_records} records");
+    }
+}

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::common::decide::{Foreground, decide};
 use crate::common::topics::a_topic;
-use crate::common::values::text;
+use crate::common::values::{ready_cluster, text};
 use crate::common::{assert_status, combinations, now};
 use rivven_fsm::status::{ConditionStatus, ConditionType, Reason};
 use rivven_fsm::{Phase, topic};
@@ -171,5 +171,24 @@ fn only_a_ready_topic_says_when_its_records_expire() {
         let says = |text| decision.status().message().contains(text);
         assert_eq!(says("; its records "), is_ready && expires);
         assert_eq!(says("does not inherit"), is_ready && !expires);
+    }
+}
+
+#[test]
+fn a_new_topic_is_configured_separately_only_if_its_creation_cannot_carry_the_settings() {
+    for [replicates, has_settings] in combinations() {
+        let observed = a_topic(|o| {
+            o.cluster = ready_cluster(if replicates { 3 } else { 1 });
+            o.reported = topic::Reported::Absent;
+            let setting = ("retention.ms".to_owned(), "1".to_owned());
+            o.requested.config.extend(has_settings.then_some(setting));
+        });
+        let decision = decide(&observed, now());
+        let steps = decision.steps();
+        assert!(matches!(steps[0], topic::Step::Create { .. }), "{steps:?}");
+        let configures = steps
+            .iter()
+            .any(|it| matches!(it, topic::Step::Configure { .. }));
+        assert_eq!(configures, has_settings && !replicates, "{steps:?}");
     }
 }

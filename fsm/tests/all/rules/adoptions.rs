@@ -4,7 +4,9 @@ use chrono::TimeDelta;
 use rivven_fsm::topic::{Adoption, ClusterDefaults, Inheritance, Reported};
 
 use super::for_all;
+use crate::common::decide::decide;
 use crate::common::now;
+use crate::common::topics::a_topic;
 
 #[test]
 fn the_topic_of_a_connect_is_adopted_unasked_until_the_end_of_the_window() {
@@ -16,6 +18,21 @@ fn the_topic_of_a_connect_is_adopted_unasked_until_the_end_of_the_window() {
         };
         assert_eq!(adoption.is_wanted(), is_wanted);
     }
+}
+
+#[test]
+fn a_topic_that_exists_already_is_polled_for_its_adoption_only_within_the_window() {
+    let requeue = |age| {
+        let observed = a_topic(|o| {
+            (o.owners.owned_on_cluster, o.meta.last_phase) = (None, None);
+            o.created_at = Some(now() - age);
+        });
+        decide(&observed, now()).requeue()
+    };
+    let afterwards = requeue(Adoption::WINDOW * 2);
+    assert_eq!(requeue(Adoption::WINDOW), afterwards);
+    let within = requeue(Adoption::WINDOW - TimeDelta::seconds(1)).unwrap();
+    assert!(afterwards.is_none_or(|it| within < it));
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use chrono::TimeDelta;
 use rivven_fsm::Phase;
-use rivven_fsm::cluster::canary::{Probe, Topic};
+use rivven_fsm::cluster::canary::{Canary, Probe, Topic};
 use rivven_fsm::cluster::plan::objects;
 use rivven_fsm::cluster::plan::storage::Mounts;
 use rivven_fsm::cluster::successor::NextPod;
@@ -393,6 +393,44 @@ fn no_restart_is_planned_while_the_revision_of_a_new_stateful_set_is_unknown() {
     case.seen.objects.stateful_set = None;
     case.seen.objects.compared = vec![(Object::StatefulSet, Presence::Missing)];
     assert_eq!(case.decide().status().plan(), []);
+}
+
+#[test]
+fn no_expansion_is_planned_during_a_deletion_or_without_a_stateful_set() {
+    for_all(|[is_deleted, has_set]| {
+        let mut case = Case::released(State::Well);
+        case.seen.spec.storage_bytes *= 2;
+        case.seen.deletion = is_deleted.then(|| Deletion {
+            requested_at: now(),
+            reclaim: ReclaimPolicy::Retain,
+        });
+        if !has_set {
+            case.seen.objects.stateful_set = None;
+            case.seen.objects.compared = vec![(Object::StatefulSet, Presence::Missing)];
+        }
+        let is_planned = !case.decide().status().plan().is_empty();
+        assert_eq!(is_planned, has_set && !is_deleted);
+    });
+}
+
+#[test]
+fn a_recovery_ends_with_the_first_probe_that_gets_an_answer() {
+    for (topic, is_recovering) in [
+        (Topic::Unknown { why: text() }, true),
+        (Topic::Found, false),
+        (Topic::Missing, false),
+        (Topic::Deleted, false),
+    ] {
+        let mut canary = Canary::default();
+        canary.recorded.is_recovering = true;
+        canary.probe = Some(Probe {
+            container: text(),
+            started_at: now(),
+            topic,
+            refusal: None,
+        });
+        assert_eq!(canary.state().is_recovering, is_recovering, "{canary:?}");
+    }
 }
 
 #[test]

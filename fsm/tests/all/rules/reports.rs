@@ -145,3 +145,17 @@ fn a_setting_that_the_broker_ignores_and_forgets_changes_no_topic() {
         assert_eq!(decide(&seen, now()).steps().is_empty(), brokers == 1);
     }
 }
+
+#[test]
+fn a_condition_gets_a_warning_event_unless_correct_use_causes_it_too() {
+    for_all(|[awaits_first_backup]| {
+        let mut case = Case::released(State::Well);
+        let rebuild = &mut case.seen.recovery.rebuild;
+        (rebuild.backup_problem, rebuild.awaits_backup) = (Some(text()), awaits_first_backup);
+        let decision = case.decide();
+        let with_event = decision.status().conditions_with_event();
+        let kinds: Vec<_> = with_event.map(|it| it.kind).collect();
+        let expected = (!awaits_first_backup).then_some(ConditionType::RebuildPossible);
+        assert_eq!(kinds, Vec::from_iter(expected));
+    });
+}

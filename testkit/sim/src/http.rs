@@ -360,7 +360,7 @@ fn act(
                 &why,
             ));
         }
-        return write(&mut state.store.without_history(), call, body);
+        return state.store.dry_run(|store| write(store, call, body));
     }
     match call.verb {
         Verb::Get => {

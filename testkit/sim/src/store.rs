@@ -120,18 +120,21 @@ impl Store {
         }
     }
 
-    /// A copy for a dry run.
-    pub(crate) fn without_history(&self) -> Self {
-        Self {
-            kinds: self.kinds.clone(),
-            objects: self.objects.clone(),
-            history: Vec::new(),
-            incarnations: self.incarnations.clone(),
-            settled_pods: BTreeSet::new(),
-            policy: self.policy.clone(),
-            rule: self.rule.clone(),
-            ..*self
+    /// Runs a write, and undoes it. With a copy of the store, each dry run would cost time for every object.
+    pub(crate) fn dry_run<T>(&mut self, write: impl FnOnce(&mut Self) -> T) -> T {
+        let saved = (self.version, self.loud, self.serial, self.kinds.clone());
+        let earlier_changes = self.history.len();
+        let result = write(self);
+        for Change { key, before, .. } in self.history.drain(earlier_changes..).rev() {
+            if let Some(before) = before {
+                self.objects.insert(key, before);
+            } else {
+                self.objects.remove(&key);
+                self.incarnations.entry(key).and_modify(|count| *count -= 1);
+            }
         }
+        (self.version, self.loud, self.serial, self.kinds) = saved;
+        result
     }
 
     fn admit(&self, kind: &Kind, object: &Value) -> Result<(), Refusal> {

@@ -4,6 +4,7 @@
 //! the pod's volume. Their configuration is lost with each restart, as on the released broker.
 
 mod disk;
+mod reports;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -659,9 +660,9 @@ async fn http(fleet: std::sync::Weak<Inner>, mut stream: DuplexStream, address: 
             .unwrap_or_default()
             .replace("latest", "0.0.22");
         if let Some(connectors) = pod["metadata"]["annotations"]["rivven.io/connectors"].as_str() {
-            worker(connectors, &fleet)
+            reports::worker(connectors, &fleet)
         } else if pod["metadata"]["labels"]["app.kubernetes.io/component"] == "follower" {
-            follower(&fleet)
+            reports::follower(&fleet)
         } else if head.starts_with(b"GET /proxy/status ") {
             fleet.proxy.status(&fleet.sim, &pod).unwrap_or_default()
         } else if head.starts_with(b"GET /health ") {
@@ -682,41 +683,6 @@ async fn http(fleet: std::sync::Weak<Inner>, mut stream: DuplexStream, address: 
         body.len()
     );
     let _ = stream.write_all(answer.as_bytes()).await;
-}
-
-/// A continuous backup's report. Unless the test sets its delay, that grows as in a stalled backup.
-fn follower(fleet: &Inner) -> String {
-    let mut report = json!(fleet.reports.lock().unwrap().get("follower"));
-    if let Some(until) = report["recoverableUntil"].as_str()
-        && report["behindSeconds"].is_null()
-    {
-        let until: chrono::DateTime<chrono::Utc> = until.parse().unwrap();
-        report["behindSeconds"] = json!((fleet.sim.now() - until).num_seconds());
-    }
-    report.to_string()
-}
-
-/// The released worker's health report: each connector is always "starting", with its error count.
-fn worker(connectors: &str, fleet: &Inner) -> String {
-    let failing = fleet.failing.lock().unwrap();
-    let of = |role: &str| -> Vec<Value> {
-        connectors
-            .split(',')
-            .filter_map(|id| Some((id, id.strip_prefix(role)?)))
-            .map(|(id, name)| {
-                if let Some(report) = fleet.reports.lock().unwrap().get(id) {
-                    return report.clone();
-                }
-                let last = failing.get(id);
-                let errors = u64::from(last.is_some());
-                json!({ "name": name, "status": "starting", "events_processed": 0, "errors_count": errors, "last_error": last })
-            })
-            .collect()
-    };
-    json!({
-        "status": "unhealthy", "broker_connected": false, "uptime_secs": 60, "sources": of("source/"), "sinks": of("sink/"),
-    })
-    .to_string()
 }
 
 async fn binary(

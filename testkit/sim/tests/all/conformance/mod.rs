@@ -124,9 +124,10 @@ impl<K: Resource + Clone + Debug + Serialize + DeserializeOwned> Writes<K> for A
 /// All checks of the API server itself.
 pub async fn api(client: &Client, namespace: &str) -> Result<()> {
     use kinds::{jobs, others, services, stateful_sets};
-    use objects::{creation, deletion, lists, patches, statuses, updates, watches};
+    use objects::{creation, deletion, dry_runs, lists, patches, statuses, updates, watches};
 
     creation(client, namespace).await.context("creation")?;
+    dry_runs(client, namespace).await.context("dry runs")?;
     updates(client, namespace).await.context("updates")?;
     statuses(client, namespace).await.context("statuses")?;
     patches(client, namespace).await.context("patches")?;

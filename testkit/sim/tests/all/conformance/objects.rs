@@ -36,12 +36,6 @@ pub(super) async fn creation(client: &Client, namespace: &str) -> Result<()> {
     let elsewhere: Api<ConfigMap> = Api::namespaced(client.clone(), "no-such-namespace");
     not_found(elsewhere.post(&config("creation", "a")?).await)?;
     not_found(maps.get("absent").await)?;
-    let dry = PostParams {
-        dry_run: true,
-        ..PostParams::default()
-    };
-    maps.create(&dry, &config("dry", "a")?).await?;
-    not_found(maps.get("dry").await)?;
     let unknown =
         ApiResource::from_gvk_with_plural(&GroupVersionKind::gvk("no.such.group", "v1", "X"), "xs");
     let unknown: Api<DynamicObject> = Api::namespaced_with(client.clone(), namespace, &unknown);
@@ -55,6 +49,25 @@ pub(super) async fn creation(client: &Client, namespace: &str) -> Result<()> {
         { "apiVersion": "v1", "kind": "ConfigMap", "name": "other", "uid": "x", "controller": true },
     ]))?);
     invalid(maps.post(&owned).await)
+}
+
+/// Checks that a dry run answers like the write, and stores nothing.
+pub(super) async fn dry_runs(client: &Client, namespace: &str) -> Result<()> {
+    let maps: Api<ConfigMap> = Api::namespaced(client.clone(), namespace);
+    let dry = PostParams {
+        dry_run: true,
+        ..PostParams::default()
+    };
+    maps.create(&dry, &config("dry", "a")?).await?;
+    not_found(maps.get("dry").await)?;
+
+    let stored = maps.post(&config("dry", "a")?).await?;
+    let edit = json!({ "data": { "k": "edited" } });
+    let dry = PatchParams::default().dry_run();
+    let answer = maps.patch("dry", &dry, &Patch::Merge(&edit)).await?;
+    ensure!(json!(answer.data) == edit["data"]);
+    ensure!(maps.get("dry").await? == stored, "a dry run was stored");
+    Ok(())
 }
 
 /// Checks optimistic locking, `metadata.generation` and no-op writes.

@@ -8,6 +8,7 @@ mod mode;
 mod optional;
 pub(crate) mod programs;
 pub(crate) mod release_check;
+mod repetition;
 mod selection;
 mod suites;
 mod systems;

@@ -7,6 +7,7 @@ use std::sync::{LazyLock, OnceLock};
 use anyhow::{Context, Result};
 use clap::ValueEnum;
 
+use super::repetition;
 use super::tally::{Tally, count};
 use crate::shell::Run;
 
@@ -54,6 +55,9 @@ pub(super) const SEED: &str = "PROPTEST_RNG_SEED";
 pub(super) fn seed() -> Result<u64> {
     // After an odd seed, the generated statements also run the next even one, which publishes other tables.
     static DRAWN: LazyLock<u64> = LazyLock::new(|| (RandomState::new().hash_one(0) >> 33) | 1);
+    if let Some(repetition) = &*repetition::current() {
+        return Ok(repetition.seed);
+    }
     let Ok(given) = std::env::var(SEED) else {
         return Ok(*DRAWN);
     };

@@ -7,7 +7,7 @@ use anyhow::Result;
 use super::mode::Mode;
 use super::programs::{self, Needs, Program, is_in_module};
 use super::tally::Tally;
-use super::{end_to_end, optional};
+use super::{end_to_end, optional, repetition};
 use crate::shell::both;
 use crate::{checkout, debian, tools};
 
@@ -24,6 +24,7 @@ pub(super) fn run(
     for program in programs::build(has_program, mode.with_long)? {
         let mut tests = program.tests()?;
         tests.retain(|it| (mode.with_long || !programs::is_long(it)) && has_test(&program, it));
+        tests.retain(|it| repetition::is_due(it));
         if !tests.is_empty() {
             println!("\n     Running {}", program.name);
             tally = tally + run_program(mode, &program, tests)?;

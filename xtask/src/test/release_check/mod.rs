@@ -5,11 +5,11 @@ mod results;
 
 use std::time::Instant;
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, anyhow, ensure};
 
 use self::results::{Outcome, Results};
-use super::tally::{ONE, Part};
-use super::{Depth, Suite, command_of, optional, programs, run_part};
+use super::tally::{ONE, Part, Tally};
+use super::{Depth, Suite, command_of, optional, programs, repetition, run_part};
 use crate::background::Background;
 use crate::history::git;
 use crate::shell::program;
@@ -57,22 +57,37 @@ impl Check {
         self.exemption().is_none() && !results.get(&self.name()).is_some_and(Outcome::has_passed)
     }
 
-    fn run(&self, commit: String) -> Result<Outcome> {
+    /// Runs what has not passed in the `earlier` run.
+    fn run(&self, commit: String, earlier: Option<&Outcome>) -> Result<Outcome> {
+        let repeated = earlier.and_then(Outcome::repetition);
+        repetition::current().clone_from(&repeated);
+        let failed_tests = repeated.and_then(|it| it.tests);
         checkout::set_optimized(self.suite.is_some_and(Suite::is_optimized));
         let began = Instant::now();
-        let tally = run_part(self.part);
+        let mut tally = run_part(self.part);
+        // Otherwise renaming a failed test would let its part pass.
+        let has_run = |test: &String| tally.took.iter().any(|(_, name)| name == test);
+        if let Some(missing) = failed_tests.iter().flatten().find(|it| !has_run(it)) {
+            let error = anyhow!("{missing} has not run, so the next call runs the whole part");
+            tally = tally + Tally::failure(&error);
+        }
         let command = match self.suite {
             Some(suite) => format!("{} --only '{}'", command_of(suite)?, self.part.0),
             None => "cargo xtask doc".to_owned(),
         };
-        Ok(Outcome {
+        let outcome = Outcome {
             commit,
+            earlier_commits: Vec::new(),
             passed: tally.passed,
             failed: tally.failed,
             seconds: began.elapsed().as_secs(),
             failures: tally.failures,
             left_out: std::mem::take(&mut *optional::left_out()),
             command,
+        };
+        Ok(match earlier {
+            Some(earlier) if failed_tests.is_some() => outcome.after(earlier),
+            _ => outcome,
         })
     }
 }
@@ -98,7 +113,7 @@ pub(crate) fn run(again: bool, only: Option<&str>) -> Result<()> {
         if check.needs_long_tools() {
             std::mem::replace(&mut long_tools, Background::DONE).finish()?;
         }
-        let outcome = check.run(commit.clone())?;
+        let outcome = check.run(commit.clone(), results.get(&check.name()))?;
         // Each part builds what has changed, so its result would be that of other code.
         ensure!(
             clean_commit()? == commit,

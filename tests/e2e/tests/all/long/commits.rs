@@ -135,7 +135,8 @@ async fn run(seed: u64) -> Result<()> {
     println!("reverting at {:?}", place.status("x").await?.message);
 
     it.commit(&before, true).await?;
-    it.until_flowing(|status| is_reverted(status, &before))
+    // The reason shows a risk or a refusal even while the broker has yet to restart.
+    it.until_flowing(|status| status["phase"] == "Ready" && is_reverted(status, &before))
         .await?;
     ensure!(it.containers().await? == containers);
     ensure!(it.serves_strangers().await == is_open);

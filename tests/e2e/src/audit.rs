@@ -26,8 +26,8 @@ impl Mark {
         })
     }
 
-    /// Counts the requests of `user` since the mark, by verb and path. Omits lease and watch
-    /// renewals, which even an idle operator needs.
+    /// Counts the requests of `user` since the mark, by verb and path. A dry run stores nothing, so
+    /// its verb is `dry-run`. Omits lease and watch renewals, which even an idle operator needs.
     pub fn requests(&self, user: &str) -> Result<BTreeMap<String, usize>> {
         let mut log = File::open(variable("RIVVEN_E2E_AUDIT_LOG")?)?;
         // After a log rotation, the old offset would wrongly show no requests.
@@ -52,14 +52,14 @@ impl Mark {
             if text("/user/username") != user || renewal || text("/stage") != "ResponseComplete" {
                 continue;
             }
-            let path = text("/requestURI")
-                .split('?')
-                .next()
-                .unwrap_or_default()
-                .to_owned();
-            *counts
-                .entry(format!("{} {path}", text("/verb")))
-                .or_insert(0) += 1;
+            let uri = text("/requestURI");
+            let (path, query) = uri.split_once('?').unwrap_or((uri, ""));
+            let verb = if query.contains("dryRun=") {
+                "dry-run"
+            } else {
+                text("/verb")
+            };
+            *counts.entry(format!("{verb} {path}")).or_insert(0) += 1;
         }
         Ok(counts)
     }

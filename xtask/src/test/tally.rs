@@ -15,6 +15,8 @@ pub(super) type Part = (&'static str, fn() -> Result<Tally>);
 pub(super) struct Tally {
     pub(super) passed: usize,
     pub(super) failed: usize,
+    /// The names of the failed tests. Other failures, such as a crash, have no name.
+    pub(super) failed_tests: Vec<String>,
     /// The failure messages, which the summary repeats.
     pub(super) failures: Vec<String>,
     /// The seconds that each test took.
@@ -24,6 +26,7 @@ pub(super) struct Tally {
 pub(super) const ONE: Tally = Tally {
     passed: 1,
     failed: 0,
+    failed_tests: Vec::new(),
     failures: Vec::new(),
     took: Vec::new(),
 };
@@ -49,6 +52,7 @@ impl std::ops::Add for Tally {
     type Output = Self;
 
     fn add(mut self, other: Self) -> Self {
+        self.failed_tests.extend(other.failed_tests);
         self.failures.extend(other.failures);
         self.took.extend(other.took);
         Self {
@@ -94,14 +98,17 @@ fn read(lines: impl Iterator<Item = std::io::Result<String>>) -> Result<Tally> {
         let line = line?;
         // The message of a panic is on the next line. Only that says which wait has timed out.
         let is_panic = line.contains(" panicked at ");
-        if is_panic || follows_panic || line.starts_with("Error: ") || line.contains(" ... FAILED")
-        {
+        let has_failed = line.contains(" ... FAILED");
+        if is_panic || follows_panic || has_failed || line.starts_with("Error: ") {
             tally.failures.push(line.clone());
         }
         follows_panic = is_panic;
         if let Some((seconds, test)) = timing(&line) {
             // A count would be wrong, because a part starts several processes.
             Progress::current().update(&format!("last finished: {test}"));
+            if has_failed {
+                tally.failed_tests.push(test.clone());
+            }
             tally.took.push((seconds, test));
         }
         if let Some(result) = line.strip_prefix("test result: ") {
@@ -155,5 +162,13 @@ mod tests {
         let output = format!("{}\n{result}", failure.join("\n"));
         let tally = read(output.as_bytes().lines()).unwrap();
         assert_eq!(tally.failures, failure);
+    }
+
+    #[test]
+    fn the_failed_tests_are_named() {
+        let output = "test a::b ... ok <0.1s>\ntest a::c ... FAILED <1.2s>\n\
+                      test result: FAILED. 1 passed; 1 failed";
+        let tally = read(output.as_bytes().lines()).unwrap();
+        assert_eq!(tally.failed_tests, ["a::c"]);
     }
 }

@@ -5,11 +5,11 @@ mod results;
 
 use std::time::Instant;
 
-use anyhow::{Result, anyhow, ensure};
+use anyhow::{Result, ensure};
 
 use self::results::{Outcome, Results};
-use super::tally::{ONE, Part, Tally};
-use super::{Depth, Suite, command_of, optional, programs, repetition, run_part};
+use super::tally::{ONE, Part};
+use super::{Depth, Suite, command_of, mode, optional, programs, repetition, run_part};
 use crate::background::Background;
 use crate::history::git;
 use crate::shell::program;
@@ -59,35 +59,29 @@ impl Check {
 
     /// Runs what has not passed in the `earlier` run.
     fn run(&self, commit: String, earlier: Option<&Outcome>) -> Result<Outcome> {
-        let repeated = earlier.and_then(Outcome::repetition);
-        repetition::current().clone_from(&repeated);
-        let failed_tests = repeated.and_then(|it| it.tests);
+        let repeated = earlier.and_then(|it| it.repetition.as_ref());
+        *repetition::current() = repeated.cloned();
+        let seed = mode::seed()?;
+        if repeated.is_some() {
+            println!("Repeating {} with its seed, {seed}", self.name());
+        }
         checkout::set_optimized(self.suite.is_some_and(Suite::is_optimized));
         let began = Instant::now();
-        let mut tally = run_part(self.part);
-        // Otherwise renaming a failed test would let its part pass.
-        let has_run = |test: &String| tally.took.iter().any(|(_, name)| name == test);
-        if let Some(missing) = failed_tests.iter().flatten().find(|it| !has_run(it)) {
-            let error = anyhow!("{missing} has not run, so the next call runs the whole part");
-            tally = tally + Tally::failure(&error);
-        }
+        let tally = run_part(self.part);
         let command = match self.suite {
             Some(suite) => format!("{} --only '{}'", command_of(suite)?, self.part.0),
             None => "cargo xtask doc".to_owned(),
         };
         let outcome = Outcome {
             commit,
-            earlier_commits: Vec::new(),
-            passed: tally.passed,
-            failed: tally.failed,
             seconds: began.elapsed().as_secs(),
-            failures: tally.failures,
-            left_out: std::mem::take(&mut *optional::left_out()),
             command,
+            ..Outcome::new(tally, std::mem::take(&mut *optional::left_out()), seed)
         };
-        Ok(match earlier {
-            Some(earlier) if failed_tests.is_some() => outcome.after(earlier),
-            _ => outcome,
+        let failed_tests = repeated.and_then(|it| it.tests.as_ref());
+        Ok(match earlier.zip(failed_tests) {
+            Some((earlier, tests)) => outcome.after(earlier.clone(), tests),
+            None => outcome,
         })
     }
 }

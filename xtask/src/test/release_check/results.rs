@@ -7,15 +7,14 @@ use std::path::PathBuf;
 use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
 
-use crate::test::mode::SEED;
 use crate::test::repetition::Repetition;
+use crate::test::tally::Tally;
 
 /// The result of one part.
-#[derive(Default, Deserialize, Serialize)]
+#[derive(Clone, Default, Deserialize, Serialize)]
 pub(super) struct Outcome {
     pub(super) commit: String,
     /// The commits on which the other tests have passed, if only the failed ones ran on `commit`.
-    #[serde(default)]
     pub(super) earlier_commits: Vec<String>,
     pub(super) passed: usize,
     pub(super) failed: usize,
@@ -23,37 +22,57 @@ pub(super) struct Outcome {
     pub(super) failures: Vec<String>,
     /// The tests whose server could not be installed.
     pub(super) left_out: BTreeSet<String>,
+    /// What must run again. `None` if the part has passed.
+    pub(super) repetition: Option<Repetition>,
     /// Repeats the part with the same cases.
     pub(super) command: String,
 }
 
 impl Outcome {
+    pub(super) fn new(tally: Tally, left_out: BTreeSet<String>, seed: u64) -> Self {
+        // After any other failure, such as a crash, it is unknown which tests have run.
+        let only_tests_failed = tally.failed_tests.len() == tally.failed && left_out.is_empty();
+        let mut outcome = Self {
+            passed: tally.passed,
+            failed: tally.failed,
+            failures: tally.failures,
+            left_out,
+            ..Self::default()
+        };
+        if !outcome.has_passed() {
+            let tests = only_tests_failed.then_some(tally.failed_tests);
+            outcome.repetition = Some(Repetition { seed, tests });
+        }
+        outcome
+    }
+
     pub(super) fn has_passed(&self) -> bool {
         self.failed == 0 && self.left_out.is_empty()
     }
 
-    /// What must run again. `None` if the part has no seed.
-    pub(super) fn repetition(&self) -> Option<Repetition> {
-        let (seed, _) = self.command.strip_prefix(SEED)?.split_once(' ')?;
-        let lines = self.failures.iter();
-        let tests: Vec<_> = lines.filter_map(|it| failed_test(it)).collect();
-        // After any other failure, such as a crash, it is unknown which tests have run.
-        let are_all = tests.len() == self.failed && self.left_out.is_empty();
-        Some(Repetition {
-            seed: seed.strip_prefix('=')?.parse().ok()?,
-            tests: are_all.then_some(tests),
-        })
-    }
-
-    /// Adds the earlier run, of which this one has repeated only the failed tests.
-    pub(super) fn after(self, earlier: &Self) -> Self {
-        let mut earlier_commits = earlier.earlier_commits.clone();
-        earlier_commits.push(earlier.commit.clone());
+    /// Completes the `earlier` run with this run, which has repeated only the failed `tests`.
+    pub(super) fn after(mut self, earlier: Self, tests: &[String]) -> Self {
+        let only_tests_failed = self.repetition.as_ref().is_none_or(|it| it.tests.is_some());
+        if only_tests_failed && self.passed + self.failed >= tests.len() {
+            let mut earlier_commits = earlier.earlier_commits;
+            earlier_commits.push(earlier.commit);
+            return Self {
+                earlier_commits,
+                passed: earlier.passed + self.passed,
+                seconds: earlier.seconds + self.seconds,
+                ..self
+            };
+        }
+        // The tests stay due. A compile error must not cost the tests that have passed, and renaming a failed
+        // test must not let its part pass.
+        self.failures.push(format!(
+            "These tests have not all run: {}. If you have renamed one, start the part over with `--again`.",
+            tests.join(", ")
+        ));
         Self {
-            earlier_commits,
-            passed: earlier.passed + self.passed,
-            seconds: earlier.seconds + self.seconds,
-            ..self
+            failures: self.failures,
+            left_out: self.left_out,
+            ..earlier
         }
     }
 
@@ -73,12 +92,6 @@ impl Outcome {
             self.seconds
         )
     }
-}
-
-/// The name in `PART: test NAME ... FAILED <1.234s>`.
-fn failed_test(line: &str) -> Option<String> {
-    let (start, _) = line.split_once(" ... FAILED")?;
-    Some(start.rsplit_once(": test ")?.1.to_owned())
 }
 
 pub(super) struct Results {
@@ -122,44 +135,78 @@ impl Results {
 
 #[cfg(test)]
 mod tests {
+    use anyhow::anyhow;
+
     use super::*;
 
-    fn failed(failed: usize, failures: &[&str]) -> Outcome {
-        Outcome {
-            commit: "first".to_owned(),
-            passed: 7,
-            failed,
-            seconds: 100,
-            failures: failures.iter().map(ToString::to_string).collect(),
-            command: format!("{SEED}=41 cargo xtask test --long model"),
-            ..Outcome::default()
+    const SEED: u64 = 41;
+
+    fn names(tests: &[&str]) -> Vec<String> {
+        tests.iter().map(ToString::to_string).collect()
+    }
+
+    fn tally(passed: usize, failed_tests: &[&str]) -> Tally {
+        Tally {
+            passed,
+            failed: failed_tests.len(),
+            failed_tests: names(failed_tests),
+            ..Tally::default()
         }
+    }
+
+    fn outcome(commit: &str, tally: Tally) -> Outcome {
+        Outcome {
+            commit: commit.to_owned(),
+            seconds: 10,
+            ..Outcome::new(tally, BTreeSet::new(), SEED)
+        }
+    }
+
+    fn repeats(tests: Option<&[&str]>) -> Repetition {
+        let tests = tests.map(names);
+        Repetition { seed: SEED, tests }
+    }
+
+    /// The outcome of a part in which `a` and `b` failed, after their repetition has ended with `repeated`.
+    fn after_repetition(repeated: Tally) -> Outcome {
+        let first = outcome("first", tally(7, &["a", "b"]));
+        outcome("second", repeated).after(first, &names(&["a", "b"]))
     }
 
     #[test]
     fn a_part_is_repeated_with_its_seed_and_whole_unless_every_failure_is_a_test() {
-        let (test, message) = ("model: test a::b ... FAILED <1.2s>", "model: Error: late");
-        let repeated = |outcome: Outcome| outcome.repetition().map(|it| (it.seed, it.tests));
-        let only = Some(vec!["a::b".to_owned()]);
-        assert_eq!(repeated(failed(1, &[test, message])), Some((41, only)));
-        assert_eq!(repeated(failed(2, &[test, message])), Some((41, None)));
-        assert_eq!(repeated(failed(1, &[message])), Some((41, None)));
-        let incomplete = Outcome {
-            left_out: ["NOT TESTED: MySQL".to_owned()].into(),
-            ..failed(1, &[test])
-        };
-        assert_eq!(repeated(incomplete), Some((41, None)));
+        let repetition = |tally| outcome("first", tally).repetition;
+        assert_eq!(repetition(tally(7, &[])), None);
+        assert_eq!(repetition(tally(7, &["a"])), Some(repeats(Some(&["a"]))));
+        let crashed = tally(7, &["a"]) + Tally::failure(&anyhow!("crash"));
+        assert_eq!(repetition(crashed), Some(repeats(None)));
+        let left_out = ["NOT TESTED: MySQL".to_owned()].into();
+        let incomplete = Outcome::new(tally(7, &["a"]), left_out, SEED);
+        assert_eq!(incomplete.repetition, Some(repeats(None)));
     }
 
     #[test]
-    fn a_repeated_test_completes_its_part() {
-        let repeated = Outcome {
-            commit: "second".to_owned(),
-            passed: 1,
-            seconds: 10,
-            ..Outcome::default()
-        };
-        let cells = repeated.after(&failed(1, &[])).cells();
-        assert_eq!(cells, "passed | first, then second | 8 | 0 | 110");
+    fn repeated_tests_complete_their_part() {
+        let cells = after_repetition(tally(2, &[])).cells();
+        assert_eq!(cells, "passed | first, then second | 9 | 0 | 20");
+
+        let failed_again = after_repetition(tally(1, &["b"]));
+        assert_eq!(
+            failed_again.cells(),
+            "FAILED | first, then second | 8 | 1 | 20"
+        );
+        assert_eq!(failed_again.repetition, Some(repeats(Some(&["b"]))));
+    }
+
+    #[test]
+    fn failed_tests_stay_due_until_each_has_run() {
+        let one_is_renamed = tally(1, &[]);
+        let one_does_not_compile = tally(1, &[]) + Tally::failure(&anyhow!("compile error"));
+        for repeated in [one_is_renamed, one_does_not_compile] {
+            let outcome = after_repetition(repeated);
+            assert_eq!(outcome.cells(), "FAILED | first | 7 | 2 | 10");
+            assert_eq!(outcome.repetition, Some(repeats(Some(&["a", "b"]))));
+            assert!(outcome.failures.concat().contains("--again"));
+        }
     }
 }

@@ -75,10 +75,7 @@ impl Call {
 
     /// Whether the request selects this object.
     pub(crate) fn covers(&self, key: &Key, object: &Value) -> bool {
-        key.group == self.key.group
-            && key.plural == self.key.plural
-            && (self.key.namespace.is_empty() || key.namespace == self.key.namespace)
-            && self.selector.matches(object)
+        key.is_in(&self.key) && self.selector.matches(object)
     }
 
     /// The object in the requested form: complete, or metadata only.
@@ -371,18 +368,8 @@ fn act(
             Ok((200, call.present(found)))
         }
         Verb::List => {
-            let items = |objects: &BTreeMap<Key, std::sync::Arc<Value>>| -> Vec<_> {
-                objects
-                    .iter()
-                    .filter(|(k, o)| call.covers(k, o))
-                    .map(|(_, o)| o.clone())
-                    .collect()
-            };
-            let items = if visible == state.store.version {
-                items(&state.store.objects)
-            } else {
-                items(&state.store.at(visible))
-            };
+            let objects = state.store.list_at(&call.key, visible).into_values();
+            let items: Vec<_> = objects.filter(|it| call.selector.matches(it)).collect();
             let (items, rest) = page(call, visible, &items);
             let items: Vec<Value> = items.iter().map(|o| call.present(o)).collect();
             let mut body = list_body(&call.kind, visible, &items);

@@ -36,6 +36,13 @@ impl Key {
         }
     }
 
+    /// Whether this key has the resource of a list request, and the namespace if the request names one.
+    pub(crate) fn is_in(&self, list: &Self) -> bool {
+        self.group == list.group
+            && self.plural == list.plural
+            && (list.namespace.is_empty() || self.namespace == list.namespace)
+    }
+
     pub(crate) fn core(plural: &str, namespace: &str, name: &str) -> Self {
         Self {
             group: String::new(),
@@ -195,13 +202,28 @@ impl Store {
 
     /// The objects as they were at a version.
     pub(crate) fn at(&self, version: u64) -> BTreeMap<Key, Arc<Value>> {
-        let mut objects = self.objects.clone();
-        for change in self
-            .history
-            .iter()
-            .rev()
-            .take_while(|c| c.version > version)
-        {
+        self.rewind(self.objects.clone(), version, |_| true)
+    }
+
+    /// The objects that a list request asks for, as they were at a version. If this read the whole store, the
+    /// time to create many clusters would grow with the square of their number.
+    pub(crate) fn list_at(&self, list: &Key, version: u64) -> BTreeMap<Key, Arc<Value>> {
+        let namespace = Some(list.namespace.as_str()).filter(|it| !it.is_empty());
+        let latest = self.list(&list.group, &list.plural, namespace);
+        let latest = latest.map(|(key, object)| (key.clone(), object.clone()));
+        self.rewind(latest.collect(), version, |key| key.is_in(list))
+    }
+
+    /// Undoes the changes of the selected objects after a version.
+    fn rewind(
+        &self,
+        mut objects: BTreeMap<Key, Arc<Value>>,
+        version: u64,
+        is_selected: impl Fn(&Key) -> bool,
+    ) -> BTreeMap<Key, Arc<Value>> {
+        let newest_first = self.history.iter().rev();
+        let later = newest_first.take_while(|change| change.version > version);
+        for change in later.filter(|change| is_selected(&change.key)) {
             match &change.before {
                 Some(before) => objects.insert(change.key.clone(), before.clone()),
                 None => objects.remove(&change.key),

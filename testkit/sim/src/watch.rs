@@ -83,7 +83,7 @@ impl Watch {
         let from: u64 = self.call.param("resourceVersion").parse().unwrap_or(0);
         let initial = self.call.param("sendInitialEvents") == "true";
         if from == 0 || initial {
-            for (key, object) in state.store.at(visible) {
+            for (key, object) in state.store.list_at(&self.call.key, visible) {
                 if self.call.covers(&key, &object) {
                     let object = self.call.present(&object);
                     self.push("ADDED", &object);

@@ -7,6 +7,7 @@ use crate::support::{
     status, text,
 };
 use rivven_test_support::certificates::Ca;
+use rivven_test_support::commits::leads_to;
 use serde_json::{Value, json};
 
 fn policy(world: &World<Fleet>) -> Value {
@@ -87,9 +88,7 @@ async fn an_older_cluster_admits_only_the_listed_namespaces_too() {
 /// Returns true if the external Service selects the broker.
 fn leads_to_broker(world: &World<Fleet>) -> bool {
     let service = world.get("services", "rivven-x-0-ext");
-    let labels = &world.get("pods", "rivven-x-0")["metadata"]["labels"];
-    let mut selector = service["spec"]["selector"].as_object().unwrap().iter();
-    selector.all(|(key, value)| labels[key] == *value)
+    leads_to(&service, &world.get("pods", "rivven-x-0"))
 }
 
 #[track_caller]

@@ -50,6 +50,20 @@ impl Files {
         self.get("auth", 4) > 0
     }
 
+    /// Whether the files ask for external access without logins, which the operator blocks.
+    fn is_blocked(&self) -> bool {
+        self.get("network", 4) == 3 && !self.has_logins()
+    }
+
+    /// Returns the reason of the cluster once it runs with these files.
+    pub fn reason(&self) -> &'static str {
+        if self.is_blocked() {
+            "ExternalAccessBlocked"
+        } else {
+            "AsWanted"
+        }
+    }
+
     /// Returns the cluster `x`, the connect `p` and the user `app`. Their certificate is in the Secret `tls`.
     pub fn objects(&self, namespace: &str, is_window_open: bool) -> [Value; 3] {
         let tls = match self.get("tls", 2) {
@@ -98,10 +112,12 @@ impl Files {
 
     /// Returns who may connect by these files.
     pub fn openings(&self) -> Openings {
-        openings(
-            self.get("network", 4),
-            self.get("auth", 4).saturating_sub(1),
-        )
+        let network = if self.is_blocked() {
+            0
+        } else {
+            self.get("network", 4)
+        };
+        openings(network, self.get("auth", 4).saturating_sub(1))
     }
 }
 
@@ -123,10 +139,17 @@ pub fn network(policy: &Value, is_external: bool) -> u64 {
     }
 }
 
+/// Returns true if the Service selects the pod.
+pub fn leads_to(service: &Value, pod: &Value) -> bool {
+    let (selector, labels) = (&service["spec"]["selector"], &pod["metadata"]["labels"]);
+    let selector = selector.as_object();
+    selector.is_some_and(|it| it.iter().all(|(key, value)| labels[key] == *value))
+}
+
 /// Checks the reason of a cluster after the revert to `before`. Only these two changes may remain.
 pub fn is_reverted(status: &Value, before: &Files) -> bool {
     let expected = if status["storage"] == "1Gi" {
-        "AsWanted"
+        before.reason()
     } else {
         "StorageShrinkRefused"
     };

@@ -6,7 +6,7 @@ use std::time::Duration;
 use rivven_sim::Behaviour;
 use rivven_test_support::certificates::Ca;
 use rivven_test_support::commits::{
-    FATAL_VARIABLE, Files, Openings, draw, is_reverted, network, openings, seeds,
+    FATAL_VARIABLE, Files, Openings, draw, is_reverted, leads_to, network, openings, seeds,
 };
 use serde_json::{Value, json};
 
@@ -44,14 +44,13 @@ fn remove_others(new: &mut Value, old: &Value) {
 
 /// Reads who can connect now from the policy, the pod and the proxy.
 fn observed_openings(world: &World) -> Openings {
-    if world
-        .find("pods", "rivven-x-0")
-        .is_none_or(|pod| pod["status"]["podIP"].is_null())
-    {
+    let pod = world.find("pods", "rivven-x-0");
+    let Some(pod) = pod.filter(|pod| !pod["status"]["podIP"].is_null()) else {
         return Openings::new();
-    }
+    };
     let policy = world.get("networkpolicies.networking.k8s.io", "rivven-x");
-    let network = network(&policy, world.find("services", "rivven-x-0-ext").is_some());
+    let external = world.find("services", "rivven-x-0-ext");
+    let network = network(&policy, external.is_some_and(|it| leads_to(&it, &pod)));
     let policy = world
         .fleet
         .proxy()
@@ -252,4 +251,9 @@ async fn the_plan_of_a_revert_says_that_the_broker_is_already_stopping() {
 #[tokio::test(start_paused = true)]
 async fn workers_use_tls_that_was_reverted_while_the_broker_restarted_for_it() {
     Box::pin(run(1065)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn external_access_without_logins_is_blocked_again_after_a_revert() {
+    Box::pin(run(1_791_689_937)).await;
 }

@@ -40,7 +40,9 @@ impl Installation {
     async fn network(&self) -> Result<u64> {
         let policy = self.place.find::<NetworkPolicy>("rivven-x").await?;
         let external = self.place.find::<Service>("rivven-x-0-ext").await?;
-        Ok(policy.map_or(0, |it| commits::network(&json!(it), external.is_some())))
+        let pod = self.place.find::<Pod>(POD).await?;
+        let is_external = commits::leads_to(&json!(external), &json!(pod));
+        Ok(policy.map_or(0, |it| commits::network(&json!(it), is_external)))
     }
 
     async fn serves_strangers(&self) -> bool {
@@ -114,7 +116,7 @@ async fn run(seed: u64) -> Result<()> {
         .await?;
     std::fs::write(it.folder.path().join("ca.crt"), ca.pem())?;
     it.commit(&before, true).await?;
-    it.until_flowing(|status| status["reason"] == "AsWanted")
+    it.until_flowing(|status| status["reason"] == before.reason())
         .await?;
     let is_open = before.openings().contains(&("namespace", 0));
     ensure!(it.serves_strangers().await == is_open);

@@ -16,7 +16,7 @@ use super::lookup::{Lookup, PAUSE};
 use super::old_rows;
 use super::pgoutput::{Lsn, Relation};
 use super::tables::Tables;
-use super::types;
+use super::types::{self, KnownTypes};
 use crate::error::{Failure, TableFailure};
 use crate::source::event::Origin;
 use crate::source::publisher::Publisher;
@@ -66,10 +66,10 @@ struct Partitioned {
     is_ignored: bool,
 }
 
-#[derive(Default)]
 pub(crate) struct Changes {
     /// A connection for the queries that some changes need.
     session: LazyConnection,
+    types: KnownTypes,
     /// The last announcement of each table.
     relations: HashMap<u32, Relation>,
     last_relation: Option<u32>,
@@ -79,6 +79,17 @@ pub(crate) struct Changes {
 }
 
 impl Changes {
+    pub(crate) fn new(types: KnownTypes) -> Self {
+        Self {
+            session: LazyConnection::default(),
+            types,
+            relations: HashMap::new(),
+            last_relation: None,
+            partitioned: HashMap::new(),
+            streamed: HashMap::new(),
+        }
+    }
+
     pub(crate) fn on_relation(&mut self, relation: Relation, tables: &mut Tables<'_>) {
         self.last_relation = Some(relation.oid);
         self.streamed.remove(&relation.oid);
@@ -249,8 +260,10 @@ impl Changes {
         let topic = config.selection.topic(&config.database, &rule);
         let mut table = Table::from_log(effective, topic, &relation.columns, &key);
         if tables.registry.has_types {
-            let connection = self.session.get(config).await?;
-            table = table.with_types(types::resolve(connection, &relation.types).await?);
+            table = table.with_types(match self.types.get(&relation.types) {
+                Some(known) => known,
+                None => types::resolve(self.session.get(config).await?, &relation.types).await?,
+            });
         }
         if let Some(baseline) = tables.baselines.get_mut(&name) {
             let columns = relation.columns.iter();

@@ -15,7 +15,6 @@ use super::copy_steps::{self, UNDEFINED_OBJECTS, is_current};
 use super::description::Description;
 use super::keyless::KeylessScan;
 use super::login::LazyConnection;
-use super::pgoutput::TypeId;
 use super::snapshot::Snapshot;
 use super::types;
 use crate::context::Context;
@@ -252,12 +251,7 @@ async fn layout(
     if !has_types {
         return Ok(layout);
     }
-    let kinds = description.sent().map(|it| TypeId {
-        oid: it.type_oid,
-        modifier: it.modifier,
-    });
-    let kinds: Vec<_> = kinds.collect();
-    Ok(layout.with_types(types::resolve(connection, &kinds).await?))
+    Ok(layout.with_types(types::resolve(connection, &description.type_ids()).await?))
 }
 
 /// Selects NULL in place of the columns that are not needed, so that the others keep their index.

@@ -8,6 +8,7 @@ use serde::Deserialize;
 
 use super::config::Config;
 use super::connection::Connection;
+use super::pgoutput::TypeId;
 use crate::json_array::serialize_as_array;
 use crate::source::rule::Inputs;
 use crate::source::schema_history::{ColumnId, Columns, UnsentColumn};
@@ -133,6 +134,15 @@ impl Description {
 
     pub(crate) fn sent(&self) -> impl Iterator<Item = &Attribute> {
         self.attributes.iter().filter(|column| column.is_sent)
+    }
+
+    /// The types of the columns that replication sends.
+    pub(crate) fn type_ids(&self) -> Vec<TypeId> {
+        let id = |column: &Attribute| TypeId {
+            oid: column.type_oid,
+            modifier: column.modifier,
+        };
+        self.sent().map(id).collect()
     }
 
     const fn id_of(&self, column: &Attribute) -> ColumnId {

@@ -13,7 +13,7 @@ const XLOG_DATA_HEADER_BYTES: usize = 24;
 const EPOCH_MICROS: i64 = 946_684_800_000_000;
 
 /// The type of a column, as `atttypid` and `atttypmod` give it.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct TypeId {
     pub(crate) oid: u32,
     pub(crate) modifier: i32,

@@ -22,6 +22,7 @@ use super::pgoutput::TableChange;
 use super::pgoutput::{self, Message};
 use super::server;
 use super::tables::{self, Tables};
+use super::types::KnownTypes;
 use crate::backlog::LogOffset;
 use crate::error::Failure;
 use crate::source::event::CopyKind;
@@ -63,7 +64,12 @@ pub(crate) async fn run(tables: Tables<'_>, publisher: &mut Publisher) -> Result
     };
     let copier = Copier::new(kind);
     copier.report(&tables);
-    let connection = open(&tables).await?;
+    let mut connection = Connection::open(config, Purpose::Replication).await?;
+    tables.progress.check_server(&mut connection).await?;
+    let captured = tables.captured.values();
+    let type_ids = captured.flat_map(|it| it.description.type_ids()).collect();
+    let types = KnownTypes::read(&mut connection, type_ids).await?;
+    start_replication(&mut connection, &tables).await?;
     let feedback = Feedback::new(connection.writer.clone());
     let known = Known {
         oids: tables::known(&tables.baselines),
@@ -76,7 +82,7 @@ pub(crate) async fn run(tables: Tables<'_>, publisher: &mut Publisher) -> Result
         publisher,
         tables,
         copier,
-        changes: Changes::default(),
+        changes: Changes::new(types),
         transaction: None,
         catalog: None,
         has_applied_catalog: false,
@@ -102,11 +108,9 @@ pub(crate) async fn run(tables: Tables<'_>, publisher: &mut Publisher) -> Result
     result
 }
 
-async fn open(tables: &Tables<'_>) -> Result<Connection> {
+async fn start_replication(connection: &mut Connection, tables: &Tables<'_>) -> Result<()> {
     let config = tables.config;
     let progress = &tables.progress;
-    let mut connection = Connection::open(config, Purpose::Replication).await?;
-    progress.check_server(&mut connection).await?;
     let slot = escape_identifier(&config.slot_name);
     // Replication commands do not know the E'' strings of `escape_literal`.
     let publication = escape_identifier(&config.publication_name).replace('\'', "''");
@@ -119,8 +123,7 @@ async fn open(tables: &Tables<'_>) -> Result<Connection> {
         ))
         .await?;
     // Check after the stream has locked the slot, because an advanced slot silently skips changes.
-    progress.check_slot(config).await?;
-    Ok(connection)
+    progress.check_slot(config).await
 }
 
 impl Stream<'_> {

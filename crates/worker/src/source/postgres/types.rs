@@ -1,5 +1,7 @@
 //! Maps the types of PostgreSQL to those of `metadata.columns`.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use anyhow::Result;
 use serde::Deserialize;
 
@@ -13,6 +15,24 @@ struct Derived {
     is_array: bool,
     base: u32,
     modifier: i32,
+}
+
+/// The types that the captured columns had when the stream started. With them, the stream goes on while the
+/// server refuses new connections.
+pub(crate) struct KnownTypes(BTreeMap<TypeId, ColumnType>);
+
+impl KnownTypes {
+    pub(crate) async fn read(connection: &mut Connection, ids: BTreeSet<TypeId>) -> Result<Self> {
+        let ids = Vec::from_iter(ids);
+        let types = resolve(connection, &ids).await?;
+        Ok(Self(ids.into_iter().zip(types).collect()))
+    }
+
+    /// Returns `None` if only the catalog has one of the types.
+    pub(crate) fn get(&self, columns: &[TypeId]) -> Option<Vec<ColumnType>> {
+        let known = |id: &TypeId| built_in(id.oid, id.modifier).or_else(|| self.0.get(id).cloned());
+        columns.iter().map(known).collect()
+    }
 }
 
 /// Maps each type, and follows domains and arrays in `pg_type` down to a built-in type.

@@ -33,6 +33,25 @@ async fn the_source_leaves_an_old_primary_and_notices_what_the_new_one_lacks() {
     }
 }
 
+/// The stream's first change of a table must not need a query for the table's types.
+#[tokio::test]
+async fn the_stream_goes_on_while_the_server_refuses_new_connections() {
+    let schema = "CREATE TYPE mood AS ENUM ('calm'); CREATE DOMAIN amount AS numeric(8, 2);
+        CREATE TABLE t (id int PRIMARY KEY, mood mood, amounts amount[]); INSERT INTO t VALUES (1)";
+    let (cdc, mut settings) = (Cdc::start(schema).await, json!({}));
+    let service = Service::start(cdc.database.address, &mut settings).await;
+    let _worker = cdc.worker(&json!(["t"]), &settings);
+    cdc.database.published().await;
+    cdc.converges("t").await;
+    service.move_to(crate::support::process::address());
+    cdc.database.sql("INSERT INTO t VALUES (2, 'calm')");
+    cdc.converges("t").await;
+    let events = cdc.events("t").await;
+    let types = |event: usize| &events[event]["metadata"]["columns"];
+    assert!(types(0).to_string().contains("decimal"), "{}", types(0));
+    assert_eq!(types(events.len() - 1), types(0));
+}
+
 mod long {
     use super::*;
 

@@ -90,7 +90,8 @@ pub(super) async fn changes_during_a_chunk(mut case: Case<'_>) {
             "UPDATE a SET v = 'new' WHERE id = 1; DELETE FROM a WHERE id = 2; UPDATE a SET id = 9 WHERE id = 3",
             "uddiI",
         ),
-        ("b", "TRUNCATE b; INSERT INTO b VALUES (1, 'new')", "ti"),
+        // No row of the chunk is left, so the insert is repeated with the copy's end marker.
+        ("b", "TRUNCATE b; INSERT INTO b VALUES (1, 'new')", "tiI"),
         ("c", "ALTER TABLE c ADD added int DEFAULT 7", "TIIII"),
     ];
     for (table, ..) in changes {

@@ -246,9 +246,10 @@ mod long {
             cdc.database
                 .sql("UPDATE t SET v = 'new' WHERE id = 1; INSERT INTO keyless VALUES (3)");
             cdc.database.published().await;
-            for table in ["t", "keyless"] {
+            // The end of the empty table's first copy is marked on a `truncate`.
+            for (table, count) in [("t", 0), ("keyless", 1)] {
                 cdc.converges(table).await;
-                assert_eq!(cdc.count(table, "truncate").await, 0);
+                assert_eq!(cdc.count(table, "truncate").await, count);
             }
         }
 

@@ -56,10 +56,14 @@ async fn records_have_the_values_of_the_captured_tables() {
         TRUNCATE notes, parts"#,
     );
 
-    let row = json!({
+    let mut row = json!({
         "id": "1", "n": "12345678901234567890.123456789012345678900", "at;": "2026-01-05 10:00:00.5+00",
         "j": r#"{"k": [1, null]}"#, "a": r#"{"ä b",NULL}"#, "b": r"\x00ff", "nothing": null,
     });
+    // Earlier versions cannot send generated columns.
+    if database.sql("SELECT current_setting('server_version_num')::int >= 180000") == "t" {
+        row["twice"] = json!("2");
+    }
     assert_eq!(
         broker.changes("t.Odd__name", 2).await,
         [

@@ -16,9 +16,12 @@ pub(super) fn shown<'a>(
     };
     // A finding that only waits would say no more than the progress that it hides.
     let adds_something = |it: &Finding| headline.reason == Reason::AsWanted || !is_waiting(it);
+    // The refusal of a part of the spec, such as a topic's ACLs, has a lower rank than that of the whole spec.
+    let waits_for_cluster = headline.reason == Reason::ClusterNotReady;
+    let is_urgent = |it: &Finding| it.rank >= least || waits_for_cluster && it.is_refusal();
     let mut findings = findings.iter().copied();
     findings
-        .find(|it| it.rank >= least && adds_something(it))
+        .find(|it| is_urgent(it) && adds_something(it))
         .filter(|it| it.reason != headline.reason)
         .unwrap_or(headline)
 }

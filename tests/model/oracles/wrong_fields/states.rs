@@ -70,7 +70,9 @@ async fn check(subject: Subject, state: State, field: &str, wrong: &Value) -> Re
     world.pass(90).await;
     let status = world.status(subject.1, subject.2);
     let is_new = |it: &&Value| refusal(&before).is_none_or(|old| old["reason"] != it["reason"]);
-    let is_check = |it: &&Value| text(&it["reason"]).starts_with("Checking");
+    let is_check = |it: &&Value| {
+        text(&it["reason"]).starts_with("Checking") || it["reason"] == "CertificateNotIssued"
+    };
     let Some(refusal) = refusal(&status).filter(is_new).filter(|it| !is_check(it)) else {
         return Ok(false);
     };

@@ -157,6 +157,12 @@ impl<'a> Protection<'a> {
     /// `has_opted_out` of the proxy.
     fn untested(&self, has_opted_out: bool, safeguards: &str) -> Option<String> {
         self.basis.first_broker()?.pod.as_ref()?;
+        // While the upgrade waits, as for its maintenance window, the running pod keeps its safeguards.
+        let has_check =
+            |pod: &Arc<Pod>| pod::container_status(pod, names::CHECK_CONTAINER).is_some();
+        if self.pod.as_ref().is_some_and(has_check) {
+            return None;
+        }
         let accepted = self.accepted.as_ref()?;
         let (version, needs) = (accepted.spec.release(), accepted.needs());
         let is_untested = accepted.spec.replicas <= 1 && !needs.check && !is_tested(version);

@@ -60,19 +60,12 @@ fn of_quotas(observer: &Observer, cluster: &RivvenCluster) -> Option<Ignored> {
         .or_else(|| Ignored::advice(unused, "another namespace that is in allowedNamespaces"))
 }
 
-/// Once a restore is confirmed, its only trace is that the claim is older than the StatefulSet.
+/// Only a new cluster records that its volume was restored or adopted. The age of the claim says nothing, because
+/// the StatefulSet is replaced after the claim is bound.
 fn began_empty(caches: &Caches, cluster: &RivvenCluster) -> bool {
-    let ObjectKey {
-        namespace, name, ..
-    } = ObjectKey::of(cluster);
-    let set = caches
-        .stateful_sets
-        .get(namespace, &names::stateful_set(name));
-    let claim = caches.claims.get(namespace, &names::claim(name, 0));
-    !cluster.annotations().has(annotations::RESTORED)
-        && set
-            .zip(claim)
-            .is_some_and(|(set, claim)| claim.creation_timestamp() >= set.creation_timestamp())
+    let key = ObjectKey::of(cluster);
+    let claim = caches.claims.get(key.namespace, &names::claim(key.name, 0));
+    claim.is_some() && cluster.has_new_defaults() && !cluster.has_earlier_records()
 }
 
 /// Reports those of the `settings` that are set.

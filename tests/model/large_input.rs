@@ -198,6 +198,8 @@ mod long {
     #[tokio::test(start_paused = true)]
     async fn topic_matches_that_overflow_a_config_map_are_reported_and_stop_no_worker() {
         let world = with_topics(10_000).await;
+        // The operator has cached a listing from before these topics.
+        world.pass(60).await;
         let sinks = sinks(|_| vec!["*a".repeat(55) + &"*".repeat(145)]);
         world.apply(connect(&json!({ "sinks": sinks[..1] })));
         // The requested sinks and those in force are each matched once, however many reconciles follow.

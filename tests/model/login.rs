@@ -308,6 +308,8 @@ mod long {
         assert_eq!(written().len(), 1);
         world.delete(TOPICS, "orders");
         world.settle().await.unwrap();
-        assert_eq!((written().len(), file()), (2, json!("acls: []\n")));
+        // The other writes record on the cluster that the topic is kept.
+        let of_files = written().into_iter().filter(|it| it.contains("configmaps"));
+        assert_eq!((of_files.count(), file()), (2, json!("acls: []\n")));
     }
 }

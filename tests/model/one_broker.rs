@@ -371,9 +371,11 @@ mod long {
             let mut world = running().await;
             if with_topics {
                 world.apply(topic_of_x("orders", &json!({})));
-                world.apply(connect(
-                    &json!({ "sources": [{ "name": "a", "connector": "datagen", "topic": "t" }] }),
-                ));
+                // With the default image, `back_up` would make the worker exit like the backup's Job.
+                world.apply(connect(&json!({
+                    "image": "localhost/rivven-worker",
+                    "sources": [{ "name": "a", "connector": "datagen", "topic": "t" }],
+                })));
             }
             back_up(&world).await;
             if unseen {

@@ -211,7 +211,7 @@ mod long {
             lose_volume(&world, 0);
             world.pass(200).await;
             assert!(
-                message(&world).ends_with("kubectl rivven recover x -n default --from-backup"),
+                message(&world).contains("kubectl rivven recover x -n default --from-backup;"),
                 "{}",
                 message(&world)
             );

@@ -340,8 +340,14 @@ mod long {
 
         // To start with an empty volume, the user deletes the pod and confirms the loss.
         world.delete("pods", "rivven-x-0");
-        until_reason(&world, "RecordsGone").await;
-        world.annotate(CLUSTERS, "x", "rivven.io/canary", None);
+        until_reason(&world, "VolumeLost").await;
+        let message = status(&world)["message"].take();
+        let (_, loss) = message
+            .as_str()
+            .unwrap()
+            .rsplit_once("confirm-loss=")
+            .unwrap();
+        world.annotate(CLUSTERS, "x", "rivven.io/confirm-loss", Some(loss));
         grown(&world, "2Gi").await;
         assert_eq!(away(&world), 1);
     }

@@ -338,7 +338,8 @@ mod long {
         );
         let storage = json!({ "storage": { "autoExpand": null } });
         crate::support::change(&world, &storage);
-        as_wanted(&world).await;
+        until_reason(&world, "VolumesFilling").await;
+        world.settle().await.unwrap();
         // A leftover target size would take effect when a user enables expansion again.
         let claim = world.get(CLAIMS, "data-rivven-x-0");
         assert_eq!(

@@ -260,9 +260,11 @@ async fn quarter(which: usize) {
     let world = World::<Fleet>::started();
     // Expansions are infeasible here, so that a larger size can be reverted.
     world.sim.volumes(rivven_sim::VolumeBehaviour::Infeasible);
-    world.apply(cluster(
-        &json!({ "replicas": 1, "version": "0.0.22", "storage": { "size": "1Gi" } }),
-    ));
+    // The segment size is set, because a revert that only removes it keeps the size in force.
+    world.apply(cluster(&json!({
+        "replicas": 1, "version": "0.0.22", "storage": { "size": "1Gi" },
+        "config": { "logSegmentBytes": 16_777_216 },
+    })));
     // The first rollout makes the operator record a working spec to roll back to.
     for level in ["debug", "info"] {
         change(&world, &json!({ "config": { "logLevel": level } }));

@@ -206,10 +206,12 @@ fn working(specs: &Value, field: &Field) -> Option<Case> {
     let before = with(specs, &field.pointer, &field.earlier_value());
     let mut case = Case::setting("working", before, &field.pointer, &field.value);
     // An installation that has had these keeps their effect when they are removed or wrong.
-    let mut lasting =
-        ONLY_GROW
-            .into_iter()
-            .chain(["/className", "/clusterRef/name", "/passwordSecretRef/name"]);
+    let mut lasting = ONLY_GROW.into_iter().chain([
+        "/className",
+        "/clusterRef/name",
+        "/logSegmentBytes",
+        "/passwordSecretRef/name",
+    ]);
     if lasting.all(|it| !field.pointer.ends_with(it)) {
         case.installed = specs.clone();
     }

@@ -68,11 +68,12 @@ switches:
 edits:
   - [least, {}, /cluster/auth/tokenSecretName, users]
   - [least, {}, /cluster/config/logRetentionBytes, 4000000000]
-  - [least, {}, /cluster/config/logRetentionHours, 24]
+  - [least, { /cluster/storage/deleteExpired: Never }, /cluster/config/logRetentionHours, 24]
   - [least, {}, /cluster/restoreFrom, { source: { url: "s3://archive/x" } }]
   - [least, { /cluster/image: "localhost/rivven:0.0.22", /cluster/version: null }, /cluster/version, 0.0.99]
   - [least, { /cluster/storage/rebuild/backupRef/name: b }, /cluster/storage/rebuild/delaySeconds, 900]
   - [least, { /cluster/tls/enabled: true }, /cluster/tls/dnsNames, ["*.internal"]]
+  - [least, {}, /topic/config/retentionMs, 3600000]
   - [least, {}, /backup/timeZone, Asia/Tokyo]
   - [most, {}, /backup/suspend, true]
   - [plain, {}, /connect/version, 0.0.22]

@@ -25,6 +25,7 @@ const EXCEPTIONS: &[&str] = &[
     "working: /cluster/version",
     "working: /connect/clusterRef/namespace",
     "working: /connect/image",
+    "working: /topic/config/retentionMs",
     "*/decodingPlugin",
     // These act in a later event: a fault, a restart, the expiry of a record, a rotation or a deletion.
     "*/storage/autoExpand*",
@@ -33,9 +34,12 @@ const EXCEPTIONS: &[&str] = &[
     "working: /cluster/sidecars/proxyEnabled",
     "*/maintenanceWindows*",
     "working: /cluster/config/logRetention*",
+    "stopped: /cluster/storage/deleteExpired",
     "*/rotationGraceSeconds",
     "*/reclaimPolicy",
     "*/deleteOnRemove",
+    // This acts once the namespace has a user or a connect.
+    "working: /cluster/namespaceQuotas",
     // These permit or confirm what the operator would otherwise wait for or refuse.
     "*/adopt*=true",
     "*/confirm-*",
@@ -50,6 +54,7 @@ const EXCEPTIONS: &[&str] = &[
     "working: /cluster/auth/rbac/names",
     // The operator removes this request from a cluster that has its volume.
     "working: /cluster rivven.io/rebuild=*",
+    "off: /cluster rivven.io/rebuild=*",
     // The status says that the whole object waits, and names what is missing instead of the field.
     "stopped: /connect rivven.io/restarted-at=*",
     "wrong: /cluster/tls",
